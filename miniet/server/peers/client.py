@@ -110,6 +110,8 @@ class Exchange(asyncio.Protocol):
         self._can_write.set()
 
     def data_received(self, data: bytes) -> None:
+        if self.head.cancelled() or self.done.done():
+            return  # nobody waits for more; the caller is about to close the connection
         self._overhead_bytes += len(data)
         try:
             self._parser.feed_data(data)
