@@ -91,6 +91,7 @@ class Driver:
         # One thread, so that writes of the log stay in order.
         self._executor = ThreadPoolExecutor(1, thread_name_prefix="miniet-log")
         self._tasks: list[asyncio.Task[None]] = []
+        self._has_ended = False
         self.failed = False
         """Whether a turn failed: then the backend must not commit its open changes."""
         self.was_removed = False
@@ -161,6 +162,9 @@ class Driver:
         self._fail(error)
 
     def _fail(self, error: BaseException) -> None:
+        if self._has_ended:  # a removed member may fail before its grace is over
+            return
+        self._has_ended = True
         self.engine.stop()
         if self._serving.done():
             self._on_failure(error)

@@ -269,6 +269,24 @@ def test_log_that_fails_stops_the_member(caplog: pytest.LogCaptureFixture) -> No
     assert record.message.startswith("the member failed and stops")
 
 
+def test_removed_member_whose_log_fails_tells_of_its_end_once(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    async def claim(rig: Rig) -> None:
+        error = OSError("No space left on device")
+        rig.driver.removed()
+        rig.driver.fail(error)
+        loop = asyncio.get_running_loop()
+        now_s = loop.time
+        with monkeypatch.context() as patch:
+            patch.setattr(loop, "time", lambda: now_s() + 2)  # the grace is over
+            await asyncio.sleep(0)
+            await asyncio.sleep(0)
+        assert rig.failures == [error]
+
+    run(claim)
+
+
 class FullLog(Log):
     """Has no room for a snapshot."""
 
