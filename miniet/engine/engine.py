@@ -324,6 +324,7 @@ class Engine:
         if led and not self._leadership.is_leader:
             self.lessor.demote()
             self._renewals.demoted()
+            self._proposals.demoted()
         if state.lead and not self._leadership.is_leader:
             self._publication.step()
 

@@ -183,6 +183,10 @@ class Proposals:
                 remedy="the log was written by another version; use that one",
             ) from error
 
+    def demoted(self) -> None:
+        """Drop the decoded requests: the next leader may replace their entries."""
+        self._decoded.clear()
+
     def propose_own(self, request: OwnRequest, answer: Answer = ignore) -> None:
         """Put a request into the log that this member created itself."""
         kind, body = encode_body(request)

@@ -1,5 +1,6 @@
 """Three engines that follow one log: what each of them serves, and what it leaves."""
 
+import sys
 from collections.abc import Callable
 from dataclasses import replace
 from typing import Any
@@ -15,8 +16,10 @@ from miniet.engine.errors import (
     TooManyLearnersError,
 )
 from miniet.engine.membership import Member
+from miniet.engine.request_codec import read_put
 from miniet.engine.requests import RequestKind
 from miniet.engine.results import DoneResult, PutResult
+from miniet.engine.waiters import ignore
 from miniet.pb import rpc_pb2
 from miniet.raft import ConfChange, Message
 from tests.support.engine_cluster import EngineCluster, member
@@ -68,6 +71,20 @@ def test_after_the_leader_stops_another_one_goes_on() -> None:
     cluster.restart(first)
     cluster.serve()
     assert cluster.settle()["revision"] == 3
+
+
+def test_a_replaced_leader_keeps_no_request_whose_entry_was_lost() -> None:
+    cluster = EngineCluster().serve()
+    first = cluster.leader_id
+    engine = cluster.rigs[first].engine
+    cluster.cut_off.add(first)
+    body, request = read_put(rpc_pb2.PutRequest(key=b"lost").SerializeToString())
+    references = sys.getrefcount(request)
+    engine.propose(RequestKind.PUT, body, ignore, request)
+    cluster.run_until(lambda: cluster.leader_id not in (0, first))
+    cluster.cut_off.clear()
+    assert cluster.settle()["revision"] == 1
+    assert sys.getrefcount(request) == references
 
 
 def test_a_reader_hears_that_the_leader_changed() -> None:
