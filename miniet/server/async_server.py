@@ -26,6 +26,7 @@ from miniet.server.rpc.calls import MethodCalls, calls_by_path
 from miniet.server.rpc.method import Method
 from miniet.server.rpc.recorders import CallMetrics, Durations
 from miniet.server.rpc.statistics import ServerStatistics
+from miniet.server.rpc.workers import in_thread
 from miniet.server.services.auth import AuthService
 from miniet.server.services.callers import Callers
 from miniet.server.services.cluster import ClusterService
@@ -281,7 +282,7 @@ class AsyncServer:
         metrics.start(partial(self._serve_http, only_status=True))
         backend = self._member.backend
         read = partial(read_baseline, backend.path, backend.size_bytes)
-        self._baseline = asyncio.ensure_future(self._driver.in_thread(read))
+        self._baseline = asyncio.ensure_future(in_thread(read))
         self.client_urls = self._listen_client_urls
         self.metrics_urls = self._listen_metrics_urls
 
@@ -372,7 +373,6 @@ class AsyncServer:
                 self._member,
                 self._switch,
                 self._baseline,
-                self._driver.in_thread,
                 path=self._member.backend.path,
                 ports=self._ports,
                 is_durable=self._member.temporary_directory is None,

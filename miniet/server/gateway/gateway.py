@@ -109,17 +109,13 @@ class Gateway:
     Args:
         calls: the calls of each method, by gRPC path; shared with the gRPC transport.
         receive_bytes_max: largest message accepted from a client.
-        in_thread: as `Driver.in_thread`.
     """
 
     def __init__(
-        self,
-        calls: Mapping[str, MethodCalls],
-        receive_bytes_max: int,
-        in_thread: Callable[[Callable[[], Any]], Awaitable[Any]],
+        self, calls: Mapping[str, MethodCalls], receive_bytes_max: int
     ) -> None:
         self._calls = calls
-        self._workers = Workers(in_thread, 1)
+        self._workers = Workers(1)
         self._body_bytes_max = _JSON_FACTOR * receive_bytes_max
 
     def routes(self) -> Routes:

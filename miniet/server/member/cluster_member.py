@@ -30,6 +30,7 @@ from miniet.server.member.leader_calls import LeaderCalls
 from miniet.server.member.peer_answers import PeerAnswers
 from miniet.server.member.ports import Network
 from miniet.server.member.takeover import database_path
+from miniet.server.rpc.workers import in_thread
 
 logger = logging.getLogger(__name__)
 
@@ -168,7 +169,7 @@ class ClusterMember(PeerAnswers):
 
     async def _send_database(self, message: Message, read_tx: ReadTx) -> None:
         try:
-            database = await self._driver.in_thread(lambda: DatabaseSource(read_tx))
+            database = await in_thread(lambda: DatabaseSource(read_tx))
         except BaseException:
             read_tx.close()
             self.report_snapshot(message.to, succeeded=False)
@@ -198,7 +199,7 @@ class ClusterMember(PeerAnswers):
     async def receive_snapshot(self, message: Message, database: Path) -> None:
         """Take a `SNAP` message whose database has arrived."""
         try:
-            await self._driver.in_thread(lambda: self._convert(database))
+            await in_thread(lambda: self._convert(database))
         except DataError as error:
             logger.error("cannot use the database of a snapshot error=%s", error)
             return

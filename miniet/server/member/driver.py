@@ -24,6 +24,7 @@ from miniet.server.errors import RemovedError
 from miniet.server.member.log_store import LogStore
 from miniet.server.member.ports import Link
 from miniet.server.rpc.recorders import Durations
+from miniet.server.rpc.workers import in_thread
 
 logger = logging.getLogger(__name__)
 
@@ -232,26 +233,6 @@ class Driver:
         """Start a turn: the engine has new work."""
         self._work.set()
 
-    async def in_thread(self, work: Callable[[], Any]) -> Any:
-        """Run long work on a thread; of the member's data it may only use a `read_tx`.
-
-        A cancelled caller still waits until the work ends, because the data that the
-        thread reads must stay open.
-        """
-        running = self._loop.run_in_executor(None, work)
-        is_cancelled = False
-        # Not in a `finally` block: in compiled code the thread of the loop would keep
-        # the error as the one it is handling, with all objects of the error's frames.
-        while not running.done():
-            try:
-                await asyncio.wait([running])
-            except asyncio.CancelledError:
-                is_cancelled = True
-        if is_cancelled:
-            running.exception()  # read it, or asyncio logs that nobody did
-            raise asyncio.CancelledError
-        return running.result()
-
     async def hash_kv(self, revision: int) -> KvHash:
         """Hash the history up to a revision, on a thread; 0: the current revision.
 
@@ -262,7 +243,7 @@ class Driver:
         job = self.engine.store.prepare_hash(revision)
         read_tx = self.engine.backend.read_tx()
         try:
-            value = await self.in_thread(lambda: job.run(read_tx))
+            value = await in_thread(lambda: job.run(read_tx))
         finally:
             read_tx.close()
         self._durations.hash_kv_s.observe(monotonic() - begun_s)

@@ -3,9 +3,9 @@
 import asyncio
 import os
 import time
-from collections.abc import Awaitable, Callable, Collection, Mapping
+from collections.abc import Collection, Mapping
 from functools import partial
-from typing import Any, Protocol
+from typing import Protocol
 
 from miniet.compiled import CompiledError
 from miniet.memory import tracing
@@ -18,6 +18,7 @@ from miniet.records import dataclass
 from miniet.server.member.tracing import TracingSwitch, read_memory
 from miniet.server.rpc.rpc_errors import CallError, Code
 from miniet.server.rpc.statistics import ServerStatistics
+from miniet.server.rpc.workers import in_thread
 from miniet.server.settings.config import FIELD_OF_FLAG, Config
 from miniet.version import MINIET_VERSION
 
@@ -43,9 +44,6 @@ _FIELDS_SHOWN = frozenset(
         "memory_trace",
     )
 )
-
-InThread = Callable[[Callable[[], Any]], Awaitable[Any]]
-"""Runs long work on a thread and returns its result."""
 
 
 class Observed(Protocol):
@@ -109,7 +107,6 @@ class MemoryReader:
         member: Observed,
         switch: TracingSwitch,
         baseline: asyncio.Future[ProcessMemory | None],
-        in_thread: InThread,
         *,
         path: os.PathLike[str],
         ports: Collection[int],
@@ -119,7 +116,6 @@ class MemoryReader:
         self._flags = flags_in_force(config, is_durable=is_durable)
         self._member = member
         self._switch = switch
-        self._in_thread = in_thread
         self._path = path
         self._ports = ports
         # One reading at a time: two forked children at once would only be slower.
@@ -140,7 +136,7 @@ class MemoryReader:
         async with self._reading:
             statistics = self._member.statistics()
             time_s = time.time()
-            process, connections, traced = await self._in_thread(
+            process, connections, traced = await in_thread(
                 partial(self._read, new_peak)
             )
             if traced is not None:
@@ -177,14 +173,14 @@ class MemoryReader:
         async with self._reading:
             work = partial(self._switch.set, on, frame_count, self._path)
             try:
-                await self._in_thread(work)
+                await in_thread(work)
             except CompiledError as error:
                 raise CallError(Code.FAILED_PRECONDITION, f"miniet: {error}") from None
             self._traced = None
 
     async def gauges(self) -> MemoryGauges:
         """Read the cheap figures; traced memory is that of the last capture."""
-        process, connections = await self._in_thread(self._look)
+        process, connections = await in_thread(self._look)
         counts = Counts.of(self._member.statistics(), connection_count=connections or 0)
         is_tracing = tracing.is_tracing()
         return MemoryGauges(

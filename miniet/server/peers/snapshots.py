@@ -9,7 +9,7 @@ from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
 from functools import partial
 from pathlib import Path
 from tempfile import mkstemp
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from miniet.directories import sync_directory
 from miniet.peer import SnapshotHead, encode_snapshot_head
@@ -18,8 +18,7 @@ from miniet.server.member.ports import SnapshotSource
 from miniet.server.peers.client import AnswerError, connect
 from miniet.server.peers.context import Context
 from miniet.server.peers.posts import ACCEPTED
-
-Result = TypeVar("Result")
+from miniet.server.rpc.workers import in_thread
 
 _PIECE_BYTES: Final = 1024 * 1024
 SILENCE_S_MAX: Final = 30.0
@@ -47,7 +46,7 @@ async def send_database(
     try:
         exchange.send_head("POST", "/raft/snapshot", headers)
         await exchange.send(head)
-        while piece := await _in_thread(partial(_next_piece, chunks)):
+        while piece := await in_thread(partial(_next_piece, chunks)):
             await exchange.send(piece)
         answer = await exchange.head
         if answer.status != ACCEPTED:
@@ -123,10 +122,10 @@ async def save_database(
     path = directory / f"{index:016x}.snap.db"
     file = _NewFile(path)
     try:
-        await _in_thread(partial(file.write, begin))
+        await in_thread(partial(file.write, begin))
         while data := await _next_data(body):
-            await _in_thread(partial(file.write, data))
-        await _in_thread(file.keep)
+            await in_thread(partial(file.write, data))
+        await in_thread(file.keep)
     finally:
         file.close()
     return path
@@ -160,13 +159,3 @@ async def _next_data(body: AsyncIterator[bytes]) -> bytes:
     """Return the next data of a body; empty at its end."""
     async with asyncio.timeout(PAUSE_S_MAX):
         return await anext(body, b"")
-
-
-async def _in_thread(work: Callable[[], Result]) -> Result:
-    """Run `work` on a thread; a cancelled caller waits for it, as it uses files."""
-    running = asyncio.get_running_loop().run_in_executor(None, work)
-    try:
-        return await asyncio.shield(running)
-    except asyncio.CancelledError:
-        await asyncio.wait([running])
-        raise

@@ -3,7 +3,7 @@
     method       rows of the method table: path, types, parser, handler, encoder
     calls        the work around every handler: check size, parse, encode, count
     local_calls  call methods from inside the member
-    workers      long work for clients on threads, little at a time
+    workers      long work on threads; for clients, little at a time
     rpc_errors   miniet's errors -> gRPC codes and etcd's exact texts
     recorders    counters and histograms that are updated with each call
     statistics   the counts of a whole member at one moment

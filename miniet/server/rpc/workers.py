@@ -1,8 +1,29 @@
-"""`Workers`: long work for clients on threads, little of it at a time."""
+"""Long work on threads: `in_thread`, and `Workers`, which limit that of clients."""
 
 import asyncio
-from collections.abc import Awaitable, Callable
-from typing import Any
+from collections.abc import Callable
+from typing import TypeVar
+
+Result = TypeVar("Result")
+
+
+async def in_thread(work: Callable[[], Result]) -> Result:
+    """Run long work on a thread; of the member's data it may only use a `read_tx`.
+
+    A cancelled caller still waits until the work ends, because the files that the
+    thread uses must stay open.
+    """
+    running = asyncio.get_running_loop().run_in_executor(None, work)
+    is_cancelled = False
+    while not running.done():
+        try:
+            await asyncio.wait([running])
+        except asyncio.CancelledError:
+            is_cancelled = True
+    if is_cancelled:
+        running.exception()  # read it, or asyncio logs that nobody did
+        raise asyncio.CancelledError
+    return running.result()
 
 
 class Workers:
@@ -12,17 +33,13 @@ class Workers:
     hashes need too, and the memory for the work of each.
 
     Args:
-        in_thread: as `Driver.in_thread`.
         count_max: how much work is done at the same time.
     """
 
-    def __init__(
-        self, in_thread: Callable[[Callable[[], Any]], Awaitable[Any]], count_max: int
-    ) -> None:
-        self._in_thread = in_thread
+    def __init__(self, count_max: int) -> None:
         self._free = asyncio.Semaphore(count_max)
 
-    async def do(self, work: Callable[[], Any]) -> Any:
+    async def do(self, work: Callable[[], Result]) -> Result:
         """Do `work` as soon as it is its turn; return its result."""
         async with self._free:
-            return await self._in_thread(work)
+            return await in_thread(work)

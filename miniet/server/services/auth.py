@@ -74,7 +74,7 @@ class AuthService(Service):
         super().__init__(driver)
         self._bcrypt_cost = bcrypt_cost
         # bcrypt needs a processor for 50 ms or more, and no login to be called.
-        self._workers = Workers(driver.in_thread, os.cpu_count() or 1)
+        self._workers = Workers(os.cpu_count() or 1)
 
     def methods(self) -> list[Method]:
         """Return the rows of this service."""

@@ -36,7 +36,7 @@ class KvService(Service):
     def __init__(self, driver: Driver, txn_ops_max: int) -> None:
         super().__init__(driver)
         self._txn_ops_max = txn_ops_max
-        self._workers = Workers(driver.in_thread, 1)
+        self._workers = Workers(1)
         self._counts_nested = self._release.counts_nested_puts
 
     def methods(self) -> list[Method]:

@@ -20,6 +20,7 @@ from miniet.server.member.driver import Driver
 from miniet.server.rpc.method import Call, Method, Stream, Unchecked, streaming, unary
 from miniet.server.rpc.recorders import Durations
 from miniet.server.rpc.rpc_errors import CallError, Code, text_of
+from miniet.server.rpc.workers import in_thread
 from miniet.server.services.service import Service
 
 _BUSY_PAUSE_S = 0.05
@@ -165,7 +166,7 @@ class MaintenanceService(Service):
         """Hash the whole backend."""
         begun_s = monotonic()
         with self._read_tx() as read_tx:
-            value = await self._driver.in_thread(lambda: hash_buckets(read_tx))
+            value = await in_thread(lambda: hash_buckets(read_tx))
         self._durations.hash_s.observe(monotonic() - begun_s)
         return rpc_pb2.HashResponse(header=self._header(), hash=value)
 
@@ -199,7 +200,7 @@ class MaintenanceService(Service):
         """Stream the backend as a bbolt file, then its SHA-256."""
         begun_s = monotonic()
         with self._read_tx() as read_tx:
-            file = await self._driver.in_thread(lambda: BoltSnapshot(read_tx))
+            file = await in_thread(lambda: BoltSnapshot(read_tx))
             remaining, version = file.size_bytes, self._engine.versions.storage
             digest = hashlib.sha256()
             for blob in file:

@@ -35,7 +35,7 @@ class Served:
         status = unary(STATUS, Unchecked.PUBLIC, self._status)
         watch = streaming(WATCH, Unchecked.PUBLIC, self._watch)
         calls = calls_by_path([status, watch], self.metrics, 1000, RELEASE)
-        self.routes = Gateway(calls, 1000, asyncio.to_thread).routes()
+        self.routes = Gateway(calls, 1000).routes()
 
     async def _status(
         self, call: Call, request: rpc_pb2.StatusRequest

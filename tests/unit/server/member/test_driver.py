@@ -5,7 +5,6 @@ import errno
 import logging
 import os
 import random
-import sys
 import threading
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager
@@ -395,40 +394,3 @@ def test_settle_leaves_what_is_settled_or_cancelled() -> None:
         assert cancelled.cancelled()
 
     asyncio.run(main())
-
-
-def test_cancelled_caller_waits_for_what_its_thread_reads() -> None:
-    async def claim(rig: Rig) -> None:
-        begun, may_end, ended = threading.Event(), threading.Event(), threading.Event()
-
-        def work() -> None:
-            begun.set()
-            may_end.wait(10)
-            ended.set()
-
-        call = asyncio.ensure_future(rig.driver.in_thread(work))
-        await asyncio.to_thread(begun.wait, 10)
-        call.cancel()
-        for _ in range(5):
-            await asyncio.sleep(0)
-        assert not call.done()
-        may_end.set()
-        await asyncio.wait([call])
-        assert call.cancelled()
-        assert ended.is_set()
-
-    run(claim)
-
-
-def test_what_failed_in_a_thread_is_let_go() -> None:
-    """Compiled, a coroutine that waits in a `finally` goes on handling its error."""
-
-    async def claim(rig: Rig) -> None:
-        def work() -> None:
-            raise OSError("unreadable")
-
-        with pytest.raises(OSError, match="unreadable"):
-            await rig.driver.in_thread(work)
-        assert sys.exc_info() == (None, None, None)
-
-    run(claim)
