@@ -125,7 +125,7 @@ class Backend:
         """
         if self._env is not None:
             raise InvariantError(f"{self._path} is already open")
-        self._fd = open_locked(self._path)
+        self._fd = open_locked(self._path, os.O_CREAT)
         try:
             remove_leftovers(self._path)
             if os.fstat(self._fd).st_size > 0:
@@ -394,6 +394,7 @@ class Backend:
 
         Raises:
             BackendBusyError: a read transaction is open; nothing was changed.
+            OSError: the file cannot be opened; nothing was changed.
         """
         self._require_usable()
         self._require_no_read_tx("the store cannot be replaced")

@@ -30,15 +30,17 @@ DAMAGE: Final = (
 """What LMDB raises for a file that is damaged, or not its own."""
 
 
-def open_locked(path: Path) -> int:
-    """Open the file and lock it for this process; create it if it is missing.
+def open_locked(path: Path, flags: int = 0) -> int:
+    """Open the file and lock it for this process.
 
+    Args:
+        flags: further flags of `os.open`.
     Returns:
         a descriptor; the lock lasts until `close_locked`.
     Raises:
         BackendLockedError: another server has the file open.
     """
-    fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+    fd = os.open(path, os.O_RDWR | os.O_CLOEXEC | flags, 0o600)
     try:
         lock(fd, path)
         # Another server may have replaced the file by a defragmented copy since.

@@ -41,7 +41,8 @@ from miniet.schema import CONSISTENT_INDEX_KEY, META_BUCKET
 from miniet.server.member.log_store import DiskLog, LogStore, MemoryLog
 from miniet.server.member.new_cluster import leave_others
 from miniet.server.member.ports import Network
-from miniet.server.member.takeover import database_path, take_over
+from miniet.server.member.received import finish_install
+from miniet.server.member.takeover import take_over
 from miniet.server.member.tokens import tokens_of
 from miniet.server.rpc.recorders import CallMetrics, Durations
 from miniet.server.rpc.statistics import NetworkStatistics, ServerStatistics
@@ -145,7 +146,7 @@ def build_member(
                 sync_directory(directory)
         if temporary is None:
             log, identity = _open_log(config, root, storage, durations, joined)
-            _use_received_database(root / "snap" / "db", storage.snapshot().index)
+            finish_install(root / "snap" / "db", storage.snapshot().index)
             take_over(root / "snap" / "db", storage, config)
         else:
             identity = joined or _new_identity(config)
@@ -199,20 +200,6 @@ def _wal_directory(config: Config, data_dir: Path) -> Path:
 
 def _is_filled(directory: Path) -> bool:
     return directory.exists() and any(directory.iterdir())
-
-
-def _use_received_database(database: Path, snapshot_index: int) -> None:
-    """End what a crash interrupted: the switch to the database of a leader's snapshot.
-
-    The log has all entries after that snapshot. Databases of other snapshots were never
-    used.
-    """
-    received = database_path(database, snapshot_index)
-    if received.exists():
-        received.rename(database)
-        sync_directory(database.parent)
-    for leftover in database.parent.glob("*.snap.db*"):
-        leftover.unlink()
 
 
 def _backend(

@@ -1,10 +1,7 @@
 """`ClusterMember`: connects the driver of a member with the other members.
 
-    driver ── messages, snapshot requests, membership ──► network
-    driver ◄── messages, databases ─────────────────────  network
-
-A database that arrives is a bbolt file. It is converted in a thread before raft hears
-of it, so that the switch to it takes no longer than reading the state from it.
+driver ── messages, snapshot requests, membership ──► network
+driver ◄── messages, databases ─────────────────────  network
 """
 
 import asyncio
@@ -17,24 +14,20 @@ from typing import Any, Final
 
 from miniet.backend import (
     Backend,
-    BackendBusyError,
     BoltSnapshot,
     ReadTx,
-    import_bolt_file,
 )
-from miniet.errors import DataError
-from miniet.raft import Message, Snapshot
+from miniet.raft import Message, MessageType, Snapshot
 from miniet.server.errors import LostEntriesError
 from miniet.server.member.driver import Driver
 from miniet.server.member.leader_calls import LeaderCalls
 from miniet.server.member.peer_answers import PeerAnswers
 from miniet.server.member.ports import Network
-from miniet.server.member.takeover import database_path
+from miniet.server.member.received import ReceivedDatabases
 from miniet.server.rpc.workers import in_thread
 
 logger = logging.getLogger(__name__)
 
-_BUSY_PAUSE_S: Final = 0.05
 _HURRY_PAUSE_S: Final = 0.05
 _HURRY_TRIES: Final = 100
 _VERSIONS_PERIOD_S: Final = 4.0
@@ -75,7 +68,7 @@ class ClusterMember(PeerAnswers):
     ) -> None:
         super().__init__(driver, leader_calls)
         self._backend = backend
-        self._is_durable = is_durable
+        self._received = ReceivedDatabases(backend, is_durable=is_durable)
         self._own_id = self._engine.config.member.member_id
         # `Membership.changes_total` when the network last heard of the members.
         self._told_changes = -1
@@ -119,24 +112,16 @@ class ClusterMember(PeerAnswers):
 
     async def install(self, snapshot: Snapshot) -> None:
         """Replace the state by the database that came with a snapshot."""
-        path = database_path(self._backend.path, snapshot.index)
-        while not self._try_replace(path):  # noqa: ASYNC110 (no event when readers end)
-            await asyncio.sleep(_BUSY_PAUSE_S)
+        await self._received.install(snapshot.index)
         self._engine.install(snapshot)
         logger.info("applied snapshot index=%d", snapshot.index)
-
-    def _try_replace(self, path: Path) -> bool:
-        try:
-            self._backend.replace(path)
-        except BackendBusyError:
-            return False
-        return True
 
     def end_turn(self) -> None:
         """Do what the applied entries and the messages of a turn ask for."""
         engine = self._engine
         if engine.membership.changes_total != self._told_changes:
             self._tell_members()
+        self._received.drop_up_to(engine.applied_index)
         requests = engine.peers.snapshot_requests
         if requests:
             engine.peers.snapshot_requests = []
@@ -184,6 +169,11 @@ class ClusterMember(PeerAnswers):
         Raises:
             RaftInvariantError: see `ports.Member`.
         """
+        # Raft would replace the log by a snapshot that has no database.
+        if message.type != MessageType.SNAP:
+            self._step(message)
+
+    def _step(self, message: Message) -> None:
         self._engine.peers.step(message)
         self._driver.wake()
 
@@ -197,20 +187,10 @@ class ClusterMember(PeerAnswers):
         self._driver.wake()
 
     async def receive_snapshot(self, message: Message, database: Path) -> None:
-        """Take a `SNAP` message whose database has arrived."""
-        try:
-            await in_thread(lambda: self._convert(database))
-        except DataError as error:
-            logger.error("cannot use the database of a snapshot error=%s", error)
-            return
-        self.step(message)
-
-    def _convert(self, database: Path) -> None:
-        try:
-            import_bolt_file(database, {}, sync=self._is_durable).unlink()
-        except DataError:
-            database.unlink(missing_ok=True)
-            raise
+        """Take a `SNAP` message whose database has arrived; see `ports.Member`."""
+        assert message.snapshot is not None
+        await self._received.add(message.snapshot.index, database)
+        self._step(message)
 
     def is_removed(self, member_id: int) -> bool:
         """Say whether a member was removed from the cluster."""

@@ -127,8 +127,11 @@ class Member(Protocol):
         """Take a `SNAP` message whose database has arrived.
 
         Args:
-            database: the complete and synced file, in the member's `snap` directory:
-                `<index, 16 hex digits>.snap.db`.
+            database: a complete bbolt file in the member's `snap` directory. The member
+                owns the file from now on.
+        Raises:
+            DataError, OSError: the database is damaged, or the disk is full. Raft has
+                not got the message.
         """
         ...
 

@@ -111,8 +111,3 @@ def members_of_log(storage: MemoryStorage, last_index: int) -> set[int]:
         else:
             members.add(change.node_id)
     return members
-
-
-def database_path(backend: Path, index: int) -> Path:
-    """Return where the database of a received snapshot is kept."""
-    return backend.with_name(f"{index:016x}.snap.db")

@@ -16,6 +16,7 @@ from typing import Final, Protocol
 
 from google.protobuf.message import DecodeError
 
+from miniet.errors import DataError
 from miniet.pb import lease_pb2, rpc_pb2
 from miniet.peer import (
     Refusal,
@@ -175,14 +176,17 @@ class PeerPages:
             return self._refuse(Refusal.NO_SNAPSHOT)
         if not self._is_acceptable(message):
             return self._refuse(Refusal.PROCESSING)
-        index = message.snapshot.index
         try:
-            path = await save_database(self._snap_dir, index, begin, request.arriving)
-        except OSError as error:
-            text = f"failed to save KV snapshot ({error or 'i/o timeout'})\n"
+            path = await save_database(self._snap_dir, begin, request.arriving)
+            self._roster.count_snapshot(message.sender, path.stat().st_size)
+            await self._member.receive_snapshot(message, path)
+        except (OSError, DataError) as error:
+            reason = str(error) or "i/o timeout"
+            logger.error(
+                "cannot save a database peer=%x error=%s", message.sender, reason
+            )
+            text = f"failed to save KV snapshot ({reason})\n"
             return self._error(HTTPStatus.INTERNAL_SERVER_ERROR, text)
-        self._roster.count_snapshot(message.sender, path.stat().st_size)
-        await self._member.receive_snapshot(message, path)
         return self._accept()
 
     def _is_acceptable(self, message: Message) -> bool:

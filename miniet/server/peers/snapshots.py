@@ -11,7 +11,6 @@ from pathlib import Path
 from tempfile import mkstemp
 from typing import Any, Final
 
-from miniet.directories import sync_directory
 from miniet.peer import SnapshotHead, encode_snapshot_head
 from miniet.raft import Message
 from miniet.server.member.ports import SnapshotSource
@@ -107,52 +106,29 @@ async def read_message(body: AsyncIterator[bytes]) -> tuple[Message, bytes]:
 
 
 async def save_database(
-    directory: Path, index: int, begin: bytes, body: AsyncIterator[bytes]
+    directory: Path, begin: bytes, body: AsyncIterator[bytes]
 ) -> Path:
-    """Write a database that arrives to a file, and return that once it is durable.
+    """Write a database that arrives to a new file, not synced; return its path.
+
+    Each arrival has its own file, because a leader may send a snapshot twice at once.
+    After a crash the backend removes the file with its own unfinished copies.
 
     Args:
-        directory: where the file is to be; it has the name that etcd gives it.
-        index: index of the snapshot.
         begin: the first bytes of the database; `body` has the rest.
     Raises:
         OSError: the disk is full, or the member pauses for more than 5 s; nothing is
             left of the file. The same if the caller is cancelled.
     """
-    path = directory / f"{index:016x}.snap.db"
-    file = _NewFile(path)
+    descriptor, name = mkstemp(prefix="db.tmp.", dir=directory)
     try:
-        await in_thread(partial(file.write, begin))
-        while data := await _next_data(body):
-            await in_thread(partial(file.write, data))
-        await in_thread(file.keep)
-    finally:
-        file.close()
-    return path
-
-
-class _NewFile:
-    """A file that gets its name only when it is complete and durable."""
-
-    def __init__(self, path: Path) -> None:
-        self._path = path
-        descriptor, name = mkstemp(prefix="tmp", dir=path.parent)
-        self._temporary = Path(name)
-        self._file = open(descriptor, "wb")  # noqa: SIM115 (`close` closes it)
-
-    def write(self, data: bytes) -> None:
-        self._file.write(data)
-
-    def keep(self) -> None:
-        self._file.flush()
-        os.fsync(self._file.fileno())
-        self._temporary.replace(self._path)
-        sync_directory(self._path.parent)
-
-    def close(self) -> None:
-        """Close the file, and remove it if it was not kept."""
-        self._file.close()
-        self._temporary.unlink(missing_ok=True)
+        with os.fdopen(descriptor, "wb") as file:
+            await in_thread(partial(file.write, begin))
+            while data := await _next_data(body):
+                await in_thread(partial(file.write, data))
+    except BaseException:
+        os.unlink(name)
+        raise
+    return Path(name)
 
 
 async def _next_data(body: AsyncIterator[bytes]) -> bytes:

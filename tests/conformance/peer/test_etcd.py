@@ -83,7 +83,6 @@ def test_a_member_takes_a_database_of_an_etcd_and_hears_of_its_removal(
             await wait_until(lambda: bool(member.snapshots))
             message, database = member.snapshots[0]
             assert message.snapshot is not None
-            assert database.name == f"{message.snapshot.index:016x}.snap.db"
             assert database.read_bytes()[16:20] == MAGIC.to_bytes(4, "little")
             await asyncio.to_thread(etcd.post, "/v3/kv/put", put(b"later"))
             await member.wait_applied(b"later")

@@ -412,6 +412,15 @@ def test_second_process_is_refused_also_after_defragment(
         backend.defragment()
 
 
+def test_data_is_not_replaced_by_a_file_that_is_missing(
+    backend: Backend, path: Path
+) -> None:
+    backend.batch_tx.put(KEY_BUCKET, b"k", b"v")
+    with pytest.raises(FileNotFoundError):
+        backend.replace(path.with_name("missing"))
+    assert contents(backend.batch_tx) == {b"k": b"v"}
+
+
 def test_file_replaced_while_it_is_being_locked_is_refused(
     backend: Backend, path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

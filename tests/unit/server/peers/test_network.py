@@ -103,9 +103,7 @@ def test_a_member_is_active_while_it_is_connected(tmp_path: Path) -> None:
     asyncio.run(main())
 
 
-def test_a_database_arrives_whole_under_the_name_that_etcd_gives_it(
-    tmp_path: Path,
-) -> None:
+def test_a_database_arrives_whole(tmp_path: Path) -> None:
     async def main() -> None:
         async with pair(tmp_path) as (one, two):
             source = Database([bytes((number,)) * 70_000 for number in range(50)])
@@ -115,7 +113,7 @@ def test_a_database_arrives_whole_under_the_name_that_etcd_gives_it(
             assert source.closed_count == 1
             ((message, path),) = two.snapshots
             assert message.snapshot == database().snapshot
-            assert path == tmp_path / "two/0000000000000009.snap.db"
+            assert path.parent == tmp_path / "two"
             assert path.read_bytes() == b"".join(source.chunks())
 
     asyncio.run(main())

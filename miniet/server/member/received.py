@@ -1,0 +1,90 @@
+"""`ReceivedDatabases`: databases from a leader, until they are used or not needed.
+
+    db.tmp.*  ── add ──►  <index>.snap.db  ── install ──►  db
+    bbolt                 LMDB             ── drop_up_to ──►  removed
+
+A database is converted in a thread before raft hears of it, so that the switch to it
+takes no longer than reading the state from it.
+
+Invariant: `<index>.snap.db` is complete and converted. Raft may have accepted its
+snapshot, so the file stays until that index is applied; only another complete database
+of the same index may take its place.
+"""
+
+import asyncio
+from functools import partial
+from pathlib import Path
+from typing import Final
+
+from miniet.backend import Backend, BackendBusyError, import_bolt_file
+from miniet.directories import sync_directory
+from miniet.server.rpc.workers import in_thread
+
+_BUSY_PAUSE_S: Final = 0.05
+
+
+class ReceivedDatabases:
+    """The files beside a backend that may replace it, by the index of their snapshot.
+
+    Args:
+        is_durable: whether the files must survive a power failure.
+    """
+
+    def __init__(self, backend: Backend, *, is_durable: bool) -> None:
+        self._backend = backend
+        self._is_durable = is_durable
+        self._indexes: set[int] = set()
+
+    async def add(self, index: int, bolt_file: Path) -> None:
+        """Convert a bbolt file and keep the result; `bolt_file` is gone in any case.
+
+        Raises:
+            DataError, OSError: the file is damaged, or the disk is full.
+        """
+        sync = self._is_durable
+        try:
+            await in_thread(lambda: import_bolt_file(bolt_file, {}, sync=sync).unlink())
+            self._keep(index, bolt_file)
+        finally:
+            bolt_file.unlink(missing_ok=True)  # noqa: ASYNC240 (only after a failure)
+        if sync:
+            await in_thread(partial(sync_directory, bolt_file.parent))
+
+    def _keep(self, index: int, converted: Path) -> None:
+        # Not in the thread: the file must not change while `install` switches to it.
+        converted.replace(_path(self._backend.path, index))
+        self._indexes.add(index)
+
+    async def install(self, index: int) -> None:
+        """Make a database the backend's file, as soon as no thread reads that."""
+        while True:
+            try:
+                self._backend.replace(_path(self._backend.path, index))
+            except BackendBusyError:
+                await asyncio.sleep(_BUSY_PAUSE_S)
+            else:
+                return
+
+    def drop_up_to(self, applied_index: int) -> None:
+        """Remove the databases that came twice or too late: raft will not use them."""
+        while self._indexes and (index := min(self._indexes)) <= applied_index:
+            self._indexes.remove(index)
+            _path(self._backend.path, index).unlink(missing_ok=True)
+
+
+def finish_install(backend: Path, snapshot_index: int) -> None:
+    """At a start, switch to the database of the log's snapshot if a crash left it.
+
+    The log has all entries after that snapshot. Databases of other snapshots were never
+    used, and are removed.
+    """
+    received = _path(backend, snapshot_index)
+    if received.exists():
+        received.rename(backend)
+        sync_directory(backend.parent)
+    for leftover in backend.parent.glob("*.snap.db*"):
+        leftover.unlink()
+
+
+def _path(backend: Path, index: int) -> Path:
+    return backend.with_name(f"{index:016x}.snap.db")

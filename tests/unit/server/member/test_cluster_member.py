@@ -1,0 +1,142 @@
+"""A follower whose peer port gets databases: twice, too late, damaged, or none."""
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from pathlib import Path
+
+import pytest
+
+from miniet import AsyncServer, Config, Server
+from miniet.cluster.ports import free_ports
+from miniet.engine import Engine
+from miniet.peer import Identity, encode_message, encode_snapshot_head
+from miniet.raft import ConfState, Message, MessageType, Snapshot
+from miniet.server.peers.client import request
+from tests.support.api_client import ApiClient
+from tests.support.raft_member import wait_until
+from tests.support.stores import pairs
+
+INDEX, TERM = 100, 5
+
+
+@pytest.fixture(scope="module")
+def database() -> bytes:
+    """A bbolt file with one key."""
+    with Server() as server, ApiClient(server.endpoint) as client:
+        client.put(b"key", b"value")
+        *parts, _checksum = client.snapshot()
+    return b"".join(part.blob for part in parts)
+
+
+class Follower:
+    """One member of two; the test speaks for the other one, the leader."""
+
+    def __init__(self, directory: Path) -> None:
+        self._url, other_url = (f"http://127.0.0.1:{port}" for port in free_ports(2))
+        config = Config(
+            name="follower",
+            listen_client_urls=("http://127.0.0.1:0",),
+            listen_peer_urls=(self._url,),
+            initial_advertise_peer_urls=(self._url,),
+            initial_cluster=f"follower={self._url},leader={other_url}",
+        )
+        self.server = AsyncServer(directory, config=config)
+        self._snap_dir = directory / "member" / "snap"
+        self._own_id = config.member_id
+        (leader_id,) = config.founders.keys() - {self._own_id}
+        self._leader = Identity(leader_id, config.cluster_id, "3.6.14", (other_url,))
+
+    @property
+    def engine(self) -> Engine:
+        return self.server._member.engine
+
+    @property
+    def databases(self) -> list[str]:
+        """Names of its databases, besides the backend's own files."""
+        names = {path.name for path in self._snap_dir.glob("*db*")}
+        return sorted(names - {"db", "db-lock"})
+
+    async def post(self, database: bytes | None) -> int:
+        """Post the leader's SNAP message; return the HTTP status."""
+        ids = self._own_id, self._leader.member_id
+        snapshot = Snapshot(INDEX, TERM, ConfState(voters=tuple(sorted(ids))))
+        message = Message(MessageType.SNAP, *ids, TERM, snapshot=snapshot)
+        if database is None:
+            path, body = "/raft", encode_message(message)
+        else:
+            path, body = "/raft/snapshot", encode_snapshot_head(message) + database
+        headers = self._leader.request_headers()
+        head, _ = await request(self._url, None, "POST", path, headers, body)
+        return head.status
+
+    async def wait_installed(self) -> None:
+        await wait_until(lambda: self.engine.applied_index == INDEX)
+        assert pairs(self.engine.store) == {b"key": b"value"}
+
+
+def run(claim: Callable[[Follower], Awaitable[None]], directory: Path) -> None:
+    """Run a claim on a member that waits for its first leader."""
+
+    async def main() -> None:
+        follower = Follower(directory)
+        server = follower.server
+        starting = asyncio.create_task(server.start())
+        try:
+            await wait_until(
+                lambda: hasattr(server, "_driver") and server._driver.link is not None
+            )
+            await claim(follower)
+        finally:
+            starting.cancel()
+            await asyncio.wait([starting])
+
+    asyncio.run(main())
+
+
+def test_a_database_that_comes_several_times_at_once_is_installed(
+    tmp_path: Path, database: bytes
+) -> None:
+    async def claim(follower: Follower) -> None:
+        statuses = await asyncio.gather(*(follower.post(database) for _ in range(4)))
+        assert statuses == [204] * 4
+        await follower.wait_installed()
+
+    run(claim, tmp_path)
+
+
+def test_a_damaged_database_is_refused_and_spares_the_one_that_waits(
+    tmp_path: Path, database: bytes
+) -> None:
+    async def claim(follower: Follower) -> None:
+        reader = follower.engine.backend.read_tx()  # the switch waits for its end
+        assert await follower.post(database) == 204
+        status = await follower.post(bytes(len(database)))
+        reader.close()
+        await follower.wait_installed()
+        assert (status, follower.databases) == (500, [])
+
+    run(claim, tmp_path)
+
+
+def test_a_database_that_raft_does_not_need_is_removed(
+    tmp_path: Path, database: bytes
+) -> None:
+    async def claim(follower: Follower) -> None:
+        await follower.post(database)
+        await follower.wait_installed()
+        assert await follower.post(database) == 204
+        await wait_until(lambda: not follower.databases)
+
+    run(claim, tmp_path)
+
+
+def test_a_snapshot_without_a_database_is_ignored(
+    tmp_path: Path, database: bytes
+) -> None:
+    async def claim(follower: Follower) -> None:
+        await follower.post(None)
+        assert follower.engine.statistics().raft.committed < INDEX
+        await follower.post(database)
+        await follower.wait_installed()
+
+    run(claim, tmp_path)
