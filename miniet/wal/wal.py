@@ -225,6 +225,9 @@ class Wal:
             # power failure would remove them, with all records written from now on.
             wal._sync_directory(path)
             wal._sync_directory(path.parent)
+            # Its last records may be in the page cache only. Raft takes them for
+            # durable, and acknowledges entries and votes without another write.
+            wal._sync_tail()
         except BaseException:
             wal._release_files()
             raise

@@ -91,6 +91,26 @@ def test_a_log_that_was_begun_by_a_process_that_was_killed(
         put_and_lose_power(disk, wal, 1)
 
 
+@pytest.mark.parametrize("seed", range(4))
+def test_records_that_a_process_wrote_and_was_killed_before_their_sync(
+    tmp_path: Path, seed: int
+) -> None:
+    """A member acknowledges what it has read at its start, without another write."""
+    disk = machine(tmp_path, seed)
+    state, entries = HardState(1, 1, 0), [Entry(index=1, term=1, data=b"new")]
+    with disk.intercepted():
+        wal = Wal.create(disk.wal, b"", segment_bytes=SEGMENT_BYTES)
+        wal.append(state, entries)
+        wal.flush(sync=False)
+        for power_lost in (False, True):
+            disk.turn_off()
+            wal._release_files()
+            disk.turn_on(power_lost=power_lost)
+            wal, contents = opened(disk)
+            assert (contents.hard_state, contents.entries) == (state, entries)
+        wal.close()
+
+
 def test_a_start_makes_sure_of_the_names_that_an_earlier_one_left(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
