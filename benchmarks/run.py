@@ -30,6 +30,7 @@ from miniet.compiled import is_compiled
 
 WORKLOADS = {
     "pipeline": 5,
+    "instructions": 1,
     "puts": 7,
     "cluster_puts": 5,
     "users": 5,

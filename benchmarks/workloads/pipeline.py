@@ -39,28 +39,28 @@ class Answers:
         self.count += 1
 
 
-def measure(target: str, directory: Path) -> dict[str, float]:
+def measure(target: str, directory: Path, puts: int = PUTS) -> dict[str, float]:
     """Return the figures of one round."""
     bodies = [
         rpc_pb2.PutRequest(
             key=b"key-%012d" % number, value=random.randbytes(VALUE_BYTES)
         ).SerializeToString()
-        for number in range(PUTS)
+        for number in range(puts)
     ]
     answers = Answers()
     with _member(directory) as member, ThreadPoolExecutor(1) as executor:
         while not member.engine.is_serving:
             _turn(member, executor)
         started_s, cpu_s = time.perf_counter(), time.process_time()
-        for first in range(0, PUTS, BATCH):
+        for first in range(0, puts, BATCH):
             for body in bodies[first : first + BATCH]:
                 member.engine.propose(RequestKind.PUT, body, answers.take)
             _turn(member, executor)
-        while answers.count < PUTS:
+        while answers.count < puts:
             _turn(member, executor)
         took_s = time.perf_counter() - started_s
         cpu_s = time.process_time() - cpu_s
-    return {"puts_per_s": PUTS / took_s, "cpu_us_per_put": cpu_s / PUTS * 1e6}
+    return {"puts_per_s": puts / took_s, "cpu_us_per_put": cpu_s / puts * 1e6}
 
 
 @contextmanager
