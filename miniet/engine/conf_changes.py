@@ -13,9 +13,12 @@ from miniet.engine.errors import (
 )
 from miniet.engine.membership import Member, Membership
 from miniet.errors import RequestError
-from miniet.raft import ConfChange, ConfChangeType
+from miniet.raft import ConfChange, ConfChangeType, EntryType
 
 _ADDITIONS: Final = (ConfChangeType.ADD_NODE, ConfChangeType.ADD_LEARNER_NODE)
+
+CONF_CHANGE: Final = EntryType.CONF_CHANGE
+"""Compared with every applied entry; a global is found faster than an enum's member."""
 
 
 def addition_of_member(change_id: int, member: Member) -> ConfChange:

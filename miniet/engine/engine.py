@@ -19,6 +19,7 @@ from miniet.auth import Identity, Tokens
 from miniet.clock import Clock
 from miniet.engine.compactor import Compactor
 from miniet.engine.conf_changes import (
+    CONF_CHANGE,
     conf_change_error,
     refused_change,
     replayed_change,
@@ -43,7 +44,6 @@ from miniet.errors import InvariantError, RequestError
 from miniet.raft import (
     ConfChange,
     Entry,
-    EntryType,
     MemoryStorage,
     Message,
     MessageType,
@@ -330,7 +330,7 @@ class Engine:
 
     def _apply_entry(self, entry: Entry) -> None:
         is_new = entry.index > self._replayed_index
-        if entry.type == EntryType.CONF_CHANGE:
+        if entry.type == CONF_CHANGE:
             self._apply_conf_change(decode_conf_change(entry.data), is_new)
         elif not entry.data:
             self._begin_term(entry.term)

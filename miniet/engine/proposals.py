@@ -118,7 +118,7 @@ class Proposals:
                 raise StoppedError
             request_id = self._ids.next()
             parts = encode(kind, request_id, body, identity)
-            size = sum(map(len, parts))
+            size = len(parts[0]) + len(parts[1]) + len(parts[2])
             if size > self._request_bytes_max and not is_own:
                 raise RequestTooLargeError(size, self._request_bytes_max)
         except RequestError as error:

@@ -61,7 +61,7 @@ def encode(
 ) -> tuple[bytes, ...]:
     """Encode the data of a log entry from an encoded request.
 
-    Returns the data in parts, so that raft makes the only copy when it joins them.
+    Returns the data in three parts, so that raft makes the only copy when joining them.
 
     `identity` is the user who made the request; None while authentication is off.
     `body` is the encoded request message of etcd's API for `kind`. As in etcd, the

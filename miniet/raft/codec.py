@@ -48,7 +48,7 @@ def encode_entry_head(entry: Entry) -> bytes:
     """Encode an entry up to its data, which comes last. Cost: about 0.5 us."""
     size = len(entry.data)
     head = _type_and_term(entry.type, entry.term) + varint(entry.index)
-    return b"%b\x22%b" % (head, varint(size)) if size else head
+    return head + b"\x22" + varint(size) if size else head
 
 
 def entry_size(entry: Entry) -> int:

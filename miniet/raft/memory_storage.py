@@ -129,7 +129,7 @@ class MemoryStorage:
     def compact(self, index: int) -> None:
         """Drop all entries up to and including `index`, which becomes the dummy's.
 
-        The other entries move to a new list, so that the old list is freed completely.
+        The other entries move to the front; a list that is half empty then shrinks.
         A snapshot for `index` or later should exist. Cost: O(entries kept + dropped).
 
         Raises:
@@ -146,10 +146,9 @@ class MemoryStorage:
         position = index - offset
         dropped = self._entries[: position + 1]
         self._payload_bytes -= payload_bytes(dropped)
-        self._entries = [
-            Entry(dropped[-1].term, index),
-            *self._entries[position + 1 :],
-        ]
+        # In place: a new list would touch all 5,000 kept entries, and from etcd 3.6 on
+        # this happens after every 100 entries.
+        self._entries[: position + 1] = [Entry(dropped[-1].term, index)]
 
     def create_snapshot(
         self,

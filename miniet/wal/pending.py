@@ -49,7 +49,8 @@ class PendingRecords:
             if len(data) < _LARGE_BYTES:  # a copy costs less than more parts
                 encoded = encode_entry(entry)
                 crc = crc32c(encoded, crc)
-                parts.append(frame(kind, crc, encoded))
+                before, after = frame_around(kind, crc, len(encoded))
+                parts.append(before + encoded + after)
                 continue
             head = encode_entry_head(entry)
             crc = crc32c(data, crc32c(head, crc))

@@ -75,7 +75,7 @@ def frame_around(
         crc_bytes = rare_varint(crc)
     head = _HEADS[kind] + crc_bytes
     if data_size is not None:
-        head = b"%b\x1a%b" % (head, varint(data_size))
+        head += b"\x1a" + varint(data_size)
     size = len(head) + (data_size or 0)
     padding = -size & 7
     length = (size | _TOP_BYTES[padding]).to_bytes(LENGTH_BYTES, "little")

@@ -33,6 +33,7 @@ class MethodCalls:
         "_parse",
         "_release",
         "_request_kind",
+        "is_unary",
         "method",
     )
 
@@ -47,7 +48,8 @@ class MethodCalls:
         self.method = method
         self._call_metrics = call_metrics
         self._counters = CallCounters(service, name, method.kind.value)
-        self._request_kind = "unary" if method.kind is Kind.UNARY else "stream"
+        self.is_unary = method.kind is Kind.UNARY
+        self._request_kind = "unary" if self.is_unary else "stream"
         self._parse: Callable[[bytes], Any] = method.parse
         self._encode: Callable[[Any], Any] = method.encode
         self._bytes_max = bytes_max

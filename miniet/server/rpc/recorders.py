@@ -64,6 +64,8 @@ def doubling(start: float, count: int) -> tuple[float, ...]:
     return tuple(start * 2**power for power in range(count))
 
 
+_OK: Final = Code.OK  # read by every call, and found faster than an enum's member
+
 FILE_BOUNDS_S: Final = doubling(0.001, 14)
 REQUEST_BOUNDS_S: Final = doubling(0.0001, 20)
 CALL_BOUNDS_S: Final[tuple[float, ...]] = (
@@ -251,7 +253,7 @@ class CallCounters:
     def end(self, code: Code, duration_s: float) -> None:
         """Count the end of one call."""
         self.handled[code] += 1
-        self.handling_s[code is Code.OK].observe(duration_s)
+        self.handling_s[code is _OK].observe(duration_s)
 
     def __repr__(self) -> str:
         return (

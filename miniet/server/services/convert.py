@@ -70,15 +70,19 @@ class Headers:
 
     def __init__(self, cluster_id: int, member_id: int) -> None:
         self._identity = _number(b"\x08", cluster_id) + _number(b"\x10", member_id)
-        self._last = (-1, -1)
-        self._encoded = b""
+        # The last header, its numbers, and its term as a field.
+        self._revision = self._term = -1
+        self._encoded = self._term_field = b""
 
     def encode(self, revision: int, term: int) -> bytes:
         """Return field 1 of a response; `revision` 0 is left out."""
-        if self._last != (revision, term):
-            self._last = (revision, term)
-            numbers = _number(b"\x18", revision) + _number(b"\x20", term)
-            self._encoded = _embedded(_FIELD_1, self._identity + numbers)
+        if term != self._term:
+            self._term, self._term_field = term, _number(b"\x20", term)
+        elif revision == self._revision:
+            return self._encoded
+        self._revision = revision
+        fields = self._identity + _number(b"\x18", revision) + self._term_field
+        self._encoded = _FIELD_1 + varint(len(fields)) + fields
         return self._encoded
 
 

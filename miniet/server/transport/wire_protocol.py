@@ -7,7 +7,6 @@ from typing import Final, cast
 
 from miniet.records import dataclass
 from miniet.server.rpc.calls import MethodCalls
-from miniet.server.rpc.method import Kind
 from miniet.server.rpc.recorders import CallMetrics
 from miniet.server.rpc.rpc_errors import Code
 from miniet.server.transport.clients import Clients, peer_of
@@ -144,7 +143,7 @@ class ClientProtocol(asyncio.Protocol):
             text = self._context.unknown(event.call.path)
             self.connection.end(event.stream_id, Code.UNIMPLEMENTED, text)
             return
-        kind = UnaryCall if calls.method.kind is Kind.UNARY else StreamCall
+        kind = UnaryCall if calls.is_unary else StreamCall
         self._calls[event.stream_id] = kind(self, calls, event)
 
     def forget(self, stream_id: int) -> None:

@@ -156,8 +156,8 @@ MUTATIONS = (
     _storage(
         name="raft/compact-term",
         breaks="the term of the last compacted entry is forgotten",
-        old="            Entry(dropped[-1].term, index),\n",
-        new="            Entry(0, index),\n",
+        old="[Entry(dropped[-1].term, index)]",
+        new="[Entry(0, index)]",
     ),
     _storage(
         name="raft/compact-one-more",
