@@ -97,7 +97,7 @@ class Peers:
             LearnerNotReadyError: it has not, or is unknown.
         """
         progress = self._raft.status().progress
-        if not progress:
+        if self._own_id not in progress:  # a follower, or a leader that was removed
             raise NotLeaderError
         if member_id not in progress:
             raise LearnerNotReadyError(member_id)

@@ -5,6 +5,8 @@ from collections.abc import Callable
 from dataclasses import replace
 from typing import Any
 
+import pytest
+
 from miniet.engine.conf_changes import (
     addition_of_member,
     promotion_of_member,
@@ -12,6 +14,7 @@ from miniet.engine.conf_changes import (
 )
 from miniet.engine.errors import (
     LeaderChangedError,
+    NotLeaderError,
     PeerUrlExistsError,
     TooManyLearnersError,
 )
@@ -178,6 +181,17 @@ def test_a_learner_catches_up_votes_and_leaves() -> None:
     cluster.run_until(lambda: 4 in rig.engine.membership.removed)
     cluster.stop(4)
     assert len(cluster.settle()["members"]) == 3
+
+
+def test_a_leader_that_has_removed_itself_promotes_nobody() -> None:
+    cluster = EngineCluster().serve()
+    leader_id = cluster.leader_id
+    engine = cluster.rigs[leader_id].engine
+    learner = Member(4, ("http://m4:2380",), is_learner=True)
+    change(cluster, lambda i: addition_of_member(i, learner))
+    change(cluster, lambda i: removal_of_member(i, leader_id))
+    with pytest.raises(NotLeaderError):
+        engine.peers.check_learner(4)
 
 
 def test_a_learner_serves_soon_if_the_snapshot_has_its_publication() -> None:
