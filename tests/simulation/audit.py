@@ -60,6 +60,7 @@ async def at_end(run: "Run") -> None:
         is_compacted_by_itself=run.plan.is_compacted_by_itself,
         findings=run.findings,
         old_leader_s=run.old_leader_s,
+        watchers=run.watchers,
     )
     if verdict.is_linearizable:
         judge_watchers(

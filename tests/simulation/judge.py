@@ -81,12 +81,14 @@ def judge_history(
     is_compacted_by_itself: bool,
     findings: Findings,
     old_leader_s: float = 0.0,
+    watchers: Sequence[WatchClient] = (),
 ) -> Verdict[State]:
     """Find an order that explains every answer.
 
     Args:
         old_leader_s: see `with_expiries`. If there is such a time, what is said of a
             renewed lease may be old, too.
+        watchers: the order must also explain every change that they heard.
     """
     operations = with_expiries(history, old_leader_s)
     if old_leader_s:
@@ -94,7 +96,11 @@ def judge_history(
     last_s = max((o.begun_s for o in history), default=0.0) + 1e6
     reached = Reached(max(told, default=1))
     operations.append(Operation("listener", reached, last_s, last_s + 1, True))
-    etcd = Etcd(told, revision_max, is_compacted_by_itself=is_compacted_by_itself)
+    sessions = (session for watcher in watchers for session in watcher.sessions)
+    heard = (change for session in sessions for change in session.changes)
+    etcd = Etcd(
+        told, revision_max, is_compacted_by_itself=is_compacted_by_itself, heard=heard
+    )
     verdict = check(operations, etcd.specification(), _STEPS_MAX)
     findings.operations += len(history)
     if not verdict.is_decided:

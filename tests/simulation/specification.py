@@ -1,6 +1,6 @@
 """The tiny etcd of `tests.support.model` as a specification for linearizability."""
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from typing import Any, TypeAlias
 
@@ -77,11 +77,22 @@ class Etcd:
             answer had an effect, so that there is little to be searched.
         revision_max: the last one that there can be.
         is_compacted_by_itself: whether nobody has to ask for a compaction.
+        heard: single changes that any watcher got. They decide where a compaction has
+            left a gap in `told`.
     """
 
     def __init__(
-        self, told: Told, revision_max: float, *, is_compacted_by_itself: bool = False
+        self,
+        told: Told,
+        revision_max: float,
+        *,
+        is_compacted_by_itself: bool = False,
+        heard: Iterable[Change] = (),
     ) -> None:
+        self._heard: dict[int, list[Change]] = {}
+        for change in heard:
+            if change.revision not in told:
+                self._heard.setdefault(change.revision, []).append(change)
         self._told = told
         self._revision_max = revision_max
         self._is_compacted_by_itself = is_compacted_by_itself
@@ -162,6 +173,8 @@ class Etcd:
                 return None
             changes = told_form(state.changes_of(state.revision))
             if changes != self._told.get(state.revision, changes):
+                return None
+            if any(each not in changes for each in self._heard.get(state.revision, ())):
                 return None
             state.history_mark = hash((state.history_mark, tuple(changes)))
         elif not operation.is_answered and state.key == before.key:
