@@ -15,7 +15,7 @@ FOUND_BY = {
     "leader reads without asking a quorum": 56,
     "follower reads before it has applied": 29,
     "new leader ends leases early": 32,
-    "snapshot is applied before it is in the log": 7,
+    "snapshot is applied before it is in the log": 50,
 }
 """A seed that is known to find it, tried first; a changed plan may change that."""
 
