@@ -38,8 +38,11 @@ async def at_end(run: "Run") -> None:
     await auditor.ask(Read(EVERY_KEY), _PATIENCE_S)
     # Nothing else goes on, so the time until the leases end may pass at once.
     run.loop.stall(max(run.client_type.ttls_s))
-    await wait_until(run.is_settled, _SETTLE_S)
-    await asyncio.sleep(_WATCH_S)
+    for _ in range(2):  # a grant that the network has delayed may arrive only now
+        await wait_until(run.is_settled, _SETTLE_S)
+        await asyncio.sleep(_WATCH_S)
+        if run.is_settled():
+            break
     granted = [o.call.lease_id for o in run.history if isinstance(o.call, Grant)]
     for lease_id in granted:
         left = await auditor.ask(TimeToLive(lease_id), _PATIENCE_S)
