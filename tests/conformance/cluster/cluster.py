@@ -213,9 +213,12 @@ class _Asked:
         try:
             answer = self._client.call("HashKV", revision=self._revision)
         except CallRefused as error:
-            if error.refusal.code == "OUT_OF_RANGE":  # compacted, or still to come
+            if error.refusal.code != "OUT_OF_RANGE":  # compacted, or still to come
+                raise
+            # 3.4 hashes the revision of its last compaction only as "the newest".
+            answer = self._client.call("HashKV", revision=0)
+            if answer.header.revision != self._revision:
                 return None
-            raise
         return answer.hash, answer.compact_revision
 
     def pairs(self) -> Any:
