@@ -162,8 +162,8 @@ MUTATIONS = (
     _storage(
         name="raft/compact-one-more",
         breaks="log compaction takes an entry that must stay",
-        old="            *self._entries[position + 1 :],\n",
-        new="            *self._entries[position + 2 :],\n",
+        old="self._entries[: position + 1] = ",
+        new="self._entries[: position + 2] = ",
     ),
     _storage(
         name="raft/count-payload",

@@ -21,6 +21,13 @@ _reader = partial(
 
 MUTATIONS = (
     _wal(
+        name="wal/killed-write-unsynced",
+        breaks="records that a killed process did not sync are taken for durable",
+        old="another write.\n            wal._sync_tail()\n",
+        new="another write.\n",
+        tests=("tests/simulation/test_names.py",),
+    ),
+    _wal(
         name="wal/killed-segment-unsynced",
         breaks="the name that a killed process gave a segment is left to the next cut",
         old="            wal._sync_directory(path)\n"
