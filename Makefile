@@ -78,7 +78,7 @@ protos: $(INSTALLED)
 	$(BIN)/python protos/generate.py
 
 oracle: $(INSTALLED)
-	@tests/conformance/api/install_etcd $(BIN)/python
+	@tests/conformance/api/install_etcd
 	@$(BIN)/python -m tests.conformance.api.lockstep --seconds 600 $(ARGS)
 
 mutants: $(INSTALLED)
@@ -94,18 +94,18 @@ hostile: $(INSTALLED)
 	@$(BIN)/python -m tests.conformance.hostile $(ARGS)
 
 advice: $(INSTALLED)
-	@tests/conformance/api/install_etcd $(BIN)/python
+	@tests/conformance/api/install_etcd
 	@$(BIN)/python -m pytest -m 'slow or not slow' tests/advice $(ARGS)
 
 cluster: $(INSTALLED)
-	@tests/conformance/api/install_etcd $(BIN)/python
+	@tests/conformance/api/install_etcd
 	@$(BIN)/python -m tests.conformance.cluster $(ARGS)
 
 crash: $(INSTALLED)
 	@$(BIN)/python -m pytest -m slow tests/conformance/crash $(ARGS)
 
 clients: $(INSTALLED)
-	@tests/conformance/api/install_etcd $(BIN)/python
+	@tests/conformance/api/install_etcd
 	@$(BIN)/python -m tests.clients $(ARGS)
 
 $(INSTALLED): pyproject.toml

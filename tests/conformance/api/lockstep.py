@@ -273,7 +273,7 @@ def main() -> int:
     paths = arguments.etcd
     releases = [release_of(path) for path in paths] if paths else releases_found()
     if not paths and len(releases) < 2:
-        _say("an etcd is missing; tests/conformance/api/install_etcd brings both")
+        _say("an etcd is missing; tests/conformance/api/install_etcd brings it")
     if not releases:
         return 2
     for release in releases:
