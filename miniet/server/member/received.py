@@ -12,12 +12,14 @@ of the same index may take its place.
 """
 
 import asyncio
+from contextlib import closing
 from functools import partial
 from pathlib import Path
 from typing import Final
 
-from miniet.backend import Backend, BackendBusyError, import_bolt_file
+from miniet.backend import Backend, BackendBusyError, import_bolt_file, open_tree_file
 from miniet.directories import sync_directory
+from miniet.schema import CONSISTENT_INDEX_KEY, META_BUCKET
 from miniet.server.rpc.workers import in_thread
 
 _BUSY_PAUSE_S: Final = 0.05
@@ -43,7 +45,7 @@ class ReceivedDatabases:
         """
         sync = self._is_durable
         try:
-            await in_thread(lambda: import_bolt_file(bolt_file, {}, sync=sync).unlink())
+            await in_thread(partial(_convert, bolt_file, index, sync=sync))
             self._keep(index, bolt_file)
         finally:
             bolt_file.unlink(missing_ok=True)  # noqa: ASYNC240 (only after a failure)
@@ -70,6 +72,20 @@ class ReceivedDatabases:
         while self._indexes and (index := min(self._indexes)) <= applied_index:
             self._indexes.remove(index)
             _path(self._backend.path, index).unlink(missing_ok=True)
+
+
+def _convert(path: Path, index: int, *, sync: bool) -> None:
+    """Make a bbolt file the file of a backend that has applied `index`, or more."""
+    import_bolt_file(path, {}, sync=sync).unlink()
+    with closing(open_tree_file(path)) as file:
+        stored = dict(file.pairs(META_BUCKET)).get(CONSISTENT_INDEX_KEY, b"")
+    # etcd 3.4 does not count membership changes in its index, and a start refuses a
+    # backend that is older than the raft snapshot.
+    if int.from_bytes(stored, "big") < index:
+        with closing(Backend(path, quota_bytes=0, durable=sync)) as backend:
+            backend.open()
+            encoded = index.to_bytes(8, "big")
+            backend.batch_tx.put(META_BUCKET, CONSISTENT_INDEX_KEY, encoded)
 
 
 def finish_install(backend: Path, snapshot_index: int) -> None:

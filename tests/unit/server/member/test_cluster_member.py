@@ -21,8 +21,13 @@ INDEX, TERM = 100, 5
 
 @pytest.fixture(scope="module")
 def database() -> bytes:
-    """A bbolt file with one key."""
-    with Server() as server, ApiClient(server.endpoint) as client:
+    """A bbolt file with one key, of a cluster of two."""
+    config = Config(
+        listen_client_urls=("http://127.0.0.1:0",),
+        listen_peer_urls=(f"http://127.0.0.1:{free_ports(1)[0]}",),
+    )
+    with Server(config=config) as server, ApiClient(server.endpoint) as client:
+        client.call("MemberAdd", peerURLs=["http://127.0.0.1:1"], isLearner=True)
         client.put(b"key", b"value")
         *parts, _checksum = client.snapshot()
     return b"".join(part.blob for part in parts)
@@ -37,8 +42,8 @@ class Follower:
             name="follower",
             listen_client_urls=("http://127.0.0.1:0",),
             listen_peer_urls=(self._url,),
-            initial_advertise_peer_urls=(self._url,),
-            initial_cluster=f"follower={self._url},leader={other_url}",
+            # The default URL gives it the id of the member that made the database.
+            initial_cluster=f"follower=http://localhost:2380,leader={other_url}",
         )
         self.server = AsyncServer(directory, config=config)
         self._snap_dir = directory / "member" / "snap"
@@ -81,10 +86,14 @@ def run(claim: Callable[[Follower], Awaitable[None]], directory: Path) -> None:
         follower = Follower(directory)
         server = follower.server
         starting = asyncio.create_task(server.start())
+
+        def is_listening() -> bool:
+            if starting.done():
+                starting.result()
+            return hasattr(server, "_driver") and server._driver.link is not None
+
         try:
-            await wait_until(
-                lambda: hasattr(server, "_driver") and server._driver.link is not None
-            )
+            await wait_until(is_listening)
             await claim(follower)
         finally:
             starting.cancel()
@@ -140,3 +149,16 @@ def test_a_snapshot_without_a_database_is_ignored(
         await follower.wait_installed()
 
     run(claim, tmp_path)
+
+
+def test_a_member_starts_again_on_a_database_with_an_index_below_its_snapshot(
+    tmp_path: Path, database: bytes
+) -> None:
+    """etcd 3.4 does not count membership changes in the index of its database."""
+
+    async def install(follower: Follower) -> None:
+        await follower.post(database)
+        await follower.wait_installed()
+
+    run(install, tmp_path)
+    run(Follower.wait_installed, tmp_path)
