@@ -303,7 +303,12 @@ class Run:
 
     async def _supervise(self, machine: Machine) -> None:
         while not (self._is_over or machine.is_removed):
-            await machine.run()
+            try:
+                await machine.run()
+            except Exception:  # else the run would wait for this machine for ever
+                machine.is_alive = False
+                machine.bug(traceback.format_exc())
+                return
             if machine.refusal is not None:
                 self.findings.bugs.append(f"refused to start: {machine.refusal}")
                 return
