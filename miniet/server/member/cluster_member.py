@@ -72,7 +72,7 @@ class ClusterMember(PeerAnswers):
         self._own_id = self._engine.config.member.member_id
         # `Membership.changes_total` when the network last heard of the members.
         self._told_changes = -1
-        self._was_primary = False
+        self._was_primary = self._is_stopped = False
         self._leads_now = asyncio.Event()
         self._tasks: set[asyncio.Task[None]] = set()
 
@@ -93,16 +93,18 @@ class ClusterMember(PeerAnswers):
 
     async def stop(self) -> None:
         """End the work for other members."""
+        self._is_stopped = True
         tasks = list(self._tasks)
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
 
-    def spawn(self, work: Coroutine[Any, Any, None]) -> None:
+    def spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         """Run `work` until it ends, or until `stop`."""
         task = asyncio.get_running_loop().create_task(work)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
+        return task
 
     # ---- what the driver calls
 
@@ -149,13 +151,23 @@ class ClusterMember(PeerAnswers):
         }
 
     def _send_snapshot(self, request: Message) -> None:
+        if self._is_stopped:  # the driver stops later, and may still end a turn
+            return
         message = self._engine.snapshot_for(request)
-        self.spawn(self._send_database(message, self._backend.read_tx()))
+        read_tx = self._backend.read_tx()
+
+        # Not in the task itself: if it is cancelled before it begins, none of it runs.
+        def close_if_cancelled(task: asyncio.Task[None]) -> None:
+            if task.cancelled():
+                read_tx.close()
+
+        sending = self.spawn(self._send_database(message, read_tx))
+        sending.add_done_callback(close_if_cancelled)
 
     async def _send_database(self, message: Message, read_tx: ReadTx) -> None:
         try:
             database = await in_thread(lambda: DatabaseSource(read_tx))
-        except BaseException:
+        except Exception:
             read_tx.close()
             self.report_snapshot(message.to, succeeded=False)
             raise

@@ -101,10 +101,11 @@ class PeerNetwork:
 
     def _spawn(
         self, tasks: set[asyncio.Task[None]], work: Coroutine[Any, Any, None]
-    ) -> None:
+    ) -> asyncio.Task[None]:
         task = asyncio.get_running_loop().create_task(work)
         tasks.add(task)
         task.add_done_callback(tasks.discard)
+        return task
 
     # ---- what the driver calls
 
@@ -124,7 +125,9 @@ class PeerNetwork:
 
     def send_snapshot(self, message: Message, database: SnapshotSource) -> None:
         """Post a SNAP message with its database; see `ports.Network`."""
-        self._spawn(self._snapshots, self._send_snapshot(message, database))
+        sending = self._spawn(self._snapshots, self._send_snapshot(message, database))
+        # Not in the task itself: if it is cancelled before it begins, none of it runs.
+        sending.add_done_callback(lambda _: database.close())
 
     async def _send_snapshot(self, message: Message, database: SnapshotSource) -> None:
         member, peer = self._context.member, self._peers.get(message.to)
@@ -146,8 +149,6 @@ class PeerNetwork:
                 peer.urls.failed(url)
                 peer.activity.failed(error)
             member.report_unreachable(message.to)
-        finally:
-            database.close()
         if peer is not None:
             peer.count_sent_snapshot(database.size_bytes, is_sent=is_sent)
         member.report_snapshot(message.to, is_sent)

@@ -205,7 +205,8 @@ class Port:
 
     def send_snapshot(self, message: Message, database: SnapshotSource) -> None:
         """Post a database; then report how that went."""
-        self.machine.spawn(self._post(message, database))
+        posting = self.machine.spawn(self._post(message, database))
+        posting.add_done_callback(lambda _: database.close())
 
     def set_members(self, peers: Mapping[int, tuple[str, ...]]) -> None:
         """Every member can reach every other one, unless a fault is in the way."""
@@ -260,8 +261,6 @@ class Port:
             is_sent = response.status == HTTPStatus.NO_CONTENT
         except OSError:
             is_sent = False
-        finally:
-            database.close()
         self.member.report_snapshot(to, succeeded=is_sent)
 
     async def _ask(self, member_id: int, request: Request) -> Response:

@@ -11,6 +11,7 @@ from miniet.cluster.ports import free_ports
 from miniet.engine import Engine
 from miniet.peer import Identity, encode_message, encode_snapshot_head
 from miniet.raft import ConfState, Message, MessageType, Snapshot
+from miniet.server.member.cluster_member import ClusterMember
 from miniet.server.peers.client import request
 from tests.support.api_client import ApiClient
 from tests.support.raft_member import wait_until
@@ -162,3 +163,22 @@ def test_a_member_starts_again_on_a_database_with_an_index_below_its_snapshot(
 
     run(install, tmp_path)
     run(Follower.wait_installed, tmp_path)
+
+
+@pytest.mark.parametrize("stops_first", [False, True])
+def test_a_member_that_stops_leaves_no_database_open_for_sending(
+    tmp_path: Path, stops_first: bool
+) -> None:
+    async def claim(follower: Follower) -> None:
+        member, engine = follower.server._driver.link, follower.engine
+        assert isinstance(member, ClusterMember)
+        await wait_until(lambda: engine.applied_index)
+        engine.peers.snapshot_requests.append(Message(MessageType.SNAP, to=7))
+        if stops_first:
+            await member.stop()
+        member.end_turn()
+        if not stops_first:
+            await member.stop()
+        assert not follower.server._member.backend._open_read_txs
+
+    run(claim, tmp_path)

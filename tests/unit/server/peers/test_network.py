@@ -108,7 +108,7 @@ def test_a_database_arrives_whole(tmp_path: Path) -> None:
         async with pair(tmp_path) as (one, two):
             source = Database([bytes((number,)) * 70_000 for number in range(50)])
             one.network.send_snapshot(database(), source)
-            await wait_until(lambda: one.reports)
+            await wait_until(lambda: source.closed_count)
             assert one.reports == [(2, True)]
             assert source.closed_count == 1
             ((message, path),) = two.snapshots
@@ -128,7 +128,7 @@ def test_nothing_is_left_of_a_database_that_does_not_arrive(tmp_path: Path) -> N
             two._removed.add(1)
             refused = Database([bytes(3 * MIB)])
             one.network.send_snapshot(database(), refused)
-            await wait_until(lambda: len(one.reports) == 2)
+            await wait_until(lambda: refused.closed_count)
             assert one.reports == [(2, False), (2, False)]
             assert (broken.closed_count, refused.closed_count) == (1, 1)
             await wait_until(lambda: not list(tmp_path.joinpath("two").iterdir()))
@@ -151,7 +151,7 @@ def test_a_member_that_stops_does_not_keep_a_database_on_its_way(
                 source = Database([bytes(MIB)])
                 one.network.send_snapshot(database(), source)
                 assert one.network.statistics().snapshots_sending_count == 1
-                await wait_until(lambda: one.reports)
+                await wait_until(lambda: source.closed_count)
                 assert one.reports == [(2, False)]
                 assert source.closed_count == 1
 
@@ -165,5 +165,18 @@ def test_a_member_answers_single_requests(tmp_path: Path) -> None:
             assert (status, body[:16]) == (200, b'{"OK":true,"Now"')
             renewal = await one.network.fetch(2, "POST", "/leases", b"\x08\x05")
             assert renewal == (404, b"lease not found\n")
+
+    asyncio.run(main())
+
+
+def test_a_database_is_closed_if_the_member_stops_before_sending_it(
+    tmp_path: Path,
+) -> None:
+    async def main() -> None:
+        async with pair(tmp_path) as (one, _):
+            source = Database([b"unsent"])
+            one.network.send_snapshot(database(), source)
+            await one.network.stop()
+            assert source.closed_count == 1
 
     asyncio.run(main())
