@@ -1,5 +1,5 @@
 """`python -m miniet`: the command line."""
 
-from miniet.cli import main
+from miniet.cli import run
 
-main(prog_name="miniet")
+run()

@@ -16,11 +16,11 @@ _PROGRAMS = {
     "serve": """
 import gc
 gc.disable()
-import miniet.cli.serve, miniet.server.async_server
+import miniet.cli.group, miniet.cli.serve, miniet.server.async_server
 gc.freeze()
 """,
     "libraries": "import asyncio, ssl, google.protobuf.descriptor_pb2",
-    "help": "from miniet.cli import main; main(['--help'], 'miniet')",
+    "help": "import sys, miniet.cli; sys.argv[1:] = ['--help']; miniet.cli.run()",
 }
 
 

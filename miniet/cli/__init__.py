@@ -3,12 +3,8 @@
 So `miniet serve` starts without the libraries that the reports need.
 """
 
-import gc
+import sys
 from importlib import import_module
-
-import click
-
-from miniet import __version__
 
 COMMANDS = {
     "serve": "Run an etcd v3 server.",
@@ -22,32 +18,26 @@ COMMANDS = {
 }
 """Modules of this package and their help lines; each module has a `command`."""
 
+_HEAD = """\
+Usage: miniet [OPTIONS] COMMAND [ARGS]...
 
-class _Commands(click.Group):
-    """A group that imports a command when it is used."""
+  A real etcd v3 server in Python whose memory is visible.
 
-    def list_commands(self, ctx: click.Context) -> list[str]:
-        return list(COMMANDS)
+Options:
+  --version   Show the version and exit.
+  -h, --help  Show this message and exit.
 
-    def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
-        if cmd_name not in COMMANDS:
-            return None
-        # An import leaves no garbage, so collections would only make it slower.
-        gc.disable()
-        module = import_module(f"{__name__}.{cmd_name}")
-        gc.enable()
-        command: click.Command = module.command
-        return command
-
-    def format_commands(
-        self, ctx: click.Context, formatter: click.HelpFormatter
-    ) -> None:
-        """Write the list of commands without importing them."""
-        with formatter.section("Commands"):
-            formatter.write_dl(list(COMMANDS.items()))
+Commands:"""
 
 
-@click.group(cls=_Commands, context_settings={"help_option_names": ["-h", "--help"]})
-@click.version_option(__version__, prog_name="miniet", message="%(prog)s %(version)s")
-def main() -> None:
-    """A real etcd v3 server in Python whose memory is visible."""
+def overview() -> str:
+    """Return the text of `miniet --help`."""
+    return _HEAD + "".join(f"\n  {name:9}{line}" for name, line in COMMANDS.items())
+
+
+def run() -> None:
+    """Run the program `miniet`."""
+    if sys.argv[1:] in (["-h"], ["--help"]):  # importing click would double its time
+        sys.stdout.write(f"{overview()}\n")
+    else:
+        import_module(f"{__name__}.group").main(prog_name="miniet")

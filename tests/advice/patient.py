@@ -12,7 +12,7 @@ from typing import Any, Self
 
 from click.testing import CliRunner
 
-from miniet.cli import main
+from miniet.cli.group import main
 from miniet.client import ClientError, EtcdClient, read_capture
 from miniet.memory.capture import Capture
 from tests.support.binaries import find_binary

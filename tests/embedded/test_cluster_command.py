@@ -12,7 +12,7 @@ from pathlib import Path
 
 from click.testing import CliRunner
 
-from miniet.cli import main
+from miniet.cli.group import main
 from miniet.cluster.ports import free_ports
 
 

@@ -7,7 +7,7 @@ import pytest
 from click.testing import CliRunner, Result
 
 import miniet
-from miniet.cli import main
+from miniet.cli.group import main
 from miniet.client import EtcdClient
 from miniet.cluster.ports import free_ports
 from miniet.lab.scenarios import SCENARIOS

@@ -115,6 +115,7 @@ def _become_a_server(log_path: str) -> None:
 def main() -> None:
     """Be the nursery."""
     # All that a server imports, so that its children need not.
+    import miniet.cli.group
     import miniet.cli.serve
     import miniet.server.http.pages
 
@@ -124,7 +125,7 @@ def main() -> None:
     assert len(os.listdir("/proc/self/task")) == 1
     arguments = _serve_commands()
     if arguments is not None:
-        miniet.cli.main(arguments, prog_name="miniet")
+        miniet.cli.group.main(arguments, prog_name="miniet")
 
 
 if __name__ == "__main__":

@@ -8,7 +8,8 @@ import pytest
 from click.testing import CliRunner, Result
 
 from miniet import __version__
-from miniet.cli import COMMANDS, main
+from miniet.cli import COMMANDS
+from miniet.cli.group import main
 from miniet.errors import DataError
 from miniet.server import serve
 from miniet.server.settings.config import FIELD_OF_FLAG, Config
@@ -76,6 +77,13 @@ def test_help_of_the_group_names_every_command() -> None:
         assert f"\n  {name} " in result.output
         assert invoke(name, "--help").exit_code == 0
     assert max(map(len, result.output.splitlines())) <= 80
+
+
+def test_program_prints_its_help_without_importing_click() -> None:
+    command = [sys.executable, "-X", "importtime", "-m", "miniet", "--help"]
+    done = subprocess.run(command, capture_output=True, text=True, check=True)
+    assert done.stdout == invoke("--help").output
+    assert "click" not in done.stderr
 
 
 def test_serve_runs_with_what_was_asked(served: list[Config]) -> None:

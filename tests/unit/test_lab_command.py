@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner, Result
 
-from miniet.cli import main
+from miniet.cli.group import main
 
 
 def lab(out: Path, *words: str) -> Result:

@@ -7,7 +7,7 @@ from threading import Thread
 import pytest
 from click.testing import CliRunner, Result
 
-from miniet.cli import main
+from miniet.cli.group import main
 from tests.unit.report import records
 
 MIB = 1 << 20

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from click.testing import CliRunner, Result
 
-from miniet.cli import main
+from miniet.cli.group import main
 from miniet.memory.capture import Capture
 from miniet.memory.counts import Counts
 

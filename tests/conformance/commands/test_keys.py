@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 from click.testing import CliRunner
 
-from miniet.cli import main
+from miniet.cli.group import main
 from miniet.client import EtcdClient, key_pages
 from miniet.client.key_pages import KeyReader, KeyReading
 from miniet.memory.prefixes import PrefixTally

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner, Result
 
-from miniet.cli import main
+from miniet.cli.group import main
 from miniet.client import EtcdClient
 from tests.support.nursery import ForkedServed
 from tests.support.served import Served

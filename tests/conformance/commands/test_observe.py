@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 from click.testing import CliRunner, Result
 
-from miniet.cli import main
+from miniet.cli.group import main
 from miniet.client import NO_CREDENTIALS, ClientError, EtcdClient
 from miniet.observer import ObserveError, Observer, plan_of
 from miniet.observer import observer as observer_module
