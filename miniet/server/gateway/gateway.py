@@ -6,10 +6,9 @@ from collections.abc import (
     AsyncGenerator,
     Awaitable,
     Callable,
-    Iterator,
     Mapping,
 )
-from contextlib import aclosing, contextmanager
+from contextlib import aclosing
 from functools import partial
 from http import HTTPStatus
 from types import MappingProxyType
@@ -164,9 +163,13 @@ async def _unary(
         message = await _convert(workers, len(request.body), read)
     except MalformedJsonError as error:
         raise CallError(Code.INVALID_ARGUMENT, str(error)) from error
-    with _counted(calls, call):
-        async with asyncio.timeout_at(call.deadline_s):
-            result = await method.handler(call, calls.parse(message))
+    with _Counted(calls, call):
+        handling = method.handler(call, calls.parse(message))
+        if call.deadline_s is None:  # even a timeout that never ends takes its time
+            result = await handling
+        else:
+            async with asyncio.timeout_at(call.deadline_s):
+                result = await handling
         # No await before this: the result may refer to memory of the backend.
         encoded = calls.encode(result)
     response = method.response_type.FromString(encoded)
@@ -224,7 +227,7 @@ async def _lines(
     method = cast("StreamMethod[Any, Any]", calls.method)
     receive = _receiver(calls, workers, body)
     stream = LocalStream(method, call, receive, calls.encode_all)
-    with _counted(calls, call):
+    with _Counted(calls, call):
         async with aclosing(stream.responses()) as responses:
             async for response in responses:
                 result = to_json(method.response_type.FromString(response))
@@ -251,20 +254,24 @@ def _receiver(
     return receive
 
 
-@contextmanager
-def _counted(calls: MethodCalls, call: GatewayCall) -> Iterator[None]:
-    """Count a call, and turn each error into a `CallError` with its status."""
-    begun_s = calls.begin(call.metadata)
-    code = Code.CANCELED
-    try:
-        yield
-        code = Code.OK
-    except Exception as error:
-        status = _status(error, calls)
-        code = status.code
-        raise CallError(status.code, status.message) from error
-    finally:
-        calls.end(code, begun_s)
+class _Counted:
+    """A block that counts a call, and turns each error into a `CallError`."""
+
+    __slots__ = ("_begun_s", "_calls")
+
+    def __init__(self, calls: MethodCalls, call: GatewayCall) -> None:
+        self._calls = calls
+        self._begun_s = calls.begin(call.metadata)
+
+    def __enter__(self) -> None:
+        pass
+
+    def __exit__(self, kind: object, error: BaseException | None, _: object) -> None:
+        if isinstance(error, Exception):
+            status = _status(error, self._calls)
+            self._calls.end(status.code, self._begun_s)
+            raise CallError(status.code, status.message) from error
+        self._calls.end(Code.OK if error is None else Code.CANCELED, self._begun_s)
 
 
 def _status(error: Exception, calls: MethodCalls) -> Status:

@@ -6,7 +6,9 @@ base64, and numbers may be strings.
 
 import json
 import re
+from binascii import a2b_base64
 from collections.abc import Iterator
+from functools import cache
 from typing import Any, Final, cast
 
 from google.protobuf.descriptor import Descriptor, FieldDescriptor
@@ -50,12 +52,39 @@ def read_all(body: bytes, message_type: type[Message]) -> Iterator[bytes]:
             document, end = _DECODER.raw_decode(text, begin)
             if not isinstance(document, dict):
                 raise ParseError("a message is a JSON object")
-            message = message_type()
-            _check_bytes(document, cast(Descriptor, message.DESCRIPTOR))
-            ParseDict(document, message, ignore_unknown_fields=True)
+            message = message_type(**_take_bytes(document, message_type.DESCRIPTOR))
+            if document:
+                _check_bytes(document, cast(Descriptor, message.DESCRIPTOR))
+                ParseDict(document, message, ignore_unknown_fields=True)
             yield message.SerializeToString()
     except (ValueError, RecursionError, ParseError) as error:
         raise MalformedJsonError(str(error)) from error
+
+
+def _take_bytes(document: dict[str, Any], descriptor: Any) -> dict[str, bytes]:
+    """Remove the fields in standard base64 from `document`; return them decoded.
+
+    Most requests have no other fields, and then need not wait for `json_format`.
+    """
+    taken = {}
+    for name in _bytes_fields(descriptor):
+        if name in document:
+            try:
+                taken[name] = a2b_base64(document[name], strict_mode=True)
+            except (TypeError, ValueError):
+                continue  # another form, or malformed: `json_format` decides
+            del document[name]
+    return taken
+
+
+@cache
+def _bytes_fields(descriptor: Any) -> list[str]:
+    return [
+        field.name
+        for field in descriptor.fields
+        if field.type == FieldDescriptor.TYPE_BYTES
+        and not (field.is_repeated or field.containing_oneof)
+    ]
 
 
 def _without_duplicates(pairs: list[tuple[str, Any]]) -> dict[str, Any]:

@@ -39,10 +39,11 @@ class Access:
         Args:
             is_secure: the client uses TLS, so it has checked the server's name.
         """
-        host = _name_of(request.headers.get("host", ""))
-        if not is_secure and "*" not in self._hosts and host not in self._hosts:
-            text = _WRONG_HOST.format(host)
-            return error_response(HTTPStatus.MISDIRECTED_REQUEST, text)
+        if not is_secure and "*" not in self._hosts:
+            host = _name_of(request.headers.get("host", ""))
+            if host not in self._hosts:
+                text = _WRONG_HOST.format(host)
+                return error_response(HTTPStatus.MISDIRECTED_REQUEST, text)
         if request.method == "OPTIONS":
             return Response(b"", headers=self.headers(request))
         return None

@@ -17,7 +17,8 @@ TEXT = "text/plain; charset=utf-8"
 """Content type of plain text."""
 
 
-@dataclass(slots=True, frozen=True)
+# Requests and responses are not frozen, because frozen records are slow to make.
+@dataclass(slots=True)
 class Request:
     """An HTTP request; it is complete unless its body is `arriving`."""
 
@@ -34,7 +35,7 @@ class Request:
     """The body, if the route takes it while it arrives; `body` is empty then."""
 
 
-@dataclass(slots=True, frozen=True)
+@dataclass(slots=True)
 class Response:
     """The response to one request.
 

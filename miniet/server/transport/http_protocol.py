@@ -6,9 +6,9 @@
           long, nonsense        close`, the server is stopping ──► closed
 
 `RequestReader` parses the requests, and the table of routes names their handlers.
-Requests are answered one after the other. The connection is not read while a request is
-answered, so the server notices that a client has left only when it writes to it. The
-exception are routes whose response may take for ever.
+Requests are answered one after the other. If a client sends more while a request is
+answered, the connection is not read until the response is written. The exception are
+routes whose response may take for ever.
 """
 
 import asyncio
@@ -61,7 +61,8 @@ class HttpProtocol(asyncio.Protocol):
         self._is_last = False
         self._can_write = asyncio.Event()
         self._can_write.set()
-        self._deadline: asyncio.TimerHandle | None = None
+        self._deadline_s: float | None = None  # None: the client waits for the server
+        self._timer: asyncio.TimerHandle | None = None
 
     @property
     def call_count(self) -> int:
@@ -76,11 +77,13 @@ class HttpProtocol(asyncio.Protocol):
             self._transport.abort()
             return
         self._reader.peer = peer_of(transport)
+        self._is_secure = transport.get_extra_info("sslcontext") is not None
         self._restart_deadline()
 
     def connection_lost(self, error: Exception | None) -> None:
         self._clients.forget(self)
-        self._stop_deadline()
+        if self._timer is not None:
+            self._timer.cancel()
         self._reader.close()
         if self._answering is not None:
             self._answering.cancel()
@@ -91,23 +94,26 @@ class HttpProtocol(asyncio.Protocol):
             self._read()
         elif self._reader.arriving is not None:
             self._read_body()
+        elif not self._is_endless:
+            self._transport.pause_reading()
         elif self._reader.unparsed_bytes > _WAITING_BYTES_MAX:
             # Not `pause_reading`: the server would not notice that the client leaves,
             # and would keep the connection and its watchers.
             self.abort()
 
-    def eof_received(self) -> None:
-        """The client sends no more requests, and has all responses that have an end.
-
-        Invariant: while a request is answered, the connection is not read, so its end
-        is not seen either, unless the response may take for ever.
-        """
+    def eof_received(self) -> bool:
+        """The client sends no more requests; return whether a response is still due."""
         if self._answering is None:
             try:
                 self._reader.end()
             except BadRequestError as error:
                 self._refuse(error.status)
+        elif not self._is_endless and self._reader.arriving is None:
+            # No other request waits, or the connection would not have been read.
+            self._is_last = True
+            return True
         self._transport.close()
+        return False
 
     def pause_writing(self) -> None:
         self._can_write.clear()
@@ -146,7 +152,9 @@ class HttpProtocol(asyncio.Protocol):
         if self._reader.arriving is not None:
             self._reader.arriving.read_on = self._resume_body
             self._read_body()
-        elif not self._is_endless:
+        elif not self._is_endless and (self._is_secure or self._reader.has_more):
+            # Else only when more arrives: a pause costs two system calls. With TLS the
+            # end of the client's bytes would close both directions.
             self._transport.pause_reading()
 
     def _read_body(self) -> None:
@@ -204,8 +212,7 @@ class HttpProtocol(asyncio.Protocol):
         self._headers = ()
         request, route = received.request, received.route
         if self._access is not None:
-            is_secure = self._transport.get_extra_info("sslcontext") is not None
-            early = self._access.early_response(request, is_secure=is_secure)
+            early = self._access.early_response(request, is_secure=self._is_secure)
             if early is not None:
                 return early
             self._headers = self._access.headers(request)
@@ -229,8 +236,8 @@ class HttpProtocol(asyncio.Protocol):
     def _send_whole(self, response: Response, method: str) -> None:
         assert isinstance(response.body, bytes)
         has_body = response.status != HTTPStatus.NO_CONTENT
-        framing = [f"Content-Length: {len(response.body)}"] if has_body else []
-        head = self._head(response, *framing)
+        framing = f"Content-Length: {len(response.body)}\r\n" if has_body else ""
+        head = self._head(response, framing)
         self._write(head if method == "HEAD" else head + response.body)
 
     async def _send_stream(
@@ -245,8 +252,8 @@ class HttpProtocol(asyncio.Protocol):
         """
         self._is_last |= not takes_chunks
         async with aclosing(body):
-            framing = ["Transfer-Encoding: chunked"] if takes_chunks else []
-            self._write(self._head(response, *framing))
+            framing = "Transfer-Encoding: chunked\r\n" if takes_chunks else ""
+            self._write(self._head(response, framing))
             self._stop_deadline()  # now the client waits for the server
             try:
                 async for data in body:
@@ -261,19 +268,12 @@ class HttpProtocol(asyncio.Protocol):
                 return
         self._write(b"0\r\n\r\n" if takes_chunks else b"")
 
-    def _head(self, response: Response, *framing: str) -> bytes:
-        """Make the status line and the headers."""
-        status = response.status
-        lines = [
-            f"HTTP/1.1 {status.value} {status.phrase}",
-            f"Content-Type: {response.content_type}",
-            *framing,
-            f"Date: {_date(int(time()))}",
-            *(f"{name}: {value}" for name, value in self._headers + response.headers),
-        ]
-        if self._is_last:
-            lines.append("Connection: close")
-        return "\r\n".join([*lines, "", ""]).encode("latin-1")
+    def _head(self, response: Response, framing: str = "") -> bytes:
+        """Make the status line and the headers; `framing` is a whole line, or empty."""
+        first = _first_lines(response.status, response.content_type)
+        rest = _other_lines(int(time()), self._headers, response.headers)
+        closing = "Connection: close\r\n" if self._is_last else ""
+        return f"{first}{framing}{rest}{closing}\r\n".encode("latin-1")
 
     def _write(self, data: bytes) -> None:
         if not self._transport.is_closing():
@@ -286,16 +286,28 @@ class HttpProtocol(asyncio.Protocol):
             self._transport.close()
         elif self._can_write.is_set():
             self._read_on()
+        else:
+            self._transport.pause_reading()
 
     # ---- closing
 
     def _restart_deadline(self) -> None:
-        self._stop_deadline()
-        self._deadline = self._loop.call_later(REQUEST_S_MAX, self.abort)
+        # One timer serves many requests: a new one for each is slow.
+        self._deadline_s = self._loop.time() + REQUEST_S_MAX
+        if self._timer is None:
+            self._check_deadline()
 
     def _stop_deadline(self) -> None:
-        if self._deadline is not None:
-            self._deadline.cancel()
+        self._deadline_s = None
+
+    def _check_deadline(self) -> None:
+        self._timer = None
+        if self._deadline_s is None:
+            return
+        if self._loop.time() < self._deadline_s:
+            self._timer = self._loop.call_at(self._deadline_s, self._check_deadline)
+        else:
+            self.abort()
 
     def drain(self) -> None:
         """Finish the current response, and accept no further request."""
@@ -317,6 +329,13 @@ class HttpProtocol(asyncio.Protocol):
         self._transport.abort()
 
 
-@lru_cache(maxsize=1)  # it takes 6% of a small request otherwise
-def _date(second: int) -> str:
-    return formatdate(second, usegmt=True)
+# Most responses have the same head, and making it took a tenth of a small request.
+@lru_cache(maxsize=8)
+def _first_lines(status: HTTPStatus, content_type: str) -> str:
+    return f"HTTP/1.1 {status:d} {status.phrase}\r\nContent-Type: {content_type}\r\n"
+
+
+@lru_cache(maxsize=8)
+def _other_lines(second: int, of_access: Headers, of_response: Headers) -> str:
+    headers = (("Date", formatdate(second, usegmt=True)), *of_access, *of_response)
+    return "".join(f"{name}: {value}\r\n" for name, value in headers)

@@ -30,7 +30,7 @@ class BadRequestError(Exception):
         self.status = status
 
 
-@dataclass(slots=True, frozen=True)
+@dataclass(slots=True)
 class ReceivedRequest:
     """A request and how to answer it.
 
@@ -76,6 +76,11 @@ class RequestReader:
     def unparsed_bytes(self) -> int:
         """Number of bytes received and not parsed."""
         return len(self._unparsed)
+
+    @property
+    def has_more(self) -> bool:
+        """Whether anything has arrived after the last request that was returned."""
+        return bool(self._unparsed or self._ready or self._is_begun or self._error)
 
     def receive(self, data: bytes) -> None:
         """Take bytes from the client."""

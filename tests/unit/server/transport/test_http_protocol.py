@@ -176,6 +176,40 @@ def test_nothing_is_read_while_a_request_is_answered() -> None:
     run(scene)
 
 
+def test_reading_pauses_when_more_comes_during_an_answer() -> None:
+    async def scene() -> None:
+        line = connect(Clients(1))
+        line.protocol.data_received(get("/slow"))
+        line.protocol.data_received(get("/page"))
+        assert not line.is_reading_now
+        await asyncio.sleep(6)
+        assert (line.statuses, line.is_reading_now) == ([b"200", b"200"], True)
+
+    run(scene)
+
+
+def test_reading_pauses_when_a_single_answer_is_not_taken() -> None:
+    async def scene() -> None:
+        line = connect(Clients(1))
+        line.is_full = True
+        line.protocol.data_received(get("/page"))
+        await asyncio.sleep(1)
+        assert not line.is_reading_now
+
+    run(scene)
+
+
+def test_client_that_sends_no_more_still_gets_its_answer() -> None:
+    async def scene() -> None:
+        line = connect(Clients(1))
+        line.protocol.data_received(get("/slow"))
+        assert line.protocol.eof_received()  # keeps the connection open
+        await asyncio.sleep(6)
+        assert (line.statuses, line.end) == ([b"200"], "closed")
+
+    run(scene)
+
+
 def test_next_request_waits_until_the_client_has_taken_the_answer() -> None:
     async def scene() -> None:
         line = connect(Clients(1))
