@@ -9,8 +9,7 @@ from miniet.raft.messages import Entry
 from miniet.wal.record import RecordType, frame, frame_around
 
 _LARGE_BYTES: Final = 64 * 1024
-"""Data of this size or more is written by itself: a further write costs less than to
-copy it."""
+"""Data of this size or more is not copied: it is a chunk of its own in the write."""
 
 
 class PendingRecords:

@@ -25,6 +25,7 @@ SEGMENT_BYTES: Final = 64_000_000
 FILE_MODE: Final = 0o600
 
 _NAME: Final = re.compile(r"([0-9a-f]{16})-([0-9a-f]{16})\.wal")
+_CHUNKS_MAX: Final = 1024  # of one write: IOV_MAX on Linux and macOS
 _SCAN_BYTES: Final = 1 << 20
 
 # struct flock: take and release a write lock on the whole file; l_pid must be 0.
@@ -125,11 +126,17 @@ class SegmentFile:
         """
         return cls(directory, name, open_locked(directory / str(name)))
 
-    def write(self, data: bytes, offset: int) -> None:
-        """Write all of `data` at `offset`."""
-        written = os.pwrite(self.fd, data, offset)
-        while written < len(data):
-            written += os.pwrite(self.fd, data[written:], offset + written)
+    def write(self, chunks: Sequence[bytes], offset: int) -> None:
+        """Write all of `chunks`, one after the other, from `offset` on."""
+        # Many at once: after each call, the log's thread has to wait for the GIL.
+        left = list(chunks)
+        while left:
+            written = os.pwritev(self.fd, left[:_CHUNKS_MAX], offset)
+            offset += written
+            while left and len(left[0]) <= written:
+                written -= len(left.pop(0))
+            if written:
+                left[0] = left[0][written:]
 
     def close(self) -> None:
         """Unlock and close the file; a second call does nothing."""

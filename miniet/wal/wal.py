@@ -399,10 +399,9 @@ class Wal:
         return True
 
     def _write_pending(self) -> None:
-        for data in self._pending.chunks():
-            self._segments[-1].write(data, self._offset)
-            self._offset += len(data)
-            self._written_bytes += len(data)
+        self._segments[-1].write(self._pending.chunks(), self._offset)
+        self._offset += self._pending.size_bytes
+        self._written_bytes += self._pending.size_bytes
         self._pending.clear()
 
     def _sync_tail(self) -> None:

@@ -26,7 +26,14 @@ from unittest.mock import patch
 
 SECTOR_BYTES = 512
 PAGE_BYTES = 4096
-_INTERCEPTED = ("pwrite", "ftruncate", "posix_fallocate", "fsync", "fdatasync")
+_INTERCEPTED = (
+    "pwrite",
+    "pwritev",
+    "ftruncate",
+    "posix_fallocate",
+    "fsync",
+    "fdatasync",
+)
 
 
 class PowerLost(BaseException):
@@ -125,6 +132,9 @@ class SimulatedDisk:
                 return int(self._real["pwrite"](fd, data[:kept], offset))
             self._refuse()
         return int(self._real["pwrite"](fd, data, offset))
+
+    def _pwritev(self, fd: int, chunks: list[bytes], offset: int) -> int:
+        return self._pwrite(fd, b"".join(chunks), offset)
 
     def _cut(self, offset: int, size: int) -> int:
         """How much of a write is carried out: a system writes page by page."""

@@ -28,7 +28,7 @@ SECTOR_BYTES = 512
 PAGE_BYTES = 4096
 META_PAGES = 2
 WRITING = (
-    "pwrite",
+    "pwritev",
     "ftruncate",
     "posix_fallocate",
     "link",

@@ -96,7 +96,7 @@ def test_segment_is_locked_until_it_is_closed(tmp_path: Path) -> None:
 def test_write_goes_to_its_offset(tmp_path: Path) -> None:
     (tmp_path / str(NAMES[0])).write_bytes(b"0123456789")
     segment = SegmentFile.open(tmp_path, NAMES[0])
-    segment.write(b"ab", 3)
+    segment.write([b"ab"], 3)
     segment.close()
     assert segment.path.read_bytes() == b"012ab56789"
 
@@ -114,3 +114,23 @@ def test_preallocated_space_is_zero_and_without_data(tmp_path: Path) -> None:
         assert first_data_after(fd, 5_000_000) is None
     finally:
         os.close(fd)
+
+
+@pytest.mark.parametrize("bytes_max", [1, 7, 1 << 20])
+def test_chunks_are_written_whole_however_little_the_system_takes_at_once(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, bytes_max: int
+) -> None:
+    pwritev = os.pwritev
+
+    def write_some(fd: int, chunks: list[bytes], offset: int) -> int:
+        written = min(pwritev(fd, chunks, offset), bytes_max)
+        os.ftruncate(fd, offset + written)
+        return written
+
+    monkeypatch.setattr(os, "pwritev", write_some)
+    chunks = [b"%d" % number if number % 3 else b"" for number in range(1_500)]
+    name = SegmentName(0, 0)
+    segment = SegmentFile(tmp_path, name, open_locked(tmp_path / str(name), os.O_CREAT))
+    segment.write(chunks, 2)
+    segment.close()
+    assert segment.path.read_bytes() == bytes(2) + b"".join(chunks)
