@@ -1,21 +1,22 @@
 """Large values: the load of the article, from the first put to the restart.
 
 Puts of 1 MiB, one at a time and four at once, and of 100 KiB, 16 at once; a range of 50
-values of 1 MiB; the backend saved as a file; and, after puts until the log holds 1 GiB,
+values of 1 MiB; `etcdctl snapshot save`; and, after puts until the log holds 1 GiB,
 the restart until the first read.
 """
 
+import subprocess
 import time
 from pathlib import Path
 
 from workloads.h2load import Load, framed, read, write
-from workloads.servers import first_answer, first_put, key, running
+from workloads.servers import Running, first_answer, first_put, key, running
 
 from miniet.client import EtcdClient
 from miniet.pb import rpc_pb2
 
 TARGETS = ("miniet", "etcd", "etcd_3_6")
-NEEDS = ("h2load",)
+NEEDS = ("h2load", "etcdctl")
 
 MIB = 1 << 20
 LOADS = {
@@ -51,10 +52,7 @@ def measure(target: str, directory: Path) -> dict[str, float]:
             figures |= {
                 "range_50mib_ms": read(server, "range", load, answer)["range_mean_ms"]
             }
-            started_s = time.perf_counter()
-            saved_bytes = sum(len(part.blob) for part in client.snapshot())
-            took_s = time.perf_counter() - started_s
-            figures["snapshot_mib_per_s"] = saved_bytes / MIB / took_s
+        figures["snapshot_save_ms"] = _save_snapshot(server) * 1000
         calls = (LOG_BYTES - logged_bytes) // MIB
         write(server, "fill", _puts(MIB, 4, calls))
     started_s = time.perf_counter()
@@ -62,6 +60,24 @@ def measure(target: str, directory: Path) -> dict[str, float]:
         first_answer(server.endpoint, "KV/Range", rpc_pb2.RangeRequest(key=key(0)))
         figures["restart_to_first_read_ms"] = (time.perf_counter() - started_s) * 1000
     return figures
+
+
+def _save_snapshot(server: Running) -> float:
+    """Return the seconds that `etcdctl snapshot save` takes."""
+    # Not Python's grpcio: it needs a whole core here, and is slower than the server.
+    file = server.directory / "snapshot.db"
+    command = [
+        "etcdctl",
+        f"--endpoints={server.endpoint}",
+        "snapshot",
+        "save",
+        str(file),
+    ]
+    started_s = time.perf_counter()
+    subprocess.run(command, check=True, capture_output=True)
+    took_s = time.perf_counter() - started_s
+    file.unlink()
+    return took_s
 
 
 def _puts(value_bytes: int, at_once: int, calls: int) -> Load:
