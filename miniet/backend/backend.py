@@ -306,7 +306,7 @@ class Backend:
         if due:
             self._commit_due_s = now_s + self._batch_interval_s
         count = self._batch_tx.operation_count
-        due |= self._committer.is_due(self._batch_tx.put_bytes)
+        due |= self._committer.is_due(count, self._batch_tx.put_bytes)
         if not count or not (due or count >= self._batch_limit):
             return False
         self._start_commit()

@@ -8,6 +8,8 @@ from typing import Any, Final
 import lmdb
 
 _EARLY_BYTES: Final = 8 << 20
+_LARGE_BYTES: Final = 512 << 10
+"""A pair of this size is worth a commit of its own."""
 
 
 class Committer:
@@ -33,12 +35,14 @@ class Committer:
         """Whether `finish` would have to wait."""
         return self._running is not None and not self._running.done()
 
-    def is_due(self, put_bytes: int) -> bool:
-        """Whether to commit before the interval ends, after so many written bytes.
+    def is_due(self, count: int, put_bytes: int) -> bool:
+        """Whether to commit before the interval ends, after `count` writes.
 
         In the background, the disk can then work while the next large values arrive.
+        Smaller values are gathered for longer, because reads wait for each commit.
         """
-        return self.in_background and put_bytes >= _EARLY_BYTES
+        enough_bytes = min(count * _LARGE_BYTES, _EARLY_BYTES)
+        return self.in_background and put_bytes >= enough_bytes
 
     def begin(self, env: lmdb.Environment) -> "lmdb.Transaction[memoryview]":
         """Begin a write transaction."""

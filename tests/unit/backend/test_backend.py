@@ -331,10 +331,20 @@ def test_large_values_are_committed_at_once_in_the_background(
 ) -> None:
     backend = open_backend(in_background=True)
     assert not backend.step_commit(10.0)  # the next is due at 10.1
-    backend.batch_tx.put(KEY_BUCKET, b"a", bytes(4 << 20))
-    assert not backend.step_commit(10.01)
-    backend.batch_tx.put(KEY_BUCKET, b"b", bytes(4 << 20))
+    for number in range(32):
+        assert not backend.step_commit(10.01)
+        backend.batch_tx.put(KEY_BUCKET, b"%d" % number, bytes(256 << 10))
     assert backend.step_commit(10.02)
+
+
+@pytest.mark.parametrize("in_background", [False, True])
+def test_one_large_value_is_committed_at_once_in_the_background(
+    open_backend: Opener, in_background: bool
+) -> None:
+    backend = open_backend(in_background=in_background)
+    assert not backend.step_commit(10.0)
+    backend.batch_tx.put(KEY_BUCKET, b"a", bytes(512 << 10))
+    assert backend.step_commit(10.01) == in_background
 
 
 def test_closing_waits_for_a_commit_in_the_background(open_backend: Opener) -> None:
