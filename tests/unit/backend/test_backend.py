@@ -326,7 +326,7 @@ def test_appended_pairs_wait_for_a_commit_in_place_of_their_caller(
     assert [*contents(backend.batch_tx)] == [b"a", b"b", b"c"]
 
 
-def test_large_values_are_committed_at_once_in_the_background(
+def test_many_bytes_are_committed_early_in_the_background(
     open_backend: Opener,
 ) -> None:
     backend = open_backend(in_background=True)
