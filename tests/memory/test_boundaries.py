@@ -68,7 +68,7 @@ def propose(member: DrivenMember, kind: RequestKind, messages: list[Message]) ->
 
 def new_keys(member: DrivenMember) -> Callable[[], object]:
     # Values as the member's log holds already: longer ones would make it grow, too.
-    messages = puts(4_500, value_bytes=10, keys=4_500)
+    messages = puts(6_500, value_bytes=10, keys=6_500)
     return lambda: propose(member, RequestKind.PUT, messages)
 
 
@@ -157,7 +157,7 @@ def unwritten_records(member: DrivenMember) -> Callable[[], object]:
 
 def read_points(member: DrivenMember) -> Callable[[], object]:
     def load() -> None:
-        for _ in range(2_500):
+        for _ in range(50_000):
             member.engine.read(print)
 
     return load
@@ -186,7 +186,8 @@ def test_growth_is_booked_to_the_component_that_keeps_it(
     member: DrivenMember, component: Component, load: Load
 ) -> None:
     found = growth(load(member))
-    assert found.bytes_by_component[component] > 10_000
+    # Other threads are traced, too: their few kB must fit into the 5 %.
+    assert found.bytes_by_component[component] > 150_000
     assert share(found, component) >= SHARE_MIN, found.bytes_by_component
 
 
