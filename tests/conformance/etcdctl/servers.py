@@ -89,7 +89,7 @@ def miniet(
     data_dir: Path, flags: Sequence[str], release: str = "3.4"
 ) -> Iterator[Running]:
     """Run `miniet serve`, as this release, while the block lasts; it must end well."""
-    client_port, metrics_port = free_ports(2)
+    client_port, metrics_port, peer_port = free_ports(3)
     client_url, metrics_base = (
         f"http://127.0.0.1:{port}" for port in (client_port, metrics_port)
     )
@@ -103,6 +103,7 @@ def miniet(
                 f"--listen-client-urls={client_url}",
                 f"--advertise-client-urls={client_url}",
                 f"--listen-metrics-urls={metrics_base}",
+                f"--listen-peer-urls=http://127.0.0.1:{peer_port}",
                 *_FLAGS,
                 *flags,
             ],
