@@ -4,6 +4,7 @@ import asyncio
 from base64 import b64encode
 from pathlib import Path
 from typing import Any
+from urllib.error import HTTPError
 
 import pytest
 
@@ -12,6 +13,7 @@ from miniet.raft import MessageType, StateType
 from miniet.server.peers.joining import ask_members, ask_versions
 from miniet.server.peers.tls import PeerTls
 from miniet.server.transport.tls import Tls
+from tests.support import served
 from tests.support.binaries import etcd_version, find_binary
 from tests.support.raft_member import RaftMember, wait_until
 from tests.support.real_etcd import RealEtcd
@@ -31,6 +33,18 @@ def etcd(request: pytest.FixtureRequest, tmp_path: Path) -> RealEtcd:
 
 def put(key: bytes) -> dict[str, Any]:
     return {"key": b64encode(key).decode(), "value": b64encode(b"value").decode()}
+
+
+def promotes(etcd: RealEtcd, member_id: int) -> bool:
+    """Try to promote a learner; etcd refuses until its acknowledgement has arrived."""
+    try:
+        etcd.post("/v3/cluster/member/promote", {"ID": str(member_id)})
+    except HTTPError as error:
+        with error:
+            if b"in sync with leader" not in error.read():
+                raise
+        return False
+    return True
 
 
 async def add_learner(
@@ -59,8 +73,9 @@ def test_a_member_follows_an_etcd_and_votes_with_it(
             member_id = await add_learner(etcd, member)
             await asyncio.to_thread(etcd.post, "/v3/kv/put", put(b"learner"))
             await member.wait_applied(b"learner")
-            promoted = {"ID": str(member_id)}
-            await asyncio.to_thread(etcd.post, "/v3/cluster/member/promote", promoted)
+            await asyncio.to_thread(
+                served.wait_until, lambda: promotes(etcd, member_id), "the promotion"
+            )
             # From now on, nothing is committed without this member's acknowledgement.
             await asyncio.to_thread(etcd.post, "/v3/kv/put", put(b"voter"))
             await member.wait_applied(b"voter")
