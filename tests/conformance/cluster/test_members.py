@@ -63,6 +63,7 @@ def test_leadership_moves_on_request(cluster: ServerCluster) -> None:
 
 def test_a_learner_joins_is_promoted_and_leaves(cluster: ServerCluster) -> None:
     client = cluster.clients[cluster.followers()[0]]
+    client.put(b"before", b"v")
     url = f"http://127.0.0.1:{free_ports(1)[0]}"
     added = client.call("MemberAdd", peerURLs=[url], isLearner=True)
     assert added.member.isLearner
@@ -73,7 +74,7 @@ def test_a_learner_joins_is_promoted_and_leaves(cluster: ServerCluster) -> None:
     assert learner.status().isLearner
     refusal = learner.refusal("Put", key=b"k")
     assert refusal.text == "etcdserver: rpc not supported for learner"
-    assert learner.range(b"m1", serializable=True).count == 1
+    assert learner.range(b"before", serializable=True).count == 1
     refusal_text = "[-]non_learner failed: not supported for learner\n\n"
     assert cluster.page("m4", "/readyz/non_learner") == (503, refusal_text)
     assert cluster.page("m4", "/health") == (200, '{"health":"true","reason":""}')
