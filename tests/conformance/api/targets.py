@@ -75,7 +75,8 @@ def running(
                 yield target
         return
     config, _ = read_config(split_arguments(flags), {})
-    config = replace(config, listen_client_urls=("http://127.0.0.1:0",))
+    any_port = ("http://127.0.0.1:0",)
+    config = replace(config, listen_client_urls=any_port, listen_peer_urls=any_port)
     data_dir = str(directory / "miniet") if kind == MINIET_ON_DISK else None
     with (
         miniet.Server(data_dir, emulate=release, config=config) as server,
