@@ -9,7 +9,7 @@ import lmdb
 
 _EARLY_BYTES: Final = 8 << 20
 _LARGE_BYTES: Final = 512 << 10
-"""A pair of this size is worth a commit of its own."""
+"""Commit at once if the uncommitted writes have this size on average."""
 
 
 class Committer:
@@ -36,10 +36,10 @@ class Committer:
         return self._running is not None and not self._running.done()
 
     def is_due(self, count: int, put_bytes: int) -> bool:
-        """Whether to commit before the interval ends, after `count` writes.
+        """Whether `count` writes, of `put_bytes` in all, should be committed early.
 
         In the background, the disk can then work while the next large values arrive.
-        Smaller values are gathered for longer, because reads wait for each commit.
+        Small values are committed less often, because a commit blocks reads.
         """
         enough_bytes = min(count * _LARGE_BYTES, _EARLY_BYTES)
         return self.in_background and put_bytes >= enough_bytes

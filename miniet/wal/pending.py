@@ -9,7 +9,7 @@ from miniet.raft.messages import Entry
 from miniet.wal.record import RecordType, frame, frame_around
 
 _LARGE_BYTES: Final = 64 * 1024
-"""Data of this size or more is not copied: it is a chunk of its own in the write."""
+"""An entry's data of this size or more goes to the file without being copied first."""
 
 
 class PendingRecords:

@@ -127,8 +127,8 @@ class SegmentFile:
         return cls(directory, name, open_locked(directory / str(name)))
 
     def write(self, chunks: Sequence[bytes], offset: int) -> None:
-        """Write all of `chunks`, one after the other, from `offset` on."""
-        # Many at once: after each call, the log's thread has to wait for the GIL.
+        """Write `chunks` to the file without gaps, starting at byte `offset`."""
+        # Use few system calls: after each one, this thread waits for the GIL.
         left = list(chunks)
         while left:
             written = os.pwritev(self.fd, left[:_CHUNKS_MAX], offset)
