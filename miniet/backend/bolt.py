@@ -25,6 +25,7 @@ Source: bbolt 1.3.3 page.go, node.go, bucket.go, db.go.
 """
 
 import struct
+from collections import deque
 from collections.abc import Iterator
 from typing import Final
 
@@ -62,8 +63,8 @@ class BoltSnapshot:
     Iterate to get the file in blobs of 32 KiB; the last blob may be shorter. You may
     iterate more than once. The caller closes the transaction afterwards.
 
-    Memory: one page per tree level, one blob and the largest value. Cost: the
-    constructor and each iteration read all pairs.
+    Memory: one page per tree level, and two blobs. Cost: the constructor and each
+    iteration read all pairs.
     """
 
     def __init__(self, read_tx: ReadTx) -> None:
@@ -81,10 +82,10 @@ class BoltSnapshot:
     def __iter__(self) -> Iterator[bytes]:
         pages = _Pages(write=True)
         for page in (0, 1):
-            pages.buffer += self._meta_page(page)
+            pages.append([self._meta_page(page)])
         yield from self._write_trees(pages)
         assert pages.page_count == self._plan.page_count
-        while pages.buffer:
+        while pages.waiting_bytes:
             yield pages.take_blob()
 
     def _write_trees(self, pages: "_Pages") -> Iterator[bytes]:
@@ -93,7 +94,7 @@ class BoltSnapshot:
             tree = _Tree(pages, PLAIN_VALUE)
             for key, value in self._read_tx.range(bucket, b""):
                 tree.add(key, value)
-                while len(pages.buffer) >= BLOB_SIZE_BYTES:
+                while pages.waiting_bytes >= BLOB_SIZE_BYTES:
                     yield pages.take_blob()
             roots.add(bucket, BUCKET.pack(tree.finish(), 0))
         pages.root = roots.finish()
@@ -111,8 +112,7 @@ class BoltSnapshot:
             # Transaction t writes meta page t mod 2; the higher id is valid.
             2 - page,
         )
-        meta = PAGE.pack(page, META, 0, 0) + fields + CHECKSUM.pack(fnv1a(fields))
-        return meta.ljust(PAGE_SIZE_BYTES, b"\x00")
+        return PAGE.pack(page, META, 0, 0) + fields + CHECKSUM.pack(fnv1a(fields))
 
 
 class _Pages:
@@ -122,7 +122,8 @@ class _Pages:
         self.write = write
         self.page_count = FIRST_TREE_PAGE
         self.root = 0
-        self.buffer = bytearray()
+        self.waiting_bytes = 0
+        self._waiting: deque[memoryview] = deque()
 
     def allocate(self, size_bytes: int) -> tuple[int, int]:
         """Reserve pages for `size_bytes`; return the first, and how many follow it."""
@@ -133,13 +134,28 @@ class _Pages:
 
     def append(self, parts: list[bytes | memoryview]) -> None:
         """Add the bytes of the last allocated pages, padded with zeros."""
-        self.buffer += b"".join(parts)
-        self.buffer += bytes(-len(self.buffer) % PAGE_SIZE_BYTES)
+        size_bytes = sum(map(len, parts))
+        padding = bytes(-size_bytes % PAGE_SIZE_BYTES)
+        parts = [*parts, padding]
+        # A large value is not copied until `take_blob` needs a piece of it.
+        if size_bytes <= PAGE_SIZE_BYTES:
+            parts = [b"".join(parts)]
+        self._waiting.extend(map(memoryview, parts))
+        self.waiting_bytes += size_bytes + len(padding)
 
     def take_blob(self) -> bytes:
-        blob = bytes(memoryview(self.buffer)[:BLOB_SIZE_BYTES])
-        del self.buffer[:BLOB_SIZE_BYTES]
-        return blob
+        """Remove and return the next 32 KiB, or all that is left."""
+        missing_bytes = min(BLOB_SIZE_BYTES, self.waiting_bytes)
+        self.waiting_bytes -= missing_bytes
+        parts = []
+        while missing_bytes:
+            part = self._waiting.popleft()
+            if len(part) > missing_bytes:
+                self._waiting.appendleft(part[missing_bytes:])
+                part = part[:missing_bytes]
+            parts.append(part)
+            missing_bytes -= len(part)
+        return b"".join(parts)
 
 
 class _Tree:

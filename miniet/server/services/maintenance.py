@@ -2,6 +2,8 @@
 
 import asyncio
 import hashlib
+from collections.abc import Iterator
+from itertools import islice
 from time import monotonic
 
 from miniet.backend import (
@@ -25,6 +27,8 @@ from miniet.server.services.service import Service
 
 _BUSY_PAUSE_S = 0.05
 _TRANSFER_PAUSE_S = 0.05
+_BATCH_BLOBS_MAX = 16
+_BATCH_S_MAX = 0.001
 
 MEMORY_ONLY = "miniet: memory-only, nothing is kept when the server stops"
 
@@ -57,7 +61,12 @@ class MaintenanceService(Service):
             unary("/etcdserverpb.Maintenance/Hash", file_root, self.hash),
             unary("/etcdserverpb.Maintenance/HashKV", file_root, self.hash_kv),
             unary("/etcdserverpb.Maintenance/MoveLeader", root, self.move_leader),
-            streaming("/etcdserverpb.Maintenance/Snapshot", file_root, self.snapshot),
+            streaming(
+                "/etcdserverpb.Maintenance/Snapshot",
+                file_root,
+                self.snapshot,
+                encode=list,
+            ),
         ]
         if self._release.has_downgrade:
             path = "/etcdserverpb.Maintenance/Downgrade"
@@ -195,28 +204,45 @@ class MaintenanceService(Service):
         return rpc_pb2.MoveLeaderResponse()
 
     async def snapshot(
-        self, stream: Stream[rpc_pb2.SnapshotRequest, rpc_pb2.SnapshotResponse]
+        self, stream: Stream[rpc_pb2.SnapshotRequest, list[bytes]]
     ) -> None:
         """Stream the backend as a bbolt file, then its SHA-256."""
         begun_s = monotonic()
         with self._read_tx() as read_tx:
             file = await in_thread(lambda: BoltSnapshot(read_tx))
-            remaining, version = file.size_bytes, self._engine.versions.storage
-            digest = hashlib.sha256()
-            for blob in file:
-                remaining -= len(blob)
-                digest.update(blob)
-                await stream.send(
-                    rpc_pb2.SnapshotResponse(
-                        remaining_bytes=remaining, blob=blob, version=version
-                    )
-                )
-        await stream.send(
-            rpc_pb2.SnapshotResponse(blob=digest.digest(), version=version)
-        )
+            responses = _snapshot_responses(file, self._engine.versions.storage)
+            while batch := _next_batch(responses):
+                await stream.send(batch)
         self._durations.backend_snapshot_s.observe(monotonic() - begun_s)
 
     def _read_tx(self) -> ReadTx:
         """Open a read transaction with all applied changes; a thread may use it."""
         self._backend.commit()
         return self._backend.read_tx()
+
+
+def _snapshot_responses(file: BoltSnapshot, version: str) -> Iterator[bytes]:
+    """Yield an encoded response for each blob of the file, then one with its hash."""
+    remaining, digest = file.size_bytes, hashlib.sha256()
+    for blob in file:
+        remaining -= len(blob)
+        digest.update(blob)
+        yield rpc_pb2.SnapshotResponse(
+            remaining_bytes=remaining, blob=blob, version=version
+        ).SerializeToString()
+    last = rpc_pb2.SnapshotResponse(blob=digest.digest(), version=version)
+    yield last.SerializeToString()
+
+
+def _next_batch(responses: Iterator[bytes]) -> list[bytes]:
+    """Return the responses for one write to the socket; none after the last.
+
+    Fewer writes are faster. But blobs of small values take long to make, and other
+    clients wait meanwhile, so a batch has a time limit too.
+    """
+    batch, due_s = [], monotonic() + _BATCH_S_MAX
+    for response in islice(responses, _BATCH_BLOBS_MAX):
+        batch.append(response)
+        if monotonic() > due_s:
+            break
+    return batch

@@ -102,8 +102,11 @@ def test_snapshot_shows_the_state_of_its_read_tx(backend: Backend) -> None:
         assert list(made) == read
 
 
-def test_snapshot_holds_one_blob_in_memory(backend: Backend) -> None:
-    write(backend, {KEY_BUCKET: numbered(30_000, 300)})
+@pytest.mark.parametrize(("count", "value_bytes"), [(30_000, 300), (6, 1_500_000)])
+def test_snapshot_holds_one_blob_in_memory(
+    backend: Backend, count: int, value_bytes: int
+) -> None:
+    write(backend, {KEY_BUCKET: numbered(count, value_bytes)})
     with backend.read_tx() as tx:
         tracemalloc.start()
         try:
