@@ -2,7 +2,7 @@
 
 Puts of 1 MiB, one at a time and four at once, and of 100 KiB, 16 at once; a range of 50
 values of 1 MiB; `etcdctl snapshot save`; and, after puts until the log holds 1 GiB,
-the restart until the first read.
+the peak of memory and the restart until the first read.
 """
 
 import subprocess
@@ -41,7 +41,6 @@ def measure(target: str, directory: Path) -> dict[str, float]:
             figures[f"{name}_mib_per_s"] = measured[f"{name}_per_s"] * value_bytes / MIB
             figures[f"{name}_server_cpu_ms"] = measured[f"{name}_server_cpu_us"] / 1000
             logged_bytes += value_bytes * calls
-        figures["anonymous_peak_mib"] = server.resident_bytes("RssAnon") / MIB
         with EtcdClient(server.endpoint) as client:
             for number in range(RANGE_KEYS):
                 client.put(key(number), bytes(MIB))
@@ -55,6 +54,8 @@ def measure(target: str, directory: Path) -> dict[str, float]:
         figures["snapshot_save_ms"] = _save_snapshot(server) * 1000
         calls = (LOG_BYTES - logged_bytes) // MIB
         write(server, "fill", _puts(MIB, 4, calls))
+        peak_bytes = server.resident_bytes("VmHWM") - server.resident_bytes("RssFile")
+        figures["peak_beyond_log_and_files_mib"] = (peak_bytes - LOG_BYTES) / MIB
     started_s = time.perf_counter()
     with running(target, directory) as server:
         first_answer(server.endpoint, "KV/Range", rpc_pb2.RangeRequest(key=key(0)))

@@ -52,7 +52,8 @@ class Running:
         """Return what the process has in memory now.
 
         Args:
-            kind: `VmRSS`: all, its page file's map included; `RssAnon`: without files.
+            kind: `VmRSS`: all, its page file's map included; `RssAnon`: without files;
+                `RssFile`: files only; `VmHWM`: the highest `VmRSS` so far.
         """
         for line in Path(f"/proc/{self.pid}/status").read_text().splitlines():
             if line.startswith(f"{kind}:"):
