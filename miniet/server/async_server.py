@@ -357,7 +357,8 @@ class AsyncServer:
         """Connect to the other members, if this was not done before.
 
         Raises:
-            OSError: a peer URL or a certificate cannot be used.
+            StartError: a peer URL cannot be used.
+            OSError, ConfigError: a certificate cannot be read or made.
         """
         if self._cluster_port is None:
             port = port or self._new_cluster_port()

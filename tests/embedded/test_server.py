@@ -383,17 +383,34 @@ def test_reset_of_a_server_with_a_data_directory_is_refused(tmp_path: Path) -> N
         assert client.get(b"k") == b"v"
 
 
+def test_member_is_not_added_while_the_peer_port_is_taken() -> None:
+    taken, port = listener()
+    settings = config(listen_peer_urls=(f"http://127.0.0.1:{port}",))
+    learner = {"peerURLs": ["http://127.0.0.1:1"], "isLearner": True}
+    with (
+        taken,
+        miniet.Server(config=settings) as etcd,
+        ApiClient(etcd.endpoint) as client,
+    ):
+        refusal = client.refusal("MemberAdd", **learner)
+        assert refusal.code == "UNAVAILABLE"
+        assert f"its peer port: cannot listen on 127.0.0.1:{port}" in refusal.text
+        assert len(client.call("MemberList").members) == 1
+        taken.close()
+        assert len(client.call("MemberAdd", **learner).members) == 2
+
+
 # ---- what is left behind
 
 
 def test_stopped_server_lets_go_of_what_it_held() -> None:
-    def storages() -> int:
+    def storages() -> set[MemoryStorage]:
         gc.collect()
-        return sum(isinstance(thing, MemoryStorage) for thing in gc.get_objects())
+        return {thing for thing in gc.get_objects() if isinstance(thing, MemoryStorage)}
 
     before = storages()
     with miniet.Server() as etcd:
-        assert storages() == before + 1
+        assert len(storages() - before) == 1
     assert storages() == before
     assert etcd.client_urls == ()
 

@@ -13,6 +13,7 @@ from miniet.engine.errors import BadMemberUrlsError
 from miniet.engine.membership import Member
 from miniet.pb import rpc_pb2
 from miniet.raft import ConfChange
+from miniet.server.errors import ConfigError, StartError
 from miniet.server.member.driver import Driver
 from miniet.server.member.leader_calls import LeaderCalls
 from miniet.server.rpc.method import Call, Method, Unchecked, unary
@@ -71,8 +72,8 @@ class ClusterService(Service):
             engine.quorum_checks.check_addition(is_learner=request.isLearner)
         try:
             self._open_peer_port()
-        except OSError as error:
-            text = f"miniet cannot listen for other members: {error}"
+        except (OSError, ConfigError, StartError) as error:
+            text = f"miniet cannot open its peer port: {error}"
             raise CallError(Code.UNAVAILABLE, text) from error
         # The time takes the place of the token, so that the same URLs get a new id.
         new_id = member_id(urls, str(int(time())))
