@@ -49,6 +49,19 @@ def client(etcd: miniet.Server) -> Iterator[ApiClient]:
         yield client
 
 
+@pytest.fixture
+def apart(tmp_path: Path) -> Iterator[ApiClient]:
+    """A client of a server in its own process, to compare that process's memory.
+
+    The process of the tests can shrink at any time: it frees what earlier tests left.
+    """
+    with (
+        ForkedServed(tmp_path / "data") as server,
+        ApiClient(server.endpoint) as client,
+    ):
+        yield client
+
+
 def capture(client: ApiClient, label: str = "") -> dict[str, Any]:
     """Capture over gRPC."""
     document: dict[str, Any] = json.loads(client.call("Capture", label=label).json)
@@ -108,12 +121,21 @@ def test_process_is_told_apart_from_the_mapped_file(
             client.get(b"%d" % number)
         taken = etcd.capture()
     assert taken.flags["memory-only"] == ("true" if data is None else "false")
-    process, baseline = taken.process, taken.baseline
+    process = taken.process
     assert process is not None
-    assert baseline is not None
     assert process.mapped_bytes is not None
     assert process.mapped_bytes > 20 * 256 * KIB
-    assert process.resident_bytes > baseline.resident_bytes > MIB
+
+
+def test_baseline_is_the_memory_before_the_first_request(apart: ApiClient) -> None:
+    first = miniet.Capture.from_json(capture(apart))
+    for _ in range(20):
+        apart.put(b"k", bytes(MIB))
+    taken = miniet.Capture.from_json(capture(apart))
+    assert taken.baseline == first.baseline
+    assert taken.process is not None
+    assert taken.baseline is not None
+    assert taken.process.resident_bytes - 15 * MIB > taken.baseline.resident_bytes > MIB
 
 
 def test_baseline_tells_what_of_the_file_a_restart_has_read(tmp_path: Path) -> None:
@@ -133,13 +155,16 @@ def test_release_and_its_defaults_are_told() -> None:
     assert (taken.profile, taken.flags["snapshot-count"]) == ("3.5", "100000")
 
 
-def test_peak_begins_anew_when_asked(etcd: miniet.Server, client: ApiClient) -> None:
-    client.put(b"k", bytes(MIB))
-    client.call("Capture", reset_peak=True)
-    process = etcd.capture().process
-    assert process is not None
-    assert process.peak_resident_bytes is not None
-    assert process.peak_resident_bytes < process.resident_bytes + 4 * MIB
+def test_peak_begins_anew_when_asked(apart: ApiClient) -> None:
+    for _ in range(40):
+        revision = apart.put(b"k", bytes(MIB))
+    # The pages of the old file are resident once they are read, and go with that file.
+    apart.call("Hash")
+    apart.call("Compact", revision=revision, physical=True)
+    apart.call("Defragment")
+    before_bytes = capture(apart)["process"]["peak_resident_bytes"]
+    apart.call("Capture", reset_peak=True)
+    assert capture(apart)["process"]["peak_resident_bytes"] < before_bytes - 20 * MIB
 
 
 @pytest.mark.traced

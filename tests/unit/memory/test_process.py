@@ -34,30 +34,44 @@ def mapping(file: Path, touched_bytes: int) -> mmap.mmap:
     return mapped
 
 
+HOLDER = """
+import sys
+for line in sys.stdin:
+    kept = b"x" * int(line)
+    print(flush=True)
+"""
+
+
+def hold(child: "subprocess.Popen[bytes]", size_bytes: int) -> ProcessMemory:
+    """Let the child keep so many bytes in place of the last; return its memory."""
+    assert child.stdin is not None
+    assert child.stdout is not None
+    child.stdin.write(b"%d\n" % size_bytes)
+    child.stdin.flush()
+    child.stdout.readline()
+    return read_process(child.pid)
+
+
 @pytest.fixture
 def child() -> Iterator[subprocess.Popen[bytes]]:
-    code = "import sys; x = b'x' * (64 << 20); print('.', flush=True); sys.stdin.read()"
+    """A process with 64 MiB; unlike this one, it frees nothing unless it is told to."""
     with subprocess.Popen(
-        [sys.executable, "-c", code], stdin=subprocess.PIPE, stdout=subprocess.PIPE
+        [sys.executable, "-c", HOLDER], stdin=subprocess.PIPE, stdout=subprocess.PIPE
     ) as running:
-        assert running.stdout is not None
-        running.stdout.readline()
+        hold(running, 64 * MIB)
         yield running
         running.kill()
 
 
-def test_what_is_allocated_is_resident_and_anonymous() -> None:
-    before = read_process()
-    kept = b"x" * (64 * MIB)
-    now = read_process()
-    assert now.resident_bytes - before.resident_bytes == pytest.approx(
-        len(kept), abs=MIB
-    )
+def test_what_is_allocated_is_resident_and_anonymous(
+    child: "subprocess.Popen[bytes]",
+) -> None:
+    before, now = hold(child, 0), hold(child, 64 * MIB)
+    grown = pytest.approx(64 * MIB, abs=MIB)
+    assert now.resident_bytes - before.resident_bytes == grown
     assert now.anonymous_bytes is not None
     assert before.anonymous_bytes is not None
-    assert now.anonymous_bytes - before.anonymous_bytes == pytest.approx(
-        len(kept), abs=MIB
-    )
+    assert now.anonymous_bytes - before.anonymous_bytes == grown
 
 
 def test_anonymous_and_file_pages_are_all_that_is_resident() -> None:
@@ -105,16 +119,14 @@ def test_a_file_that_is_not_mapped_has_no_figure(tmp_path: Path) -> None:
     assert read_process(mapped_path=tmp_path / "other").mapped_bytes is None
 
 
-def test_the_peak_stays_until_it_is_reset() -> None:
-    spike = b"x" * (64 * MIB)
-    spiked = read_process().resident_bytes
-    del spike
-    peak = read_process().peak_resident_bytes
+def test_the_peak_stays_until_it_is_reset(child: "subprocess.Popen[bytes]") -> None:
+    spiked = read_process(child.pid).resident_bytes
+    peak = hold(child, 0).peak_resident_bytes
     assert peak is not None
     assert peak >= spiked - MIB
-    if not reset_peak():
+    if not reset_peak(child.pid):
         pytest.skip("the system does not let it be reset")
-    peak = read_process().peak_resident_bytes
+    peak = read_process(child.pid).peak_resident_bytes
     assert peak is not None
     assert peak < spiked - 32 * MIB
 
