@@ -329,7 +329,7 @@ def test_sizes_agree_with_what_status_says(etcd: Etcd) -> None:
 # ---- life
 
 
-def test_pages_go_with_the_server(etcd: Etcd) -> None:
+def test_pages_go_with_the_server(long_grace_s: float, etcd: Etcd) -> None:
     """Connections that stay open too, and the threads that serve them."""
     idle = [socket.create_connection(etcd.address) for _ in range(3)]
     for line in idle:
@@ -337,7 +337,7 @@ def test_pages_go_with_the_server(etcd: Etcd) -> None:
         assert line.recv(100).startswith(b"HTTP/1.1 200")
     begun_s = time.monotonic()
     etcd.server.stop()
-    assert time.monotonic() - begun_s < 1
+    assert time.monotonic() - begun_s < long_grace_s
     names = {thread.name for thread in threading.enumerate()}
     assert not {name for name in names if name.startswith("miniet")}
     for line in idle:

@@ -32,14 +32,16 @@ def end_of(watch: WatchCall) -> Refusal:
     return end.value.refusal
 
 
-def test_stop_is_quick_with_streams_open_and_ends_them(server: miniet.Server) -> None:
+def test_stop_is_quick_with_streams_open_and_ends_them(
+    server: miniet.Server, long_grace_s: float
+) -> None:
     with server as etcd, ApiClient(etcd.endpoint) as client:
         watches = [client.watch(key=b"k%d" % n) for n in range(20)]
         for watch in watches:
             assert watch.receive().created
         begun_s = time.monotonic()
         etcd.stop()
-        assert time.monotonic() - begun_s < 1
+        assert time.monotonic() - begun_s < long_grace_s
         for watch in watches:
             assert end_of(watch) == Refusal("UNAVAILABLE", STOPPED)
 

@@ -1,0 +1,16 @@
+"""What the tests of embedded servers share."""
+
+import pytest
+
+from miniet.server import async_server
+
+
+@pytest.fixture
+def long_grace_s(monkeypatch: pytest.MonkeyPatch) -> float:
+    """Let servers that start from now on wait this long for open calls when they stop.
+
+    So a test can tell a stop that waited from a stop on a busy machine.
+    """
+    grace_s = 30.0
+    monkeypatch.setattr(async_server, "_STOP_GRACE_S", grace_s)
+    return grace_s
