@@ -5,7 +5,6 @@ takes long.
 """
 
 import asyncio
-import ctypes
 import gc
 import logging
 import os
@@ -18,6 +17,7 @@ from typing import TYPE_CHECKING
 
 from miniet.server.errors import RemovedError, StartError
 from miniet.server.log_lines import JsonLines
+from miniet.server.member.allocator import keep_freed_memory
 from miniet.server.settings.config import Config
 from miniet.server.transport import descriptors
 from miniet.server.transport.listening import Listening, listen
@@ -34,12 +34,6 @@ and 1,000 open calls must not start a collection of young objects: with a thresh
 10,000 instead of 50,000, 1,000 calls ran at three quarters of the rate.
 `benchmarks/run.py collecting` compares the pauses with those of Python's defaults."""
 
-_M_TRIM_THRESHOLD, _M_MMAP_THRESHOLD = -1, -3
-_MALLOC_OPTIONS = {_M_TRIM_THRESHOLD: 16 << 20, _M_MMAP_THRESHOLD: 2 << 20}
-"""Keep up to 16 MiB of freed memory for the next requests and responses; blocks above
-2 MiB go back to the kernel. Memory that was given back returns page by page, each page
-zeroed: without these options, a put of 1 MiB takes a third more processor time."""
-_TRIM_PERIOD_S = 1.0
 
 _LOG_LEVELS = {
     "debug": logging.DEBUG,
@@ -97,26 +91,13 @@ def _begin_log(config: Config) -> None:
     logging.basicConfig(level=_LOG_LEVELS[config.log_level], handlers=outputs)
 
 
-async def _keep_freed_memory() -> None:
-    """Let glibc's allocator keep freed memory for reuse; return it every second."""
-    libc = ctypes.CDLL(None)
-    if not hasattr(libc, "malloc_trim"):
-        return  # another allocator
-    for option, size_bytes in _MALLOC_OPTIONS.items():
-        libc.mallopt(option, size_bytes)
-    while True:
-        await asyncio.sleep(_TRIM_PERIOD_S)
-        # On a thread: it may have to give back hundreds of MiB.
-        await asyncio.to_thread(libc.malloc_trim, 0)
-
-
 async def _serve(server: "AsyncServer", listening: Sequence[Listening]) -> int:
     stop = asyncio.Event()
     loop = asyncio.get_running_loop()
     for number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(number, stop.set)
     stopping = loop.create_task(stop.wait())
-    trimming = loop.create_task(_keep_freed_memory())
+    trimming = loop.create_task(keep_freed_memory())
     starting = loop.create_task(server.start(listening))
     await asyncio.wait((starting, stopping), return_when=asyncio.FIRST_COMPLETED)
     if not starting.done():

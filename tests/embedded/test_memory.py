@@ -18,6 +18,7 @@ from miniet.memory.components import Component
 from miniet.memory.counts import Counts
 from tests.support.api_client import ApiClient
 from tests.support.nursery import ForkedServed
+from tests.support.served import wait_until
 
 KIB, MIB = 1 << 10, 1 << 20
 
@@ -136,6 +137,25 @@ def test_baseline_is_the_memory_before_the_first_request(apart: ApiClient) -> No
     assert taken.process is not None
     assert taken.baseline is not None
     assert taken.process.resident_bytes - 15 * MIB > taken.baseline.resident_bytes > MIB
+
+
+def test_what_a_cut_of_the_log_has_freed_is_gone_at_once(tmp_path: Path) -> None:
+    flags = ("--emulate=3.5", "--snapshot-count=60", "--snapshot-catchup-entries=5")
+    with (
+        ForkedServed(tmp_path / "data", *flags) as server,
+        ApiClient(server.endpoint) as client,
+    ):
+        before_bytes = capture(client)["process"]["anonymous_bytes"]
+        # Three cuts: the trim of every second can hide the fault in one.
+        for _ in range(3):
+            for _ in range(61):
+                client.put(b"k", bytes(MIB))
+            wait_until(
+                lambda: capture(client)["counts"]["raft_entry_count"] < 15,
+                "the log is cut",
+            )
+            after_bytes = capture(client)["process"]["anonymous_bytes"]
+            assert after_bytes - before_bytes < 30 * MIB
 
 
 def test_baseline_tells_what_of_the_file_a_restart_has_read(tmp_path: Path) -> None:

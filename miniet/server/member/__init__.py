@@ -5,6 +5,7 @@
     log_store       keep raft's entries in log files, or nowhere
     memory          read this member's memory; imported when somebody first asks
     tracing         the switch for tracing, and the memory before the first request
+    allocator       when freed memory goes back to the kernel
     tokens          what `--auth-token` asks for; signed tokens
 
 Only for a cluster of several members:

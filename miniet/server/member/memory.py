@@ -15,6 +15,7 @@ from miniet.memory.process import ProcessMemory, connection_count, reset_peak
 from miniet.memory.traced import Traced
 from miniet.memory.tracing import TracingError
 from miniet.records import dataclass
+from miniet.server.member.allocator import trim
 from miniet.server.member.tracing import TracingSwitch, read_memory
 from miniet.server.rpc.rpc_errors import CallError, Code
 from miniet.server.rpc.statistics import ServerStatistics
@@ -202,6 +203,8 @@ class MemoryReader:
     def _read(
         self, new_peak: bool
     ) -> tuple[ProcessMemory | None, int | None, Traced | None]:
+        # Otherwise memory that was freed before this capture could seem freed after it.
+        trim()
         process, connections = self._look()
         try:
             traced = tracing.read_traced_apart() if tracing.is_tracing() else None
