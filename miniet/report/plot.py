@@ -148,8 +148,9 @@ def _resident(variants: Sequence[Variant]) -> Canvas:
         levels = _mark_stages(panel, [point for point in points if point.stage])
         panel.set_title(variant.name, pad=6 + 11 * levels)
         panel.set_ylabel("resident, MiB")
-        panel.set_ylim(bottom=0)
         panel.yaxis.set_major_formatter(_thousands)
+    # Only now: setting a limit fixes the top too, and all panels share it.
+    panels[-1].set_ylim(bottom=0)
     panels[-1].set_xlabel("time, s")
     _legend(canvas, [(_COLOURS[part], part.value) for part in PartOf if part in used])
     return canvas

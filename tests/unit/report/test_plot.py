@@ -35,6 +35,16 @@ def test_plot_names_its_stages_and_its_units() -> None:
     assert ">growth, MiB<" in _texts(growth.svg)
 
 
+def test_axis_reaches_the_peak_of_a_later_variant() -> None:
+    first = run().variants[0]
+    *stages, last = first.stages
+    process = ProcessMemory(resident_bytes=60_000 * MIB)
+    last = replace(last, capture=replace(last.capture, process=process))
+    later = replace(first, name="later", stages=(*stages, last))
+    resident, *_ = plot.figures(replace(run(), variants=(first, later)))
+    assert ">60,000<" in _texts(resident.svg)
+
+
 def _texts(svg: str) -> list[str]:
     return [f">{part.partition('<')[0]}<" for part in svg.split(">")]
 
