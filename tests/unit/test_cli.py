@@ -10,6 +10,7 @@ from click.testing import CliRunner, Result
 from miniet import __version__
 from miniet.cli import COMMANDS
 from miniet.cli.group import main
+from miniet.cluster.ports import free_ports
 from miniet.errors import DataError
 from miniet.server import serve
 from miniet.server.settings.config import FIELD_OF_FLAG, Config
@@ -175,6 +176,15 @@ def test_refusal_is_that_of_the_etcd_here(
     etcd = shutil.which("etcd")
     if etcd is None:
         pytest.skip("no etcd on this machine")
+    # etcd listens before it checks some flags, and its own ports may be taken.
+    if not any("-client-urls" in word for word in words):
+        client, peer = (f"http://127.0.0.1:{port}" for port in free_ports(2))
+        words = [
+            f"--listen-client-urls={client}",
+            f"--advertise-client-urls={client}",
+            f"--listen-peer-urls={peer}",
+            *words,
+        ]
     theirs = subprocess.run(
         [etcd, *words],
         capture_output=True,

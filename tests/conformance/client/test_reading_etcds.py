@@ -27,16 +27,13 @@ KEY = b"key/of-24-bytes/%08d"
 pytestmark = pytest.mark.etcd
 
 
-@pytest.fixture(scope="module", params=["3.4", "3.5", "3.6", "3.7"])
-def etcd(
-    request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
-) -> Iterator[RealEtcd]:
+@pytest.fixture(params=["3.4", "3.5", "3.6", "3.7"])
+def etcd(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[RealEtcd]:
     """An etcd with 1,000 keys, and 300 large values for ten of them."""
     binary = find_binary("etcd", request.param)
     if binary is None:
         pytest.skip(f"no etcd {request.param}")
-    path: Path = tmp_path_factory.mktemp("etcd") / "data"
-    with RealEtcd(path, binary=binary) as etcd:
+    with RealEtcd(tmp_path / "data", binary=binary) as etcd:
         with EtcdClient(etcd.client_url) as client:
             for start in range(0, 1_000, 100):
                 client.put_together((KEY % (start + n), b"v") for n in range(100))

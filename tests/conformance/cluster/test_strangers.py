@@ -18,7 +18,7 @@ from tests.support.served import wait_until
 KIND = Kind(MINIET, "3.6")
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     directory = tmp_path_factory.mktemp("cluster")
     with Cluster(directory, [KIND, KIND, KIND]) as running:

@@ -33,14 +33,10 @@ class Target:
     data_dir: Path
 
 
-@pytest.fixture(
-    scope="module", params=["miniet", pytest.param("etcd", marks=NEEDS_ETCD)]
-)
-def server(
-    request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
-) -> Iterator[Target]:
-    """Run a server with a small Kubernetes in it; tests may write more of the same."""
-    data, flag = tmp_path_factory.mktemp("keys") / "data", "--unsafe-no-fsync"
+@pytest.fixture(params=["miniet", pytest.param("etcd", marks=NEEDS_ETCD)])
+def server(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Target]:
+    """Run a server with a small Kubernetes in it."""
+    data, flag = tmp_path / "data", "--unsafe-no-fsync"
     running: ForkedServed | RealEtcd
     if request.param == "miniet":
         running = ForkedServed(data, flag)

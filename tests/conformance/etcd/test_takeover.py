@@ -135,7 +135,9 @@ def test_one_of_two_members_goes_on_alone_if_it_is_forced_to(tmp_path: Path) -> 
         "--initial-cluster=a=http://localhost:2380,b=http://localhost:2390",
     )
     config = miniet.Config(
-        listen_client_urls=("http://127.0.0.1:0",), force_new_cluster=True
+        listen_client_urls=("http://127.0.0.1:0",),
+        listen_peer_urls=("http://127.0.0.1:0",),
+        force_new_cluster=True,
     )
     with (
         miniet.Server(restored, config=config) as server,

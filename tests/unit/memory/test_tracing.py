@@ -1,11 +1,13 @@
 """Tracing switched on and off, and read here and in a child."""
 
+import gc
 import os
 import signal
 import threading
 import time
 import tracemalloc
 from collections.abc import Iterator
+from queue import Queue
 
 import pytest
 
@@ -20,9 +22,27 @@ pytestmark = pytest.mark.traced
 
 @pytest.fixture
 def traced() -> Iterator[None]:
+    # A collection between two readings would free traced blocks.
+    gc.disable()
     tracing.start()
     yield
     tracing.stop()
+    gc.enable()
+
+
+@pytest.fixture
+def children(monkeypatch: pytest.MonkeyPatch) -> Queue[int]:
+    """The ids of the processes that this test forks; other tests have children too."""
+    forked: Queue[int] = Queue()
+    fork = os.fork
+
+    def fork_and_note() -> int:
+        if pid := fork():
+            forked.put(pid)
+        return pid
+
+    monkeypatch.setattr(os, "fork", fork_and_note)
+    return forked
 
 
 def filled_storage(count: int) -> MemoryStorage:
@@ -98,18 +118,16 @@ def test_a_child_reads_the_same() -> None:
 
 
 @pytest.mark.usefixtures("traced")
-def test_a_child_lets_go_of_all_that_is_open() -> None:
+def test_a_child_lets_go_of_all_that_is_open(children: Queue[int]) -> None:
     kept = [bytearray(40) for _ in range(200_000)]
-    forked = threading.Event()
-    os.register_at_fork(after_in_parent=forked.set)
     receiver, sender = os.pipe()
     reading = threading.Thread(target=read_traced_apart)
     reading.start()
-    forked.wait()
+    child = children.get()
     os.close(sender)
     # This ends when no process has the other side any more.
     assert os.read(receiver, 1) == b""
-    ended = os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT)
+    ended = os.waitid(os.P_PID, child, os.WEXITED | os.WNOHANG | os.WNOWAIT)
     assert ended is None, "the child ended before it let go"
     reading.join()
     os.close(receiver)
@@ -117,11 +135,11 @@ def test_a_child_lets_go_of_all_that_is_open() -> None:
 
 
 @pytest.mark.usefixtures("traced")
-def test_a_child_that_takes_too_long_is_killed() -> None:
+def test_a_child_that_takes_too_long_is_killed(children: Queue[int]) -> None:
     with pytest.raises(TracingError, match=f"signal {signal.SIGKILL.value}"):
         read_traced_apart(seconds_max=0)
     with pytest.raises(ChildProcessError):
-        os.waitpid(-1, os.WNOHANG)
+        os.waitpid(children.get(), os.WNOHANG)
 
 
 @pytest.mark.usefixtures("traced")
