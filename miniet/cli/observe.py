@@ -5,6 +5,7 @@ import logging
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from functools import partial
 from typing import Any
 
 import click
@@ -84,7 +85,9 @@ def command(
     Exit status: 0, or 2 with a line that says why not.
     """
     # On a terminal, the log would run into the page.
-    logging.getLogger("miniet").setLevel(logging.ERROR)
+    log = logging.getLogger("miniet")
+    click.get_current_context().call_on_close(partial(log.setLevel, log.level))
+    log.setLevel(logging.ERROR)
     observer = Observer(endpoint, credentials, peer_files)
     try:
         with EtcdClient(endpoint, credentials=credentials) as client:
