@@ -14,7 +14,6 @@ from tests.support.api_client import CallRefused, Refusal
 A: dict[str, Any] = {"key": b"a", "range_end": b"b"}
 ORDER = Refusal("UNIMPLEMENTED", "RangeStream does not support custom sort orders")
 FILTER = Refusal("UNIMPLEMENTED", "RangeStream does not support revision filters")
-LAST_REVISION = 181
 
 
 @pytest.fixture(
@@ -82,7 +81,7 @@ def test_range_that_cannot_be_streamed_is_refused(
 
 
 def test_compacted_revision_is_refused(server: Target) -> None:
-    server.call("Compact", revision=LAST_REVISION)
+    server.call("Compact", revision=10)  # another test reads revision 50
     with pytest.raises(CallRefused) as caught:
-        server.range_stream(**A, revision=50)
+        server.range_stream(**A, revision=9)
     assert caught.value.refusal == COMPACTED

@@ -75,6 +75,7 @@ def test_other_method_is_refused_as_by_etcd(
     assert found[0] == found[1]
 
 
+@pytest.mark.usefixtures("answers")  # first, or they show this lock and its leases
 def test_old_prefix_and_timeout_are_understood_as_by_etcd(
     gateways: list[Gateway],
 ) -> None:

@@ -180,11 +180,11 @@ def test_undecodable_request_changes_nothing(any_calls: ApiClient) -> None:
 
 
 def test_message_of_many_times_the_limit_is_refused(calls: ApiClient) -> None:
-    request = put(key=b"key", value=bytes(20_000_000))
+    request = put(key=b"huge", value=bytes(20_000_000))
     refusal = calls.attempt(KV + "Put", request)
     assert refusal is not None
     assert refusal.code == "RESOURCE_EXHAUSTED"
-    assert calls.range(b"key").count == 0
+    assert calls.range(b"huge").count == 0
 
 
 def test_compressed_message_is_unpacked_up_to_the_limit(calls: ApiClient) -> None:
