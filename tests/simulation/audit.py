@@ -25,6 +25,9 @@ _WATCH_S = 1.0
 
 _PATIENCE_S = 30.0
 
+_READS_MAX = 7
+"""The server gives a read up after 7 s; two syncs on the slowest disk take 48 s."""
+
 
 async def at_end(run: "Run") -> None:
     """Ask for everything once more, long enough after the last fault."""
@@ -35,7 +38,9 @@ async def at_end(run: "Run") -> None:
     for watcher in run.watchers:
         watcher.is_slow = False
     # A sync that began on a slow disk may still be under way, and another behind it.
-    await auditor.ask(Read(EVERY_KEY), _PATIENCE_S)
+    for _ in range(_READS_MAX):
+        if isinstance(await auditor.ask(Read(EVERY_KEY), _PATIENCE_S), tuple):
+            break
     # Nothing else goes on, so the time until the leases end may pass at once.
     run.loop.stall(max(run.client_type.ttls_s))
     for _ in range(2):  # a grant that the network has delayed may arrive only now
