@@ -112,7 +112,7 @@ async def ids_of_new_member(
         return None
     peer_tls = peer_tls_of(config, certificates)
     tls = None if peer_tls is None else peer_tls.client_context()
-    existing = await ask_members(others, tls)
+    existing = await ask_members(others, tls, config.initial_advertise_peer_urls)
     if config.initial_cluster_state == "new":
         for member in existing.members if existing is not None else ():
             if member.member_id == config.member_id and member.client_urls:

@@ -5,7 +5,7 @@ Source: etcd v3.5.33 server/etcdserver/cluster_util.go.
 
 import json
 import ssl
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from typing import Any
 
 from miniet.engine.membership import Member
@@ -31,13 +31,20 @@ class MemberVersions:
 
 
 async def ask_members(
-    urls: Iterable[str], tls: ssl.SSLContext | None = None
+    urls: Iterable[str],
+    tls: ssl.SSLContext | None = None,
+    own_urls: Collection[str] = (),
 ) -> ExistingCluster | None:
     """Ask for the members of the cluster; None: no URL gives a list.
 
+    etcd takes the first answer. But that member may not have applied the addition of
+    this one yet, so the others are asked until a list has this member.
+
     Args:
-        urls: peer URLs of the other members; the first answer counts.
+        urls: peer URLs of the other members.
+        own_urls: peer URLs of this member. If no list has them, the last list counts.
     """
+    existing = None
     for url in sorted(urls):
         answer = await _ask(url, tls, "/members")
         if answer is None:
@@ -51,8 +58,10 @@ async def ask_members(
         except (ValueError, TypeError, AttributeError):
             continue
         if members and cluster_id:
-            return ExistingCluster(cluster_id, members)
-    return None
+            existing = ExistingCluster(cluster_id, members)
+            if any({*member.peer_urls} == {*own_urls} for member in members):
+                break
+    return existing
 
 
 async def ask_versions(

@@ -8,7 +8,7 @@ from types import TracebackType
 from typing import Any, Self
 
 from miniet.pb import rpc_pb2
-from tests.conformance.cluster.node import Kind, Node
+from tests.conformance.cluster.node import ETCD, Kind, Node
 from tests.support.api_client import ApiClient, CallRefused
 from tests.support.served import wait_until
 
@@ -147,6 +147,10 @@ class Cluster:
         with ApiClient(through.endpoint) as client:
             urls = [node.peer_url]
             added = retried(client, "MemberAdd", peerURLs=urls, isLearner=True)
+            # A new etcd ends if the member that it asks does not know of it yet.
+            for other in self.running if kind.program == ETCD else ():
+                with ApiClient(other.endpoint) as asked:
+                    retried(asked, "Range", key=b"any")
             self.nodes.append(node)
             node.configure(self.nodes, "existing", *self._flags)
             node.server.spawn()
