@@ -85,5 +85,8 @@ def test_old_prefix_and_timeout_are_understood_as_by_etcd(
         assert gateway.post("lock/lock", lock)[0] == 200
         with gateway.open("/v3beta/lock/lock", lock, Grpc_Timeout="50m") as response:
             found.append((response.status, shared(json.loads(response.read()))))
-    assert found[0] == found[1]
-    assert found[0][0] == 504
+    ours, theirs = found
+    assert ours == (504, {"code": 4, "message": "context deadline exceeded"})
+    # In etcd, gateway and server each have a timer; the first one decides the text.
+    reset = "stream terminated by RST_STREAM with error code: CANCEL"
+    assert theirs in (ours, (504, {"code": 4, "message": reset}))
