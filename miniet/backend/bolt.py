@@ -137,7 +137,7 @@ class _Pages:
         size_bytes = sum(map(len, parts))
         padding = bytes(-size_bytes % PAGE_SIZE_BYTES)
         parts = [*parts, padding]
-        # A large value is not copied until `take_blob` needs a piece of it.
+        # Join only small pages: joining would copy a large value one more time.
         if size_bytes <= PAGE_SIZE_BYTES:
             parts = [b"".join(parts)]
         self._waiting.extend(map(memoryview, parts))

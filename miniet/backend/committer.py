@@ -36,7 +36,7 @@ class Committer:
         return self._running is not None and not self._running.done()
 
     def is_due(self, count: int, put_bytes: int) -> bool:
-        """Whether `count` writes, of `put_bytes` in all, should be committed early.
+        """Whether the uncommitted writes are large enough to commit before the timer.
 
         In the background, the disk can then work while the next large values arrive.
         Small values are committed less often, because a commit blocks reads.

@@ -74,7 +74,7 @@ class ClusterPort:
         """Listen on the peer URLs, and connect.
 
         Raises:
-            StartError: an address cannot be used.
+            StartError: a peer port is taken, or its address is not of this machine.
         """
         self._network.take(listen(self._config.listen_peer_urls))
         hurries = self._config.initial_election_tick_advance

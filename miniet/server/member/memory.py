@@ -203,7 +203,7 @@ class MemoryReader:
     def _read(
         self, new_peak: bool
     ) -> tuple[ProcessMemory | None, int | None, Traced | None]:
-        # Otherwise memory that was freed before this capture could seem freed after it.
+        # Return freed memory to the kernel first, so that RSS does not include it.
         trim()
         process, connections = self._look()
         try:

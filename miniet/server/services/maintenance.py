@@ -235,10 +235,10 @@ def _snapshot_responses(file: BoltSnapshot, version: str) -> Iterator[bytes]:
 
 
 def _next_batch(responses: Iterator[bytes]) -> list[bytes]:
-    """Return the responses for one write to the socket; none after the last.
+    """Take the next snapshot responses to send together; an empty list at the end.
 
-    Fewer writes are faster. But blobs of small values take long to make, and other
-    clients wait meanwhile, so a batch has a time limit too.
+    Sending several at once saves system calls. A batch also has a time limit, because
+    other clients wait while it is built, and many small keys make that slow.
     """
     batch, due_s = [], monotonic() + _BATCH_S_MAX
     for response in islice(responses, _BATCH_BLOBS_MAX):
