@@ -337,7 +337,7 @@ def test_pages_go_with_the_server(long_grace_s: float, etcd: Etcd) -> None:
         assert line.recv(100).startswith(b"HTTP/1.1 200")
     begun_s = time.monotonic()
     etcd.server.stop()
-    assert time.monotonic() - begun_s < long_grace_s
+    assert time.monotonic() - begun_s < long_grace_s / 2
     names = {thread.name for thread in threading.enumerate()}
     assert not {name for name in names if name.startswith("miniet")}
     for line in idle:

@@ -41,7 +41,7 @@ def test_stop_is_quick_with_streams_open_and_ends_them(
             assert watch.receive().created
         begun_s = time.monotonic()
         etcd.stop()
-        assert time.monotonic() - begun_s < long_grace_s
+        assert time.monotonic() - begun_s < long_grace_s / 2
         for watch in watches:
             assert end_of(watch) == Refusal("UNAVAILABLE", STOPPED)
 
