@@ -21,10 +21,9 @@ their tags and change logs.
 
 import re
 from collections.abc import Mapping
+from dataclasses import dataclass
 from functools import cache
 from typing import Any
-
-from miniet.records import dataclass
 
 CATCHUP_ENTRIES = 5_000
 """Entries that a cut leaves in the log for slow followers: the default of all releases,

@@ -1,5 +1,7 @@
 """`Access`: decides whether a user may do what a call asks for."""
 
+from dataclasses import dataclass
+
 from miniet.auth.errors import (
     InvalidTokenError,
     NoUserError,
@@ -11,7 +13,6 @@ from miniet.auth.permissions import KeyRanges, PermissionType
 from miniet.auth.records import User
 from miniet.auth.store import ROOT, AuthStore
 from miniet.auth.tokens import Identity
-from miniet.records import dataclass
 
 
 @dataclass(slots=True, frozen=True)

@@ -2,11 +2,11 @@
 
 from bisect import bisect_right
 from collections.abc import Iterable
+from dataclasses import dataclass
 from enum import IntEnum
 from itertools import pairwise
 
 from miniet.errors import InvariantError
-from miniet.records import dataclass
 
 FROM_KEY = b"\x00"
 """The range end that means: no upper end."""

@@ -1,12 +1,11 @@
 """`User` and `Role`, and their bytes in the backend: etcd's `authpb` messages."""
 
 from collections.abc import Iterable
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Final
 
 from miniet.auth.permissions import Permission
 from miniet.protowire import LENGTH_DELIMITED, fields, signed64, varint
-from miniet.records import dataclass
 
 
 def _tag(number: int) -> bytes:

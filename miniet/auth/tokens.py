@@ -1,10 +1,10 @@
 """`SimpleTokens`: etcd's default tokens, kept in the memory of each member."""
 
+from dataclasses import dataclass
 from typing import Final, Protocol
 
 from miniet.auth.errors import AuthenticationFailedError
 from miniet.clock import Clock
-from miniet.records import dataclass
 
 SIMPLE_TOKEN_TTL_S: Final = 300
 """Default of `--auth-token-ttl`."""

@@ -1,8 +1,7 @@
 """The contents of one page of a backend's file, and of its newest meta page."""
 
 import os
-
-from miniet.records import dataclass
+from dataclasses import dataclass
 
 Pair = tuple[bytes, bytes]
 

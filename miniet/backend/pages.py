@@ -28,11 +28,11 @@ Source: LMDB 0.9 mdb.c, MDB_page, MDB_node, MDB_db, MDB_meta.
 import mmap
 import os
 import struct
+from dataclasses import dataclass
 from enum import Enum, auto
 from typing import Final
 
 from miniet.backend.errors import BackendDamagedError
-from miniet.records import dataclass
 
 MAGIC: Final = 0xBEEFC0DE
 _VERSION: Final = 1

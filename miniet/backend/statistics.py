@@ -1,6 +1,6 @@
 """`BackendStatistics`: sizes and counts of the backend."""
 
-from miniet.records import dataclass
+from dataclasses import dataclass
 
 
 @dataclass(frozen=True, slots=True)

@@ -4,7 +4,7 @@ import json
 import tempfile
 import time
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 
 import click
 
@@ -17,7 +17,6 @@ from miniet.memory.capture import Capture, Source
 from miniet.memory.prefix_table import PrefixTable, table_of
 from miniet.memory.prefixes import DEPTH_MAX, PrefixTally
 from miniet.memory.records import to_json
-from miniet.records import dataclass
 from miniet.releases import release_of
 from miniet.report import text
 from miniet.report.prefixes import keys_page

@@ -2,7 +2,7 @@
 
 import json
 from collections.abc import Callable, Iterator, Mapping
-from dataclasses import fields, replace
+from dataclasses import dataclass, fields, replace
 from pathlib import Path
 from typing import Any, Self
 
@@ -27,7 +27,6 @@ from miniet.predict import (
     under_release,
 )
 from miniet.predict.workload import SIZES, parse_size
-from miniet.records import dataclass
 from miniet.releases import DEFAULT_RELEASE
 from miniet.report import text
 from miniet.report.forecast import Forecast, forecast_page

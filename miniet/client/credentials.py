@@ -4,12 +4,11 @@ import os
 import shlex
 import ssl
 from collections.abc import Mapping
-from dataclasses import field
+from dataclasses import dataclass, field
 from pathlib import Path
 
 from miniet.client.endpoint import Endpoint
 from miniet.client.errors import ClientError
-from miniet.records import dataclass
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

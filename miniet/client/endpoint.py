@@ -1,10 +1,10 @@
 """`Endpoint`: the address of a server, parsed from a user's text."""
 
+from dataclasses import dataclass
 from typing import Self
 from urllib.parse import urlsplit
 
 from miniet.client.errors import ClientError
-from miniet.records import dataclass
 
 DEFAULT_PORT = 2379
 _SCHEMES = ("http", "https")

@@ -10,7 +10,7 @@ unseen       all other counts: events in streams, responses in flight, ...
 """
 
 from collections.abc import Mapping
-from dataclasses import field, fields
+from dataclasses import dataclass, field, fields
 
 from miniet.client.errors import ClientError
 from miniet.client.etcd_log import LogRule, log_on_disk
@@ -28,7 +28,6 @@ from miniet.memory.go_memory import GoMemory
 from miniet.memory.go_numbers import go_integer
 from miniet.memory.process import connection_count
 from miniet.predict import profile_of
-from miniet.records import dataclass
 
 _MVCC = "etcd_debugging_mvcc_"
 _START_S = 60.0

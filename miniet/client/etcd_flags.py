@@ -13,7 +13,7 @@ Sources: etcd v3.4.23, v3.5.33, v3.6.14 and v3.7.1, tried; v3.6 embed/config.go.
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Any, Self
 
 import yaml
@@ -21,7 +21,6 @@ import yaml
 from miniet.client.endpoint import DEFAULT_PORT, Endpoint
 from miniet.client.metrics import Metrics
 from miniet.memory.go_numbers import go_integer
-from miniet.records import dataclass
 from miniet.releases import CATCHUP_ENTRIES, QUOTA_BYTES, Release
 
 CATCH_UP = "snapshot-catchup-entries"

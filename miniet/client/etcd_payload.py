@@ -13,7 +13,7 @@ only the second is possible: the log then holds mostly entries from before the s
 which the metric does not count.
 """
 
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from math import sqrt
 
 from miniet.client.metrics import Metrics
@@ -21,7 +21,6 @@ from miniet.memory.components import GoComponent
 from miniet.memory.counts import Counts
 from miniet.memory.go_memory import GoMemory
 from miniet.predict import Band, GoModel, Profile
-from miniet.records import dataclass
 
 PUT_TOTAL = ("etcd_mvcc_put_total", "etcd_debugging_mvcc_put_total")
 DELETE_TOTAL = ("etcd_mvcc_delete_total", "etcd_debugging_mvcc_delete_total")

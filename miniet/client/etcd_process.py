@@ -8,14 +8,13 @@ listens on the port, so only the time helps.
 import os
 import socket
 from collections.abc import Iterator, Mapping
-from dataclasses import field
+from dataclasses import dataclass, field
 from operator import itemgetter
 from pathlib import Path
 from typing import Self
 
 from miniet.client.endpoint import Endpoint
 from miniet.client.errors import ClientError
-from miniet.records import dataclass
 
 _PROC = Path("/proc")
 _BACKEND = "/member/snap/db"

@@ -2,6 +2,7 @@
 
 import json
 from collections.abc import Mapping
+from dataclasses import dataclass
 from functools import cached_property
 from typing import Any, Self
 
@@ -16,7 +17,6 @@ from miniet.client.etcd_flags import (
 from miniet.client.etcd_process import EtcdProcess, find_process
 from miniet.client.metrics import Metrics
 from miniet.client.pages import Pages
-from miniet.records import dataclass
 from miniet.releases import Release, release_of
 
 

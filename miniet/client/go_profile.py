@@ -13,10 +13,10 @@ import math
 import re
 from collections import Counter
 from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
 from typing import Self
 
 from miniet.memory.components import GoComponent
-from miniet.records import dataclass
 
 # Every frame is compared with the rules in this order. In 3.4, 3.5 and 3.6 the names
 # differ only in the path of the module, which the patterns ignore.

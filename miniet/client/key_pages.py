@@ -15,6 +15,7 @@ took.
 import random
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
 from itertools import groupby
 from typing import Any
 
@@ -23,7 +24,6 @@ from miniet.client.etcd import EtcdClient
 from miniet.client.key_walk import KeyWalk
 from miniet.memory.prefixes import PrefixTally
 from miniet.pb import kv_pb2, rpc_pb2
-from miniet.records import dataclass
 from miniet.releases import Release
 
 PAGE_KEYS_MAX = 1000

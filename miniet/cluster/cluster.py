@@ -10,7 +10,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
-from dataclasses import asdict
+from dataclasses import asdict, dataclass
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Self
@@ -19,7 +19,6 @@ from miniet.cluster.gate import UNNAMED, PeerGate
 from miniet.cluster.member import Member
 from miniet.cluster.ports import free_ports
 from miniet.cluster.status import read_status, remove_all
-from miniet.records import dataclass
 from miniet.server.errors import ConfigError, NotRunningError, StartError
 
 MINIET = (sys.executable, "-m", "miniet", "serve")

@@ -1,10 +1,10 @@
 """Say in a line each what has changed in a cluster since the last look."""
 
 from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
 
 from miniet.cluster.member import Member
 from miniet.cluster.status import MemberStatus, read_status
-from miniet.records import dataclass
 
 _BEHIND_MIN = 1_000
 """Fewest missing entries to mention; then every tenfold number of them."""

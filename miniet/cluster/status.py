@@ -4,10 +4,9 @@ gRPC has the same calls, but importing grpcio would take longer than all of them
 """
 
 import json
+from dataclasses import dataclass
 from http.client import HTTPConnection, HTTPException
 from typing import Any
-
-from miniet.records import dataclass
 
 _TIMEOUT_S = 1.0
 

@@ -1,7 +1,7 @@
 """Counts the log entries that a start reads: all after the newest raft snapshot."""
 
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Final
 
 from miniet.datadir.place import Place
@@ -12,7 +12,6 @@ from miniet.memory.files import Damage
 from miniet.memory.prefixes import PrefixTally
 from miniet.protowire import fields
 from miniet.raft.messages import Entry, EntryType
-from miniet.records import dataclass
 from miniet.wal import (
     SnapshotDamagedError,
     SnapshotFiles,

@@ -7,11 +7,11 @@
 
 import os
 import stat
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
 from miniet.datadir.errors import NoDataError
-from miniet.records import dataclass
 
 _REMEDY: Final = "name the directory given to --data-dir, or a snapshot file"
 

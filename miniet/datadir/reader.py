@@ -3,7 +3,7 @@
 import os
 import time
 from collections.abc import Collection, Iterable, Mapping
-from dataclasses import fields
+from dataclasses import dataclass, fields
 from typing import Final
 
 from miniet.backend import TreeFile, open_tree_file
@@ -19,7 +19,6 @@ from miniet.memory.files import Damage, Files
 from miniet.memory.health import Health
 from miniet.memory.prefixes import PrefixTally
 from miniet.mvcc.revision import parse_revision_key
-from miniet.records import dataclass
 from miniet.releases import ARTICLE_RELEASE, release_of
 from miniet.schema import (
     CONSISTENT_INDEX_KEY,

@@ -6,13 +6,13 @@ records are its history. So it is enough to remember which keys were seen (`KeyS
 
 import re
 from collections.abc import Iterable
+from dataclasses import dataclass
 from typing import Final
 
 from miniet.datadir.key_set import KeySet
 from miniet.memory.prefixes import PrefixTally
 from miniet.mvcc.revision import parse_revision_key
 from miniet.protowire import read_varint
-from miniet.records import dataclass
 
 _KEY_TAG: Final = 0x0A
 _TOMBSTONE_KEY_BYTES: Final = 18

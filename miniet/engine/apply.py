@@ -5,7 +5,7 @@ etcd's chain of appliers (corrupt, no space, auth, quota, backend).
 """
 
 from collections.abc import Callable
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Any, Final
 
 from miniet.auth import AuthStore, Identity
@@ -56,7 +56,6 @@ from miniet.engine.results import (
 from miniet.engine.versions import Versions
 from miniet.lease import Lessor
 from miniet.mvcc import Store
-from miniet.records import dataclass
 from miniet.releases import Release
 
 # Constants, because looking up an enum member takes longer than the checks themselves.

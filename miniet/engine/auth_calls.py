@@ -6,11 +6,11 @@ carries it out.
 
 from binascii import a2b_base64
 from collections.abc import Callable, Mapping
+from dataclasses import dataclass
 from enum import IntEnum
 from typing import Any, Final
 
 from miniet.auth import AuthStore, Permission
-from miniet.records import dataclass
 
 
 class AuthKind(IntEnum):

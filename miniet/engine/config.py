@@ -1,11 +1,11 @@
 """`EngineConfig`: the settings of an engine."""
 
 from collections.abc import Callable
+from dataclasses import dataclass
 from typing import Final
 
 from miniet.engine.membership import Member
 from miniet.engine.requests import Request
-from miniet.records import dataclass
 from miniet.releases import Release
 
 OnApplied = Callable[[Request, bool, float], None]

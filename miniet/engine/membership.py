@@ -6,13 +6,12 @@ etcd v3.4.9 etcdserver/api/membership.
 
 import json
 from collections.abc import Iterable
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from typing import Any, Final
 
 from miniet.engine.ports import EngineBackend
 from miniet.errors import DataError
 from miniet.raft.messages import ConfChange, ConfChangeType
-from miniet.records import dataclass
 from miniet.schema import (
     CLUSTER_BUCKET,
     CLUSTER_VERSION_KEY,

@@ -1,6 +1,7 @@
 """`Proposals`: passes requests to raft, and their results to the callers."""
 
 from collections.abc import Callable
+from dataclasses import dataclass
 
 from miniet.auth import Access, Identity
 from miniet.clock import Clock
@@ -19,7 +20,6 @@ from miniet.engine.v2_requests import encode_v2_request
 from miniet.engine.waiters import Answer, Waiters, ignore
 from miniet.errors import DataError, RequestError
 from miniet.raft import ConfChange, Entry, RawNode
-from miniet.records import dataclass
 
 _Decoded = tuple[int, Request, Identity | None]
 """Request id, request, user."""

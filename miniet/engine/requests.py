@@ -4,12 +4,11 @@ Records that are created for every put have a hand-written `__init__`, because m
 does not compile the one that dataclass generates.
 """
 
-from dataclasses import field
+from dataclasses import dataclass, field
 from enum import IntEnum
 
 from miniet.engine.auth_calls import AuthKind, AuthRequest
 from miniet.mvcc import RangeQuery
-from miniet.records import dataclass
 
 
 class RequestKind(IntEnum):

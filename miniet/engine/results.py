@@ -5,10 +5,10 @@
 """
 
 from collections.abc import Sequence
+from dataclasses import dataclass
 from typing import Any
 
 from miniet.mvcc import RangeResult
-from miniet.records import dataclass
 
 
 @dataclass(slots=True)

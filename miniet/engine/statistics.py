@@ -1,9 +1,10 @@
 """`EngineStatistics`: the counts of a whole member."""
 
+from dataclasses import dataclass
+
 from miniet.lease import LeaseStatistics
 from miniet.mvcc import StoreStatistics
 from miniet.raft import RaftStatistics
-from miniet.records import dataclass
 from miniet.watch import WatchStatistics
 
 

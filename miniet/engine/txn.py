@@ -7,6 +7,7 @@ Source: etcd v3.4.9 etcdserver/apply.go, applyV3.Txn.
 
 import operator
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass
 from itertools import repeat
 from typing import Any, Final
 
@@ -38,7 +39,6 @@ from miniet.mvcc import (
     Store,
     WriteTxn,
 )
-from miniet.records import dataclass
 from miniet.releases import Release
 
 

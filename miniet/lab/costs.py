@@ -1,11 +1,10 @@
 """`Cost`: how many bytes a component has grown between two stages."""
 
 from collections.abc import Collection, Iterable, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 
 from miniet.lab.figures import stage_of
 from miniet.memory.components import COUNTERPARTS, Component
-from miniet.records import dataclass
 from miniet.report.run import Stage, Table, Variant
 from miniet.report.units import number
 

@@ -1,8 +1,7 @@
 """Fit costs per connection, stream and watcher by least squares."""
 
 from collections.abc import Sequence
-
-from miniet.records import dataclass
+from dataclasses import dataclass
 
 
 @dataclass(frozen=True, slots=True)

@@ -4,10 +4,10 @@ import os
 import platform
 import shutil
 import tempfile
+from dataclasses import dataclass
 from pathlib import Path
 
 from miniet.lab.errors import LabError
-from miniet.records import dataclass
 
 GIB = 1 << 30
 _MEMINFO = Path("/proc/meminfo")

@@ -5,7 +5,7 @@ import tempfile
 import time
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import ExitStack
-from dataclasses import field, replace
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Protocol
 
@@ -15,7 +15,6 @@ from miniet.lab.errors import LabError
 from miniet.lab.machine import Need
 from miniet.lab.subject import Progress, Subject, SubjectContext
 from miniet.lab.target import Embedded, Setup, Target
-from miniet.records import dataclass
 from miniet.releases import ARTICLE_RELEASE
 from miniet.report.run import Run, Table, Variant
 from miniet.server.errors import StartError

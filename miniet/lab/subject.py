@@ -3,6 +3,7 @@
 import time
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack
+from dataclasses import dataclass
 from itertools import islice
 from types import TracebackType
 from typing import Protocol, Self
@@ -13,7 +14,6 @@ from miniet.lab.record import Record
 from miniet.lab.target import Server, Servers, Setup
 from miniet.memory.capture import Capture
 from miniet.memory.timeline import Timeline
-from miniet.records import dataclass
 from miniet.report.run import Variant
 
 SETTLE_S = 0.15

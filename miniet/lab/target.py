@@ -6,7 +6,7 @@ import shutil
 import subprocess
 from collections.abc import Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext
-from dataclasses import field
+from dataclasses import dataclass, field
 from functools import cached_property
 from pathlib import Path
 from typing import Protocol
@@ -15,7 +15,6 @@ from miniet.client import ClientError
 from miniet.cluster.cluster import Cluster
 from miniet.compiled import INTERPRETED_VARIABLE
 from miniet.lab.errors import LabError
-from miniet.records import dataclass
 from miniet.releases import Release, release_of
 
 CATCH_UP_FLAG = "--snapshot-catchup-entries"

@@ -1,6 +1,6 @@
 """`LeaseStatistics`: counts of a lessor."""
 
-from miniet.records import dataclass
+from dataclasses import dataclass
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,13 +1,13 @@
 """`accounts`: divide a process's resident memory into rows."""
 
 from collections.abc import Iterator
+from dataclasses import dataclass
 
 from miniet.memory.capture import Capture
 from miniet.memory.components import Component
 from miniet.memory.go_memory import GoMemory
 from miniet.memory.process import ProcessMemory
 from miniet.memory.traced import Traced
-from miniet.records import dataclass
 
 
 @dataclass(frozen=True, slots=True)

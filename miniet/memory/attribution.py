@@ -32,11 +32,11 @@ tracemalloc does not see native memory. It is in the remainder or in the mapped 
 """
 
 from collections.abc import Sequence
+from dataclasses import dataclass
 from functools import lru_cache
 from pathlib import Path
 
 from miniet.memory.components import Component
-from miniet.records import dataclass
 
 Frame = tuple[str, int]
 """File and line, as tracemalloc reports them."""

@@ -3,7 +3,7 @@
 import json
 import os
 from collections.abc import Mapping
-from dataclasses import field
+from dataclasses import dataclass, field
 from enum import StrEnum
 from pathlib import Path
 from typing import Any, Self
@@ -15,7 +15,6 @@ from miniet.memory.go_memory import GoMemory
 from miniet.memory.health import Health
 from miniet.memory.process import ProcessMemory
 from miniet.memory.traced import Traced
-from miniet.records import dataclass
 from miniet.releases import ARTICLE_RELEASE
 
 FORMAT = "miniet capture"

@@ -1,12 +1,11 @@
 """`compare`: find what has grown between two captures, and on which source line."""
 
 from collections.abc import Iterable, Mapping
-from dataclasses import fields
+from dataclasses import dataclass, fields
 
 from miniet.memory.capture import Capture
 from miniet.memory.components import Component
 from miniet.memory.traced import Line, Traced
-from miniet.records import dataclass
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,12 +1,11 @@
 """`Counts`: what a member holds, as numbers that mean the same in Python and in Go."""
 
 from collections.abc import Mapping
-from dataclasses import field, fields
+from dataclasses import dataclass, field, fields
 from operator import attrgetter
 from typing import Any, Self
 
 from miniet.memory.components import Component
-from miniet.records import dataclass
 
 
 def _count(source: str) -> int:

@@ -1,8 +1,7 @@
 """`Files`: a member's files on disk, and how much of them a start must read."""
 
 from collections.abc import Sequence
-
-from miniet.records import dataclass
+from dataclasses import dataclass
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

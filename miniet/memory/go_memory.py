@@ -1,8 +1,7 @@
 """`GoMemory`: what a real etcd reports about its own heap."""
 
 from collections.abc import Mapping
-
-from miniet.records import dataclass
+from dataclasses import dataclass
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -1,8 +1,7 @@
 """`Health`: alarms and members, as the server itself reports them."""
 
 from collections.abc import Sequence
-
-from miniet.records import dataclass
+from dataclasses import dataclass
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

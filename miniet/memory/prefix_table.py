@@ -12,10 +12,9 @@ few of its parts hold most of it. Many small parts are not shown: their names ar
 """
 
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 
 from miniet.memory.prefixes import PrefixCounts, PrefixNode, PrefixTally
-from miniet.records import dataclass
 
 ROWS_MAX = 1000
 """Rows of a table; the smallest prefixes beyond them are added up in `other`."""

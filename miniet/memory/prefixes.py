@@ -12,9 +12,7 @@ exact, but the sub-prefixes of a closed prefix are not known.
 
 import re
 from collections.abc import Iterator
-from dataclasses import fields
-
-from miniet.records import dataclass
+from dataclasses import dataclass, fields
 
 PREFIXES_MAX = 50_000
 """Prefixes that a tally counts separately; some 400 bytes each, so 20 MB."""

@@ -11,9 +11,8 @@ import re
 import subprocess
 import sys
 from collections.abc import Collection, Iterator
+from dataclasses import dataclass
 from pathlib import Path
-
-from miniet.records import dataclass
 
 try:
     import resource

@@ -1,12 +1,12 @@
 """`Timeline`: take captures at regular times, in bounded memory."""
 
 from collections.abc import Callable
+from dataclasses import dataclass
 from math import inf
 
 from miniet.clock import Clock
 from miniet.memory.capture import Capture
 from miniet.memory.compare import Growth, compare
-from miniet.records import dataclass
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,9 +1,9 @@
 """`Traced`: bytes that tracemalloc saw, by component and by source line."""
 
 from collections.abc import Mapping
+from dataclasses import dataclass
 
 from miniet.memory.components import Component
-from miniet.records import dataclass
 
 
 @dataclass(frozen=True, slots=True)

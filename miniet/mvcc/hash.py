@@ -10,12 +10,12 @@ out, and the hash changes while a compaction runs.
 Source: etcd v3.4.9 mvcc/kvstore.go (HashByRev), mvcc/hash.go.
 """
 
+from dataclasses import dataclass
 from typing import Final
 
 from miniet.checksum import crc32c
 from miniet.mvcc.ports import ReadTx
 from miniet.mvcc.revision import is_deletion_at, revision_key
-from miniet.records import dataclass
 from miniet.schema import KEY_BUCKET
 
 EMPTY_HASH: Final = crc32c(KEY_BUCKET)

@@ -29,12 +29,12 @@ Source: etcd v3.4.9 mvcc/key_index.go. Left out: `since`, which the server never
 
 import struct
 from bisect import bisect_left
+from dataclasses import dataclass
 from functools import partial
 from typing import Final, TypeAlias
 
 from miniet.errors import InvariantError
 from miniet.mvcc.revision import TOMBSTONE_MARK, revision_key
-from miniet.records import dataclass
 
 _FORMAT: Final = struct.Struct(">QxQ")  # of `revision_key`
 REVISION_BYTES: Final = _FORMAT.size

@@ -6,11 +6,11 @@ etcd's in every byte (fields in the order of their numbers, zero values left out
 because HashKV is computed from these bytes.
 """
 
+from dataclasses import dataclass
 from enum import IntEnum
 from typing import Final
 
 from miniet.protowire import read_varint, signed64, varint
-from miniet.records import dataclass
 
 # Tags: field number times eight, plus the wire type.
 _KEY_TAG, _VALUE_TAG = 0x0A, 0x2A

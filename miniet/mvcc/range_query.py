@@ -8,6 +8,7 @@ Source: etcd v3.4.9 etcdserver/apply.go (Range), mvcc/kvstore_txn.go (rangeKeys)
 """
 
 from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass
 from enum import IntEnum
 from functools import partial
 from itertools import islice
@@ -20,7 +21,6 @@ from miniet.mvcc.kv import KeyValue, encode_key_value, without_value
 from miniet.mvcc.ports import ReadTx
 from miniet.mvcc.revision import parse_revision_key, revision_key
 from miniet.mvcc.tree_index import TreeIndex
-from miniet.records import dataclass
 from miniet.schema import KEY_BUCKET
 
 

@@ -6,7 +6,7 @@ chunks of 10,000 records and hands them to a second worker.)
 Source: etcd v3.4.9 mvcc/kvstore.go (restore, restoreIntoIndex).
 """
 
-from dataclasses import field
+from dataclasses import dataclass, field
 
 from miniet.errors import InvariantError
 from miniet.mvcc.errors import StoreDamagedError
@@ -14,7 +14,6 @@ from miniet.mvcc.kv import KeyValue
 from miniet.mvcc.ports import ReadTx
 from miniet.mvcc.revision import parse_revision_key
 from miniet.mvcc.tree_index import TreeIndex
-from miniet.records import dataclass
 from miniet.schema import (
     FINISHED_COMPACT_KEY,
     KEY_BUCKET,

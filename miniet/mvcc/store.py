@@ -6,6 +6,7 @@ Source: etcd v3.4.9 mvcc/kvstore.go.
 from collections import deque
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
+from dataclasses import dataclass
 from typing import Final
 
 from miniet.errors import RequestError
@@ -23,7 +24,6 @@ from miniet.mvcc.ports import Backend, LeaseAttacher
 from miniet.mvcc.restore import read_marks, restore_index
 from miniet.mvcc.revision import parse_revision_key, revision_key
 from miniet.mvcc.txn import ReadTxn, WriteTxn
-from miniet.records import dataclass
 from miniet.releases import Release
 from miniet.schema import FINISHED_COMPACT_KEY, KEY_BUCKET, SCHEDULED_COMPACT_KEY
 

@@ -2,6 +2,7 @@
 
 import socket
 from collections.abc import Sequence
+from dataclasses import dataclass
 from typing import Any
 from urllib.parse import urlsplit
 
@@ -9,7 +10,6 @@ from miniet.client import EtcdClient
 from miniet.cluster.ports import free_ports
 from miniet.errors import MinietError
 from miniet.observer.entry import Entry, entries_left
-from miniet.records import dataclass
 from miniet.releases import release_of
 
 

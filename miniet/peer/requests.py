@@ -4,10 +4,9 @@ Ids are lower-case hex without leading zeros; the receiver compares them as text
 """
 
 from collections.abc import Callable, Mapping
+from dataclasses import dataclass
 from enum import Enum
 from typing import Final
-
-from miniet.records import dataclass
 
 MIN_CLUSTER_VERSION: Final = "3.0.0"
 """The oldest cluster that this protocol is for; the same in all releases."""

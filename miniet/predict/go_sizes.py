@@ -6,10 +6,9 @@ All sizes are bytes on amd64. Sources: Go's `runtime/sizeclasses.go`, `slice.go`
 
 import re
 from bisect import bisect_left
+from dataclasses import dataclass
 from functools import lru_cache
 from math import ceil
-
-from miniet.records import dataclass
 
 PAGE_BYTES = 8192
 """Allocations above the largest size class take whole pages of this size."""

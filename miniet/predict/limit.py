@@ -14,7 +14,7 @@ Measured with `benchmarks/limits.py`: real etcds under control groups.
 """
 
 from collections.abc import Iterator, Mapping
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from enum import StrEnum
 from typing import Self
 
@@ -25,7 +25,6 @@ from miniet.predict.go_model import GoModel
 from miniet.predict.planned_member import payload_bytes
 from miniet.predict.process import stacks
 from miniet.predict.profiles import Profile
-from miniet.records import dataclass
 from miniet.releases import CATCHUP_ENTRIES, Release
 
 MARGIN = 1.2

@@ -1,8 +1,7 @@
 """`Prediction`: what a Go etcd with given counts would hold."""
 
 from collections.abc import Mapping
-
-from miniet.records import dataclass
+from dataclasses import dataclass
 
 
 @dataclass(frozen=True, slots=True)

@@ -3,10 +3,9 @@
 `miniet.releases` has the differences between etcd releases; this module adds Go's.
 """
 
-from dataclasses import replace
+from dataclasses import dataclass, replace
 
 from miniet.predict.go_sizes import Go, go_of
-from miniet.records import dataclass
 from miniet.releases import NEWEST_RELEASE, Release, release_of
 
 MEASURED = ("3.4.23", "3.5.1", "3.5.33", "3.6.14", "3.7.1")

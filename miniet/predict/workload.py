@@ -3,7 +3,7 @@
 import re
 import tomllib
 from collections.abc import Callable, Iterator, Mapping
-from dataclasses import asdict, field
+from dataclasses import asdict, dataclass, field
 from decimal import Decimal
 from pathlib import Path
 from typing import Any, Self
@@ -11,7 +11,6 @@ from typing import Any, Self
 from miniet.memory.counts import Counts
 from miniet.predict.planned_member import PlannedMember, request_bytes
 from miniet.predict.profiles import Profile
-from miniet.records import dataclass
 from miniet.releases import (
     CATCHUP_ENTRIES,
     MAX_REQUEST_BYTES,

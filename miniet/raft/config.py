@@ -1,8 +1,9 @@
 """`RaftConfig`: the settings of one raft node."""
 
+from dataclasses import dataclass
+
 from miniet.raft.messages import APPLY_THREAD
 from miniet.raft.ports import RandomSource
-from miniet.records import dataclass
 
 
 @dataclass(slots=True, frozen=True)

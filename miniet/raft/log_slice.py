@@ -1,9 +1,9 @@
 """`EntryId`: term and index of an entry. `LogSlice`: entries as a leader sends them."""
 
 from collections.abc import Sequence
+from dataclasses import dataclass
 
 from miniet.raft.messages import Entry
-from miniet.records import dataclass
 
 
 @dataclass(slots=True, frozen=True)

@@ -6,10 +6,9 @@ Numbers and names are those of etcd's `raftpb`.
 """
 
 from collections.abc import Sequence
+from dataclasses import dataclass
 from enum import IntEnum
 from typing import Final
-
-from miniet.records import dataclass
 
 NO_NODE: Final = 0
 """The node id that means "none": no leader is known, or no vote was given."""

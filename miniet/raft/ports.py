@@ -1,10 +1,10 @@
 """Protocols of the objects that raft gets from the application."""
 
+from dataclasses import dataclass
 from enum import IntEnum
 from typing import Protocol
 
 from miniet.raft.messages import ConfState, Entry, HardState, Snapshot
-from miniet.records import dataclass
 
 
 @dataclass(slots=True, frozen=True)

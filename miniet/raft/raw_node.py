@@ -1,6 +1,7 @@
 """`RawNode`: the class through which the application uses raft."""
 
 from collections.abc import Sequence
+from dataclasses import dataclass
 
 from miniet.raft.codec import encode_conf_change, encode_conf_change_v2
 from miniet.raft.config import RaftConfig
@@ -36,7 +37,6 @@ from miniet.raft.ready import RaftStatistics, Ready, Status
 from miniet.raft.sizes import encoded_bytes, payload_bytes
 from miniet.raft.steps import step
 from miniet.raft.storage_messages import append_message, apply_message, stable_to
-from miniet.records import dataclass
 
 
 @dataclass(slots=True)

@@ -1,10 +1,10 @@
 """`ReadOnly`: read requests that wait until a quorum confirms the leader."""
 
+from dataclasses import dataclass
 from typing import Final
 
 from miniet.raft.messages import ConfState
 from miniet.raft.quorum import committed_index
-from miniet.records import dataclass
 
 _CONTEXT_BYTES: Final = 8
 

@@ -1,5 +1,7 @@
 """What `RawNode` hands out: `Ready`, `Status`, `RaftStatistics`."""
 
+from dataclasses import dataclass
+
 from miniet.raft.messages import (
     ConfState,
     Entry,
@@ -11,7 +13,6 @@ from miniet.raft.messages import (
 )
 from miniet.raft.ports import StorageStatistics
 from miniet.raft.progress import Progress
-from miniet.records import dataclass
 
 
 @dataclass(slots=True)

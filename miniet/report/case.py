@@ -6,7 +6,7 @@ is estimated, the rule can read it, and the finding says so.
 """
 
 from collections.abc import Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 from enum import IntEnum, StrEnum
 from typing import Any, TypeVar, cast
 
@@ -17,7 +17,6 @@ from miniet.memory.files import Files
 from miniet.memory.health import Health
 from miniet.memory.process import ProcessMemory
 from miniet.predict.prediction import Prediction
-from miniet.records import dataclass
 from miniet.releases import Release, release_of
 from miniet.report.costs import go_bytes, profile_bytes
 from miniet.report.units import MIB

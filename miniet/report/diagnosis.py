@@ -8,11 +8,10 @@ names the rule and the figure: otherwise readers would think that all is well.
 """
 
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 
 from miniet.memory.capture import Capture, Source
 from miniet.predict.prediction import Prediction
-from miniet.records import dataclass
 from miniet.report import client_findings as clients
 from miniet.report import file_findings as files
 from miniet.report import health_findings as health

@@ -1,8 +1,8 @@
 """`Document`: the blocks of a report in order; `text` and `html` write them."""
 
 from collections.abc import Sequence
+from dataclasses import dataclass
 
-from miniet.records import dataclass
 from miniet.report.sheet import Sheet
 
 

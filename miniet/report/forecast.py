@@ -1,12 +1,11 @@
 """Write a page about the predicted memory of a Go etcd under a described load."""
 
 from collections.abc import Mapping, Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 
 from miniet.memory.components import GoComponent
 from miniet.memory.counts import Counts
 from miniet.predict import Band, Prediction
-from miniet.records import dataclass
 from miniet.releases import Release, release_of
 from miniet.report.document import Block, Document, Paragraph
 from miniet.report.sheet import Column, Scale, Sheet

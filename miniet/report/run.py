@@ -1,11 +1,10 @@
 """`Run`: the results of a lab scenario, for all forms of output."""
 
 from collections.abc import Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 
 from miniet.memory.capture import Capture
 from miniet.predict.prediction import Prediction
-from miniet.records import dataclass
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -1,11 +1,11 @@
 """Calculate the data of the plots from a run's captures."""
 
 from collections.abc import Mapping
+from dataclasses import dataclass
 from enum import StrEnum
 
 from miniet.memory.capture import Capture
 from miniet.memory.components import Component
-from miniet.records import dataclass
 from miniet.report.run import Variant
 
 

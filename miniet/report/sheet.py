@@ -1,9 +1,8 @@
 """`Sheet`: a table whose cells are finished texts, for text and HTML output."""
 
 from collections.abc import Iterable, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 
-from miniet.records import dataclass
 from miniet.report.units import KIB, MIB
 
 _NOTHING = {"", "-", "0", "0.0"}

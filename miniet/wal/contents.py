@@ -9,7 +9,7 @@ Source: etcd v3.4.9 wal/wal.go, ReadAll; etcd v3.4.10, ValidSnapshotEntries.
 
 import os
 from collections.abc import Callable
-from dataclasses import field
+from dataclasses import dataclass, field
 from pathlib import Path
 
 from miniet.protowire import fields, varint
@@ -20,7 +20,6 @@ from miniet.raft.codec import (
     encode_hard_state,
 )
 from miniet.raft.messages import ConfState, Entry, HardState
-from miniet.records import dataclass
 from miniet.wal.beyond import commit_beyond
 from miniet.wal.errors import REPLACE_MEMBER, SnapshotNotFoundError, TornWriteError
 from miniet.wal.reader import RecordReader

@@ -5,10 +5,10 @@ Source: etcd v3.4.9 wal/repair.go.
 
 import os
 import shutil
+from dataclasses import dataclass
 from pathlib import Path
 
 from miniet.directories import sync_directory
-from miniet.records import dataclass
 from miniet.wal.errors import TornWriteError
 from miniet.wal.reader import RecordReader
 from miniet.wal.segment import (

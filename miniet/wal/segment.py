@@ -12,11 +12,11 @@ import os
 import re
 import struct
 from collections.abc import Sequence
+from dataclasses import dataclass
 from itertools import pairwise
 from pathlib import Path
 from typing import Final
 
-from miniet.records import dataclass
 from miniet.wal.errors import REPLACE_MEMBER, WalLockedError, WalMissingError
 
 SEGMENT_BYTES: Final = 64_000_000

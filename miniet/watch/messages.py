@@ -1,11 +1,9 @@
 """Requests and responses of a stream; field names are those of etcd's `rpc.proto`."""
 
 from collections.abc import Iterator, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from enum import StrEnum
 from typing import Final
-
-from miniet.records import dataclass
 
 STREAM_WATCH_ID: Final = -1
 """Watch id of an answer that belongs to no watcher, or to all watchers of a stream."""

@@ -1,6 +1,6 @@
 """`WatchStatistics`: counts of watchers, streams and waiting events."""
 
-from miniet.records import dataclass
+from dataclasses import dataclass
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,9 +1,8 @@
 """`Call`: the headers that a client sends before the messages of a call."""
 
 from collections.abc import Mapping
+from dataclasses import dataclass
 from typing import Final
-
-from miniet.records import dataclass
 
 Header = tuple[bytes, bytes]
 

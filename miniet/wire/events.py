@@ -5,9 +5,9 @@ takes three times as long. `CallStarted` and `MessageReceived` define `__init__`
 themselves, because the `__init__` that `dataclass` generates is never compiled.
 """
 
+from dataclasses import dataclass
 from typing import TypeAlias
 
-from miniet.records import dataclass
 from miniet.wire.call import Call
 from miniet.wire.errors import ErrorCode
 

@@ -1,6 +1,6 @@
 """`Limits`: all limits of a connection."""
 
-from miniet.records import dataclass
+from dataclasses import dataclass
 
 KIB, MIB = 1 << 10, 1 << 20
 

@@ -7,6 +7,7 @@ catch-up entries plus --snapshot-count.
 """
 
 from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
 from itertools import pairwise
 
 from miniet.lab.figures import catchup_entries, snapshot_count
@@ -14,7 +15,6 @@ from miniet.lab.machine import GIB, Need
 from miniet.lab.runner import Findings, Lab
 from miniet.lab.target import CATCH_UP_FLAG, Setup
 from miniet.memory.counts import Counts
-from miniet.records import dataclass
 from miniet.releases import CATCHUP_ENTRIES, release_of
 from miniet.report.run import Table, Variant
 from miniet.report.units import KIB, number, size

@@ -6,6 +6,7 @@ if the leader's log no longer reaches back to them.
 """
 
 from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
 from itertools import groupby
 
 from miniet.lab.errors import LabError
@@ -15,7 +16,6 @@ from miniet.lab.runner import Findings, Lab
 from miniet.lab.subject import Subject
 from miniet.lab.target import CATCH_UP_FLAG, Setup
 from miniet.memory.capture import Capture
-from miniet.records import dataclass
 from miniet.releases import CATCHUP_ENTRIES
 from miniet.report.run import Table, Variant
 from miniet.report.units import KIB, MIB, counted, number, size

@@ -9,9 +9,8 @@ from collections.abc import (
     Mapping,
     Sequence,
 )
+from dataclasses import dataclass
 from http import HTTPStatus
-
-from miniet.records import dataclass
 
 TEXT = "text/plain; charset=utf-8"
 """Content type of plain text."""

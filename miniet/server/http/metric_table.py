@@ -1,10 +1,8 @@
 """The table of etcd's metrics, and the statistics that their values come from."""
 
 from collections.abc import Mapping, Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Any
-
-from miniet.records import dataclass
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

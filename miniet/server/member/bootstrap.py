@@ -16,6 +16,7 @@ import os
 import random
 import shutil
 from collections.abc import Callable
+from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from tempfile import mkdtemp
@@ -36,7 +37,6 @@ from miniet.pb import etcdserver_pb2
 from miniet.raft import EntryType, MemoryStorage, Snapshot
 from miniet.raft.codec import decode_conf_change
 from miniet.raft.sizes import NO_LIMIT
-from miniet.records import dataclass
 from miniet.schema import CONSISTENT_INDEX_KEY, META_BUCKET
 from miniet.server.member.log_store import DiskLog, LogStore, MemoryLog
 from miniet.server.member.new_cluster import leave_others

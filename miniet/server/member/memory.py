@@ -4,6 +4,7 @@ import asyncio
 import os
 import time
 from collections.abc import Collection, Mapping
+from dataclasses import dataclass
 from functools import partial
 from typing import Protocol
 
@@ -14,7 +15,6 @@ from miniet.memory.counts import Counts
 from miniet.memory.process import ProcessMemory, connection_count, reset_peak
 from miniet.memory.traced import Traced
 from miniet.memory.tracing import TracingError
-from miniet.records import dataclass
 from miniet.server.member.allocator import trim
 from miniet.server.member.tracing import TracingSwitch, read_memory
 from miniet.server.rpc.rpc_errors import CallError, Code

@@ -9,12 +9,11 @@ await exchange.done                 # the end of the body
 import asyncio
 import ssl
 from collections.abc import Callable, Mapping
+from dataclasses import dataclass
 from typing import Any, Final, cast
 from urllib.parse import urlsplit
 
 import httptools
-
-from miniet.records import dataclass
 
 DIAL_S_MAX: Final = 2.0
 """Time to connect, with the TLS handshake; as in etcd with its default timeouts."""

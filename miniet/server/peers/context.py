@@ -3,11 +3,10 @@
 import logging
 import ssl
 from collections.abc import Callable
-from dataclasses import field
+from dataclasses import dataclass, field
 
 from miniet.peer import Identity
 from miniet.raft import Message, RaftInvariantError
-from miniet.records import dataclass
 from miniet.server.member.ports import Member
 
 logger = logging.getLogger(__name__)

@@ -6,11 +6,11 @@ Source: etcd v3.5.33 server/etcdserver/cluster_util.go.
 import json
 import ssl
 from collections.abc import Collection, Iterable, Sequence
+from dataclasses import dataclass
 from typing import Any
 
 from miniet.engine.membership import Member
 from miniet.peer import parse_id
-from miniet.records import dataclass
 from miniet.server.peers.client import Head, request
 
 

@@ -5,9 +5,9 @@ A member may come from any address with a certificate that is trusted, as with e
 """
 
 import ssl
+from dataclasses import dataclass
 from pathlib import Path
 
-from miniet.records import dataclass
 from miniet.server.settings.config import Config
 from miniet.server.settings.tls_options import openssl_suites
 from miniet.server.transport.own_certificate import own_certificate

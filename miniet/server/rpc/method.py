@@ -12,6 +12,7 @@ write makes invalid. A handler refuses a request by raising a `RequestError`;
 """
 
 from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
+from dataclasses import dataclass
 from enum import Enum
 from typing import Any, ClassVar, Generic, Protocol, TypeVar
 
@@ -20,7 +21,6 @@ from google.protobuf.message import Message
 from google.protobuf.message_factory import GetMessageClass
 
 from miniet.pb._pool import POOL
-from miniet.records import dataclass
 
 Request = TypeVar("Request")
 Result = TypeVar("Result")

@@ -9,14 +9,13 @@ Memory: fixed; about 0.5 KiB per gRPC method and per histogram, none per call.
 
 from bisect import bisect_left
 from collections import Counter
-from dataclasses import field
+from dataclasses import dataclass, field
 from functools import partial
 from itertools import accumulate
 from typing import Final
 
 from miniet.engine.auth_calls import AuthRequest
 from miniet.engine.requests import Request
-from miniet.records import dataclass
 from miniet.server.rpc.rpc_errors import Code
 from miniet.server.rpc.statistics import RequestStatistics
 

@@ -9,6 +9,7 @@ Source: etcd v3.4.9, v3.6.14 api/v3rpc/rpctypes/error.go, v3rpc/util.go.
 """
 
 from collections.abc import Mapping
+from dataclasses import dataclass
 from enum import IntEnum
 from types import MappingProxyType
 
@@ -18,7 +19,6 @@ from miniet.errors import MinietError, RequestError
 from miniet.lease import errors as lease
 from miniet.mvcc import errors as mvcc
 from miniet.raft import errors as raft
-from miniet.records import dataclass
 from miniet.releases import Release
 
 

@@ -1,12 +1,12 @@
 """The counts of a whole member at one moment, its files included."""
 
 from collections.abc import Sequence
+from dataclasses import dataclass
 
 from miniet.backend import BackendStatistics
 from miniet.lease import LeaseStatistics
 from miniet.mvcc import StoreStatistics
 from miniet.raft import RaftStatistics
-from miniet.records import dataclass
 from miniet.wal import WalStatistics
 from miniet.watch import WatchStatistics
 

@@ -1,10 +1,9 @@
 """`Flag` and `Kind`: the names, values, default and help of a flag."""
 
 from collections.abc import Callable
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Any
 
-from miniet.records import dataclass
 from miniet.releases import CURRENT, release_of
 from miniet.server.settings.durations import NS_PER_S, parse_duration_ns
 from miniet.server.settings.urls import parse_url, parse_urls

@@ -3,9 +3,9 @@
 The command line, the environment, the help and `Config` all use this table.
 """
 
+from dataclasses import dataclass
 from functools import partial
 
-from miniet.records import dataclass
 from miniet.releases import DEFAULT_RELEASE
 from miniet.server.settings.flag import (
     BOOL,

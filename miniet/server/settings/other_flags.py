@@ -6,9 +6,9 @@ with any value. All others are accepted if the value asks for nothing, as
 `--memory-mlock` would break its user's assumptions without a word.
 """
 
+from dataclasses import dataclass
 from typing import Any
 
-from miniet.records import dataclass
 from miniet.server.errors import ConfigError
 from miniet.server.settings.flag import (
     BOOL,

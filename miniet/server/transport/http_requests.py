@@ -5,13 +5,13 @@ more than all the rest of a put.
 """
 
 from collections import deque
+from dataclasses import dataclass
 from http import HTTPStatus
 from typing import Final
 from urllib.parse import parse_qs
 
 import httptools
 
-from miniet.records import dataclass
 from miniet.server.http.messages import Request, Route, Routes, find_route
 from miniet.server.transport.arriving_body import ArrivingBody
 

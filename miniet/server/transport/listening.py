@@ -10,9 +10,9 @@ import socket
 import stat
 from collections.abc import Iterable
 from contextlib import ExitStack, suppress
+from dataclasses import dataclass
 from urllib.parse import urlsplit
 
-from miniet.records import dataclass
 from miniet.server.errors import StartError
 
 _BACKLOG = 1024

@@ -14,10 +14,10 @@ import os
 import socket
 from collections.abc import Callable, Iterable
 from contextlib import suppress
+from dataclasses import dataclass
 from functools import partial
 from typing import cast
 
-from miniet.records import dataclass
 from miniet.server.transport.clients import Clients
 from miniet.server.transport.descriptors import connections_max
 from miniet.server.transport.listening import Listening

@@ -10,10 +10,9 @@ import logging
 import os
 import ssl
 from collections.abc import Sequence
-from dataclasses import field
+from dataclasses import dataclass, field
 from pathlib import Path
 
-from miniet.records import dataclass
 from miniet.server.settings.config import Config
 from miniet.server.settings.tls_options import VERSIONS, openssl_suites
 from miniet.server.transport.client_certificates import ClientCheck

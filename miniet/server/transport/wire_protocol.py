@@ -2,10 +2,9 @@
 
 import asyncio
 from collections.abc import Callable
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Final, cast
 
-from miniet.records import dataclass
 from miniet.server.rpc.calls import MethodCalls
 from miniet.server.rpc.recorders import CallMetrics
 from miniet.server.rpc.rpc_errors import Code
