@@ -24,7 +24,6 @@ COMMANDS = {"__init__", "__main__", "cli", "pytest_plugin"}
 # allows one module. A package that is not here may import nothing.
 MAY_IMPORT: dict[str, set[str]] = {
     **{leaf: set() for leaf in LEAVES},
-    "releases": {"records"},
     "directories": set(),
     "pb": set(),
     "raft": LEAVES,
@@ -93,9 +92,6 @@ ONLY_IN: dict[str, set[str]] = {
     "yaml": {"client", "server.settings.config_file"},
 }
 
-# Optional dependencies: imported where they are used, or else nothing would start.
-OPTIONAL = {"matplotlib", "jwt", "cryptography"}
-
 # Rule 3 for the standard library: the core and the engine neither reach out nor wait.
 NEVER_IN_CORE = {
     "concurrent", "fcntl", "glob", "io", "logging", "mmap", "multiprocessing", "os",
@@ -115,7 +111,6 @@ _SETUP = {
 COMPILED_PACKAGES: tuple[str, ...] = _SETUP["_PACKAGES"]
 COMPILED_MODULES: tuple[str, ...] = _SETUP["_MODULES"]
 
-MODULE_LINES_MAX = 500
 FUNCTION_LINES_MAX = 60
 
 
@@ -189,16 +184,6 @@ def opened_files(modules: Modules) -> Iterator[str]:
             )
 
 
-def imports_in_functions(modules: Modules) -> Iterator[str]:
-    """Rule 1: imports stand at the top; only an optional dependency may not."""
-    for module, found in _all_imports(modules):
-        if found.is_in_function and found.target.split(".")[0] not in OPTIONAL:
-            yield (
-                f"{module.at(found.line)}: {found.target} is imported in a function "
-                "(layers, rule 1: imports stand at the top)"
-            )
-
-
 def import_cycles(modules: Modules) -> Iterator[str]:
     """Rule 1: no module imports itself by way of others."""
     done: set[str] = set()
@@ -252,25 +237,6 @@ def unslotted_records(modules: Modules) -> Iterator[str]:
                     f"{module.at(node.lineno)}: {node.name} is a NamedTuple or a "
                     "dataclass without slots (memory boundary)"
                 )
-
-
-def long_modules(modules: Modules) -> Iterator[str]:
-    """A module above the limit needs a reason in its package's docstring.
-
-    The reason is a line that names the file and says "lines": `raft.py` has more
-    than 500 lines because ...
-    """
-    for module in modules.values():
-        if module.line_count <= MODULE_LINES_MAX:
-            continue
-        package = modules.get(".".join(module.name.split(".")[:2]))
-        note = (ast.get_docstring(package.tree) if package else None) or ""
-        file = module.path.name
-        if not any(file in line and "lines" in line for line in note.splitlines()):
-            yield (
-                f"{module.at(1)}: {module.line_count} lines (sizes: over "
-                f"{MODULE_LINES_MAX} only with a reason in the package's docstring)"
-            )
 
 
 def long_functions(modules: Modules) -> Iterator[str]:

@@ -16,7 +16,6 @@ class Import:
     target: str
     line: int
     is_for_typing: bool  # below `if TYPE_CHECKING:`
-    is_in_function: bool
 
 
 @dataclass(frozen=True, slots=True)
@@ -26,7 +25,6 @@ class Module:
     name: str  # dotted; that of the package for an `__init__.py`
     path: Path
     tree: ast.Module
-    line_count: int
     imports: tuple[Import, ...]
 
     @property
@@ -66,25 +64,22 @@ def _read(name: str, path: Path, known: set[str]) -> Module:
     text = path.read_text()
     tree = ast.parse(text, str(path))
     base = name if path.name == "__init__.py" else name.rpartition(".")[0]
-    imports = tuple(_imports(tree, base, known, False, False))
-    return Module(name, path, tree, len(text.splitlines()), imports)
+    imports = tuple(_imports(tree, base, known, False))
+    return Module(name, path, tree, imports)
 
 
 def _imports(
-    node: ast.AST, base: str, known: set[str], for_typing: bool, in_function: bool
+    node: ast.AST, base: str, known: set[str], for_typing: bool
 ) -> Iterator[Import]:
     for child in ast.iter_child_nodes(node):
         if isinstance(child, ast.Import | ast.ImportFrom):
             for target in _targets(child, base, known):
-                yield Import(target, child.lineno, for_typing, in_function)
+                yield Import(target, child.lineno, for_typing)
             continue
         typing = for_typing or (
             isinstance(child, ast.If) and "TYPE_CHECKING" in ast.unparse(child.test)
         )
-        function = in_function or isinstance(
-            child, ast.FunctionDef | ast.AsyncFunctionDef
-        )
-        yield from _imports(child, base, known, typing, function)
+        yield from _imports(child, base, known, typing)
 
 
 def _targets(

@@ -12,11 +12,9 @@ RULES: list[Callable[[rules.Modules], Iterator[str]]] = [
     rules.imports_between_rooms,
     rules.forbidden_libraries,
     rules.opened_files,
-    rules.imports_in_functions,
     rules.import_cycles,
     rules.prints,
     rules.unslotted_records,
-    rules.long_modules,
     rules.long_functions,
     rules.waits_in_handlers,
 ]

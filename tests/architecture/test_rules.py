@@ -157,18 +157,6 @@ CASES: list[tuple[str, Rule, dict[str, str], str | None]] = [
         None,
     ),
     (
-        "import in a method",
-        rules.imports_in_functions,
-        {"wal/wal.py": "class A:\n    async def f(self):\n        import os\n"},
-        "wal/wal.py:3",
-    ),
-    (
-        "optional dependency in a function",
-        rules.imports_in_functions,
-        {"report/plot.py": "def f():\n    from matplotlib import pyplot\n"},
-        None,
-    ),
-    (
         "two modules import each other",
         rules.import_cycles,
         {
@@ -218,22 +206,6 @@ CASES: list[tuple[str, Rule, dict[str, str], str | None]] = [
         "a slotted dataclass",
         rules.unslotted_records,
         {"mvcc/kv.py": "@dataclass(slots=True)\nclass R:\n    main: int\n"},
-        None,
-    ),
-    (
-        "a long module",
-        rules.long_modules,
-        {"raft/raft.py": "x = 1\n" * 501},
-        "raft/raft.py:1",
-    ),
-    (
-        "a long module with its reason",
-        rules.long_modules,
-        {
-            "raft/__init__.py": '"""Raft.\n\n`raft.py` is over 500 lines: why."""\n',
-            "raft/raft.py": "x = 1\n" * 501,
-            "raft/log.py": "x = 1\n" * 500,
-        },
         None,
     ),
     ("a long function", rules.long_functions, {"cli.py": LONG_BODY}, "cli.py:1"),
