@@ -13,6 +13,7 @@ from importlib import import_module
 from typing import TYPE_CHECKING
 
 from miniet.compiled import heed_environment
+from miniet.deprecated import keep_old_modules
 from miniet.version import MINIET_VERSION
 
 if TYPE_CHECKING:
@@ -26,6 +27,7 @@ if TYPE_CHECKING:
     from miniet.server.settings.config import Config
 
 heed_environment()
+keep_old_modules()
 
 __version__ = MINIET_VERSION
 

@@ -1,3 +1,3 @@
-"""miniet's own version; `engine.VERSION` is the etcd release that it follows."""
+"""The version of miniet; `miniet.releases` has the etcd versions that it emulates."""
 
-MINIET_VERSION = "0.1.0"
+MINIET_VERSION = "0.2.0"

@@ -14,7 +14,7 @@ Modules = Mapping[str, Module]
 
 LEAVES = {
     "errors", "clock", "releases", "version", "protowire", "compiled", "schema",
-    "checksum", "records",
+    "checksum", "deprecated",
 }  # fmt: skip
 CORE = {"raft", "mvcc", "lease", "watch", "auth", "peer"}
 COMPONENTS = CORE | {"wal", "backend", "engine"}

@@ -1,5 +1,0 @@
-"""Deprecated: import `dataclass` from the standard library."""
-
-from dataclasses import dataclass
-
-__all__ = ["dataclass"]
