@@ -16,7 +16,7 @@ from urllib.parse import urlsplit
 from miniet.clock import SystemClock
 from miniet.compiled import CompiledError
 from miniet.pb import etcdserver_pb2
-from miniet.server.errors import NotRunningError, StartError
+from miniet.server.errors import ConfigError, NotRunningError, StartError
 from miniet.server.member.bootstrap import build_member, has_log
 from miniet.server.member.driver import Driver
 from miniet.server.member.leader_calls import LeaderCalls
@@ -77,7 +77,8 @@ class AsyncServer:
     Stop the server before its event loop ends: its sockets and threads need the loop.
 
     Args:
-        data_dir: directory of the data. None: all data is gone when the server stops.
+        data_dir: the data directory; overrides `config.data_dir`. If neither is set,
+            the data is discarded when the server stops.
         emulate: the release of etcd to answer as, if not that of `config`: `3.5`.
         config: all other settings. By default the server listens on a free port of
             127.0.0.1.
@@ -92,7 +93,7 @@ class AsyncServer:
     ) -> None:
         config = config or Config(listen_client_urls=("http://127.0.0.1:0",))
         self.config = replace(config, emulate=emulate) if emulate else config
-        self.data_dir = data_dir
+        self.data_dir = _data_dir_of(data_dir, config)
         self.client_urls: tuple[str, ...] = ()
         """URLs for clients, with the real ports; empty while the server is stopped."""
         self.metrics_urls: tuple[str, ...] = ()
@@ -429,3 +430,19 @@ class AsyncServer:
             *MemoryService(self._memory_reader, Callers(driver.engine)).methods(),
         ]
         return [*methods, *concurrency_methods(methods)]
+
+
+def _data_dir_of(data_dir: DataDir | None, config: Config) -> DataDir | None:
+    """Return the data directory, or None for a memory-only server.
+
+    Raises:
+        ConfigError: `config` has a WAL directory that would stay unused.
+    """
+    if data_dir is not None or config.memory_only:
+        return data_dir
+    if config.wal_dir and not config.data_dir:
+        raise ConfigError(
+            f"wal_dir={config.wal_dir!r} is set without a data directory, so nothing "
+            "would be stored; set data_dir too"
+        )
+    return config.data_dir or None

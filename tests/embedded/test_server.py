@@ -452,3 +452,18 @@ print(servers[0]._server._member.temporary_directory.name)
     assert not Path(done.stdout.strip()).exists()
     with miniet.Server(tmp_path) as etcd, ApiClient(etcd.endpoint) as client:
         assert client.put(b"k") == 2
+
+
+def test_data_dir_of_the_config_survives_a_restart(tmp_path):
+    config = miniet.Config(
+        data_dir=str(tmp_path), listen_client_urls=("http://127.0.0.1:0",)
+    )
+    with miniet.Server(config=config) as etcd, ApiClient(etcd.endpoint) as client:
+        client.put(b"a", b"1")
+    with miniet.Server(config=config) as etcd, ApiClient(etcd.endpoint) as client:
+        assert client.get(b"a") == b"1"
+
+
+def test_wal_dir_without_data_dir_is_rejected(tmp_path):
+    with pytest.raises(miniet.ConfigError, match="set data_dir too"):
+        miniet.Server(config=miniet.Config(wal_dir=str(tmp_path)))
