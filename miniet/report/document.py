@@ -42,7 +42,31 @@ class Figure:
     caption: str
 
 
-Block = Heading | Paragraph | Facts | Command | Figure | Sheet
+@dataclass(frozen=True, slots=True)
+class Bar:
+    """One part of a whole in a `BarChart`."""
+
+    label: str
+    size_bytes: int
+    is_measured: bool = True
+    """False for an estimate, which is drawn in a lighter shade."""
+    note: str = ""
+    """A word or two after the bar."""
+
+
+@dataclass(frozen=True, slots=True)
+class BarChart:
+    """Sizes that add up to a whole, as horizontal bars."""
+
+    title: str
+    bars: Sequence[Bar]
+
+    def share(self, bar: Bar) -> float:
+        """Return a bar's share of the whole, from 0 to 1."""
+        return bar.size_bytes / max(1, sum(each.size_bytes for each in self.bars))
+
+
+Block = Heading | Paragraph | Facts | Command | Figure | Sheet | BarChart
 
 
 @dataclass(frozen=True, slots=True)

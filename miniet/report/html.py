@@ -6,6 +6,7 @@ from itertools import groupby
 
 from miniet.report import plot
 from miniet.report.document import (
+    BarChart,
     Block,
     Command,
     Document,
@@ -17,6 +18,7 @@ from miniet.report.document import (
 from miniet.report.pages import run_page
 from miniet.report.run import Run
 from miniet.report.sheet import Column, Sheet
+from miniet.report.units import size
 
 _STYLE = """\
 :root { color-scheme: light dark; --ink: #1b1f24; --paper: #fff; --quiet: #59636e;
@@ -38,6 +40,7 @@ th { font-weight: 500; color: var(--quiet); } th.group { text-align: center; }
 thead tr:last-child th { border-bottom: 1px solid var(--line); }
 .text { text-align: left; white-space: normal; }
 tr.total td { border-top: 1px solid var(--line); }
+meter { width: 12rem; } meter.estimated { opacity: .5; }
 pre { background: var(--shade); padding: .7rem 1rem; overflow-x: auto; }
 """
 
@@ -81,8 +84,21 @@ def _block(block: Block) -> str:
         case Figure(svg, caption):
             note = f"<figcaption>{escape(caption)}</figcaption>"
             return f"<figure>{svg}{note}</figure>"
+        case BarChart():
+            return _bar_chart(block)
         case Sheet():
             return _sheet(block.without_empty_columns()) if block.rows else ""
+
+
+def _bar_chart(chart: BarChart) -> str:
+    rows = "".join(
+        f'<tr><td class="text">{escape(bar.label)}</td><td>{size(bar.size_bytes)}</td>'
+        f'<td><meter class="{"measured" if bar.is_measured else "estimated"}" '
+        f'value="{chart.share(bar):.3f}"></meter></td>'
+        f'<td class="text">{escape(bar.note)}</td></tr>'
+        for bar in chart.bars
+    )
+    return f"<table><caption>{escape(chart.title)}</caption>{rows}</table>"
 
 
 def _sheet(sheet: Sheet) -> str:

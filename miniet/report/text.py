@@ -6,6 +6,7 @@ from collections.abc import Iterator, Sequence
 from itertools import groupby, zip_longest
 
 from miniet.report.document import (
+    BarChart,
     Block,
     Command,
     Document,
@@ -17,9 +18,11 @@ from miniet.report.document import (
 from miniet.report.pages import run_page
 from miniet.report.run import Run
 from miniet.report.sheet import Column, Sheet
+from miniet.report.units import size
 
 WIDTH = 80
 _GAP = "  "
+_BAR_WIDTH = 24
 _TEXT_WIDTH_MIN = 24
 """Smallest width of a text column that is wrapped to fit the page."""
 _QUANTITY = re.compile(r"(?<=\d) (?=(?:B|[KMGT]iB|%)(?!\w))")
@@ -51,6 +54,8 @@ def _block(block: Block) -> str:
             return textwrap.indent(text, _GAP)
         case Figure():
             return ""
+        case BarChart():
+            return _bar_chart(block)
         case Sheet():
             return _sheet(block)
 
@@ -72,6 +77,19 @@ def _facts(rows: Sequence[tuple[str, str]]) -> str:
         first, *others = _wrap(text, WIDTH - margin)
         lines.append(f"{name:{margin}}{first}".rstrip())
         lines += [" " * margin + other for other in others]
+    return "\n".join(lines)
+
+
+def _bar_chart(chart: BarChart) -> str:
+    margin = max((len(bar.label) for bar in chart.bars), default=0)
+    lines = _wrap(chart.title, WIDTH)
+    for bar in chart.bars:
+        share = chart.share(bar)
+        drawn = ("#" if bar.is_measured else "~") * round(share * _BAR_WIDTH)
+        lines.append(
+            f"{_GAP}{bar.label:{margin}} {size(bar.size_bytes):>10} {share:4.0%} "
+            f"{drawn:{_BAR_WIDTH}} {bar.note}".rstrip()
+        )
     return "\n".join(lines)
 
 

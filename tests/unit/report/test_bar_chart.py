@@ -1,0 +1,20 @@
+"""Bar charts in text and HTML."""
+
+from miniet.report import html, text
+from miniet.report.document import Bar, BarChart, Document
+
+BARS = [Bar("raft log", 3 << 20), Bar("<rest>", 1 << 20, False, "estimated")]
+PAGE = Document("etcd", [BarChart("RSS", BARS)])
+
+
+def test_text_bars_are_proportional_and_mark_estimates():
+    assert text.write(PAGE).splitlines()[-2:] == [
+        "  raft log    3.0 MiB  75% ##################",
+        "  <rest>      1.0 MiB  25% ~~~~~~                   estimated",
+    ]
+
+
+def test_html_bars_escape_their_labels():
+    page = html.write(PAGE)
+    assert "&lt;rest&gt;" in page
+    assert 'class="estimated" value="0.250"' in page
