@@ -13,7 +13,7 @@ from miniet.observer.entry import Entry
 from miniet.observer.plan import ObserveError, Plan
 from miniet.server.errors import StartError
 from miniet.server.server import Server
-from miniet.server.settings.config import Config
+from miniet.server.settings.observer_config import ObserverConfig
 
 NAME = "miniet-observe"
 """Name under which the cluster lists the learner."""
@@ -79,7 +79,7 @@ class Observer:
         self._entry = Entry.create(plan.cluster_id, plan.peer_url)
         members = self._add(self._entry)
         config = _config(plan, members, self._tls)
-        self._server = Server(self._entry.data_dir, emulate=plan.version, config=config)
+        self._server = Server(self._entry.data_dir, config=config)
         self._start(self._server, plan.peer_url)
 
     def capture(self) -> Capture:
@@ -220,7 +220,9 @@ def _own(members: Sequence[Any], entry: Entry) -> Any | None:
     return None
 
 
-def _config(plan: Plan, members: Sequence[Any], tls: Mapping[str, Any]) -> Config:
+def _config(
+    plan: Plan, members: Sequence[Any], tls: Mapping[str, Any]
+) -> ObserverConfig:
     own = plan.peer_url
     # Only the URLs of the others count here; not all of them may have a name yet.
     initial = {
@@ -228,11 +230,10 @@ def _config(plan: Plan, members: Sequence[Any], tls: Mapping[str, Any]) -> Confi
         for member in members
         for url in member.peerURLs
     }
-    return Config(
+    return ObserverConfig(
         name=NAME,
-        # Clients must not find the learner: it refuses nearly all calls.
-        listen_client_urls=("http://127.0.0.1:0",),
-        advertise_client_urls=(),
+        emulate=plan.version,
+        quota_backend_bytes=-1,  # the voting members enforce the cluster's quota
         listen_peer_urls=(plan.listen_url,),
         initial_advertise_peer_urls=(own,),
         initial_cluster=",".join(f"{name}={url}" for url, name in initial.items()),

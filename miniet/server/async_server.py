@@ -101,7 +101,7 @@ class AsyncServer:
         # The configured URLs; after the first start, the real port replaces port 0.
         self._listen_client_urls = self.config.listen_client_urls
         self._listen_metrics_urls = self.config.listen_metrics_urls
-        self._is_started = False
+        self._is_started = self._is_serving = False
         self._to_stop = AsyncExitStack()
 
     @property
@@ -161,7 +161,7 @@ class AsyncServer:
             await self._to_stop.aclose()
         finally:
             self.client_urls = self.metrics_urls = ()
-            self._is_started = False
+            self._is_started = self._is_serving = False
 
     def statistics(self) -> ServerStatistics:
         """Count what each component holds at this moment.
@@ -224,7 +224,7 @@ class AsyncServer:
         await self.stop()
 
     def _check_running(self) -> None:
-        if not self.client_urls:
+        if not self._is_serving:
             raise NotRunningError("the server is not running")
 
     async def _start(self, listening: Sequence[Listening] | None) -> None:
@@ -286,6 +286,7 @@ class AsyncServer:
         self._baseline = asyncio.ensure_future(in_thread(read))
         self.client_urls = self._listen_client_urls
         self.metrics_urls = self._listen_metrics_urls
+        self._is_serving = True
 
     def _wire_server(self, tls: Tls | None) -> WireServer:
         config = self.config

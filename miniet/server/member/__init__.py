@@ -12,6 +12,7 @@ Only for a cluster of several members:
 
     ports           what the member and its peer port need of each other
     cluster_member  messages, snapshots and the member list, between driver and network
+    observer_member a cluster member that cannot propose or campaign: `miniet observe`
     received        databases from a leader, until they are installed or not needed
     peer_answers    what the member answers to the others
     leader_calls    what only the leader can answer, asked at any member

@@ -45,6 +45,7 @@ class PeerNetwork:
         identity: of this member.
         snap_dir: directory for databases that arrive.
         tls: certificates for https URLs; None: there are none.
+        paths: the peer port serves only paths with one of these prefixes.
     """
 
     def __init__(
@@ -53,7 +54,10 @@ class PeerNetwork:
         member: Member,
         snap_dir: Path,
         tls: PeerTls | None = None,
+        *,
+        paths: tuple[str, ...] = ("/",),
     ) -> None:
+        self._paths = paths
         self._context = Context(
             identity=identity,
             member=member,
@@ -77,7 +81,11 @@ class PeerNetwork:
     def start(self) -> None:
         """Begin to serve and to dial the other members, on the running event loop."""
         self._is_running = True
-        routes = self._pages.routes()
+        routes = {
+            path: route
+            for path, route in self._pages.routes().items()
+            if path.startswith(self._paths)
+        }
         self._port.start(lambda clients: HttpProtocol(clients, routes))
         for peer in self._peers.values():
             peer.start()
