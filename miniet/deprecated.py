@@ -16,10 +16,29 @@ from typing import Any
 
 MOVED_MODULES: dict[str, list[str]] = {
     "miniet.records": ["dataclasses"],
+    "miniet.client.capture": ["miniet.evidence.capture"],
+    "miniet.client.etcd_counts": ["miniet.evidence.etcd_counts"],
+    "miniet.client.etcd_flags": ["miniet.evidence.etcd_flags"],
+    "miniet.client.etcd_log": ["miniet.evidence.etcd_log"],
+    "miniet.client.etcd_payload": ["miniet.evidence.etcd_payload"],
+    "miniet.client.etcd_process": ["miniet.evidence.etcd_process"],
+    "miniet.client.etcd_reader": ["miniet.evidence.etcd_reader"],
+    "miniet.client.etcd_server": ["miniet.evidence.etcd_server"],
+    "miniet.client.go_heap": ["miniet.evidence.go_heap"],
+    "miniet.client.go_profile": ["miniet.evidence.go_profile"],
+    "miniet.client.health": ["miniet.evidence.health"],
+    "miniet.client.key_pages": ["miniet.evidence.key_pages"],
+    "miniet.client.key_walk": ["miniet.evidence.key_walk"],
+    "miniet.client.metrics": ["miniet.evidence.metrics"],
+    "miniet.client.pages": ["miniet.evidence.pages"],
+    "miniet.client.samples": ["miniet.evidence.samples"],
 }
 """Each removed module, and the modules that now hold its names, in search order."""
 
-MOVED_NAMES: dict[str, str] = {}
+MOVED_NAMES: dict[str, str] = {
+    "miniet.client:read_capture": "miniet.evidence:read_capture",
+    "miniet.client:set_tracing": "miniet.evidence:set_tracing",
+}
 """Each old `module:name`, and the `module:name` that replaces it."""
 
 

@@ -35,6 +35,7 @@ NOT_COMPILED = {
             "tests/docs/",
             "tests/unit/client/",
             "tests/unit/cluster/",
+            "tests/unit/evidence/",
             "tests/unit/lab/",
             "tests/unit/memory/",
             "tests/unit/pb/",

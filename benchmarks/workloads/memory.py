@@ -13,7 +13,8 @@ from pathlib import Path
 from workloads.http2 import Connection, wait_messages
 from workloads.servers import Running, fill, first_put, key, running
 
-from miniet.client import EtcdClient, read_capture
+from miniet.client import EtcdClient
+from miniet.evidence import read_capture
 from miniet.memory.components import Component
 from miniet.pb import rpc_pb2
 

@@ -10,9 +10,10 @@ import click
 
 from miniet.cli.reading import credentials_options, give_up, target_argument
 from miniet.cli.target import is_path, progress, read_files
-from miniet.client import Credentials, EtcdClient, read_capture
-from miniet.client.key_pages import KeyReader, KeyReading
+from miniet.client import Credentials, EtcdClient
 from miniet.errors import MinietError
+from miniet.evidence import read_capture
+from miniet.evidence.key_pages import KeyReader, KeyReading
 from miniet.memory.capture import Capture, Source
 from miniet.memory.prefix_table import PrefixTable, table_of
 from miniet.memory.prefixes import DEPTH_MAX, PrefixTally

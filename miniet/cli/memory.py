@@ -14,7 +14,8 @@ from miniet.cli.reading import (
     pid_option,
     target_argument,
 )
-from miniet.client import ClientError, Credentials, set_tracing
+from miniet.client import ClientError, Credentials
+from miniet.evidence import set_tracing
 from miniet.memory.capture import Capture
 from miniet.memory.records import to_json
 from miniet.report import text

@@ -10,8 +10,9 @@ import click
 
 from miniet.cli.reading import credentials_options, give_up
 from miniet.cli.target import read_files
-from miniet.client import Credentials, read_capture
+from miniet.client import Credentials
 from miniet.errors import MinietError
+from miniet.evidence import read_capture
 from miniet.memory.capture import FORMAT, Capture
 from miniet.memory.counts import Counts
 from miniet.memory.records import to_json

@@ -8,8 +8,9 @@ from typing import Any, NoReturn
 import click
 
 from miniet.cli.target import is_path, read_files
-from miniet.client import NO_CREDENTIALS, Credentials, read_capture
+from miniet.client import NO_CREDENTIALS, Credentials
 from miniet.errors import MinietError
+from miniet.evidence import read_capture
 from miniet.memory.capture import Capture
 from miniet.predict import GoModel, Prediction, model_of, step_capture
 

@@ -1,32 +1,16 @@
-"""A client for any etcd v3 server, and a reader that captures the server's memory.
+"""A small blocking client for any etcd v3 server.
 
-    EtcdClient ──gRPC──►  puts, ranges, leases, watches, compaction, defragmentation
-    read_capture ─┬─────►  miniet.Memory/Capture    miniet: its own counts
-                  └─────►  Status, /metrics, pprof,  a real etcd: all that can be seen
-                           /proc/PID, log files      from outside, the rest `unseen`
+It covers puts, ranges, leases, watches, compaction and defragmentation, with TLS and
+authentication. `miniet.evidence` uses it to examine a server.
 
-The client is small and its calls block: it serves the lab's loads and the operator's
-commands. Other programs should use one of the many existing etcd clients.
-
-A real etcd does not count its own structures. On the same machine the system tells
-most, to root or to etcd's own user: connections, flags, and the raft log from its
-files. From another machine, some counts follow exactly from metrics. Others are
-estimated, and `Capture.estimated` says how. The remaining counts are 0, and
-`Capture.unseen` names them. Only Status must answer.
-
-    etcd_reader     the order of reading      etcd_process   finds the server's process
-    etcd_server     all sources of one etcd   etcd_flags     the server's flags
-    etcd_counts     the source of each count  go_heap        the heap as Go reports it
-    etcd_log, etcd_payload   the raft log     health         alarms, leader, members
-
-Memory. A connection per client, and the answer of the current call.
+Memory: one connection per client, and the response of the current call.
 """
 
-from miniet.client.capture import read_capture, set_tracing
 from miniet.client.credentials import NO_CREDENTIALS, Credentials
 from miniet.client.errors import ClientError
 from miniet.client.etcd import EtcdClient
 from miniet.client.watch import WatchStream, watcher_of
+from miniet.deprecated import keep_old_names
 
 __all__ = [
     "NO_CREDENTIALS",
@@ -38,3 +22,5 @@ __all__ = [
     "set_tracing",
     "watcher_of",
 ]
+
+keep_old_names(globals())

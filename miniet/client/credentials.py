@@ -4,7 +4,7 @@ import os
 import shlex
 import ssl
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from miniet.client.endpoint import Endpoint
@@ -28,16 +28,27 @@ class Credentials:
     password: str = field(default="", repr=False)
 
     def endpoint(self, text: str) -> Endpoint:
-        """Parse an endpoint. Without a scheme it uses TLS if certificates are given.
-
-        etcdctl has the same rule.
+        """Parse an endpoint. Without a scheme it uses TLS if a TLS option is set.
 
         Raises:
             ClientError: `text` is not an endpoint.
         """
-        if "://" not in text and (self.cacert or self.cert):
+        if "://" not in text and (
+            self.cacert or self.cert or self.insecure_skip_tls_verify
+        ):
             text = f"https://{text}"
         return Endpoint.parse(text)
+
+    def for_advertised(self, url: str, given: Endpoint) -> "Credentials":
+        """Return the credentials for a URL that the server at `given` advertised.
+
+        A password never travels over a weaker transport than the user chose.
+        """
+        other = self.endpoint(url)
+        is_weaker = not other.is_tls and (
+            given.is_tls or (given.is_local and not other.is_local)
+        )
+        return replace(self, user="", password="") if is_weaker else self
 
     def tls(self) -> ssl.SSLContext:
         """Return the settings of a TLS connection.
@@ -47,6 +58,10 @@ class Credentials:
         """
         try:
             context = ssl.create_default_context(cafile=self.cacert or None)
+            # Verify as Go does: any certificate in the file is a trust anchor, and a
+            # CA needs no key usage extension, which Python 3.13 requires by default.
+            context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
+            context.verify_flags &= ~ssl.VERIFY_X509_STRICT
             if self.insecure_skip_tls_verify:
                 context.check_hostname = False
                 context.verify_mode = ssl.CERT_NONE

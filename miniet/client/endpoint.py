@@ -1,6 +1,7 @@
 """`Endpoint`: the address of a server, parsed from a user's text."""
 
 from dataclasses import dataclass
+from ipaddress import ip_address
 from typing import Self
 from urllib.parse import urlsplit
 
@@ -38,6 +39,14 @@ class Endpoint:
 
     def __str__(self) -> str:
         return self.url if self.is_tls else self.address
+
+    @property
+    def is_local(self) -> bool:
+        """Whether traffic to this endpoint cannot leave the machine."""
+        try:
+            return ip_address(self.host).is_loopback
+        except ValueError:
+            return self.host == "localhost"
 
     @property
     def address(self) -> str:

@@ -68,6 +68,15 @@ class EtcdClient:
         """Close the connection and every stream on it."""
         self._channel.close()
 
+    def sibling(self, url: str, *, timeout_s: float = TIMEOUT_S) -> "EtcdClient":
+        """Return a client for a URL that this server advertised.
+
+        The user and password are left out if this connection is encrypted or local and
+        the new one would not be.
+        """
+        credentials = self.credentials.for_advertised(url, self.endpoint)
+        return EtcdClient(url, credentials=credentials, timeout_s=timeout_s)
+
     def put(self, key: bytes, value: bytes = b"", *, lease: int = 0) -> int:
         """Write a key and return the revision."""
         request = rpc_pb2.PutRequest(key=key, value=value, lease=lease)

@@ -176,7 +176,7 @@ class Member:
             ClientError: the member does not answer.
         """
         # Imported here because it brings grpcio along.
-        read: Callable[..., Capture] = import_module("miniet.client").read_capture
+        read: Callable[..., Capture] = import_module("miniet.evidence").read_capture
         return read(self.endpoint, pid=self.pid, label=label)
 
     def has_crashed(self, wait_s: float) -> bool:

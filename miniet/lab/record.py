@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 from dataclasses import replace
 
-from miniet.client import read_capture
+from miniet.evidence import read_capture
 from miniet.lab.target import Server
 from miniet.memory.capture import Capture
 from miniet.predict import GoModel, model_of, step_capture

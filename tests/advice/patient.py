@@ -13,7 +13,8 @@ from typing import Any, Self
 from click.testing import CliRunner
 
 from miniet.cli.group import main
-from miniet.client import ClientError, EtcdClient, read_capture
+from miniet.client import ClientError, EtcdClient
+from miniet.evidence import read_capture
 from miniet.memory.capture import Capture
 from tests.support.binaries import find_binary
 from tests.support.nursery import ForkedServed

@@ -5,7 +5,8 @@ from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 
-from miniet.client import ClientError, EtcdClient, set_tracing, watcher_of
+from miniet.client import ClientError, EtcdClient, watcher_of
+from miniet.evidence import set_tracing
 from miniet.memory.capture import Capture
 from miniet.pb import rpc_pb2
 from tests.advice.cluster import Cluster

@@ -39,16 +39,16 @@ MAY_IMPORT: dict[str, set[str]] = {
     "predict": LEAVES
     | {"memory.capture", "memory.components", "memory.counts", "memory.go_numbers"},
     "report": LEAVES | {"memory", "predict"},
-    # The sizes of a real etcd's entries are read from its log; where that may not be
-    # read, they are what the heap holds beyond the model of all else.
-    "client": LEAVES | {"memory", "pb", "predict", "wal.sizes"},
+    "client": LEAVES | {"pb"},
+    "evidence": LEAVES
+    | {"backend", "client", "datadir", "memory", "pb", "predict", "wal"},
     "datadir": LEAVES | {"backend", "engine", "memory", "mvcc", "raft", "wal"},
     # Its users catch the errors of a start, wherever the member runs.
-    "cluster": LEAVES | {"client", "memory.capture", "server.errors"},
+    "cluster": LEAVES | {"client", "evidence", "memory.capture", "server.errors"},
     "lab": LEAVES
-    | {"client", "cluster", "memory", "predict", "report", "server.errors"},
+    | {"client", "cluster", "evidence", "memory", "predict", "report", "server.errors"},
     # A client that asks to be added, and then a server.
-    "observer": LEAVES | {"client", "cluster.ports", "memory", "server"},
+    "observer": LEAVES | {"client", "cluster.ports", "evidence", "memory", "server"},
     "wire": LEAVES,
     "server": LEAVES | COMPONENTS | {"directories", "memory", "pb", "wire"},
 }
@@ -74,8 +74,8 @@ ONLY_IN: dict[str, set[str]] = {
     "uvloop": {"server"} | COMMANDS,
     "hpack": {"wire"},
     "httptools": {"server"},
-    "prometheus_client": {"server", "client"},
-    "google": {"pb", "server", "client"},
+    "prometheus_client": {"server", "evidence"},
+    "google": {"pb", "server", "client", "evidence"},
     "lmdb": {"backend"},
     "crc32c": {"checksum"},
     "sortedcontainers": COMPONENTS,
@@ -89,7 +89,7 @@ ONLY_IN: dict[str, set[str]] = {
         "server.transport.client_certificates",
         "server.transport.own_certificate",
     },
-    "yaml": {"client", "server.settings.config_file"},
+    "yaml": {"evidence", "server.settings.config_file"},
 }
 
 # Rule 3 for the standard library: the core and the engine neither reach out nor wait.

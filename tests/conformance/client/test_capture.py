@@ -6,7 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from miniet.client import ClientError, EtcdClient, read_capture, set_tracing
+from miniet.client import ClientError, EtcdClient
+from miniet.evidence import read_capture, set_tracing
 from miniet.memory.accounts import accounts
 from miniet.memory.capture import Capture
 from miniet.memory.components import GoComponent

@@ -11,8 +11,9 @@ import pytest
 from click.testing import CliRunner
 
 from miniet.cli.group import main
-from miniet.client import EtcdClient, key_pages
-from miniet.client.key_pages import KeyReader, KeyReading
+from miniet.client import EtcdClient
+from miniet.evidence import key_pages
+from miniet.evidence.key_pages import KeyReader, KeyReading
 from miniet.memory.prefixes import PrefixTally
 from miniet.releases import release_of
 from tests.conformance.api.conftest import NEEDS_ETCD

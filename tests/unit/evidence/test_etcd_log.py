@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from miniet.client.etcd_log import LogRule
+from miniet.evidence.etcd_log import LogRule
 from miniet.releases import release_of
 
 

@@ -19,7 +19,7 @@ from typing import Any, Self
 import yaml
 
 from miniet.client.endpoint import DEFAULT_PORT, Endpoint
-from miniet.client.metrics import Metrics
+from miniet.evidence.metrics import Metrics
 from miniet.memory.go_numbers import go_integer
 from miniet.releases import CATCHUP_ENTRIES, QUOTA_BYTES, Release
 

@@ -14,9 +14,9 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
-from miniet.client.etcd_flags import CATCH_UP
-from miniet.client.etcd_process import EtcdProcess, start_of
 from miniet.errors import MinietError
+from miniet.evidence.etcd_flags import CATCH_UP
+from miniet.evidence.etcd_process import EtcdProcess, start_of
 from miniet.releases import CATCHUP_ENTRIES, Release
 from miniet.wal.sizes import entry_sizes
 

@@ -13,16 +13,16 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, fields
 
 from miniet.client.errors import ClientError
-from miniet.client.etcd_log import LogRule, log_on_disk
-from miniet.client.etcd_payload import (
+from miniet.evidence.etcd_log import LogRule, log_on_disk
+from miniet.evidence.etcd_payload import (
     DELETE_TOTAL,
     PUT_TOTAL,
     LiveHeap,
     estimate_payload,
 )
-from miniet.client.etcd_server import EtcdServer
-from miniet.client.metrics import Metrics
-from miniet.client.samples import lease_keys, mean_key_bytes
+from miniet.evidence.etcd_server import EtcdServer
+from miniet.evidence.metrics import Metrics
+from miniet.evidence.samples import lease_keys, mean_key_bytes
 from miniet.memory.counts import Counts
 from miniet.memory.go_memory import GoMemory
 from miniet.memory.go_numbers import go_integer

@@ -4,8 +4,8 @@ from typing import Any
 
 import pytest
 
-from miniet.client.etcd_payload import LiveHeap, estimate_payload
-from miniet.client.metrics import Metrics
+from miniet.evidence.etcd_payload import LiveHeap, estimate_payload
+from miniet.evidence.metrics import Metrics
 from miniet.memory.components import GoComponent
 from miniet.memory.counts import Counts
 from miniet.memory.go_memory import GoMemory

@@ -2,11 +2,11 @@
 
 from miniet.client.credentials import NO_CREDENTIALS
 from miniet.client.etcd import EtcdClient
-from miniet.client.etcd_counts import SeenCounts, count
-from miniet.client.etcd_flags import Settings
-from miniet.client.etcd_server import EtcdServer
-from miniet.client.metrics import Metrics
-from miniet.client.pages import Pages
+from miniet.evidence.etcd_counts import SeenCounts, count
+from miniet.evidence.etcd_flags import Settings
+from miniet.evidence.etcd_server import EtcdServer
+from miniet.evidence.metrics import Metrics
+from miniet.evidence.pages import Pages
 from miniet.pb import rpc_pb2
 from miniet.releases import release_of
 

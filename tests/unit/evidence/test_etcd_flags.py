@@ -2,13 +2,13 @@
 
 import pytest
 
-from miniet.client.etcd_flags import (
+from miniet.evidence.etcd_flags import (
     Settings,
     flags_in_force,
     told_by_server,
     variables_in_force,
 )
-from miniet.client.metrics import Metrics
+from miniet.evidence.metrics import Metrics
 from miniet.pb import rpc_pb2
 from miniet.releases import release_of
 

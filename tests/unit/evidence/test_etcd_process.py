@@ -10,7 +10,7 @@ import pytest
 
 from miniet.client.endpoint import Endpoint
 from miniet.client.errors import ClientError
-from miniet.client.etcd_process import EtcdProcess, find_process, start_of
+from miniet.evidence.etcd_process import EtcdProcess, find_process, start_of
 
 pytestmark = pytest.mark.skipif(
     not Path("/proc/self").exists(), reason="looks into /proc"

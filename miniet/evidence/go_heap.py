@@ -1,8 +1,8 @@
 """Reads a real etcd's heap from its metrics and, with --enable-pprof, its profile."""
 
-from miniet.client.etcd_server import EtcdServer
-from miniet.client.go_profile import GoProfile
-from miniet.client.pages import Pages
+from miniet.evidence.etcd_server import EtcdServer
+from miniet.evidence.go_profile import GoProfile
+from miniet.evidence.pages import Pages
 from miniet.memory.go_memory import GoMemory
 
 

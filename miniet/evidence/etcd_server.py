@@ -8,15 +8,15 @@ from typing import Any, Self
 
 from miniet.client.errors import ClientError
 from miniet.client.etcd import EtcdClient
-from miniet.client.etcd_flags import (
+from miniet.evidence.etcd_flags import (
     Settings,
     flags_in_force,
     told_by_server,
     variables_in_force,
 )
-from miniet.client.etcd_process import EtcdProcess, find_process
-from miniet.client.metrics import Metrics
-from miniet.client.pages import Pages
+from miniet.evidence.etcd_process import EtcdProcess, find_process
+from miniet.evidence.metrics import Metrics
+from miniet.evidence.pages import Pages
 from miniet.releases import Release, release_of
 
 

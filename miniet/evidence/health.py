@@ -79,9 +79,7 @@ def _applied_index(client: EtcdClient, member: Any) -> int | None:
     """Ask a member for its applied index; None if it does not answer."""
     for url in member.clientURLs:
         try:
-            with EtcdClient(
-                url, credentials=client.credentials, timeout_s=MEMBER_TIMEOUT_S
-            ) as other:
+            with client.sibling(url, timeout_s=MEMBER_TIMEOUT_S) as other:
                 status = other.status()
         except ClientError:
             continue

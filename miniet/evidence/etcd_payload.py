@@ -16,7 +16,7 @@ which the metric does not count.
 from dataclasses import dataclass, replace
 from math import sqrt
 
-from miniet.client.metrics import Metrics
+from miniet.evidence.metrics import Metrics
 from miniet.memory.components import GoComponent
 from miniet.memory.counts import Counts
 from miniet.memory.go_memory import GoMemory

@@ -1,0 +1,118 @@
+"""Prometheus metrics: one timed sample of all series, and lookups by name."""
+
+import json
+import math
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass
+from functools import cached_property
+
+from prometheus_client.parser import text_string_to_metric_families
+
+from miniet.client.errors import ClientError
+
+STARTED = "process_start_time_seconds"
+_START_JITTER_S = 1.5
+"""The reported start time derives from the boot time, which is rounded to seconds."""
+_LABEL = re.compile(r'(\w+)=("(?:[^"\\]|\\.)*")')
+
+
+@dataclass(frozen=True, kw_only=True)
+class MetricSample:
+    """The series of one scrape, without histogram buckets."""
+
+    series: Mapping[str, float]
+    """Values by `series_name`."""
+    time_s: float | None = None
+    """None for a saved scrape: a file's date is often the date of a copy."""
+    origin: str = ""
+
+    def get(self, *names: str, **labels: str) -> float | None:
+        """Add up the series that have `labels`; None if the metric does not exist.
+
+        Args:
+            names: the metric's current name, then its names in older releases.
+        """
+        for name in names:
+            if rows := self._by_name.get(name):
+                return sum(n for own, n in rows if labels.items() <= own.items())
+        return None
+
+    def by_label(self, name: str, label: str) -> dict[str, float]:
+        """Add up a metric's series for each value of a label."""
+        sums: dict[str, float] = {}
+        for labels, value in self._by_name.get(name, ()):
+            if label in labels:
+                sums[labels[label]] = sums.get(labels[label], 0.0) + value
+        return sums
+
+    def label(self, name: str, label: str) -> str:
+        """Return a label of a metric's last series; empty if there is none."""
+        return next(reversed(self.by_label(name, label)), "")
+
+    def is_same_process(self, other: "MetricSample") -> bool:
+        """Return False if the start times show a restart between two samples."""
+        own, theirs = self.get(STARTED), other.get(STARTED)
+        return own is None or theirs is None or abs(own - theirs) < _START_JITTER_S
+
+    @cached_property
+    def _by_name(self) -> dict[str, list[tuple[dict[str, str], float]]]:
+        index: dict[str, list[tuple[dict[str, str], float]]] = {}
+        for series, value in self.series.items():
+            name, _, rest = series.partition("{")
+            labels = {key: json.loads(text) for key, text in _LABEL.findall(rest)}
+            index.setdefault(name, []).append((labels, value))
+        return index
+
+
+def series_name(name: str, labels: Mapping[str, str]) -> str:
+    """Return `name{label="value",...}` with sorted labels, or `name` without any."""
+    pairs = ",".join(f"{key}={json.dumps(labels[key])}" for key in sorted(labels))
+    return f"{name}{{{pairs}}}" if pairs else name
+
+
+def parse_series(text: str) -> dict[str, float]:
+    """Parse Prometheus' text format.
+
+    Raises:
+        ValueError: `text` has another format.
+    """
+    return {
+        series_name(sample.name, sample.labels): sample.value
+        for family in text_string_to_metric_families(text)
+        for sample in family.samples
+        if math.isfinite(sample.value)
+        and "le" not in sample.labels
+        # Half of a scrape is zeros, one for each method and error code.
+        and (sample.value or sample.labels.get("grpc_code", "OK") == "OK")
+    }
+
+
+class Metrics:
+    """A sample's totals as integers, from which counts are derived."""
+
+    def __init__(self, text: str | MetricSample) -> None:
+        """Parse a scrape, or wrap a parsed one.
+
+        Raises:
+            ClientError: `text` is not in Prometheus' text format.
+        """
+        if isinstance(text, str):
+            try:
+                text = MetricSample(series=parse_series(text))
+            except ValueError as error:
+                raise ClientError(f"/metrics cannot be understood: {error}") from None
+        self.sample = text
+
+    def get(self, *names: str) -> int | None:
+        """Return a metric's total; see `MetricSample.get`."""
+        value = self.sample.get(*names)
+        return None if value is None else int(value)
+
+    def seconds(self, name: str) -> float | None:
+        """Return a time in seconds with its fraction; None if it does not exist."""
+        return self.sample.get(name)
+
+    def label(self, name: str, label: str) -> str:
+        """Return a label of a metric's last series; empty if there is none."""
+        return self.sample.label(name, label)

@@ -1,0 +1,381 @@
+"""`Evidence`: the facts known about one member, close to how they were read.
+
+Times are seconds since 1970. None, or an empty string, means unknown. Names of keys
+and addresses of clients are kept; values and credentials never are.
+"""
+
+import json
+import os
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from enum import StrEnum
+from pathlib import Path
+from typing import Any, Self
+
+from miniet.evidence.metrics import MetricSample
+from miniet.memory import records
+from miniet.memory.capture import Capture
+from miniet.memory.prefix_table import PrefixTable
+
+FORMAT = "miniet evidence"
+VERSION = 1
+
+
+class Kind(StrEnum):
+    """The kind of a source."""
+
+    ENDPOINT = "endpoint"
+    PROCESS = "process"
+    DATA = "data"
+    """A data directory or snapshot file."""
+    METRICS = "metrics"
+    HEAP = "heap"
+    LOG = "log"
+    SETTINGS = "settings"
+    STATUS = "status"
+    CAPTURE = "capture"
+
+
+@dataclass(frozen=True, slots=True)
+class Origin:
+    """A source that was read."""
+
+    kind: Kind
+    name: str
+    """URL, path or process ID."""
+    time_s: float | None = None
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Identity:
+    """Which member the evidence describes."""
+
+    member_id: int | None = None
+    cluster_id: int | None = None
+    name: str = ""
+    version: str = ""
+    """Such as `3.5.14`. If it is unknown, `Capture.profile` is an assumption."""
+    client_urls: Sequence[str] = ()
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class HeapStack:
+    """The allocations of one call stack, scaled up from Go's sample."""
+
+    frames: Sequence[str]
+    """Function names, the allocating function first."""
+    in_use_bytes: int = 0
+    in_use_count: int = 0
+    allocated_bytes: int = 0
+    """Total since startup, including what was freed."""
+    allocated_count: int = 0
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class HeapProfile:
+    """A Go heap profile. It describes the last completed garbage collection."""
+
+    origin: str = ""
+    time_s: float | None = None
+    stacks: Sequence[HeapStack] = ()
+    memstats: Mapping[str, int] = field(default_factory=dict)
+    """`runtime.MemStats` and `MaxRSS`; only the `debug=1` form has them."""
+    has_in_use: bool = True
+    has_allocated: bool = True
+    has_callers: bool = True
+    """False for `pprof top`: each stack is one frame, omitted rows have none."""
+
+
+@dataclass(slots=True, kw_only=True)
+class RequestGroup:
+    """Logged requests of one method, client and key prefix.
+
+    etcd logs only slow requests, so the totals are lower bounds. It may log a request
+    once per `message`: do not add up groups with different messages.
+    """
+
+    message: str
+    """`request stats`, which names the client, or `took too long`."""
+    method: str
+    """`Range`, `Put`, `Txn`, `DeleteRange` or `other`."""
+    client: str = ""
+    """Host without port."""
+    prefix: str = ""
+    has_range_end: bool = False
+    has_limit: bool = False
+    count: int = 0
+    request_bytes: int = 0
+    response_bytes: int = 0
+    response_bytes_max: int = 0
+    response_count_max: int = 0
+    duration_s: float = 0.0
+    duration_s_max: float = 0.0
+    concurrent_bytes_max: int = 0
+    """Largest total size of this group's responses in progress at one moment."""
+    first_s: float | None = None
+    last_s: float | None = None
+    peak_s: float | None = None
+    """When `concurrent_bytes_max` was reached."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class LogEvent:
+    """A notable log line."""
+
+    kind: str
+    """`start`, `stop`, `oom`, `compaction`, `defragment`, `snapshot`,
+    `log_compaction`, `snapshot_sent`, `no_space`, `corrupt`, `election`,
+    `watch_send_failed` or `token_deleted`."""
+    time_s: float | None = None
+    value: int | None = None
+    """Revision of a compaction, index of a snapshot or log compaction, or anonymous
+    RSS in bytes at an OOM kill."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class LogDigest:
+    """A summary of a member's logs, of bounded size."""
+
+    origin: str = ""
+    line_count: int = 0
+    first_s: float | None = None
+    last_s: float | None = None
+    requests: Sequence[RequestGroup] = ()
+    """Largest `response_bytes` first."""
+    events: Sequence[LogEvent] = ()
+    """The latest events of each kind, oldest first."""
+    event_counts: Mapping[str, int] = field(default_factory=dict)
+
+
+class Form(StrEnum):
+    """How a setting is configured."""
+
+    FLAG = "flag"
+    VARIABLE = "variable"
+    CONFIG_FILE = "config file"
+    REPORTED = "reported"
+    """The server logged the value, but not how it was set."""
+
+
+@dataclass(frozen=True, slots=True)
+class Setting:
+    """A setting as the operator wrote it. `Capture.flags` has the effective values."""
+
+    value: str
+    form: Form
+    origin: str = ""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Configuration:
+    """How a member is configured."""
+
+    settings: Mapping[str, Setting] = field(default_factory=dict)
+    """By flag name without dashes, and `GOGC`, `GOMEMLIMIT`, `GODEBUG`."""
+    is_complete: bool = False
+    """Whether a flag that is not listed is known to have its default."""
+    form: Form | None = None
+    """The form that a new setting should take."""
+    config_file: str = ""
+    manifest: str = ""
+    """Path of the pod manifest, Compose file or systemd unit that was read."""
+    memory_limit_bytes: int | None = None
+    """The manifest's limit."""
+    restart_count: int | None = None
+    was_oom_killed: bool = False
+    """The pod status shows that the last termination was an OOM kill."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Cgroup:
+    """The memory cgroup of a process. Other processes may share it."""
+
+    version: int
+    path: str
+    limit_bytes: int | None = None
+    """Lowest hard limit of the cgroup and its ancestors; None: unlimited."""
+    usage_bytes: int | None = None
+    peak_bytes: int | None = None
+    oom_kill_count: int | None = None
+    process_count: int | None = None
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ClientSockets:
+    """The TCP connections of one client host."""
+
+    client: str
+    connection_count: int
+    queued_connection_count: int
+    """Connections with unsent or unacknowledged data."""
+    send_queue_bytes: int
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ProcessFacts:
+    """What the host knows about the process. RSS and peak are in `Capture.process`."""
+
+    pid: int
+    program: str = ""
+    started_s: float | None = None
+    data_dir: str = ""
+    cgroup: Cgroup | None = None
+    sockets: Sequence[ClientSockets] = ()
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Share:
+    """The raft entries of one key, prefix or request type."""
+
+    name: str
+    count: int
+    size_bytes: int
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class WalFacts:
+    """The WAL entries that the raft log holds in memory, or would after startup."""
+
+    first_index: int
+    entry_count: int
+    size_bytes: int
+    entry_bytes_max: int
+    chunk_entry_count: int
+    chunk_bytes: Sequence[int]
+    """Size of each run of `chunk_entry_count` entries, newest first."""
+    by_type: Sequence[Share] = ()
+    """`put`, `txn`, `delete_range`, `compaction`, `lease_grant`, `lease_revoke`,
+    `authenticate`, `v2` and `other`."""
+    by_key: Sequence[Share] = ()
+    """Largest first. A transaction counts for its first key."""
+    by_prefix: Sequence[Share] = ()
+    snapshot_file_bytes: int | None = None
+    """Size of the newest `.snap` file, which holds the v2 store."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class KeySize:
+    """The stored data of one key."""
+
+    key: str
+    value_bytes: int
+    """Size of the newest value."""
+    old_revision_count: int = 0
+    old_revision_bytes: int = 0
+    version: int | None = None
+    """Writes since the key was created, including compacted ones."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class KeyFacts:
+    """What the backend stores, in bytes of keys and values."""
+
+    live_bytes: int
+    history_bytes: int | None
+    is_exact: bool
+    """Counted from the file. Through the API, value sizes are sampled, history is
+    estimated from versions, and deleted keys are invisible."""
+    is_complete: bool
+    """False if the scan reached its budget: the totals then cover only a part."""
+    prefixes: PrefixTable
+    largest: Sequence[KeySize] = ()
+    hottest: Sequence[KeySize] = ()
+    """Most bytes rewritten first."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class MemberStatus:
+    """A Status response, or a row of `etcdctl endpoint status`."""
+
+    endpoint: str = ""
+    member_id: int | None = None
+    cluster_id: int | None = None
+    version: str = ""
+    db_size_bytes: int | None = None
+    db_in_use_bytes: int | None = None
+    quota_bytes: int | None = None
+    revision: int | None = None
+    raft_index: int | None = None
+    applied_index: int | None = None
+    is_leader: bool = False
+    is_learner: bool = False
+    errors: Sequence[str] = ()
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Context:
+    """The deployment around a member."""
+
+    kubernetes: str = ""
+    """Why this etcd is taken to store a Kubernetes cluster; empty without a sign."""
+    has_apiserver_compaction: bool | None = None
+    """Whether kube-apiserver's `compact_rev_key` exists."""
+    embedded_in: str = ""
+    """The program that embeds etcd, such as `k3s-server`; RSS and heap include it."""
+    in_pod: bool = False
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Evidence:
+    """Everything that was read about one member."""
+
+    capture: Capture
+    """Counts, effective flags, RSS, Go statistics and health, from all sources."""
+    endpoint: str = ""
+    """The client URL that responded; empty for files and for a metrics port."""
+    origins: Sequence[Origin] = ()
+    identity: Identity = Identity()
+    metrics: Sequence[MetricSample] = ()
+    """Oldest first."""
+    heap: HeapProfile | None = None
+    log: LogDigest | None = None
+    configuration: Configuration = field(default_factory=Configuration)
+    process: ProcessFacts | None = None
+    wal: WalFacts | None = None
+    keys: KeyFacts | None = None
+    status: MemberStatus | None = None
+    context: Context = Context()
+    notes: Sequence[str] = ()
+    """What was skipped or assumed, as sentences for the user."""
+
+    def metric(self, *names: str, **labels: str) -> float | None:
+        """Return a value of the latest sample; see `MetricSample.get`."""
+        return self.metrics[-1].get(*names, **labels) if self.metrics else None
+
+    def rate(self, *names: str, **labels: str) -> float | None:
+        """Return the change per second between the last two samples.
+
+        Returns:
+            None without two timed samples of the same process.
+        """
+        if len(self.metrics) < 2:
+            return None
+        old, new = self.metrics[-2:]
+        before, after = old.get(*names, **labels), new.get(*names, **labels)
+        if before is None or after is None or not new.is_same_process(old):
+            return None
+        if old.time_s is None or new.time_s is None or new.time_s <= old.time_s:
+            return None
+        return (after - before) / (new.time_s - old.time_s)
+
+    def to_json(self) -> dict[str, Any]:
+        """Return a document for `json.dumps`."""
+        return {"format": FORMAT, "version": VERSION, **records.to_json(self)}
+
+    @classmethod
+    def from_json(cls, document: Any) -> Self:
+        """Read what `to_json` returned.
+
+        Raises:
+            ValueError: the document has another format or version, or is damaged.
+        """
+        if not isinstance(document, dict) or document.get("format") != FORMAT:
+            raise ValueError("not a miniet evidence file")
+        if (version := document.get("version")) != VERSION:
+            raise ValueError(f"unsupported evidence version {version}; upgrade miniet")
+        names = document.keys() - {"format", "version"}
+        return records.from_json(cls, {name: document[name] for name in names})
+
+    def save(self, path: str | os.PathLike[str]) -> None:
+        """Write a JSON file that `collect` reads."""
+        Path(path).write_text(json.dumps(self.to_json()) + "\n")
