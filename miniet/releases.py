@@ -189,6 +189,16 @@ class Release:
     """A watcher that starts at a negative revision is not created. Before, it is
     created, then canceled as compacted."""
 
+    logs_plaintext_passwords: bool = True
+    """Raft entries carry new passwords in plaintext, and each member hashes them.
+    Such a member ignores `hashedPassword`."""
+    validates_permission_ranges: bool = False
+    """A permission with an empty or reversed key range is rejected."""
+    authorizes_nested_txns: bool = False
+    """Applying a txn checks the permissions for its nested txns."""
+    authorizes_txn_put_options: bool = False
+    """Applying a txn checks the permissions for `prev_kv` and `lease` of its puts."""
+
     has_learners: bool = False
     """A member can join without a vote; 3.3 would give it one."""
     tells_space_in_use: bool = False
@@ -385,6 +395,10 @@ _CHANGES = (
         },
     ),
     _Change({4: 25, 5: 8}, {"go": "1.19"}),
+    _Change({5: 0}, {"logs_plaintext_passwords": False}),
+    _Change({4: 25, 5: 8}, {"validates_permission_ranges": True}),
+    _Change({4: 42, 5: 28, 6: 11}, {"authorizes_nested_txns": True}),
+    _Change({4: 44, 5: 30, 6: 11}, {"authorizes_txn_put_options": True}),
     _Change({5: 8}, {"file_step_bytes": 16 << 20}),
     _Change({5: 10}, {"keeps_compaction_hashes": True}),
     _Change({4: 29, 5: 0}, {"health_has_reason": True}),

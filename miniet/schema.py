@@ -16,7 +16,7 @@
 | | `downgrade`, after a Downgrade call | JSON |
 | `auth` | `authEnabled` | one byte, 0 or 1 |
 | | `authRevision` | 8 bytes big-endian, 1 at first |
-| `authUsers`, `authRoles` | name | encoded user or role |
+| `authUsers`, `authRoles` | name; see `name_key` | encoded user or role |
 
 The backend does not interpret these keys, with one exception: `hash` leaves out the
 consistent index, the term and the storage version, because they may differ between
@@ -26,6 +26,7 @@ Source: etcd v3.4.9 mvcc/kvstore.go, etcdserver/api/membership/store.go,
 lease/lessor.go, auth/store.go.
 """
 
+from hashlib import sha256
 from typing import Final
 
 ALARM_BUCKET: Final = b"alarm"
@@ -86,3 +87,25 @@ AUTH_ENABLED_KEY: Final = b"authEnabled"
 KEY_BYTES_MAX: Final = 511
 """Longest key of any bucket; LMDB's limit. Only names of users and roles can be too
 long: the server makes all other keys, and they are short."""
+
+
+NAME_BYTES_MAX: Final = 32_768
+"""Longest user or role name: bbolt's key limit."""
+
+_NAME_PREFIX_BYTES: Final = KEY_BYTES_MAX - 33
+
+
+def name_key(name: bytes) -> bytes:
+    """Return the backend key of a user or role.
+
+    A name too long for LMDB is stored under its first 478 bytes, the byte 0xff (which
+    UTF-8 never contains) and its SHA-256. The value always holds the full name.
+    """
+    if len(name) <= KEY_BYTES_MAX:
+        return name
+    return name[:_NAME_PREFIX_BYTES] + b"\xff" + sha256(name).digest()
+
+
+def is_shortened(key: bytes) -> bool:
+    """Return whether `name_key` derived this key from a longer name."""
+    return len(key) == KEY_BYTES_MAX and key[_NAME_PREFIX_BYTES] == 0xFF

@@ -33,6 +33,8 @@ from miniet.schema import (
     AUTH_REVISION_KEY,
     AUTH_ROLES_BUCKET,
     AUTH_USERS_BUCKET,
+    is_shortened,
+    name_key,
 )
 
 ROOT: Final = "root"
@@ -50,7 +52,10 @@ class AuthStore:
     Source: etcd v3.6.14 server/auth/store.go.
     """
 
-    def __init__(self, backend: AuthBackend, tokens: Tokens) -> None:
+    def __init__(
+        self, backend: AuthBackend, tokens: Tokens, *, validates_ranges: bool = True
+    ) -> None:
+        self._validates_ranges = validates_ranges
         self._backend = backend
         self.tokens = tokens
         self.is_enabled = False
@@ -130,7 +135,7 @@ class AuthStore:
 
     def user_names(self) -> list[str]:
         """Return the names of all users, sorted."""
-        return self._names(AUTH_USERS_BUCKET)
+        return self._names(AUTH_USERS_BUCKET, User.decode)
 
     def find_user(self, name: str) -> User | None:
         """Return a user, None if there is none with this name."""
@@ -140,11 +145,14 @@ class AuthStore:
         """Return the roles of a user, sorted."""
         return self._user(name).roles
 
-    def add_user(self, name: str, password_hash: bytes, no_password: bool) -> None:
+    def add_user(
+        self, name: str, password_hash: bytes | None, no_password: bool
+    ) -> None:
         """Add a user without roles.
 
         Raises:
             NoUserError: the name is empty.
+            PasswordForbiddenError: `password_hash` is None (malformed in the request).
             UserExistsError
         """
         if not name:
@@ -152,6 +160,8 @@ class AuthStore:
         if self.find_user(name) is not None:
             raise UserExistsError
         password_hash = b"" if no_password else password_hash
+        if password_hash is None:
+            raise PasswordForbiddenError
         self._save_user(User(name, password_hash, [], no_password))
         self._changed()
 
@@ -164,17 +174,22 @@ class AuthStore:
         """
         self._refuse_locking_out(name == ROOT)
         self._user(name)
-        self._backend.batch_tx.delete(AUTH_USERS_BUCKET, name.encode())
+        self._backend.batch_tx.delete(AUTH_USERS_BUCKET, name_key(name.encode()))
         self.tokens.forget_user(name)
         self._changed()
 
-    def change_password(self, name: str, password_hash: bytes) -> None:
+    def change_password(self, name: str, password_hash: bytes | None) -> None:
         """Replace the password of a user and end its tokens.
 
         A user who was added without a password stays without one.
+
+        Raises:
+            PasswordForbiddenError: as in `add_user`.
         """
         user = self._user(name)
         if not user.has_no_password:
+            if password_hash is None:
+                raise PasswordForbiddenError
             user.password_hash = password_hash
         self._save_user(user)
         self.tokens.forget_user(name)
@@ -216,7 +231,7 @@ class AuthStore:
 
     def role_names(self) -> list[str]:
         """Return the names of all roles, sorted."""
-        return self._names(AUTH_ROLES_BUCKET)
+        return self._names(AUTH_ROLES_BUCKET, Role.decode)
 
     def find_role(self, name: str) -> Role | None:
         """Return a role, None if there is none with this name."""
@@ -254,7 +269,7 @@ class AuthStore:
         """
         self._refuse_locking_out(name == ROOT)
         self._role(name)
-        self._backend.batch_tx.delete(AUTH_ROLES_BUCKET, name.encode())
+        self._backend.batch_tx.delete(AUTH_ROLES_BUCKET, name_key(name.encode()))
         for user in map(self._user, self.user_names()):
             if name in user.roles:
                 user.roles.remove(name)
@@ -270,7 +285,7 @@ class AuthStore:
         """
         if permission is None:
             raise PermissionMissingError
-        if not permission.is_valid:
+        if self._validates_ranges and not permission.is_valid:
             raise InvalidManagementError
         role = self._role(name)
         permissions, key = role.permissions, permission.key
@@ -323,7 +338,8 @@ class AuthStore:
     def _find(
         self, bucket: bytes, name: str, decode: Callable[[memoryview], Record]
     ) -> Record | None:
-        value = self._backend.batch_tx.get(bucket, name.encode()) if name else None
+        key = name_key(name.encode())
+        value = self._backend.batch_tx.get(bucket, key) if name else None
         if value is None:
             return None
         try:
@@ -331,16 +347,21 @@ class AuthStore:
         except ValueError as error:
             raise DataError(f"{name!r} in {bucket.decode()}: {error}") from error
 
-    def _names(self, bucket: bytes) -> list[str]:
+    def _names(
+        self, bucket: bytes, decode: Callable[[memoryview], User | Role]
+    ) -> list[str]:
         pairs = self._backend.batch_tx.range(bucket, b"")
-        return [bytes(name).decode() for name, _ in pairs]
+        return sorted(
+            decode(record).name if is_shortened(bytes(key)) else bytes(key).decode()
+            for key, record in pairs
+        )
 
     def _save_user(self, user: User) -> None:
-        name = user.name.encode()
+        name = name_key(user.name.encode())
         self._backend.batch_tx.put(AUTH_USERS_BUCKET, name, user.encode())
 
     def _save_role(self, role: Role) -> None:
-        name = role.name.encode()
+        name = name_key(role.name.encode())
         self._backend.batch_tx.put(AUTH_ROLES_BUCKET, name, role.encode())
 
     def _save_enabled(self, is_enabled: bool) -> None:

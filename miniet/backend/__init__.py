@@ -42,7 +42,7 @@ Differences from etcd.
 - The free list is in the file, not on the heap, and LMDB decides which pages to reuse.
   The sizes have the same meaning as bbolt's, but not the same values.
 - Keys are limited to 511 bytes (bbolt: 32,768). Only names of users and roles can be
-  that long.
+  longer; they get a hashed key, and snapshots restore the name (`long_names`).
 - A second server on the same file is refused at once; etcd waits until the first stops.
 - Pages hold more: appended pairs fill pages completely, bbolt leaves a tenth free.
 

@@ -29,6 +29,7 @@ from collections import deque
 from collections.abc import Iterator
 from typing import Final
 
+from miniet.backend.long_names import etcd_pairs
 from miniet.backend.read_tx import ReadTx
 from miniet.schema import BUCKETS, KEY_BYTES_MAX
 
@@ -51,7 +52,8 @@ BUCKET: Final = struct.Struct("<QQ")
 
 _LEAF_FILL_BYTES: Final = PAGE_SIZE_BYTES * 9 // 10
 # Leaves room for three more elements with the longest keys: the element that reaches
-# this limit, and two more that the last page of a level may get.
+# this limit, and two more that the last page of a level may get. Longer user and
+# role names continue on overflow pages.
 _BRANCH_FILL_BYTES: Final = (
     PAGE_SIZE_BYTES - PAGE.size - 3 * (BRANCH_ELEMENT.size + KEY_BYTES_MAX)
 )
@@ -92,7 +94,7 @@ class BoltSnapshot:
         roots = _Tree(pages, BUCKET_VALUE)
         for bucket in BUCKETS:
             tree = _Tree(pages, PLAIN_VALUE)
-            for key, value in self._read_tx.range(bucket, b""):
+            for key, value in etcd_pairs(self._read_tx, bucket):
                 tree.add(key, value)
                 while pages.waiting_bytes >= BLOB_SIZE_BYTES:
                     yield pages.take_blob()
@@ -214,17 +216,18 @@ class _Tree:
             self._branches.append(_Branch())
         branch = self._branches[height]
         branch.add(first_key, page)
-        if branch.size >= _BRANCH_FILL_BYTES:
+        if branch.size >= _BRANCH_FILL_BYTES and len(branch.children) >= 4:
             # Keep two children for the next page: a branch page needs at least two.
             full, branch.children = branch.children[:-2], branch.children[-2:]
             branch.size = 0
             self._end_branch(height, full)
 
     def _end_branch(self, height: int, children: list[tuple[bytes, int]]) -> None:
-        page, _ = self._pages.allocate(PAGE_SIZE_BYTES)
+        size = PAGE.size + sum(BRANCH_ELEMENT.size + len(key) for key, _ in children)
+        page, overflow = self._pages.allocate(size)
         if self._pages.write:
             parts: list[bytes | memoryview] = [
-                PAGE.pack(page, BRANCH, len(children), 0)
+                PAGE.pack(page, BRANCH, len(children), overflow)
             ]
             position = BRANCH_ELEMENT.size * len(children)
             for key, child in children:

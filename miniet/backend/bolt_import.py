@@ -11,7 +11,7 @@ The bbolt file itself is never written to and never removed.
 
 import os
 from collections.abc import Iterable, Iterator, Mapping
-from itertools import count, pairwise
+from itertools import chain, count, pairwise
 from pathlib import Path
 from typing import Final
 
@@ -27,10 +27,10 @@ from miniet.backend.files import (
     remove_leftovers,
     write_trouble,
 )
+from miniet.backend.long_names import NAME_BUCKETS
 from miniet.backend.node import FileState, Node, Pair
 from miniet.directories import sync_directory
-from miniet.errors import DataError
-from miniet.schema import BUCKETS, KEY_BYTES_MAX
+from miniet.schema import BUCKETS, KEY_BYTES_MAX, name_key
 
 _MAP_SPARE_BYTES: Final = 1 << 30
 
@@ -70,7 +70,6 @@ def import_bolt_file(
     Raises:
         BackendLockedError: an etcd has the file open.
         BackendDamagedError: a page of the file is damaged.
-        DataError: the file has a key that is too long for this store.
         BackendFailedError: the new file could not be written.
         After each of these errors the bbolt file is still at `path`.
     Memory: three times `_BATCH_BYTES`, and the largest value.
@@ -92,10 +91,9 @@ def import_bolt_file(
                     sync_directory(path.parent)
                 copy.rename(path)
             except lmdb.BadValsizeError as error:
-                raise DataError(
-                    f"a user or role has a name of more than {KEY_BYTES_MAX} bytes",
+                raise BackendDamagedError(
+                    f"an internal key is longer than {KEY_BYTES_MAX} bytes",
                     path=str(path),
-                    remedy="start etcd again and delete that user or role",
                 ) from error
             except (lmdb.Error, OSError) as error:
                 reason = write_trouble(error, copy)
@@ -139,6 +137,9 @@ def _buckets(
     for bucket in BUCKETS:
         if bucket in changed:
             yield bucket, [sorted(changed[bucket].items())]
+        elif bucket in NAME_BUCKETS and bucket in found:
+            pairs = chain.from_iterable(reader.bucket(found[bucket]))
+            yield bucket, [sorted((name_key(name), value) for name, value in pairs)]
         else:
             yield bucket, reader.bucket(found[bucket]) if bucket in found else ()
 

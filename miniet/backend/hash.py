@@ -2,6 +2,7 @@
 
 from typing import Final
 
+from miniet.backend.long_names import etcd_pairs
 from miniet.backend.read_tx import Reader
 from miniet.checksum import crc32c
 from miniet.schema import (
@@ -27,7 +28,7 @@ def hash_buckets(reader: Reader) -> int:
     checksum = 0
     for bucket in BUCKETS:
         checksum = crc32c(bucket, checksum)
-        for key, value in reader.range(bucket, b""):
+        for key, value in etcd_pairs(reader, bucket):
             if bucket == META_BUCKET and bytes(key) in _OWN_KEYS:
                 continue
             checksum = crc32c(value, crc32c(key, checksum))

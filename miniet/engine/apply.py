@@ -12,7 +12,7 @@ from miniet.auth import AuthStore, Identity
 from miniet.clock import Clock
 from miniet.engine import txn
 from miniet.engine.alarms import Alarms
-from miniet.engine.auth_calls import AUTH_CALLS, AuthKind, AuthRequest
+from miniet.engine.auth_calls import AUTH_CALLS, PASSWORD_KINDS, AuthKind, AuthRequest
 from miniet.engine.authorization import Authorization
 from miniet.engine.config import OnApplied
 from miniet.engine.consistent_index import ConsistentIndex
@@ -54,6 +54,7 @@ from miniet.engine.results import (
     TxnResult,
 )
 from miniet.engine.versions import Versions
+from miniet.errors import InvariantError
 from miniet.lease import Lessor
 from miniet.mvcc import Store
 from miniet.releases import Release
@@ -90,6 +91,7 @@ class Applier:
     clock: Clock
     slow_apply_s: float
     on_applied: OnApplied | None
+    hash_password: Callable[[str], bytes] | None = None
     slow_applies_total: int = field(init=False)
     auth: AuthStore = field(init=False)
     _handlers: dict[type, Callable[[Any], ApplyResult]] = field(init=False)
@@ -189,8 +191,19 @@ class Applier:
         if request.kind == AuthKind.AUTHENTICATE:
             # The index of this entry, which makes the token unique in the cluster.
             arguments = (*arguments, self.consistent_index.value + 1)
+        elif request.kind in PASSWORD_KINDS and isinstance(arguments[1], str):
+            arguments = (arguments[0], self._hashed(arguments[1]), *arguments[2:])
         value = AUTH_CALLS[request.kind].run(self.auth, *arguments)
         return AuthResult(self.store.current_revision, value)
+
+    def _hashed(self, password: str) -> bytes:
+        """Hash a plaintext password. From 3.5 on, an empty one disables logins."""
+        is_set = bool(password) or self.release.logs_plaintext_passwords
+        if is_set and self.hash_password is not None:
+            return self.hash_password(password)
+        if password:
+            raise InvariantError("EngineConfig.hash_password is not set")
+        return b""
 
     def _cluster_version_set(self, request: ClusterVersionSetRequest) -> DoneResult:
         self.versions.set_cluster_version(request.version)

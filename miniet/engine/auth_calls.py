@@ -4,6 +4,7 @@ Each row of `AUTH_CALLS` says how to read the message, and which method of `Auth
 carries it out.
 """
 
+import re
 from binascii import a2b_base64
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
@@ -60,10 +61,21 @@ def _permission(message: Any) -> Permission | None:
     return Permission(perm.permType, perm.key, perm.range_end)
 
 
-def _password_hash(message: Any) -> bytes:
-    """Return the hash as bcrypt wrote it; the message has it in base64."""
-    return a2b_base64(message.hashedPassword)
+def _password(message: Any) -> bytes | str | None:
+    """Return the bcrypt hash (bytes), else the plaintext (str); None if malformed."""
+    if not message.hashedPassword:
+        return str(message.password)
+    # Go's decoder is strict, except that it skips line breaks.
+    encoded = message.hashedPassword.replace("\r", "").replace("\n", "")
+    return a2b_base64(encoded) if _BASE64.fullmatch(encoded) else None
 
+
+_BASE64: Final = re.compile(
+    r"(?:[A-Za-z0-9+/]{4})*(?:[A-Za-z0-9+/]{2}==|[A-Za-z0-9+/]{3}=)?"
+)
+
+PASSWORD_KINDS: Final = (AuthKind.USER_ADD, AuthKind.USER_CHANGE_PASSWORD)
+"""Calls whose second argument is a new password; the applier hashes a plaintext one."""
 
 AUTH_CALLS: Final[Mapping[AuthKind, AuthCall]] = {
     AuthKind.ENABLE: AuthCall(AuthStore.enable),
@@ -74,14 +86,14 @@ AUTH_CALLS: Final[Mapping[AuthKind, AuthCall]] = {
     ),
     AuthKind.USER_ADD: AuthCall(
         AuthStore.add_user,
-        lambda m: (m.name, _password_hash(m), m.options.no_password),
+        lambda m: (m.name, _password(m), m.options.no_password),
     ),
     AuthKind.USER_DELETE: AuthCall(AuthStore.delete_user, lambda m: (m.name,)),
     AuthKind.USER_GET: AuthCall(
         AuthStore.roles_of, lambda m: (m.name,), needs_root=False
     ),
     AuthKind.USER_CHANGE_PASSWORD: AuthCall(
-        AuthStore.change_password, lambda m: (m.name, _password_hash(m))
+        AuthStore.change_password, lambda m: (m.name, _password(m))
     ),
     AuthKind.USER_GRANT_ROLE: AuthCall(
         AuthStore.grant_role, lambda m: (m.user, m.role)
@@ -106,9 +118,5 @@ AUTH_CALLS: Final[Mapping[AuthKind, AuthCall]] = {
 
 
 def read_auth_request(kind: AuthKind, message: Any) -> AuthRequest:
-    """Convert the protobuf message of a call.
-
-    Raises:
-        ValueError: the hash of the password is not base64.
-    """
+    """Convert the protobuf message of a call."""
     return AuthRequest(kind, AUTH_CALLS[kind].read(message))

@@ -2,8 +2,11 @@
 
 A txn needs the permissions of both branches, whichever will run.
 
-Source: etcd v3.6.14 server/etcdserver/apply/apply_auth.go; v3.5.30 and v3.6.11 were the
-first releases that check puts in a txn as strictly as others, and nested txns at all.
+Older releases check less of a txn. A committed entry must have the same outcome on all
+members, so `check` follows the release. For those releases the server runs the full
+`check_operation` before it proposes a txn, so its own clients gain nothing.
+
+Source: etcd v3.6.14 server/etcdserver/apply/apply_auth.go.
 """
 
 from typing import Final
@@ -20,15 +23,24 @@ from miniet.engine.requests import (
 )
 from miniet.lease import Lessor
 from miniet.mvcc import RangeQuery
+from miniet.releases import NEWEST_RELEASE, Release, release_of
 
 # A constant, because making the union anew takes longer than the check of a put.
-_KEYED: Final = (PutRequest, DeleteRangeRequest, TxnRequest)
+_KEYED: Final = (PutRequest, DeleteRangeRequest)
+_STRICT: Final = release_of(NEWEST_RELEASE)
 
 
 class Authorization:
     """Checks requests against the permissions of the user who made them."""
 
-    def __init__(self, auth: AuthStore, access: Access, lessor: Lessor) -> None:
+    def __init__(
+        self,
+        auth: AuthStore,
+        access: Access,
+        lessor: Lessor,
+        release: Release = _STRICT,
+    ) -> None:
+        self._release = release
         self.auth = auth
         self._access = access
         self._lessor = lessor
@@ -44,10 +56,27 @@ class Authorization:
         """
         if isinstance(request, _KEYED):
             self.check_operation(identity, request)
+        elif isinstance(request, TxnRequest):
+            self._check_txn(identity, request, self._release)
         elif isinstance(request, LeaseRevokeRequest):
             self.check_lease_writes(identity, request.lease_id)
         elif isinstance(request, AuthRequest):
             self._check_auth_request(identity, request)
+
+    def _check_txn(
+        self, identity: Identity | None, txn: TxnRequest, release: Release
+    ) -> None:
+        access = self._access
+        for compare in txn.compare:
+            access.check_read(identity, compare.key, compare.range_end)
+        for op in (*txn.success, *txn.failure):
+            if isinstance(op, TxnRequest):
+                if release.authorizes_nested_txns:
+                    self._check_txn(identity, op, release)
+            elif isinstance(op, PutRequest) and not release.authorizes_txn_put_options:
+                access.check_write(identity, op.key)
+            else:
+                self.check_operation(identity, op)
 
     def check_operation(self, identity: Identity | None, operation: TxnOp) -> None:
         """Refuse an operation, or a txn with one, on keys without the permission."""
@@ -66,10 +95,7 @@ class Authorization:
         elif isinstance(operation, RangeQuery):
             access.check_read(identity, operation.key, operation.range_end)
         elif isinstance(operation, TxnRequest):
-            for compare in operation.compare:
-                access.check_read(identity, compare.key, compare.range_end)
-            for each in (*operation.success, *operation.failure):
-                self.check_operation(identity, each)
+            self._check_txn(identity, operation, _STRICT)
 
     def check_read(self, identity: Identity | None, operation: TxnOp) -> None:
         """Refuse a range or a txn that only reads; they do not go through the log."""

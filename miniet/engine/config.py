@@ -48,3 +48,5 @@ class EngineConfig:
     slow_apply_s: float = 0.1
     on_applied: OnApplied | None = None
     """Called after each request of the log was applied or refused."""
+    hash_password: Callable[[str], bytes] | None = None
+    """Hashes the plaintext password in an entry that etcd 3.4 proposed."""

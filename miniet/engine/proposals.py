@@ -180,7 +180,7 @@ class Proposals:
         except ValueError as error:
             raise DataError(
                 f"entry {entry.index} of the log: {error}",
-                remedy="the log was written by another version; use that one",
+                remedy="miniet cannot apply this entry; replace this member with etcd",
             ) from error
 
     def demoted(self) -> None:

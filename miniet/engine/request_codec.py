@@ -35,6 +35,7 @@ from miniet.engine.requests import (
     RequestKind,
     TxnOp,
     TxnRequest,
+    V2Request,
 )
 from miniet.engine.v2_requests import decode_v2_request, is_v2_request
 from miniet.mvcc import RangeQuery, SortOrder, SortTarget
@@ -46,6 +47,9 @@ _SORT_ORDERS: Final[dict[int, SortOrder]] = {int(order): order for order in Sort
 _SORT_TARGETS: Final[dict[int, SortTarget]] = {
     int(target): target for target in SortTarget
 }
+
+TXN_DEPTH_MAX: Final = 200
+"""Deepest txn that fits Python's stack. etcd's default --max-txn-ops allows 128."""
 
 _TAGS: Final = {int(kind): varint(kind << 3 | 2) for kind in (*RequestKind, *AuthKind)}
 _HEADER_TAG: Final = varint(100 << 3 | 2)
@@ -103,36 +107,71 @@ def decode(data: bytes) -> tuple[int, Request, Identity | None]:
     except Exception:  # protobuf's DecodeError is a plain Exception
         if is_v2_request(data):
             return *decode_v2_request(data), None
-        message = _parse_field_by_field(data)
+        return _decode_unusual_txn(data)
     for name, read in _READERS:
         if message.HasField(name):
+            try:
+                request = read(getattr(message, name))
+            except InvalidSortOptionError:
+                return _decode_unusual_txn(data)
             header = message.header
-            identity = None
-            if header.username:
-                identity = Identity(header.username, header.auth_revision)
-            return header.ID, read(getattr(message, name)), identity
+            return header.ID, request, _identity(header)
     raise ValueError("entry data holds no request that miniet knows")
 
 
-def _parse_field_by_field(data: bytes) -> raft_internal_pb2.InternalRaftRequest:
-    """Parse a request that is nested too deeply for the library.
+def _identity(header: raft_internal_pb2.RequestHeader) -> Identity | None:
+    return Identity(header.username, header.auth_revision) if header.username else None
 
-    The library could parse the client's message, but in the log entry the message is
-    one level deeper. So this parses each field of the entry by itself.
+
+def _decode_unusual_txn(data: bytes) -> tuple[int, Request, Identity | None]:
+    """Decode a txn that etcd commits although `txn_request` cannot read it.
+
+    It is nested beyond protobuf's recursion limit, or has an unknown sort option.
 
     Raises:
-        ValueError: `data` is not an internal request.
+        ValueError: `data` is not such a txn; the message gives the reason.
     """
-    message = raft_internal_pb2.InternalRaftRequest()
     try:
-        for number, value in fields(data):
-            field_descriptor = _FIELDS.get(number)
-            if field_descriptor is None or field_descriptor.message_type is None:
-                continue
-            getattr(message, field_descriptor.name).MergeFromString(bytes(value))
+        parts = dict(_submessages(data))
+        body = parts.get(RequestKind.TXN)
+        if body is None:
+            raise ValueError("it is malformed, or a name or password is not UTF-8")
+        header = raft_internal_pb2.RequestHeader.FromString(bytes(parts.get(100, b"")))
+        return header.ID, _read_txn(body, 0), _identity(header)
     except Exception as error:  # protobuf's DecodeError is a plain Exception
-        raise ValueError(f"entry data is not an internal request: {error}") from error
-    return message
+        raise ValueError(f"cannot decode the entry data: {error}") from error
+
+
+def _submessages(data: bytes | memoryview) -> list[tuple[int, memoryview]]:
+    return [(n, value) for n, value in fields(data) if not isinstance(value, int)]
+
+
+def _read_txn(data: memoryview, depth: int) -> TxnRequest:
+    if depth > TXN_DEPTH_MAX:
+        raise ValueError(f"a txn is nested more than {TXN_DEPTH_MAX} levels deep")
+    txn = TxnRequest([], [], [])
+    for number, value in _submessages(data):
+        if number == rpc_pb2.TxnRequest.COMPARE_FIELD_NUMBER:
+            txn.compare.append(_compare(rpc_pb2.Compare.FromString(bytes(value))))
+        elif number == rpc_pb2.TxnRequest.SUCCESS_FIELD_NUMBER:
+            txn.success.append(_read_operation(value, depth))
+        elif number == rpc_pb2.TxnRequest.FAILURE_FIELD_NUMBER:
+            txn.failure.append(_read_operation(value, depth))
+    return txn
+
+
+def _read_operation(data: memoryview, depth: int) -> TxnOp:
+    nested = dict(_submessages(data)).get(rpc_pb2.RequestOp.REQUEST_TXN_FIELD_NUMBER)
+    if nested is not None:
+        return _read_txn(nested, depth + 1)
+    message = rpc_pb2.RequestOp.FromString(bytes(data))
+    try:
+        return _operation(message)
+    except InvalidSortOptionError:
+        # Sorting affects only the response, and the proposing etcd sends that.
+        message.request_range.ClearField("sort_order")
+        message.request_range.ClearField("sort_target")
+        return _operation(message)
 
 
 def read_put(body: bytes) -> tuple[bytes, PutRequest]:
@@ -322,4 +361,5 @@ _FIELDS: Final = raft_internal_pb2.InternalRaftRequest.DESCRIPTOR.fields_by_numb
 _READERS: Final[list[tuple[str, Callable[[Any], Request]]]] = [
     *((_FIELDS[kind].name, read) for kind, read, _ in _CODECS.values()),
     *((_FIELDS[kind].name, partial(read_auth_request, kind)) for kind in AuthKind),
+    ("downgrade_version_test", lambda _: V2Request()),  # a no-op in etcd too
 ]

@@ -59,9 +59,15 @@ class State:
         self.membership = Membership(backend, config.cluster_id)
         self.versions = Versions(backend, self.membership, config.release)
         self.quota = Quota(config.quota_bytes)
-        self.auth = AuthStore(backend, tokens or SimpleTokens(clock))
+        self.auth = AuthStore(
+            backend,
+            tokens or SimpleTokens(clock),
+            validates_ranges=config.release.validates_permission_ranges,
+        )
         self.access = Access(self.auth)
-        self.authorization = Authorization(self.auth, self.access, self.lessor)
+        self.authorization = Authorization(
+            self.auth, self.access, self.lessor, config.release
+        )
         self.consistent_index = ConsistentIndex(
             backend, with_raft_state=config.release.stores_raft_state
         )
@@ -79,6 +85,7 @@ class State:
             clock=clock,
             slow_apply_s=config.slow_apply_s,
             on_applied=config.on_applied,
+            hash_password=config.hash_password,
         )
 
     def restore(self) -> None:

@@ -72,7 +72,7 @@ def decode_v2_request(
         if isinstance(value, int):
             numbers[number] = value
         else:
-            texts[number] = bytes(value).decode()
+            texts[number] = bytes(value).decode(errors="replace")
     return numbers.get(_ID, 0), _request(texts)
 
 

@@ -123,6 +123,14 @@ class Versions:
             release = release_of(known)
         return release.writes_v2_facts
 
+    @property
+    def needs_plaintext_passwords(self) -> bool:
+        """Whether the cluster may have a member that ignores `hashedPassword`."""
+        oldest = self._membership.cluster_version
+        if oldest in ("", UNKNOWN_VERSION):
+            oldest = self._release.previous_cluster_version
+        return release_of(oldest).logs_plaintext_passwords
+
     def due_requests(self, others: Collection[str]) -> Iterator[OwnRequest]:
         """Yield the requests that correct the versions; only the leader proposes them.
 

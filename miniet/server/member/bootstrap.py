@@ -39,6 +39,7 @@ from miniet.raft.codec import decode_conf_change
 from miniet.raft.sizes import NO_LIMIT
 from miniet.schema import CONSISTENT_INDEX_KEY, META_BUCKET
 from miniet.server.member.log_store import DiskLog, LogStore, MemoryLog
+from miniet.server.member.logged_passwords import hash_truncated
 from miniet.server.member.new_cluster import leave_others
 from miniet.server.member.ports import Network
 from miniet.server.member.received import finish_install
@@ -287,6 +288,7 @@ def _engine(
             watch_progress_interval_s=config.watch_progress_notify_interval_s,
             slow_apply_s=config.warning_apply_duration_s,
             on_applied=durations.observe_apply,
+            hash_password=partial(hash_truncated, cost=config.bcrypt_cost_used),
             watch_fragment_bytes=config.receive_bytes_max,
         ),
         clock,

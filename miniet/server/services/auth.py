@@ -1,7 +1,7 @@
 """The service `etcdserverpb.Auth`: users, roles, permissions and logins.
 
-All its calls go through the log, reads included. Passwords do not: the log has only
-their hashes.
+All its calls go through the log, reads included. The log holds only password hashes,
+except in a 3.4 cluster: etcd 3.4 reads only the plaintext, so entries carry both.
 """
 
 import asyncio
@@ -18,8 +18,10 @@ from google.protobuf.message import Message
 from miniet.auth.errors import AuthenticationFailedError
 from miniet.engine.auth_calls import AuthKind
 from miniet.pb import raft_internal_pb2, rpc_pb2
+from miniet.schema import NAME_BYTES_MAX
 from miniet.server.member.driver import Driver
 from miniet.server.rpc.method import Call, Method, Unchecked, unary
+from miniet.server.rpc.rpc_errors import CallError, Code
 from miniet.server.rpc.workers import Workers
 from miniet.server.services.passwords import hash_password, is_password
 from miniet.server.services.service import Service
@@ -120,21 +122,26 @@ class AuthService(Service):
         self, call: Call, request: rpc_pb2.AuthUserAddRequest
     ) -> rpc_pb2.AuthUserAddResponse:
         """Add a user."""
-        request.hashedPassword = ""
-        if not request.options.no_password:
-            request.hashedPassword = await self._hash(request.password)
-        request.password = ""
+        if request.options.no_password:
+            request.password = request.hashedPassword = ""
+        else:
+            await self._hash(request)
         result = await self._propose(call, AuthKind.USER_ADD, request)
         return rpc_pb2.AuthUserAddResponse(header=self._header(result.revision))
 
     async def user_change_password(
         self, call: Call, request: rpc_pb2.AuthUserChangePasswordRequest
     ) -> rpc_pb2.AuthUserChangePasswordResponse:
-        """Change the password of a user; an empty one ends logins with a password."""
-        request.hashedPassword = ""
+        """Set a password or its hash. From 3.5 on, sending neither disables logins."""
         if request.password:
-            request.hashedPassword = await self._hash(request.password)
-        request.password = ""
+            await self._hash(request)
+        elif self._engine.versions.needs_plaintext_passwords:
+            if request.hashedPassword:  # etcd 3.4 would set an empty password
+                raise CallError(
+                    Code.FAILED_PRECONDITION,
+                    "hashedPassword requires cluster version 3.5; send password",
+                )
+            await self._hash(request)
         result = await self._propose(call, AuthKind.USER_CHANGE_PASSWORD, request)
         header = self._header(result.revision)
         return rpc_pb2.AuthUserChangePasswordResponse(header=header)
@@ -156,6 +163,11 @@ class AuthService(Service):
         self, call: Call, kind: AuthKind, request: Message
     ) -> "asyncio.Future[Any]":
         identity = self._callers.identity(call)
+        if len(getattr(request, "name", "").encode()) > NAME_BYTES_MAX:
+            # Every etcd member would crash on applying it.
+            raise CallError(
+                Code.INVALID_ARGUMENT, f"the name exceeds {NAME_BYTES_MAX} bytes"
+            )
         if kind == AuthKind.STATUS and not self._release.auth_status_needs_root:
             identity = self._engine.access.server_identity()
         return self._driver.propose(kind, request.SerializeToString(), None, identity)
@@ -167,10 +179,15 @@ class AuthService(Service):
         if not await self._workers.do(check):
             raise AuthenticationFailedError
 
-    async def _hash(self, password: str) -> str:
-        """Return the hash of a new password, as log entries have it."""
-        work = partial(hash_password, password, self._bcrypt_cost)
-        return b64encode(await self._workers.do(work)).decode()
+    async def _hash(
+        self,
+        request: rpc_pb2.AuthUserAddRequest | rpc_pb2.AuthUserChangePasswordRequest,
+    ) -> None:
+        """Add the password's hash, and drop the plaintext unless a member needs it."""
+        work = partial(hash_password, request.password, self._bcrypt_cost)
+        request.hashedPassword = b64encode(await self._workers.do(work)).decode()
+        if not self._engine.versions.needs_plaintext_passwords:
+            request.password = ""
 
 
 def _random_letters() -> str:

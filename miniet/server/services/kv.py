@@ -125,6 +125,11 @@ class KvService(Service):
                 record, self._engine.store, self._engine.lessor, self._release
             )
         else:
+            if self._auth.is_enabled and not self._release.authorizes_txn_put_options:
+                # This release checks too little at apply; see `engine.authorization`.
+                await self._driver.read_point()
+                identity = self._callers.identity(call)
+                self._engine.authorization.check_operation(identity, record)
             result = await self._driver.propose(
                 RequestKind.TXN,
                 request.SerializeToString(),

@@ -5,10 +5,8 @@ Both take 50 ms or more on purpose, so run them on a thread.
 
 import bcrypt
 
+from miniet.server.member.logged_passwords import PASSWORD_BYTES_MAX, hash_truncated
 from miniet.server.rpc.rpc_errors import CallError, Code
-
-PASSWORD_BYTES_MAX = 72
-"""bcrypt ignores everything after this many bytes."""
 
 
 def hash_password(password: str, cost: int) -> bytes:
@@ -25,7 +23,7 @@ def hash_password(password: str, cost: int) -> bytes:
             Code.UNKNOWN,
             f"bcrypt: password length exceeds {PASSWORD_BYTES_MAX} bytes",
         )
-    return bcrypt.hashpw(text, bcrypt.gensalt(cost, b"2a"))
+    return hash_truncated(password, cost)
 
 
 def is_password(password: str, password_hash: bytes, cost: int) -> bool:
@@ -39,7 +37,7 @@ def is_password(password: str, password_hash: bytes, cost: int) -> bool:
     """
     text = password.encode()[:PASSWORD_BYTES_MAX]
     if not password_hash:
-        bcrypt.hashpw(text, bcrypt.gensalt(cost, b"2a"))
+        hash_truncated(password, cost)
         return False
     try:
         return bcrypt.checkpw(text, password_hash)

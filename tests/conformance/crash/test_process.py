@@ -82,4 +82,4 @@ def test_entry_that_cannot_be_read_is_refused(tmp_path: Path) -> None:
     wal.close()
     said = ForkedServed(data_dir).refused()
     assert f"entry {last + 1} of the log" in said
-    assert "the log was written by another version; use that one" in said
+    assert "miniet cannot apply this entry" in said

@@ -156,8 +156,8 @@ MUTATIONS = (
     _authorization(
         name="engine/other-branch",
         breaks="the branch of a txn that does not run is not checked",
-        old="for each in (*operation.success, *operation.failure):",
-        new="for each in operation.success:",
+        old="for op in (*txn.success, *txn.failure):",
+        new="for op in txn.success:",
     ),
     _authorization(
         name="engine/revoke-foreign-lease",

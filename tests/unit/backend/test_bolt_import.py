@@ -1,26 +1,29 @@
 """The file of an etcd becomes the file of a backend, or stays as it is."""
 
+from contextlib import closing
 from itertools import count
 from pathlib import Path
 from random import Random
 
 import pytest
 
+from miniet.auth.records import Role
 from miniet.backend import (
     Backend,
     BackendDamagedError,
     BoltSnapshot,
     import_bolt_file,
     is_bolt_file,
+    open_tree_file,
 )
 from miniet.backend.bolt import PAGE, PAGE_SIZE_BYTES
-from miniet.errors import DataError
 from miniet.schema import (
-    AUTH_USERS_BUCKET,
+    AUTH_ROLES_BUCKET,
     BUCKETS,
     KEY_BUCKET,
     LEASE_BUCKET,
     MEMBERS_BUCKET,
+    name_key,
 )
 from tests.support.crash_files import Disk, PowerFailure
 
@@ -147,14 +150,13 @@ def test_damaged_file_is_refused_and_stays(path: Path, damage: str) -> None:
     assert not [*path.parent.glob("db.*")]
 
 
-def test_names_too_long_for_this_store_are_refused(path: Path) -> None:
-    name = b"%0511d" % 7
-    file = write_bolt(path, {AUTH_USERS_BUCKET: {name: b"12"}})
-    # The key becomes a byte longer and its value a byte shorter.
-    old, new = ((511 + i).to_bytes(4, "little") for i in (0, 1))
-    sizes = old + (2).to_bytes(4, "little")
-    assert file.count(sizes) == 1
-    path.write_bytes(file.replace(sizes, new + (1).to_bytes(4, "little")))
-    with pytest.raises(DataError, match="name of more than 511 bytes"):
-        import_bolt_file(path, {}, sync=False)
-    assert is_bolt_file(path)
+def test_long_names_survive_export_and_import(path: Path) -> None:
+    names = [b"r" * size + b"%d" % n for size in (510, 511, 520) for n in range(9)]
+    roles = {name: Role(name.decode()).encode() for name in sorted(names)}
+    stored = {name_key(name): role for name, role in roles.items()}
+    write_bolt(path, {AUTH_ROLES_BUCKET: stored})
+    with closing(open_tree_file(path)) as exported:
+        assert dict(exported.pairs(AUTH_ROLES_BUCKET)) == roles
+    import_bolt_file(path, {}, sync=False)
+    with closing(open_tree_file(path)) as imported:
+        assert dict(imported.pairs(AUTH_ROLES_BUCKET)) == stored

@@ -18,6 +18,7 @@ from miniet.engine.requests import AnyKind, RequestKind
 from miniet.engine.results import AuthResult, LeaseRevokeResult, PutResult
 from miniet.pb import auth_pb2, raft_internal_pb2, rpc_pb2
 from tests.support.engine_rig import EngineRig
+from tests.support.stores import ETCD_3_6
 
 NAMES = {
     kind: raft_internal_pb2.InternalRaftRequest.DESCRIPTOR.fields_by_number[kind].name
@@ -53,7 +54,7 @@ def put_op(key: bytes, **fields: Any) -> rpc_pb2.RequestOp:
 @pytest.fixture
 def rig() -> EngineRig:
     """Auth on; `ann` may read and write `a`, write `w`; lease 7 has the key `z`."""
-    rig = EngineRig().started()
+    rig = EngineRig(release=ETCD_3_6).started()
     rig.grant(7, 100)
     rig.grant(8, 100)
     rig.put(b"z", lease=7)

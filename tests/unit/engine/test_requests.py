@@ -5,6 +5,7 @@ from google.protobuf.message import DecodeError, Message
 from hypothesis import example, given
 from hypothesis import strategies as st
 
+from miniet.engine.auth_calls import AuthKind
 from miniet.engine.errors import InvalidSortOptionError
 from miniet.engine.request_codec import (
     decode,
@@ -203,7 +204,7 @@ def test_what_is_no_request_of_ours_is_a_value_error(data: bytes) -> None:
 
 @given(st.binary(max_size=40))
 def test_garbage_is_a_request_or_a_value_error(data: bytes) -> None:
-    with suppress(ValueError, InvalidSortOptionError):
+    with suppress(ValueError):
         decode(data)
 
 
@@ -415,3 +416,17 @@ def test_a_nested_txn_is_read_to_its_end() -> None:
         assert isinstance(request, TxnRequest)
         [request] = request.success
     assert request == PutRequest(b"k")
+
+
+def test_txn_beyond_the_depth_limit_reports_the_reason():
+    body = b""
+    for _ in range(201):
+        operation = b"\x22" + varint(len(body)) + body
+        body = b"\x12" + varint(len(operation)) + operation
+    with pytest.raises(ValueError, match="nested more than 200 levels"):
+        decode(encoded(RequestKind.TXN, 1, body))
+
+
+def test_name_that_is_not_utf8_reports_the_reason():
+    with pytest.raises(ValueError, match="not UTF-8"):
+        decode(encoded(AuthKind.ROLE_ADD, 1, b"\x0a\x01\xe9"))
