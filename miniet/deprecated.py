@@ -16,6 +16,17 @@ from typing import Any
 
 MOVED_MODULES: dict[str, list[str]] = {
     "miniet.records": ["dataclasses"],
+    "miniet.report.case": ["miniet.doctor.case", "miniet.doctor.finding"],
+    "miniet.report.health_findings": [
+        "miniet.doctor.health_findings",
+        "miniet.doctor.remedies",
+    ],
+    "miniet.report.client_findings": ["miniet.doctor.client_findings"],
+    "miniet.report.diagnosis": ["miniet.doctor.diagnosis"],
+    "miniet.report.file_findings": ["miniet.doctor.file_findings"],
+    "miniet.report.process_findings": ["miniet.doctor.process_findings"],
+    "miniet.report.storage_findings": ["miniet.doctor.storage_findings"],
+    "miniet.report.units": ["miniet.units"],
     "miniet.client.capture": ["miniet.evidence.capture"],
     "miniet.client.etcd_counts": ["miniet.evidence.etcd_counts"],
     "miniet.client.etcd_flags": ["miniet.evidence.etcd_flags"],

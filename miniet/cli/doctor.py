@@ -11,12 +11,12 @@ from miniet.cli.reading import (
     target_argument,
 )
 from miniet.client import Credentials
+from miniet.doctor.diagnosis import diagnose
 from miniet.memory.capture import Capture, Source
 from miniet.memory.records import to_json
 from miniet.predict import MemoryLimit, limit_of, under_release
 from miniet.releases import CURRENT, release_of
 from miniet.report import text
-from miniet.report.diagnosis import diagnose
 from miniet.report.doctor_page import doctor_page
 from miniet.report.document import Block, Paragraph
 from miniet.report.limit import limit_verdict, releases_sheet

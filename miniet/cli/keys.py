@@ -21,7 +21,7 @@ from miniet.memory.records import to_json
 from miniet.releases import release_of
 from miniet.report import text
 from miniet.report.prefixes import keys_page
-from miniet.report.units import counted, duration, number, size
+from miniet.units import counted, duration, number, size
 
 _OF_LOG = ("log_entry_count", "log_bytes")
 _KEY_S = 250e-6

@@ -24,7 +24,7 @@ from miniet.predict.prediction import Prediction
 from miniet.report import text
 from miniet.report.live import view
 from miniet.report.observed import observed_page
-from miniet.report.units import counted, size
+from miniet.units import counted, size
 
 _PERIOD_S = 2.0
 _KEYS_SHARE = 0.05

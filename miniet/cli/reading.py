@@ -117,7 +117,7 @@ class Reader:
         """Flags that every etcdctl command needs for this server; empty for files."""
         if is_path(self._target):
             return ""
-        return self._credentials.access(self._credentials.endpoint(self._target))
+        return self._credentials.access(self._credentials.endpoint(self._target), {})
 
     def read(self, label: str = "") -> tuple[Capture, Prediction]:
         """Take a capture; if that fails, print the reason and exit with status 2."""

@@ -6,7 +6,7 @@ from dataclasses import dataclass, replace
 from miniet.lab.figures import stage_of
 from miniet.memory.components import COUNTERPARTS, Component
 from miniet.report.run import Stage, Table, Variant
-from miniet.report.units import number
+from miniet.units import number
 
 MEASURED_BYTES_MIN = 1_000_000
 """Smallest structure to measure by a real etcd's live heap. The live heap varies by 100

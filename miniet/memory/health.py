@@ -27,7 +27,14 @@ class Member:
     is_learner: bool = False
     is_leader: bool = False
     applied_index: int | None = None
-    """Last index that the member has applied; None if it did not answer."""
+    """Last index that the member has applied; None if it is unknown."""
+    verified_endpoint: str = ""
+    """A client URL at which the member responded with its own ID; empty if none."""
+
+    @property
+    def label(self) -> str:
+        """The name, or the ID in hexadecimal if the member has not started."""
+        return self.name or f"{self.member_id:x}"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -3,10 +3,16 @@
 from collections.abc import Sequence
 
 from miniet.memory.capture import Capture, Source
-from miniet.memory.components import COUNTERPARTS, Component, GoComponent
+from miniet.memory.components import Component, GoComponent
+from miniet.predict.component_bytes import (
+    go_bytes,
+    measured_bytes,
+    predicted_bytes,
+    profile_bytes,
+)
 from miniet.predict.prediction import Band, Prediction
 from miniet.report.sheet import Column, Scale, Sheet
-from miniet.report.units import MIB, percent
+from miniet.units import MIB, percent
 
 _BAND = (
     Column(name="low", group="Go etcd, predicted"),
@@ -25,8 +31,8 @@ def component_sheet(capture: Capture, prediction: Prediction | None) -> Sheet:
         (
             "everything else",
             traced.other_bytes if traced else None,
-            _measured(capture, (GoComponent.FIXED,)),
-            _predicted(prediction, (GoComponent.FIXED,)),
+            measured_bytes(capture, (GoComponent.FIXED,)),
+            predicted_bytes(prediction, (GoComponent.FIXED,)),
         )
     )
     rows = [row for row in rows if any(_weighs(cell) for cell in row[1:])]
@@ -109,16 +115,6 @@ def error_text(measured: int | None, band: Band | None) -> str:
     return percent(band.likely / measured - 1)
 
 
-def go_bytes(prediction: Prediction | None, component: Component) -> Band | None:
-    """Return the predicted bytes of a component in a Go etcd."""
-    return _predicted(prediction, COUNTERPARTS[component])
-
-
-def profile_bytes(capture: Capture, component: Component) -> int | None:
-    """Return the bytes of a component by Go's heap profile."""
-    return _measured(capture, COUNTERPARTS[component])
-
-
 def _component_row(
     component: Component, capture: Capture, prediction: Prediction | None
 ) -> _Row:
@@ -129,19 +125,6 @@ def _component_row(
         profile_bytes(capture, component),
         go_bytes(prediction, component),
     )
-
-
-def _measured(capture: Capture, parts: Sequence[str]) -> int | None:
-    if capture.go is None or capture.go.bytes_by_component is None:
-        return None
-    return sum(capture.go.bytes_by_component.get(part, 0) for part in parts)
-
-
-def _predicted(prediction: Prediction | None, parts: Sequence[str]) -> Band | None:
-    if prediction is None:
-        return None
-    bands = [prediction.components.get(part, Band(0, 0, 0)) for part in parts]
-    return sum(bands, Band(0, 0, 0))
 
 
 def _weighs(cell: int | Band | None) -> bool:

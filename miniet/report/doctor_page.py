@@ -4,33 +4,21 @@ The page fits a screen: it shows the first findings in full, the others as a lin
 """
 
 from collections.abc import Iterator, Sequence
-from itertools import groupby
 
+from miniet.doctor.case import FLOOR_BYTES, Case, NotKnownError
+from miniet.doctor.diagnosis import Diagnosis
+from miniet.doctor.finding import Finding, Severity
 from miniet.memory.capture import Capture, Source
 from miniet.memory.components import Component
 from miniet.predict.prediction import Prediction
-from miniet.report.case import (
-    FLOOR_BYTES,
-    Case,
-    Finding,
-    How,
-    NotKnownError,
-    Severity,
-    Step,
-)
-from miniet.report.diagnosis import Diagnosis
-from miniet.report.document import Block, Command, Document, Heading, Paragraph
-from miniet.report.units import size
+from miniet.report.document import Block, Document, Heading, Paragraph
+from miniet.report.steps import step_blocks
+from miniet.units import size
 
 WHOLE_COUNT = 3
 """Findings that the page shows in full."""
 _MOST = 0.25
 """A structure with a smaller share of RSS does not explain it."""
-_BEFORE = {
-    How.RUN: "",
-    How.RUN_AT_SERVER: "On the server's machine:",
-    How.START_WITH: "Start the server with:",
-}
 
 
 def doctor_page(
@@ -128,16 +116,4 @@ def _whole(number: int, finding: Finding) -> Iterator[Block]:
     if finding.estimated:
         evidence += f" Estimated from {'; '.join(finding.estimated)}."
     yield Paragraph(evidence)
-    yield from _steps(finding.steps)
-    yield Paragraph(finding.price)
-
-
-def _steps(steps: Sequence[Step]) -> Iterator[Block]:
-    for how, group in groupby(steps, key=lambda step: step.how):
-        texts = [step.text for step in group]
-        if how is How.BY_HAND:
-            yield Paragraph(" ".join(texts))
-            continue
-        if _BEFORE[how]:
-            yield Paragraph(_BEFORE[how])
-        yield Command("\n".join(texts))
+    yield from step_blocks(finding.steps, finding.price)

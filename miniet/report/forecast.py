@@ -9,7 +9,7 @@ from miniet.predict import Band, Prediction
 from miniet.releases import Release, release_of
 from miniet.report.document import Block, Document, Paragraph
 from miniet.report.sheet import Column, Scale, Sheet
-from miniet.report.units import counted, size
+from miniet.units import counted, size
 
 SMALL_SHARE = 0.01
 """Components below this share of the live heap at every stage are summed up."""

@@ -7,7 +7,7 @@ from miniet.memory.capture import Capture
 from miniet.memory.compare import Change, ComponentGrowth, Growth
 from miniet.memory.go_memory import GoMemory
 from miniet.report.sheet import Column, Sheet
-from miniet.report.units import KIB, counted, number, signed_size, size
+from miniet.units import KIB, counted, number, signed_size, size
 
 LINES_MAX = 10
 LINE_BYTES_MIN = KIB

@@ -6,7 +6,7 @@ from miniet.memory.capture import Capture
 from miniet.memory.components import Component
 from miniet.memory.counts import Counts
 from miniet.report.sheet import Column, Sheet
-from miniet.report.units import counted, number, size
+from miniet.units import counted, number, size
 
 
 def held_sheet(capture: Capture) -> Sheet:

@@ -18,7 +18,7 @@ from miniet.report.document import (
 from miniet.report.pages import run_page
 from miniet.report.run import Run
 from miniet.report.sheet import Column, Sheet
-from miniet.report.units import size
+from miniet.units import size
 
 _STYLE = """\
 :root { color-scheme: light dark; --ink: #1b1f24; --paper: #fff; --quiet: #59636e;

@@ -8,7 +8,7 @@ from miniet.predict.limit import Situation
 from miniet.releases import release_of
 from miniet.report.document import Block, Command, Document, Paragraph
 from miniet.report.sheet import Column, Scale, Sheet
-from miniet.report.units import MIB, counted, size
+from miniet.units import MIB, counted, size
 
 STREAMED = ", or by RangeStream"
 _NAMES = {

@@ -10,7 +10,7 @@ from miniet.report.doctor_page import most_held
 from miniet.report.document import Block, Document, Heading, Paragraph
 from miniet.report.held import held_sheet
 from miniet.report.prefixes import keys_page
-from miniet.report.units import counted, duration, number, size
+from miniet.units import counted, duration, number, size
 
 
 def observed_page(

@@ -21,7 +21,7 @@ from miniet.report.held import held_sheet
 from miniet.report.process import process_sheet
 from miniet.report.run import Run
 from miniet.report.stages import stage_sheets, table_sheet
-from miniet.report.units import counted
+from miniet.units import counted
 
 
 def run_page(run: Run, figures: Sequence[Figure] = ()) -> Document:

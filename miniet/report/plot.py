@@ -19,7 +19,7 @@ from miniet.predict.prediction import Band
 from miniet.report.document import Figure
 from miniet.report.run import Run, Variant
 from miniet.report.series import Moment, PartOf, component_growth, moments, split
-from miniet.report.units import MIB, size
+from miniet.units import MIB, size
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes

@@ -2,15 +2,15 @@
 
 from collections.abc import Iterable, Iterator, Sequence
 
+from miniet.doctor.case import FLOOR_BYTES
 from miniet.memory.components import Component
 from miniet.memory.counts import Counts
 from miniet.memory.prefix_table import KUBERNETES, PrefixRow, PrefixTable
 from miniet.memory.prefixes import PrefixCounts
 from miniet.predict import GoModel, profile_of
-from miniet.report.case import FLOOR_BYTES
 from miniet.report.document import Block, Document, Paragraph
 from miniet.report.sheet import Column, Scale, Sheet
-from miniet.report.units import counted, number, size
+from miniet.units import counted, number, size
 
 _ROWS_MAX = 20
 _ROW_SHARE = 0.002

@@ -12,7 +12,7 @@ from miniet.predict.prediction import Prediction
 from miniet.report.costs import error_text
 from miniet.report.run import Stage, Table, Variant
 from miniet.report.sheet import Column, Scale, Sheet
-from miniet.report.units import number
+from miniet.units import number
 
 _STAGE = Column(name="stage", is_text=True)
 

@@ -26,7 +26,7 @@ class DeadPatient(Patient):
 
     def die(self) -> None:
         """Make a backup, as one should, and end as a killed process does."""
-        self.run(f"etcdctl snapshot save {self._backup}")
+        self.run(f"etcdctl --endpoints={self.endpoint} snapshot save {self._backup}")
         self._server.kill()
         self._is_dead = True
 

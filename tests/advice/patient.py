@@ -114,11 +114,11 @@ class Patient:
     def run(self, command: str) -> str:
         """Paste a command into a shell, and return what it prints."""
         environment = {**os.environ, "ETCDCTL_API": "3", "PATH": self._path()}
-        if "--endpoints" not in command:  # then it is for the default port
-            environment["ETCDCTL_ENDPOINTS"] = self.endpoint
+        environment["EXAMINED_ENDPOINT"] = self.endpoint
         done = subprocess.run(
             ["bash", "-c", f"set -eo pipefail\n{command}"],
             env=environment,
+            cwd=self._directory,
             capture_output=True,
             text=True,
             check=False,

@@ -9,9 +9,9 @@ from dataclasses import fields, replace
 from pathlib import Path
 from typing import Any
 
+from miniet.doctor.diagnosis import diagnose
 from miniet.memory.capture import Capture
 from miniet.memory.counts import Counts
-from miniet.report.diagnosis import diagnose
 from tests.advice.situations import SITUATIONS
 from tests.unit.report.ill_members import ROWS, Row
 

@@ -14,7 +14,7 @@ Modules = Mapping[str, Module]
 
 LEAVES = {
     "errors", "clock", "releases", "version", "protowire", "compiled", "schema",
-    "checksum", "deprecated",
+    "checksum", "deprecated", "commands", "terminal", "units",
 }  # fmt: skip
 CORE = {"raft", "mvcc", "lease", "watch", "auth", "peer"}
 COMPONENTS = CORE | {"wal", "backend", "engine"}
@@ -38,7 +38,8 @@ MAY_IMPORT: dict[str, set[str]] = {
     "memory": LEAVES,
     "predict": LEAVES
     | {"memory.capture", "memory.components", "memory.counts", "memory.go_numbers"},
-    "report": LEAVES | {"memory", "predict"},
+    "doctor": LEAVES | {"evidence", "memory", "predict"},
+    "report": LEAVES | {"doctor", "evidence", "memory", "predict"},
     "client": LEAVES | {"pb"},
     "evidence": LEAVES
     | {"backend", "client", "datadir", "memory", "pb", "predict", "wal"},

@@ -13,7 +13,7 @@ from miniet.lab.runner import Findings, Lab
 from miniet.lab.subject import Subject
 from miniet.lab.target import Setup
 from miniet.report.run import Stage, Table, Variant
-from miniet.report.units import MIB, size
+from miniet.units import MIB, size
 
 NAME = "backend"
 QUESTION = (

@@ -27,7 +27,7 @@ from miniet.memory.counts import Counts
 from miniet.predict import GoModel, profile_of
 from miniet.releases import CATCHUP_ENTRIES, release_of
 from miniet.report.run import Stage, Table, Variant
-from miniet.report.units import MIB, counted, duration, number, percent, size
+from miniet.units import MIB, counted, duration, number, percent, size
 
 NAME = "case-study"
 QUESTION = (

@@ -14,7 +14,7 @@ from miniet.lab.runner import Findings, Lab
 from miniet.lab.subject import Subject
 from miniet.lab.target import Setup
 from miniet.report.run import Stage, Table, Variant
-from miniet.report.units import MIB, counted, size
+from miniet.units import MIB, counted, size
 
 NAME = "expensive-range"
 QUESTION = (

@@ -14,7 +14,7 @@ from miniet.lab.subject import Subject
 from miniet.lab.target import Setup
 from miniet.memory.components import Component
 from miniet.report.run import Table, Variant
-from miniet.report.units import counted, number
+from miniet.units import counted, number
 
 NAME = "leases"
 QUESTION = (

@@ -17,7 +17,7 @@ from miniet.lab.target import CATCH_UP_FLAG, Setup
 from miniet.memory.counts import Counts
 from miniet.releases import CATCHUP_ENTRIES, release_of
 from miniet.report.run import Table, Variant
-from miniet.report.units import KIB, number, size
+from miniet.units import KIB, number, size
 
 NAME = "raft-log"
 QUESTION = (

@@ -18,7 +18,7 @@ from miniet.lab.target import CATCH_UP_FLAG, Setup
 from miniet.memory.capture import Capture
 from miniet.releases import CATCHUP_ENTRIES
 from miniet.report.run import Table, Variant
-from miniet.report.units import KIB, MIB, counted, number, size
+from miniet.units import KIB, MIB, counted, number, size
 
 NAME = "slow-follower"
 QUESTION = (

@@ -20,7 +20,7 @@ from miniet.memory.components import COUNTERPARTS, Component
 from miniet.predict import profile_of
 from miniet.predict.process import stacks
 from miniet.report.run import Stage, Table, Variant
-from miniet.report.units import counted, number, size
+from miniet.units import counted, number, size
 
 NAME = "watchers"
 QUESTION = (

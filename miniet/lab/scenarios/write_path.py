@@ -13,7 +13,7 @@ from miniet.lab.target import Setup
 from miniet.memory.components import COUNTERPARTS, Component
 from miniet.memory.counts import Counts
 from miniet.report.run import Stage, Table, Variant
-from miniet.report.units import KIB, counted, number, size
+from miniet.units import KIB, counted, number, size
 
 NAME = "write-path"
 QUESTION = "What does one put of 4 KiB leave in each room that it passes?"

@@ -156,6 +156,8 @@ class Row:
 
 
 CTL = "etcdctl --endpoints=db:2379"
+BACKUP = f"{CTL} snapshot save etcd-backup-STAMP.db"
+COMPACT = f"{BACKUP}\n{CTL} compact --physical 1001"
 ONE = Member(member_id=1, name="one", applied_index=20_000)
 TWO_AWAY = Member(member_id=2, name="two", endpoint="http://b:2379")
 THREE_AWAY = Member(member_id=3, name="three", endpoint="http://c:2379")
@@ -226,7 +228,7 @@ ROWS = [
         counts=HISTORY,
         kind="history",
         stake_bytes=1000 * MIB * 999 // 1000,
-        steps=f"{CTL} compact --physical 1001\n{CTL} defrag",
+        steps=f"{COMPACT}\n{CTL} defrag",
     ),
     Row(
         name="free pages",
@@ -255,7 +257,7 @@ ROWS = [
         counts=replace(HISTORY, backend_size_bytes=1900 * MIB),
         kind="quota",
         stake_bytes=1900 * MIB,
-        steps=f"{CTL} compact --physical 1001\n{CTL} defrag",
+        steps=f"{COMPACT}\n{CTL} defrag",
     ),
     Row(
         name="near the largest quota that is advised",
@@ -315,7 +317,7 @@ ROWS = [
         counts=HISTORY,
         kind="no-space",
         stake_bytes=None,
-        steps=f"{CTL} compact --physical 1001\n{CTL} defrag\n{CTL} alarm disarm",
+        steps=f"{COMPACT}\n{CTL} defrag\n{CTL} alarm disarm",
         rest={"health": health(alarms=[Alarm(kind="NOSPACE", member_id=1)])},
     ),
     Row(
@@ -401,8 +403,8 @@ ROWS = [
         counts=IDLE_LEASES,
         kind="leases-without-keys",
         stake_bytes=30 * MIB * 99 // 100,
-        steps=f"{CTL} lease list | sed -n 2,11p |\n"
-        f"  xargs -I{{}} {CTL} lease timetolive {{}} --keys\n"
+        steps=f"{CTL} lease list | sed -n 2,11p | "
+        f"xargs '-I{{}}' {CTL} lease timetolive '{{}}' --keys\n"
         "Let the clients that grant them revoke them, or choose a shorter TTL: what "
         "nobody renews ends by itself.",
         prediction=predicted("lease", 30),

@@ -7,8 +7,8 @@ from collections.abc import Callable, Mapping
 from dataclasses import replace
 from pathlib import Path
 
+from miniet.doctor.diagnosis import diagnose
 from miniet.report import text
-from miniet.report.diagnosis import diagnose
 from miniet.report.doctor_page import doctor_page
 from miniet.report.pages import capture_page, growth_page
 from miniet.report.prefixes import keys_page

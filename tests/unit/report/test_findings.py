@@ -1,18 +1,20 @@
 """What the doctor says of members that have one thing to change, and of others."""
 
+import re
 from dataclasses import replace
 
 import pytest
 
+from miniet.doctor.diagnosis import RULES, diagnose
+from miniet.doctor.finding import Finding
 from miniet.memory.capture import Capture
 from miniet.memory.counts import Counts
 from miniet.memory.go_memory import GoMemory
 from miniet.memory.health import Alarm, Member
 from miniet.memory.process import ProcessMemory
 from miniet.predict.prediction import Prediction
-from miniet.report.case import Finding
-from miniet.report.diagnosis import RULES, diagnose
 from tests.unit.report.ill_members import (
+    COMPACT,
     CTL,
     FLAGS,
     FREE_PAGES,
@@ -48,8 +50,9 @@ def only(counts: Counts, *rest: Prediction, **fields: object) -> Finding:
 
 
 def steps_of(finding: Finding) -> str:
-    """All that is to be done, a line each."""
-    return "\n".join(step.text for step in finding.steps)
+    """The steps, a line each, without timestamps and timeouts."""
+    text = "\n".join(step.text for step in finding.steps)
+    return re.sub(r"\d+T\d+Z", "STAMP", re.sub(r" --command-timeout=\w+", "", text))
 
 
 @pytest.mark.parametrize("row", ROWS, ids=str)
@@ -94,9 +97,7 @@ def test_what_stops_the_server_comes_first() -> None:
 def test_finding_that_an_earlier_one_mends_is_left_out() -> None:
     ill = health(alarms=[Alarm(kind="NOSPACE", member_id=1)])
     finding = only(HISTORY, health=ill)
-    assert steps_of(finding) == (
-        f"{CTL} compact --physical 1001\n{CTL} defrag\n{CTL} alarm disarm"
-    )
+    assert steps_of(finding) == (f"{COMPACT}\n{CTL} defrag\n{CTL} alarm disarm")
 
 
 def test_store_that_is_compacted_is_not_compacted_again() -> None:
@@ -104,9 +105,9 @@ def test_store_that_is_compacted_is_not_compacted_again() -> None:
     assert "compact" not in steps_of(only(FULL, health=ill))
 
 
-def test_command_for_the_default_endpoint_does_not_name_it() -> None:
+def test_command_without_a_known_endpoint_requires_one() -> None:
     [finding] = diagnose(capture(FREE_PAGES)).findings
-    assert steps_of(finding) == "etcdctl defrag"
+    assert steps_of(finding) == 'etcdctl --endpoints="${EXAMINED_ENDPOINT:?}" defrag'
 
 
 @pytest.mark.parametrize(

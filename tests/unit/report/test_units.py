@@ -1,6 +1,6 @@
 import pytest
 
-from miniet.report.units import counted, duration, number, percent, signed_size, size
+from miniet.units import counted, duration, number, percent, signed_size, size
 
 MIB = 1 << 20
 

@@ -2,16 +2,12 @@
 
 from collections.abc import Sequence
 
+from miniet.doctor.case import Case
+from miniet.doctor.finding import Finding, Severity, Step, by_hand, run, start_with
+from miniet.doctor.remedies import larger_quota, make_room
 from miniet.memory.health import Alarm, Member
-from miniet.releases import QUOTA_BYTES
-from miniet.report.case import Case, Finding, Severity, Step, by_hand, run, start_with
-from miniet.report.units import counted, number, size
+from miniet.units import counted, number, size
 
-QUOTA_SHARE = 0.8
-"""Share of the quota from which the doctor warns. etcd's own alert comes at 95 %, when
-there is no time left to compact."""
-QUOTA_BYTES_MAX = 8 << 30
-"""The largest quota that etcd's documentation advises."""
 BEHIND_ENTRIES = 5_000
 """Entries that the leader's log keeps for followers. If a follower is further behind,
 the leader sends it the whole database."""
@@ -28,7 +24,7 @@ def no_space(case: Case) -> Finding | None:
     counts = case.counts
     knows_quota = case.is_running and "quota-backend-bytes" in case.capture.flags
     larger = larger_quota(case) if knows_quota else None
-    steps = [larger] if larger else make_room(case)
+    steps = larger or make_room(case)
     if not case.is_running:
         steps.insert(0, start_with(f"--quota-backend-bytes={_room(case)}"))
     return Finding(
@@ -40,12 +36,12 @@ def no_space(case: Case) -> Finding | None:
             f"{size(counts.backend_size_bytes)}, "
             f"{size(counts.backend_in_use_bytes)} in use.",
         ),
-        steps=[*steps, run(case.etcdctl("alarm disarm"))],
+        steps=[*steps, run(case.ctl("alarm", "disarm"))],
         price=(
             "Older revisions can no longer be read or watched from, and each member "
             "answers nothing while it is defragmented. If the alarm comes back, living "
             "keys fill the quota: start with a larger --quota-backend-bytes."
-            if larger is None
+            if not larger
             else "Living keys fill the quota: compaction would not make room enough. "
             "Every member needs the flag. A larger file is a larger map."
         ),
@@ -70,10 +66,10 @@ def corrupt(case: Case) -> Finding | None:
         severity=Severity.STOPPED,
         title="It refuses every request: the members' data differ",
         evidence=(f"Alarm CORRUPT, raised for {_names(case, raised)}.",),
-        steps=[*steps, run(case.etcdctl("alarm disarm"))],
+        steps=[*steps, run(case.ctl("alarm", "disarm"))],
         price=(
             "The others send the replaced member their whole database. Before, "
-            f"{case.etcdctl('endpoint hashkv --cluster')} shows who differs."
+            f"{case.ctl('endpoint', 'hashkv', '--cluster')} shows who differs."
         ),
     )
 
@@ -93,7 +89,7 @@ def no_leader(case: Case) -> Finding | None:
             f"{': ' if away else ''}{_list(away)}.",
         ),
         steps=[_start(member) for member in away]
-        or [run(case.etcdctl("endpoint status --cluster -w table"))],
+        or [run(case.ctl("endpoint", "status", "--cluster", "-w", "table"))],
         price=(
             "A majority of the members must run and reach each other; then they elect "
             "a leader within seconds."
@@ -152,34 +148,10 @@ def member_behind(case: Case) -> Finding | None:
         ),
         steps=[
             by_hand(f"Look at the disk and the network of {member.name}."),
-            run(case.etcdctl("endpoint status --cluster -w table")),
+            run(case.ctl("endpoint", "status", "--cluster", "-w", "table")),
         ],
         price="Shows whether it catches up: its raft applied index comes nearer.",
     )
-
-
-def make_room(case: Case) -> list[Step]:
-    """Return the steps that make the backend as small as its living keys allow."""
-    counts = case.counts
-    steps = []
-    if counts.compact_revision < counts.current_revision:
-        steps.append(run(case.etcdctl(f"compact --physical {counts.current_revision}")))
-    # Each member has its own quota and its own free pages.
-    is_alone = len(case.health.members) < 2 if case.capture.health else True
-    steps.append(run(case.etcdctl("defrag" if is_alone else "defrag --cluster")))
-    return steps
-
-
-def larger_quota(case: Case) -> Step | None:
-    """Return the larger quota that living keys need; None if compaction is enough."""
-    counts, limit = case.counts, case.flag("quota-backend-bytes") or QUOTA_BYTES
-    living = counts.backend_in_use_bytes
-    if case.knows("index_revision_count") and counts.index_revision_count:
-        living = living * counts.key_count // counts.index_revision_count
-    if living < QUOTA_SHARE * QUOTA_SHARE * limit:
-        return None
-    larger = 2 * limit if limit >= QUOTA_BYTES_MAX else min(2 * limit, QUOTA_BYTES_MAX)
-    return start_with(f"--quota-backend-bytes={larger}")
 
 
 def _room(case: Case) -> int:
@@ -201,7 +173,7 @@ def _names(case: Case, alarms: Sequence[Alarm]) -> str:
 def _find_and_replace(case: Case) -> list[Step]:
     """Say what to do if the alarm names no member, as that of etcd 3.4 and 3.5."""
     return [
-        run(case.etcdctl("endpoint hashkv --cluster")),
+        run(case.ctl("endpoint", "hashkv", "--cluster")),
         by_hand(
             "Stop the member whose hash differs and move its data directory away. Then "
             "remove the member, add it again, and start it."
@@ -214,8 +186,8 @@ def _replace(case: Case, member: Member) -> list[Step]:
     urls = ",".join(member.peer_urls)
     return [
         by_hand(f"Stop {name} and move its data directory away."),
-        run(case.etcdctl(f"member remove {member.member_id:x}")),
-        run(case.etcdctl(f"member add {name} --peer-urls={urls}")),
+        run(case.ctl("member", "remove", f"{member.member_id:x}")),
+        run(case.ctl("member", "add", f"{name}", f"--peer-urls={urls}")),
         by_hand(f"Start {name} with what that command prints."),
     ]
 

@@ -10,21 +10,15 @@ names the rule and the figure: otherwise readers would think that all is well.
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
 
+from miniet.doctor import client_findings as clients
+from miniet.doctor import file_findings as files
+from miniet.doctor import health_findings as health
+from miniet.doctor import process_findings as process
+from miniet.doctor import storage_findings as storage
+from miniet.doctor.case import FLOOR_BYTES, Case, NotKnownError
+from miniet.doctor.finding import Finding, Severity, Step
 from miniet.memory.capture import Capture, Source
 from miniet.predict.prediction import Prediction
-from miniet.report import client_findings as clients
-from miniet.report import file_findings as files
-from miniet.report import health_findings as health
-from miniet.report import process_findings as process
-from miniet.report import storage_findings as storage
-from miniet.report.case import (
-    FLOOR_BYTES,
-    Case,
-    Finding,
-    NotKnownError,
-    Severity,
-    Step,
-)
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,15 +1,10 @@
 """Rules about memory that clients cause: connections, watches, ranges, leases."""
 
+from miniet.commands import command
+from miniet.doctor.case import BUDGET_BYTES, Case
+from miniet.doctor.finding import Finding, by_hand, run, run_at_server
 from miniet.memory.components import Component
-from miniet.report.case import (
-    BUDGET_BYTES,
-    Case,
-    Finding,
-    by_hand,
-    run,
-    run_at_server,
-)
-from miniet.report.units import MIB, counted, number, size
+from miniet.units import MIB, counted, number, size
 
 SLOW_EVENTS = 100
 """Waiting events from which watchers count as slow. A stream's channel takes 128
@@ -75,7 +70,7 @@ def large_ranges(case: Case) -> Finding | None:
         at_stake_bytes=2 * at_once,
         basis="peak of a Go etcd: twice the responses at once",
         steps=[
-            run(case.etcdctl(f"get '' --prefix --limit={limit}")),
+            run(case.ctl("get", "", "--prefix", f"--limit={limit}")),
             by_hand("Let clients ask for pages like this one."),
         ],
         price=(
@@ -92,7 +87,7 @@ def idle_leases(case: Case) -> Finding | None:
     if idle <= counts.lease_count // 2:
         return None
     held, basis = case.held(Component.LEASE)
-    inspect = case.etcdctl("lease timetolive {} --keys")
+    inspect = case.ctl("lease", "timetolive", "{}", "--keys")
     return Finding(
         kind="leases-without-keys",
         title=f"{counted(idle, 'lease')} without a key",
@@ -104,8 +99,9 @@ def idle_leases(case: Case) -> Finding | None:
         basis=basis,
         steps=[
             run(
-                f"{case.etcdctl('lease list')} | sed -n 2,11p |\n"
-                f"  xargs -I{{}} {inspect}"
+                case.ctl("lease", "list")
+                | command("sed", "-n", "2,11p")
+                | command("xargs", "-I{}", *inspect.stages[0])
             ),
             by_hand(
                 "Let the clients that grant them revoke them, or choose a shorter TTL: "
@@ -136,7 +132,11 @@ def many_leases(case: Case) -> Finding | None:
         at_stake_bytes=held,
         basis=basis,
         steps=[
-            run(case.etcdctl("lease list | tail -n +2 | wc -l")),
+            run(
+                case.ctl("lease", "list")
+                | command("tail", "-n", "+2")
+                | command("wc", "-l")
+            ),
             by_hand(
                 "Let each client take one lease for all its keys, with a TTL as short "
                 "as its absence may last."

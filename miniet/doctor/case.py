@@ -1,25 +1,24 @@
-"""`Case`: the data that a rule judges; `Finding`: the result of a rule.
+"""`Case`: the data that a rule judges.
 
 A rule reads counts, flags and other figures from its `Case`. If a figure is not known,
 reading it ends the rule, and the diagnosis says which figure was missing. If a figure
 is estimated, the rule can read it, and the finding says so.
 """
 
-from collections.abc import Sequence
-from dataclasses import dataclass, field
-from enum import IntEnum, StrEnum
+from dataclasses import dataclass, field, replace
 from typing import Any, TypeVar, cast
 
+from miniet.commands import Etcdctl
 from miniet.memory.capture import Capture, Source
 from miniet.memory.components import Component
 from miniet.memory.counts import Counts
 from miniet.memory.files import Files
 from miniet.memory.health import Health
 from miniet.memory.process import ProcessMemory
+from miniet.predict.component_bytes import go_bytes, profile_bytes
 from miniet.predict.prediction import Prediction
 from miniet.releases import Release, release_of
-from miniet.report.costs import go_bytes, profile_bytes
-from miniet.report.units import MIB
+from miniet.units import MIB
 
 FLOOR_BYTES = 4 * MIB
 """Memory of an empty etcd. Nobody changes a flag to save less than this."""
@@ -34,84 +33,6 @@ _Part = TypeVar("_Part")
 
 class NotKnownError(Exception):
     """A rule has read a figure that the capture does not have; the text names it."""
-
-
-class Severity(IntEnum):
-    """How urgent a finding is, the most urgent first."""
-
-    STOPPED = 0
-    """The server refuses requests."""
-    SOON = 1
-    """The server will soon refuse requests, or would after one more failure."""
-    COSTS = 2
-    """The server holds more memory or disk than it needs."""
-    PASSES = 3
-    """The server holds more than it needs, but frees it after minutes without load."""
-
-
-class How(StrEnum):
-    """How a step is carried out."""
-
-    RUN = "run"
-    """Run a command in a shell on any machine that can reach the server."""
-    RUN_AT_SERVER = "run-at-server"
-    """Run a command in a shell on the machine with the server or its data."""
-    START_WITH = "start-with"
-    """Start the server with these flags or this environment variable."""
-    BY_HAND = "by-hand"
-    """Do something that no command does, such as change a client."""
-
-
-@dataclass(frozen=True, slots=True)
-class Step:
-    """One thing to do. The steps of a finding are in the order to do them."""
-
-    how: How
-    text: str
-    """The command or the flags to paste; for a step by hand, a sentence."""
-
-
-def run(command: str) -> Step:
-    """Return a step for a shell."""
-    return Step(How.RUN, command)
-
-
-def run_at_server(command: str) -> Step:
-    """Return a step for a shell on the server's machine."""
-    return Step(How.RUN_AT_SERVER, command)
-
-
-def start_with(*flags: str) -> Step:
-    """Return a step that restarts the server with these flags."""
-    return Step(How.START_WITH, " ".join(flags))
-
-
-def by_hand(sentence: str) -> Step:
-    """Return a step that the reader does by hand."""
-    return Step(How.BY_HAND, sentence)
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Finding:
-    """One problem, and how to solve it."""
-
-    kind: str
-    """Stable name, for programs: `raft-log`."""
-    severity: Severity = Severity.COSTS
-    title: str
-    """The problem as a sentence."""
-    evidence: Sequence[str]
-    """Sentences with the figures."""
-    at_stake_bytes: int | None = None
-    """Bytes that the problem is about; None if it is not about bytes."""
-    basis: str = ""
-    """What `at_stake_bytes` counts, and how it is known."""
-    steps: Sequence[Step]
-    """What to do."""
-    price: str
-    """What the steps cost, and when they take effect."""
-    estimated: Sequence[str] = ()
-    """What the estimated figures were estimated from."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -183,9 +104,11 @@ class Case:
         counts = self.counts
         return max(1, counts.put_bytes_total // max(1, counts.put_total))
 
-    def etcdctl(self, words: str) -> str:
-        """Return a complete etcdctl command line for this server."""
-        return " ".join(filter(None, ("etcdctl", self.access, words)))
+    @property
+    def ctl(self) -> Etcdctl:
+        """Builds etcdctl commands for this server: `case.ctl("alarm", "list")`."""
+        builder = Etcdctl.parse(self.access, self.endpoint)
+        return replace(builder, selects_api=self.capture.product.startswith("etcd 3.3"))
 
     def held(self, component: Component) -> tuple[int, str]:
         """Return the bytes that a component holds, and how they are known.

@@ -1,7 +1,8 @@
 """Rules about the files of a member that does not run."""
 
-from miniet.report.case import Case, Finding, Severity, by_hand
-from miniet.report.units import size
+from miniet.doctor.case import Case
+from miniet.doctor.finding import Finding, Severity, by_hand
+from miniet.units import size
 
 
 def damage(case: Case) -> Finding | None:

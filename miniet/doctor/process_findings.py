@@ -1,16 +1,9 @@
 """Rules about the process: freed heap that stays resident, and tracing."""
 
+from miniet.doctor.case import BUDGET_BYTES, Case, NotKnownError
+from miniet.doctor.finding import Finding, Severity, run, start_with
 from miniet.memory.go_memory import GoMemory
-from miniet.report.case import (
-    BUDGET_BYTES,
-    Case,
-    Finding,
-    NotKnownError,
-    Severity,
-    run,
-    start_with,
-)
-from miniet.report.units import duration, size
+from miniet.units import duration, size
 
 IDLE_SHARE = 0.25
 """Garbage and freed heap that are normal, as a share of RSS. A heap has more of them
@@ -69,7 +62,7 @@ def tracing(case: Case) -> Finding | None:
         ),
         at_stake_bytes=traced.tracer_bytes,
         basis="Python, tables of the tracer",
-        steps=[run(f"miniet memory {case.endpoint} --trace off")],
+        steps=[run(case.ctl.miniet("memory", "--trace", "off"))],
         price="Bytes by component are then no longer known.",
     )
 

@@ -1,23 +1,19 @@
 """Rules about storage: raft log, history, free pages, quota, deleted keys."""
 
-from miniet.memory.components import Component
-from miniet.releases import CATCHUP_ENTRIES, QUOTA_BYTES
-from miniet.report.case import (
-    BUDGET_BYTES,
-    FLOOR_BYTES,
-    Case,
+from miniet.doctor.case import BUDGET_BYTES, FLOOR_BYTES, Case, NotKnownError
+from miniet.doctor.finding import (
     Finding,
-    NotKnownError,
     Severity,
     Step,
     by_hand,
     run,
-    run_at_server,
     start_with,
 )
-from miniet.report.costs import go_bytes, profile_bytes
-from miniet.report.health_findings import QUOTA_SHARE, larger_quota, make_room
-from miniet.report.units import counted, number, size
+from miniet.doctor.remedies import QUOTA_SHARE, defragment, larger_quota, make_room
+from miniet.memory.components import Component
+from miniet.predict.component_bytes import go_bytes, profile_bytes
+from miniet.releases import CATCHUP_ENTRIES, QUOTA_BYTES
+from miniet.units import counted, number, size
 
 HISTORY_SHARE = 0.5
 """Share of old revisions from which compaction is advised. Below it, compaction would
@@ -126,7 +122,7 @@ def free_pages(case: Case) -> Finding | None:
         evidence=evidence,
         at_stake_bytes=free,
         basis="pages of the backend: disk, quota, and RSS as far as resident",
-        steps=[_defragment(case)],
+        steps=defragment(case),
         price=(
             "The server answers nothing meanwhile, and holds old and new file at "
             "once: one member at a time, the leader last."
@@ -155,11 +151,11 @@ def quota(case: Case) -> Finding | None:
         ),
         at_stake_bytes=counts.backend_size_bytes,
         basis="the whole backend: it becomes read-only",
-        steps=[larger] if larger else [*_running(case), *make_room(case)],
+        steps=larger or [*_running(case), *make_room(case)],
         price=(
             "Older revisions can no longer be read; the server answers nothing while "
             "it defragments."
-            if larger is None
+            if not larger
             else "Living keys fill it: what compaction frees would not be enough. A "
             "larger file is a larger map, and RSS follows what is read of it."
         ),
@@ -195,9 +191,9 @@ def deleted_keys(case: Case) -> Finding | None:
         at_stake_bytes=held - needed.likely,
         basis="Go, by its heap profile",
         steps=[
-            run(case.etcdctl("put miniet-doctor ''")),
-            run(case.etcdctl(f"compact {revision}")),
-            run(case.etcdctl("del miniet-doctor")),
+            run(case.ctl("put", "miniet-doctor", "")),
+            run(case.ctl("compact", f"{revision}")),
+            run(case.ctl("del", "miniet-doctor")),
         ],
         price="Writes a key, compacts at that revision, and deletes the key.",
     )
@@ -252,14 +248,6 @@ def _growth(case: Case, mean: int) -> str:
         f"{number(catch_up)} for slow followers: at this size it may grow to "
         f"{size(mean * (every + catch_up))}."
     )
-
-
-def _defragment(case: Case) -> Step:
-    """Return the step that defragments a running server, or a data directory."""
-    if case.is_running or case.is_miniet:
-        return run(case.etcdctl("defrag"))
-    tool = "etcdctl" if case.release.minor < 5 else "etcdutl"
-    return run_at_server(f"{tool} defrag --data-dir={case.files.path}")
 
 
 def _running(case: Case) -> list[Step]:

@@ -1,0 +1,110 @@
+"""`Finding`: the result of a rule; `Step`: one action of its remedy."""
+
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from enum import IntEnum, StrEnum
+
+from miniet.commands import ShellCommand, join
+
+
+class Severity(IntEnum):
+    """How urgent a finding is, the most urgent first."""
+
+    STOPPED = 0
+    """The server refuses requests."""
+    SOON = 1
+    """The server will soon refuse requests, or would after one more failure."""
+    COSTS = 2
+    """The server holds more memory or disk than it needs."""
+    PASSES = 3
+    """The server holds more than it needs, but frees it after minutes without load."""
+
+
+class Confidence(StrEnum):
+    """How firmly the evidence supports a finding."""
+
+    CERTAIN = "certain"
+    LIKELY = "likely"
+    POSSIBLE = "possible"
+
+
+class How(StrEnum):
+    """How a step is carried out."""
+
+    RUN = "run"
+    """Run a command in a shell on any machine that can reach the server."""
+    RUN_AT_SERVER = "run-at-server"
+    """Run a command in a shell on the machine with the server or its data."""
+    START_WITH = "start-with"
+    """Start the server with these flags or this environment variable."""
+    BY_HAND = "by-hand"
+    """Do something that no command does, such as change a client."""
+
+
+@dataclass(frozen=True, slots=True)
+class Step:
+    """One thing to do. The steps of a finding are in the order to do them."""
+
+    how: How
+    text: str
+    """The command or the flags to paste; for a step by hand, a sentence."""
+    arguments: tuple[str, ...] = ()
+    """`text` as an argument list; empty if it needs a shell or is not a command."""
+    member: str = ""
+    """The member that the step acts on; empty for the examined one or the cluster."""
+    precondition: str = ""
+    """What the user must ensure first."""
+    side_effect: str = ""
+    place: str = ""
+    """For a setting, the sentence that introduces it: `In /etc/etcd.yaml, set:`."""
+
+
+def run(
+    command: ShellCommand | str,
+    *,
+    member: str = "",
+    precondition: str = "",
+    side_effect: str = "",
+) -> Step:
+    """Return a step for a shell. A `str` must be constant: it is not quoted."""
+    arguments = () if isinstance(command, str) else command.arguments
+    return Step(How.RUN, str(command), arguments, member, precondition, side_effect)
+
+
+def run_at_server(command: ShellCommand | str, **details: str) -> Step:
+    """Like `run`, for a shell on the server's host."""
+    return replace(run(command, **details), how=How.RUN_AT_SERVER)
+
+
+def start_with(*flags: str) -> Step:
+    """Return a step that sets flags or variables. Rules use `change_settings`."""
+    return Step(How.START_WITH, join(flags), flags)
+
+
+def by_hand(sentence: str) -> Step:
+    """Return a step that the reader does by hand."""
+    return Step(How.BY_HAND, sentence)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Finding:
+    """One problem, and how to solve it."""
+
+    kind: str
+    """Stable name, for programs: `raft-log`."""
+    severity: Severity = Severity.COSTS
+    title: str
+    """The problem as a sentence."""
+    evidence: Sequence[str]
+    """Sentences with the figures."""
+    at_stake_bytes: int | None = None
+    """Bytes that the problem is about; None if it is not about bytes."""
+    basis: str = ""
+    """What `at_stake_bytes` counts, and how it is known."""
+    steps: Sequence[Step]
+    """What to do."""
+    price: str
+    """What the steps cost, and when they take effect."""
+    estimated: Sequence[str] = ()
+    """What the estimated figures were estimated from."""
+    confidence: Confidence = Confidence.CERTAIN

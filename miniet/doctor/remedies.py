@@ -1,0 +1,191 @@
+"""Remedies: the steps that findings advise, in an order that is safe in production.
+
+- A command addresses the examined endpoint, or an endpoint at which the intended
+  member identified itself. An advertised URL alone is not trusted: from here,
+  `localhost:2379` may be another cluster.
+- A backup precedes every step that discards data.
+- Members are defragmented and restarted one at a time, the leader last.
+"""
+
+import os
+import time
+from collections.abc import Mapping
+
+from miniet.commands import command, join
+from miniet.doctor.case import Case
+from miniet.doctor.finding import How, Step, by_hand, run, run_at_server
+from miniet.memory.capture import Source
+from miniet.memory.health import Member
+from miniet.releases import QUOTA_BYTES
+from miniet.units import MIB, size
+
+QUOTA_SHARE = 0.8
+"""Share of the quota at which the doctor warns. etcd's own alert fires at 95 %, which
+leaves no time to compact."""
+QUOTA_BYTES_MAX = 8 << 30
+"""The largest quota that etcd's documentation recommends."""
+_SLOW_DISK_BYTES_PER_S = 2 * MIB
+_TIMEOUT_MINUTES_MIN = 5
+
+
+def backup(case: Case, member: Member | None = None) -> list[Step]:
+    """Save a snapshot of `member`, by default of the examined one."""
+    ctl = case.ctl.at(endpoint_of(case, member)) if member else case.ctl
+    stamp = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime(case.capture.time_s))
+    source = f"{member.member_id:x}" if member else "backup"
+    return [
+        run(
+            ctl("snapshot", "save", f"etcd-{source}-{stamp}.db"),
+            member=member.label if member else "",
+            side_effect="The backup contains every key, including secrets.",
+        )
+    ]
+
+
+def compact(case: Case, revision: int | None = None) -> list[Step]:
+    """Back up, then discard the history before `revision` (default: the current)."""
+    if revision is None:
+        revision = case.counts.current_revision
+    if revision <= case.capture.counts.compact_revision:
+        return []
+    step = run(
+        case.ctl("compact", "--physical", str(revision), _timeout(case)),
+        side_effect="Compacted revisions can no longer be read or watched.",
+    )
+    return [*backup(case), step]
+
+
+def defragment(case: Case) -> list[Step]:
+    """Return free pages to the file system: offline for an etcd data directory."""
+    if case.capture.source is not Source.DIRECTORY or case.is_miniet:
+        return _defragment_online(case)
+    tool = "etcdctl" if case.release.minor < 5 else "etcdutl"
+    directory = os.path.abspath(case.files.path)
+    return [
+        run_at_server(
+            command(tool, "defrag", f"--data-dir={directory}"),
+            precondition="The member must be stopped.",
+        )
+    ]
+
+
+def make_room(case: Case) -> list[Step]:
+    """Back up, compact and defragment: shrink the database to its live keys."""
+    return [*compact(case), *_defragment_online(case)]
+
+
+def larger_quota(case: Case, live_bytes: int | None = None) -> list[Step]:
+    """Raise the quota if live keys need that; [] if `make_room` is enough.
+
+    Args:
+        live_bytes: database size after a compaction; by default estimated from counts.
+    """
+    counts, limit = case.counts, case.flag("quota-backend-bytes") or QUOTA_BYTES
+    if live_bytes is None:
+        live_bytes = counts.backend_in_use_bytes
+        if case.knows("index_revision_count") and counts.index_revision_count:
+            live_bytes = live_bytes * counts.key_count // counts.index_revision_count
+    if limit < 0 or live_bytes < QUOTA_SHARE * QUOTA_SHARE * limit:
+        return []
+    larger = 2 * limit if limit >= QUOTA_BYTES_MAX else min(2 * limit, QUOTA_BYTES_MAX)
+    return change_settings(case, {"quota-backend-bytes": larger})
+
+
+def floor(case: Case, name: str) -> int:
+    """Return the lowest value to advise for a setting.
+
+    Every raft snapshot forces a commit and an fsync. With few catch-up entries, a
+    follower that pauses briefly is sent the whole database. A low GOGC costs CPU time.
+    """
+    if name.endswith("snapshot-catchup-entries"):
+        return 10 if _is_alone(case) else 100
+    return {"snapshot-count": 100, "GOGC": 25}.get(name, 0)
+
+
+def change_settings(case: Case, settings: Mapping[str, int | str]) -> list[Step]:
+    """Restart the members with new settings; numbers are raised to their `floor`.
+
+    Args:
+        settings: by flag name (`snapshot-count`) or runtime variable (`GOGC`).
+    """
+    words = []
+    for name, wanted in settings.items():
+        value = max(wanted, floor(case, name)) if isinstance(wanted, int) else wanted
+        words.append(f"{name}={value}" if name.isupper() else f"--{name}={value}")
+    order = _restart_order(case)
+    return [Step(How.START_WITH, join(words), tuple(words), precondition=order)]
+
+
+def restart(case: Case) -> list[Step]:
+    """Restart the members with unchanged settings."""
+    return [by_hand(_restart_order(case) or "Restart the server.")]
+
+
+def remove_member(case: Case, member: Member, *, precondition: str = "") -> list[Step]:
+    """Remove a member from the cluster."""
+    removal = case.ctl("member", "remove", f"{member.member_id:x}")
+    return [run(removal, member=member.label, precondition=precondition)]
+
+
+def endpoint_of(case: Case, member: Member) -> str:
+    """Return an endpoint that is known to reach `member`; empty if there is none."""
+    is_examined = member.member_id == case.health.member_id
+    return member.verified_endpoint or (case.ctl.endpoint if is_examined else "")
+
+
+def _defragment_online(case: Case) -> list[Step]:
+    needed = size(case.capture.counts.backend_in_use_bytes)
+    effect = (
+        "A member blocks requests while it is defragmented, and needs up to "
+        f"{needed} of free disk space."
+    )
+    words = ("defrag", _timeout(case))
+    if _is_alone(case):
+        return [run(case.ctl(*words), side_effect=effect)]
+    voters = _voters(case)
+    endpoints = [endpoint_of(case, member) for member in voters]
+    if voters and all(endpoints):
+        return [
+            run(case.ctl.at(endpoint)(*words), member=member.label, side_effect=effect)
+            for member, endpoint in zip(voters, endpoints, strict=True)
+        ]
+    order = (
+        "With all members healthy, run this with each member's endpoint, one at a "
+        f"time, {_leader_last(case)}."
+    )
+    return [run(case.ctl(*words), precondition=order, side_effect=effect)]
+
+
+def _timeout(case: Case) -> str:
+    """Return a timeout that suffices to rewrite the database on a slow disk.
+
+    After its default of 5 s etcdctl exits, but the member continues. The next command
+    would then block a second member.
+    """
+    minutes = case.capture.counts.backend_size_bytes // _SLOW_DISK_BYTES_PER_S // 60
+    return f"--command-timeout={max(_TIMEOUT_MINUTES_MIN, minutes)}m"
+
+
+def _restart_order(case: Case) -> str:
+    if _is_alone(case):
+        return ""
+    return (
+        f"Restart one member at a time, {_leader_last(case)}. Before each restart, "
+        "wait until all members are up."
+    )
+
+
+def _leader_last(case: Case) -> str:
+    names = (f" ({member.label})" for member in _voters(case) if member.is_leader)
+    return f"the leader{next(names, '')} last"
+
+
+def _voters(case: Case) -> list[Member]:
+    """Return the voting members, the leader last; empty if they are unknown."""
+    members = case.capture.health.members if case.capture.health else ()
+    voters = (member for member in members if not member.is_learner)
+    return sorted(voters, key=lambda member: (member.is_leader, member.label))
+
+
+def _is_alone(case: Case) -> bool:
+    return len(_voters(case)) == 1

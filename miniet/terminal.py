@@ -1,0 +1,20 @@
+"""Escape outside text before it reaches a terminal or a log.
+
+Keys, member names, paths and server errors can contain control characters. Printed
+raw, they can move the cursor, hide text or forge a line.
+"""
+
+
+def escape(text: str) -> str:
+    r"""Return `text` as one line, with unprintable characters as `\n` or `\x1b`.
+
+    Backslashes stay as they are, so escaping twice changes nothing.
+    """
+    if text.isprintable():
+        return text
+    return "".join(char if char.isprintable() else ascii(char)[1:-1] for char in text)
+
+
+def escape_lines(text: str) -> str:
+    """Like `escape`, but keep line breaks; for messages of several lines."""
+    return "\n".join(map(escape, text.split("\n")))
