@@ -66,11 +66,12 @@ from miniet.backend.errors import (
     BackendLockedError,
     DefragmentError,
     KeySizeError,
+    NotADatabaseError,
 )
 from miniet.backend.hash import hash_buckets
 from miniet.backend.read_tx import ReadTx
 from miniet.backend.statistics import BackendStatistics
-from miniet.backend.tree_file import TreeFile, open_tree_file
+from miniet.backend.tree_file import TreeFile, is_database, open_tree_file
 
 __all__ = [
     "Backend",
@@ -85,10 +86,12 @@ __all__ = [
     "BoltSnapshot",
     "DefragmentError",
     "KeySizeError",
+    "NotADatabaseError",
     "ReadTx",
     "TreeFile",
     "hash_buckets",
     "import_bolt_file",
     "is_bolt_file",
+    "is_database",
     "open_tree_file",
 ]

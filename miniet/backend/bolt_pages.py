@@ -22,6 +22,7 @@ from miniet.backend.bolt import (
 from miniet.backend.errors import BackendDamagedError
 from miniet.backend.node import FileState, Node, read_exactly
 
+_FREE_LIST: Final = 0x10
 _META_END: Final = PAGE.size + META_FIELDS.size + CHECKSUM.size
 _TRANSACTION_ID_OFFSET: Final = PAGE.size + META_FIELDS.size - 8
 _PAGE_SIZES: Final = [1 << power for power in range(10, 17)]
@@ -49,7 +50,7 @@ class BoltFormat:
         valid = [state for state in states if state is not None]
         if not valid:
             raise BackendDamagedError(
-                "no backend of etcd or miniet, or its first two pages are lost",
+                "both meta pages of the database are invalid",
                 path=path,
             )
         return max(valid, key=lambda state: state.transaction_id)
@@ -64,11 +65,11 @@ class BoltFormat:
         image = read_exactly(fd, size, number * size)
         own, _, _, overflow = PAGE.unpack_from(image)
         if own != number:
-            raise ValueError(f"page {number} is not there")
+            raise ValueError(f"page {number} has an invalid header")
         if overflow:
             # The elements on the first page tell how many pages there must be.
             if _end(image) <= overflow * size:
-                raise ValueError(f"page {number} runs over to more pages than it fills")
+                raise ValueError(f"page {number} has too many overflow pages")
             image += read_exactly(fd, overflow * size, (number + 1) * size)
         node = _parse(image)
         node.page_count = 1 + overflow
@@ -92,6 +93,16 @@ class BoltFormat:
         return root or _parse(value[BUCKET.size :])
 
 
+def has_invalid_free_list(fd: int, state: FileState) -> bool:
+    """Return whether the meta page points to a freelist that makes bbolt panic."""
+    if state.free_list_page < 0:
+        return False
+    if state.free_list_page >= state.page_count:
+        return True
+    header = os.pread(fd, PAGE.size, state.free_list_page * state.page_size_bytes)
+    return len(header) < PAGE.size or not PAGE.unpack(header)[1] & _FREE_LIST
+
+
 def _read_meta(fd: int, offset: int) -> FileState | None:
     page = os.pread(fd, _META_END, offset)
     if len(page) < _META_END or PAGE.unpack_from(page)[1] != META:
@@ -111,6 +122,7 @@ def _read_meta(fd: int, offset: int) -> FileState | None:
         root=root,
         # A stored free list takes one page, rarely more.
         own_page_count=2 + (free_list != NO_FREE_LIST),
+        free_list_page=-1 if free_list == NO_FREE_LIST else free_list,
     )
 
 
@@ -118,8 +130,11 @@ def _end(image: bytes) -> int:
     """Return the end of the page's last value, computed from the first page alone."""
     _, flags, count, _ = PAGE.unpack_from(image)
     start = PAGE.size + LEAF_ELEMENT.size * (count - 1)
-    if flags != LEAF or not count or start + LEAF_ELEMENT.size > len(image):
-        raise ValueError("only a leaf with values runs over to other pages")
+    if not count or start + LEAF_ELEMENT.size > len(image):
+        raise ValueError("the page has overflow pages but an invalid element count")
+    if flags == BRANCH:  # very long user or role names; elements have the same size
+        position, key_bytes, _ = BRANCH_ELEMENT.unpack_from(image, start)
+        return int(start + position + key_bytes)
     _, position, key_bytes, value_bytes = LEAF_ELEMENT.unpack_from(image, start)
     return int(start + position + key_bytes + value_bytes)
 
@@ -150,7 +165,7 @@ def _parse(image: bytes) -> Node:
         key = start + position
         value = key + key_bytes
         if key != expected:
-            raise ValueError("the elements of the page do not lie end to end")
+            raise ValueError("the page's elements are not contiguous")
         expected = value + value_bytes
         pairs.append((image[key:value], image[value:expected]))
         start += LEAF_ELEMENT.size

@@ -60,8 +60,17 @@ class BackendDamagedError(DataError):
             message,
             path=path,
             offset=offset,
-            remedy="restore the data directory from a snapshot",
+            remedy="replace this member if its cluster still has quorum; otherwise "
+            "restore the data directory from a snapshot",
         )
+
+
+class NotADatabaseError(BackendDamagedError):
+    """The file is of another kind; nothing indicates damaged etcd data."""
+
+    def __init__(self, message: str, *, path: str) -> None:
+        super().__init__(message, path=path)
+        self.remedy = "pass a data directory or a file from `etcdctl snapshot save`"
 
 
 class BackendFullError(DataError):
@@ -91,7 +100,7 @@ class BackendFailedError(DataError):
         super().__init__(
             f"the store failed: {reason}",
             path=path,
-            remedy="make room or mend the disk, then restart",
+            remedy="free disk space or repair the disk, then restart",
         )
         self.reason = reason
 

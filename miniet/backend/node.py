@@ -18,6 +18,8 @@ class FileState:
     """Root page of the tree that holds the buckets; -1 if that tree is empty."""
     own_page_count: int
     """Pages in use that belong to no bucket's tree: meta pages and free list."""
+    free_list_page: int = -1
+    """First page of bbolt's freelist; -1 if the file stores none."""
 
 
 @dataclass(slots=True)

@@ -20,7 +20,8 @@ from pathlib import Path
 from typing import Final, Protocol
 
 from miniet.backend.bolt import FIRST_TREE_PAGE
-from miniet.backend.bolt_pages import BoltFormat
+from miniet.backend.bolt import MAGIC as BOLT_MAGIC
+from miniet.backend.bolt_pages import BoltFormat, has_invalid_free_list
 from miniet.backend.errors import BackendDamagedError
 from miniet.backend.lmdb_pages import LmdbFormat
 from miniet.backend.node import CutOffError, FileState, Node, Pair
@@ -196,6 +197,18 @@ class TreeFile:
                 yield from pairs
                 before = pairs[-1][0]
 
+    def check_free_list(self) -> None:
+        """Add a damage if etcd could not load the freelist."""
+        if has_invalid_free_list(self._fd, self.state) and not self._is_passed():
+            page = self.state.free_list_page
+            message = f"page {page} is not a valid freelist; etcd cannot open the file"
+            self._note(page * self.state.page_size_bytes, message)
+
+    def check_length(self) -> None:
+        """Add a damage if the file is truncated, even if it lost only free pages."""
+        if self.disk_bytes < self.size_bytes and not self._is_cut_off:
+            self._damage_end()
+
     def report(self, message: str) -> None:
         """Add a damage: the last yielded pair is not valid."""
         self._damage(self._page, message)
@@ -316,7 +329,7 @@ class TreeFile:
         self.damage_count += 1
         if not self._is_cut_off:
             self._is_cut_off = True
-            message = f"the file ends here, not at {self.size_bytes}"
+            message = f"the file is truncated; expected {self.size_bytes:,} bytes"
             self._note(self.disk_bytes, message)
 
     def _note(self, offset: int, message: str) -> None:
@@ -340,6 +353,16 @@ class TreeFile:
                 os.posix_fadvise(self._fd, start * size, length, os.POSIX_FADV_WILLNEED)
                 start = page
             last = page
+
+
+def is_database(head: bytes) -> bool:
+    """Return whether a file that starts with `head` is, or was, a bbolt or LMDB file.
+
+    Pass 8 KiB or more to also recognize a file whose first page is damaged.
+    """
+    magics = [magic.to_bytes(4, "little") for magic in (BOLT_MAGIC, MAGIC)]
+    starts = [page + PAGE.size for page in (0, 4096, 16384, 65536)]
+    return any(head[start : start + 4] in magics for start in starts)
 
 
 def open_tree_file(
@@ -374,4 +397,4 @@ def _check_range(node: Node, first: bytes, end: bytes | None) -> None:
     # The first key of a branch may be missing, or lower than all keys below it.
     is_below = bool(node.pairs) and node.pairs[0][0] < first
     if is_below or (end is not None and keys and keys[-1][0] >= end):
-        raise ValueError("the page holds other keys than the page above it says")
+        raise ValueError("the page has keys outside the range of its parent page")

@@ -1,9 +1,9 @@
-"""Reads the files of a member, stopped or running, or a snapshot file.
+"""Reads a snapshot file, or the data directory of a stopped or running member.
 
     from miniet.datadir import read
 
     capture = read("/var/lib/etcd")       or a snapshot file
-    capture.counts.index_revision_count   what a server would hold after a start
+    capture.counts.index_revision_count   what a server would hold after startup
 
     member/snap/db ──► backend.TreeFile ──► small buckets: release, alarms, members
                              │
@@ -17,29 +17,30 @@ The result is a `Capture`, the same as from a running server, so every report on
 server also works on its files. Both file formats can be read: bbolt (etcd 3.3 to 3.7)
 and LMDB (miniet).
 
-**What the counts mean.** They describe a member that has started on these files and has
-no clients yet: the log since the last raft snapshot, the index, the leases. `unseen`
-names the counts that the files do not show: the counts of clients, and if there is no
-log, also the counts of the log. A server that was killed has written its last 100 ms
-only to the log: `estimated` says how many writes that are.
+**Counts** describe a member that has started from these files and has no clients yet:
+the raft log since the last snapshot, the index and the leases. `unseen` lists the
+unavailable counts: those of clients, and without a WAL those of the raft log. The last
+100 ms of a killed server's writes are only in the WAL; `estimated` reports how many.
 
-**Order.** Revisions are read from the newest to the oldest. The first record of a key
-is its current value, all later records are its history. So the reader only has to
-remember which keys it has seen.
+**Order.** Revisions are read newest first. The first record of a key is its current
+value and later records are its history, so the reader only tracks which keys it saw.
 
-**Nothing changes.** Files are opened for reading only; nothing is locked, mapped or
-created. A read-only mount is enough, and a server may be using the files.
+**Read-only.** Nothing is locked, mapped or created. A read-only mount is sufficient,
+and a server may be using the files.
 
-**Damage.** Everything that can be read is counted; `files.damages` says which parts
-could not. Only a backend without its first two pages is refused.
+**Damage.** Everything readable is counted. `files.damages` lists invalid pages and WAL
+records, truncation, an invalid freelist and a wrong snapshot checksum. A database
+without a valid meta page is rejected. bbolt pages have no checksums, so a changed value
+is detected only in a snapshot file.
 
-**Limits.** Memory: 40 MiB, and 7 bytes per key. The files name neither the member's
+**Limits.** Memory: 40 MiB plus 7 bytes per key. The files record neither the member's
 flags nor its patch release, so `profile` is a minor release. Keys and values are
-counted in the bytes that clients sent, pages in the bytes of the file.
+counted as clients sent them, pages by their size in the file.
 """
 
+from miniet.backend import NotADatabaseError
 from miniet.datadir.errors import NoDataError
 from miniet.datadir.progress import OnProgress
 from miniet.datadir.reader import read
 
-__all__ = ["NoDataError", "OnProgress", "read"]
+__all__ = ["NoDataError", "NotADatabaseError", "OnProgress", "read"]

@@ -1,4 +1,4 @@
-"""Errors of the paths that a user names."""
+"""Errors for paths that cannot be read."""
 
 from os import PathLike
 from typing import Self
@@ -7,7 +7,7 @@ from miniet.errors import DataError
 
 
 class NoDataError(DataError):
-    """The path holds no data of a member, or cannot be read. Name another path."""
+    """The path is unreadable or contains no etcd data."""
 
     @classmethod
     def of(cls, error: OSError, path: PathLike[str]) -> Self:

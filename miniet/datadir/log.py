@@ -42,6 +42,8 @@ class LogCounts:
     payload_bytes: int = 0
     unapplied_count: int = 0
     """Entries that write keys and are not yet applied to the backend."""
+    is_partial: bool = False
+    """A running member changed the WAL so that it could not be read to its end."""
     damages: list[Damage] = field(default_factory=list)
 
 
@@ -75,20 +77,33 @@ class LogCounter:
             segments = list_segments(self._directory)
         except (WalMissingError, OSError):
             return None
-        paths = [self._directory / str(name) for name in segments]
-        counts.segment_count = len(paths)
-        counts.disk_bytes = sum(path.stat().st_size for path in paths)
+        counts.segment_count = len(segments)
+        counts.disk_bytes = self._place.log_bytes()
         at = self._newest_snapshot()
         counts.snapshot_index = at.index
         try:
             contents = read_log(self._directory, at, self._take)
         except DataError as error:
-            self._damage(error)
+            if self._recurs(error):
+                self._damage(error)
+            else:
+                counts.is_partial = True
             return counts
         self._take(contents.entries)
         # A torn end is not damage: it was never acknowledged, and a start cuts it off.
         counts.member_id = _member_id(contents)
         return counts
+
+    def _recurs(self, error: DataError) -> bool:
+        """Return whether a second read fails at the same position.
+
+        A running member appends and purges during a read, which can look like damage.
+        """
+        try:
+            read_log(self._directory, self._newest_snapshot(), lambda _: None)
+        except DataError as again:
+            return (again.path, again.offset) == (error.path, error.offset)
+        return False
 
     def _newest_snapshot(self) -> WalSnapshot:
         """Return the snapshot that a start would use; index 0 without any."""

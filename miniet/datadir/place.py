@@ -5,15 +5,20 @@
 <data-dir>/member/wal/*.wal     log; in another directory with --wal-dir
 """
 
+import fcntl
 import os
 import stat
+import struct
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
 from miniet.datadir.errors import NoDataError
 
-_REMEDY: Final = "name the directory given to --data-dir, or a snapshot file"
+_FLOCK: Final = struct.Struct("hhqqi4x")
+"""Linux's `struct flock`."""
+_REMEDY: Final = "pass etcd's --data-dir or a snapshot file"
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,11 +34,37 @@ class Place:
         """Directory of the raft snapshots."""
         return self.backend.parent
 
+    @property
+    def data_dir(self) -> str:
+        """The directory that contains `member/`; empty for any other layout."""
+        is_standard = self.backend.match("member/snap/db")
+        return str(self.backend.parents[2]) if is_standard else ""
+
+    def is_in_use(self) -> bool | None:
+        """Return whether a member holds the WAL lock; None if unknown.
+
+        This only queries the lock: taking it could make a starting member fail.
+        """
+        newest = max(self.log.glob("*.wal"), default=None) if self.log else None
+        if newest is None or not hasattr(fcntl, "F_OFD_GETLK"):
+            return None
+        query = _FLOCK.pack(fcntl.F_WRLCK, os.SEEK_SET, 0, 0, 0)
+        try:
+            with newest.open("rb") as file:
+                holder = fcntl.fcntl(file, fcntl.F_OFD_GETLK, query)
+        except OSError:
+            return None
+        return bool(_FLOCK.unpack(holder)[0] != fcntl.F_UNLCK)
+
     def log_bytes(self) -> int:
         """Return the total size of the log's segments."""
         if self.log is None:
             return 0
-        return sum(path.stat().st_size for path in self.log.glob("*.wal"))
+        total = 0
+        for path in self.log.glob("*.wal"):
+            with suppress(FileNotFoundError):  # a running member purges old segments
+                total += path.stat().st_size
+        return total
 
     def total_bytes(self) -> int:
         """Return the total size of the log and the backend."""
@@ -41,7 +72,7 @@ class Place:
 
     def below(self, path: str) -> str:
         """Return the path of a file relative to the data directory."""
-        root = self.backend.parents[0 if self.log is None else 2]
+        root = self.snapshots if self.log is None else self.snapshots.parent.parent
         short = os.path.relpath(path, root)
         return path if short.startswith(os.pardir) else short
 
@@ -59,9 +90,20 @@ def find_place(
     """
     named = Path(path)
     try:
-        if not stat.S_ISDIR(os.stat(named).st_mode):
-            wal = Path(wal_dir) if wal_dir else named.absolute().parents[1] / "wal"
-            is_member = named.name == "db" and (wal_dir or wal.is_dir())
+        mode = os.stat(named).st_mode
+        if wal_dir and not any(name.endswith(".wal") for name in os.listdir(wal_dir)):
+            raise NoDataError(
+                "no WAL segments (*.wal) found",
+                path=os.fspath(wal_dir),
+                remedy="pass the directory that etcd's --wal-dir names",
+            )
+        if not stat.S_ISDIR(mode):
+            if not stat.S_ISREG(mode):
+                raise NoDataError("not a regular file", path=str(named), remedy=_REMEDY)
+            wal = Path(wal_dir) if wal_dir else named.absolute().parent.parent / "wal"
+            is_member = named.name == "db" and (
+                wal_dir or wal.is_dir() or named.absolute().match("member/snap/db")
+            )
             return Place(named.absolute(), wal if is_member else None)
         named = named.absolute()
         for member in (named / "member", named, named.parent):
@@ -73,12 +115,12 @@ def find_place(
         )
     except OSError as error:
         raise NoDataError.of(error, named) from error
-    remedy = f"is it {others[0]} that you mean?" if others else _REMEDY
-    raise NoDataError("no member/snap/db is there", path=str(named), remedy=remedy)
+    remedy = f"did you mean {others[0]}?" if others else _REMEDY
+    raise NoDataError("member/snap/db not found", path=str(named), remedy=remedy)
 
 
 def _exists(path: Path) -> bool:
-    """Tell whether a file exists; raise an error if the system denies the answer."""
+    """Return whether a file exists; raise an error if access is denied."""
     try:
         os.stat(path)
     except (FileNotFoundError, NotADirectoryError):

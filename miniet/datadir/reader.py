@@ -3,16 +3,24 @@
 import os
 import time
 from collections.abc import Collection, Iterable, Mapping
+from contextlib import closing
 from dataclasses import dataclass, fields
 from typing import Final
 
-from miniet.backend import TreeFile, open_tree_file
+from miniet.backend import (
+    BackendDamagedError,
+    NotADatabaseError,
+    TreeFile,
+    is_database,
+    open_tree_file,
+)
 from miniet.datadir.errors import NoDataError
 from miniet.datadir.health import read_health, read_release
 from miniet.datadir.log import LogCounter, LogCounts
 from miniet.datadir.place import Place, find_place
 from miniet.datadir.progress import OnProgress, Progress
 from miniet.datadir.revisions import KeyCounts, RevisionCounter, is_revision, lease_set
+from miniet.datadir.snapshot_checksum import has_checksum, verify_checksum
 from miniet.memory.capture import Capture, Source
 from miniet.memory.counts import Counts
 from miniet.memory.files import Damage, Files
@@ -39,6 +47,7 @@ def _from(*components: str) -> frozenset[str]:
     )
 
 
+_HEAD_BYTES: Final = 128 * 1024
 _OF_CLIENTS: Final = _from("watch", "requests") | {"connection_count"}
 _OF_LOG: Final = _from("raft", "wal")
 _OF_BACKEND: Final = _from("store", "lease", "backend")
@@ -52,7 +61,7 @@ def read(
     on_progress: OnProgress | None = None,
     wal_dir: str | os.PathLike[str] | None = None,
 ) -> Capture:
-    """Count what a server would hold after a start on a member's files.
+    """Count what a server would hold in memory after starting from these files.
 
     The files are not changed.
 
@@ -63,33 +72,57 @@ def read(
         on_progress: called from time to time with the bytes read and the total bytes.
         wal_dir: the member's --wal-dir, if it has this flag.
     Raises:
-        NoDataError: `path` holds no data of a member, or cannot be read.
-        BackendDamagedError: the file is not a backend, or its first pages are lost.
-            Other damage is listed in `files.damages` of the capture.
+        NoDataError: `path` or `wal_dir` is unreadable or contains no etcd data.
+        NotADatabaseError: the file is not an etcd or miniet database.
+        BackendDamagedError: the database's meta pages are damaged. Other damage is
+            listed in the capture's `files.damages`.
     Memory: 30 MiB, and 7 bytes per key. Cost: 5 us per revision.
     """
     place = find_place(path, wal_dir)
-    progress = Progress(place.total_bytes(), on_progress)
     try:
-        file = open_tree_file(place.backend, progress.add)
+        total_bytes = place.total_bytes()
+        if place.log is None and has_checksum(total_bytes):
+            total_bytes *= 2  # verifying the checksum is a second pass
+        progress = Progress(total_bytes, on_progress)
+        with closing(_open(place, progress)) as file:
+            reading = _read_files(place, file, tally, progress)
+            files = _files(reading, os.fspath(path), progress)
+            progress.reach(total_bytes)
+            return Capture(
+                label=label,
+                time_s=time.time(),
+                product=reading.product,
+                source=Source.SNAPSHOT if place.log is None else Source.DIRECTORY,
+                profile=reading.release or ARTICLE_RELEASE,
+                counts=_counts(reading),
+                unseen=tuple(sorted(_unseen(reading))),
+                estimated=_estimated(reading),
+                health=reading.health,
+                files=files,
+            )
     except OSError as error:
         raise NoDataError.of(error, place.backend) from error
+
+
+def _open(place: Place, progress: Progress) -> TreeFile:
+    """Open the database. A bad file outside a member proves nothing about a member."""
+    if place.log is not None:
+        return open_tree_file(place.backend, progress.add)
+    path = str(place.backend)
+    with place.backend.open("rb") as content:
+        head = content.read(_HEAD_BYTES)
+    if not is_database(head):
+        problem = "not an etcd or miniet database" if head else "the file is empty"
+        raise NotADatabaseError(problem, path=path)
     try:
-        reading = _read_files(place, file, tally, progress)
-        return Capture(
-            label=label,
-            time_s=time.time(),
-            product=reading.product,
-            source=Source.SNAPSHOT if place.log is None else Source.DIRECTORY,
-            profile=reading.release or ARTICLE_RELEASE,
-            counts=_counts(reading),
-            unseen=tuple(sorted(_unseen(reading))),
-            estimated=_estimated(reading),
-            health=reading.health,
-            files=_files(reading, os.fspath(path)),
-        )
-    finally:
+        file = open_tree_file(place.backend, progress.add)
+    except BackendDamagedError as error:
+        error.remedy = "this file cannot be restored; use another backup"
+        raise
+    if KEY_BUCKET not in file.buckets and not file.damage_count:
         file.close()
+        raise NotADatabaseError(f"this {file.format} file has no etcd data", path=path)
+    return file
 
 
 @dataclass(slots=True)
@@ -122,6 +155,7 @@ def _read_files(
     place: Place, file: TreeFile, tally: PrefixTally | None, progress: Progress
 ) -> _Reading:
     """Read everything once: small buckets, then the log, then the revisions."""
+    file.check_free_list()
     meta = dict(file.pairs(META_BUCKET))
     release = read_release(file, meta)
     log = None
@@ -222,25 +256,34 @@ def _estimated(reading: _Reading) -> Mapping[str, str]:
     """Return the counts that may differ after a start, each with the reason."""
     reasons = {}
     if reading.file.restart_count:
-        reasons["backend_in_use_bytes"] = "a server was writing meanwhile"
+        reasons["backend_in_use_bytes"] = "the file changed while it was read"
     of_backend = ""
     if reading.is_loose:
-        of_backend = "loose pages of a damaged file; some may have been deleted"
+        of_backend = "records recovered from a damaged file; some may have been deleted"
     elif reading.file.damage_count:
-        of_backend = "what can be read of a damaged file"
+        of_backend = "the readable part of a damaged file"
     elif reading.log and (missing := reading.log.unapplied_count):
-        of_backend = f"the backend, without {missing:,} writes that only the log has"
+        of_backend = (
+            f"the database, without {missing:,} writes that are only in the WAL"
+        )
     elif reading.scheduled > reading.finished:
-        of_backend = "the backend, before a start ends the compaction that was running"
+        of_backend = "the database, before its pending compaction finishes"
     if of_backend:
         reasons |= dict.fromkeys(_OF_BACKEND, of_backend)
     if reading.log and reading.log.damages:
-        reasons |= dict.fromkeys(_OF_LOG, "what can be read of a damaged log")
+        reasons |= dict.fromkeys(_OF_LOG, "the readable part of a damaged WAL")
+    elif reading.log and reading.log.is_partial:
+        reasons |= dict.fromkeys(
+            _OF_LOG, "part of a WAL that changed while it was read"
+        )
     return reasons
 
 
-def _files(reading: _Reading, path: str) -> Files:
+def _files(reading: _Reading, path: str, progress: Progress) -> Files:
     log, file, place = reading.log, reading.file, reading.place
+    is_snapshot = place.log is None and file.format == "bbolt"
+    if is_snapshot:
+        file.check_length()
     damages = tuple(
         Damage(
             path=place.below(str(place.backend)),
@@ -249,9 +292,16 @@ def _files(reading: _Reading, path: str) -> Files:
         )
         for error in file.damages
     )
+    if is_snapshot and not damages:
+        damages = tuple(verify_checksum(place.backend, progress.add))
     if log is None:
         return Files(
-            path=path, store=file.format, disk_bytes=file.disk_bytes, damages=damages
+            path=path,
+            store=file.format,
+            disk_bytes=file.disk_bytes,
+            damages=damages,
+            data_dir=place.data_dir,
+            has_checksum=has_checksum(file.disk_bytes) if is_snapshot else None,
         )
     return Files(
         path=path,
@@ -263,4 +313,6 @@ def _files(reading: _Reading, path: str) -> Files:
         replay_bytes=log.payload_bytes,
         snapshot_index=log.snapshot_index,
         damages=(*damages, *log.damages),
+        data_dir=place.data_dir,
+        is_in_use=place.is_in_use(),
     )

@@ -74,13 +74,15 @@ class RevisionCounter:
         Raises:
             ValueError: `record` is not a valid record of a key.
         """
+        if not record and len(revision) != _TOMBSTONE_KEY_BYTES:
+            return  # written by `etcdutl snapshot restore --bump-revision`
         name, end = _read_name(record)
         if len(revision) == _TOMBSTONE_KEY_BYTES:
             self._add_deletion(revision, name)
             return
         found = _AFTER_KEY.match(record, end)
         if found is None:
-            raise ValueError("the record is no pair of key and value")
+            raise ValueError("the record is not a key-value pair")
         value_bytes = 0 if found[1] is None else read_varint(found[1], 0)[0]
         value_end = found.end() + value_bytes
         if value_end > len(record):

@@ -37,3 +37,10 @@ class Files:
     """Index of the last raft snapshot; 0 for none."""
     damages: Sequence[Damage] = ()
     """Empty if all files could be read."""
+    has_checksum: bool | None = None
+    """Whether a bbolt snapshot file ends in a SHA-256; None for other files. A file
+    without one, such as a copy of `member/snap/db`, needs `--skip-hash-check`."""
+    data_dir: str = ""
+    """Absolute path of the directory that contains `member/`; empty if none."""
+    is_in_use: bool | None = None
+    """Whether a running member holds the WAL lock; None if unknown."""

@@ -82,6 +82,13 @@ def restore_index(tx: ReadTx, index: TreeIndex, compact_revision: int) -> Restor
                 and index.entry(pair.key) is None
             ):
                 raise ValueError("a key is deleted that was never put")
+            if not len(value) and not is_tombstone and main <= compact_revision:
+                # `etcdutl snapshot restore --bump-revision` writes an empty record.
+                # etcd indexes it under the empty key, which no request can name. So it
+                # survives compactions and is part of HashKV.
+                pair = KeyValue(b"", main, main, 1)
+            elif not pair.key:
+                raise ValueError("the record has no key")
             _restore_record(index, restored, pair, main, sub, is_tombstone)
         except (ValueError, InvariantError) as error:
             raise StoreDamagedError(str(error), key) from error
@@ -98,8 +105,6 @@ def _restore_record(
     is_tombstone: bool,
 ) -> None:
     key, leases = pair.key, restored.lease_of_key
-    if not key:
-        raise ValueError("the pair has no key")
     if is_tombstone:
         if index.entry(key) is not None:
             index.tombstone(key, main, sub)

@@ -169,7 +169,7 @@ def test_damaged_backend_is_told_by_file_offset_and_remedy(
     (line,) = ForkedServed(files.data_dir).refused().splitlines()
     assert line.startswith(f"miniet: {files.db}: ")
     assert "(offset " in line
-    assert line.endswith("; restore the data directory from a snapshot")
+    assert line.endswith("otherwise restore the data directory from a snapshot")
 
 
 def test_backend_of_another_kind_is_refused(good: Files, tmp_path: Path) -> None:

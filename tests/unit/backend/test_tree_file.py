@@ -72,7 +72,7 @@ def test_every_pair_comes_once_from_the_last_on(
 def test_other_files_are_refused(path: Path) -> None:
     for content in (b"", b"text", bytes(10_000), b"\xff" * 10_000):
         path.write_bytes(content)
-        with pytest.raises(BackendDamagedError, match="no backend of etcd or miniet"):
+        with pytest.raises(BackendDamagedError, match="both meta pages"):
             open_tree_file(path)
 
 

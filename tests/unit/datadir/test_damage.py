@@ -43,7 +43,7 @@ def test_cut_off_file_is_read_up_to_its_end(backend_file: Path) -> None:
         capture = read(backend_file)
         end = (
             int(size * share),
-            f"the file ends here, not at {whole.backend_size_bytes}",
+            f"the file is truncated; expected {whole.backend_size_bytes:,} bytes",
         )
         assert end in damages(capture)
         assert "damaged" in capture.estimated["key_count"]
@@ -119,7 +119,7 @@ def test_damaged_log_is_counted_up_to_there(make_member: Callable[..., Path]) ->
     assert end - 300_000 < offset < end - 150_000
     assert "entry" in message
     assert 0 < capture.counts.raft_entry_count < whole.raft_entry_count
-    assert "damaged log" in capture.estimated["raft_entry_count"]
+    assert "damaged WAL" in capture.estimated["raft_entry_count"]
     assert capture.counts.key_count == whole.key_count
 
 
@@ -143,5 +143,5 @@ def test_writes_that_only_the_log_has_are_told(
     backend.batch_tx.put(b"meta", b"consistent_index", (200).to_bytes(8, "big"))
     backend.close()
     capture = read(data_dir)
-    assert "writes that only the log has" in capture.estimated["key_count"]
+    assert "writes that are only in the WAL" in capture.estimated["key_count"]
     assert "raft_entry_count" not in capture.estimated

@@ -132,11 +132,11 @@ def test_paths_without_data_are_told_in_a_line(data_dir: Path, tmp_path: Path) -
     empty.mkdir()
     with pytest.raises(NoDataError, match=r"missing: no such file"):
         read(tmp_path / "missing")
-    with pytest.raises(NoDataError, match=r"no member/snap/db is there; name the"):
+    with pytest.raises(NoDataError, match=r"member/snap/db not found; pass"):
         read(empty)
-    with pytest.raises(NoDataError, match=rf"is it {data_dir} that you mean"):
+    with pytest.raises(NoDataError, match=rf"did you mean {data_dir}"):
         read(tmp_path)
-    with pytest.raises(BackendDamagedError, match=r"no backend of etcd or miniet"):
+    with pytest.raises(BackendDamagedError, match=r"not an etcd or miniet database"):
         read(text)
 
 
