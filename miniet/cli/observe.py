@@ -1,4 +1,4 @@
-"""`miniet observe`: join a cluster as a learner, and show what its traffic costs."""
+"""`miniet observe`: join a cluster as a learner, and show a member's memory."""
 
 import json
 import logging
@@ -10,9 +10,11 @@ from typing import Any
 
 import click
 
+from miniet import commands
 from miniet.cli.reading import Forecast, credentials_options, give_up
 from miniet.cli.signals import exit_on_signals, without_ctrl_c
 from miniet.client import ClientError, Credentials, EtcdClient
+from miniet.commands import Etcdctl, Placeholder, ShellCommand
 from miniet.datadir import read
 from miniet.errors import MinietError
 from miniet.memory.capture import Capture
@@ -20,8 +22,11 @@ from miniet.memory.prefix_table import PrefixTable, table_of
 from miniet.memory.prefixes import PrefixTally
 from miniet.memory.records import to_json
 from miniet.observer import Observer, Plan, plan_of
+from miniet.observer.entry import parent_directory
+from miniet.observer.observer import NAME
 from miniet.predict.prediction import Prediction
 from miniet.report import text
+from miniet.report.document import Block, Command, Document, Facts, Paragraph
 from miniet.report.live import view
 from miniet.report.observed import observed_page
 from miniet.units import counted, size
@@ -31,9 +36,9 @@ _KEYS_SHARE = 0.05
 """Share of the time in which the files are read to count keys by prefix."""
 
 _PEER_FILES = {
-    "peer-cert-file": "Certificate for the other members, if they use TLS.",
-    "peer-key-file": "Key of that certificate.",
-    "peer-trusted-ca-file": "Authority of the members' certificates.",
+    "peer-cert-file": "Peer certificate, required if the members use TLS.",
+    "peer-key-file": "Private key of the peer certificate.",
+    "peer-trusted-ca-file": "CA certificate that signed the peer certificates.",
 }
 """Flags of `miniet serve`, with the same meaning."""
 
@@ -46,43 +51,50 @@ def _peer_options(command: Callable[..., Any]) -> Callable[..., Any]:
     return command
 
 
-@click.command("observe", short_help="Join a cluster as a learner, and look.")
+@click.command("observe", short_help="Join a cluster as a learner and count its data.")
 @click.argument("endpoint", metavar="ENDPOINT", envvar="ETCDCTL_ENDPOINTS")
-@click.option("--yes", is_flag=True, help="Join without asking.")
+@click.option("--yes", is_flag=True, help="Join without asking for confirmation.")
+@click.option(
+    "--force",
+    is_flag=True,
+    help="Join even if the cluster promotes learners automatically (k3s, RKE2).",
+)
 @click.option(
     "--for",
     "for_s",
     type=click.FloatRange(min=0),
     metavar="SECONDS",
-    help="Leave after so long; 0: after one reading. Without it, Ctrl-C ends it.",
+    help="Leave after this time; 0 prints one report. [default: until Ctrl-C]",
 )
 @click.option(
     "--peer-url",
     default="",
     metavar="URL",
-    help="Where the other members reach this machine, if not at the address that it "
-    "has on the way to them: http://10.0.0.7:2380.",
+    help="URL at which the members can reach this machine, such as "
+    "https://10.0.0.7:2380. [default: a free port on the interface facing the members]",
 )
-@click.option("--json", "as_json", is_flag=True, help="Answer in JSON, a line each.")
+@click.option("--json", "as_json", is_flag=True, help="Print one JSON line per report.")
 @credentials_options
 @_peer_options
 def command(
     endpoint: str,
     yes: bool,
+    force: bool,
     for_s: float | None,
     peer_url: str,
     as_json: bool,
     credentials: Credentials,
     **peer_files: str,
 ) -> None:
-    """Show what a cluster's traffic makes a member hold, from inside.
+    """Show a member's memory usage, with exact counts of its keys and revisions.
 
-    miniet joins the cluster of ENDPOINT as a learner: it gets every write, and has no
-    vote. It says what it will do, and asks. At the end, also by SIGTERM, it removes
-    itself from the cluster. If it was killed, the next `miniet observe` on this machine
-    does that.
+    miniet joins the cluster at ENDPOINT as a non-voting learner and receives a copy of
+    all data. It changes only its own membership. It prints what it needs and asks for
+    confirmation first. On exit, including Ctrl-C and SIGTERM, it removes itself and
+    deletes the copy. After a SIGKILL, run the printed etcdctl command or run `miniet
+    observe` again on the same machine.
 
-    Exit status: 0, or 2 with a line that says why not.
+    Exit status: 0 on success, 2 on error.
     """
     # On a terminal, the log would run into the page.
     log = logging.getLogger("miniet")
@@ -92,10 +104,12 @@ def command(
     try:
         with EtcdClient(endpoint, credentials=credentials) as client:
             plan = plan_of(client, peer_url)
-        click.echo(_announcement(endpoint, plan), err=True)
+        observer.check(plan, force=force)
+        etcdctl = Etcdctl.parse(credentials.access(client.endpoint, {}))
+        click.echo(_announcement(plan, etcdctl, credentials), err=True)
         if not yes:
             click.confirm("Join?", abort=True, err=True)
-        with exit_on_signals(), _joined(observer, plan):
+        with exit_on_signals(), _joined(observer, plan, etcdctl, force):
             _show(_Readings(observer, plan, endpoint), for_s, as_json)
     except KeyboardInterrupt:
         pass  # the normal end
@@ -103,36 +117,90 @@ def command(
         give_up(error)
 
 
-def _announcement(endpoint: str, plan: Plan) -> str:
-    lines = [
-        f"miniet joins the cluster of {endpoint} ("
-        f"{counted(len(plan.members), 'member')}, etcd {plan.version}) as a learner, "
-        "without a vote.",
-        f"The leader sends it the database, {size(plan.database_bytes)}, and then "
-        "every write.",
-        f"The members must reach it at {plan.peer_url} (--peer-url).",
-        "Until it leaves, the cluster may refuse other learners. Ctrl-C ends it.",
+def _announcement(plan: Plan, etcdctl: Etcdctl, credentials: Credentials) -> str:
+    members = counted(len(plan.members), "member")
+    blocks: list[Block] = [
+        Facts(
+            [
+                ("Cluster", f"{etcdctl.endpoint} ({members}, etcd {plan.version})"),
+                (
+                    "Copies",
+                    f"all data, including secrets ({size(plan.database_bytes)}), to "
+                    f"{parent_directory()} (TMPDIR); deleted on exit",
+                ),
+                ("Disk", f"up to {size(plan.disk_bytes)}, plus the WAL"),
+                ("Memory", f"about {size(plan.memory_bytes)}, plus the raft log"),
+                ("Peer URL", f"{plan.peer_url}; all members must reach it"),
+            ]
+        ),
+        Paragraph(
+            "The WAL and the raft log grow with the cluster's writes. miniet leaves on "
+            "Ctrl-C, or if disk space or memory runs low. Until then, the cluster may "
+            "reject other learners. If miniet is killed, remove its member:"
+        ),
+        *_removal_by_url(plan.peer_url, etcdctl, credentials),
     ]
-    if plan.left:
-        urls = ", ".join(entry.peer_url for entry in plan.left)
-        lines.append(f"First it removes what a killed observer left: {urls}.")
-    return "\n".join(lines)
+    left = [entry.peer_url for entry in plan.left]
+    if left:
+        blocks.append(Paragraph(f"Removes an abandoned observer: {', '.join(left)}."))
+    for member in plan.members:
+        if member.name == NAME and member.peerURLs[0] not in left:
+            blocks += [
+                Paragraph(
+                    f"Another observer is registered at {member.peerURLs[0]}. If it is "
+                    "no longer running, remove it first:"
+                ),
+                Command(str(_removal(member.ID, etcdctl))),
+            ]
+    return text.write(Document("miniet will join as a non-voting learner", blocks))
+
+
+def _removal(member_id: int, etcdctl: Etcdctl) -> ShellCommand:
+    return etcdctl("member", "remove", f"{member_id:x}")
+
+
+def _removal_by_url(
+    url: str, etcdctl: Etcdctl, credentials: Credentials
+) -> list[Block]:
+    """Return the removal command for a member whose ID etcd has not assigned yet."""
+    if credentials.user:  # etcdctl cannot prompt for the password inside a pipeline
+        return [
+            Command(str(etcdctl("member", "remove", Placeholder("MEMBER_ID")))),
+            Paragraph("MEMBER_ID is printed before the copy starts."),
+        ]
+    pipeline = (
+        etcdctl("member", "list", "--write-out=simple")
+        | commands.command("grep", "-F", f", {url},")
+        | commands.command("cut", "-d,", "-f1")
+        | commands.command("xargs", *etcdctl("member", "remove").arguments)
+    )
+    return [Command(str(pipeline))]
 
 
 @contextmanager
-def _joined(observer: Observer, plan: Plan) -> Iterator[None]:
+def _joined(
+    observer: Observer, plan: Plan, etcdctl: Etcdctl, force: bool
+) -> Iterator[None]:
+    def report(member_id: int) -> None:
+        click.echo(
+            f"Joined as member {member_id:x}. To remove it manually:\n"
+            f"  {_removal(member_id, etcdctl)}\n"
+            f"Copying {size(plan.database_bytes)} from the leader...",
+            err=True,
+        )
+
     try:
-        observer.join(plan)
+        observer.join(plan, force=force, on_added=report)
         yield
     finally:
         with without_ctrl_c():
             try:
                 if observer.leave():
-                    click.echo("The learner has left the cluster.", err=True)
+                    click.echo("The observer has left the cluster.", err=True)
             except ClientError:
                 click.echo(
-                    "The learner is still listed as a member. The next miniet observe "
-                    "here removes it.",
+                    "The observer may still be a member. Remove it with the command "
+                    "above, or run miniet observe again on this machine.",
                     err=True,
                 )
                 raise

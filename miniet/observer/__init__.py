@@ -1,28 +1,30 @@
-"""Join a running cluster as a learner, to see from inside what its traffic costs.
+"""Join a running cluster as a learner, to measure the memory its writes use.
 
     plan_of ──► Plan ──► Observer.join ──► MemberAdd, then a `miniet.Server` here
                               │
     Entry: a file ◄───────────┤             capture() ──► the reports
                               └► leave ───► MemberRemove, stop, delete the data
 
-A learner gets every write as the other members do, and has no vote: the cluster needs
-no answer from it, so it may be slow or crash. Only its entry in the list of members
-stays until somebody removes it, and by default a cluster takes no second learner.
+A learner receives every write but does not count towards the quorum, so it may be slow
+or crash. It stays in the member list until it is removed, and by default a cluster
+accepts only one learner.
 
-**Whose entry is it?** An observer writes the id of the cluster and its own peer URL to
-a file before it asks to be added, and locks the file while it runs. The next observer
-of the same user on this machine finds the files that nobody has locked, and removes the
-members with these peer URLs. The name alone does not tell: it is published only after
-the member has caught up, and an observer on another machine has the same name. A member
-at such a URL with another name is left alone.
+**Safety.** The observer changes only its own membership, which
+`server.member.observer_member` enforces. It has no client port, and its peer port
+serves no keys. It leaves if it is promoted, or if disk space or memory runs low.
 
-The files and the data are in a directory below $TMPDIR or /var/tmp, which outlives a
-restart of the machine and is not kept in memory, as /tmp often is.
+**Abandoned observers.** Before joining, an observer writes the cluster ID and its peer
+URL to a file that it keeps locked. The same user's next observer on this machine
+removes the members named in unlocked files. The member name cannot identify them: it is
+published only after catching up, and observers on other machines share it. A member
+with a matching URL but another name is not removed.
 
-Kept in memory: all that a member keeps.
+The file and a full copy of the data are in a private directory under $TMPDIR or
+/var/tmp. Unlike /tmp on many systems, /var/tmp is on disk and survives a reboot.
 """
 
+from miniet.observer.errors import ObserveError
 from miniet.observer.observer import Observer
-from miniet.observer.plan import ObserveError, Plan, plan_of
+from miniet.observer.plan import Plan, plan_of
 
 __all__ = ["ObserveError", "Observer", "Plan", "plan_of"]

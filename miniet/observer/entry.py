@@ -1,4 +1,4 @@
-"""`Entry`: the file by which the next observer finds a member that this one left."""
+"""`Entry`: the file that lets the next observer remove an abandoned learner."""
 
 import fcntl
 import json
@@ -33,7 +33,7 @@ class Entry:
         Raises:
             OSError: there is no place for it.
         """
-        path = Path(mkdtemp(prefix=_PREFIX, dir=_parent())) / _FILE
+        path = Path(mkdtemp(prefix=_PREFIX, dir=parent_directory())) / _FILE
         file = path.open("w+")
         fcntl.flock(file, fcntl.LOCK_EX)
         json.dump({"cluster_id": f"{cluster_id:x}", "peer_url": peer_url}, file)
@@ -59,7 +59,7 @@ class Entry:
 
 def entries_left(cluster_id: int) -> Iterator[Entry]:
     """Yield the entries of this user's observers that ended without leaving."""
-    for path in _parent().glob(f"{_PREFIX}*/{_FILE}"):
+    for path in parent_directory().glob(f"{_PREFIX}*/{_FILE}"):
         try:
             if path.stat().st_uid != os.getuid():
                 continue
@@ -80,5 +80,6 @@ def entries_left(cluster_id: int) -> Iterator[Entry]:
             entry.close()  # an observer of that cluster will find the file
 
 
-def _parent() -> Path:
+def parent_directory() -> Path:
+    """Return the directory under which observers keep their data."""
     return Path(os.environ.get("TMPDIR") or "/var/tmp")

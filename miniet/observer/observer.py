@@ -1,8 +1,13 @@
 """`Observer`: a learner in this process that joins a cluster and leaves it again."""
 
+import logging
 import threading
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from itertools import count
+from pathlib import Path
 from typing import Any, TypeVar
 from urllib.parse import urlsplit
 
@@ -10,10 +15,14 @@ from miniet.client import ClientError, Credentials, EtcdClient
 from miniet.memory.capture import Capture
 from miniet.memory.process import connection_count
 from miniet.observer.entry import Entry
-from miniet.observer.plan import ObserveError, Plan
-from miniet.server.errors import StartError
+from miniet.observer.errors import ObserveError
+from miniet.observer.plan import Plan
+from miniet.observer.resources import check_resources
+from miniet.pb import rpc_pb2
 from miniet.server.server import Server
 from miniet.server.settings.observer_config import ObserverConfig
+
+logger = logging.getLogger(__name__)
 
 NAME = "miniet-observe"
 """Name under which the cluster lists the learner."""
@@ -22,9 +31,11 @@ _REACHED_S_MAX = 15.0
 """Members try to connect every 100 ms, so silence for so long means that none can."""
 _POLL_S = 0.1
 _CALL_S = 5.0
-_HEALTHY_S_MAX = 10.0
-"""If somebody gave the learner a vote, a cluster lets it go only after 5 s. To stop it
-earlier could cost a small cluster its majority."""
+_RETRY_S = 0.5
+_REMOVAL_S_MAX = 10.0
+"""How long to retry a removal; covers a leader election."""
+_VOTER_REMOVAL_S_MAX = 300.0
+"""The same for a promoted observer: stopping it first could cost the quorum."""
 _UNCERTAIN = {"UNAVAILABLE", "DEADLINE_EXCEEDED", "CANCELLED", "UNKNOWN"}
 """Statuses after which a change may have been made all the same."""
 
@@ -34,12 +45,14 @@ Result = TypeVar("Result")
 class Observer:
     """A learner of a running cluster.
 
-        observer.join(plan)
-        try: observer.capture()
-        finally: observer.leave()
+        try:
+            observer.join(plan)
+            observer.capture()
+        finally:
+            observer.leave()
 
     Args:
-        endpoint: of the server that is asked first; others are asked if it is gone.
+        endpoint: the member to contact first; others are tried if it is unavailable.
         tls: the settings `peer_*` of `Config`, for a cluster whose members use TLS.
     """
 
@@ -55,55 +68,84 @@ class Observer:
         self._entry: Entry | None = None
         self._server: Server | None = None
         self._client: EtcdClient | None = None
+        self._is_voter = False
 
-    def join(self, plan: Plan) -> None:
-        """Remove what earlier observers left, join, and wait until it has caught up.
-
-        Call `leave` whatever happens.
+    def check(self, plan: Plan, *, force: bool = False) -> None:
+        """Run `Plan.check` and check the peer certificate; `join` also does this.
 
         Raises:
-            ClientError: the cluster refuses the member, in etcd's words.
-            ObserveError: no member connects to the peer URL, or the members use TLS and
-                there is no certificate for it.
-            ConfigError, StartError: the learner cannot start.
+            ObserveError: joining would be unsafe, or a certificate is required.
+            OSError: a certificate file cannot be read.
         """
+        plan.check(force=force)
         if plan.peer_url.startswith("https:") and not self._tls.get("peer_cert_file"):
             raise ObserveError(
-                "the members use TLS among themselves: name files as theirs with "
+                "the members use peer TLS; pass a peer certificate with "
                 "--peer-cert-file, --peer-key-file and --peer-trusted-ca-file"
             )
-        self._endpoints += [url for each in plan.members for url in each.clientURLs]
+        for name, path in self._tls.items():
+            if name.endswith("_file") and path:
+                Path(path).read_bytes()
+
+    def join(
+        self,
+        plan: Plan,
+        *,
+        force: bool = False,
+        on_added: Callable[[int], None] | None = None,
+    ) -> None:
+        """Remove abandoned observers, join, and wait until the learner has caught up.
+
+        Always call `leave` afterwards, even if this raises.
+
+        Args:
+            force: join a cluster that promotes learners automatically.
+            on_added: called with the new member ID before any data is copied.
+        Raises:
+            ClientError: the cluster rejects the member.
+            ObserveError: `check` fails, no member connects to the peer URL, or disk
+                space or memory runs low.
+            ConfigError, StartError: the learner cannot start.
+        """
+        self.check(plan, force=force)
+        self._endpoints += self._fallbacks(plan.members)
         for left in plan.left:
             self._remove(left)
             left.remove()
         self._entry = Entry.create(plan.cluster_id, plan.peer_url)
         members = self._add(self._entry)
+        if on_added is not None and (own := _own(members, self._entry)):
+            on_added(own.ID)
         config = _config(plan, members, self._tls)
         self._server = Server(self._entry.data_dir, config=config)
         self._start(self._server, plan.peer_url)
 
     def capture(self) -> Capture:
-        """Read what the learner holds.
+        """Capture the learner's counts and memory.
 
         Raises:
-            ObserveError: somebody removed it, or gave it a vote.
+            ObserveError: it was removed or promoted, or disk space or memory is low.
         """
         assert self._server is not None
         assert self._entry is not None
+        check_resources()
         if self._client is None:
             # Kept open: with authentication, each client costs the server a password.
             self._client = self._connect(self._endpoints[0])
         try:
-            own = _own(self._client.members(), self._entry)
+            own = self._find(self._client, self._entry)
         except ClientError:
             # Without a leader the learner, too, gets nothing new.
             self._client.close()
             self._client = None
+            self._endpoints.append(self._endpoints.pop(0))
         else:
             if own is None:
-                raise ObserveError("somebody removed the learner from the cluster")
+                raise ObserveError("the observer was removed from the cluster")
             if not own.isLearner:
-                raise ObserveError("somebody gave the learner a vote: it leaves")
+                raise ObserveError(
+                    "the observer was promoted to a voter, so it stopped"
+                )
         return self._server.capture()
 
     @property
@@ -116,9 +158,9 @@ class Observer:
         """Remove the learner from the cluster, stop it, and delete its data.
 
         Returns:
-            False: it had not joined, and nothing was done.
+            False if it had not joined.
         Raises:
-            ClientError: no member removes it; the next observer will try again.
+            ClientError: the removal failed; the next observer will retry it.
         """
         entry, self._entry = self._entry, None
         if entry is None:
@@ -152,19 +194,51 @@ class Observer:
         """Remove an observer's member from the cluster, if it was added."""
 
         def remove(client: EtcdClient) -> None:
-            own = _own(client.members(), entry)
+            own = self._find(client, entry)
             if own is not None:
                 client.remove_member(own.ID)
 
-        until_s = time.monotonic() + _HEALTHY_S_MAX
-        while True:
+        started_s = time.monotonic()
+        for attempt in count():
             try:
                 return self._ask(remove)
             except ClientError as error:
-                is_early = "unhealthy cluster" in str(error)
-                if not is_early or time.monotonic() > until_s:
+                is_needed = self._is_voter and self._server is not None
+                limit_s = _VOTER_REMOVAL_S_MAX if is_needed else _REMOVAL_S_MAX
+                is_final = not is_needed and error.code not in _UNCERTAIN
+                if is_final or time.monotonic() - started_s > limit_s:
                     raise
-            time.sleep(_POLL_S)
+                if is_needed and not attempt:
+                    logger.error(
+                        "The observer is a voter and its removal failed (%s). It keeps "
+                        "running and retries for %.0f s; killing it may lose quorum.",
+                        error,
+                        limit_s,
+                    )
+            time.sleep(_RETRY_S)
+
+    def _find(self, client: EtcdClient, entry: Entry) -> Any | None:
+        """Return an observer's member, and record whether it has been promoted."""
+        request = rpc_pb2.MemberListRequest()
+        listed = client.call("Cluster/MemberList", request, rpc_pb2.MemberListResponse)
+        if listed.header.cluster_id != entry.cluster_id:
+            raise ClientError(f"{client.endpoint} belongs to another cluster")
+        own = _own(listed.members, entry)
+        self._is_voter = own is not None and not own.isLearner
+        return own
+
+    def _fallbacks(self, members: Sequence[Any]) -> Iterator[str]:
+        """Yield the members' client URLs that may receive the user's credentials."""
+        given = self._credentials.endpoint(self._endpoints[0])
+        for url in (url for member in members for url in member.clientURLs):
+            with suppress(ClientError):
+                other = self._credentials.endpoint(url)
+                # A remote member's loopback URL would reach something else here.
+                if other == given or (other.is_local and not given.is_local):
+                    continue
+                allowed = self._credentials.for_advertised(url, given)
+                if allowed == self._credentials:
+                    yield url
 
     def _ask(self, call: Callable[[EtcdClient], Result]) -> Result:
         """Ask the first member that answers."""
@@ -182,34 +256,38 @@ class Observer:
         return EtcdClient(endpoint, credentials=self._credentials, timeout_s=_CALL_S)
 
     def _start(self, server: Server, peer_url: str) -> None:
-        """Start the learner; stop it if no member ever connects to it."""
+        """Start the learner; abort if no member connects or resources run low."""
         is_over = threading.Event()
-        is_reached = True
 
-        def watch() -> None:
-            nonlocal is_reached
-            port = urlsplit(peer_url).port or 0
-            for _ in range(round(_REACHED_S_MAX / _POLL_S)):
-                # The count is None where the system does not tell it.
-                if is_over.wait(_POLL_S) or connection_count([port]) != 0:
-                    return
-            is_reached = False
-            server.stop()
-
-        watcher = threading.Thread(target=watch, daemon=True)
-        watcher.start()
-        try:
-            server.start()
-        except StartError as error:
-            watcher.join()
-            if is_reached:
+        def supervise() -> None:
+            try:
+                _watch_startup(peer_url, is_over)
+            except ObserveError:
+                server.stop()
                 raise
+
+        with ThreadPoolExecutor(1) as pool:
+            supervisor = pool.submit(supervise)
+            try:
+                server.start()
+            finally:
+                is_over.set()
+                supervisor.result()  # its error explains an aborted startup
+
+
+def _watch_startup(peer_url: str, is_over: threading.Event) -> None:
+    port = urlsplit(peer_url).port or 0
+    deadline_s = time.monotonic() + _REACHED_S_MAX
+    is_reached = False
+    while not is_over.wait(_POLL_S):
+        check_resources()
+        # The count is None on systems that do not report it.
+        is_reached = is_reached or connection_count([port]) != 0
+        if not is_reached and time.monotonic() > deadline_s:
             raise ObserveError(
-                f"no member connects to {peer_url}: name a URL of this machine that "
-                "all members can reach with --peer-url"
-            ) from error
-        finally:
-            is_over.set()
+                f"no member connected to {peer_url}; check firewalls and the peer "
+                "certificate, or pass a --peer-url that all members can reach"
+            )
 
 
 def _own(members: Sequence[Any], entry: Entry) -> Any | None:

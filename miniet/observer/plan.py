@@ -1,4 +1,4 @@
-"""`Plan`: what an observer would do to a cluster, to be read before it does it."""
+"""`Plan`: what joining a cluster involves, determined without changing it."""
 
 import socket
 from collections.abc import Sequence
@@ -8,57 +8,87 @@ from urllib.parse import urlsplit
 
 from miniet.client import EtcdClient
 from miniet.cluster.ports import free_ports
-from miniet.errors import MinietError
 from miniet.observer.entry import Entry, entries_left
+from miniet.observer.errors import ObserveError
+from miniet.observer.resources import check_resources, disk_needed, memory_needed
 from miniet.releases import release_of
 
-
-class ObserveError(MinietError):
-    """The cluster cannot be observed; the text says why, and what may help."""
+_PROMOTERS = {"k3s": b"k3s/", "RKE2": b"rke2/"}
+"""Distributions that promote every learner, with the prefix of their own keys."""
+_PROMOTER_KEYS = (b"apiaddresses", b"etcd/learnerProgress")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Plan:
-    """A cluster, and the member that is to join it."""
+    """A cluster and the learner that would join it."""
 
     cluster_id: int
     version: str
-    """Of the server that was asked: `3.6.14`."""
+    """Version of the queried member, such as `3.6.14`."""
     members: Sequence[Any]
-    """The present members, as protobuf Members."""
+    """The current members, as protobuf Members."""
     database_bytes: int
     """Size of the database that the leader will send."""
     peer_url: str
-    """URL under which the other members find the new one."""
+    """URL that the members connect to."""
     listen_url: str
-    """URL on which it listens."""
+    """URL that the learner listens on."""
     left: Sequence[Entry]
     """Entries of earlier observers, to be removed first."""
+    disk_bytes: int = 0
+    """Estimated disk space for the initial copy; the WAL grows with later writes."""
+    memory_bytes: int = 0
+    """Estimated memory, without the raft log."""
+    promoted_by: str = ""
+    """The distribution that would promote the learner to a voter; empty if none."""
+
+    def check(self, *, force: bool = False) -> None:
+        """Check that joining is safe.
+
+        Args:
+            force: accept a cluster that promotes learners automatically.
+        Raises:
+            ObserveError: the learner would be promoted, or this machine is too small.
+        """
+        if self.promoted_by and not force:
+            raise ObserveError(
+                f"{self.promoted_by} manages this cluster and promotes learners "
+                "automatically, so stopping the observer could cost the quorum; use "
+                "miniet doctor instead, or pass --force to join anyway"
+            )
+        check_resources(self.disk_bytes, self.memory_bytes)
 
 
 def plan_of(client: EtcdClient, peer_url: str = "") -> Plan:
-    """Ask a cluster what there is; change nothing.
+    """Query a cluster and return the plan for joining it. This changes nothing.
 
     Args:
         peer_url: if empty, a free port at the address from which this machine reaches
             the members.
     Raises:
-        ClientError: the server does not answer.
-        ObserveError: the server is too old, or no address leads to the members.
+        ClientError: the server does not respond.
+        ObserveError: the server is too old, or there is no usable peer URL.
     """
     status = client.status()
     if not release_of(status.version).has_learners:
         raise ObserveError(
-            f"etcd {status.version} has no learners: miniet would get a vote"
+            f"etcd {status.version} does not support learners; use miniet doctor"
         )
     members = client.members()
     if peer_url:
-        # Its host may be a name, or the address of a router.
-        parts = urlsplit(peer_url)
-        listen_url = f"{parts.scheme}://0.0.0.0:{parts.port}"
+        listen_url = _listen_url(peer_url, members)
     else:
         listen_url = peer_url = _own_url(members)
     cluster_id = status.header.cluster_id
+    key_count = _count(client, b"\0", b"\0")
+    promoted_by = _promoter(client)
+    left = tuple(entries_left(cluster_id))
+    taken = {url for member in members for url in member.peerURLs}
+    # The observer identifies its member by this URL when it removes itself.
+    if peer_url in taken - {entry.peer_url for entry in left}:
+        for entry in left:
+            entry.close()
+        raise ObserveError(f"a member already uses {peer_url}; pass another --peer-url")
     return Plan(
         cluster_id=cluster_id,
         version=status.version,
@@ -66,8 +96,49 @@ def plan_of(client: EtcdClient, peer_url: str = "") -> Plan:
         database_bytes=status.dbSize,
         peer_url=peer_url,
         listen_url=listen_url,
-        left=tuple(entries_left(cluster_id)),
+        left=left,
+        disk_bytes=disk_needed(status.dbSize, status.dbSizeInUse),
+        memory_bytes=memory_needed(key_count),
+        promoted_by=promoted_by,
     )
+
+
+def _count(client: EtcdClient, key: bytes, range_end: bytes = b"") -> int:
+    return int(client.range(key, range_end, count_only=True, serializable=True).count)
+
+
+def _promoter(client: EtcdClient) -> str:
+    for name, prefix in _PROMOTERS.items():
+        if any(_count(client, prefix + key) for key in _PROMOTER_KEYS):
+            return name
+    return ""
+
+
+def _listen_url(peer_url: str, members: Sequence[Any]) -> str:
+    """Validate `--peer-url` and return the URL to listen on."""
+    try:
+        parts = urlsplit(peer_url)
+        host, port = parts.hostname, parts.port
+    except ValueError:
+        host = port = None
+    if not host or not port or parts.scheme not in ("http", "https") or parts.path:
+        raise ObserveError(
+            f"--peer-url {peer_url!r} is not a URL such as https://10.0.0.7:2380"
+        )
+    if parts.scheme == "http" and _scheme(members) == "https":
+        raise ObserveError(
+            f"the members use TLS, but would send all data to {peer_url} unencrypted; "
+            "pass an https:// --peer-url"
+        )
+    if _address_towards(host, port) == host:  # an address of this machine
+        return peer_url
+    # A host name, or the address of a router that forwards the port.
+    return f"{parts.scheme}://{'[::]' if ':' in host else '0.0.0.0'}:{port}"
+
+
+def _scheme(members: Sequence[Any]) -> str:
+    urls = (url for member in members for url in member.peerURLs)
+    return "https" if any(url.startswith("https:") for url in urls) else "http"
 
 
 def _own_url(members: Sequence[Any]) -> str:
@@ -80,9 +151,9 @@ def _own_url(members: Sequence[Any]) -> str:
         address = _address_towards(url.hostname or "", url.port or 0)
         if address:
             host = f"[{address}]" if ":" in address else address
-            return f"{url.scheme}://{host}:{port}"
+            return f"{_scheme(members)}://{host}:{port}"
     raise ObserveError(
-        "no member's peer URL can be resolved here: name this machine's with --peer-url"
+        "cannot resolve any member's peer URL; pass this machine's URL with --peer-url"
     )
 
 

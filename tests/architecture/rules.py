@@ -49,7 +49,8 @@ MAY_IMPORT: dict[str, set[str]] = {
     "lab": LEAVES
     | {"client", "cluster", "evidence", "memory", "predict", "report", "server.errors"},
     # A client that asks to be added, and then a server.
-    "observer": LEAVES | {"client", "cluster.ports", "evidence", "memory", "server"},
+    "observer": LEAVES
+    | {"client", "cluster.ports", "evidence", "memory", "pb", "server"},
     "wire": LEAVES,
     "server": LEAVES | COMPONENTS | {"directories", "memory", "pb", "wire"},
 }

@@ -1,16 +1,18 @@
 """`ObserverConfig`: the settings of the learner that `miniet observe` runs."""
 
+from dataclasses import dataclass
+
 from miniet.server.settings.config import Config
 
 
+@dataclass(frozen=True, kw_only=True)
 class ObserverConfig(Config):
     """Makes a server join as an `ObserverMember`, without a client port."""
 
-    __slots__ = ()
-
     def __post_init__(self) -> None:
+        # Validation requires a client URL, which every other server has.
+        object.__setattr__(self, "listen_client_urls", ("http://127.0.0.1:0",))
         super().__post_init__()
-        # After validation, which requires a client URL of every other server.
         for name in ("listen_client_urls", "advertise_client_urls"):
             object.__setattr__(self, name, ())
         # `ObserverMember` relies on pre-vote to keep the member's term from rising.

@@ -3,10 +3,13 @@
 import json
 import os
 import signal
+import socket
 import subprocess
 import sys
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
+from dataclasses import replace
+from http.client import HTTPConnection
 from pathlib import Path
 from typing import Any
 
@@ -15,7 +18,7 @@ from click.testing import CliRunner, Result
 
 from miniet.cli.group import main
 from miniet.client import NO_CREDENTIALS, ClientError, EtcdClient
-from miniet.observer import ObserveError, Observer, plan_of
+from miniet.observer import ObserveError, Observer, plan_of, resources
 from miniet.observer import observer as observer_module
 from miniet.pb import rpc_pb2
 from tests.support.binaries import find_binary
@@ -48,6 +51,43 @@ def directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]
     monkeypatch.setenv("TMPDIR", str(path))
     yield path
     assert list(path.iterdir()) == []
+
+
+@pytest.fixture
+def closed_url():
+    """A URL whose port is reserved and refuses connections."""
+    with socket.socket() as reserved:
+        reserved.bind(("127.0.0.1", 0))
+        yield f"http://127.0.0.1:{reserved.getsockname()[1]}"
+
+
+@contextmanager
+def joined(client, **changes):
+    observer = Observer(client.endpoint.address, NO_CREDENTIALS)
+    try:
+        observer.join(replace(plan_of(client), **changes))
+        yield observer
+    finally:
+        observer.leave()
+
+
+def alarms(client):
+    request = rpc_pb2.AlarmRequest()
+    return list(client.call("Maintenance/Alarm", request, rpc_pb2.AlarmResponse).alarms)
+
+
+def listening_ports(pid):
+    sockets = {
+        os.path.realpath(fd).rpartition("/")[2]
+        for fd in Path(f"/proc/{pid}/fd").iterdir()
+    }
+    tables = Path(f"/proc/{pid}/net").glob("tcp*")
+    rows = [line.split() for table in tables for line in table.read_text().splitlines()]
+    return [
+        int(row[1][-4:], 16)
+        for row in rows
+        if row[3] == "0A" and f"socket:[{row[9]}]" in sockets
+    ]
 
 
 def observe(client: EtcdClient, *words: str, answer: str = "") -> Result:
@@ -108,10 +148,18 @@ def test_without_consent_nothing_changes(etcd: EtcdClient) -> None:
 
 
 @pytest.mark.etcd
-def test_sigterm_takes_the_learner_out_of_the_cluster(etcd: EtcdClient) -> None:
+def test_it_serves_only_raft_and_leaves_on_sigterm(etcd: EtcdClient) -> None:
     with observing(etcd) as process:
         (own,) = learners(etcd)
         assert (own.name, list(own.clientURLs)) == ("miniet-observe", [])
+        port = int(own.peerURLs[0].rpartition(":")[2])
+        if sys.platform == "linux":
+            assert listening_ports(process.pid) == [port]
+        for path in ("/version", "/members", "/members/hashkv", "/leases/internal"):
+            with closing(HTTPConnection("127.0.0.1", port)) as connection:
+                connection.request("GET", path)
+                status = connection.getresponse().status
+            assert status == (200 if path == "/version" else 404)
         process.send_signal(signal.SIGTERM)
         assert process.wait(10) == 128 + signal.SIGTERM
     assert len(etcd.members()) == 1
@@ -124,19 +172,20 @@ def test_the_next_start_removes_what_a_killed_observer_left(etcd: EtcdClient) ->
     (left,) = learners(etcd)
     seen = observe(etcd, "--yes")
     assert seen.exit_code == 0, seen.output
-    assert f"a killed observer left: {left.peerURLs[0]}." in seen.stderr
+    assert f"an abandoned observer: {left.peerURLs[0]}." in seen.stderr
     assert len(etcd.members()) == 1
 
 
 @pytest.mark.etcd
-def test_a_learner_of_somebody_else_stays(etcd: EtcdClient) -> None:
-    etcd.add_learner("http://127.0.0.1:1")
+def test_a_learner_of_somebody_else_stays(etcd: EtcdClient, closed_url: str) -> None:
+    etcd.add_learner(closed_url)
     (other,) = learners(etcd)
     try:
         seen = observe(etcd, "--yes")
         assert seen.exit_code == 2
         assert "etcdserver: too many learner members in cluster" in seen.stderr
-        taken = observe(etcd, "--yes", "--peer-url=http://127.0.0.1:1")
+        taken = observe(etcd, "--yes", f"--peer-url={closed_url}")
+        assert "a member already uses" in taken.stderr
         assert taken.exit_code == 2
         assert [member.ID for member in learners(etcd)] == [other.ID]
     finally:
@@ -145,13 +194,12 @@ def test_a_learner_of_somebody_else_stays(etcd: EtcdClient) -> None:
 
 @pytest.mark.etcd
 def test_a_peer_url_that_no_member_reaches_is_named(
-    etcd: EtcdClient, monkeypatch: pytest.MonkeyPatch
+    etcd: EtcdClient, monkeypatch: pytest.MonkeyPatch, closed_url: str
 ) -> None:
     monkeypatch.setattr(observer_module, "_REACHED_S_MAX", 0.5)
-    # An address for documentation: nothing answers there.
-    seen = observe(etcd, "--yes", "--peer-url=http://192.0.2.1:23790")
-    assert seen.exit_code == 2
-    assert "no member connects to http://192.0.2.1:23790" in seen.stderr
+    expected = f"no member connected to {closed_url}"
+    with pytest.raises(ObserveError, match=expected), joined(etcd, peer_url=closed_url):
+        pass
     assert len(etcd.members()) == 1
 
 
@@ -172,6 +220,8 @@ def test_members_that_use_tls_want_a_certificate(tmp_path: Path) -> None:
         refused = observe(client, "--yes")
         assert refused.exit_code == 2
         assert "--peer-cert-file" in refused.stderr
+        plain = f"--peer-url={server.peer_url.replace('https:', 'http:')}"
+        assert "unencrypted" in observe(client, "--yes", plain, *flags).stderr
         seen = observe(client, "--yes", *flags)
         assert seen.exit_code == 0, seen.output
         assert len(client.members()) == 1
@@ -196,17 +246,91 @@ def test_it_leaves_three_miniets_when_the_asked_one_is_gone(tmp_path: Path) -> N
             assert len(client.members()) == 3
 
 
-@pytest.mark.slow
-def test_with_a_vote_it_refuses_to_stay(tmp_path: Path) -> None:
-    with ServerCluster(tmp_path, 1) as cluster:
-        endpoint = cluster.servers["m1"].endpoint
-        observer = Observer(endpoint, NO_CREDENTIALS)
-        with EtcdClient(endpoint) as client:
-            try:
-                observer.join(plan_of(client))
-                wait_until(lambda: promote(client), "the learner is in sync")
-                with pytest.raises(ObserveError, match="gave the learner a vote"):
-                    observer.capture()
-            finally:
-                observer.leave()
-            assert len(client.members()) == 1
+@pytest.mark.etcd
+def test_an_observer_over_its_quota_raises_no_alarm(etcd, monkeypatch, caplog):
+    config = observer_module._config
+    monkeypatch.setattr(
+        observer_module,
+        "_config",
+        lambda *args: replace(config(*args), quota_backend_bytes=1),
+    )
+    caplog.set_level("DEBUG", "miniet.server.member.observer_member")
+    with joined(etcd):
+        caplog.clear()
+        lease = etcd.grant(60)
+        wait_until(lambda: "type=PROP" in caplog.text, "the alarm is dropped")
+        etcd.revoke(lease)
+    assert alarms(etcd) == []
+
+
+@pytest.mark.etcd
+def test_the_command_printed_before_joining_removes_the_member(etcd, closed_url):
+    seen = observe(etcd, f"--peer-url={closed_url}", answer="n\n")
+    for fact in ("all data, including secrets", "Disk", "Memory"):
+        assert fact in seen.stderr
+    (line,) = [line for line in seen.stderr.splitlines() if "member remove" in line]
+    etcd.add_learner(closed_url)
+    path = f"{Path(find_binary('etcdctl', '3.6')).parent}:{os.defpath}"
+    subprocess.run(["sh", "-c", line], env={"PATH": path}, check=True)
+    assert len(etcd.members()) == 1
+
+
+@pytest.mark.etcd
+@pytest.mark.parametrize("resource", ["disk", "memory"])
+def test_low_resources_prevent_and_end_an_observation(etcd, monkeypatch, resource):
+    with joined(etcd) as observer:
+        monkeypatch.setattr(resources, f"{resource.upper()}_RESERVE_BYTES", 1 << 60)
+        with pytest.raises(ObserveError, match=f"not enough {resource}"):
+            observer.capture()
+    before = etcd.status().raftIndex
+    assert f"not enough {resource}" in observe(etcd, "--yes").stderr
+    assert etcd.status().raftIndex == before
+
+
+@pytest.mark.etcd
+@pytest.mark.parametrize("url", ["host", "http://host", "http://host:x", "http://[:1"])
+def test_an_invalid_peer_url_is_rejected(etcd, url):
+    seen = observe(etcd, "--yes", f"--peer-url={url}")
+    assert (seen.exit_code, "is not a URL" in seen.stderr) == (2, True)
+
+
+@pytest.mark.parametrize("key", [b"k3s/apiaddresses", b"rke2/etcd/learnerProgress"])
+def test_a_cluster_that_promotes_learners_needs_force(tmp_path, key):
+    with (
+        ServerCluster(tmp_path, 1) as cluster,
+        EtcdClient(cluster.servers["m1"].endpoint) as client,
+    ):
+        client.put(key)
+        before = client.status().raftIndex
+        assert "promotes learners automatically" in observe(client, "--yes").stderr
+        assert client.status().raftIndex == before
+        assert observe(client, "--yes", "--force").exit_code == 0
+
+
+def test_credentials_never_fall_back_to_a_weaker_transport():
+    urls = ["http://b:1", "https://b:2", "https://127.0.0.1:3"]
+    members = [rpc_pb2.Member(clientURLs=urls)]
+    user = replace(NO_CREDENTIALS, user="root")
+    assert [*Observer("https://a:1", user)._fallbacks(members)] == urls[1:2]
+    assert [*Observer("localhost:1", user)._fallbacks(members)] == urls[1:]
+    assert [*Observer("a:1", user)._fallbacks(members)] == urls[:2]
+
+
+def test_a_promoted_observer_keeps_the_quorum_never_leads_and_leaves(tmp_path):
+    with (
+        ServerCluster(tmp_path, 1, strict_reconfig_check=False) as cluster,
+        EtcdClient(cluster.servers["m1"].endpoint) as client,
+    ):
+        leader = client.status().leader
+        with joined(client) as observer:
+            (own,) = learners(client)
+            wait_until(lambda: promote(client), "the learner is in sync")
+            client.put(b"needs both members")
+            move = rpc_pb2.MoveLeaderRequest(targetID=own.ID)
+            moved = rpc_pb2.MoveLeaderResponse
+            with pytest.raises(ClientError):
+                client.call("Maintenance/MoveLeader", move, moved, timeout_s=0.5)
+            assert client.status().leader in (0, leader)
+            with pytest.raises(ObserveError, match="promoted to a voter"):
+                observer.capture()
+        assert len(client.members()) == 1

@@ -1,0 +1,7 @@
+"""The observer's error."""
+
+from miniet.errors import MinietError
+
+
+class ObserveError(MinietError):
+    """The cluster cannot be observed; the message says why and what to do."""
