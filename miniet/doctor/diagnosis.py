@@ -43,6 +43,7 @@ RULES = (
     Rule("the leader", health.no_leader, _RUNNING),
     Rule("the other members", health.members_away, _RUNNING),
     Rule("the other members", health.member_behind, _RUNNING),
+    Rule("the other members", health.abandoned_observer, _RUNNING),
     Rule("the quota", storage.quota, _MEMBER),
     Rule("the raft log", storage.raft_log, _MEMBER),
     Rule("history", storage.history),

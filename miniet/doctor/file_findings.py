@@ -1,34 +1,51 @@
-"""Rules about the files of a member that does not run."""
+"""Rules about a data directory or a snapshot file."""
 
 from miniet.doctor.case import Case
-from miniet.doctor.finding import Finding, Severity, by_hand
-from miniet.units import size
+from miniet.doctor.finding import Finding, Severity, Step, by_hand
+from miniet.memory.capture import Source
+
+_SET_ASIDE = "Stop the member and rename its data directory. Keep that copy."
+_REJOIN = (
+    "If a majority of the cluster is healthy, back it up, then remove this member and "
+    "add it again. Do not restore a backup on one member of a running cluster."
+)
+_RESTORE = (
+    "If no healthy majority exists, restore the latest backup with `etcdutl snapshot "
+    "restore`. Writes made after that backup are lost."
+)
 
 
 def damage(case: Case) -> Finding | None:
-    """Find damaged files: the server does not start on them, or data is missing."""
+    """Find damaged files: etcd cannot open or restore them, or data is missing."""
     damages = case.files.damages
     if not damages:
         return None
-    first = damages[0]
     return Finding(
         kind="damage",
         severity=Severity.STOPPED,
-        title=f"{first.path} cannot be read to its end",
+        title=f"{damages[0].path} is damaged",
         evidence=tuple(
-            f"{damage.path}, from byte {damage.offset:,} on: {damage.message}."
+            f"{damage.path}, at byte {damage.offset:,}: {damage.message}."
             for damage in damages
         ),
-        steps=[
-            by_hand(
-                "Move the directory away and restore the newest snapshot in its place, "
-                "with etcdutl snapshot restore. A member of several is better removed "
-                "and added anew: the others send it all they have."
-            ),
-            by_hand("Start the server."),
-        ],
-        price=(
-            f"All figures here are of the part that can be read, of "
-            f"{size(case.files.disk_bytes)} of backend."
-        ),
+        steps=_recover(case),
+        price="This report covers only the readable part of the files.",
     )
+
+
+def _recover(case: Case) -> list[Step]:
+    if case.capture.source is Source.SNAPSHOT:
+        return [
+            by_hand(
+                "Do not restore from this file. Copy it again, take a new backup, or "
+                "use an older one. The cluster it came from may be healthy."
+            )
+        ]
+    confirm = (
+        "Confirm the damage in the original directory, with the member stopped: files "
+        "that are copied or read during writes can look damaged."
+    )
+    health = case.capture.health
+    is_alone = health is not None and len(health.voters) == 1
+    ways = [_RESTORE] if is_alone else [_REJOIN, _RESTORE]
+    return [by_hand(text) for text in (confirm, _SET_ASIDE, *ways, "Start the server.")]

@@ -1,123 +1,160 @@
-"""Rules about what stops a cluster: alarms, no leader, members that do not answer."""
+"""Rules about what stops a cluster: alarms, no leader, members that are down."""
 
-from collections.abc import Sequence
+from collections import Counter
+from collections.abc import Iterable, Sequence
 
-from miniet.doctor.case import Case
-from miniet.doctor.finding import Finding, Severity, Step, by_hand, run, start_with
-from miniet.doctor.remedies import larger_quota, make_room
+from miniet.doctor import remedies
+from miniet.doctor.case import Case, NotKnownError
+from miniet.doctor.finding import Confidence, Finding, Severity, Step, by_hand, run
 from miniet.memory.health import Alarm, Member
 from miniet.units import counted, number, size
 
 BEHIND_ENTRIES = 5_000
-"""Entries that the leader's log keeps for followers. If a follower is further behind,
-the leader sends it the whole database."""
+"""Entries that the leader's log keeps for followers by default. If a follower is
+further behind, the leader sends it the whole database."""
 
 
 def no_space(case: Case) -> Finding | None:
-    """Find a NOSPACE alarm: the backend has reached its quota, and writes are refused.
+    """Find a NOSPACE alarm: a database has reached its quota, and writes are rejected.
 
-    Compaction and defragmentation make room, but only `alarm disarm` ends the alarm.
+    Compaction and defragmentation free space, but only `alarm disarm` ends the alarm.
     """
     raised = _raised(case, "NOSPACE")
     if not raised:
         return None
-    counts = case.counts
-    knows_quota = case.is_running and "quota-backend-bytes" in case.capture.flags
-    larger = larger_quota(case) if knows_quota else None
-    steps = larger or make_room(case)
-    if not case.is_running:
-        steps.insert(0, start_with(f"--quota-backend-bytes={_room(case)}"))
+    evidence = [f"The NOSPACE alarm was raised by {_names(case, raised)}."]
+    if case.knows("backend_size_bytes") and case.knows("backend_in_use_bytes"):
+        evidence.append(
+            f"The database file is {size(case.counts.backend_size_bytes)}, with "
+            f"{size(case.counts.backend_in_use_bytes)} in use."
+        )
+    steps, price = _free_space(case, raised)
     return Finding(
         kind="no-space",
         severity=Severity.STOPPED,
-        title="It refuses every write: the backend has reached its quota",
-        evidence=(
-            f"Alarm NOSPACE, raised by {_names(case, raised)}; the backend's file has "
-            f"{size(counts.backend_size_bytes)}, "
-            f"{size(counts.backend_in_use_bytes)} in use.",
-        ),
-        steps=[*steps, run(case.ctl("alarm", "disarm"))],
-        price=(
-            "Older revisions can no longer be read or watched from, and each member "
-            "answers nothing while it is defragmented. If the alarm comes back, living "
-            "keys fill the quota: start with a larger --quota-backend-bytes."
-            if not larger
-            else "Living keys fill the quota: compaction would not make room enough. "
-            "Every member needs the flag. A larger file is a larger map."
-        ),
+        title="The cluster rejects writes: a database reached its quota",
+        evidence=evidence,
+        steps=steps,
+        price=price,
     )
 
 
 def corrupt(case: Case) -> Finding | None:
-    """Find a CORRUPT alarm: a member's data differ, which stops the whole cluster."""
+    """Find a CORRUPT alarm, and the members whose data differs from the majority's.
+
+    The alarm is no evidence of who is corrupt: a corrupt leader blames its followers.
+    """
     raised = _raised(case, "CORRUPT")
     if not raised:
         return None
-    members = {member.member_id: member for member in case.health.members}
-    steps: list[Step] = []
-    if len(members) > 1:
-        for alarm in raised:
-            member = members.get(alarm.member_id)
-            steps += _replace(case, member) if member else _find_and_replace(case)
+    evidence = [f"The CORRUPT alarm names {_names(case, raised)}."]
+    evidence += [
+        f"{member.label} has hash {found.value} at revision {found.revision}."
+        for member in case.health.members
+        if (found := member.data_hash)
+    ]
+    majority = _agreeing_majority(case, raised)
+    minority = [member for member in case.health.voters if member not in majority]
+    if not majority:
+        evidence.append(_why_undecided(case))
+        steps, price = _investigate(case), "Keep every data directory."
+    elif minority:
+        evidence.append(f"The data of {_list(minority)} differs from the majority's.")
+        steps = remedies.replace_members(case, minority, majority[0])
+        steps += remedies.disarm(case, "When all members are up:", through=majority[0])
+        price = "The leader sends its whole database to each replaced member."
     else:
-        steps.append(by_hand("Restore the data from a snapshot that is older."))
+        evidence.append("All members now hold the same keys and values.")
+        steps = [*remedies.backup(case), *remedies.disarm(case)]
+        price = "If the alarm returns, the leader's log shows which check failed."
     return Finding(
         kind="corrupt",
         severity=Severity.STOPPED,
-        title="It refuses every request: the members' data differ",
-        evidence=(f"Alarm CORRUPT, raised for {_names(case, raised)}.",),
-        steps=[*steps, run(case.ctl("alarm", "disarm"))],
-        price=(
-            "The others send the replaced member their whole database. Before, "
-            f"{case.ctl('endpoint', 'hashkv', '--cluster')} shows who differs."
-        ),
+        title="The cluster rejects requests: a corruption check failed",
+        evidence=evidence,
+        steps=steps,
+        price=price,
     )
 
 
 def no_leader(case: Case) -> Finding | None:
-    """Find a cluster without a leader: it takes no writes, only serializable reads."""
+    """Find a member without a leader: it serves only serializable reads."""
     if case.health.has_leader is not False:
         return None
-    away = _away(case.health.members)
+    voters = case.health.voters
+    silent = [member for member in voters if member.applied_index is None]
+    missing = [member for member in silent if not member.is_connected]
+    evidence = ["The cluster has lost quorum, or this member is cut off from it."]
+    if missing:
+        evidence.append(f"Of {len(voters)} members, {_list(missing)} did not respond.")
+    check = "Check that the other members are running and their peer ports reachable."
     return Finding(
         kind="no-leader",
         severity=Severity.STOPPED,
-        title="The cluster has no leader: it takes no writes",
-        evidence=(
-            f"{counted(len(away), 'member')} of {len(case.health.members)} "
-            f"{'does' if len(away) == 1 else 'do'} not answer"
-            f"{': ' if away else ''}{_list(away)}.",
-        ),
-        steps=[_start(member) for member in away]
-        or [run(case.ctl("endpoint", "status", "--cluster", "-w", "table"))],
-        price=(
-            "A majority of the members must run and reach each other; then they elect "
-            "a leader within seconds."
-        ),
+        title="The member has no leader and rejects writes",
+        evidence=evidence,
+        steps=[_start(member) for member in missing] or [by_hand(check)],
+        price="Once a majority is connected, it elects a leader within seconds.",
     )
 
 
 def members_away(case: Case) -> Finding | None:
-    """Find members that do not answer: one more failure may stop the cluster."""
-    away = _away(case.health.members)
-    if not away or case.health.has_leader is False:
+    """Find members that neither this host nor the examined member can reach."""
+    if case.health.has_leader is False:
         return None
-    voters = [member for member in case.health.members if not member.is_learner]
-    running = sum(member.applied_index is not None for member in voters)
-    spare = running - (len(voters) // 2 + 1)
+    members = [member for member in case.health.members if not member.is_observer]
+    down = _down(members)
+    if not down:
+        return None
+    voters = case.health.voters
+    spare = sum(member not in down for member in voters) - (len(voters) // 2 + 1)
+    tolerance = f"The cluster tolerates {counted(spare, 'more member failure')}."
     return Finding(
         kind="members-away",
         severity=Severity.SOON,
-        title=f"{counted(len(away), 'member')} of the cluster cannot be reached",
+        title=f"{counted(len(down), 'member is', 'members are')} down or cut off",
         evidence=(
-            f"{_list(away)} {'does' if len(away) == 1 else 'do'} not answer. "
-            f"{counted(max(0, spare), 'further failure')} can be borne.",
+            f"Neither this host nor the examined member can reach {_list(down)}.",
+            tolerance if spare > 0 else "One more member failure loses quorum.",
         ),
-        steps=[_start(member) for member in away],
-        price=(
-            "A member that was away for long is sent the whole database. One that "
-            "never comes back should be removed, so that it no longer counts."
-        ),
+        steps=[step for member in down for step in _recover(case, member)],
+        price="After a long outage, the leader sends a member its whole database.",
+    )
+
+
+def abandoned_observer(case: Case) -> Finding | None:
+    """Find a learner that a killed `miniet observe` left in the member list."""
+    if case.health.has_leader is False:
+        return None
+    observers = [
+        member
+        for member in case.health.members
+        if member.is_observer and member.applied_index is None
+        if not member.is_connected
+    ]
+    if not observers:
+        return None
+    is_proven = all(member.is_connected is False for member in observers)
+    state = "is disconnected" if is_proven else "may or may not be running"
+    check = "If `miniet observe` is no longer running, remove its learner:"
+    return Finding(
+        kind="abandoned-observer",
+        severity=Severity.SOON,
+        confidence=Confidence.CERTAIN if is_proven else Confidence.POSSIBLE,
+        title="A learner added by `miniet observe` is still in the member list",
+        evidence=[
+            *(
+                f"Learner {member.member_id:x} ({', '.join(member.peer_urls)}) {state}."
+                for member in observers
+            ),
+            "It can block membership changes and cluster version upgrades.",
+        ],
+        steps=[
+            step
+            for member in observers
+            for step in remedies.remove_member(case, member, precondition=check)
+        ],
+        price="A learner does not vote, so removing it does not affect quorum.",
     )
 
 
@@ -126,37 +163,96 @@ def member_behind(case: Case) -> Finding | None:
     applied = [
         (member.applied_index, member)
         for member in case.health.members
-        if member.applied_index is not None
+        if member.applied_index is not None and not member.is_observer
     ]
     if len(applied) < 2:
         return None
     newest = max(index for index, _ in applied)
-    lag, member = max(
-        ((newest - index, member) for index, member in applied),
-        key=lambda pair: pair[0],
-    )
-    if lag <= BEHIND_ENTRIES:
+    oldest, member = min(applied, key=lambda pair: pair[0])
+    if newest - oldest <= BEHIND_ENTRIES:
         return None
     return Finding(
         kind="member-behind",
         severity=Severity.SOON,
-        title=f"{member.name} is {number(lag)} entries behind",
+        title=f"{member.label} is {number(newest - oldest)} entries behind",
         evidence=(
-            f"It has applied {number(newest - lag)} of {number(newest)}. The leader "
-            f"keeps the last {number(BEHIND_ENTRIES)} for it; beyond that it sends "
-            "its whole database.",
+            f"It has applied {number(oldest)} of {number(newest)} raft entries. By "
+            f"default, a follower more than {number(BEHIND_ENTRIES)} entries behind "
+            "may be sent the whole database.",
         ),
         steps=[
-            by_hand(f"Look at the disk and the network of {member.name}."),
-            run(case.ctl("endpoint", "status", "--cluster", "-w", "table")),
+            by_hand(f"Check the disk latency and the network of {member.label}."),
+            run(case.ctl("endpoint", "status", "--cluster", "--write-out=table")),
         ],
-        price="Shows whether it catches up: its raft applied index comes nearer.",
+        price="Repeat the command to see whether its applied index catches up.",
     )
 
 
-def _room(case: Case) -> int:
-    """Return a quota large enough to start the server and make its backend smaller."""
-    return max(4 << 30, 2 * case.counts.backend_size_bytes)
+def _free_space(case: Case, raised: Sequence[Alarm]) -> tuple[list[Step], str]:
+    """Return the steps that end a NOSPACE alarm, and a closing remark."""
+    if _raised(case, "CORRUPT"):
+        first = "Resolve the CORRUPT alarm first, then run the doctor again."
+        return [by_hand(first)], "`etcdctl alarm disarm` would clear both alarms."
+    present = {member.member_id for member in case.health.members}
+    is_listed = any(member.peer_urls for member in case.health.members)
+    if is_listed and not any(alarm.member_id in {0, *present} for alarm in raised):
+        return remedies.disarm(case), "That member has left, but its alarm remains."
+    knows_quota = "quota-backend-bytes" in case.capture.flags
+    is_known = knows_quota and case.knows("backend_in_use_bytes")
+    if case.is_running and is_known and (larger := remedies.larger_quota(case)):
+        why = "Compaction would not free enough. A larger database needs more memory."
+        return [*larger, *remedies.disarm(case, "Then clear the alarm:")], why
+    steps = remedies.make_room(case)
+    after = "When every member is defragmented:" if steps[-1].precondition else ""
+    if not case.is_running:
+        steps.insert(0, by_hand("Start the server, unless it is running."))
+    why = "If the alarm returns, live keys fill the quota: raise --quota-backend-bytes."
+    return [*steps, *remedies.disarm(case, after)], why
+
+
+def _agreeing_majority(case: Case, raised: Sequence[Alarm]) -> list[Member]:
+    """Return the majority of voters with equal data; empty if that is not proven.
+
+    Every voter needs a hash: an unchecked one could become leader and send its data to
+    the replaced member.
+    """
+    voters = case.health.voters
+    named = {alarm.member_id for alarm in raised}
+    relevant = [*voters, *(m for m in case.health.members if m.member_id in named)]
+    if len(voters) < 2 or not all(member.data_hash for member in relevant):
+        return []
+    [(common, count)] = Counter(member.data_hash for member in voters).most_common(1)
+    if 2 * count <= len(voters):
+        return []
+    majority = [member for member in voters if member.data_hash == common]
+    majority.sort(key=lambda member: not remedies.endpoint_of(case, member))
+    return majority if remedies.endpoint_of(case, majority[0]) else []
+
+
+def _why_undecided(case: Case) -> str:
+    unchecked = [member for member in case.health.members if not member.data_hash]
+    if unchecked:
+        return f"No hash is available for {_list(unchecked)}, so the cause is unknown."
+    return "No reachable majority confirms which data is correct."
+
+
+def _investigate(case: Case) -> list[Step]:
+    """Return read-only steps, for when the corrupt member is unknown."""
+    backups = [
+        step
+        for member in case.health.voters
+        if remedies.endpoint_of(case, member)
+        for step in remedies.backup(case, member)
+    ]
+    return [
+        *(backups or remedies.backup(case)),
+        run(case.ctl("endpoint", "hashkv", "--cluster", remedies.timeout_flag(case))),
+        by_hand(
+            "If hashes are missing, run the doctor again from a host that reaches "
+            "every member, as an etcd user with the root role. If no majority agrees, "
+            "compare the backups with your application's data."
+        ),
+    ]
 
 
 def _raised(case: Case, kind: str) -> list[Alarm]:
@@ -165,41 +261,35 @@ def _raised(case: Case, kind: str) -> list[Alarm]:
 
 def _names(case: Case, alarms: Sequence[Alarm]) -> str:
     names = {member.member_id: member.name for member in case.health.members}
+    names[0] = "an unidentified member"
     return " and ".join(
         names.get(alarm.member_id) or f"member {alarm.member_id:x}" for alarm in alarms
     )
 
 
-def _find_and_replace(case: Case) -> list[Step]:
-    """Say what to do if the alarm names no member, as that of etcd 3.4 and 3.5."""
-    return [
-        run(case.ctl("endpoint", "hashkv", "--cluster")),
-        by_hand(
-            "Stop the member whose hash differs and move its data directory away. Then "
-            "remove the member, add it again, and start it."
-        ),
-    ]
+def _down(members: Sequence[Member]) -> list[Member]:
+    """Return the members that are down. Unreachable from here does not prove that."""
+    silent = [member for member in members if member.applied_index is None]
+    if unknown := [member for member in silent if member.is_connected is None]:
+        raise NotKnownError(f"the status of {_list(unknown)}")
+    return [member for member in silent if not member.is_connected]
 
 
-def _replace(case: Case, member: Member) -> list[Step]:
-    name = member.name or f"{member.member_id:x}"
-    urls = ",".join(member.peer_urls)
-    return [
-        by_hand(f"Stop {name} and move its data directory away."),
-        run(case.ctl("member", "remove", f"{member.member_id:x}")),
-        run(case.ctl("member", "add", f"{name}", f"--peer-urls={urls}")),
-        by_hand(f"Start {name} with what that command prints."),
-    ]
-
-
-def _away(members: Sequence[Member]) -> list[Member]:
-    return [member for member in members if member.applied_index is None]
+def _recover(case: Case, member: Member) -> list[Step]:
+    if member.name or not member.is_learner:
+        return [_start(member)]
+    # An observer that is killed while it joins has no name yet.
+    check = (
+        f"Learner {member.label} ({', '.join(member.peer_urls)}) was added but never "
+        "started. Start it, or remove it if it is not needed:"
+    )
+    return remedies.remove_member(case, member, precondition=check)
 
 
 def _start(member: Member) -> Step:
     where = f" ({member.endpoint})" if member.endpoint else ""
-    return by_hand(f"Start {member.name or f'member {member.member_id:x}'}{where}.")
+    return by_hand(f"Start {member.label}{where}, or restore its network.")
 
 
-def _list(members: Sequence[Member]) -> str:
-    return ", ".join(member.name or f"{member.member_id:x}" for member in members)
+def _list(members: Iterable[Member]) -> str:
+    return ", ".join(member.label for member in members)

@@ -9,15 +9,18 @@
 
 import os
 import time
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
 
-from miniet.commands import command, join
+from miniet.commands import command
 from miniet.doctor.case import Case
-from miniet.doctor.finding import How, Step, by_hand, run, run_at_server
+from miniet.doctor.finding import Step, by_hand, run, run_at_server
+from miniet.doctor.setting_forms import setting_steps
+from miniet.evidence.model import Configuration
 from miniet.memory.capture import Source
 from miniet.memory.health import Member
 from miniet.releases import QUOTA_BYTES
-from miniet.units import MIB, size
+from miniet.units import MIB
 
 QUOTA_SHARE = 0.8
 """Share of the quota at which the doctor warns. etcd's own alert fires at 95 %, which
@@ -44,12 +47,14 @@ def backup(case: Case, member: Member | None = None) -> list[Step]:
 
 def compact(case: Case, revision: int | None = None) -> list[Step]:
     """Back up, then discard the history before `revision` (default: the current)."""
+    if revision is None and not case.knows("current_revision"):
+        return [*backup(case), by_hand("Compact the history at the current revision.")]
     if revision is None:
         revision = case.counts.current_revision
     if revision <= case.capture.counts.compact_revision:
         return []
     step = run(
-        case.ctl("compact", "--physical", str(revision), _timeout(case)),
+        case.ctl("compact", "--physical", str(revision), timeout_flag(case)),
         side_effect="Compacted revisions can no longer be read or watched.",
     )
     return [*backup(case), step]
@@ -108,12 +113,13 @@ def change_settings(case: Case, settings: Mapping[str, int | str]) -> list[Step]
     Args:
         settings: by flag name (`snapshot-count`) or runtime variable (`GOGC`).
     """
-    words = []
-    for name, wanted in settings.items():
-        value = max(wanted, floor(case, name)) if isinstance(wanted, int) else wanted
-        words.append(f"{name}={value}" if name.isupper() else f"--{name}={value}")
-    order = _restart_order(case)
-    return [Step(How.START_WITH, join(words), tuple(words), precondition=order)]
+    floored = {
+        name: max(value, floor(case, name)) if isinstance(value, int) else value
+        for name, value in settings.items()
+    }
+    *steps, last = setting_steps(Configuration(), floored)
+    restarting = _restart_order(case) or "Restart the server to apply the change."
+    return [*steps, replace(last, side_effect=restarting)]
 
 
 def restart(case: Case) -> list[Step]:
@@ -127,6 +133,41 @@ def remove_member(case: Case, member: Member, *, precondition: str = "") -> list
     return [run(removal, member=member.label, precondition=precondition)]
 
 
+def replace_members(
+    case: Case, members: Sequence[Member], healthy: Member
+) -> list[Step]:
+    """Give `members` a new copy of the data; all commands go to `healthy`.
+
+    All of them leave before any rejoins, so that none can lead and pass on its data.
+    """
+    ctl = case.ctl.at(endpoint_of(case, healthy))
+    steps = backup(case, healthy)
+    for member in members:
+        steps += [
+            by_hand(f"Stop {member.label} and rename its data directory."),
+            run(
+                ctl("member", "remove", f"{member.member_id:x}"),
+                member=member.label,
+                precondition="When the other members have a leader:",
+            ),
+        ]
+    for member in members:
+        urls = f"--peer-urls={','.join(member.peer_urls)}"
+        steps += [
+            run(ctl("member", "add", urls, "--", member.label), member=member.label),
+            by_hand(f"Start {member.label} with the settings that command prints."),
+        ]
+    return steps
+
+
+def disarm(
+    case: Case, precondition: str = "", *, through: Member | None = None
+) -> list[Step]:
+    """Clear all alarms."""
+    ctl = case.ctl.at(endpoint_of(case, through)) if through else case.ctl
+    return [run(ctl("alarm", "disarm"), precondition=precondition)]
+
+
 def endpoint_of(case: Case, member: Member) -> str:
     """Return an endpoint that is known to reach `member`; empty if there is none."""
     is_examined = member.member_id == case.health.member_id
@@ -134,12 +175,11 @@ def endpoint_of(case: Case, member: Member) -> str:
 
 
 def _defragment_online(case: Case) -> list[Step]:
-    needed = size(case.capture.counts.backend_in_use_bytes)
     effect = (
-        "A member blocks requests while it is defragmented, and needs up to "
-        f"{needed} of free disk space."
+        "A member blocks requests while it is defragmented, and needs disk space for "
+        "a second copy of its data."
     )
-    words = ("defrag", _timeout(case))
+    words = ("defrag", timeout_flag(case))
     if _is_alone(case):
         return [run(case.ctl(*words), side_effect=effect)]
     voters = _voters(case)
@@ -156,7 +196,7 @@ def _defragment_online(case: Case) -> list[Step]:
     return [run(case.ctl(*words), precondition=order, side_effect=effect)]
 
 
-def _timeout(case: Case) -> str:
+def timeout_flag(case: Case) -> str:
     """Return a timeout that suffices to rewrite the database on a slow disk.
 
     After its default of 5 s etcdctl exits, but the member continues. The next command
@@ -182,8 +222,7 @@ def _leader_last(case: Case) -> str:
 
 def _voters(case: Case) -> list[Member]:
     """Return the voting members, the leader last; empty if they are unknown."""
-    members = case.capture.health.members if case.capture.health else ()
-    voters = (member for member in members if not member.is_learner)
+    voters = case.capture.health.voters if case.capture.health else []
     return sorted(voters, key=lambda member: (member.is_leader, member.label))
 
 

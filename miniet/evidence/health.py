@@ -1,89 +1,162 @@
-"""Asks a server for problems that may stop it: alarms, no leader, slow members."""
+"""Read a cluster's health from one member: alarms, leader and the other members."""
 
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
 from typing import Any
 
 from miniet.client.errors import ClientError
 from miniet.client.etcd import EtcdClient
-from miniet.memory.health import Alarm, Health, Member
+from miniet.evidence.metrics import Metrics, MetricSample
+from miniet.evidence.pages import Pages
+from miniet.memory.health import Alarm, DataHash, Health, Member
 from miniet.pb import rpc_pb2
 
 MEMBER_TIMEOUT_S = 1.0
-"""Longest wait for another member; all members are asked at the same time."""
+"""Timeout for another member's status. All members are queried concurrently."""
+_HASH_TIMEOUT_S = 120.0
 _MEMBERS_ASKED_MAX = 16
-_ALARM = re.compile(r"memberID:(\d+)\s+alarm:(\w+)")
+# The text omits an ID of 0, which etcd uses when it cannot identify the member.
+_ALARM = re.compile(r"(?:memberID:(\d+)\s+)?alarm:(\w+)")
 
 
-def read_health(client: EtcdClient, status: Any) -> Health:
-    """Read alarms and members; `status` is the server's own StatusResponse.
+def read_health(
+    client: EtcdClient, status: Any, metrics: MetricSample | None = None
+) -> Health:
+    """Read alarms and members. Under a CORRUPT alarm, also read each member's hash.
 
-    Every other member is asked for its applied index, at its client URLs.
+    Args:
+        status: the server's own StatusResponse.
+        metrics: the server's metrics; by default they are fetched when needed.
     """
-    member_id = int(status.header.member_id)
+    alarms = tuple(_alarms(client, status))
+    members = _members(client, status)
+    if any(member.applied_index is None for member in members):
+        active = _active_peers(metrics or _fetch_metrics(client), status)
+        if active is not None:
+            members = [
+                replace(member, is_connected=bool(active.get(f"{member.member_id:x}")))
+                for member in members
+            ]
     return Health(
-        alarms=tuple(_alarms(client, status)),
-        member_id=member_id,
+        alarms=alarms,
+        member_id=int(status.header.member_id),
         has_leader=status.leader != 0,
-        members=_members(client, status, member_id),
+        members=tuple(members),
     )
+
+
+def parse_alarms(errors: Sequence[str]) -> Iterator[Alarm]:
+    """Yield the alarms in the `errors` of a StatusResponse."""
+    for member, kind in _ALARM.findall(" ".join(errors)):
+        yield Alarm(kind=kind, member_id=int(member or 0))
 
 
 def _alarms(client: EtcdClient, status: Any) -> Iterator[Alarm]:
     """Yield the alarms in the Status. 3.3 has none there, so it gets an alarm request.
 
-    An alarm request adds an entry to the raft log, and gets no answer without a leader.
-    So it is sent only to 3.3, and only if there is a leader.
+    An alarm request adds an entry to the raft log, and times out without a leader.
     """
     if status.raftAppliedIndex:
-        for member, kind in _ALARM.findall(" ".join(status.errors)):
-            yield Alarm(kind=kind, member_id=int(member))
+        yield from parse_alarms(status.errors)
     elif status.leader:
         request = rpc_pb2.AlarmRequest(action=rpc_pb2.AlarmRequest.GET)
-        answer = client.call("Maintenance/Alarm", request, rpc_pb2.AlarmResponse)
-        for alarm in answer.alarms:
+        response = client.call("Maintenance/Alarm", request, rpc_pb2.AlarmResponse)
+        for alarm in response.alarms:
             kind = rpc_pb2.AlarmType.Name(alarm.alarm)
             yield Alarm(kind=kind, member_id=alarm.memberID)
 
 
-def _members(client: EtcdClient, status: Any, member_id: int) -> Sequence[Member]:
-    """List the members with their applied indexes; empty if the server refuses."""
+def _members(client: EtcdClient, status: Any) -> Sequence[Member]:
+    """List the members and query each; empty if the server rejects the request."""
     try:
         listed = client.members()
     except ClientError:
         return ()
 
-    def applied_index(member: Any) -> int | None:
-        if member_id == member.ID:
-            return int(status.raftAppliedIndex) or None
-        return _applied_index(client, member)
+    def examine(entry: Any) -> Member:
+        member = Member(
+            member_id=entry.ID,
+            name=entry.name,
+            endpoint=next(iter(entry.clientURLs), ""),
+            peer_urls=tuple(entry.peerURLs),
+            is_learner=entry.isLearner,
+            is_leader=status.leader == entry.ID,
+        )
+        # The examined member's URLs are tried too: the user's may be a load balancer.
+        for url in entry.clientURLs if len(listed) > 1 else ():
+            if found := _query(client, url, member, status.header.cluster_id):
+                return found
+        is_examined = status.header.member_id == entry.ID
+        return _with_state(member, client, status) if is_examined else member
 
     with ThreadPoolExecutor(_MEMBERS_ASKED_MAX) as threads:
-        indexes = threads.map(applied_index, listed)
-        return tuple(
-            Member(
-                member_id=member.ID,
-                name=member.name,
-                endpoint=next(iter(member.clientURLs), ""),
-                peer_urls=tuple(member.peerURLs),
-                is_learner=member.isLearner,
-                is_leader=status.leader == member.ID,
-                applied_index=index,
-            )
-            for member, index in zip(listed, indexes, strict=True)
+        return tuple(threads.map(examine, listed))
+
+
+def _query(
+    client: EtcdClient, url: str, member: Member, cluster_id: int
+) -> Member | None:
+    """Return `member` with its state; None if it does not respond at `url`."""
+    try:
+        with client.sibling(url, timeout_s=MEMBER_TIMEOUT_S) as other:
+            status = other.status()
+            # From here, a URL such as http://localhost:2379 may be another server.
+            header = status.header
+            if (header.cluster_id, header.member_id) != (cluster_id, member.member_id):
+                return None
+            member = _with_state(member, other, status)
+    except ClientError:
+        return None
+    # Printed commands send the user's credentials, and backups, over this URL.
+    is_weaker = (
+        client.endpoint.is_tls and not other.endpoint.is_tls
+    ) or other.credentials.user != client.credentials.user
+    return member if is_weaker else replace(member, verified_endpoint=url)
+
+
+def _with_state(member: Member, client: EtcdClient, status: Any) -> Member:
+    applied = int(status.raftAppliedIndex or status.raftIndex)  # 3.3 lacks the first
+    return replace(member, applied_index=applied, data_hash=_hash(client, status))
+
+
+def _hash(client: EtcdClient, status: Any) -> DataHash | None:
+    """Hash a member's data if it has applied a CORRUPT alarm.
+
+    The alarm blocks all writes, so these members have applied the same ones. A member
+    that only lags would otherwise look corrupt.
+    """
+    if not any(alarm.kind == "CORRUPT" for alarm in parse_alarms(status.errors)):
+        return None
+    try:
+        response = client.call(
+            "Maintenance/HashKV",
+            rpc_pb2.HashKVRequest(),
+            rpc_pb2.HashKVResponse,
+            timeout_s=_HASH_TIMEOUT_S,
         )
+    except ClientError:  # a learner, or a user without the root role
+        return None
+    return DataHash(value=response.hash, revision=response.header.revision)
 
 
-def _applied_index(client: EtcdClient, member: Any) -> int | None:
-    """Ask a member for its applied index; None if it does not answer."""
-    for url in member.clientURLs:
-        try:
-            with client.sibling(url, timeout_s=MEMBER_TIMEOUT_S) as other:
-                status = other.status()
-        except ClientError:
-            continue
-        # A URL such as http://localhost:2379 leads to another server from here.
-        if status.header.member_id == member.ID:
-            return int(status.raftAppliedIndex) or None
-    return None
+def _fetch_metrics(client: EtcdClient) -> MetricSample:
+    try:
+        page = Pages(client.endpoint, client.credentials).read("/metrics")
+        return Metrics(page or "").sample
+    except ClientError:
+        return MetricSample(series={})
+
+
+def _active_peers(metrics: MetricSample, status: Any) -> Mapping[str, float] | None:
+    """Return 1 or 0 by member ID; None if the metrics do not show peer connections.
+
+    A peer that has not connected since startup has no series.
+    """
+    own = f"{status.header.member_id:x}"
+    active = metrics.by_label("etcd_network_active_peers", "Remote")
+    is_exported = active or status.raftAppliedIndex  # early 3.3 releases lack it
+    if not is_exported or metrics.label("etcd_server_id", "server_id") != own:
+        return None
+    return {**active, own: 1}

@@ -3,6 +3,9 @@
 from collections.abc import Sequence
 from dataclasses import dataclass
 
+OBSERVER_NAME = "miniet-observe"
+"""The member name of `miniet observe`."""
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Alarm:
@@ -12,6 +15,14 @@ class Alarm:
     """`NOSPACE` or `CORRUPT`."""
     member_id: int
     """The member that raised it."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class DataHash:
+    """The result of HashKV at a member's current revision."""
+
+    value: int
+    revision: int
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -30,6 +41,15 @@ class Member:
     """Last index that the member has applied; None if it is unknown."""
     verified_endpoint: str = ""
     """A client URL at which the member responded with its own ID; empty if none."""
+    is_connected: bool | None = None
+    """Whether the examined member has a peer connection to it; None if not checked."""
+    data_hash: DataHash | None = None
+    """Read only under a CORRUPT alarm."""
+
+    @property
+    def is_observer(self) -> bool:
+        """Whether it is the learner of a `miniet observe`."""
+        return self.is_learner and self.name.startswith(OBSERVER_NAME)
 
     @property
     def label(self) -> str:
@@ -50,3 +70,8 @@ class Health:
     has_leader: bool | None
     """None if not known, as for a data directory."""
     members: Sequence[Member] = ()
+
+    @property
+    def voters(self) -> list[Member]:
+        """The members that are not learners."""
+        return [member for member in self.members if not member.is_learner]

@@ -31,7 +31,10 @@ def step_blocks(steps: Sequence[Step], price: str = "") -> Iterator[Block]:
         if any(before):
             yield Paragraph(" ".join(filter(None, before)))
         yield Command(script(texts))
-    after = dict.fromkeys([*(step.side_effect for step in steps), price])
+        if first.how is How.START_WITH and first.side_effect:
+            yield Paragraph(first.side_effect)  # the restart precedes later steps
+    effects = (step.side_effect for step in steps if step.how is not How.START_WITH)
+    after = dict.fromkeys([*effects, price])
     if any(after):
         yield Paragraph(" ".join(filter(None, after)))
 

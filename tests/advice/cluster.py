@@ -8,12 +8,14 @@ from pathlib import Path
 from types import TracebackType
 from typing import Self
 
+from miniet.client import EtcdClient
 from miniet.cluster.gate import UNNAMED, PeerGate
 from miniet.cluster.ports import free_ports
 from miniet.pb import rpc_pb2
 from tests.advice.patient import Patient, wait_answering
 from tests.support.binaries import find_binary
 from tests.support.real_etcd import RealEtcd
+from tests.support.served import wait_until
 
 NAMES = ("one", "two", "three")
 
@@ -88,9 +90,11 @@ class Cluster(Patient):
     def follow(self, step: Mapping[str, str]) -> None:
         """Do what a step says; of what is done by hand, starting and stopping."""
         if step["how"] != "by-hand":
+            if "have a leader" in step["precondition"]:
+                wait_until(self._has_running_leader, "a leader is elected", 20.0)
             self._printed = self.run(step["text"])
             return
-        if step["text"].startswith("Look at"):  # and the cable was out
+        if step["text"].startswith("Check the disk"):  # and the cable was out
             for gate in self._gates.values():
                 gate.shut_out(())
             return
@@ -104,6 +108,15 @@ class Cluster(Patient):
                 etcd.flags = (*etcd.flags, *_flags_of(self._printed))
             etcd.spawn()
             wait_answering(etcd)
+
+    def _has_running_leader(self) -> bool:
+        statuses = []
+        for etcd in self.members.values():
+            if etcd.is_running:
+                with EtcdClient(etcd.client_url) as client:
+                    statuses.append(client.status())
+        running = {status.header.member_id for status in statuses}
+        return all(status.leader in running for status in statuses)
 
 
 def _flags_of(printed: str) -> Sequence[str]:

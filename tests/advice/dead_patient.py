@@ -36,14 +36,14 @@ class DeadPatient(Patient):
 
     def follow(self, step: Mapping[str, str]) -> None:
         """Do what a step says; what is done by hand is to start or to restore."""
-        if step["text"].startswith("Move the directory away"):
+        if step["text"].startswith("If no healthy majority"):
             shutil.rmtree(self.data_dir)
             self.run(f"etcdctl snapshot restore {self._backup} {self._identity()}")
-        elif step["how"] == "by-hand" or step["how"] == "start-with":
+        elif step["text"].startswith("Start") or step["how"] == "start-with":
             words = step["text"].split() if step["how"] == "start-with" else []
             self.restart(words)
             self._is_dead = False
-        else:
+        elif step["how"] != "by-hand":
             self.run(step["text"])
 
     def revive(self) -> None:

@@ -1,9 +1,12 @@
 """A situation for each kind of finding: how one gets there, and what goes on after."""
 
 import os
+import subprocess
+import sys
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
 from dataclasses import dataclass
+from tempfile import TemporaryDirectory
 
 from miniet.client import ClientError, EtcdClient, watcher_of
 from miniet.evidence import set_tracing
@@ -12,6 +15,7 @@ from miniet.pb import rpc_pb2
 from tests.advice.cluster import Cluster
 from tests.advice.dead_patient import DeadPatient
 from tests.advice.patient import MINIET, SERVERS, Patient
+from tests.support.served import wait_until
 
 MIB = 1 << 20
 ETCDS = tuple(kind for kind in SERVERS if kind != MINIET)
@@ -152,9 +156,18 @@ def slow_watcher(patient: Patient) -> Iterator[None]:
 
 
 @contextmanager
-def raised_alarm(patient: Patient) -> Iterator[None]:
-    """Have a member say that its data differ, as its own check would."""
+def corrupt_leader(patient: Patient) -> Iterator[None]:
+    """Change a value in the leader's file, and blame a follower as its check would."""
     assert isinstance(patient, Cluster)
+    leader = patient.members["one"]
+    leader.stop()
+    backend = leader.data_dir / "member/snap/db"
+    backend.write_bytes(backend.read_bytes().replace(b"GOODVALUE", b"BAD-VALUE"))
+    patient.restart()
+    patient.wait_writable()
+    assert patient.contents()[b"k"] == b"BAD-VALUE"
+    urls = ",".join(etcd.client_url for etcd in patient.members.values())
+    patient.run(f"etcdctl --endpoints={urls} move-leader {patient.member_id('one'):x}")
     with patient.client() as client:
         member = patient.member_id("two")
         request = rpc_pb2.AlarmRequest(
@@ -163,6 +176,27 @@ def raised_alarm(patient: Patient) -> Iterator[None]:
             alarm=rpc_pb2.CORRUPT,
         )
         client.call("Maintenance/Alarm", request, rpc_pb2.AlarmResponse)
+    yield
+
+
+@contextmanager
+def killed_observer(patient: Patient) -> Iterator[None]:
+    """Kill `miniet observe` after it has joined, and lose its files."""
+    words = [sys.executable, "-m", "miniet", "observe", patient.endpoint, "--yes"]
+    with (
+        TemporaryDirectory() as pod,
+        subprocess.Popen(words, env={**os.environ, "TMPDIR": pod}) as observer,
+        patient.client() as client,
+    ):
+        try:
+            wait_until(
+                lambda: any(m.isLearner and m.name for m in client.members()),
+                "it has joined",
+                60.0,
+            )
+            assert not patient.diagnose()
+        finally:
+            observer.kill()
     yield
 
 
@@ -262,10 +296,15 @@ SITUATIONS = (
         flags=(SMALL_QUOTA,),
     ),
     Situation(
-        kind="corrupt", fall=raised_alarm, servers=("3.4", "3.6"), patient=Cluster
+        kind="corrupt",
+        load=lambda client: client.put(b"k", b"GOODVALUE"),
+        fall=corrupt_leader,
+        servers=("3.4", "3.6"),
+        patient=Cluster,
     ),
     Situation(kind="no-leader", fall=two_away, servers=("3.6",), patient=Cluster),
     Situation(kind="members-away", fall=one_away, servers=("3.6",), patient=Cluster),
+    Situation(kind="abandoned-observer", fall=killed_observer, servers=("3.6",)),
     Situation(kind="member-behind", fall=one_behind, servers=("3.6",), patient=Cluster),
     Situation(
         kind="raft-log",

@@ -8,7 +8,7 @@ from miniet.memory.capture import Capture, Source
 from miniet.memory.counts import Counts
 from miniet.memory.files import Damage, Files
 from miniet.memory.go_memory import GoMemory
-from miniet.memory.health import Alarm, Health, Member
+from miniet.memory.health import Alarm, DataHash, Health, Member
 from miniet.memory.process import ProcessMemory
 from miniet.predict.prediction import Band, Prediction
 from tests.unit.report.records import START_S, traced
@@ -159,8 +159,10 @@ CTL = "etcdctl --endpoints=db:2379"
 BACKUP = f"{CTL} snapshot save etcd-backup-STAMP.db"
 COMPACT = f"{BACKUP}\n{CTL} compact --physical 1001"
 ONE = Member(member_id=1, name="one", applied_index=20_000)
-TWO_AWAY = Member(member_id=2, name="two", endpoint="http://b:2379")
-THREE_AWAY = Member(member_id=3, name="three", endpoint="http://c:2379")
+TWO_AWAY = Member(member_id=2, name="two", endpoint="http://b:2379", is_connected=False)
+THREE_AWAY = Member(
+    member_id=3, name="three", endpoint="http://c:2379", is_connected=False
+)
 
 ROWS = [
     Row(
@@ -321,42 +323,30 @@ ROWS = [
         rest={"health": health(alarms=[Alarm(kind="NOSPACE", member_id=1)])},
     ),
     Row(
-        name="data that differ",
+        name="alarm although all hashes agree",
         counts=IDLE,
         kind="corrupt",
         stake_bytes=None,
-        steps="Stop two and move its data directory away.\n"
-        f"{CTL} member remove b\n"
-        f"{CTL} member add two --peer-urls=http://b:2380\n"
-        "Start two with what that command prints.\n"
-        f"{CTL} alarm disarm",
+        steps=f"{BACKUP}\n{CTL} alarm disarm",
         rest={
             "health": health(
-                Member(member_id=0xA, name="one", applied_index=9),
-                Member(
-                    member_id=0xB,
-                    name="two",
-                    applied_index=9,
-                    peer_urls=["http://b:2380"],
+                *(
+                    replace(ONE, member_id=n, data_hash=DataHash(value=7, revision=1))
+                    for n in (1, 2)
                 ),
-                alarms=[Alarm(kind="CORRUPT", member_id=0xB)],
+                alarms=[Alarm(kind="CORRUPT", member_id=2)],
             )
         },
     ),
     Row(
-        name="data of an unknown member that differ",
+        name="observer that was killed",
         counts=IDLE,
-        kind="corrupt",
+        kind="abandoned-observer",
         stake_bytes=None,
-        steps=f"{CTL} endpoint hashkv --cluster\n"
-        "Stop the member whose hash differs and move its data directory away. Then "
-        "remove the member, add it again, and start it.\n"
-        f"{CTL} alarm disarm",
+        steps=f"{CTL} member remove 2",
         rest={
             "health": health(
-                Member(member_id=0xA, name="one", applied_index=9),
-                Member(member_id=0xB, name="two", applied_index=9),
-                alarms=[Alarm(kind="CORRUPT", member_id=0)],
+                ONE, replace(TWO_AWAY, name="miniet-observe", is_learner=True)
             )
         },
     ),
@@ -365,7 +355,8 @@ ROWS = [
         counts=IDLE,
         kind="no-leader",
         stake_bytes=None,
-        steps="Start two (http://b:2379).\nStart three (http://c:2379).",
+        steps="Start two (http://b:2379), or restore its network.\n"
+        "Start three (http://c:2379), or restore its network.",
         rest={"health": health(ONE, TWO_AWAY, THREE_AWAY, has_leader=False)},
     ),
     Row(
@@ -373,7 +364,7 @@ ROWS = [
         counts=IDLE,
         kind="members-away",
         stake_bytes=None,
-        steps="Start three (http://c:2379).",
+        steps="Start three (http://c:2379), or restore its network.",
         rest={"health": health(ONE, ONE, THREE_AWAY)},
     ),
     Row(
@@ -381,8 +372,8 @@ ROWS = [
         counts=IDLE,
         kind="member-behind",
         stake_bytes=None,
-        steps="Look at the disk and the network of four.\n"
-        f"{CTL} endpoint status --cluster -w table",
+        steps="Check the disk latency and the network of four.\n"
+        f"{CTL} endpoint status --cluster --write-out=table",
         rest={"health": health(ONE, Member(member_id=4, name="four", applied_index=9))},
     ),
     Row(
@@ -448,16 +439,15 @@ ROWS = [
         counts=IDLE,
         kind="damage",
         stake_bytes=None,
-        steps="Move the directory away and restore the newest snapshot in its place, "
-        "with etcdutl snapshot restore. A member of several is better removed and "
-        "added anew: the others send it all they have.\nStart the server.",
+        steps="Do not restore from this file. Copy it again, take a new backup, or "
+        "use an older one. The cluster it came from may be healthy.",
         rest={
-            "source": Source.DIRECTORY,
+            "source": Source.SNAPSHOT,
             "files": Files(
-                path="data",
+                path="backup.db",
                 store="bbolt",
                 disk_bytes=MIB,
-                damages=[Damage(path="member/snap/db", offset=81920, message="zeros")],
+                damages=[Damage(path="backup.db", offset=81920, message="zeros")],
             ),
         },
     ),
