@@ -28,6 +28,7 @@ from miniet.wire.stream import Stream
 DRAIN_PING: Final = b"draining"
 """Payload of the PING after a GOAWAY; a client that answers it has read the GOAWAY."""
 _SMALL_INCREMENT_BYTES: Final = 1_024
+_TABLE_BYTES_DEFAULT: Final = 4_096
 
 
 def take_frame(
@@ -66,10 +67,11 @@ def _on_headers(session: Session, flags: int, stream_id: int, payload: bytes) ->
     if stream_id % 2 == 0:
         raise _protocol_error(f"a client's call on stream {stream_id}")
     block = _unpadded(payload) if flags & PADDED else payload
+    session.is_block_invalid = False
     if flags & HAS_PRIORITY:
         if len(block) < 5:
             raise PeerError(ErrorCode.FRAME_SIZE_ERROR, "a short HEADERS frame")
-        _check_dependency(session, stream_id, block)
+        session.is_block_invalid = _depends_on_itself(stream_id, block)
         block = block[5:]
     session.block_flags = flags
     if flags & END_HEADERS:
@@ -96,6 +98,12 @@ def _on_continuation(
 
 
 def _take_block(session: Session, stream_id: int, block: bytes) -> None:
+    """Decode every block, even an unwanted one: it may change the HPACK table."""
+    if session.is_block_invalid:
+        session.headers.skip(block)
+        if not session.is_final:
+            session.last_stream_id = max(session.last_stream_id, stream_id)
+        raise StreamError(stream_id, ErrorCode.PROTOCOL_ERROR)
     stream = session.streams.get(stream_id)
     if stream is not None:
         if stream.is_remote_ended:
@@ -107,6 +115,10 @@ def _take_block(session: Session, stream_id: int, block: bytes) -> None:
         _end_request(session, stream)
         return
     if stream_id <= session.last_stream_id:
+        if stream_id in session.recently_ended:  # sent before the client saw the reset
+            session.headers.skip(block)
+            session.spend()
+            return
         raise PeerError(
             ErrorCode.STREAM_CLOSED, f"HEADERS on closed stream {stream_id}"
         )
@@ -215,6 +227,8 @@ def _on_settings(session: Session, flags: int, stream_id: int, payload: bytes) -
 
 
 def _set(session: Session, name: int, value: int) -> None:
+    if name == Setting.HEADER_TABLE_SIZE and value < _TABLE_BYTES_DEFAULT:
+        session.sender.is_table_update_due = True
     if name == Setting.ENABLE_PUSH and value > 1:
         raise _protocol_error(f"ENABLE_PUSH is {value}")
     if name == Setting.MAX_FRAME_SIZE and not 1 << 14 <= value < 1 << 24:
@@ -287,7 +301,8 @@ def _on_priority(session: Session, flags: int, stream_id: int, payload: bytes) -
     if len(payload) != 5:
         raise StreamError(stream_id, ErrorCode.FRAME_SIZE_ERROR)
     session.spend()
-    _check_dependency(session, stream_id, payload)
+    if _depends_on_itself(stream_id, payload):
+        raise StreamError(stream_id, ErrorCode.PROTOCOL_ERROR)
 
 
 def _on_push_promise(
@@ -296,9 +311,8 @@ def _on_push_promise(
     raise _protocol_error("PUSH_PROMISE from a client")
 
 
-def _check_dependency(session: Session, stream_id: int, priority: bytes) -> None:
-    if frames.read_uint32(priority) & WINDOW_MAX == stream_id:
-        raise StreamError(stream_id, ErrorCode.PROTOCOL_ERROR)
+def _depends_on_itself(stream_id: int, priority: bytes) -> bool:
+    return frames.read_uint32(priority) & WINDOW_MAX == stream_id
 
 
 def _check_not_idle(session: Session, stream_id: int) -> None:

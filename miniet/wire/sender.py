@@ -21,6 +21,9 @@ from miniet.wire.stream import Stream
 
 _WINDOW_DEFAULT: Final = 65_535
 
+_EMPTY_TABLE: Final = b"\x20"
+"""HPACK: set the dynamic table size to 0. Responses never use that table."""
+
 _DIRECT_BYTES_MAX: Final = 64 * 1024
 """If more output than this is queued, new messages wait in their stream."""
 
@@ -44,6 +47,8 @@ class Sender:
 
     initial_window: send window of a new stream, as set by the client.
     data_frame_total: DATA frames made from messages that had to wait.
+    is_table_update_due: the client has lowered SETTINGS_HEADER_TABLE_SIZE, and the
+        next header block must confirm that (RFC 9113, section 4.3.1).
 
     Invariant: only `take` makes DATA frames from waiting messages. So its caller limits
     the size of the output, and the callers of `send` limit how much waits.
@@ -55,6 +60,7 @@ class Sender:
         "_waiting",
         "data_frame_total",
         "initial_window",
+        "is_table_update_due",
         "window",
     )
 
@@ -63,6 +69,7 @@ class Sender:
         self._out_bytes = 0
         self._waiting: dict[int, Stream] = {}
         self.data_frame_total = 0
+        self.is_table_update_due = False
         self.initial_window = _WINDOW_DEFAULT
         self.window = _WINDOW_DEFAULT
 
@@ -91,6 +98,7 @@ class Sender:
             length > PAYLOAD_BYTES_MAX
             or length > self.window
             or length > stream.send_window
+            or self.is_table_update_due
         ):
             return False
         self.window -= length
@@ -151,6 +159,9 @@ class Sender:
 
     def headers(self, stream_id: int, block: bytes, flags: int) -> None:
         """Send a header block."""
+        if self.is_table_update_due:
+            self.is_table_update_due = False
+            block = _EMPTY_TABLE + block
         self.control(frames.frame(FrameType.HEADERS, flags, stream_id, block))
 
     def forget(self, stream: Stream) -> None:

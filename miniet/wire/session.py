@@ -25,6 +25,7 @@ class Session:
     events: events of the last received bytes, not yet returned.
     block, block_stream_id, block_flags: a header block that continues in CONTINUATION
         frames; stream id 0 = there is no such block.
+    is_block_invalid: the block's stream is to be reset once the block is decoded.
     last_stream_id: stream of the newest call; streams with higher ids are idle.
     recently_ended: streams that were reset last; their late frames are ignored.
     is_final: new calls are ignored, because the connection is ending.
@@ -41,6 +42,7 @@ class Session:
         "events",
         "has_settings",
         "headers",
+        "is_block_invalid",
         "is_final",
         "last_stream_id",
         "limits",
@@ -70,7 +72,7 @@ class Session:
         self.block_stream_id = self.block_flags = 0
         self.last_stream_id = 0
         self.recently_ended: deque[int] = deque(maxlen=_RECENT_MAX)
-        self.is_final = False
+        self.is_final = self.is_block_invalid = False
         self.now_s = 0.0
 
     def sent(self, count: int = 1) -> None:

@@ -11,7 +11,15 @@ from hypothesis import strategies as st
 from miniet.wire import CallStarted, Limits
 from miniet.wire.errors import CallRefusedError, PeerError, StreamError
 from miniet.wire.headers import HeaderReader, trailers
-from tests.support.http2 import END_HEADERS, END_STREAM, HEADERS, frame
+from tests.support.http2 import (
+    END_HEADERS,
+    END_STREAM,
+    HAS_PRIORITY,
+    HEADERS,
+    SETTINGS,
+    frame,
+    setting,
+)
 from tests.support.wire_clients import CALL, RawClient
 
 NAMES = st.sampled_from(["x-a", "x-b", "token", "x-deadline"])
@@ -100,3 +108,28 @@ def test_trailers_of_any_length_are_hpack(size: int) -> None:
     found = dict(headers)
     assert found["grpc-status"] == "13"
     assert found.get("grpc-message", "") == "x" * size
+
+
+@pytest.mark.parametrize("table_bytes", [0, 100])
+def test_smaller_table_is_confirmed_by_the_next_response(table_bytes):
+    client, decoder = RawClient(), hpack.Decoder()
+    decoder.max_allowed_table_size = table_bytes  # makes it require the update
+    client.send(frame(SETTINGS, payload=setting(1, table_bytes)))
+    block = hpack.Encoder().encode(CALL)
+    client.send(frame(HEADERS, END_HEADERS | END_STREAM, 1, block))
+    client.connection.respond(1, b"")
+    assert (":status", "200") in decoder.decode(client.read()[0].payload)
+
+
+def test_blocks_of_a_reset_stream_update_the_table():
+    client, encoder = RawClient(), hpack.Encoder()
+    last = END_HEADERS | END_STREAM
+    self_dependent = b"\0\0\0\1\0" + encoder.encode(CALL)
+    assert not client.send(
+        frame(HEADERS, END_HEADERS | HAS_PRIORITY, 1, self_dependent)
+    )
+    assert not client.send(frame(HEADERS, last, 1, encoder.encode([("x-a", "late")])))
+    block = encoder.encode([*CALL, ("x-a", "late")])
+    started = client.send(frame(HEADERS, last, 3, block))[0]
+    assert started.call.path == "/etcdserverpb.KV/Put"
+    assert started.call.metadata["x-a"] == "late"
