@@ -84,7 +84,10 @@ def _workload_options(function: Callable[..., None]) -> Callable[..., None]:
     "--emulate", metavar="VERSION", help="Release of etcd, 3.3 to 3.7, as 3.5.14 [3.6]."
 )
 @click.option(
-    "--gogc", type=click.IntRange(min=1), metavar="N", help="GOGC of its environment."
+    "--gogc",
+    type=click.IntRange(1, 2**31 - 1),
+    metavar="N",
+    help="GOGC of its environment.",
 )
 @click.option(
     "--madvdontneed",
@@ -129,7 +132,7 @@ def _workload_options(function: Callable[..., None]) -> Callable[..., None]:
 )
 @click.option(
     "--listing-clients",
-    type=click.IntRange(min=0),
+    type=click.IntRange(0, 2**31 - 1),
     default=1,
     metavar="N",
     help="For --limit: clients that list all keys and values at once [1].",

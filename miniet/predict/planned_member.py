@@ -336,35 +336,45 @@ class PlannedMember:
         """Append entries; make the snapshots and cuts that are due on the way."""
         while count > 0:
             step = min(count, max(1, self._next_cut() - self._last_index))
-            if self._log and self._log[-1][1] == size:
-                self._log[-1][0] += step
-            else:
-                self._log.append([step, size])
-            self._last_index += step
+            self._extend(step, size)
             count -= step
             if self._last_index >= self._next_cut():
                 self._cut()
-                count -= self._skip(count)
+                count -= self._skip_snapshots(count, size)
+                count -= self._skip_cuts(count, size)
 
-    def _skip(self, count: int) -> int:
-        """Skip whole cycles from cut to cut, after which the log looks the same again.
+    def _extend(self, count: int, size: int) -> None:
+        if self._log and self._log[-1][1] == size:
+            self._log[-1][0] += count
+        elif count:
+            self._log.append([count, size])
+        self._last_index += count
 
-        Returns:
-            The number of entries skipped, of `count` equal entries.
-        """
-        is_cycle = self._last_index == self._snapshot_index and len(self._log) == 1
-        if not is_cycle or self._log[0][0] != self._catch_up:
+    def _skip_snapshots(self, count: int, size: int) -> int:
+        """Append whole snapshot cycles in one step; return the entries appended."""
+        if self._last_index != self._snapshot_index:
             return 0
         cycle = self._snapshot_count + 1 + self._in_flight // 2
-        skipped = count // cycle * cycle
-        self._first_index += skipped
-        self._last_index += skipped
-        self._snapshot_index += skipped
+        cycles = count // cycle
+        self._extend(cycles * cycle, size)
+        self._snapshot_index = self._last_index
         first, last = self._snapshot_range
         self._snapshot_range = (
-            first + skipped // cycle * (self._snapshot_count + 1),
-            last + skipped // cycle * (self._snapshot_count + self._in_flight),
+            first + cycles * (self._snapshot_count + 1),
+            last + cycles * (self._snapshot_count + self._in_flight),
         )
+        self._cut()
+        return cycles * cycle
+
+    def _skip_cuts(self, count: int, size: int) -> int:
+        """Do the same for the in-memory truncations before the next snapshot."""
+        if self._next_cut() != self._last_index + self._cut_every:
+            return 0
+        cycle = self._snapshot_count + self._in_flight // 2
+        room = min(count, self._snapshot_index + cycle - self._last_index)
+        skipped = room // self._cut_every * self._cut_every
+        self._extend(skipped, size)
+        self._cut()
         return skipped
 
     def _next_cut(self) -> int:

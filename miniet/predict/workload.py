@@ -25,6 +25,8 @@ AT_LEAST_ONE = ("keys", "key_size", "puts_per_txn", "in_flight", "quota_backend_
 SIZES = ("_size", "_bytes")
 """Endings of the settings that are sizes in bytes, which may be written as `1MiB`."""
 GIB = 1 << 30
+COUNT_MAX = 2**63 - 1
+"""Largest value of any setting: etcd counts in signed 64-bit integers."""
 REQUEST_BYTES_MAX = 2**31 - 1
 """Largest request: lengths in gRPC-Go and protobuf are signed 32-bit numbers."""
 
@@ -116,6 +118,8 @@ class Workload:
             if value < (name in AT_LEAST_ONE):
                 least = "at least 1" if name in AT_LEAST_ONE else "0 or more"
                 raise ValueError(f"{name} must be {least}: {value}")
+            if value > COUNT_MAX:
+                raise ValueError(f"{name} must be at most {COUNT_MAX}")
         if self.puts_per_txn * (self.key_size + self.value_size) > REQUEST_BYTES_MAX:
             raise ValueError(
                 "a put of this size, or a transaction of as many, is refused by every "

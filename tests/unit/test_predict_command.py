@@ -240,3 +240,20 @@ def test_files_of_a_member_stand_for_a_load(tmp_path: Path) -> None:
     nothing = predict("--data=/nowhere/etcd")
     assert nothing.exit_code == 2
     assert nothing.stderr == "miniet: /nowhere/etcd: no such file or directory\n"
+
+
+@pytest.mark.parametrize(
+    ("catch_up", "snapshot_count"), [(0, 0), (10**11, 1), (5000, 10**13)]
+)
+def test_extreme_log_settings_finish(catch_up, snapshot_count):
+    flags = f"--catch-up={catch_up}", f"--snapshot-count={snapshot_count}"
+    result = predict("--json", f"--puts={10**12}", *flags)
+    counts = json.loads(result.output)["stages"][-1]["counts"]
+    assert catch_up <= counts["raft_entry_count"] <= catch_up + 100
+
+
+@pytest.mark.parametrize("flag", ["watchers", "keys", "gogc", "listing-clients"])
+def test_huge_number_is_a_usage_error(flag):
+    result = predict("--puts=1", "--limit", f"--{flag}={10**400}")
+    assert result.exit_code == 2
+    assert flag in result.output
