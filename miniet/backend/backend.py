@@ -161,7 +161,7 @@ class Backend:
         reserve_reader_table(self._path)
         try:
             env = self._env = lmdb.open(
-                str(self._path),
+                os.fsencode(self._path),
                 subdir=False,
                 map_size=map_size_bytes(
                     self._quota_bytes,

@@ -98,7 +98,7 @@ def write_file(
     Memory: the pages of one batch.
     """
     copy = lmdb.open(
-        str(target),
+        bytes(target),
         subdir=False,
         map_size=map_bytes,
         max_dbs=len(BUCKETS),

@@ -11,12 +11,14 @@ import click
 
 from miniet import __version__
 from miniet.errors import DataError
-from miniet.releases import DEFAULT_RELEASE, release_of
+from miniet.releases import Release
 from miniet.server import serve as server
 from miniet.server.errors import ConfigError, StartError, UsageError
+from miniet.server.settings.by_release import emulated
 from miniet.server.settings.command_line import QUESTIONS, read_config, split_arguments
 from miniet.server.settings.config import FIELD_OF_FLAG
 from miniet.server.settings.flag import BOOL, Flag
+from miniet.terminal import escape
 
 
 class ServeCommand(click.Command):
@@ -44,7 +46,7 @@ class ServeCommand(click.Command):
             _give_up(error)
         asked = QUESTIONS.intersection(name for name, _ in pairs)
         if "version" in asked:
-            click.echo(_version_text(dict(pairs).get("emulate", DEFAULT_RELEASE)))
+            click.echo(_version_text(emulated(pairs, os.environ)))
             ctx.exit()
         if asked:
             click.echo(ctx.get_help())
@@ -75,18 +77,22 @@ def _serve(pairs: Sequence[tuple[str, str]]) -> None:
     try:
         config, warnings = read_config(pairs, os.environ)
         for warning in warnings:
-            click.echo(f"miniet: {warning}", err=True)
+            _report(warning)
         raise SystemExit(server.run(config))
     except ConfigError as error:
         _give_up(error)
     except (DataError, StartError) as error:
-        click.echo(f"miniet: {error}", err=True)
+        _report(str(error))
         raise SystemExit(1) from None
+
+
+def _report(message: str) -> None:
+    click.echo(f"miniet: {escape(message)}", err=True)
 
 
 def _give_up(error: ConfigError) -> NoReturn:
     """Print the error and exit as etcd does: 2 for wrong usage, 1 for a setting."""
-    click.echo(f"miniet: {error}. See 'miniet serve --help'.", err=True)
+    _report(f"{error}. See 'miniet serve --help'.")
     raise SystemExit(2 if isinstance(error, UsageError) else 1)
 
 
@@ -101,11 +107,11 @@ def _help_record(flag: Flag) -> tuple[str, str]:
     return f"--{flag.name}{value}", flag.help + default
 
 
-def _version_text(emulated: str) -> str:
+def _version_text(release: Release) -> str:
     system, machine = platform.system().lower(), platform.machine()
     python = f"{platform.python_implementation()} {platform.python_version()}"
     return (
-        f"etcd Version: {release_of(emulated).name}\n"
+        f"etcd Version: {release.name}\n"
         f"miniet Version: {__version__}\n"
         f"Python Version: {python}\n"
         f"Python OS/Arch: {system}/{machine}"

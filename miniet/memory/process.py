@@ -138,7 +138,7 @@ def _read_maps(
     if mapped_path is None:
         text = folder.joinpath("smaps_rollup").read_text()
     else:
-        text = folder.joinpath("smaps").read_text()
+        text = os.fsdecode(folder.joinpath("smaps").read_bytes())
         mapped = _resident_bytes_of(text, os.path.realpath(mapped_path))
     sums = _sums(text)
     resident, anonymous = sums.get("Rss", 0), sums.get("Anonymous", 0)

@@ -245,6 +245,9 @@ class AsyncServer:
         self._memory: MemoryReader | None = None
         self._web: Web | None = None
         config = self.config
+        is_new = not has_log(config, self.data_dir)
+        if is_new:
+            config.check_initial_cluster()
         if config.makes_certificate:
             config = with_own_certificate(config, self._certificate_directory())
         tls = tls_of(config)
@@ -259,12 +262,10 @@ class AsyncServer:
         metrics.take(metrics_listening)
         self._listen_metrics_urls = tuple(each.url for each in metrics_listening)
         joined = None
-        if not has_log(config, self.data_dir):
-            config.check_initial_cluster()
-            if len(config.founders) > 1:
-                joined = await import_module(_CLUSTER).ids_of_new_member(
-                    config, self._certificate_directory()
-                )
+        if is_new and len(config.founders) > 1:
+            joined = await import_module(_CLUSTER).ids_of_new_member(
+                config, self._certificate_directory()
+            )
         self._ports = [each.port for each in listening]
         await self._start_member(joined)
         # Registered twice: a stop must end the calls while the member can still answer.
@@ -313,6 +314,7 @@ class AsyncServer:
             self._durations,
             self._call_metrics,
             joined,
+            self._check_peer_port,
         )
         self._member.backend.commit_in_background()
         self._driver = Driver(
@@ -339,6 +341,11 @@ class AsyncServer:
     def _certificate_directory(self) -> Path:
         """Return where certificates are kept that the server makes for itself."""
         return Path(self.data_dir or self._to_stop.enter_context(TemporaryDirectory()))
+
+    def _check_peer_port(self) -> None:
+        from miniet.server.cluster import check_peer_port
+
+        check_peer_port(self.config, self._certificate_directory())
 
     def _new_cluster_port(self) -> "ClusterPort":
         """Prepare the connections to the other members.

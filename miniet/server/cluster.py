@@ -97,6 +97,18 @@ class ClusterPort:
         await self._network.stop()
 
 
+def check_peer_port(config: Config, certificates: Path) -> None:
+    """Fail now, before any data is written, if the peer port could not open later.
+
+    Raises:
+        StartError, OSError: a peer URL or a certificate cannot be used.
+    """
+    for listening in listen(config.listen_peer_urls):
+        for listener in listening.sockets:
+            listener.close()
+    peer_tls_of(config, certificates)
+
+
 async def ids_of_new_member(
     config: Config, certificates: Path
 ) -> etcdserver_pb2.Metadata | None:
@@ -114,9 +126,10 @@ async def ids_of_new_member(
     others = [url for name, urls in founders if name != config.name for url in urls]
     if not others:
         return None
+    check_peer_port(config, certificates)
     peer_tls = peer_tls_of(config, certificates)
     tls = None if peer_tls is None else peer_tls.client_context()
-    existing = await ask_members(others, tls, config.initial_advertise_peer_urls)
+    existing = await ask_members(others, tls, dict(founders)[config.name])
     if config.initial_cluster_state == "new":
         for member in existing.members if existing is not None else ():
             if member.member_id == config.member_id and member.client_urls:

@@ -27,5 +27,7 @@ class JsonLines(logging.Formatter):
             "msg": record.getMessage(),
         }
         if record.exc_info:
-            fields["stacktrace"] = self.formatException(record.exc_info)
+            fields["stacktrace"] = record.exc_text or self.formatException(
+                record.exc_info
+            )
         return json.dumps(fields, separators=(",", ":"), ensure_ascii=False)

@@ -21,11 +21,12 @@ from miniet.server.member.allocator import keep_freed_memory
 from miniet.server.settings.config import Config
 from miniet.server.transport import descriptors
 from miniet.server.transport.listening import Listening, listen
+from miniet.terminal import get_logger
 
 if TYPE_CHECKING:
     from miniet.server.async_server import AsyncServer
 
-logger = logging.getLogger(__name__)
+logger = get_logger(__name__)
 
 GC_THRESHOLDS = (50_000, 2, 100)
 """A full garbage collection visits every object, and the index alone may have millions

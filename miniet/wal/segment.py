@@ -7,7 +7,6 @@ Source: etcd v3.4.9 wal/util.go, wal/file_pipeline.go, pkg/fileutil.
 
 import errno
 import fcntl
-import logging
 import os
 import re
 import struct
@@ -17,6 +16,7 @@ from itertools import pairwise
 from pathlib import Path
 from typing import Final
 
+from miniet.terminal import get_logger
 from miniet.wal.errors import REPLACE_MEMBER, WalLockedError, WalMissingError
 
 SEGMENT_BYTES: Final = 64_000_000
@@ -32,7 +32,7 @@ _SCAN_BYTES: Final = 1 << 20
 _LOCK: Final = struct.pack("hhqqi4x", fcntl.F_WRLCK, os.SEEK_SET, 0, 0, 0)
 _UNLOCK: Final = struct.pack("hhqqi4x", fcntl.F_UNLCK, os.SEEK_SET, 0, 0, 0)
 
-_log = logging.getLogger(__name__)
+_log = get_logger(__name__)
 
 
 @dataclass(slots=True, frozen=True)

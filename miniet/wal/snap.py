@@ -5,7 +5,6 @@
 Source: etcd v3.4.9 etcdserver/api/snap/snapshotter.go.
 """
 
-import logging
 import os
 import re
 import time
@@ -18,13 +17,14 @@ from miniet.directories import DIRECTORY_MODE, sync_directory
 from miniet.protowire import fields, varint
 from miniet.raft.codec import decode_snapshot, encode_snapshot
 from miniet.raft.messages import Snapshot
+from miniet.terminal import get_logger
 from miniet.wal.contents import WalSnapshot
 from miniet.wal.errors import SnapshotDamagedError
 from miniet.wal.segment import sync_data
 
 _NAME: Final = re.compile(r"[0-9a-f]{16}-[0-9a-f]{16}\.snap")
 
-_log = logging.getLogger(__name__)
+_log = get_logger(__name__)
 
 
 def snapshot_name(term: int, index: int) -> str:

@@ -85,9 +85,11 @@ ONLY_IN: dict[str, set[str]] = {
     "rich": {"report", "lab"} | COMMANDS,
     "matplotlib": {"report.plot"},
     "pytest": {"pytest_plugin"},
-    "bcrypt": {"server.services.passwords"},
+    "bcrypt": {"server.services.passwords", "server.member.logged_passwords"},
     "jwt": {"server.member.tokens"},
+    "websockets": {"server.transport.websocket"},
     "cryptography": {
+        "server.member.tokens",
         "server.transport.client_certificates",
         "server.transport.own_certificate",
     },

@@ -15,6 +15,7 @@ from urllib.parse import urlsplit
 import pytest
 
 import miniet
+from miniet.server.async_server import NEW_EVENT_LOOP
 from tests.support.api_client import ApiClient, Refusal
 from tests.support.binaries import find_binary
 from tests.support.http2 import PREFACE, SETTINGS, frame
@@ -245,7 +246,7 @@ def key_of_another(files: Files) -> str:
 
 def certificate_that_is_none(files: Files) -> str:
     Path(files.cert).write_text("certificate\n")
-    return f"{files.cert}, {files.key}, {files.ca}: "
+    return f"cannot load {files.cert} and {files.key}"
 
 
 @pytest.mark.parametrize(
@@ -359,3 +360,23 @@ def test_certificate_names_the_user_if_clients_must_have_one(
             client.metadata = (("grpcgateway-accept", "*/*"),)
             nobody = Refusal("INVALID_ARGUMENT", "etcdserver: user name is empty")
             assert client.refusal("Put", key=b"k") == nobody
+
+
+@pytest.mark.parametrize("new_loop", [NEW_EVENT_LOOP, asyncio.new_event_loop])
+@pytest.mark.parametrize("version", ["TLS1.2", "TLS1.3"])
+def test_untrusted_certificate_gets_an_alert(
+    files, tmp_path, caplog, version, new_loop
+):
+    others, context = Files(tmp_path / "others"), files.context()
+    context.load_cert_chain(others.client_cert, others.client_key)
+    config = files.config(trusted_ca_file=files.ca, tls_max_version=version)
+
+    async def main():
+        async with miniet.AsyncServer(config=config) as etcd:
+            with pytest.raises(ssl.SSLError, match="ALERT_UNKNOWN_CA"):
+                await asyncio.to_thread(ask, etcd.client_urls[0], context)
+
+    with asyncio.Runner(loop_factory=new_loop) as runner:
+        runner.run(main())
+    [message] = caplog.messages
+    assert "certificate verify failed" in message

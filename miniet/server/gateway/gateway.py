@@ -1,7 +1,6 @@
 """`Gateway`: makes a call of each HTTP request, and JSON of its responses."""
 
 import asyncio
-import logging
 from collections.abc import (
     AsyncGenerator,
     Awaitable,
@@ -28,9 +27,10 @@ from miniet.server.rpc.local_calls import LocalStream
 from miniet.server.rpc.method import Kind, StreamMethod, UnaryMethod
 from miniet.server.rpc.rpc_errors import CallError, Code, Status
 from miniet.server.rpc.workers import Workers
+from miniet.terminal import get_logger
 from miniet.wire.call import timeout_s
 
-logger = logging.getLogger(__name__)
+logger = get_logger(__name__)
 
 _JSON: Final = "application/json"
 _HEADERS: Final = (("Grpc-Metadata-Content-Type", "application/grpc"),)

@@ -11,7 +11,6 @@ entries. The log of a new member starts with one membership change.
 The directory may be that of a real etcd: see `takeover`.
 """
 
-import logging
 import os
 import random
 import shutil
@@ -40,7 +39,7 @@ from miniet.raft.sizes import NO_LIMIT
 from miniet.schema import CONSISTENT_INDEX_KEY, META_BUCKET
 from miniet.server.member.log_store import DiskLog, LogStore, MemoryLog
 from miniet.server.member.logged_passwords import hash_truncated
-from miniet.server.member.new_cluster import leave_others
+from miniet.server.member.new_cluster import check_voter, leave_others
 from miniet.server.member.ports import Network
 from miniet.server.member.received import finish_install
 from miniet.server.member.takeover import take_over
@@ -48,6 +47,7 @@ from miniet.server.member.tokens import tokens_of
 from miniet.server.rpc.recorders import CallMetrics, Durations
 from miniet.server.rpc.statistics import NetworkStatistics, ServerStatistics
 from miniet.server.settings.config import Config
+from miniet.terminal import get_logger
 from miniet.wal import (
     SnapshotFiles,
     TornWriteError,
@@ -58,7 +58,7 @@ from miniet.wal import (
     valid_snapshots,
 )
 
-logger = logging.getLogger(__name__)
+logger = get_logger(__name__)
 
 _RESTORE = "restore the data directory from one backup as a whole"
 
@@ -117,6 +117,7 @@ def build_member(
     durations: Durations,
     call_metrics: CallMetrics | None = None,
     joined: etcdserver_pb2.Metadata | None = None,
+    check_peer_port: Callable[[], None] = lambda: None,
 ) -> BuiltMember:
     """Open or create the data of a member and restore its state.
 
@@ -125,6 +126,7 @@ def build_member(
         client_urls: URLs that the member advertises to clients.
         call_metrics: counts of client calls; None: the member serves no clients.
         joined: ids of a new member that joins a cluster, and gets its log from there.
+        check_peer_port: see `take_over`.
     Raises:
         ConfigError: a new member cannot start with this initial cluster, or the options
             of `--auth-token` are invalid.
@@ -147,30 +149,31 @@ def build_member(
                 sync_directory(directory)
         if temporary is None:
             log, identity = _open_log(config, root, storage, durations, joined)
+            if config.force_new_cluster:
+                check_voter(identity.NodeID, storage, storage.last_index())
             finish_install(root / "snap" / "db", storage.snapshot().index)
-            take_over(root / "snap" / "db", storage, config)
+            take_over(root / "snap" / "db", storage, config, check_peer_port)
         else:
             identity = joined or _new_identity(config)
         backend = _backend(config, root, durations, is_durable=is_durable)
         backend.open()
-        if config.force_new_cluster and storage.last_index():
-            leave_others(identity.NodeID, storage, log, backend)
     except BaseException:
         log.close()
         if temporary is not None:
             temporary.cleanup()
         raise
     parts = (clock, storage, backend, rng, tokens)
-    member = BuiltMember(
-        _engine(config, identity, client_urls, durations, *parts),
-        backend,
-        log,
-        temporary,
-        call_metrics or CallMetrics(),
-    )
+    new_engine = partial(_engine, config, identity, client_urls, durations, *parts)
+    metrics = call_metrics or CallMetrics()
+    member = BuiltMember(new_engine(), backend, log, temporary, metrics)
     try:
         member.engine.restore()
         _check_membership(member.engine, storage, backend)
+        # Last, because it cannot be undone. Raft must then read the new log.
+        if config.force_new_cluster and storage.last_index():
+            leave_others(identity.NodeID, storage, log, backend)
+            member.engine = new_engine()
+            member.engine.restore()
     except BaseException as error:
         member.close(commit=False)
         if isinstance(error, DataError) and error.path is None:

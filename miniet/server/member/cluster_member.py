@@ -6,7 +6,6 @@ driver ◄── messages, databases ──────────────�
 
 import asyncio
 import json
-import logging
 from collections.abc import Coroutine, Iterator, Sequence
 from http import HTTPStatus
 from pathlib import Path
@@ -25,8 +24,9 @@ from miniet.server.member.peer_answers import PeerAnswers
 from miniet.server.member.ports import Network
 from miniet.server.member.received import ReceivedDatabases
 from miniet.server.rpc.workers import in_thread
+from miniet.terminal import get_logger
 
-logger = logging.getLogger(__name__)
+logger = get_logger(__name__)
 
 _HURRY_PAUSE_S: Final = 0.05
 _HURRY_TRIES: Final = 100

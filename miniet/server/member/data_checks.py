@@ -13,7 +13,6 @@ Source: etcd v3.6.14 server/etcdserver/corrupt.go.
 
 import asyncio
 import json
-import logging
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from http import HTTPStatus
 
@@ -24,8 +23,9 @@ from miniet.mvcc import KvHash
 from miniet.server.errors import StartError
 from miniet.server.member.driver import Driver
 from miniet.server.member.ports import Network
+from miniet.terminal import get_logger
 
-logger = logging.getLogger(__name__)
+logger = get_logger(__name__)
 
 Hashes = Mapping[int, KvHash | None]
 """The hash of each other member by its id; None: it does not answer, or is behind."""

@@ -7,7 +7,6 @@ the fsync itself.
 """
 
 import asyncio
-import logging
 from collections.abc import Callable, Coroutine
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
@@ -25,8 +24,9 @@ from miniet.server.member.log_store import LogStore
 from miniet.server.member.ports import Link
 from miniet.server.rpc.recorders import Durations
 from miniet.server.rpc.workers import in_thread
+from miniet.terminal import get_logger
 
-logger = logging.getLogger(__name__)
+logger = get_logger(__name__)
 
 _LEASE_PERIOD_S: Final = 0.5
 _WATCH_PERIOD_S: Final = 0.1

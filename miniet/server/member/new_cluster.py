@@ -6,26 +6,48 @@ that it commits alone, and keeps its ids.
 Source: etcd v3.6.14 server/etcdserver/bootstrap.go (createConfChangeEnts).
 """
 
-import logging
-
 from miniet.backend import Backend
 from miniet.engine.membership import Member
 from miniet.raft import (
+    NO_LIMIT,
     ConfChange,
     ConfChangeType,
     Entry,
     EntryType,
     HardState,
     MemoryStorage,
+    decode_conf_change,
     encode_conf_change,
 )
 from miniet.schema import CONSISTENT_INDEX_KEY, META_BUCKET
+from miniet.server.errors import ConfigError
 from miniet.server.member.log_store import LogStore
 from miniet.server.member.takeover import members_of_log
+from miniet.terminal import get_logger
 
-logger = logging.getLogger(__name__)
+logger = get_logger(__name__)
 
 _DEFAULT_URLS = ("http://localhost:2380",)
+
+
+def check_voter(own_id: int, storage: MemoryStorage, last_index: int) -> None:
+    """Reject a learner: removing the other members would leave no voter.
+
+    Raises:
+        ConfigError: the member is a learner after the entry at `last_index`.
+    """
+    is_learner = own_id in storage.snapshot().conf_state.learners
+    first, end = storage.first_index(), last_index + 1
+    for entry in storage.entries(first, end, NO_LIMIT) if first < end else ():
+        if entry.type == EntryType.CONF_CHANGE:
+            change = decode_conf_change(entry.data)
+            if change.node_id == own_id and change.type != ConfChangeType.UPDATE_NODE:
+                is_learner = change.type == ConfChangeType.ADD_LEARNER_NODE
+    if is_learner:
+        raise ConfigError(
+            f"--force-new-cluster: member {own_id:x} is a learner and cannot form a "
+            "cluster; use the flag on a voting member"
+        )
 
 
 def leave_others(
@@ -39,6 +61,7 @@ def leave_others(
     applied = backend.batch_tx.get(META_BUCKET, CONSISTENT_INDEX_KEY)
     applied_index = 0 if applied is None else int.from_bytes(applied, "big")
     committed = max(hard_state.commit, applied_index)
+    check_voter(own_id, storage, committed)
     members = members_of_log(storage, committed)
     changes = [
         ConfChange(0, ConfChangeType.REMOVE_NODE, member_id)

@@ -8,7 +8,6 @@ A promoted observer still acknowledges entries and votes, because the quorum now
 on it. It never campaigns: its pre-vote requests are dropped before its term can rise.
 """
 
-import logging
 from collections.abc import Sequence
 from typing import Final
 
@@ -17,8 +16,9 @@ from miniet.engine.requests import MemberAttributesSetRequest
 from miniet.errors import RequestError
 from miniet.raft import Entry, EntryType, Message, MessageType
 from miniet.server.member.cluster_member import ClusterMember
+from miniet.terminal import get_logger
 
-logger = logging.getLogger(__name__)
+logger = get_logger(__name__)
 
 OBSERVER_PATHS: Final = ("/raft", "/version")
 """Path prefixes that an observer's peer port serves.

@@ -5,9 +5,8 @@ converted. Release and membership are checked before that, so a directory that m
 refuses is unchanged.
 """
 
-import logging
 import os
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from pathlib import Path
 
 from miniet.backend import import_bolt_file, is_bolt_file, open_tree_file
@@ -23,15 +22,23 @@ from miniet.raft import (
 )
 from miniet.schema import CLUSTER_BUCKET, CLUSTER_VERSION_KEY, MEMBERS_BUCKET
 from miniet.server.settings.config import Config
+from miniet.terminal import get_logger
 
-logger = logging.getLogger(__name__)
+logger = get_logger(__name__)
 
 
-def take_over(database: Path, storage: MemoryStorage, config: Config) -> None:
+def take_over(
+    database: Path,
+    storage: MemoryStorage,
+    config: Config,
+    check_peer_port: Callable[[], None] = lambda: None,
+) -> None:
     """Convert the backend if it is a bbolt file; else do nothing.
 
     Args:
         storage: the log of this directory.
+        check_peer_port: raises if the peer port cannot open; called before the
+            conversion if the member has peers.
     Raises:
         DataError: miniet cannot start on this directory, or not as this release.
     """
@@ -44,6 +51,8 @@ def take_over(database: Path, storage: MemoryStorage, config: Config) -> None:
     except DataError as error:
         error.path = os.fspath(database)
         raise
+    if len(members) > 1 and not config.force_new_cluster:
+        check_peer_port()
     size_bytes = database.stat().st_size
     kept = import_bolt_file(
         database, {MEMBERS_BUCKET: members}, sync=not config.unsafe_no_fsync

@@ -84,7 +84,7 @@ class JwtTokens:
         try:
             sign_key = prepare(private) if private else None
             own_public = sign_key.public_key() if sign_key is not None else None
-            verify_key = prepare(public) if public else own_public
+            verify_key = prepare(_public_key(public)) if public else own_public
         except (self._jwt.PyJWTError, AttributeError, TypeError, ValueError) as error:
             raise ConfigError(
                 f"auth: the keys do not fit sign-method={self._method}: {error}"
@@ -144,3 +144,12 @@ def _import_jwt() -> ModuleType:
 
 def _read(path: str | os.PathLike[str] | None) -> bytes:
     return Path(path).read_bytes() if path else b""
+
+
+def _public_key(pem: bytes) -> Any:
+    """Return the key inside an X.509 certificate, or any other PEM unchanged."""
+    if b"-----BEGIN CERTIFICATE-----" not in pem:
+        return pem
+    from cryptography import x509
+
+    return x509.load_pem_x509_certificate(pem).public_key()

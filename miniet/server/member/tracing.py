@@ -3,15 +3,15 @@
 `memory` does the rest. It imports much, so it is imported when somebody first asks.
 """
 
-import logging
 import os
 from _tracemalloc import is_tracing
 from importlib import import_module
 from typing import Any
 
 from miniet.memory.process import ProcessMemory, read_process
+from miniet.terminal import get_logger
 
-logger = logging.getLogger(__name__)
+logger = get_logger(__name__)
 
 _SMALL_FILE_BYTES = 1 << 18
 

@@ -1,9 +1,10 @@
 """`Activity`: since when a member is connected."""
 
 import asyncio
-import logging
 
-logger = logging.getLogger(__name__)
+from miniet.terminal import get_logger
+
+logger = get_logger(__name__)
 
 
 class Activity:

@@ -1,6 +1,5 @@
 """`Context`: what the connections to all members share. `Urls`: where a member is."""
 
-import logging
 import ssl
 from collections.abc import Callable
 from dataclasses import dataclass, field
@@ -8,8 +7,9 @@ from dataclasses import dataclass, field
 from miniet.peer import Identity
 from miniet.raft import Message, RaftInvariantError
 from miniet.server.member.ports import Member
+from miniet.terminal import get_logger
 
-logger = logging.getLogger(__name__)
+logger = get_logger(__name__)
 
 
 @dataclass(slots=True, kw_only=True)

@@ -1,7 +1,6 @@
 """`IncomingStream`: messages from a member, in the answer to a GET request of ours."""
 
 import asyncio
-import logging
 from typing import Final
 
 from miniet.peer import (
@@ -23,8 +22,9 @@ from miniet.server.peers.client import (
     connect,
 )
 from miniet.server.peers.context import Context, Urls
+from miniet.terminal import get_logger
 
-logger = logging.getLogger(__name__)
+logger = get_logger(__name__)
 
 _PAUSE_S: Final = 0.1
 """Time between two attempts to open a stream, as in etcd."""

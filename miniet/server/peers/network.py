@@ -1,7 +1,6 @@
 """`PeerNetwork`: the other members, and which connection a message to them takes."""
 
 import asyncio
-import logging
 from collections.abc import (
     AsyncGenerator,
     Callable,
@@ -28,8 +27,9 @@ from miniet.server.rpc.statistics import NetworkStatistics
 from miniet.server.transport.http_protocol import HttpProtocol
 from miniet.server.transport.listening import Listening
 from miniet.server.transport.port import Port
+from miniet.terminal import get_logger
 
-logger = logging.getLogger(__name__)
+logger = get_logger(__name__)
 
 BEAT_S: Final = 5 / 3
 """Time between two link heartbeats; a member of 3.4 waits 5 s for a byte."""

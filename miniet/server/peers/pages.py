@@ -7,7 +7,6 @@ the rest                        answered by the member itself, see `ports.Member
 """
 
 import json
-import logging
 from collections.abc import AsyncGenerator, Awaitable, Callable
 from datetime import UTC, datetime
 from http import HTTPStatus
@@ -38,8 +37,9 @@ from miniet.server.http.messages import (
 from miniet.server.member.ports import Answer
 from miniet.server.peers.context import Context
 from miniet.server.peers.snapshots import read_message, save_database
+from miniet.terminal import get_logger
 
-logger = logging.getLogger(__name__)
+logger = get_logger(__name__)
 
 MESSAGE_BYTES_MAX: Final = 64 * 1024 * 1024
 """Longest message of a post. Members send longer ones on a stream."""

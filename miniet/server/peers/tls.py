@@ -1,13 +1,10 @@
-"""`PeerTls`: both sides of TLS between members.
-
-A member may come from any address with a certificate that is trusted, as with etcd's
-`--peer-skip-client-san-verification`.
-"""
+"""`PeerTls`: both sides of TLS between members."""
 
 import ssl
 from dataclasses import dataclass
 from pathlib import Path
 
+from miniet.server.errors import ConfigError
 from miniet.server.settings.config import Config
 from miniet.server.settings.tls_options import openssl_suites
 from miniet.server.transport.own_certificate import own_certificate
@@ -46,10 +43,13 @@ class PeerTls:
     def _load(self) -> ssl.SSLContext:
         files = self.server
         # No ALPN: members speak HTTP/1.1 to each other.
-        context = ssl.create_default_context(cafile=files.trusted_ca_file or None)
-        context.load_cert_chain(
-            self.cert_file or files.cert_file, self.key_file or files.key_file, str
+        context = files.new_context(
+            ssl.PROTOCOL_TLS_CLIENT,
+            self.cert_file or files.cert_file,
+            self.key_file or files.key_file,
         )
+        if not files.trusted_ca_file:
+            context.load_default_certs()
         if not self.checks_servers:
             context.check_hostname = False
             context.verify_mode = ssl.CERT_NONE
@@ -62,7 +62,7 @@ def peer_tls_of(config: Config, data_dir: Path) -> PeerTls | None:
     Args:
         data_dir: a certificate that `peer_auto_tls` makes is kept there.
     Raises:
-        ConfigError: `cryptography` is missing.
+        ConfigError: an https URL has no certificate, or `cryptography` is missing.
         OSError: a file is missing or invalid.
     """
     cert, key = config.peer_cert_file, config.peer_key_file
@@ -73,6 +73,13 @@ def peer_tls_of(config: Config, data_dir: Path) -> PeerTls | None:
             config.listen_peer_urls,
             config.self_signed_cert_validity_years,
         )
+    for url in config.listen_peer_urls:
+        if url.startswith("https:") and not (cert and key):
+            raise ConfigError(
+                f"cannot listen on TLS for {url.partition('//')[2]}: KeyFile and "
+                "CertFile are not presented; set --peer-cert-file and "
+                "--peer-key-file, or --peer-auto-tls"
+            )
     if not cert and not key:
         return None
     server = Tls(
@@ -85,6 +92,7 @@ def peer_tls_of(config: Config, data_dir: Path) -> PeerTls | None:
         client_common_names=split_names(config.peer_cert_allowed_cn),
         suites=openssl_suites(config.cipher_suites),
         versions=versions_of(config),
+        checks_address=not config.peer_skip_client_san_verification,
     )
     tls = PeerTls(
         server,

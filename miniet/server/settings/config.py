@@ -1,6 +1,7 @@
 """`Config`: the checked settings of a server, and values derived from them."""
 
-from dataclasses import fields
+import os
+from dataclasses import dataclass, fields
 
 from miniet.releases import Release, release_of
 from miniet.server.errors import ConfigError
@@ -24,6 +25,7 @@ REQUEST_OVERHEAD_BYTES_MAX = 512 * 1024
 """How many bytes a gRPC message may have beyond the largest request."""
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
 class Config(Settings):
     """The settings of a server; the constructor checks every value.
 
@@ -33,8 +35,6 @@ class Config(Settings):
         ConfigError: a value is invalid, or two values contradict.
     """
 
-    __slots__ = ()
-
     def __post_init__(self) -> None:
         for spec in fields(self):
             value = getattr(self, spec.name)
@@ -42,6 +42,7 @@ class Config(Settings):
                 continue
             try:
                 spec.metadata["flag"].kind.check(value)
+                _check_encoding(spec.name, value)
             except ValueError as error:
                 raise ConfigError(f"{spec.name}: {error}") from None
             if value == 0 and spec.name in _ZERO_IS_DEFAULT:
@@ -175,6 +176,13 @@ class Config(Settings):
                 f'couldn\'t find local name "{self.name}" in the initial cluster '
                 "configuration"
             )
+        if self.initial_cluster_state == "existing":
+            if len(members) == 1:
+                raise ConfigError(
+                    "cannot fetch cluster info from peer urls: --initial-cluster lists "
+                    "no other member; list them, or set --initial-cluster-state=new"
+                )
+            return  # `member add` has already announced this member's URLs
         advertised = self.initial_advertise_peer_urls
         if _resolved(members[self.name]) != _resolved(advertised):
             raise ConfigError(
@@ -349,6 +357,23 @@ _ZERO_IS_DEFAULT = frozenset(
         "compaction_batch_limit",
     )
 )
+
+
+def _check_encoding(name: str, value: object) -> None:
+    """Reject strings that cannot be stored or passed to the OS."""
+    has_paths = name.endswith(("_dir", "_file")) or name in (
+        "log_outputs",
+        "auth_token",
+    )
+    for text in value if isinstance(value, tuple) else (value,):
+        if not isinstance(text, str):
+            continue
+        try:
+            encoded = os.fsencode(text) if has_paths else text.encode()
+        except UnicodeEncodeError:
+            raise ValueError(f"{text!r} is not valid UTF-8") from None
+        if b"\0" in encoded:
+            raise ValueError(f"{text!r} contains a NUL character")
 
 
 def _is_https(url: str) -> bool:

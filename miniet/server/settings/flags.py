@@ -315,6 +315,13 @@ class Settings:
         "",
         "Host names, with commas: a member's certificate must be for one of them.",
     )
+    peer_skip_client_san_verification: bool = _security(
+        "experimental-peer-skip-client-san-verification "
+        "peer-skip-client-san-verification",
+        BOOL,
+        "false",
+        "Accept a peer certificate that does not match the peer's address.",
+    )
     peer_auto_tls: bool = _security(
         "peer-auto-tls",
         BOOL,

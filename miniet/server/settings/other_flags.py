@@ -62,13 +62,6 @@ def _refused(names: str, kind: Kind, nothing: object, reason: str) -> None:
 # ---- about other members
 
 _unused(
-    BOOL,
-    """
-    peer-skip-client-san-verification
-    experimental-peer-skip-client-san-verification
-    """,
-)
-_unused(
     DURATION,
     """
     downgrade-check-time experimental-downgrade-check-time raft-read-timeout

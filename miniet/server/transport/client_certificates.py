@@ -7,8 +7,11 @@ serial number, for every certificate that the client sends, whoever issued it.
 `cryptography` is an optional dependency, imported only for `--client-crl-file`.
 """
 
+import asyncio
+import socket
 import ssl
 from collections.abc import Sequence
+from contextlib import suppress
 from importlib import import_module
 from ipaddress import ip_address
 from typing import Any
@@ -81,6 +84,50 @@ class ClientCheck:
             self._common_names and subject.get("commonName") not in self._common_names
         ):
             raise PermissionError("client certificate authentication failed")
+
+
+async def check_address(certificate: Any, host: str) -> None:
+    """Reject a peer whose certificate names other hosts than the one it connects from.
+
+    As in etcd, a certificate without IP or DNS names is valid for every address.
+
+    Args:
+        certificate: as from `SSLObject.getpeercert`; None if the peer sent none.
+        host: the peer's IP address.
+    Raises:
+        PermissionError: no subject alternative name (SAN) matches.
+    """
+    host = host.removeprefix("::ffff:").partition("%")[0]
+    sans = (certificate or {}).get("subjectAltName", ())
+    names = [text.strip() for kind, text in sans if kind in ("DNS", "IP Address")]
+    if not names or is_for(sans, host):
+        return
+    dns_names = [text for kind, text in sans if kind == "DNS"]
+    if dns_names and await _resolves_to(dns_names, host):
+        return
+    raise PermissionError(
+        f"x509: certificate is valid for {', '.join(names)}, not {host}; add this "
+        "address to the certificate or set --peer-skip-client-san-verification"
+    )
+
+
+async def _resolves_to(dns_names: Sequence[str], host: str) -> bool:
+    """Return whether a forward or reverse DNS lookup links a name to the address."""
+    loop = asyncio.get_running_loop()
+    suffixes = tuple(name[1:] for name in dns_names if name.startswith("*."))
+    for name in dns_names:
+        if not name.startswith("*."):
+            with suppress(OSError, ValueError):
+                found = await loop.getaddrinfo(name, 0, type=socket.SOCK_STREAM)
+                if any(address[0] == host for *_, address in found):
+                    return True
+    try:
+        name, aliases, _ = await asyncio.to_thread(socket.gethostbyaddr, host)
+    except OSError:
+        return False
+    return any(
+        each in dns_names or each.endswith(suffixes) for each in (name, *aliases)
+    )
 
 
 def is_for(names: Sequence[tuple[str, str]], hostname: str) -> bool:

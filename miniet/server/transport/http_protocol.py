@@ -12,7 +12,6 @@ routes whose response may take for ever.
 """
 
 import asyncio
-import logging
 from collections.abc import AsyncGenerator
 from contextlib import aclosing
 from email.utils import formatdate
@@ -30,8 +29,9 @@ from miniet.server.transport.http_requests import (
     ReceivedRequest,
     RequestReader,
 )
+from miniet.terminal import get_logger
 
-logger = logging.getLogger(__name__)
+logger = get_logger(__name__)
 
 REQUEST_S_MAX = 30.0
 """Time for a whole request to arrive, and for the client to read what was written."""

@@ -53,6 +53,8 @@ def _listen_on(url: str, opened: ExitStack) -> tuple[str, tuple[socket.socket, .
     parts = urlsplit(url)
     if parts.scheme == "unix":
         return url, (opened.enter_context(_open_file(parts.netloc + parts.path)),)
+    if parts.scheme == "unixs":
+        raise StartError(f"cannot listen on {url}: unixs is not supported; use https")
     port = parts.port or 0
     sockets = []
     try:

@@ -17,7 +17,6 @@ or a client that leaves after its deadline.
 """
 
 import asyncio
-import logging
 from collections.abc import Mapping
 from enum import IntEnum
 from types import MappingProxyType
@@ -27,9 +26,10 @@ from miniet.engine.errors import StoppedError
 from miniet.errors import RequestError
 from miniet.server.rpc.calls import MethodCalls
 from miniet.server.rpc.rpc_errors import CallError, Code
+from miniet.terminal import get_logger
 from miniet.wire import CallStarted, Connection
 
-logger = logging.getLogger(__name__)
+logger = get_logger(__name__)
 
 
 # IntEnum, because its hash takes half the time of an Enum's, and every put makes two

@@ -9,27 +9,33 @@ never send a TLS hello could use up the file descriptors that the member needs.
 """
 
 import asyncio
-import logging
 import os
 import socket
+import ssl
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from typing import cast
 
+from miniet.server.errors import StartError
+from miniet.server.transport.client_certificates import check_address
 from miniet.server.transport.clients import Clients
 from miniet.server.transport.descriptors import connections_max
 from miniet.server.transport.listening import Listening
 from miniet.server.transport.tls import Tls
+from miniet.server.transport.tls_alerts import on_handshake_failure
+from miniet.terminal import get_logger
 
-logger = logging.getLogger(__name__)
+logger = get_logger(__name__)
 
 HTTP2_BEGIN = b"PRI * HTTP/2.0"
 """The first bytes of every HTTP/2 connection, and of no HTTP/1.1 request."""
 BEGIN_S_MAX = 30.0
 """Time for the TLS handshake and the first bytes of the client."""
 _ACCEPT_PAUSE_S = 0.1
+_ALERT_LINGER_S = 1.0
+"""Time for a client to read a TLS alert, which a connection reset could discard."""
 
 
 @dataclass(slots=True, kw_only=True)
@@ -65,6 +71,8 @@ class PortProtocol(asyncio.Protocol):
         self._transport: asyncio.Transport | None = None
         self._deadline: asyncio.TimerHandle | None = None
         self._tls: Tls | None = None
+        self._verifying: asyncio.Task[None] | None = None
+        self._is_rejected = False
 
     def connect(
         self, connection: socket.socket, client: object, tls: Tls | None
@@ -81,22 +89,36 @@ class PortProtocol(asyncio.Protocol):
         self._client, self._tls = client, tls
         self._deadline = self._loop.call_later(BEGIN_S_MAX, self.abort)
         self._connecting = self._loop.create_task(self._connect(connection, tls))
-        self._connecting.add_done_callback(partial(self._connected, connection, client))
+        self._connecting.add_done_callback(partial(self._connected, connection))
 
     async def _connect(self, connection: socket.socket, tls: Tls | None) -> None:
-        context = None if tls is None else tls.context()
+        context = None
+        if tls is not None:
+            context = tls.context()
+            on_handshake_failure(self._handshake_failed)
         await self._loop.connect_accepted_socket(lambda: self, connection, ssl=context)
 
-    def _connected(
-        self, connection: socket.socket, client: object, task: asyncio.Task[None]
-    ) -> None:
+    def _handshake_failed(self, error: ssl.SSLError) -> None:
+        self._log_rejected(error)
+        if self._deadline is not None:
+            self._deadline.cancel()
+        self._deadline = self._loop.call_later(_ALERT_LINGER_S, self.abort)
+
+    def _log_rejected(self, error: OSError) -> None:
+        if not self._is_rejected:
+            self._is_rejected = True
+            logger.warning(
+                "rejected connection client=%s error=%r", self._client, error
+            )
+
+    def _connected(self, connection: socket.socket, task: asyncio.Task[None]) -> None:
         """Close the socket after an error, because then no transport closes it."""
         error = None if task.cancelled() else task.exception()
         if task.cancelled() or error is not None:
             connection.close()
             self._forget()
         if isinstance(error, OSError):
-            _log_rejected(client, error)
+            self._log_rejected(error)
         elif error is not None:
             raise error
 
@@ -106,17 +128,39 @@ class PortProtocol(asyncio.Protocol):
             try:
                 self._tls.check_client(transport.get_extra_info("ssl_object"))
             except PermissionError as error:
-                _log_rejected(self._client, error)
+                self._log_rejected(error)
                 self._transport.abort()
+                return
+            if self._tls.checks_address:
+                self._verifying = self._loop.create_task(self._verify(self._transport))
+
+    async def _verify(self, transport: asyncio.Transport) -> None:
+        """Serve the client once its certificate is known to match its address."""
+        host = cast(tuple[str, int], self._client)[0]
+        try:
+            await check_address(transport.get_extra_info("peercert"), host)
+        except PermissionError as error:
+            self._log_rejected(error)
+            transport.abort()
+            return
+        self._verifying = None
+        if self._begin and not transport.is_closing():
+            transport.resume_reading()
+            self.data_received(b"")
 
     def connection_lost(self, error: Exception | None) -> None:
         self._forget()
+        if self._verifying is not None:
+            self._verifying.cancel()
 
     def data_received(self, data: bytes) -> None:
         assert self._transport is not None
         if self._transport.is_closing():  # rejected; what it sent with the handshake
             return
         self._begin += data
+        if self._verifying is not None:
+            self._transport.pause_reading()
+            return
         protocol = self._choice.protocol_for(self._begin)
         if protocol is not None:
             self._forget()
@@ -144,10 +188,6 @@ class PortProtocol(asyncio.Protocol):
     drain = abort = close
 
 
-def _log_rejected(client: object, error: OSError) -> None:
-    logger.warning("rejected connection client=%s error=%r", client, error)
-
-
 class _Listener:
     """A listening socket.
 
@@ -173,7 +213,7 @@ class _Listener:
         except (BlockingIOError, ConnectionAbortedError):  # the client has left
             return
         except OSError as error:  # most likely no file descriptor is left
-            logger.warning("cannot accept error=%r", error)
+            logger.warning("failed to accept a connection error=%r", error)
             self._loop.remove_reader(self._socket)
             self._pause = self._loop.call_later(
                 _ACCEPT_PAUSE_S, self.start, self._choice
@@ -216,6 +256,8 @@ class Port:
         for each in listening:
             tls = self._tls if each.url.startswith("https:") else None
             self._listeners += [_Listener(found, tls) for found in each.sockets]
+            if tls is None and each.url.startswith("https:"):
+                raise StartError(f"cannot serve {each.url} without a certificate")
 
     def start(
         self,

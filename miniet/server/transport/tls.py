@@ -6,7 +6,6 @@ file changes, the next connection uses the new file. The same holds for the CA f
 which etcd reads only once.
 """
 
-import logging
 import os
 import ssl
 from collections.abc import Sequence
@@ -16,8 +15,10 @@ from pathlib import Path
 from miniet.server.settings.config import Config
 from miniet.server.settings.tls_options import VERSIONS, openssl_suites
 from miniet.server.transport.client_certificates import ClientCheck
+from miniet.server.transport.tls_alerts import AlertingContext
+from miniet.terminal import get_logger
 
-logger = logging.getLogger(__name__)
+logger = get_logger(__name__)
 
 ALPN = ("http/1.1", "h2")
 """Protocols that the server offers, the preferred one first.
@@ -40,6 +41,7 @@ class Tls:
     crl_file, client_hostnames, client_common_names: see `ClientCheck`.
     suites: OpenSSL's names of the cipher suites for TLS 1.2; empty: the usual ones.
     versions: the oldest and the newest version of TLS.
+    checks_address: a client's certificate must match its address; see `check_address`.
     """
 
     cert_file: str
@@ -51,6 +53,7 @@ class Tls:
     client_common_names: Sequence[str] = ()
     suites: Sequence[str] = ()
     versions: tuple[str, str] = ("TLS1.2", "TLS1.3")
+    checks_address: bool = False
     _context: ssl.SSLContext | None = None
     _clients: ClientCheck | None = None
     _stamps: list[tuple[int, int]] = field(default_factory=list)
@@ -99,24 +102,47 @@ class Tls:
             raise OSError(f"open {path}: {text}") from error
         return status.st_mtime_ns, status.st_ino
 
-    def _load(self) -> ssl.SSLContext:
-        context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-        context.set_alpn_protocols(ALPN)
+    def new_context(self, side: ssl._SSLMethod, cert: str, key: str) -> ssl.SSLContext:
+        """Return a context with the configured versions, cipher suites and CA.
+
+        Raises:
+            OSError: a file is missing or invalid.
+        """
+        context = AlertingContext(side)
+        # As in Go, any certificate in the CA file is a trust anchor, and OpenSSL's
+        # strict mode (`create_default_context` from Python 3.13 on) stays off.
+        context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
         oldest, newest = map(_VERSIONS.__getitem__, self.versions)
         context.minimum_version, context.maximum_version = oldest, newest
         if self.suites:
             context.set_ciphers(":".join(self.suites))
+        for path in (cert, key):
+            self._stamp(path)  # OpenSSL's error would not name a missing file
         try:
             # Without the function, OpenSSL asks for a key's password on the terminal.
-            context.load_cert_chain(self.cert_file, self.key_file, lambda: "")
-            if self.trusted_ca_file:
-                context.load_verify_locations(self.trusted_ca_file)
-            elif self.client_cert_auth:
-                context.load_default_certs(ssl.Purpose.CLIENT_AUTH)
+            context.load_cert_chain(cert, key, lambda: "")
         except ssl.SSLError as error:
-            reason = error.reason or str(error)
-            files = ", ".join(self._files())
-            raise OSError(_IN_WORDS_OF_GO.get(reason, f"{files}: {reason}")) from error
+            reason = _IN_WORDS_OF_GO.get(error.reason) or (
+                f"cannot load {cert} and {key} ({error.reason or 'invalid PEM'}); pass "
+                "a PEM certificate and its unencrypted private key"
+            )
+            raise OSError(reason) from error
+        if self.trusted_ca_file:
+            try:
+                context.load_verify_locations(self.trusted_ca_file)
+            except ssl.SSLError as error:
+                raise OSError(
+                    f"cannot load {self.trusted_ca_file}; pass a PEM CA certificate"
+                ) from error
+        return context
+
+    def _load(self) -> ssl.SSLContext:
+        context = self.new_context(
+            ssl.PROTOCOL_TLS_SERVER, self.cert_file, self.key_file
+        )
+        context.set_alpn_protocols(ALPN)
+        if self.client_cert_auth and not self.trusted_ca_file:
+            context.load_default_certs(ssl.Purpose.CLIENT_AUTH)
         if self.trusted_ca_file or self.client_cert_auth:
             context.verify_mode = ssl.CERT_REQUIRED
         if self.crl_file:
@@ -132,7 +158,9 @@ class Tls:
         try:
             return ClientCheck(self.client_hostnames, crl, self.client_common_names)
         except ValueError as error:
-            raise OSError(f"{self.crl_file} is not a revocation list") from error
+            raise OSError(
+                f"{self.crl_file} is not a revocation list; pass a PEM or DER CRL"
+            ) from error
 
 
 def tls_of(config: Config) -> Tls | None:

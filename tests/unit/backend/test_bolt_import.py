@@ -151,7 +151,7 @@ def test_damaged_file_is_refused_and_stays(path: Path, damage: str) -> None:
 
 
 def test_long_names_survive_export_and_import(path: Path) -> None:
-    names = [b"r" * size + b"%d" % n for size in (510, 511, 520) for n in range(9)]
+    names = [b"r" * size + b"%d" % n for size in (510, 511, 9000) for n in range(9)]
     roles = {name: Role(name.decode()).encode() for name in sorted(names)}
     stored = {name_key(name): role for name, role in roles.items()}
     write_bolt(path, {AUTH_ROLES_BUCKET: stored})

@@ -17,6 +17,7 @@ from miniet.clock import ManualClock
 from miniet.server.errors import ConfigError
 from miniet.server.member.tokens import tokens_of
 from miniet.server.settings.config import Config
+from tests.support.tls_files import Files
 
 HMAC_KEY = b"0123456789abcdef" * 4
 
@@ -139,3 +140,12 @@ def test_wrong_options_stop_the_start(keys: Path, text: str, error: str) -> None
 def test_other_kinds_of_tokens_need_no_options(keys: Path) -> None:
     assert isinstance(tokens(keys, "simple"), SimpleTokens)
     assert isinstance(tokens(keys, ""), NoTokens)
+
+
+def test_public_key_may_be_a_certificate(tmp_path):
+    files = Files(tmp_path / "tls")
+    public = f"jwt,sign-method=ES256,pub-key={files.cert}"
+    token = tokens(tmp_path, f"{public},priv-key={files.key}").assign("ann", 3, "", 1)
+    assert tokens(tmp_path, public).identity(token, 3) == Identity("ann", 3)
+    with pytest.raises(ConfigError, match="don't match"):
+        tokens(tmp_path, f"{public},priv-key={files.client_key}")

@@ -1,13 +1,16 @@
 """Which members trust each other, by the flags for their certificates."""
 
 import asyncio
+import shutil
 import ssl
+import subprocess
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 from miniet.raft import Message, MessageType
+from miniet.server.errors import ConfigError
 from miniet.server.peers.client import request
 from miniet.server.peers.tls import PeerTls, peer_tls_of
 from miniet.server.settings.config import Config
@@ -23,8 +26,8 @@ def files(tmp_path: Path) -> Files:
     return Files(tmp_path / "tls")
 
 
-def tls_of(files: Files, **settings: Any) -> PeerTls:
-    cert, key = files.issue("member", "127.0.0.1", common_name="member")
+def tls_of(files: Files, host: str = "127.0.0.1", **settings: Any) -> PeerTls:
+    cert, key = files.issue("member", host, common_name="member")
     config = Config(
         peer_cert_file=cert,
         peer_key_file=key,
@@ -85,3 +88,62 @@ def test_members_can_make_their_certificates(tmp_path: Path) -> None:
 
 def test_without_certificates_members_use_no_tls(tmp_path: Path) -> None:
     assert peer_tls_of(Config(), tmp_path) is None
+
+
+@pytest.mark.parametrize(
+    ("host", "skips_check", "may_connect"),
+    [
+        ("127.0.0.2", False, False),
+        ("127.0.0.2", True, True),
+        ("localhost", False, True),
+        ("*.etcd.test", False, False),
+        ("no-host@etcd.test", False, True),
+    ],
+)
+def test_certificate_must_match_the_peer_address(
+    files, tmp_path, host, skips_check, may_connect
+):
+    tls = tls_of(files, host, peer_skip_client_san_verification=skips_check)
+    tls.client_context().check_hostname = False
+    assert asyncio.run(connects(tmp_path, tls)) is may_connect
+
+
+def test_https_peer_url_requires_a_certificate(tmp_path):
+    with pytest.raises(ConfigError, match="--peer-cert-file"):
+        peer_tls_of(Config(listen_peer_urls=("https://127.0.0.1:0",)), tmp_path)
+
+
+def test_outgoing_connections_use_the_version_and_cipher_flags(files):
+    suite = "TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256"
+    old = tls_of(files, tls_max_version="TLS1.2", cipher_suites=suite).client_context()
+    names = [
+        each["name"] for each in old.get_ciphers() if each["protocol"] != "TLSv1.3"
+    ]
+    assert names == ["ECDHE-ECDSA-AES128-GCM-SHA256"]
+    assert old.maximum_version == ssl.TLSVersion.TLSv1_2
+    new = tls_of(files, tls_min_version="TLS1.3").client_context()
+    assert new.minimum_version == ssl.TLSVersion.TLSv1_3
+
+
+def test_intermediate_ca_is_a_trust_anchor(files, tmp_path):
+    files.authority = files.authority.create_child_ca()
+    files.authority.cert_pem.write_to_path(files.ca)
+    assert asyncio.run(connects(tmp_path, tls_of(files)))
+
+
+@pytest.mark.skipif(not shutil.which("openssl"), reason="needs openssl")
+def test_ca_without_key_usage_is_accepted(tmp_path, monkeypatch):
+    """Python's default context rejects it from 3.13 on."""
+    monkeypatch.chdir(tmp_path)
+    Path("ext").write_text("subjectAltName=IP:127.0.0.1")
+    key = "-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes"
+    for command in (
+        f"req -x509 {key} -keyout ca.key -out ca -subj /CN=ca",
+        f"req {key} -keyout key -out csr -subj /CN=member",
+        "x509 -req -in csr -CA ca -CAkey ca.key -set_serial 1 -extfile ext -out cert",
+    ):
+        subprocess.run(["openssl", *command.split()], check=True, capture_output=True)
+    config = Config(
+        peer_cert_file="cert", peer_key_file="key", peer_trusted_ca_file="ca"
+    )
+    assert asyncio.run(connects(tmp_path, peer_tls_of(config, tmp_path)))

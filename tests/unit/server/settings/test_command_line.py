@@ -316,7 +316,7 @@ def test_feature_is_on_by_its_gate_or_in_older_releases_by_its_flag() -> None:
 
 def test_flag_about_other_members_sets_nothing() -> None:
     words = ["--downgrade-check-time=5m"]
-    assert read(*words, ETCD_PEER_SKIP_CLIENT_SAN_VERIFICATION="true") == Config()
+    assert read(*words, ETCD_RAFT_READ_TIMEOUT="9s") == Config()
 
 
 def test_unknown_variable_is_only_a_warning() -> None:

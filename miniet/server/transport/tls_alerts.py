@@ -1,0 +1,65 @@
+"""Sends the TLS alert of a failed handshake, so that the client learns the reason.
+
+asyncio and uvloop close the socket as soon as `do_handshake` raises, and drop the alert
+that OpenSSL has queued. They do send queued bytes when it asks for more input. So
+`AlertingObject` reports the failure to its owner and tells the loop to keep reading.
+"""
+
+import ssl
+from collections.abc import Callable
+from contextvars import ContextVar
+from typing import Any, cast
+from weakref import WeakMethod
+
+_on_failure: ContextVar[WeakMethod[Callable[[ssl.SSLError], None]]] = ContextVar(
+    "on_failure"
+)
+
+
+def on_handshake_failure(method: Callable[[ssl.SSLError], None]) -> None:
+    """Set the owner of the connection that the current task is about to accept.
+
+    Args:
+        method: called if the handshake fails; must close the connection later.
+    """
+    _on_failure.set(WeakMethod(method))
+
+
+class AlertingObject(ssl.SSLObject):
+    """A TLS connection whose failed handshake stays pending until it is closed."""
+
+    incoming: ssl.MemoryBIO
+    outgoing: ssl.MemoryBIO
+    on_failure: WeakMethod[Callable[[ssl.SSLError], None]] | None
+    _has_failed = False
+
+    def do_handshake(self) -> None:
+        if not self._has_failed:
+            try:
+                super().do_handshake()
+            except ssl.SSLWantReadError:
+                raise
+            except ssl.SSLError as error:
+                report = self.on_failure() if self.on_failure else None
+                if report is None or not self.outgoing.pending:
+                    raise
+                self._has_failed = True
+                report(error)
+            else:
+                return
+        self.incoming.read()  # discard whatever the rejected client still sends
+        raise ssl.SSLWantReadError
+
+
+class AlertingContext(ssl.SSLContext):
+    """Creates `AlertingObject`s; one without an owner behaves like an `SSLObject`."""
+
+    sslobject_class = AlertingObject
+
+    def wrap_bio(
+        self, incoming: ssl.MemoryBIO, outgoing: ssl.MemoryBIO, *args: Any, **kw: Any
+    ) -> ssl.SSLObject:
+        tls = cast(AlertingObject, super().wrap_bio(incoming, outgoing, *args, **kw))
+        tls.incoming, tls.outgoing = incoming, outgoing
+        tls.on_failure = _on_failure.get(None) if tls.server_side else None
+        return tls

@@ -1,0 +1,110 @@
+"""Unusual startups: the server either runs, or reports why not and changes nothing."""
+
+import socket
+import sys
+
+import pytest
+
+import miniet
+from miniet.cluster.ports import free_ports
+from miniet.errors import DataError
+from miniet.terminal import get_logger
+from tests.support.api_client import ApiClient
+
+
+def config(**settings):
+    return miniet.Config(listen_client_urls=("http://127.0.0.1:0",), **settings)
+
+
+def member(name, urls, **settings):
+    defaults = {
+        "name": name,
+        "listen_peer_urls": (urls[name],),
+        "initial_advertise_peer_urls": (urls[name],),
+        "initial_cluster": ",".join(f"{n}={url}" for n, url in urls.items()),
+    }
+    return config(**defaults | settings)
+
+
+def contents(directory):
+    files = [*directory.rglob("*.wal"), directory / "member/snap/db"]
+    return {path: hash(path.read_bytes().rstrip(b"\0")) for path in files}
+
+
+@pytest.fixture(scope="module")
+def stopped_pair(tmp_path_factory):
+    """Data of a voter, and of a learner that joined advertising another peer URL."""
+    directory = tmp_path_factory.mktemp("pair")
+    first, second, unused = (f"http://127.0.0.1:{port}" for port in free_ports(3))
+    voter = member("voter", {"voter": first})
+    learner = member(
+        "learner",
+        {"voter": first, "learner": second},
+        initial_cluster_state="existing",
+        initial_advertise_peer_urls=(unused,),
+    )
+    with (
+        miniet.Server(directory / "voter", config=voter) as etcd,
+        ApiClient(etcd.endpoint) as client,
+    ):
+        client.call("MemberAdd", peerURLs=[second], isLearner=True)
+        with miniet.Server(directory / "learner", config=learner):
+            listed = {m.name: m.peerURLs for m in client.call("MemberList").members}
+    assert listed == {"voter": [first], "learner": [second]}
+    return directory
+
+
+@pytest.mark.parametrize(
+    ("name", "release", "reason"),
+    [("learner", "3.6", "is a learner"), ("voter", "3.4", "cannot be downgraded")],
+)
+def test_rejected_force_new_cluster_changes_nothing(
+    stopped_pair, name, release, reason
+):
+    data_dir = stopped_pair / name
+    before = contents(data_dir)
+    forced = config(force_new_cluster=True, emulate=release)
+    with pytest.raises((miniet.ConfigError, DataError), match=reason):
+        miniet.Server(data_dir, config=forced).start()
+    assert contents(data_dir) == before
+
+
+def test_busy_peer_port_writes_nothing(tmp_path):
+    with socket.create_server(("127.0.0.1", 0)) as busy:
+        ports = {"a": busy.getsockname()[1], "b": free_ports(1)[0]}
+        urls = {name: f"http://127.0.0.1:{port}" for name, port in ports.items()}
+        with pytest.raises(miniet.StartError, match="cannot listen"):
+            miniet.Server(tmp_path, config=member("a", urls)).start()
+    assert not list(tmp_path.iterdir())
+
+
+def test_joining_without_other_members_writes_nothing(tmp_path):
+    with pytest.raises(miniet.ConfigError, match="no other member"):
+        miniet.Server(tmp_path, config=config(initial_cluster_state="existing")).start()
+    assert not list(tmp_path.iterdir())
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="needs arbitrary bytes in paths")
+def test_data_dir_need_not_be_utf8(tmp_path):
+    settings = config(data_dir=f"{tmp_path}/caf\udce9")
+    with miniet.Server(config=settings) as etcd, ApiClient(etcd.endpoint) as client:
+        client.put(b"k", b"v")
+        client.call("Defragment")
+        assert client.get(b"k") == b"v"
+        assert etcd.capture().counts.key_count == 1
+
+
+@pytest.mark.parametrize(
+    ("field", "value"),
+    [("name", "caf\udce9"), ("initial_cluster_token", "\udce9"), ("data_dir", "a\0")],
+)
+def test_unencodable_setting_is_rejected(field, value):
+    with pytest.raises(miniet.ConfigError, match=field):
+        config(**{field: value})
+
+
+def test_log_escapes_control_characters(caplog):
+    error = ValueError("\x1b[2J")
+    get_logger("miniet.test").error("name=%s", "a\nb\x9b\udce9", exc_info=error)
+    assert caplog.messages == [r"name=a\nb\x9b\udce9"]
+    assert r"ValueError: \x1b[2J" in caplog.text
