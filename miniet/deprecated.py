@@ -3,18 +3,72 @@
 - A module that moved or was split needs a row in `MOVED_MODULES`, and no stub file.
 - A name that moved or was renamed needs a row in `MOVED_NAMES`. If its old module
   still exists, that module ends with `keep_old_names(globals())`.
-- A deprecated argument, attribute or flag calls `warn`.
+- A name without a replacement moves to `miniet.retired`.
+- A renamed argument uses `renamed_arguments`. Anything else calls `warn`.
 """
 
 import sys
 import warnings
+from collections.abc import Callable
+from functools import wraps
 from importlib import import_module
 from importlib.machinery import ModuleSpec
+from operator import attrgetter
 from pkgutil import resolve_name
 from types import ModuleType
-from typing import Any
+from typing import Any, NoReturn, TypeVar
+
+_Callable = TypeVar("_Callable", bound=Callable[..., Any])
 
 MOVED_MODULES: dict[str, list[str]] = {
+    "miniet.backend.schema": ["miniet.schema"],
+    "miniet.lab.child": ["miniet.cluster.member", "miniet.cluster.ports"],
+    "miniet.raft.membership": ["miniet.raft.configuration"],
+    "miniet.report.findings": ["miniet.doctor.diagnosis"],
+    "miniet.server.bootstrap": ["miniet.server.member.bootstrap"],
+    "miniet.server.calls": ["miniet.server.rpc.calls"],
+    "miniet.server.clients": ["miniet.server.transport.clients"],
+    "miniet.server.command_line": ["miniet.server.settings.command_line"],
+    "miniet.server.config": ["miniet.server.settings.config"],
+    "miniet.server.convert": ["miniet.server.services.convert"],
+    "miniet.server.descriptors": ["miniet.server.transport.descriptors"],
+    "miniet.server.driver": ["miniet.server.member.driver"],
+    "miniet.server.durations": ["miniet.server.settings.durations"],
+    "miniet.server.flags": ["miniet.server.settings.flag"],
+    "miniet.server.health": ["miniet.server.services.health"],
+    "miniet.server.http_protocol": ["miniet.server.transport.http_protocol"],
+    "miniet.server.identity": ["miniet.server.settings.identity"],
+    "miniet.server.kv": ["miniet.server.services.kv"],
+    "miniet.server.lease": ["miniet.server.services.lease"],
+    "miniet.server.log_store": ["miniet.server.member.log_store"],
+    "miniet.server.maintenance": ["miniet.server.services.maintenance"],
+    "miniet.server.memory": [
+        "miniet.server.member.memory",
+        "miniet.server.member.tracing",
+    ],
+    "miniet.server.memory_metrics": ["miniet.server.http.memory_metrics"],
+    "miniet.server.memory_service": ["miniet.server.services.memory"],
+    "miniet.server.methods": ["miniet.server.rpc.method"],
+    "miniet.server.metric_sources": ["miniet.server.http.metric_table"],
+    "miniet.server.metrics": ["miniet.server.http.metrics"],
+    "miniet.server.metrics_page": ["miniet.server.http.metrics_page"],
+    "miniet.server.open_calls": [
+        "miniet.server.transport.open_call",
+        "miniet.server.transport.stream_call",
+        "miniet.server.transport.unary_call",
+    ],
+    "miniet.server.pages": ["miniet.server.http.pages"],
+    "miniet.server.port": ["miniet.server.transport.port"],
+    "miniet.server.recorders": ["miniet.server.rpc.recorders"],
+    "miniet.server.rpc_errors": ["miniet.server.rpc.rpc_errors"],
+    "miniet.server.service": ["miniet.server.services.service"],
+    "miniet.server.statistics": ["miniet.server.rpc.statistics"],
+    "miniet.server.tls": ["miniet.server.transport.tls"],
+    "miniet.server.urls": ["miniet.server.settings.urls"],
+    "miniet.server.watch": ["miniet.server.services.watch"],
+    "miniet.server.wire_protocol": ["miniet.server.transport.wire_protocol"],
+    "miniet.server.wire_server": ["miniet.server.transport.wire_server"],
+    "miniet.wire.budget": ["miniet.wire.token_bucket"],
     "miniet.records": ["dataclasses"],
     "miniet.report.case": ["miniet.doctor.case", "miniet.doctor.finding"],
     "miniet.report.health_findings": [
@@ -47,6 +101,37 @@ MOVED_MODULES: dict[str, list[str]] = {
 """Each removed module, and the modules that now hold its names, in search order."""
 
 MOVED_NAMES: dict[str, str] = {
+    "miniet.backend.schema:ALARM": "miniet.schema:ALARM_BUCKET",
+    "miniet.backend.schema:AUTH": "miniet.schema:AUTH_BUCKET",
+    "miniet.backend.schema:AUTH_ROLES": "miniet.schema:AUTH_ROLES_BUCKET",
+    "miniet.backend.schema:AUTH_USERS": "miniet.schema:AUTH_USERS_BUCKET",
+    "miniet.backend.schema:CLUSTER": "miniet.schema:CLUSTER_BUCKET",
+    "miniet.backend.schema:KEY": "miniet.schema:KEY_BUCKET",
+    "miniet.backend.schema:LEASE": "miniet.schema:LEASE_BUCKET",
+    "miniet.backend.schema:MEMBERS": "miniet.schema:MEMBERS_BUCKET",
+    "miniet.backend.schema:MEMBERS_REMOVED": "miniet.schema:MEMBERS_REMOVED_BUCKET",
+    "miniet.backend.schema:META": "miniet.schema:META_BUCKET",
+    "miniet.cli:main": "miniet.cli.group:main",
+    "miniet.engine.config:VERSION": "miniet.retired:VERSION",
+    "miniet.engine:VERSION": "miniet.retired:VERSION",
+    "miniet.mvcc.kv:KeyRange": "miniet.retired:KeyRange",
+    "miniet.mvcc.revision:Revision": "miniet.retired:Revision",
+    "miniet.mvcc:KeyRange": "miniet.retired:KeyRange",
+    "miniet.mvcc:Revision": "miniet.retired:Revision",
+    "miniet.predict.profiles:PROFILES": "miniet.retired:PROFILES",
+    "miniet.predict:PROFILES": "miniet.retired:PROFILES",
+    "miniet.raft.errors:UnsupportedConfigurationError": (
+        "miniet.retired:UnsupportedConfigurationError"
+    ),
+    "miniet.raft:UnsupportedConfigurationError": (
+        "miniet.retired:UnsupportedConfigurationError"
+    ),
+    "miniet.server.settings:Settings": "miniet.server.settings.flags:Settings",
+    "miniet.wal.segment:make_directory": "miniet.directories:make_directory",
+    "miniet.wal.segment:sync_directory": "miniet.directories:sync_directory",
+    "miniet.wal:make_directory": "miniet.directories:make_directory",
+    "miniet.wal:sync_directory": "miniet.directories:sync_directory",
+    "miniet.wire.budget:Budget": "miniet.wire.token_bucket:TokenBucket",
     "miniet.client:read_capture": "miniet.evidence:read_capture",
     "miniet.client:set_tracing": "miniet.evidence:set_tracing",
 }
@@ -66,13 +151,60 @@ def warn(old: str, advice: str) -> None:
     warnings.warn(f"{old} is deprecated; {advice}", DeprecationWarning, level)
 
 
+def renamed_arguments(**new_names: str) -> Callable[[_Callable], _Callable]:
+    """Make a function or a class accept old keywords, given as `old="new"`."""
+
+    def decorate(target: Any) -> Any:
+        if isinstance(target, type):
+            target.__init__ = decorate(target.__init__)  # type: ignore[misc]
+            return target
+
+        @wraps(target)
+        def call(*arguments: object, **keywords: object) -> object:
+            renamed = {}
+            for old in new_names.keys() & keywords.keys():
+                warn(f"the argument {old}", f"use {new_names[old]}")
+                renamed[new_names[old]] = keywords.pop(old)
+            return target(*arguments, **keywords, **renamed)
+
+        vars(call)["renamed_arguments"] = new_names
+        return call
+
+    return decorate
+
+
+def moved_attribute(old: str, path: str) -> Any:
+    """Return a property named `old` that reads the dotted attribute `path`."""
+
+    def read(owner: object) -> object:
+        warn(f"{type(owner).__name__}.{old}", f"use {path}")
+        return attrgetter(path)(owner)
+
+    return property(read, doc=f"Deprecated: use `{path}`.")
+
+
+def required(name: str) -> Callable[[], NoReturn]:
+    """Return a `default_factory` that keeps a dataclass field mandatory.
+
+    It lets an earlier field have a default without changing the released order.
+    """
+
+    def fail() -> NoReturn:
+        raise TypeError(f"missing required argument: {name!r}")
+
+    return fail
+
+
 def keep_old_names(namespace: dict[str, Any]) -> None:
     """Make a module, given as its `globals()`, resolve the names that left it."""
     module, fallback = namespace["__name__"], namespace.get("__getattr__")
 
     def resolve(name: str) -> object:
         if new := MOVED_NAMES.get(f"{module}:{name}"):
-            warn(f"{module}.{name}", f"use {new.replace(':', '.')}")
+            advice = f"use {new.replace(':', '.')}"
+            if new.startswith("miniet.retired:"):
+                advice = "miniet no longer uses it"
+            warn(f"{module}.{name}", advice)
             return resolve_name(new)
         if f"{module}.{name}" in MOVED_MODULES:
             return import_module(f"{module}.{name}")

@@ -39,8 +39,8 @@ MAX_TXN_OPS = 128
 DEFAULT_RELEASE = "3.6"
 """The release that miniet answers as unless it is told another."""
 ARTICLE_RELEASE = "3.4"
-"""The release of the article that the lab replays: its experiments run as this one. So
-were captures and data directories that do not name their release."""
+"""The default release of lab experiments: its raft log grows to 105,000 entries. Also
+assumed for captures and data directories that do not record their release."""
 NEWEST_RELEASE = "3.7"
 """The newest release in the tables of this module."""
 CURRENT = ("3.4", "3.5", "3.6", "3.7")
@@ -478,3 +478,7 @@ def release_of(version: str) -> Release:
         if change.is_in(minor, patch):
             fields |= change.fields
     return Release(minor=minor, patch=patch, **fields)
+
+
+BASE_RELEASE = release_of("3.4")
+"""The rules that a storage component follows if it is not given a release."""

@@ -6,6 +6,8 @@ So `miniet serve` starts without the libraries that the reports need.
 import sys
 from importlib import import_module
 
+from miniet.deprecated import keep_old_names
+
 COMMANDS = {
     "serve": "Run an etcd v3 server.",
     "cluster": "Run several members on this machine, to stop and start them.",
@@ -41,3 +43,6 @@ def run() -> None:
         sys.stdout.write(f"{overview()}\n")
     else:
         import_module(f"{__name__}.group").main(prog_name="miniet")
+
+
+keep_old_names(globals())

@@ -102,8 +102,9 @@ def list_scenarios() -> None:
 )
 @click.option(
     "--emulate",
+    "--profile",
     type=click.Choice(CURRENT),
-    help="The etcd release that miniet answers as, and that is predicted. "
+    help="The etcd release to emulate and predict; --profile is deprecated. "
     f"[default: {ARTICLE_RELEASE}; another server says its own]",
 )
 @click.option(

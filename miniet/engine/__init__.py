@@ -43,8 +43,17 @@ apply queue; victim watchers are tried again after their stream was read; reads 
 come while there is no leader wait for the next one, and do not fail when it comes.
 """
 
+from miniet.deprecated import keep_old_names
 from miniet.engine.config import EngineConfig
 from miniet.engine.engine import Engine
 from miniet.engine.statistics import EngineStatistics
 
-__all__ = ["Engine", "EngineConfig", "EngineStatistics"]
+__all__ = [
+    "VERSION",  # deprecated
+    "Engine",
+    "EngineConfig",
+    "EngineStatistics",
+]
+
+
+keep_old_names(globals())

@@ -1,12 +1,13 @@
 """`EngineConfig`: the settings of an engine."""
 
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final
 
+from miniet.deprecated import keep_old_names, required
 from miniet.engine.membership import Member
 from miniet.engine.requests import Request
-from miniet.releases import Release
+from miniet.releases import BASE_RELEASE, Release
 
 OnApplied = Callable[[Request, bool, float], None]
 """Takes the request, whether it succeeded, and the seconds it took."""
@@ -19,10 +20,10 @@ APPLY_LAG_MAX: Final = 5_000
 class EngineConfig:
     """Settings of an engine; times in seconds, sizes in bytes."""
 
-    release: Release
+    release: Release = BASE_RELEASE
     """The release of etcd whose rules the engine follows."""
-    cluster_id: int
-    member: Member
+    cluster_id: int = field(default_factory=required("cluster_id"))
+    member: Member = field(default_factory=required("member"))
     founders: tuple[Member, ...] = ()
     """The members that a new cluster begins with, and this is one of them; empty: this
     member alone."""
@@ -50,3 +51,8 @@ class EngineConfig:
     """Called after each request of the log was applied or refused."""
     hash_password: Callable[[str], bytes] | None = None
     """Hashes the plaintext password in an entry that etcd 3.4 proposed."""
+    raises_cluster_version: bool = True
+    """Whether to upgrade a cluster that has an older version, when leading it."""
+
+
+keep_old_names(globals())

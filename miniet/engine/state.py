@@ -57,7 +57,12 @@ class State:
         )
         self.alarms = Alarms(backend)
         self.membership = Membership(backend, config.cluster_id)
-        self.versions = Versions(backend, self.membership, config.release)
+        self.versions = Versions(
+            backend,
+            self.membership,
+            config.release,
+            may_raise=config.raises_cluster_version,
+        )
         self.quota = Quota(config.quota_bytes)
         self.auth = AuthStore(
             backend,

@@ -6,11 +6,15 @@
 A downgrade lowers both by one minor release, so that members of the older release can
 open the data. It ends when the leader is of that release.
 
+Older releases reject data whose cluster version was raised, so a leader raises an
+existing version only with `may_raise`, or to undo a canceled downgrade.
+
 Source: etcd v3.6.14 server/etcdserver/server.go (monitorClusterVersions,
 monitorDowngrade), server/etcdserver/version.
 """
 
 import json
+import logging
 from collections.abc import Collection, Iterator
 from enum import IntEnum
 from typing import Final
@@ -36,6 +40,8 @@ from miniet.schema import (
     META_BUCKET,
     STORAGE_VERSION_KEY,
 )
+
+logger = logging.getLogger(__name__)
 
 _PARTS: Final = (2, 3)
 """Numbers in the version of a downgrade: `3.5` or `3.5.0`."""
@@ -81,11 +87,17 @@ class Versions:
     """
 
     def __init__(
-        self, backend: EngineBackend, membership: Membership, release: Release
+        self,
+        backend: EngineBackend,
+        membership: Membership,
+        release: Release,
+        *,
+        may_raise: bool = True,
     ) -> None:
         self._backend = backend
         self._membership = membership
         self._release = release
+        self._may_raise = may_raise
         self.downgrade_target = ""
 
     @property
@@ -104,7 +116,15 @@ class Versions:
         Raises:
             DataError: the data is of a newer release, or cannot be read.
         """
-        check_cluster_version(self._membership.cluster_version, self._release)
+        known, release = self._membership.cluster_version, self._release
+        check_cluster_version(known, release)
+        is_older = known not in ("", UNKNOWN_VERSION, release.cluster_version)
+        if is_older and not self._may_raise:
+            logger.info(
+                "keeping cluster version %s; to upgrade it, start with --emulate=%s",
+                known,
+                release.line,
+            )
         stored = self._backend.batch_tx.get(CLUSTER_BUCKET, DOWNGRADE_KEY)
         try:
             downgrade = {} if stored is None else json.loads(bytes(stored))
@@ -159,10 +179,11 @@ class Versions:
             return ""
         lowest = min([self._release.minor, *minors])
         version = f"3.{lowest}.0"
-        is_lower = bool(known) and known != UNKNOWN_VERSION
-        if is_lower and lowest < release_of(known).minor:
+        if known in ("", UNKNOWN_VERSION):
+            return version
+        if lowest < release_of(known).minor:
             return version if self._release.lowers_cluster_version else ""
-        return version
+        return version if self._may_raise else ""
 
     def set_cluster_version(self, version: str) -> None:
         """Apply a new cluster version; the storage version follows."""
@@ -176,6 +197,8 @@ class Versions:
 
     def set_downgrade(self, target: str) -> None:
         """Begin a downgrade to `target`, or end it if that is empty."""
+        if self.downgrade_target and not target:
+            self._may_raise = True
         self.downgrade_target = target
         document = {"target-version": target, "enabled": bool(target)}
         encoded = json.dumps(document, separators=(",", ":")).encode()

@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Protocol
 
 from miniet.clock import Clock, SystemClock
+from miniet.deprecated import moved_attribute, renamed_arguments
 from miniet.lab import machine
 from miniet.lab.errors import LabError
 from miniet.lab.machine import Need
@@ -63,6 +64,7 @@ class Silent:
         """Show nothing."""
 
 
+@renamed_arguments(profile="emulate")
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Options:
     """The options of an experiment."""
@@ -81,11 +83,13 @@ class Options:
     command: str = ""
     """The command that repeats the experiment."""
 
+    profile = moved_attribute("profile", "emulate")
+
 
 class Lab:
     """Gives a scenario its servers, and collects the variants."""
 
-    def __init__(self, options: Options, members: int) -> None:
+    def __init__(self, options: Options, members: int = 1) -> None:
         self.members = members
         self.scale = options.scale
         self.idle_s = options.idle_s

@@ -10,6 +10,7 @@ from typing import Protocol, Self
 
 from miniet.client import ClientError, EtcdClient
 from miniet.clock import Clock
+from miniet.deprecated import warn
 from miniet.lab.record import Record
 from miniet.lab.target import Server, Servers, Setup
 from miniet.memory.capture import Capture
@@ -241,6 +242,11 @@ class Subject:
                 capture = record.read(name, collect=collect, new_peak=new_peak)
                 captures.append(record.add(capture, known or {}, idle_s))
         return captures[0]
+
+    def variant(self) -> Variant:
+        """Deprecated: use `variants`."""
+        warn("Subject.variant", "use variants")
+        return self.variants()[0]
 
     def variants(self) -> Sequence[Variant]:
         """Return a variant for each member that was read; the first has a timeline.

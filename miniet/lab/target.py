@@ -14,6 +14,7 @@ from typing import Protocol
 from miniet.client import ClientError
 from miniet.cluster.cluster import Cluster
 from miniet.compiled import INTERPRETED_VARIABLE
+from miniet.deprecated import moved_attribute, renamed_arguments
 from miniet.lab.errors import LabError
 from miniet.releases import Release, release_of
 
@@ -24,6 +25,7 @@ _CRASH_S_MAX = 1.0
 """Longest wait for the end of a member that has failed to answer."""
 
 
+@renamed_arguments(profile="emulate")
 @dataclass(frozen=True, slots=True)
 class Setup:
     """The settings for the server of a variant."""
@@ -38,6 +40,8 @@ class Setup:
     """Members of the cluster; the lab sets it."""
     is_traced: bool = field(default=False, kw_only=True)
     """Whether to trace Python's memory, which makes puts much slower."""
+
+    profile = moved_attribute("profile", "emulate")
 
     @property
     def is_plain(self) -> bool:
@@ -64,6 +68,7 @@ class Server(Protocol):
     def stop(self) -> None:
         """Stop this member; the others go on."""
 
+    @renamed_arguments(profile="emulate")
     def start(self) -> None:
         """Start this member again on its data."""
 
@@ -90,6 +95,7 @@ class Target(Protocol):
     def refusal(self, setup: Setup) -> str:
         """Say why the target cannot have a setup; empty if it can."""
 
+    @renamed_arguments(profile="emulate")
     def start(
         self, setup: Setup, emulate: str, directory: Path
     ) -> AbstractContextManager[Servers]:
@@ -112,6 +118,7 @@ class Embedded:
     def refusal(self, setup: Setup) -> str:
         return ""
 
+    @renamed_arguments(profile="emulate")
     def start(
         self, setup: Setup, emulate: str, directory: Path
     ) -> AbstractContextManager[Servers]:
@@ -150,6 +157,7 @@ class Binary:
             return f"etcd {release.name} has no {CATCH_UP_FLAG}"
         return ""
 
+    @renamed_arguments(profile="emulate")
     def start(
         self, setup: Setup, emulate: str, directory: Path
     ) -> AbstractContextManager[Servers]:
@@ -196,6 +204,7 @@ class Running:
             return ""
         return f"{setup.name} needs a server of the lab's own"
 
+    @renamed_arguments(profile="emulate")
     def start(
         self, setup: Setup, emulate: str, directory: Path
     ) -> AbstractContextManager[Servers]:

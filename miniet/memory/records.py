@@ -1,7 +1,8 @@
 """Convert dataclasses to JSON objects and back.
 
-Reading is strict, because somebody may have edited the file. An error names the field
-that does not fit, such as `process.resident_bytes`.
+Reading checks types, because the file may have been edited; an error names the field,
+such as `process.resident_bytes`. Unknown fields are ignored, because a newer miniet may
+have written the file.
 """
 
 import types
@@ -77,8 +78,6 @@ def _read_union(hints: tuple[Any, ...], value: Any, where: str) -> Any:
 def _read_record(record: Any, value: Any, where: str) -> Any:
     _expect(isinstance(value, dict), where, "an object", value)
     hints = _hints(record)
-    for name in value.keys() - hints.keys():
-        raise ValueError(f"{_below(where, name)}: there is no such field")
     for spec in fields(record):
         has_default = (spec.default, spec.default_factory) != (MISSING, MISSING)
         if spec.name not in value and not has_default:
@@ -87,6 +86,7 @@ def _read_record(record: Any, value: Any, where: str) -> Any:
         **{
             name: _read(hints[name], part, _below(where, name))
             for name, part in value.items()
+            if name in hints
         }
     )
 

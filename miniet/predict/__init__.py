@@ -19,6 +19,7 @@ Every figure is a `Band`: low, likely, high.
     planned_member, workload   the counts that a described load would lead to
 """
 
+from miniet.deprecated import keep_old_names
 from miniet.predict.captured import (
     limit_of,
     model_of,
@@ -34,6 +35,7 @@ from miniet.predict.profiles import Profile, profile_of
 from miniet.predict.workload import PlannedStage, Workload
 
 __all__ = [
+    "PROFILES",  # deprecated
     "Band",
     "GoModel",
     "MemoryLimit",
@@ -50,3 +52,6 @@ __all__ = [
     "step_capture",
     "under_release",
 ]
+
+
+keep_old_names(globals())

@@ -5,6 +5,7 @@
 
 from dataclasses import dataclass, replace
 
+from miniet.deprecated import keep_old_names, moved_attribute
 from miniet.predict.go_sizes import Go, go_of
 from miniet.releases import NEWEST_RELEASE, Release, release_of
 
@@ -26,6 +27,23 @@ class Profile:
     def name(self) -> str:
         """The version of etcd: `3.5.14`."""
         return self.release.name
+
+    @property
+    def is_measured(self) -> bool:
+        """Whether the model was calibrated on this release or an equivalent one."""
+        return not self.note
+
+    log = moved_attribute("log", "release")
+    entry_bytes = moved_attribute("entry_bytes", "release.entry_slot_bytes")
+    event_bytes = moved_attribute("event_bytes", "release.event_bytes")
+    key_value_bytes = moved_attribute("key_value_bytes", "release.key_value_bytes")
+    lease_element_bytes = moved_attribute(
+        "lease_element_bytes", "release.lease_element_bytes"
+    )
+    tree_item_bytes = moved_attribute("tree_item_bytes", "release.tree_item_bytes")
+    watch_channel_slots = moved_attribute(
+        "watch_channel_slots", "release.watch_channel_slots"
+    )
 
 
 def profile_of(version: str, *, go: str = "") -> Profile:
@@ -65,3 +83,6 @@ def _unmeasured(release: Release) -> str:
         f"etcd {release.name} itself was not measured: its sizes and rules are from "
         f"its sources, the rest from {' and '.join(near) or measured[0].name}."
     )
+
+
+keep_old_names(globals())

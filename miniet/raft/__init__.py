@@ -82,6 +82,7 @@ Differences from etcd's library (v3.7.0)
     Encoded sizes are those of v3.6.
 """
 
+from miniet.deprecated import keep_old_names
 from miniet.raft.codec import (
     decode_conf_change,
     decode_conf_change_v2,
@@ -165,8 +166,12 @@ __all__ = [
     "StorageError",
     "StorageStatistics",
     "UnavailableError",
+    "UnsupportedConfigurationError",  # deprecated
     "decode_conf_change",
     "decode_conf_change_v2",
     "encode_conf_change",
     "encode_conf_change_v2",
 ]
+
+
+keep_old_names(globals())

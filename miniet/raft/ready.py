@@ -1,7 +1,8 @@
 """What `RawNode` hands out: `Ready`, `Status`, `RaftStatistics`."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
+from miniet.deprecated import required
 from miniet.raft.messages import (
     ConfState,
     Entry,
@@ -101,10 +102,10 @@ class Status:
     conf_state: ConfState
     """Membership after the last applied change."""
 
-    transferee: int
+    transferee: int = 0
     """Node that this leader hands over to; 0 = none."""
 
-    progress: dict[int, Progress]
+    progress: dict[int, Progress] = field(default_factory=dict)
     """Of a leader: how far each member's log is, by node id."""
 
 
@@ -141,13 +142,13 @@ class RaftStatistics:
     postponed_read_count: int
     """Reads that wait for the first commit of the term, or for a quorum."""
 
-    inflight_message_count: int
+    inflight_message_count: int = 0
     """Messages with entries that this leader has sent and followers have not
     acknowledged."""
 
-    inflight_payload_bytes: int
+    inflight_payload_bytes: int = 0
     """Size of the entries in these messages. The log has the same entries, so they take
     memory of their own only after the log has dropped them."""
 
-    storage: StorageStatistics
+    storage: StorageStatistics = field(default_factory=required("storage"))
     """The stable entries and the snapshot."""

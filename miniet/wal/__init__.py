@@ -44,6 +44,7 @@ some damage that etcd ignores or repairs as a torn write. An entry that changes
 membership must have data.
 """
 
+from miniet.deprecated import keep_old_names
 from miniet.wal.contents import WalContents, WalSnapshot, read_log, valid_snapshots
 from miniet.wal.errors import (
     SnapshotDamagedError,
@@ -77,10 +78,15 @@ __all__ = [
     "WalMissingError",
     "WalSnapshot",
     "WalStatistics",
+    "make_directory",  # deprecated
     "purge",
     "read_log",
     "read_snapshot",
     "repair",
     "snapshot_name",
+    "sync_directory",  # deprecated
     "valid_snapshots",
 ]
+
+
+keep_old_names(globals())

@@ -8,7 +8,7 @@ from dataclasses import replace
 from typing import Final, Protocol
 
 from miniet.errors import InvariantError
-from miniet.releases import Release
+from miniet.releases import BASE_RELEASE, Release
 from miniet.watch.errors import WatchStreamClosedError
 from miniet.watch.event_batch import WatchEvent
 from miniet.watch.messages import (
@@ -76,7 +76,7 @@ class WatchStream:
         self,
         host: StreamHost,
         outbox: Outbox,
-        release: Release,
+        release: Release = BASE_RELEASE,
         *,
         fragment_bytes: int,
         tick_interval_s: float,

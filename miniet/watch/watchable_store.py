@@ -11,7 +11,7 @@ from typing import Final
 from miniet.clock import Clock
 from miniet.errors import InvariantError
 from miniet.mvcc import CompactedError, Event, FutureRevisionError, RangeQuery, Store
-from miniet.releases import Release
+from miniet.releases import BASE_RELEASE, Release
 from miniet.watch.catch_up import CatchUp
 from miniet.watch.event_batch import EventBatch, WatchEvent
 from miniet.watch.outbox import Outbox, QueuedResponses
@@ -60,7 +60,7 @@ class WatchableStore:
         store: Store,
         clock: Clock,
         rng: Random,
-        release: Release,
+        release: Release = BASE_RELEASE,
         *,
         buffer_responses_max: int = 128,
         watch_batch_revisions_max: int = 1000,

@@ -147,7 +147,7 @@ class Watcher:
             return False
         return not (self.no_put if event.type == EventType.PUT else self.no_delete)
 
-    def is_compacted(self, compact_revision: int, keeps_deletes: bool) -> bool:
+    def is_compacted(self, compact_revision: int, keeps_deletes: bool = False) -> bool:
         """Say whether events that the watcher needs are compacted.
 
         At `compact_revision` itself, puts are still in the store, but deletions are

@@ -29,6 +29,8 @@ NOT_FOR_CLIENTS = {
     # A defragmentation that failed: etcd, too, sends the file system's own words.
     "miniet.backend.errors.BackendBusyError",
     "miniet.backend.errors.DefragmentError",
+    # Never raised.
+    "miniet.retired.UnsupportedConfigurationError",
     # It brings its own status.
     "miniet.server.rpc.rpc_errors.CallError",
 }

@@ -34,6 +34,8 @@ class MemberStatistics:
     quota_bytes: int
     """Space quota in force."""
     auth_revision: int = 1
+    keeps_removed_metrics: bool = False
+    """Whether to export the metrics of etcd 3.4 that `server_version` removed."""
     feature_gates: Sequence[tuple[str, str, bool]] = ()
     """Name, stage and state of each feature gate."""
     alarms: Sequence[tuple[str, str]] = ()

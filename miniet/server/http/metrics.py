@@ -22,7 +22,7 @@ from prometheus_client.metrics_core import (
 )
 from prometheus_client.registry import Collector
 
-from miniet.releases import release_of
+from miniet.releases import BASE_RELEASE, release_of
 from miniet.server.http.histograms import (
     duration_families,
     go_number,
@@ -73,8 +73,9 @@ class EtcdCollector(Collector):
         """Yield all metrics with their current values."""
         sources = self._statistics()
         release = release_of(sources.member.server_version)
+        oldest = BASE_RELEASE if sources.member.keeps_removed_metrics else release
         for name, kind, path, text in ROWS:
-            if release.has_metric(f"etcd_{name}"):
+            if release.has_metric(f"etcd_{name}") or oldest.has_metric(f"etcd_{name}"):
                 yield _scalar(f"etcd_{name}", kind, text, attrgetter(path)(sources))
         yield from _identity(sources.member)
         for family in (

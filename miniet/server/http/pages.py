@@ -7,7 +7,6 @@ Two pages of etcd 3.4 are missing: `/debug/vars`, which shows Go's heap, and
 import asyncio
 from collections.abc import Mapping
 from http import HTTPStatus
-from importlib import import_module
 from typing import TYPE_CHECKING
 
 from miniet.engine.alarms import alarm_name
@@ -49,6 +48,7 @@ class StatusPages:
         *,
         extensive: bool,
         gates: Mapping[str, bool],
+        keeps_removed_metrics: bool = False,
     ) -> None:
         """Begin to count health checks.
 
@@ -64,6 +64,7 @@ class StatusPages:
         self._call_metrics = call_metrics
         self._memory = memory
         self._extensive = extensive
+        self._keeps_removed_metrics = keeps_removed_metrics
         stages = {stage for _, stage, _ in self._release.feature_gates}
         self._gates = [
             *(
@@ -88,8 +89,9 @@ class StatusPages:
 
     async def _scrape(self, request: Request) -> Response:
         if self._metrics is None:
-            page = import_module("miniet.server.http.metrics_page").MetricsPage
-            self._metrics = page(
+            from miniet.server.http import metrics_page
+
+            self._metrics = metrics_page.MetricsPage(
                 self._sources,
                 self._durations,
                 self._call_metrics,
@@ -132,6 +134,7 @@ class StatusPages:
                 quota_bytes=statistics.quota_bytes,
                 compacted_unix_s=self._durations.compacted_unix_s,
                 feature_gates=self._gates,
+                keeps_removed_metrics=self._keeps_removed_metrics,
                 alarms=[
                     (f"{member_id:x}", alarm_name(kind))
                     for member_id, kind in engine.alarms.matching(AlarmType.NONE)

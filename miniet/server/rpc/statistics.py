@@ -1,7 +1,7 @@
 """The counts of a whole member at one moment, its files included."""
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from miniet.backend import BackendStatistics
 from miniet.lease import LeaseStatistics
@@ -95,5 +95,5 @@ class ServerStatistics:
     """The log files; all zero for a memory-only server."""
     requests: RequestStatistics
     """Open calls; all zero for a member that serves no clients."""
-    network: NetworkStatistics
+    network: NetworkStatistics = field(default_factory=NetworkStatistics)
     """The connections to other members, and what waits for them."""

@@ -43,6 +43,12 @@ class Flag:
         return self.names[0]
 
 
+class Implied(str):
+    """A value that the user did not set. The mark survives `dataclasses.replace`."""
+
+    __slots__ = ()
+
+
 def environment_name(flag_name: str) -> str:
     """Return the variable that sets a flag: `data-dir` is `ETCD_DATA_DIR`."""
     return "ETCD_" + flag_name.upper().replace("-", "_")

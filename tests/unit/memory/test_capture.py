@@ -52,8 +52,6 @@ DAMAGES: dict[str, tuple[dict[str, Any], str]] = {
         "time_s: a number is expected, not True",
     ),
     "missing field": ({"process": {}}, "process.resident_bytes: it is missing"),
-    "unknown field": ({"extra": 1}, "extra: there is no such field"),
-    "unknown count": ({"counts": {"keys": 1}}, "counts.keys: there is no such field"),
     "list for object": ({"counts": []}, "counts: an object is expected, not []"),
     "object for list": ({"unseen": {}}, "unseen: a list is expected, not {}"),
     "wrong item": ({"unseen": ["a", 2]}, "unseen[1]: a text is expected, not 2"),
