@@ -32,6 +32,7 @@ NOT_COMPILED = {
         (
             "tests/advice/",
             "tests/conformance/client/",
+            "tests/conformance/commands/test_no_harm.py",
             "tests/docs/",
             "tests/unit/client/",
             "tests/unit/cluster/",
