@@ -12,7 +12,9 @@ from miniet.cli.signals import exit_on_signals
 from miniet.cluster.cluster import MINIET, Address, Cluster
 from miniet.cluster.events import Events, look
 from miniet.cluster.member import Member
+from miniet.commands import join
 from miniet.errors import MinietError
+from miniet.terminal import escape_lines
 
 _LOOK_PERIOD_S = 0.25
 _MEMBERS_MAX = 6  # with the ports below, a seventh port would be above 65535
@@ -70,11 +72,14 @@ def command(
         )
         with exit_on_signals(), cluster:
             _tell(_table(cluster))
+            # No timestamp, so that the whole line can be pasted.
+            endpoints = ",".join(cluster.endpoints)
+            click.echo(join(["export", f"ETCDCTL_ENDPOINTS={endpoints}"]))
             _follow(cluster)
     except KeyboardInterrupt:
         _tell(["all members have ended"])
     except (MinietError, OSError) as error:
-        click.echo(f"miniet: {error}", err=True)
+        click.echo(escape_lines(f"miniet: {error}"), err=True)
         raise SystemExit(1) from None
 
 
@@ -87,7 +92,6 @@ def _address(number: int) -> Address:
 def _table(cluster: Cluster) -> Iterable[str]:
     for member in cluster.members:
         yield f"{member.name} serves http://{member.endpoint} (process {member.pid})"
-    yield f"export ETCDCTL_ENDPOINTS={','.join(cluster.endpoints)}"
 
 
 def _follow(cluster: Cluster) -> None:
@@ -126,4 +130,4 @@ def _act(cluster: Cluster, line: str) -> None:
 
 def _tell(lines: Iterable[str]) -> None:
     for line in lines:
-        click.echo(f"{time.strftime('%H:%M:%S')} {line}")
+        click.echo(f"{time.strftime('%H:%M:%S')} {escape_lines(line)}")

@@ -20,7 +20,9 @@ from miniet.memory.prefixes import DEPTH_MAX, PrefixTally
 from miniet.memory.records import to_json
 from miniet.releases import release_of
 from miniet.report import text
+from miniet.report.pages import file_notes
 from miniet.report.prefixes import keys_page
+from miniet.terminal import escape
 from miniet.units import counted, duration, number, size
 
 _OF_LOG = ("log_entry_count", "log_bytes")
@@ -38,22 +40,26 @@ class _Answer:
     notes: Sequence[str] = ()
 
 
-@click.command("keys", short_help="Say which keys hold space and memory.")
+@click.command("keys", short_help="Show storage and memory usage by key prefix.")
 @target_argument
 @click.option(
     "--prefix-depth",
     type=click.IntRange(1, DEPTH_MAX),
     metavar="N",
-    help="Directories of a key that make a prefix: 3 is /registry/events/default/. "
-    "Without it, a prefix is divided as long as that tells something.",
+    help=(
+        "Group keys by their first N path segments: 3 gives "
+        "/registry/events/default/. By default, the depth adapts to the data."
+    ),
 )
 @click.option(
     "--exact",
     is_flag=True,
-    help="Of a running server: fetch its whole backend, as a backup does, and count "
-    "that. Without it, lengths of values and history are estimated.",
+    help=(
+        "Download a snapshot of the server and count exactly. By default, value "
+        "sizes and history are estimated from a sample."
+    ),
 )
-@click.option("--json", "as_json", is_flag=True, help="Answer in JSON.")
+@click.option("--json", "as_json", is_flag=True, help="Print JSON.")
 @credentials_options
 def command(
     target: str,
@@ -62,17 +68,17 @@ def command(
     as_json: bool,
     credentials: Credentials,
 ) -> None:
-    """Say which keys hold the space and the memory of an etcd, by their prefix.
+    """Show which prefixes and keys use an etcd's storage and memory.
 
     \b
-    miniet keys localhost:2379     a running server, miniet or etcd
-    miniet keys /var/lib/etcd      a data directory, whether a server runs or not
-    miniet keys backup.db          a file of etcdctl snapshot save
+    miniet keys localhost:2379     a running etcd or miniet server
+    miniet keys /var/lib/etcd      a data directory, even while it is in use
+    miniet keys backup.db          a file written by etcdctl snapshot save
 
-    Only a data directory tells what the raft log holds. A running server is asked for
-    its keys in small pages, at a pace that leaves its other clients alone.
+    A running server is scanned in small, rate-limited pages. Raft log usage is
+    available only from a data directory.
 
-    Exit status: 0, or 2 with a line that says why not.
+    Exit status: 0 on success, 2 on error.
     """
     tally = PrefixTally(prefix_depth or DEPTH_MAX)
     try:
@@ -120,11 +126,7 @@ def _json(target: str, answer: _Answer, table: PrefixTable) -> str:
 def _read_files(path: str, tally: PrefixTally) -> _Answer:
     """Count the keys in a data directory or a snapshot file."""
     capture = read_files(path, tally=tally)
-    damages = capture.files.damages if capture.files else ()
-    notes = [
-        f"Damaged: {damage.path} at byte {number(damage.offset)}, {damage.message}."
-        for damage in damages
-    ]
+    notes = list(file_notes(capture))
     if basis := capture.estimated.get("key_count"):
         notes.append(f"Keys are counted from {basis}.")
     is_alone = capture.source is Source.SNAPSHOT
@@ -138,7 +140,10 @@ def _fetch(endpoint: str, credentials: Credentials, tally: PrefixTally) -> _Answ
         tempfile.NamedTemporaryFile(suffix=".db") as file,
     ):
         total = client.status().dbSize
-        _say(f"Fetching the whole backend, {size(total)}, into {file.name} (TMPDIR).")
+        _say(
+            f"Downloading a snapshot of {size(total)} to {file.name}. Set TMPDIR to "
+            "use another disk."
+        )
         with progress("Fetching") as advance:
             for part in client.snapshot():
                 file.write(part.blob)
@@ -181,10 +186,10 @@ def _cost(capture: Capture) -> str:
     keys = "the keys" if "key_count" in capture.unseen else counted(count, "key")
     said = f"Reading {keys} in small pages"
     if count * _KEY_S > 5:
-        said += f", some {duration(count * _KEY_S)}"
+        said += f", which takes about {duration(count * _KEY_S)}"
     if release_of(capture.profile).reads_values_for_keys:
         held = size(capture.counts.backend_in_use_bytes)
-        said += f"; the server reads their values, too, up to {held}"
+        said += f"; the server also reads their values, up to {held}"
     return f"{said}."
 
 
@@ -195,8 +200,8 @@ def _reading_notes(reading: KeyReading, took_s: float) -> Iterator[str]:
     )
     if reading.compacted_count:
         yield (
-            "A compaction came in between: the keys after it are counted as they were "
-            "later."
+            "A compaction occurred during the scan; the remaining keys were read at "
+            "a later revision."
         )
 
 
@@ -204,10 +209,10 @@ def _note_on_exact(capture: Capture) -> str:
     """Say how to get exact figures, and those of the raft log."""
     held = size(capture.counts.backend_size_bytes)
     return (
-        f"--exact counts all of it, but for the log, and fetches {held} for that; "
-        "miniet keys DATA_DIR on the server's machine counts the log as well."
+        f"For exact sizes, use --exact, which downloads {held}. To include the raft "
+        "log, run this command on the server's data directory."
     )
 
 
 def _say(line: str) -> None:
-    click.echo(line, err=True)
+    click.echo(escape(line), err=True)

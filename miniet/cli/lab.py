@@ -1,6 +1,5 @@
 """`miniet lab`: list and run the experiments."""
 
-import shlex
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -14,6 +13,7 @@ from rich.progress import Progress as Bars
 
 from miniet.cli.reading import give_up
 from miniet.cli.signals import exit_on_signals
+from miniet.commands import join
 from miniet.errors import MinietError
 from miniet.lab import LabError, Options, Scenario, run_scenario, target_of
 from miniet.lab.scenarios import SCENARIOS
@@ -22,6 +22,7 @@ from miniet.lab.target import Embedded
 from miniet.releases import ARTICLE_RELEASE, CURRENT
 from miniet.report import data, html, plot, text
 from miniet.report.run import Run
+from miniet.terminal import escape
 
 _WIDTH = 80
 
@@ -40,13 +41,15 @@ class ProgressLine:
     def begin(self, text: str, total: int | None) -> None:
         self._bars.reset(self._task, description=text, total=total)
         if self._is_plain:
-            click.echo(text, err=True)
+            click.echo(escape(text), err=True)
 
     def advance(self, steps: int) -> None:
         self._bars.advance(self._task, steps)
 
     def tell(self, paragraph: str) -> None:
-        self._bars.console.print(f"\n{fill(paragraph, _WIDTH)}", highlight=False)
+        self._bars.console.print(
+            f"\n{fill(escape(paragraph), _WIDTH)}", highlight=False, markup=False
+        )
 
 
 @contextmanager
@@ -189,7 +192,7 @@ def _write_report(run: Run, directory: Path) -> None:
         plot.save(run, directory)
     except plot.PlotsMissingError as error:
         click.echo(f"\nNo pictures: {error}.", err=True, nl=False)
-    click.echo(f"\nThe report: {page}", err=True)
+    click.echo(f"\nThe report: {escape(str(page))}", err=True)
 
 
 def _ask(scenario: Scenario, endpoint: str) -> None:
@@ -215,4 +218,4 @@ def _command_line() -> str:
         if is_given and name not in ("name", "out"):
             value = context.params[name]
             words.append(f"--{name}" if value is True else f"--{name}={value}")
-    return shlex.join(words)
+    return join(words)

@@ -21,6 +21,7 @@ from miniet.memory.records import to_json
 from miniet.report import text
 from miniet.report.live import view
 from miniet.report.pages import capture_page, growth_page
+from miniet.terminal import escape
 
 _WATCH_S = 2.0
 
@@ -48,7 +49,7 @@ def _seconds(ctx: click.Context, option: click.Parameter, text: str) -> float | 
     try:
         seconds = float(text)
     except ValueError:
-        message = f"{text!r} is not a number of seconds; TARGET comes first."
+        message = f"{text!r} is not a number of seconds; put TARGET before --watch."
         raise click.BadParameter(message) from None
     if not 0.1 <= seconds <= 86_400:
         raise click.BadParameter(f"{text} is not between 0.1 and 86400 seconds.")
@@ -57,20 +58,21 @@ def _seconds(ctx: click.Context, option: click.Parameter, text: str) -> float | 
 
 @click.group("memory", cls=_Group, no_args_is_help=True)
 def command() -> None:
-    """Show what a server holds: counts, Python, Go, the process.
+    """Show a server's memory usage by component, measured and predicted.
 
     \b
-    miniet memory localhost:2379              one reading
-    miniet memory /var/lib/etcd               of a data directory, or a snapshot
-    miniet memory localhost:2379 --watch      a reading every 2 seconds
-    miniet memory localhost:2379 --trace on   bytes by component; puts get slow
-    miniet memory capture localhost:2379 a.json, later diff a.json b.json
+    miniet memory localhost:2379                  report once
+    miniet memory /var/lib/etcd                   read data files
+    miniet memory localhost:2379 --watch          refresh every 2 seconds
+    miniet memory localhost:2379 --trace on       start tracemalloc
+    miniet memory capture localhost:2379 a.json   save a capture
+    miniet memory diff a.json b.json              compare two captures
 
-    Exit status: 0, or 2 with a line that says why not.
+    Exit status: 0 on success, 2 on error.
     """
 
 
-@command.command("show", short_help="Show a server's memory; the word may be left out.")
+@command.command("show", short_help="Report memory usage (the default command).")
 @target_argument
 @pid_option
 @credentials_options
@@ -80,15 +82,17 @@ def command() -> None:
     flag_value=str(_WATCH_S),
     callback=_seconds,
     metavar="[SECONDS]",
-    help=f"Look again every so often [{_WATCH_S:g}], until Ctrl-C.",
+    help=f"Refresh at this interval until Ctrl-C [default: {_WATCH_S:g}].",
 )
 @click.option(
     "--trace",
     type=click.Choice(["on", "off"]),
-    help="First switch the tracing of a miniet on or off. It tells Python's bytes by "
-    "component, and makes puts 8 to 10 times slower.",
+    help=(
+        "Start or stop tracemalloc in a miniet server. Tracing attributes Python "
+        "memory to components, and makes puts 8 to 10 times slower."
+    ),
 )
-@click.option("--json", "as_json", is_flag=True, help="Answer in JSON, a line each.")
+@click.option("--json", "as_json", is_flag=True, help="Print one JSON line per report.")
 def show(
     target: str,
     pid: int | None,
@@ -97,7 +101,7 @@ def show(
     trace: str | None,
     as_json: bool,
 ) -> None:
-    """Show what TARGET holds."""
+    """Report the memory usage of TARGET: an endpoint, data directory or snapshot."""
     reader = Reader(target, pid, credentials)
     if trace:
         try:
@@ -118,31 +122,33 @@ def show(
         pass  # Ctrl-C is the normal way to end `--watch`
 
 
-@command.command("capture", short_help="Write a reading to a file.")
+@command.command("capture", short_help="Save a memory capture to a file.")
 @target_argument
 @click.argument("file", type=click.Path(dir_okay=False, path_type=Path))
-@click.option("--label", default="", metavar="L", help="What had been done: loaded.")
+@click.option(
+    "--label", default="", metavar="TEXT", help="Label to store in the capture."
+)
 @pid_option
 @credentials_options
 def capture(
     target: str, file: Path, label: str, pid: int | None, credentials: Credentials
 ) -> None:
-    """Write what TARGET holds to FILE, to be compared later."""
+    """Save the memory usage of TARGET to FILE, for `miniet memory diff`."""
     reading, _ = Reader(target, pid, credentials).read(label)
     try:
         reading.save(file)
     except OSError as error:
         give_up(error)
-    click.echo(f"{reading.product} captured to {file}")
+    click.echo(escape(f"{reading.product} captured to {file}"))
 
 
-@command.command("diff", short_help="Show what has grown between two readings.")
+@command.command("diff", short_help="Compare two captures.")
 @click.argument("a", type=click.Path(path_type=Path))
 @click.argument("b", type=click.Path(path_type=Path))
 def diff(a: Path, b: Path) -> None:
     """Show what has changed from capture A to capture B.
 
-    By component and line where tracing was on in both.
+    If tracing was on, the report includes growth by component and source line.
     """
     try:
         before, after = Capture.load(a), Capture.load(b)
@@ -179,6 +185,6 @@ def _watch(reader: Reader, first: str, period_s: float) -> None:
             except ClientError as error:
                 # The server may come back, so keep the last page. The error is on top,
                 # because the page may be longer than the screen.
-                show(f"{datetime.now():%H:%M:%S}: {error}\n\n{page}")
+                show(f"{datetime.now():%H:%M:%S}: {escape(str(error))}\n\n{page}")
             else:
                 show(page)

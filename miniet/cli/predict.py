@@ -30,30 +30,32 @@ from miniet.predict import (
 from miniet.predict.workload import SIZES, parse_size
 from miniet.releases import DEFAULT_RELEASE
 from miniet.report import text
+from miniet.report.document import Paragraph
 from miniet.report.forecast import Forecast, forecast_page
 from miniet.report.limit import limit_page
+from miniet.report.pages import file_notes
 
 _HELP = {
-    "puts": "Puts, in turn over the keys.",
+    "puts": "Number of puts, spread evenly over the keys.",
     "keys": "Distinct keys [1].",
-    "key_size": "Bytes of a key [16].",
-    "value_size": "Bytes of a value [128].",
-    "puts_per_txn": "Puts of one transaction [1].",
-    "in_flight": "Requests under way at once [1].",
-    "snapshot_count": "etcd's flag; default: the release's.",
-    "catch_up": "Entries that a cut leaves in the raft log [5000].",
-    "quota_backend_bytes": "etcd's flag; puts beyond it are refused [2GiB].",
+    "key_size": "Size of each key [16].",
+    "value_size": "Size of each value [128].",
+    "puts_per_txn": "Puts per transaction [1].",
+    "in_flight": "Concurrent requests [1].",
+    "snapshot_count": "Entries between raft snapshots [the release's default].",
+    "catch_up": "Raft log entries kept for slow followers [5000].",
+    "quota_backend_bytes": "Database size limit [2GiB].",
     "leases": "Leases; the keys are attached to them.",
     "connections": "Client connections [1].",
-    "streams": "Watch streams; with watchers: [one for each connection].",
+    "streams": "Watch streams [one per connection, if there are watchers].",
     "watchers": "Watchers of one key each.",
     "range_watchers": "Watchers of a prefix each.",
-    "ranges": "Ranges over all keys, at once.",
+    "ranges": "Concurrent range requests that each read all keys.",
     "deletes": "Keys deleted in one request.",
     "compact": "Compact at the latest revision.",
     "defragment": "Defragment.",
     "restart": "Stop the server and start it on the same data.",
-    "rest": "Leave it alone for a minute, then for five more.",
+    "rest": "Stay idle, and report after 1 and after 6 minutes.",
 }
 """Help text of each setting of a workload."""
 
@@ -79,65 +81,69 @@ def _workload_options(function: Callable[..., None]) -> Callable[..., None]:
     return function
 
 
-@click.command("predict", short_help="Say what a Go etcd would hold.")
+@click.command("predict", short_help="Predict etcd's memory usage and limit.")
 @click.option(
-    "--emulate", metavar="VERSION", help="Release of etcd, 3.3 to 3.7, as 3.5.14 [3.6]."
+    "--emulate",
+    metavar="VERSION",
+    help=("etcd release, 3.3 to 3.7, such as 3.5.14 [3.6]."),
 )
 @click.option(
     "--gogc",
     type=click.IntRange(1, 2**31 - 1),
     metavar="N",
-    help="GOGC of its environment.",
+    help="Value of etcd's GOGC variable [100].",
 )
 @click.option(
     "--madvdontneed",
     type=click.IntRange(0, 1),
     metavar="0|1",
-    help="Of its GODEBUG; default: the release's.",
+    help="Value of madvdontneed in etcd's GODEBUG [the release's default].",
 )
 @click.option(
     "--members",
     type=click.IntRange(1, 7),
     metavar="N",
-    help="Members of its cluster [1, or as many as a server says].",
+    help="Cluster size [1, or the size of the examined cluster].",
 )
 @click.option(
     "--workload",
     "workload_file",
     type=click.Path(path_type=Path),
     metavar="FILE",
-    help="A TOML file with settings of the names below, as value_size.",
+    help="Read the workload options from a TOML file, with keys such as value_size.",
 )
 @click.option(
     "--counts",
     "counts_file",
     type=click.Path(path_type=Path),
     metavar="FILE",
-    help="Counts or a capture as JSON, in place of a load.",
+    help="Predict from a saved capture, or from counts in JSON.",
 )
 @click.option(
-    "--server", metavar="ENDPOINT", help="A server whose counts stand for a load."
+    "--server",
+    metavar="ENDPOINT",
+    help=("Predict from the contents of a running server."),
 )
 @click.option(
     "--data",
     "path",
     metavar="PATH",
-    help="A data directory or a snapshot file, to be started on.",
+    help="Predict the startup on a data directory or snapshot file.",
 )
 @click.option(
     "--limit",
     "wants_limit",
     is_flag=True,
-    help="Say which container memory limit it needs, after the load.",
+    help="Recommend a container memory limit.",
 )
 @click.option(
     "--listing-clients",
     type=click.IntRange(0, 2**31 - 1),
     default=1,
     metavar="N",
-    help="For --limit: clients that list all keys and values at once [1].",
+    help="With --limit: clients that concurrently list all keys and values [1].",
 )
-@click.option("--json", "as_json", is_flag=True, help="Answer in JSON.")
+@click.option("--json", "as_json", is_flag=True, help="Print JSON.")
 @credentials_options
 @_workload_options
 def command(
@@ -155,7 +161,7 @@ def command(
     as_json: bool,
     **settings: int | None,
 ) -> None:
-    """Say what a Go etcd would hold after a load, or with given counts.
+    """Predict the memory usage of etcd for a workload, a server or its data files.
 
     \b
     miniet predict --puts 1000 --value-size 1MiB --compact --defragment --rest
@@ -164,9 +170,10 @@ def command(
     miniet predict --server localhost:2379 --limit --listing-clients 3
     miniet predict --data /var/lib/etcd --limit
 
-    The steps of the load happen in the order in which their flags are listed below;
-    leases are granted first. Every figure has a low, a likely and a high value. Exit
-    status: 0, or 2 with a line that says why not.
+    Workload steps run in the order of the options below, except that leases are granted
+    first. Each prediction has a low, a likely and a high value.
+
+    Exit status: 0 on success, 2 on error.
     """
     given = {name: value for name, value in settings.items() if value is not None}
     flags = _flags(gogc, madvdontneed)
@@ -175,7 +182,7 @@ def command(
         sources = (counts_file, server, path, given or workload_file)
         if sum(map(bool, sources)) > 1:
             raise ValueError(
-                "--counts, --server and --data stand in place of a load: give one"
+                "choose only one of --counts, --server, --data and a workload"
             )
         subject: _Load | _Captured
         if server:
@@ -201,6 +208,9 @@ def command(
     else:
         page = forecast_page(subject.title.replace("a", "A", 1), forecasts)
         document = {"profile": name, "stages": to_json(forecasts)}
+    if isinstance(subject, _Captured) and (notes := list(file_notes(subject.capture))):
+        page = replace(page, blocks=[*map(Paragraph, notes), *page.blocks])
+        document["notes"] = notes
     click.echo(
         json.dumps(document, indent=1) if as_json else text.write(page), nl=as_json
     )
@@ -234,7 +244,7 @@ class _Load:
     ) -> Self:
         workload = replace(Workload.load(file) if file else Workload(), **given)
         if workload == Workload():
-            raise ValueError("nothing to predict: say how many --puts, or see --help")
+            raise ValueError("nothing to predict: pass --puts, --server or --data")
         if workload.snapshot_count:
             flags = {**flags, "snapshot-count": str(workload.snapshot_count)}
         flags = {**flags, "snapshot-catchup-entries": str(workload.catch_up)}

@@ -13,6 +13,7 @@ from miniet.errors import MinietError
 from miniet.evidence import read_capture
 from miniet.memory.capture import Capture
 from miniet.predict import GoModel, Prediction, model_of, step_capture
+from miniet.terminal import escape
 
 target_argument = click.argument("target", metavar="TARGET", envvar="ETCDCTL_ENDPOINTS")
 pid_option = click.option(
@@ -157,5 +158,5 @@ def give_up(error: Exception) -> NoReturn:
     said = str(error)
     if isinstance(error, OSError) and error.filename:
         said = f"{error.filename}: {error.strerror}"
-    click.echo(f"miniet: {said}", err=True)
+    click.echo(f"miniet: {escape(said)}", err=True)
     raise SystemExit(2)

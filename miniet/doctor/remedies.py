@@ -7,7 +7,6 @@
 - Members are defragmented and restarted one at a time, the leader last.
 """
 
-import os
 import time
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
@@ -17,7 +16,6 @@ from miniet.doctor.case import Case
 from miniet.doctor.finding import Step, by_hand, run, run_at_server
 from miniet.doctor.setting_forms import setting_steps
 from miniet.evidence.model import Configuration
-from miniet.memory.capture import Source
 from miniet.memory.health import Member
 from miniet.releases import QUOTA_BYTES
 from miniet.units import MIB
@@ -61,15 +59,17 @@ def compact(case: Case, revision: int | None = None) -> list[Step]:
 
 
 def defragment(case: Case) -> list[Step]:
-    """Return free pages to the file system: offline for an etcd data directory."""
-    if case.capture.source is not Source.DIRECTORY or case.is_miniet:
+    """Return free pages to the file system: offline if an etcd is not running."""
+    files = None if case.is_running else case.capture.files
+    if files is None or not files.data_dir or files.is_in_use or case.is_miniet:
         return _defragment_online(case)
+    if files.damages:
+        return [by_hand("Do not defragment damaged files; recover the member first.")]
     tool = "etcdctl" if case.release.minor < 5 else "etcdutl"
-    directory = os.path.abspath(case.files.path)
     return [
         run_at_server(
-            command(tool, "defrag", f"--data-dir={directory}"),
-            precondition="The member must be stopped.",
+            command(tool, "defrag", f"--data-dir={files.data_dir}"),
+            precondition="Keep the member stopped, and run as the owner of its files.",
         )
     ]
 

@@ -44,7 +44,7 @@ def _named(capture: Capture, process: ProcessMemory) -> Iterator[Account]:
             "baseline",
             # The row of the mapped backend pages counts the baseline's pages too.
             capture.baseline.resident_bytes - (capture.baseline.mapped_bytes or 0),
-            "interpreter, libraries, and what was there before",
+            "interpreter, libraries and earlier allocations",
         )
     if capture.traced is not None:
         yield from _traced_accounts(capture.traced)
@@ -54,44 +54,44 @@ def _named(capture: Capture, process: ProcessMemory) -> Iterator[Account]:
         yield Account(
             "mapped backend pages",
             process.mapped_bytes,
-            "the kernel takes them back when it needs to",
+            "page cache that the kernel can reclaim",
         )
 
 
 def _traced_accounts(traced: Traced) -> Iterator[Account]:
     for component in Component:
         booked_bytes = traced.bytes_by_component.get(component, 0)
-        yield Account(component.label, booked_bytes, "booked by tracemalloc")
-    yield Account("other traced", traced.other_bytes, "booked to no component")
+        yield Account(component.label, booked_bytes, "attributed by tracemalloc")
+    yield Account("other traced", traced.other_bytes, "not attributed to a component")
     yield Account("tracer", traced.tracer_bytes, "tables of tracemalloc itself")
 
 
 def _go_accounts(go: GoMemory, process: ProcessMemory) -> Iterator[Account]:
-    yield Account("Go heap in use", go.heap_in_use_bytes, "garbage in it")
+    yield Account(
+        "Go heap in use", go.heap_in_use_bytes, ("live objects and uncollected garbage")
+    )
     yield Account(
         "Go heap idle",
         go.heap_idle_bytes - go.heap_released_bytes,
-        "freed and not given back to the system",
+        "free, but not yet returned to the OS",
     )
     if process.lazy_free_bytes:
         yield Account(
             "Go heap given back",
             process.lazy_free_bytes,
-            "with MADV_FREE: the kernel takes it when it runs short",
+            "MADV_FREE pages, reclaimed only under memory pressure",
         )
     yield Account("Go stacks", go.stack_in_use_bytes, "goroutines")
 
 
 def _remainder_note(capture: Capture, rest: int) -> str:
     if capture.go is not None:
-        return (
-            "program text, the runtime's own tables" if rest >= 0 else _GO_NOT_TOUCHED
-        )
+        return "program code and Go runtime metadata" if rest >= 0 else _GO_NOT_TOUCHED
     if rest < 0:
-        return "memory of the baseline was freed and is used again by other rows"
+        return "negative because other rows reuse freed baseline memory"
     if capture.traced is None:
         return "tracing is off: all components, native memory, free space"
     return "native memory (gRPC, LMDB, protobuf), free space inside the heap"
 
 
-_GO_NOT_TOUCHED = "Go counts pages that it has not touched, or gave back just now"
+_GO_NOT_TOUCHED = "negative because Go also counts pages that are not resident"

@@ -4,19 +4,19 @@
                size classes, slices        sum            GC, spans       mapped pages,
                and maps of Go                                            freed heap kept
 
-Counts mean the same in Python and in Go. Python's bytes do not: they are no input.
-Every figure is a `Band`: low, likely, high.
+Counts mean the same in Python and in Go. Python object sizes are never an input.
+Every result is a `Band` with a low, a likely and a high value.
 
     go_sizes      sizes of Go's allocations, slices, maps and channels
-    profiles      etcd releases, each with the Go that it is built with
+    profiles      etcd releases, each with the Go version that builds it
     calibration   fitted constants, with their data and residuals
-    history       capacities and old pairs that earlier counts left in memory
+    history       buffer capacity and stale data retained from earlier load
     live_heap     counts -> bytes, one function per component
     process       live heap -> heap in use, mapped pages, RSS
-    go_model      `GoModel`: the whole model, step by step through a process's life
+    go_model      `GoModel`: the complete model, advanced one capture at a time
     limit         the container memory limit that a member needs
     captured      the model for a `Capture`, in which some counts may be unknown
-    planned_member, workload   the counts that a described load would lead to
+    planned_member, workload   the counts that a workload would produce
 """
 
 from miniet.deprecated import keep_old_names

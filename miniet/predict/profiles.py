@@ -65,8 +65,8 @@ def profile_of(version: str, *, go: str = "") -> Profile:
         )
     newest = profile_of(NEWEST_RELEASE, go=go)
     note = (
-        f"etcd {release.name} is newer than this program: the figures are those of "
-        f"etcd {newest.name}."
+        f"etcd {release.name} is newer than this version of miniet; the prediction "
+        f"uses the model of etcd {newest.name}."
     )
     return replace(newest, note=note)
 
@@ -80,8 +80,8 @@ def _unmeasured(release: Release) -> str:
             return ""
     near = [other.name for other in measured if other.minor == release.minor]
     return (
-        f"etcd {release.name} itself was not measured: its sizes and rules are from "
-        f"its sources, the rest from {' and '.join(near) or measured[0].name}."
+        f"etcd {release.name} itself was not measured. The model uses its source code "
+        f"and measurements of {' and '.join(near) or measured[0].name}."
     )
 
 

@@ -1,21 +1,14 @@
-"""Show runs, captures and diagnoses as text, JSON, plots and one HTML file.
+"""Present captures, predictions, diagnoses and lab runs as text, HTML or plots.
 
-    Run, Capture, Prediction ──► pages ──► Document ──► text   80 columns
-                │                            ▲  └─────► html   one file, with plots
-                ├──► diagnosis: diagnose ────┘
-                ├──► plot     SVG for the page, PNG for a README
-                └──► data     JSON, and back
+    records ──► page builders ──► Document ──► text   80 columns
+       │                              └──────► html   one self-contained file
+       ├──► plot   SVG and PNG
+       └──► data   a lab run as JSON
 
-This package measures nothing. It makes reports from records, so its tests use made-up
-records. A `Document` is a title and blocks. Its tables are `Sheet`s of finished cells,
-made in `held` (counts in words), `costs` (Python, Go measured, Go predicted),
-`process` (accounts that add up to RSS), `growth` and `stages`. Every output shows
-counts, measured bytes and predicted bytes side by side. If a figure is missing, the
-report says so.
+A `Document` is a title and a list of blocks; a table is a `Sheet` of formatted cells.
+The page builders are `pages` (memory and lab), `doctor_page`, `cluster_page`,
+`prefixes` (keys), `forecast` and `limit` (predict), and `observed`.
 
-A rule looks at a `Case` and returns a `Finding` or None. The rules are in
-`storage_findings`, `client_findings`, `process_findings`, `health_findings` and
-`file_findings`; `diagnosis` has the table of all rules.
-
-Keeps nothing in memory.
+This package measures nothing and keeps no state. Reports keep counts, measurements and
+predictions apart, and name the values that are estimated or unavailable.
 """

@@ -49,7 +49,7 @@ def component_sheet(capture: Capture, prediction: Prediction | None) -> Sheet:
     )
     scale = Scale.of(_sizes(rows))
     return Sheet(
-        title=f"What it costs by component, {scale.unit} of heap",
+        title=f"Heap usage by component, {scale.unit}",
         columns=(
             Column(name="component", is_text=True),
             Column(name="traced", group="Python"),
@@ -89,7 +89,7 @@ def process_of_go_sheet(capture: Capture, prediction: Prediction) -> Sheet:
     scale = Scale.of(_sizes(rows))
     errors = [error_text(measured, band) for _, _, measured, band in rows]
     return Sheet(
-        title=f"What the process of a Go etcd {prediction.profile} holds, {scale.unit}",
+        title=f"Process memory of Go etcd {prediction.profile}, {scale.unit}",
         columns=(
             Column(name="", is_text=True),
             Column(name="traced"),
@@ -159,11 +159,8 @@ def _tracing_note(capture: Capture) -> str:
     if not (capture.source is Source.SERVER and capture.product.startswith("miniet")):
         return ""
     if traced is None:
-        return (
-            "Python's bytes by component are not traced: "
-            "miniet memory ENDPOINT --trace on"
-        )
+        return "Tracing is off. Use --trace on to measure Python memory by component."
     return (
-        f"Traced with {traced.frame_count} frames per block, of what was allocated "
-        "since tracing began."
+        f"Covers allocations since tracing began, with {traced.frame_count} stack "
+        "frames each."
     )

@@ -52,7 +52,7 @@ def refusal(forecasts: Sequence[Forecast]) -> str:
     if not needed:
         return ""
     flags = " ".join(f"--{name}={value}" for name, value in needed.items())
-    return f"etcd refuses part of this load unless it is started with {flags}"
+    return f"etcd rejects part of this workload unless it is started with {flags}"
 
 
 def dominant(forecast: Forecast) -> str:
@@ -73,11 +73,10 @@ def remainder(forecast: Forecast) -> str:
     resident, live = prediction.resident, prediction.live_heap
     garbage = resident.likely - live.likely - prediction.mapped.likely
     return (
-        f"RSS is likely {size(resident.likely)}, between {size(resident.low)} and "
-        f"{size(resident.high)}: {size(live.likely)} live, "
-        f"{size(prediction.mapped.likely)} mapped pages of the file, and "
-        f"{size(max(0, garbage))} of garbage, freed heap not given back, stacks and "
-        "the program."
+        f"Predicted RSS is about {size(resident.likely)} (range {size(resident.low)} "
+        f"to {size(resident.high)}): {size(live.likely)} of live heap, "
+        f"{size(prediction.mapped.likely)} of mapped database pages, and "
+        f"{size(max(0, garbage))} of garbage, retained free heap, stacks and code."
     )
 
 
@@ -85,18 +84,18 @@ def _log_reason(counts: Counts, release: Release) -> str:
     """Say when this etcd release cuts entries from its log."""
     mean = counts.raft_payload_bytes / max(1, counts.raft_entry_count)
     kept = (
-        f"{counted(counts.raft_entry_count, 'entry', 'entries')} of {size(mean)} on "
-        "average stay"
+        f"The log keeps {counted(counts.raft_entry_count, 'entry', 'entries')} of "
+        f"{size(mean)} on average"
     )
     if every := release.memory_snapshot_count:
         rule = (
-            f": the log is cut every {every} entries to the last ones, as many as "
-            f"--{release.catch_up_flag} says; --snapshot-count changes nothing."
+            f". Every {every} entries it is truncated to the length set by "
+            f"--{release.catch_up_flag}; --snapshot-count has no effect on it."
         )
     else:
         rule = (
-            " until the log is cut after a raft snapshot: a lower --snapshot-count "
-            "cuts it sooner, down to the catch-up entries."
+            " until the next raft snapshot. A lower --snapshot-count truncates it "
+            "sooner, down to the entries kept for slow followers."
         )
     return f"{kept}{rule} Compaction and defragmentation free none of it."
 
@@ -108,22 +107,23 @@ def _reason(key: GoComponent, forecast: Forecast) -> str:
             return _log_reason(counts, release_of(forecast.prediction.profile))
         case GoComponent.MVCC:
             return (
-                f"{counted(counts.index_key_count, 'key')} with "
+                f"It indexes {counted(counts.index_key_count, 'key')} with "
                 f"{counted(counts.index_revision_count, 'revision')}. Compaction "
-                "frees deleted keys; the arrays of living keys shrink only when they "
-                "must grow again, or with a restart."
+                "frees deleted keys. The revision lists of live keys shrink only "
+                "when they are reallocated or the server restarts."
             )
         case GoComponent.BACKEND:
             return (
-                "Its buffers keep the pairs of the largest batch until they are "
-                "overwritten, and free pages of the file cost heap: compact, then "
-                "defragment."
+                "Write buffers retain the largest batch, and the list of free "
+                "database pages uses heap. Compaction followed by defragmentation "
+                "reduces it."
             )
         case GoComponent.LEASE:
             return (
                 f"{counted(counts.lease_count, 'lease')} with "
-                f"{counted(counts.attached_key_count, 'key')}. One lease for many "
-                "keys costs a third; maps of revoked leases shrink with a restart."
+                f"{counted(counts.attached_key_count, 'key')}. Sharing one lease "
+                "among many keys uses about a third of the memory. The lease maps "
+                "shrink only at a restart."
             )
         case GoComponent.WATCH:
             return (
@@ -133,17 +133,17 @@ def _reason(key: GoComponent, forecast: Forecast) -> str:
             )
         case GoComponent.CONNECTIONS:
             return (
-                f"{counted(counts.connection_count, 'connection')}: share them, many "
-                "streams and calls go over one; the gRPC proxy joins those of many "
-                "clients."
+                f"{counted(counts.connection_count, 'connection')}. Reuse one client "
+                "in each process, or put etcd's gRPC proxy in front of the server."
             )
         case GoComponent.REQUESTS:
             return (
-                "Answers that clients have not taken yet, twice their size while "
-                "they are built: read ranges in pages, with a limit."
+                "A response stays in memory until the client has read it, and needs "
+                "twice its size while it is built. Paginate range requests with a "
+                "limit."
             )
         case _:
-            return "That is what every etcd needs."
+            return "This is the baseline of every etcd."
 
 
 def _components(forecasts: Sequence[Forecast]) -> Sheet:
@@ -166,7 +166,7 @@ def _components(forecasts: Sequence[Forecast]) -> Sheet:
         cells.append(forecast.prediction.live_heap.likely)
         rows.append([forecast.name, *map(scale.cell, cells)])
     return Sheet(
-        title=f"Live heap by component, likely, {scale.unit}",
+        title=f"Predicted live heap by component, {scale.unit}",
         columns=[
             Column(name="stage", is_text=True),
             *(Column(name=name) for name, _ in groups),
@@ -194,7 +194,7 @@ def _process(forecasts: Sequence[Forecast]) -> Sheet:
         ]
         rows.append([forecast.name, *map(scale.cell, cells)])
     return Sheet(
-        title=f"The process, {scale.unit}",
+        title=f"Predicted process memory, {scale.unit}",
         columns=[Column(name="stage", is_text=True), *columns],
         rows=rows,
     )

@@ -18,10 +18,10 @@ lines are summed up."""
 def growth_sheets(before: Capture, after: Capture, growth: Growth) -> Iterator[Sheet]:
     """Yield tables of what has changed; a table is empty if nothing has."""
     yield _changes("Counts that changed", growth.counts)
-    yield _changes("The process", growth.process)
+    yield _changes("Process memory", growth.process)
     if before.go and after.go:
-        yield _changes("Go's heap", _go_changes(before.go, after.go))
-        yield _changes("Go's heap by component, profile", _profile(before.go, after.go))
+        yield _changes("Go heap", _go_changes(before.go, after.go))
+        yield _changes("Go heap profile by component", _profile(before.go, after.go))
     yield _components(growth)
     for component in growth.components:
         yield _lines(component)
@@ -60,7 +60,7 @@ def _lines(growth: ComponentGrowth) -> Sheet:
         name = counted(len(others), "other line")
         rows.append((name, signed_size(rest), _signed(blocks)))
     return Sheet(
-        title=f"Lines of {growth.component.label}",
+        title=f"Growth by source line: {growth.component.label}",
         columns=(
             Column(name="line", is_text=True),
             Column(name="growth"),
@@ -74,7 +74,7 @@ def _changes(title: str, changes: Sequence[Change]) -> Sheet:
     return Sheet(
         title=title,
         columns=(
-            Column(name="figure", is_text=True),
+            Column(name="metric", is_text=True),
             Column(name="before"),
             Column(name="after"),
             Column(name="growth"),
@@ -102,9 +102,9 @@ def _components(growth: Growth) -> Sheet:
     ]
     if growth.other_growth_bytes:
         other = signed_size(growth.other_growth_bytes)
-        rows.append(("of no component", "-", "-", other))
+        rows.append(("unattributed", "-", "-", other))
     return Sheet(
-        title="Python by component, traced",
+        title="Python memory by component (tracemalloc)",
         columns=(
             Column(name="component", is_text=True),
             Column(name="before"),

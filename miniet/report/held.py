@@ -21,7 +21,7 @@ def held_sheet(capture: Capture) -> Sheet:
             kept = counts.payload_bytes(component)
             rows.append((component.label, size(kept) if kept else "-", text))
     return Sheet(
-        title="What it holds",
+        title="Contents",
         columns=(
             Column(name="component", is_text=True),
             Column(name="payload"),
@@ -124,7 +124,7 @@ def _server(counts: Counts) -> str:
         parts.append(f"largest range so far {size(counts.range_response_bytes_max)}")
     if counts.peer_queued_count:
         waiting = counted(counts.peer_queued_count, "message")
-        parts.append(f"{waiting} to members waiting")
+        parts.append(f"{waiting} queued for peers")
     if counts.peer_snapshot_count:
         parts.append(f"{counted(counts.peer_snapshot_count, 'database')} being sent")
     return ", ".join(parts)

@@ -33,6 +33,7 @@ def capture_page(capture: Capture, prediction: Prediction | None = None) -> Docu
     """Return a page about a capture: its counts, its bytes, and the process."""
     blocks: list[Block] = [
         Facts(_about(capture)),
+        *map(Paragraph, file_notes(capture)),
         held_sheet(capture),
         component_sheet(capture, prediction),
         process_sheet(capture),
@@ -61,6 +62,18 @@ def growth_page(before: Capture, after: Capture) -> Document:
     return Document(f"Growth in {growth.seconds:,.1f} s", blocks)
 
 
+def file_notes(capture: Capture) -> Iterator[str]:
+    """Yield warnings about files that etcd cannot open or restore as they are."""
+    if capture.files is None:
+        return
+    for damage in capture.files.damages:
+        yield f"Damaged: {damage.path} at byte {damage.offset:,}, {damage.message}."
+    if capture.files.damages:
+        yield "These results cover only the readable data."
+    elif capture.files.has_checksum is False:
+        yield "This file has no checksum; restoring it requires --skip-hash-check."
+
+
 def moment(time_s: float) -> str:
     """Return a time in UTC, to the second."""
     return datetime.fromtimestamp(time_s, UTC).strftime("%Y-%m-%d %H:%M:%S UTC")
@@ -87,12 +100,12 @@ def _run(run: Run, figures: Sequence[Figure]) -> Iterator[Block]:
     if run.not_shown:
         yield Heading("Not shown")
         yield from map(Paragraph, run.not_shown)
-    yield Heading("To repeat it")
+    yield Heading("To reproduce")
     yield Command(run.command)
 
 
 def _about(capture: Capture) -> list[tuple[str, str]]:
-    rows = [("profile", capture.profile), ("time", moment(capture.time_s))]
+    rows = [("release", capture.profile), ("time", moment(capture.time_s))]
     if capture.flags:
         # Upper-case names, such as GOGC, are environment variables.
         flags = (
@@ -116,8 +129,8 @@ def _doubts(capture: Capture) -> Iterator[str]:
         yield f"Estimated from {basis}: {', '.join(names)}."
     if capture.unseen:
         yield (
-            f"{counted(len(capture.unseen), 'count')} cannot be seen here and are "
-            "taken as 0; unseen in its JSON names them."
+            f"Unavailable and treated as 0: {counted(len(capture.unseen), 'count')} "
+            "(listed under `unseen` in --json)."
         )
-    if capture.process is None:
-        yield "The process was not seen; --pid names it if it runs on this machine."
+    if capture.process is None and capture.files is None:
+        yield "Process memory is unavailable. For a server on this host, pass --pid."

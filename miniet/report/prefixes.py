@@ -20,36 +20,41 @@ _LARGE_SHARE = 0.25
 """Share of all bytes from which the page says that a prefix holds most."""
 
 _RESOURCES = {
-    "events": "Events are deleted after an hour: kube-apiserver --event-ttl=15m makes "
-    "them fewer, --etcd-servers-overrides=/events#URL gives them an etcd of their own.",
-    "leases": "Every node and every controller renews its lease every few seconds. The "
-    "leases are small; what they leave in history and log goes by itself.",
-    "secrets": "Helm keeps the last 10 revisions of each release as secrets: "
-    "--history-max=3 makes them fewer.",
-    "configmaps": "Look for those that a job writes and nobody deletes: "
-    "kubectl get configmaps -A --sort-by=.metadata.creationTimestamp",
-    "replicasets": "Each deployment keeps 10 old ones: set revisionHistoryLimit.",
+    "events": (
+        "Events expire after an hour by default. Lower kube-apiserver's --event-ttl, "
+        "or move them to a separate etcd with --etcd-servers-overrides."
+    ),
+    "leases": (
+        "Nodes and controllers renew their Lease objects every few seconds. This is "
+        "normal, and their history is compacted automatically."
+    ),
+    "secrets": (
+        "Helm stores 10 revisions of each release as Secrets. If those are the "
+        "cause, lower its --history-max."
+    ),
+    "configmaps": "Look for ConfigMaps that jobs create and never delete.",
+    "replicasets": (
+        "Each Deployment keeps 10 old ReplicaSets by default. Lower its "
+        "revisionHistoryLimit."
+    ),
     "jobs": "Finished jobs stay until deleted: set ttlSecondsAfterFinished.",
     "pods": "Finished pods stay until deleted: kube-controller-manager keeps up to "
     "--terminated-pod-gc-threshold=12500 of them.",
 }
 """How to reduce the number of objects, by Kubernetes resource."""
 _HISTORY = (
-    "History is what was overwritten or deleted. It stays until a compaction: "
-    "--auto-compaction-retention=1h has etcd do that by itself."
+    "Overwritten and deleted values remain until a compaction. etcd compacts "
+    "automatically if --auto-compaction-retention is set."
 )
 _HISTORY_OF_KUBERNETES = (
-    "History is what was overwritten or deleted. It stays until kube-apiserver has it "
-    "compacted, every 5 minutes unless --etcd-compaction-interval says otherwise."
+    "Overwritten and deleted values remain until kube-apiserver compacts them, by "
+    "default every 5 minutes (--etcd-compaction-interval)."
 )
 _LOG = (
-    "The raft log keeps every write whole until it is cut; compaction does not reach "
-    "it. miniet doctor names the flag that cuts it sooner."
+    "The raft log keeps recent writes in memory, and compacting the history does not "
+    "free them. `miniet doctor` shows how to shorten the log."
 )
-_VALUES = (
-    "Live keys stay until somebody deletes them. Those that may expire should be put "
-    "with a lease."
-)
+_VALUES = "Delete keys that are no longer needed, and attach temporary ones to a lease."
 
 
 def keys_page(
@@ -82,7 +87,7 @@ def _verdict(table: PrefixTable) -> Iterator[str]:
     elif share >= _LARGE_SHARE:
         yield f"{first.prefix} holds {held}: {_kinds(first.counts)}."
     else:
-        yield f"No prefix holds most. The largest, {first.prefix}, has {held}."
+        yield f"No prefix dominates. The largest, {first.prefix}, has {held}."
     if first.main_part:
         yield f"Most of that is in {first.main_part}."
     if first.counts.payload_bytes >= FLOOR_BYTES:
@@ -153,9 +158,9 @@ def _sheet(table: PrefixTable, profile: str) -> Sheet:
         ],
         has_total=len(lines) > 1,
         note=(
-            "live, history: keys and values in the backend's file. "
-            + ("raft log: those of its entries, in memory. " if sees_log else "")
-            + f"index: memory in which an etcd {profile} finds keys and history."
+            "live, history: current and old key-value pairs in the database. "
+            + ("raft log: recent writes kept in memory. " if sees_log else "")
+            + f"index: predicted size of the in-memory key index of etcd {profile}."
         ),
     )
 
@@ -202,7 +207,7 @@ def _doubts(table: PrefixTable) -> Iterator[str]:
     said = [f"{', '.join(words)} (from {basis})" for basis, words in by_basis.items()]
     doubts = [f"Estimated: {', '.join(said)}."] if said else []
     if unseen := dict.fromkeys(_WORDS[name] for name in table.unseen):
-        doubts.append(f"Not seen: {', '.join(unseen)}.")
+        doubts.append(f"Unavailable: {', '.join(unseen)}.")
     if doubts:
         yield " ".join(doubts)
 
@@ -210,7 +215,7 @@ def _doubts(table: PrefixTable) -> Iterator[str]:
 _WORDS = {
     "key_count": "keys",
     "key_bytes": "keys",
-    "value_bytes": "lengths of values",
+    "value_bytes": "value sizes",
     "leased_key_count": "leased keys",
     "deleted_key_count": "history of deleted keys",
     "deleted_key_bytes": "history of deleted keys",

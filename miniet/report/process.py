@@ -20,11 +20,11 @@ def process_sheet(capture: Capture) -> Sheet:
         (account.name, scale.cell(account.bytes), account.note) for account in rows
     ]
     return Sheet(
-        title=f"What the process has resident, {scale.unit}",
+        title=f"Resident memory (RSS), {scale.unit}",
         columns=(
             Column(name="part", is_text=True),
             Column(name=scale.unit),
-            Column(name="what it is", is_text=True),
+            Column(name="description", is_text=True),
         ),
         rows=[*cells, ("RSS", scale.cell(total), total_note)] if cells else [],
         has_total=True,

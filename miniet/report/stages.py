@@ -27,12 +27,12 @@ def stage_sheets(variant: Variant) -> list[Sheet]:
         _memory_sheet(stages),
         _accounts_sheet(stages),
         _parts_sheet(
-            "Live heap of Go by component, by its profile",
+            "Go live heap by component, from the heap profile",
             stages,
             [_profile(stage.capture) for stage in stages],
         ),
         _parts_sheet(
-            "Live heap of Go by component, predicted (likely)",
+            "Go live heap by component, predicted",
             stages,
             [_predicted(stage.prediction) for stage in stages],
         ),
@@ -90,7 +90,7 @@ def _counts_sheet(stages: Sequence[Stage]) -> Sheet:
         ("watch", "behind", counted(lambda counts: counts.slow_watcher_count)),
         ("watch", "events", counted(lambda counts: counts.pending_event_count)),
     ]
-    return _sheet("What was held", stages, columns)
+    return _sheet("Contents", stages, columns)
 
 
 def _memory_sheet(stages: Sequence[Stage]) -> Sheet:
@@ -109,10 +109,10 @@ def _memory_sheet(stages: Sequence[Stage]) -> Sheet:
         ("this process", "RSS", process(lambda found: found.resident_bytes)),
         ("this process", "mapped", process(lambda found: found.mapped_bytes)),
         ("this process", "peak", process(lambda found: found.peak_resident_bytes)),
-        ("live heap of Go", "measured", live),
-        ("live heap of Go", "predicted", predicted(lambda go: go.live_heap.likely)),
-        ("RSS of Go, predicted", "low", predicted(lambda go: go.resident.low)),
-        ("RSS of Go, predicted", "high", predicted(lambda go: go.resident.high)),
+        ("Go live heap", "measured", live),
+        ("Go live heap", "predicted", predicted(lambda go: go.live_heap.likely)),
+        ("Go RSS, predicted", "low", predicted(lambda go: go.resident.low)),
+        ("Go RSS, predicted", "high", predicted(lambda go: go.resident.high)),
     ]
     scale = Scale.of(size for _, _, column in sizes for size in column).whole()
     columns = [
@@ -123,8 +123,8 @@ def _memory_sheet(stages: Sequence[Stage]) -> Sheet:
         error_text(measured, found.live_heap if found else None)
         for measured, found in zip(live, predictions, strict=True)
     ]
-    columns.insert(5, ("live heap of Go", "error", errors))
-    return _sheet(f"What that cost, {scale.unit}", stages, columns)
+    columns.insert(5, ("Go live heap", "error", errors))
+    return _sheet(f"Memory usage, {scale.unit}", stages, columns)
 
 
 def _accounts_sheet(stages: Sequence[Stage]) -> Sheet:
@@ -133,13 +133,12 @@ def _accounts_sheet(stages: Sequence[Stage]) -> Sheet:
         {account.name: account.bytes for account in accounts(stage.capture)}
         for stage in stages
     ]
-    sheet = _parts_sheet("What the process had resident", stages, parts, total="RSS")
+    sheet = _parts_sheet("Resident memory (RSS)", stages, parts, total="RSS")
     if all(stage.capture.traced or stage.capture.go for stage in stages):
         return sheet
     return replace(
         sheet,
-        note="Tracing was off: the components are in the remainder, and the counts "
-        "above say what they keep.",
+        note="Tracing was off, so the remainder includes all components.",
     )
 
 

@@ -41,7 +41,7 @@ def test_case_study_is_told_within_80_columns() -> None:
         "A Go etcd 3.4.23 under this load",
         "After 6 min: most of the live heap is raft log, 1005.1 MiB or 100%.",
         "Compaction and defragmentation free none of it.",
-        "RSS is likely 1233.4 MiB, between",
+        "RSS is about 1233.4 MiB (range",
     ):
         assert said in words
 
@@ -121,7 +121,7 @@ def test_counts_may_be_bare_or_a_capture(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("words", "said"),
     [
-        ([], "nothing to predict: say how many --puts, or see --help"),
+        ([], "nothing to predict: pass --puts, --server or --data"),
         (["--emulate=3.2", "--puts=1"], "no etcd release is called '3.2'"),
         (["--puts=-1"], "puts must be 0 or more: -1"),
         (["--puts=1", "--keys=0"], "keys must be at least 1: 0"),
@@ -129,7 +129,7 @@ def test_counts_may_be_bare_or_a_capture(tmp_path: Path) -> None:
         (["--puts=1", "--value-size=10GB"], "gRPC has no messages above 2 GiB"),
         (["--workload=nothing.toml"], "miniet: nothing.toml: No such file"),
         (["--counts=nothing.json"], "miniet: nothing.json: No such file"),
-        (["--counts=x", "--puts=1"], "--data stand in place of a load"),
+        (["--counts=x", "--puts=1"], "choose only one of --counts"),
     ],
 )
 def test_mistake_is_answered_with_a_line(words: list[str], said: str) -> None:
@@ -208,7 +208,7 @@ def test_load_that_etcd_would_refuse_is_said() -> None:
     words = " ".join(
         predict("--puts=400000", "--keys=400000", "--value-size=10KiB").output.split()
     )
-    assert "etcd refuses part of this load unless it is started with" in words
+    assert "etcd rejects part of this workload unless it is started with" in words
     assert "--quota-backend-bytes=6442450944" in words
 
 
@@ -217,9 +217,9 @@ def test_rule_of_the_log_is_that_of_the_release() -> None:
         " ".join(predict("--puts=20000", "--value-size=16KiB", profile).output.split())
         for profile in ("--emulate=3.5", "--emulate=3.7")
     )
-    assert "a lower --snapshot-count cuts it sooner" in old
-    assert "cut every 100 entries to the last ones" in new
-    assert "--snapshot-catchup-entries says; --snapshot-count changes nothing" in new
+    assert "A lower --snapshot-count truncates it sooner" in old
+    assert "Every 100 entries it is truncated" in new
+    assert "--snapshot-catchup-entries; --snapshot-count has no effect" in new
 
 
 @pytest.mark.parametrize("version", ["3.3.27", "3.5.33", "3.7"])

@@ -45,10 +45,10 @@ def test_page_has_all_three_witnesses_in_80_columns(served: Served) -> None:
     put(served.endpoint, 3)
     page = memory(served.endpoint).stdout
     for title in (
-        "What it holds",
-        "What it costs by component",
-        "What the process has resident",
-        "What the process of a Go etcd 3.6.14 holds",
+        "Contents",
+        "Heap usage by component",
+        "Resident memory (RSS)",
+        "Process memory of Go etcd 3.6.14",
     ):
         assert title in page
     assert max(map(len, page.splitlines())) <= 80
@@ -64,9 +64,9 @@ def test_json_is_a_capture_with_its_prediction(served: Served) -> None:
 @pytest.mark.traced
 def test_tracing_is_switched_on_and_off_again(served: Served) -> None:
     page = memory(served.endpoint, "--trace", "on").stdout
-    assert "Traced with" in page
+    assert "since tracing began" in page
     page = memory(served.endpoint, "--trace", "off").stdout
-    assert "are not traced" in page
+    assert "Tracing is off" in page
 
 
 @pytest.mark.traced
@@ -79,6 +79,6 @@ def test_growth_is_told_by_component_and_line(served: Served, tmp_path: Path) ->
     page = memory("diff", a, b).stdout
     assert "from  miniet" in page
     assert ", loaded, " in page
-    lines = page.partition("Lines of raft log")[2]
+    lines = page.partition("by source line: raft log")[2]
     assert "miniet/raft/" in lines
     assert "+8.0 MiB" in lines

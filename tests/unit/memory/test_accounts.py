@@ -78,7 +78,7 @@ def test_a_negative_remainder_is_shown_with_its_reason() -> None:
     made = capture(process=ProcessMemory(resident_bytes=3_000))
     remainder = by_name(made)["remainder"]
     assert remainder.bytes == -900
-    assert "baseline was freed" in remainder.note
+    assert "freed baseline" in remainder.note
 
 
 def test_a_real_etcd_has_the_parts_of_its_heap() -> None:

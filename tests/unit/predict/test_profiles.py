@@ -35,7 +35,7 @@ def test_unknown_version_is_refused_with_those_that_are_known() -> None:
 def test_newer_release_than_any_known_is_taken_for_the_newest() -> None:
     profile = profile_of("3.8.2")
     assert profile.name == "3.7.1"
-    assert profile.note.startswith("etcd 3.8.2 is newer than this program")
+    assert profile.note.startswith("etcd 3.8.2 is newer than this version")
     assert GoModel(profile).step(Counts()).notes == (profile.note,)
 
 
@@ -56,7 +56,7 @@ def test_release_like_a_measured_one_needs_no_note(version: str) -> None:
 def test_release_unlike_any_measured_one_says_so(version: str, near: str) -> None:
     note = profile_of(version).note
     assert note.startswith(f"etcd {version} itself was not measured")
-    assert note.endswith(f"the rest from {near}.")
+    assert note.endswith(f"measurements of {near}.")
 
 
 def test_every_component_has_its_counterpart() -> None:

@@ -49,9 +49,9 @@ def test_raft_log_is_explained_by_its_counts() -> None:
 
 def test_what_is_not_live_is_named() -> None:
     assert remainder(forecast(GoComponent.RAFT)) == (
-        "RSS is likely 300.0 MiB, between 150.0 MiB and 600.0 MiB: 108.0 MiB live, "
-        "10.0 MiB mapped pages of the file, and 182.0 MiB of garbage, freed heap not "
-        "given back, stacks and the program."
+        "Predicted RSS is about 300.0 MiB (range 150.0 MiB to 600.0 MiB): 108.0 MiB "
+        "of live heap, 10.0 MiB of mapped database pages, and 182.0 MiB of garbage, "
+        "retained free heap, stacks and code."
     )
 
 

@@ -26,9 +26,9 @@ def _verdict(held: dict[bytes, dict[str, int]]) -> str:
     ("held", "said"),
     [
         ({}, "There are no keys."),
-        ({b"/a/x": {"value_bytes": 5 * MIB}}, "Live keys stay until somebody deletes"),
-        ({b"/a/x": {"old_revision_bytes": 5 * MIB}}, "--auto-compaction-retention=1h"),
-        ({b"/a/x": {"log_bytes": 5 * MIB}}, "miniet doctor names the flag"),
+        ({b"/a/x": {"value_bytes": 5 * MIB}}, "Delete keys that are no longer"),
+        ({b"/a/x": {"old_revision_bytes": 5 * MIB}}, "--auto-compaction-retention"),
+        ({b"/a/x": {"log_bytes": 5 * MIB}}, "how to shorten the log"),
         (
             {b"/registry/pods/a/x": {"old_revision_bytes": 5 * MIB}},
             "--etcd-compaction-interval",
@@ -36,7 +36,7 @@ def _verdict(held: dict[bytes, dict[str, int]]) -> str:
         ({b"/registry/events/a/x": {"value_bytes": 5 * MIB}}, "--event-ttl"),
         (
             {b"/registry/secrets/a/x": {"value_bytes": 5 * MIB}},
-            "Most of that is in /registry/secrets/a/. Helm keeps",
+            "Most of that is in /registry/secrets/a/. Helm stores",
         ),
         (
             {b"%032x" % (n << 99): {"value_bytes": MIB} for n in range(9)},
@@ -44,7 +44,7 @@ def _verdict(held: dict[bytes, dict[str, int]]) -> str:
         ),
         (
             {b"/registry/r%d/x" % n: {"value_bytes": MIB} for n in range(9)},
-            "No prefix holds most. The largest, /registry/r0/, has 11 % of 9.0 MiB",
+            "No prefix dominates. The largest, /registry/r0/, has 11 % of 9.0 MiB",
         ),
     ],
     ids=[
