@@ -1,6 +1,6 @@
 # Everything runs in .venv, made on first use from any Python >= 3.11.
 #
-#   make demo     the article's case: which structure holds 2 GB for one key?
+#   make demo     the case study: which structure holds 2 GB for one key?
 #   make test     style, types and tests
 #   make lint     style and types only
 #   make test-compiled   the same tests on the core compiled to C

@@ -1,4 +1,4 @@
-"""Large values: the load of the article, from the first put to the restart.
+"""Large values: puts of 1 MiB to one key, from the first put to the restart.
 
 Puts of 1 MiB, one at a time and four at once, and of 100 KiB, 16 at once; a range of 50
 values of 1 MiB; `etcdctl snapshot save`; and, after puts until the log holds 1 GiB,

@@ -27,9 +27,11 @@ from miniet.backend.files import (
     reserve_reader_table,
     write_trouble,
 )
+from miniet.backend.hash import hash_buckets
 from miniet.backend.pages import META_PAGE_COUNT, check_pages, read_meta
 from miniet.backend.read_tx import ReadTx
 from miniet.backend.statistics import BackendStatistics
+from miniet.deprecated import warn
 from miniet.directories import sync_directory
 from miniet.errors import DataError, InvariantError, MinietError
 from miniet.schema import BUCKETS
@@ -353,6 +355,13 @@ class Backend:
         count: etcd has the whole file in memory after opening it anyway.
         """
         self._read_bytes_before = self._batch_tx.read_bytes
+
+    def hash(self) -> int:
+        """Deprecated: commit, then pass a read transaction to `hash_buckets`."""
+        warn("Backend.hash", "use hash_buckets")
+        self.commit()
+        with self.read_tx() as tx:
+            return hash_buckets(tx)
 
     def statistics(self) -> BackendStatistics:
         """Return sizes and counts; O(1)."""

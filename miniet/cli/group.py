@@ -1,12 +1,22 @@
 """`main`: the group of all commands, as click runs it."""
 
-import gc
 from importlib import import_module
 
 import click
 
 from miniet import __version__
-from miniet.cli import COMMANDS, overview
+
+COMMANDS = {
+    "serve": "Run an etcd v3 server.",
+    "cluster": "Run a local cluster whose members you can stop and start.",
+    "memory": "Show, trace and compare memory usage by component.",
+    "predict": "Estimate etcd's memory usage for a workload.",
+    "doctor": "Diagnose high memory usage, OOM kills and outages.",
+    "keys": "Show disk and memory usage by key prefix.",
+    "lab": "Run an experiment on etcd's memory and report what it shows.",
+    "observe": "Join a cluster as a learner; show what its traffic costs.",
+}
+"""Modules of this package and their help lines; each module has a `command`."""
 
 
 class _Commands(click.Group):
@@ -18,18 +28,18 @@ class _Commands(click.Group):
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
         if cmd_name not in COMMANDS:
             return None
-        # An import leaves no garbage, so collections would only make it slower.
-        gc.disable()
-        module = import_module(f"{__package__}.{cmd_name}")
-        gc.enable()
-        command: click.Command = module.command
+        command: click.Command = import_module(f"{__package__}.{cmd_name}").command
         return command
 
-    def get_help(self, ctx: click.Context) -> str:
-        return overview()
+    def format_commands(
+        self, ctx: click.Context, formatter: click.HelpFormatter
+    ) -> None:
+        """List the commands without importing them."""
+        with formatter.section("Commands"):
+            formatter.write_dl(list(COMMANDS.items()))
 
 
 @click.group(cls=_Commands, context_settings={"help_option_names": ["-h", "--help"]})
 @click.version_option(__version__, prog_name="miniet", message="%(prog)s %(version)s")
 def main() -> None:
-    """Hand the arguments to one of `COMMANDS`."""
+    """A real etcd v3 server in Python whose memory is visible."""

@@ -84,8 +84,9 @@ def _workload_options(function: Callable[..., None]) -> Callable[..., None]:
 @click.command("predict", short_help="Predict etcd's memory usage and limit.")
 @click.option(
     "--emulate",
+    "--profile",
     metavar="VERSION",
-    help=("etcd release, 3.3 to 3.7, such as 3.5.14 [3.6]."),
+    help=("etcd release, 3.3 to 3.7, such as 3.5.14 [3.6]. --profile is deprecated."),
 )
 @click.option(
     "--gogc",
@@ -207,7 +208,12 @@ def command(
         document = {"profile": name, "limit": to_json(limit)}
     else:
         page = forecast_page(subject.title.replace("a", "A", 1), forecasts)
-        document = {"profile": name, "stages": to_json(forecasts)}
+        document = {
+            "profile": name,
+            "release": name,
+            "is_measured": subject.profile.is_measured,
+            "stages": to_json(forecasts),
+        }
     if isinstance(subject, _Captured) and (notes := list(file_notes(subject.capture))):
         page = replace(page, blocks=[*map(Paragraph, notes), *page.blocks])
         document["notes"] = notes

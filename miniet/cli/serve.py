@@ -24,9 +24,16 @@ from miniet.terminal import escape
 class ServeCommand(click.Command):
     """Run a server with etcd's flags, ETCD_* variables, ports and defaults.
 
-    Every flag can be set in the environment too: --data-dir is ETCD_DATA_DIR. One
-    that is set in both places is refused, and so is, by its name, every flag of
-    etcd's that miniet does not support.
+    Every flag has an environment variable: --data-dir is ETCD_DATA_DIR. Setting
+    both is an error.
+
+    etcd flags that are not listed here are accepted if they make no difference to
+    miniet, such as --backend-bbolt-freelist-type. A flag that enables a missing
+    feature, such as --memory-mlock, is rejected with the reason.
+
+    Without --emulate, existing data keeps its cluster version, and the flags and
+    metrics of older etcd releases remain available. With it, older data is
+    upgraded to that release.
     """
 
     def __init__(self) -> None:
@@ -61,10 +68,10 @@ class ServeCommand(click.Command):
         for section, flags in groupby(FIELD_OF_FLAG, key=attrgetter("section")):
             with formatter.section(section):
                 formatter.write_dl([_help_record(flag) for flag in flags])
-        with formatter.section("Instead of flags and variables"):
-            text = "Read all settings from a YAML file with the keys of etcd's."
+        with formatter.section("Configuration file"):
+            text = "Read etcd's settings from a YAML file instead of flags."
             formatter.write_dl([("--config-file FILE", text)])
-        with formatter.section("Questions"):
+        with formatter.section("Help"):
             formatter.write_dl(
                 [
                     ("--version", "Show the versions and exit."),

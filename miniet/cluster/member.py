@@ -6,7 +6,6 @@ import signal
 import subprocess
 import time
 from collections.abc import Callable, Mapping, Sequence
-from importlib import import_module
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -176,8 +175,9 @@ class Member:
             ClientError: the member does not answer.
         """
         # Imported here because it brings grpcio along.
-        read: Callable[..., Capture] = import_module("miniet.evidence").read_capture
-        return read(self.endpoint, pid=self.pid, label=label)
+        from miniet.evidence import read_capture
+
+        return read_capture(self.endpoint, pid=self.pid, label=label)
 
     def has_crashed(self, wait_s: float) -> bool:
         """Say whether the process has ended by itself, or does so within `wait_s`."""

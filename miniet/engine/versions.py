@@ -91,7 +91,6 @@ class Versions:
         backend: EngineBackend,
         membership: Membership,
         release: Release,
-        *,
         may_raise: bool = True,
     ) -> None:
         self._backend = backend

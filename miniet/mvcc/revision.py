@@ -14,6 +14,8 @@ Source: etcd v3.4.9 mvcc/revision.go, mvcc/kvstore.go.
 import struct
 from typing import Final
 
+from miniet.deprecated import keep_old_names
+
 _FORMAT: Final = struct.Struct(">qBq")
 _SEPARATOR: Final = 0x5F
 TOMBSTONE_MARK: Final = b"t"
@@ -52,3 +54,6 @@ def parse_revision_key(key: bytes | bytearray | memoryview) -> tuple[int, int, b
     if separator != _SEPARATOR or main < 0 or sub < 0:
         raise ValueError("not a revision")
     return main, sub, is_tombstone
+
+
+keep_old_names(globals())

@@ -66,7 +66,7 @@ class PlotsMissingError(MinietError):
     """matplotlib is not installed; the message says how to install it."""
 
     def __init__(self) -> None:
-        super().__init__("plots need matplotlib: pip install 'miniet[plots]'")
+        super().__init__("plots need matplotlib: pip install matplotlib")
 
 
 def figures(run: Run) -> list[Figure]:

@@ -1,9 +1,19 @@
-"""Write a document as text of 80 columns, the same for a terminal and a file."""
+"""Write a document as text of 80 columns, the same for a terminal and a file.
+
+Control characters are escaped, and no text is interpreted as markup.
+"""
 
 import re
 import textwrap
 from collections.abc import Iterator, Sequence
-from itertools import groupby, zip_longest
+from dataclasses import replace
+from itertools import groupby
+
+from rich.box import Box
+from rich.cells import cell_len
+from rich.console import Console
+from rich.table import Table
+from rich.text import Text
 
 from miniet.report.document import (
     BarChart,
@@ -18,6 +28,7 @@ from miniet.report.document import (
 from miniet.report.pages import run_page
 from miniet.report.run import Run
 from miniet.report.sheet import Column, Sheet
+from miniet.terminal import escape, escape_lines
 from miniet.units import size
 
 WIDTH = 80
@@ -25,6 +36,8 @@ _GAP = "  "
 _BAR_WIDTH = 24
 _TEXT_WIDTH_MIN = 24
 """Smallest width of a text column that is wrapped to fit the page."""
+_RULES = Box("    \n    \n -- \n    \n -- \n    \n    \n    \n", ascii=True)
+"""Table borders: only a rule below the headings and one above the total."""
 _QUANTITY = re.compile(r"(?<=\d) (?=(?:B|[KMGT]iB|%)(?!\w))")
 
 
@@ -51,7 +64,7 @@ def _block(block: Block) -> str:
         case Facts(rows):
             return _facts(rows)
         case Command(text):
-            return textwrap.indent(text, _GAP)
+            return textwrap.indent(escape_lines(text), _GAP)
         case Figure():
             return ""
         case BarChart():
@@ -62,7 +75,7 @@ def _block(block: Block) -> str:
 
 def _wrap(text: str, width: int) -> list[str]:
     """Break a text into lines, but never between a number and its unit."""
-    joined = _QUANTITY.sub("\u00a0", text)
+    joined = _QUANTITY.sub("\u00a0", escape(text))
     # A long path or command stays whole, to be copied.
     lines = textwrap.wrap(
         joined, width, break_on_hyphens=False, break_long_words=False
@@ -70,14 +83,25 @@ def _wrap(text: str, width: int) -> list[str]:
     return [line.replace("\u00a0", " ") for line in lines]
 
 
+def _cell(text: str, width: int) -> Text:
+    return Text("\n".join(_wrap(text, width)))
+
+
+def _draw(table: Table) -> str:
+    """Render a table whose cells are wrapped already; never truncate a cell."""
+    console = Console(width=1 << 30, height=1, legacy_windows=False)
+    drawn = "".join(segment.text for segment in console.render(table))
+    return "\n".join(line.rstrip() for line in drawn.splitlines())
+
+
 def _facts(rows: Sequence[tuple[str, str]]) -> str:
-    margin = max((len(name) for name, _ in rows), default=0) + len(_GAP)
-    lines = []
+    margin = max((cell_len(escape(name)) for name, _ in rows), default=0) + len(_GAP)
+    table = Table.grid(padding=(0, len(_GAP)))
     for name, text in rows:
-        first, *others = _wrap(text, WIDTH - margin)
-        lines.append(f"{name:{margin}}{first}".rstrip())
-        lines += [" " * margin + other for other in others]
-    return "\n".join(lines)
+        table.add_row(
+            Text(escape(name)), _cell(text, max(WIDTH - margin, _TEXT_WIDTH_MIN))
+        )
+    return _draw(table)
 
 
 def _bar_chart(chart: BarChart) -> str:
@@ -90,12 +114,20 @@ def _bar_chart(chart: BarChart) -> str:
             f"{_GAP}{bar.label:{margin}} {size(bar.size_bytes):>10} {share:4.0%} "
             f"{drawn:{_BAR_WIDTH}} {bar.note}".rstrip()
         )
-    return "\n".join(lines)
+    return "\n".join(map(escape, lines))
 
 
 def _sheet(sheet: Sheet) -> str:
     if not sheet.rows:
         return ""
+    sheet = replace(
+        sheet,
+        columns=[
+            replace(each, name=escape(each.name), group=escape(each.group))
+            for each in sheet.columns
+        ],
+        rows=[[escape(cell) for cell in row] for row in sheet.rows],
+    )
     parts = ["\n".join(_wrap(sheet.title, WIDTH))] if sheet.title else []
     parts += [_table(part) for part in _parts(sheet.without_empty_columns())]
     if sheet.note:
@@ -131,23 +163,24 @@ def _width_min(sheet: Sheet) -> int:
 def _table(sheet: Sheet) -> str:
     widths = _natural_widths(sheet)
     _narrow(sheet.columns, widths)
-    lines = []
-    if any(column.group for column in sheet.columns):
-        lines.append(_group_heads(sheet.columns, widths))
-    lines += _row(sheet.columns, [column.name for column in sheet.columns], widths)
-    rule = "-" * (sum(widths) + len(_GAP) * (len(widths) - 1))
-    lines.append(rule)
+    table = Table(box=_RULES, show_edge=False, padding=(0, 1, 0, 0), pad_edge=False)
+    for column, width in zip(sheet.columns, widths, strict=True):
+        heading = _cell(column.name, width)
+        table.add_column(
+            heading, justify="left" if column.is_text else "right", min_width=width
+        )
     for number, row in enumerate(sheet.rows, 1):
-        if sheet.has_total and number == len(sheet.rows):
-            lines.append(rule)
-        lines += _row(sheet.columns, row, widths)
-    return "\n".join(line.rstrip() for line in lines)
+        precedes_total = sheet.has_total and number == len(sheet.rows) - 1
+        table.add_row(*map(_cell, row, widths), end_section=precedes_total)
+    # rich has no headings that span columns.
+    groups = _group_heads(sheet.columns, widths).rstrip()
+    return f"{groups}\n{_draw(table)}" if groups else _draw(table)
 
 
 def _natural_widths(sheet: Sheet) -> list[int]:
     """Return the column widths at which no cell and no heading is wrapped."""
     widths = [
-        max(len(column.name), *(len(row[position]) for row in sheet.rows))
+        max(1, cell_len(column.name), *(cell_len(row[position]) for row in sheet.rows))
         for position, column in enumerate(sheet.columns)
     ]
     for group, positions in _groups(sheet.columns):
@@ -181,17 +214,3 @@ def _group_heads(columns: Sequence[Column], widths: Sequence[int]) -> str:
     return _GAP.join(
         f"{group:^{_span(positions, widths)}}" for group, positions in _groups(columns)
     )
-
-
-def _row(
-    columns: Sequence[Column], cells: Sequence[str], widths: Sequence[int]
-) -> Iterator[str]:
-    wrapped = [
-        _wrap(cell, width) if column.is_text else [cell]
-        for column, cell, width in zip(columns, cells, widths, strict=True)
-    ]
-    for lines in zip_longest(*wrapped, fillvalue=""):
-        yield _GAP.join(
-            line.ljust(width) if column.is_text else line.rjust(width)
-            for column, line, width in zip(columns, lines, widths, strict=True)
-        )

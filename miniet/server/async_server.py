@@ -7,7 +7,6 @@ from collections.abc import Sequence
 from contextlib import AsyncExitStack
 from dataclasses import replace
 from functools import partial
-from importlib import import_module
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import TYPE_CHECKING, Self
@@ -61,9 +60,6 @@ if TYPE_CHECKING:
     from miniet.server.web import Web
 
 _STOP_GRACE_S = 1.0
-
-_CLUSTER = "miniet.server.cluster"
-"""Only members of larger clusters import this module: it connects to the others."""
 
 DataDir = str | os.PathLike[str]
 
@@ -263,9 +259,9 @@ class AsyncServer:
         self._listen_metrics_urls = tuple(each.url for each in metrics_listening)
         joined = None
         if is_new and len(config.founders) > 1:
-            joined = await import_module(_CLUSTER).ids_of_new_member(
-                config, self._certificate_directory()
-            )
+            from miniet.server.cluster import ids_of_new_member
+
+            joined = await ids_of_new_member(config, self._certificate_directory())
         self._ports = [each.port for each in listening]
         await self._start_member(joined)
         # Registered twice: a stop must end the calls while the member can still answer.
@@ -353,14 +349,15 @@ class AsyncServer:
         Raises:
             OSError: a certificate cannot be used.
         """
-        port: ClusterPort = import_module(_CLUSTER).ClusterPort(
+        from miniet.server.cluster import ClusterPort
+
+        return ClusterPort(
             self.config,
             self._certificate_directory(),
             self._driver,
             self._member,
             self._leader_calls,
         )
-        return port
 
     def _open_cluster_port(self, port: "ClusterPort | None" = None) -> None:
         """Connect to the other members, if this was not done before.
@@ -377,8 +374,9 @@ class AsyncServer:
 
     def _memory_reader(self) -> "MemoryReader":
         if self._memory is None:
-            module = import_module("miniet.server.member.memory")
-            self._memory = module.MemoryReader(
+            from miniet.server.member.memory import MemoryReader
+
+            self._memory = MemoryReader(
                 self.config,
                 self._member,
                 self._switch,
@@ -392,7 +390,9 @@ class AsyncServer:
     def _serve_http(self, clients: Clients, *, only_status: bool) -> asyncio.Protocol:
         """Make the protocol object of an HTTP/1.1 client."""
         if self._web is None:
-            self._web = import_module("miniet.server.web").Web(
+            from miniet.server.web import Web
+
+            self._web = Web(
                 self.config,
                 self._member,
                 self._driver,

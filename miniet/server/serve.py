@@ -12,7 +12,6 @@ import signal
 import socket
 import sys
 from collections.abc import Sequence
-from importlib import import_module
 from typing import TYPE_CHECKING
 
 from miniet.server.errors import RemovedError, StartError
@@ -62,10 +61,12 @@ def run(config: Config) -> int:
     gc.set_threshold(*GC_THRESHOLDS)
     descriptors.raise_limit()
     listening = listen(config.listen_client_urls)
-    module = import_module("miniet.server.async_server")
+    # Imported after the port is open, so that early clients wait instead of failing.
+    from miniet.server.async_server import NEW_EVENT_LOOP, AsyncServer
+
     data_dir = None if config.memory_only else config.data_path
-    server = module.AsyncServer(data_dir, config=config)
-    with asyncio.Runner(loop_factory=module.NEW_EVENT_LOOP) as runner:
+    server = AsyncServer(data_dir, config=config)
+    with asyncio.Runner(loop_factory=NEW_EVENT_LOOP) as runner:
         return runner.run(_serve(server, listening))
 
 

@@ -43,6 +43,7 @@ class Web:
             memory,
             extensive=config.metrics == "extensive",
             gates=config.gates,
+            keeps_removed_metrics=not config.emulates_exactly,
         )
         self._access = Access(config.cors, config.allowed_hosts)
         self._status_routes = self._client_routes = pages.routes()

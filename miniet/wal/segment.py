@@ -16,6 +16,7 @@ from itertools import pairwise
 from pathlib import Path
 from typing import Final
 
+from miniet.deprecated import keep_old_names
 from miniet.terminal import get_logger
 from miniet.wal.errors import REPLACE_MEMBER, WalLockedError, WalMissingError
 
@@ -222,3 +223,6 @@ def first_data_after(fd: int, offset: int) -> int | None:
         if chunk != bytes(len(chunk)):
             return offset + len(chunk) - len(chunk.lstrip(b"\0"))
         offset += len(chunk)
+
+
+keep_old_names(globals())

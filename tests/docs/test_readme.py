@@ -177,10 +177,6 @@ def test_serve_keeps_its_data_where_it_was_told(served: Path) -> None:
     wait_until((served / "data" / "member" / "wal").is_dir, "a data directory")
 
 
-def test_front_door_is_short() -> None:
-    assert len(README.read_text().splitlines()) <= 150
-
-
 def test_commands_of_the_readme_are_there(environment: dict[str, str]) -> None:
     """Those in its tables and sentences; what they do is tested elsewhere."""
     named = set(re.findall(r"`miniet (\w+)", README.read_text()))

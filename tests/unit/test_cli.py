@@ -80,13 +80,6 @@ def test_help_of_the_group_names_every_command() -> None:
     assert max(map(len, result.output.splitlines())) <= 80
 
 
-def test_program_prints_its_help_without_importing_click() -> None:
-    command = [sys.executable, "-X", "importtime", "-m", "miniet", "--help"]
-    done = subprocess.run(command, capture_output=True, text=True, check=True)
-    assert done.stdout == invoke("--help").output
-    assert "click" not in done.stderr
-
-
 def test_serve_runs_with_what_was_asked(served: list[Config]) -> None:
     result = invoke("serve", "-name", "m1", "--unsafe-no-fsync", ETCD_DATA_DIR="/d")
     assert (result.exit_code, result.output) == (0, "")

@@ -24,5 +24,5 @@ Differences from etcd 3.6.14:
 - The texts for malformed JSON are Python's, with the same status.
 - All of a request's body is read before the call begins.
 - A sort order or another enum may be a number in a string; etcd 3.6 ignores it.
-- There are no WebSockets, and no CORS headers.
+- WebSockets are not supported.
 """

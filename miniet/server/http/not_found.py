@@ -15,7 +15,7 @@ _REASONS = {
     "/v3alpha/": "The JSON gateway is below /v3/.",
     "/debug/": "Of these pages, miniet has only /debug/memory.",
     "/config/": "The log level is set at the start, by --log-level.",
-    "/members/": "This page is on the peer port of a cluster; miniet has one member.",
+    "/members/": "This path is served on the peer port (--listen-peer-urls).",
     "/livez/": "The emulated release has no such check; /health is always there.",
     "/readyz/": "The emulated release has no such check; /health is always there.",
 }

@@ -265,6 +265,7 @@ def _engine(
     return Engine(
         EngineConfig(
             release=config.release,
+            raises_cluster_version=config.emulates_exactly,
             cluster_id=identity.ClusterID,
             member=Member(
                 identity.NodeID,

@@ -137,7 +137,7 @@ def _import_jwt() -> ModuleType:
         import jwt
     except ImportError as error:
         raise ConfigError(
-            "--auth-token=jwt needs PyJWT and cryptography: pip install 'miniet[jwt]'"
+            "--auth-token=jwt needs PyJWT: pip install 'pyjwt[crypto]'"
         ) from error
     return jwt
 

@@ -4,10 +4,9 @@
 """
 
 import os
-from _tracemalloc import is_tracing
-from importlib import import_module
-from typing import Any
+from tracemalloc import is_tracing
 
+from miniet.memory import tracing
 from miniet.memory.process import ProcessMemory, read_process
 from miniet.terminal import get_logger
 
@@ -28,8 +27,6 @@ class TracingSwitch:
     def __init__(self) -> None:
         self.baseline: ProcessMemory | None = None
         self._is_ours = False
-        if is_tracing():
-            _tracing()  # it takes the time of its import for the begin of the traces
 
     def set(
         self, on: bool, frame_count: int = 0, path: os.PathLike[str] | None = None
@@ -44,7 +41,6 @@ class TracingSwitch:
         """
         if on == is_tracing():
             return
-        tracing = _tracing()
         if on:
             baseline = read_memory(path)
             tracing.start(frame_count or tracing.FRAME_COUNT)
@@ -82,7 +78,3 @@ def read_memory(path: os.PathLike[str] | None) -> ProcessMemory | None:
         return read_process(None, path)
     except OSError:
         return None
-
-
-def _tracing() -> Any:
-    return import_module("miniet.memory.tracing")

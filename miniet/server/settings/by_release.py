@@ -1,7 +1,8 @@
 """Flags and feature gates that not every release of etcd has.
 
 A flag that the emulated release does not know is refused in etcd's words; a variable of
-such a flag only causes a warning. `miniet.releases` has the tables.
+such a flag only causes a warning. Without `--emulate`, the flags of all releases are
+accepted. `miniet.releases` has the tables.
 """
 
 from collections.abc import Iterable, Mapping
@@ -25,7 +26,9 @@ def emulated(
 
     An invalid one is reported later, with the other values.
     """
-    text = dict(arguments).get("emulate") or environment.get("ETCD_EMULATE")
+    given = dict(arguments)
+    text = given.get("emulate") or environment.get("ETCD_EMULATE")
+    text = text or given.get("profile") or environment.get("ETCD_PROFILE")
     try:
         return release_of(RELEASE.parse(text or DEFAULT_RELEASE))
     except ValueError:
@@ -37,9 +40,13 @@ def has_flag(release: Release, name: str) -> bool:
     return name == _IN_EVERY_RELEASE or release.has_flag(name)
 
 
-def check_names(names: Iterable[str], release: Release) -> list[str]:
+def check_names(
+    names: Iterable[str], release: Release, *, is_exact: bool = True
+) -> list[str]:
     """Check the names of all flags on a command line.
 
+    Args:
+        is_exact: whether to reject what the release rejects.
     Returns:
         A warning for each name that the next release will not have.
     Raises:
@@ -49,12 +56,12 @@ def check_names(names: Iterable[str], release: Release) -> list[str]:
     given, warnings = set(names), []
     for name in names:
         successor = release.successor_of(name)
-        if not has_flag(release, name):
+        if is_exact and not has_flag(release, name):
             hint = f" (etcd {release.line} has {successor})" if successor else ""
             raise UsageError(f"flag provided but not defined: -{name}{hint}")
         if not successor or "=" in successor:
             continue
-        if successor[2:] in given:
+        if is_exact and successor[2:] in given:
             raise ConfigError(
                 f"cannot set --{name} and {successor} at the same time, please use "
                 f"{successor} only"

@@ -8,8 +8,8 @@ value of a switch only after `=`.
 import json
 from collections.abc import Mapping, Sequence
 from functools import partial
-from importlib import import_module
 from typing import Any
+from warnings import catch_warnings
 
 from miniet.server.errors import ConfigError, UsageError
 from miniet.server.settings import by_release
@@ -112,7 +112,8 @@ def read_config(
     arguments = [pair for pair in arguments if pair[0] != CONFIG_FILE]
     release = by_release.emulated(arguments, environment)
     names = [name for name, _ in arguments]
-    warnings = by_release.check_names(names, release)
+    is_exact = "emulate" in names or bool(environment.get("ETCD_EMULATE"))
+    warnings = by_release.check_names(names, release, is_exact=is_exact)
     warnings += [
         f'flag "-{name}" is no longer supported - ignoring'
         for name in names
@@ -123,14 +124,15 @@ def read_config(
         _set(values, name, f"--{name}", _parse_argument(name, text))
     for variable, text in environment.items():
         known = _NAME_OF_VARIABLE.get(variable)
-        if known is not None and by_release.has_flag(release, known):
+        is_kept = not is_exact and known in FLAG_OF_NAME
+        if known is not None and (is_kept or by_release.has_flag(release, known)):
             _check_conflict(variable, known, names)
             if text:
                 value = _parse_variable(known, variable, text)
                 _set(values, known, variable, value)
         elif text and variable.startswith("ETCD_"):
             warnings.append(f"unrecognized environment variable {variable}={text}")
-    config = _config_of(values)
+    config = _config_of(values, warnings)
     _check_advertised(config, values)
     return config, warnings
 
@@ -170,10 +172,11 @@ def _read_file(
     own += [pair for pair in arguments if pair[0] in _OWN_FLAGS]
     release = by_release.emulated(own, {})
     # Only a server with a file needs the module, and PyYAML.
-    module = import_module("miniet.server.settings.config_file")
+    from miniet.server.settings.config_file import read_file
+
     kinds = {name: kind for name, kind in KINDS.items() if name not in _OWN_FLAGS}
     has_flag = partial(by_release.has_flag, release)
-    pairs, warnings = module.read_file(path, kinds, has_flag)
+    pairs, warnings = read_file(path, kinds, has_flag)
     if any(name not in _OWN_FLAGS and name != CONFIG_FILE for name, _ in arguments):
         warnings.append(f"{path} replaces all flags of etcd on the command line")
     warnings += by_release.check_names([name for name, _ in pairs], release)
@@ -182,7 +185,7 @@ def _read_file(
         _set(values, name, f"{path}: {name}", _parse_variable(name, path, text))
     for name, text in own:
         _set(values, name, f"--{name}", _parse_argument(name, text))
-    return _config_of(values), warnings
+    return _config_of(values, warnings), warnings
 
 
 def _set(values: dict[Flag, Any], name: str, written: str, value: object) -> None:
@@ -213,5 +216,10 @@ def _parse_variable(name: str, variable: str, text: str) -> Any:
         raise ConfigError(f"invalid value {value} for {variable}: {error}") from None
 
 
-def _config_of(values: dict[Flag, Any]) -> Config:
-    return Config(**{FIELD_OF_FLAG[flag]: value for flag, value in values.items()})
+def _config_of(values: dict[Flag, Any], warnings: list[str]) -> Config:
+    """Build the configuration, and append its deprecation warnings to `warnings`."""
+    settings = {FIELD_OF_FLAG[flag]: value for flag, value in values.items()}
+    with catch_warnings(record=True, action="always") as caught:
+        config = Config(**settings)
+    warnings.extend(str(each.message) for each in caught)
+    return config

@@ -3,12 +3,13 @@
 import os
 from dataclasses import dataclass, fields
 
+from miniet.deprecated import moved_attribute, warn
 from miniet.releases import Release, release_of
 from miniet.server.errors import ConfigError
 from miniet.server.settings import identity
 from miniet.server.settings.by_release import feature_gates
 from miniet.server.settings.durations import NS_PER_S, parse_retention
-from miniet.server.settings.flag import Flag
+from miniet.server.settings.flag import Flag, Implied
 from miniet.server.settings.flags import Settings
 from miniet.server.settings.tls_options import check_versions, openssl_suites
 from miniet.server.settings.urls import (
@@ -47,10 +48,27 @@ class Config(Settings):
                 raise ConfigError(f"{spec.name}: {error}") from None
             if value == 0 and spec.name in _ZERO_IS_DEFAULT:
                 object.__setattr__(self, spec.name, spec.default)
+        self._resolve_deprecated()
         feature_gates(self.feature_gates, self.release)
         self._check_urls()
         self._check_times()
         self._check_combinations()
+
+    def _resolve_deprecated(self) -> None:
+        """Apply `profile`; mark it and `transport` so that copies do not warn again."""
+        if not isinstance(self.profile, Implied):
+            warn("the profile setting", "use emulate")
+            if not self.emulates_exactly:
+                object.__setattr__(self, "emulate", Implied(self.profile))
+            elif self.profile != self.emulate:
+                raise ConfigError(
+                    f"--profile={self.profile} conflicts with "
+                    f"--emulate={self.emulate}; remove --profile"
+                )
+        if not isinstance(self.transport, Implied):
+            warn("the transport setting", "it has no effect, so remove it")
+        object.__setattr__(self, "profile", Implied(self.emulate))
+        object.__setattr__(self, "transport", Implied(self.transport))
 
     def _check_urls(self) -> None:
         for flag_name, urls, schemes in (
@@ -201,6 +219,19 @@ class Config(Settings):
     def release(self) -> Release:
         """The rules of the release that the server answers as."""
         return release_of(self.emulate)
+
+    @property
+    def emulates_exactly(self) -> bool:
+        """Whether `emulate` was set.
+
+        If not, the server keeps the cluster version of existing data, and the flags
+        and metrics of older releases.
+        """
+        return not isinstance(self.emulate, Implied)
+
+    memory_snapshot_count = moved_attribute(
+        "memory_snapshot_count", "release.memory_snapshot_count"
+    )
 
     @property
     def gates(self) -> dict[str, bool]:

@@ -17,6 +17,7 @@ from miniet.server.settings.flag import (
     UINT,
     UINT32,
     URLS,
+    Implied,
     choice,
     setting,
 )
@@ -474,8 +475,17 @@ class Settings:
     emulate: str = _own(
         "emulate",
         RELEASE,
-        DEFAULT_RELEASE,
-        "Release of etcd to answer as: its API, flags, metrics and raft log.",
+        Implied(DEFAULT_RELEASE),
+        "The etcd release to emulate: its API, flags, metrics and raft log.",
+    )
+    profile: str = _own(
+        "profile", RELEASE, Implied(DEFAULT_RELEASE), "Deprecated: use --emulate."
+    )
+    transport: str = _own(
+        "transport",
+        choice("miniet", "grpcio"),
+        Implied("miniet"),
+        "Deprecated and ignored.",
     )
     memory_trace: bool = _own(
         "memory-trace",

@@ -12,7 +12,6 @@ import socket
 import ssl
 from collections.abc import Sequence
 from contextlib import suppress
-from importlib import import_module
 from ipaddress import ip_address
 from typing import Any
 
@@ -28,9 +27,12 @@ def import_x509(flag: str) -> Any:
         ConfigError: it is not installed; `flag` needs it.
     """
     try:
-        return import_module("cryptography.x509")
+        from cryptography import x509
     except ImportError:
-        raise ConfigError(f"{flag} needs `pip install 'miniet[tls]'`") from None
+        raise ConfigError(
+            f"{flag} needs cryptography: pip install cryptography"
+        ) from None
+    return x509
 
 
 class ClientCheck:

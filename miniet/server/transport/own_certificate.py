@@ -7,7 +7,6 @@ import os
 from collections.abc import Iterable
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
-from importlib import import_module
 from ipaddress import ip_address
 from pathlib import Path
 from typing import Any
@@ -59,10 +58,9 @@ def own_certificate(
 
 
 def _make(x509: Any, hosts: list[str], validity_years: int) -> tuple[bytes, bytes]:
-    primitives = "cryptography.hazmat.primitives"
-    ec = import_module(f"{primitives}.asymmetric.ec")
-    hashes = import_module(f"{primitives}.hashes")
-    forms = import_module(f"{primitives}.serialization")
+    from cryptography.hazmat.primitives import hashes, serialization
+    from cryptography.hazmat.primitives.asymmetric import ec
+
     key = ec.generate_private_key(ec.SECP521R1())
     name = x509.Name([x509.NameAttribute(x509.NameOID.ORGANIZATION_NAME, "etcd")])
     now = datetime.now(UTC)
@@ -85,9 +83,11 @@ def _make(x509: Any, hosts: list[str], validity_years: int) -> tuple[bytes, byte
         )
         .sign(key, hashes.SHA512())
     )
-    pem = forms.Encoding.PEM
+    pem = serialization.Encoding.PEM
     private = key.private_bytes(
-        pem, forms.PrivateFormat.TraditionalOpenSSL, forms.NoEncryption()
+        pem,
+        serialization.PrivateFormat.TraditionalOpenSSL,
+        serialization.NoEncryption(),
     )
     return certificate.public_bytes(pem), private
 

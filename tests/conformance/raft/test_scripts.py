@@ -1,4 +1,9 @@
-"""The scripts of etcd's raft library print what they print there, word for word."""
+"""miniet's raft prints the expected output of etcd-io/raft's 41 test scripts.
+
+The scripts are not part of this repository. To run them, take commit cdfbeed3149e of
+etcd-io/raft and copy `testdata`, `confchange/testdata` and `quorum/testdata` to
+`interaction`, `confchange` and `quorum` in `../shared/conformance/raft`.
+"""
 
 from collections.abc import Callable
 from hashlib import sha256
@@ -11,7 +16,10 @@ from tests.conformance.raft.interaction import Environment
 from tests.conformance.raft.quorums import quorum
 from tests.support.datadriven import Directive, read_script
 
-SCRIPTS = Path(__file__).parent / "scripts"
+SCRIPTS = Path(__file__).parents[3].parent / "shared" / "conformance" / "raft"
+
+if not SCRIPTS.is_dir():
+    pytest.skip(f"etcd's raft scripts are not in {SCRIPTS}", allow_module_level=True)
 
 
 def _run(path: Path, run: Callable[[Directive], str]) -> None:
@@ -42,10 +50,10 @@ def test_quorums(path: Path) -> None:
 
 def test_scripts_are_the_original_ones() -> None:
     """Golden output is worth nothing if someone adapts it."""
-    lines = (SCRIPTS / "SHA256SUMS").read_text().splitlines()
+    lines = Path(__file__).with_name("SHA256SUMS").read_text().splitlines()
     sums = {name: digest for digest, name in map(str.split, lines)}
     found = {
         str(path.relative_to(SCRIPTS)): sha256(path.read_bytes()).hexdigest()
-        for path in SCRIPTS.rglob("*.txt")
+        for path in SCRIPTS.glob("*/*.txt")
     }
     assert found == sums

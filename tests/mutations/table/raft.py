@@ -18,7 +18,7 @@ _raw_node = partial(
 _elections = partial(Mutation, file="miniet/raft/elections.py", tests=(_CLUSTER,))
 _reads = partial(Mutation, file="miniet/raft/reads.py")
 _quorum = partial(
-    Mutation, file="miniet/raft/quorum.py", tests=(_CASES + "test_scripts.py",)
+    Mutation, file="miniet/raft/quorum.py", tests=(_UNIT + "test_quorum.py",)
 )
 _log = partial(
     Mutation,

@@ -110,7 +110,7 @@ def test_half_of_what_go_shows_is_the_log_and_the_rest_goes_by_itself() -> None:
     assert "MADV_FREE" in text
 
 
-def test_left_alone_a_go_of_today_shrinks_and_that_of_the_article_does_not() -> None:
+def test_idle_rss_shrinks_with_current_go_but_not_with_go_1_12() -> None:
     tables = {table.title: table for table in case_study.explain([study()]).tables}
     table = tables["Predicted RSS of a Go etcd that is left alone then"]
     first, *_, last = table.rows

@@ -109,7 +109,7 @@ def test_savings_are_those_of_a_limit_with_these_flags() -> None:
 
 
 def test_history_makes_a_defragmentation_dear() -> None:
-    """The article's 1,000 puts of 1 MiB to one key, compacted or not."""
+    """1,000 puts of 1 MiB to one key, compacted or not."""
     load = Workload(puts=1_000, value_size=MIB)
     dear, cheap = (limit_after(replace(load, compact=done)) for done in (False, True))
     assert dear.largest.situation is Situation.DEFRAGMENTATION

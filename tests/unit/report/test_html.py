@@ -100,7 +100,7 @@ def test_without_matplotlib_the_page_says_how_to_get_it(
 ) -> None:
     monkeypatch.setitem(sys.modules, "matplotlib", None)
     parsed = parse(html.render(run()))
-    assert "plots need matplotlib: pip install 'miniet[plots]'" in parsed.text
+    assert "plots need matplotlib: pip install matplotlib" in parsed.text
     assert "svg" not in parsed.tags
 
 

@@ -1,4 +1,12 @@
-from miniet.report.document import Command, Document, Facts, Heading, Paragraph
+from miniet.report.document import (
+    Bar,
+    BarChart,
+    Command,
+    Document,
+    Facts,
+    Heading,
+    Paragraph,
+)
 from miniet.report.sheet import Column, Scale, Sheet
 from miniet.report.text import write
 
@@ -73,3 +81,31 @@ def test_sizes_of_a_sheet_share_a_unit() -> None:
         "-",
     ]
     assert Scale.of([1000]).unit == "KiB"
+
+
+def test_outside_text_is_neither_control_codes_nor_markup():
+    raw = "[red]\x1b[2J\n:smile:"
+    columns = [Column(name=raw, group=raw, is_text=True), Column(name=raw)]
+    blocks = [
+        Heading(raw),
+        Paragraph(raw),
+        Facts([(raw, raw)]),
+        BarChart(raw, [Bar(raw, 1, note=raw)]),
+        Sheet(title=raw, columns=columns, rows=[[raw, raw]], note=raw),
+        Command("a\x1b\nb"),
+    ]
+    text = write(Document(raw, blocks))
+    assert text.count(r"[red]\x1b[2J\n:smile:") == 15
+    assert text.endswith("  a\\x1b\n  b\n")
+
+
+def test_columns_align_after_wide_characters():
+    columns = [Column(name="key", is_text=True), Column(name="n")]
+    made = Sheet(title="", columns=columns, rows=[["配置", "1"], ["conf", "2"]])
+    assert lines(made)[2:] == ["配置  1", "conf  2"]
+
+
+def test_long_key_is_not_truncated():
+    key = "/registry" * 40
+    made = Sheet(title="", columns=[Column(name="key", is_text=True)], rows=[[key]])
+    assert key in lines(made)

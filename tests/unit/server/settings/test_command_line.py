@@ -275,7 +275,8 @@ def test_flag_of_etcd_2_is_ignored_with_a_warning() -> None:
             ),
         ),
         (
-            "--compaction-batch-limit=5 --experimental-compaction-batch-limit=5",
+            "--emulate=3.6 --compaction-batch-limit=5 "
+            "--experimental-compaction-batch-limit=5",
             ConfigError(
                 "cannot set --experimental-compaction-batch-limit and "
                 "--compaction-batch-limit at the same time, please use "
