@@ -34,6 +34,7 @@ NOT_COMPILED = {
             "tests/conformance/client/",
             "tests/conformance/commands/test_no_harm.py",
             "tests/docs/",
+            "tests/property/test_commands.py",
             "tests/unit/client/",
             "tests/unit/cluster/",
             "tests/unit/evidence/",

@@ -1,9 +1,14 @@
-"""`JsonLines`: log lines as etcd writes them from 3.5 on, with the library zap."""
+"""Log formats: text, and the JSON that etcd writes from 3.5 on.
+
+Messages can contain names that clients chose, so both formats escape them.
+"""
 
 import json
 import logging
 from datetime import UTC, datetime
 from typing import Final
+
+from miniet.terminal import escape, escape_lines
 
 _LEVELS: Final = {
     logging.DEBUG: "debug",
@@ -12,6 +17,18 @@ _LEVELS: Final = {
     logging.ERROR: "error",
     logging.CRITICAL: "fatal",
 }
+
+
+class TextLines(logging.Formatter):
+    """Writes each record as one line of text, followed by its traceback."""
+
+    def format(self, record: logging.LogRecord) -> str:
+        """Return the line and the traceback."""
+        return escape_lines(super().format(record))
+
+    def formatMessage(self, record: logging.LogRecord) -> str:
+        """Return the line."""
+        return escape(super().formatMessage(record))
 
 
 class JsonLines(logging.Formatter):
@@ -30,4 +47,5 @@ class JsonLines(logging.Formatter):
             fields["stacktrace"] = record.exc_text or self.formatException(
                 record.exc_info
             )
-        return json.dumps(fields, separators=(",", ":"), ensure_ascii=False)
+        is_plain = all(value.isprintable() for value in fields.values())
+        return json.dumps(fields, separators=(",", ":"), ensure_ascii=not is_plain)

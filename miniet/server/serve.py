@@ -15,7 +15,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from miniet.server.errors import RemovedError, StartError
-from miniet.server.log_lines import JsonLines
+from miniet.server.log_lines import JsonLines, TextLines
 from miniet.server.member.allocator import keep_freed_memory
 from miniet.server.settings.config import Config
 from miniet.server.transport import descriptors
@@ -76,7 +76,7 @@ def _begin_log(config: Config) -> None:
     Raises:
         StartError: a file cannot be opened.
     """
-    lines = JsonLines() if config.logs_json else logging.Formatter(_TEXT)
+    lines = JsonLines() if config.logs_json else TextLines(_TEXT)
     streams = {"default": sys.stderr, "stderr": sys.stderr, "stdout": sys.stdout}
     outputs: list[logging.Handler] = []
     for target in config.log_targets:
