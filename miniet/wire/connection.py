@@ -144,7 +144,10 @@ class Connection:
             session.finished(stream)
         else:
             session.sender.send(stream, message)
-            stream.trailers = TRAILERS_OK
+            if stream.pending:
+                stream.trailers = TRAILERS_OK
+            else:
+                session.finish(stream, TRAILERS_OK)
 
     def send(self, stream_id: int, *messages: bytes) -> None:
         """Send messages of a streaming call; do nothing if the call is over."""

@@ -118,7 +118,9 @@ def test_smaller_table_is_confirmed_by_the_next_response(table_bytes):
     block = hpack.Encoder().encode(CALL)
     client.send(frame(HEADERS, END_HEADERS | END_STREAM, 1, block))
     client.connection.respond(1, b"")
-    assert (":status", "200") in decoder.decode(client.read()[0].payload)
+    head, _, tail = client.read()
+    assert (":status", "200") in decoder.decode(head.payload)
+    assert decoder.decode(tail.payload) == [("grpc-status", "0")]
 
 
 def test_blocks_of_a_reset_stream_update_the_table():
