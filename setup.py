@@ -31,6 +31,7 @@ _PACKAGES = (
 _MODULES = (
     "miniet/protowire.py",
     "miniet/schema.py",
+    "miniet/steps.py",
     "miniet/server/rpc/calls.py",
     "miniet/server/transport/clients.py",
     "miniet/server/services/auth.py",

@@ -1,6 +1,7 @@
 """`BatchTx`: the open transaction that takes all writes until the next commit."""
 
 from collections.abc import Callable, Mapping
+from itertools import chain
 from typing import Any, Final
 
 import lmdb
@@ -12,6 +13,9 @@ from miniet.schema import KEY_BYTES_MAX
 
 _KEPT_BYTES_MAX: Final = 16 << 20
 """After this many bytes appended during a commit, the next `append` waits for it."""
+
+_BULK_COUNT: Final = 64
+"""From this many pairs on, `append_all` writes them in one call to LMDB."""
 
 
 class BatchTx(Reader):
@@ -110,6 +114,26 @@ class BatchTx(Reader):
                 raise self._write_error(error, bucket, key) from error
         self.operation_count += 1
         self.put_bytes += len(key) + len(value)
+
+    def append_all(self, bucket: bytes, pairs: list[tuple[bytes, bytes]]) -> None:
+        """Append (key, value) pairs in ascending key order; see `append`.
+
+        A long list waits for a running commit. If it were kept, all batches of a large
+        delete would later be written in a single step.
+        """
+        if len(pairs) < _BULK_COUNT:
+            for key, value in pairs:
+                self.append(bucket, key, value)
+            return
+        try:
+            cursor = self._cursor(self._databases[bucket])
+            _, added = cursor.putmulti(pairs, append=True)
+        except lmdb.Error as error:
+            raise self._on_error(error) from error
+        self.operation_count += added
+        self.put_bytes += sum(map(len, chain.from_iterable(pairs)))
+        if added != len(pairs):
+            raise InvariantError(f"append out of order: {bucket!r} {pairs[0][0]!r}")
 
     def delete(self, bucket: bytes, key: bytes) -> None:
         """Remove one pair; do nothing if the key does not exist."""

@@ -12,6 +12,7 @@ from miniet.schema import (
     STORAGE_VERSION_KEY,
     TERM_KEY,
 )
+from miniet.steps import Steps, cost, finish
 
 _OWN_KEYS: Final = (CONSISTENT_INDEX_KEY, TERM_KEY, STORAGE_VERSION_KEY)
 
@@ -25,6 +26,11 @@ def hash_buckets(reader: Reader) -> int:
 
     Source: etcd v3.4.9 mvcc/backend/backend.go, backend.Hash; mvcc/hash.go.
     """
+    return finish(hash_buckets_steps(reader))
+
+
+def hash_buckets_steps(reader: Reader) -> Steps[int]:
+    """Run `hash_buckets` in steps; use a `ReadTx`, which writes do not disturb."""
     checksum = 0
     for bucket in BUCKETS:
         checksum = crc32c(bucket, checksum)
@@ -32,4 +38,5 @@ def hash_buckets(reader: Reader) -> int:
             if bucket == META_BUCKET and bytes(key) in _OWN_KEYS:
                 continue
             checksum = crc32c(value, crc32c(key, checksum))
+            yield cost(1, len(value))
     return checksum

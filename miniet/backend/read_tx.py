@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from itertools import islice
 from types import TracebackType
-from typing import NoReturn, cast
+from typing import NoReturn
 
 import lmdb
 
@@ -64,26 +64,30 @@ class Reader:
         return value
 
     def get_all(
-        self, bucket: bytes, keys: Sequence[bytes | bytearray]
+        self, bucket: bytes, keys: Sequence[bytes | bytearray], bytes_max: int = 0
     ) -> list[memoryview]:
         """Return the value of each key; fastest if the keys are sorted.
 
         Args:
             keys: keys of 1 byte or more.
+            bytes_max: stop after the value that reaches this total size; 0 = no limit.
         Raises:
             KeyError: names the first missing key.
         """
+        values: list[memoryview] = []
+        read_bytes = 0
         try:
-            values = list(map(self._getters[bucket], keys))
+            for value in map(self._getters[bucket], keys):
+                if value is None:
+                    raise KeyError(keys[len(values)])
+                values.append(value)
+                read_bytes += len(value)
+                if read_bytes >= bytes_max > 0:
+                    break
         except lmdb.Error as error:
             raise self._on_error(error) from error
-        read_bytes = 0
-        for value in values:
-            if value is None:
-                raise KeyError(keys[values.index(None)])
-            read_bytes += len(value)
         self.read_bytes += read_bytes
-        return cast("list[memoryview]", values)
+        return values
 
     def range(
         self, bucket: bytes, start: bytes, end: bytes | None = None, limit: int = 0
@@ -104,7 +108,7 @@ class Reader:
                 return
             for pair in islice(cursor.iternext(), limit or None):
                 # Memory views cannot be compared with `>=`.
-                if end is not None and bytes(pair[0]) >= end:
+                if end is not None and pair[0].tobytes() >= end:
                     return
                 self.read_bytes += len(pair[1])
                 yield pair
@@ -123,7 +127,7 @@ class Reader:
             if cursor is None:
                 return
             for key in islice(cursor.iternext(values=False), limit or None):
-                if end is not None and bytes(key) >= end:
+                if end is not None and key.tobytes() >= end:
                     return
                 yield key
         except lmdb.Error as error:

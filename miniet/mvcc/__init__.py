@@ -1,41 +1,48 @@
-"""mvcc: all revisions of the keys; the index is in memory, the values in the backend.
+"""The multi-version key-value store: an in-memory index over records in the backend.
 
     write txn ──put──► TreeIndex      key -> generations of (main, sub)     memory
-        │       └────► backend        (main, sub) -> wire KeyValue          pages
+        │       └────► backend        (main, sub) -> encoded KeyValue       pages
         └─end──► current revision + 1, events to `Store.on_changes`
-    read txn ──► TreeIndex: which revision of which key ──► backend: its bytes
+    read txn ──► TreeIndex: selects keys and revisions ──► backend: returns their bytes
 
-Definitions. A *revision* is (main, sub): `main` counts the write transactions that
-changed something (the first is 2), `sub` counts the changes within a transaction. A
-*generation* is one life of a key, from its first put to its deletion, the *tombstone*.
-*Compaction* at revision C drops every revision that reads at C or later cannot see;
-the set of revisions that it must not drop is called *keep*.
+Terms
+    A *revision* is (main, sub). `main` numbers the write transactions that changed
+    something, starting at 2; `sub` numbers the changes within one. A *generation* is
+    the history of a key from its creation to its deletion, the *tombstone*.
+    *Compaction* at revision C removes every revision that is invisible to reads at C or
+    later. The older revisions that it must retain form the *keep* set.
 
 Invariants
-- Revisions always increase, also across restarts and compactions.
-- A read at revision R sees exactly the changes with main <= R.
-- R can be read if compact_revision <= R <= current_revision.
-- Each revision in the index is in the backend. While no compaction is running, each
-  revision in the backend is in the index, too.
-- The backend stores each pair in the wire format that clients get, so that answers
-  need no decoding and encoding.
+    - Revisions only increase, including across restarts and compactions.
+    - A read at revision R sees exactly the changes with main <= R.
+    - R is readable if compact_revision <= R <= current_revision.
+    - Every revision in the index is in the backend. The reverse also holds while no
+      compaction is running.
+    - The backend stores key-value pairs in the client wire format, so responses need no
+      decoding or encoding.
 
-Kept in memory: for each key in the index its bytes, a `KeyIndex`, its packed revisions
-and a place in a dict and a sorted list (about 264 bytes for a 16-byte key); 17 bytes
-for each further revision, 18 from the 31st on. A deleted key stays in memory until its
-deletion is compacted. While a compaction runs or a hash is computed, `keep` takes about
-100 bytes per key. Events are created here and live as long as a watcher needs them.
+Long operations
+    Methods named `*_steps` can be interrupted (see `miniet.steps`). A read keeps its
+    revision with a `PinnedTxn`, which postpones later compactions. A write transaction
+    may stay open across steps; its changes are invisible until `end` publishes their
+    revision. Compaction advances on each call of `Store.step_compaction`.
 
-This package does no I/O and uses no threads and no clock. It reaches the page store and
-the lessor through the protocols in `ports`. A compaction advances when
-`Store.step_compaction` is called.
+Memory
+    A 16-byte key takes about 264 bytes: the key, a `KeyIndex`, its packed revisions,
+    and slots in a dict and a sorted list. Each further revision takes 17 bytes, or 18
+    from the 31st on. A deleted key stays in memory until its tombstone is compacted.
+    The logs for counting take 16 bytes per recent creation or deletion, 2 MiB at most.
+    During a compaction or hash, the keep set takes about 100 bytes per key.
 
-Where releases of etcd differ, this package follows the `Release` that it is given: for
-example, a tombstone at the compaction revision itself stays from 3.6 on. Differences
-from etcd: no locks (there is one thread); no buffers between transactions and page
-store; filters, limits and sorting use the index before the backend is read; the index
-is compacted in steps and frees memory at once, where Go's slices keep it; revisions of
-a key are found by bisection.
+The package uses no I/O, threads or clock. It reaches the backend and the lessor through
+the protocols in `ports`. Where etcd releases differ, it follows the given `Release`:
+for example, 3.6 and later retain a tombstone at the compaction revision.
+
+Differences from etcd
+    There are no locks and no transaction buffers. Filters, limits and sorting use the
+    index before the backend is read. Ranges are counted, and the revisions of a key are
+    searched, by bisection. Index compaction frees memory immediately, whereas Go slices
+    keep their capacity.
 """
 
 from miniet.mvcc.compaction import CompactionJob

@@ -11,12 +11,15 @@ Source: etcd v3.4.9 mvcc/kvstore.go (HashByRev), mvcc/hash.go.
 """
 
 from dataclasses import dataclass
+from itertools import chain
 from typing import Final
 
 from miniet.checksum import crc32c
 from miniet.mvcc.ports import ReadTx
+from miniet.mvcc.records import Record, scan_records
 from miniet.mvcc.revision import is_deletion_at, revision_key
 from miniet.schema import KEY_BUCKET
+from miniet.steps import Steps, finish
 
 EMPTY_HASH: Final = crc32c(KEY_BUCKET)
 """Hash of a history without records."""
@@ -25,6 +28,11 @@ EMPTY_HASH: Final = crc32c(KEY_BUCKET)
 def add_record(crc: int, key: bytes | memoryview, value: bytes | memoryview) -> int:
     """Return the hash `crc` with one more record."""
     return crc32c(value, crc32c(key, crc))
+
+
+def _add_records(crc: int, records: list[Record]) -> int:
+    # Copying small records takes less time than two calls for each.
+    return crc32c(b"".join(chain.from_iterable(records)), crc)
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,19 +94,30 @@ class HashJob:
             tx: read transaction of the state in which the job was created, or of a
                 later state if no compaction was accepted in between.
         """
+        return finish(self.steps(tx))
+
+    def steps(self, tx: ReadTx) -> Steps[int]:
+        """Run `run` in steps."""
         if self._known is not None:
             return self._known
         crc = EMPTY_HASH
         start = revision_key(0, 0)
         end = revision_key(max(self.revision + 1, 0), 0)
         sieved_end = min(end, revision_key(self.compact_revision + 1, 0))
-        keep = self._keep
-        for key, value in tx.range(KEY_BUCKET, start, sieved_end):
-            if key in keep if keep else not is_deletion_at(self.compact_revision, key):
-                crc = add_record(crc, key, value)
-        for key, value in tx.range(KEY_BUCKET, sieved_end, end):
-            crc = add_record(crc, key, value)
+        for records, items in scan_records(tx, start, sieved_end):
+            crc = _add_records(crc, self._kept(records))
+            yield items
+        for records, items in scan_records(tx, sieved_end, end):
+            crc = _add_records(crc, records)
+            yield items
         return crc
+
+    def _kept(self, records: list[Record]) -> list[Record]:
+        """Filter records at or below the compact revision."""
+        keep, compacted = self._keep, self.compact_revision
+        if keep:
+            return [each for each in records if each[0].tobytes() in keep]
+        return [each for each in records if not is_deletion_at(compacted, each[0])]
 
     def result(self, hash: int) -> KvHash:
         """Return `hash` together with the revisions of this job."""

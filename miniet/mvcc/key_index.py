@@ -85,6 +85,12 @@ class Generation:
     version: int
     revisions: Revisions
 
+    # Written out because mypyc does not compile a generated `__init__`.
+    def __init__(self, created_main: int, version: int, revisions: Revisions) -> None:
+        self.created_main = created_main
+        self.version = version
+        self.revisions = revisions
+
     @property
     def dropped_count(self) -> int:
         """Number of changes that compaction has dropped."""
@@ -187,8 +193,7 @@ class KeyIndex:
 
     def close(self) -> None:
         """End the newest generation; its last revision is a deletion."""
-        ended = self._newest()
-        ended.revisions = bytes(ended.revisions)
+        ended = Generation(self.created_main, self.version, bytes(self.revisions))
         if self.closed is None:
             self.closed = [ended]
         else:
@@ -207,6 +212,8 @@ class KeyIndex:
             main, sub = _unpack_from(self.revisions, NEWEST)
             if main <= at:
                 return main, sub, self.created_main, self.version
+        elif self.closed and _unpack_from(self.closed[-1].revisions, NEWEST)[0] <= at:
+            return None
         return self._get_older(at)
 
     def _get_older(self, at: int) -> Found | None:

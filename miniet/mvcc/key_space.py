@@ -8,6 +8,9 @@ from miniet.mvcc.kv import Event
 from miniet.mvcc.ports import Backend, LeaseAttacher
 from miniet.mvcc.tree_index import TreeIndex
 from miniet.releases import Release
+from miniet.steps import Steps
+
+PrepareChanges = Callable[[int, list[Event]], Steps[Callable[[], None]]]
 
 
 class KeySpace:
@@ -20,6 +23,10 @@ class KeySpace:
     on_changes: called at the end of each transaction that changed something, with its
         main revision and its events. The function may keep the events, but not change
         them.
+    prepare_changes: replaces `on_changes` for a transaction with more events than one
+        step can handle. It consumes the events before their revision is published, and
+        returns a function to call right afterwards.
+    is_loading: `Store.restore_steps` is running; nothing can be read or written.
     keeps_deletes: deletions at `compact_revision` are still there for watchers.
     keys_are_in_index: ranges with `keys_only` do not read the pairs.
     """
@@ -34,6 +41,10 @@ class KeySpace:
         self.batch_tx = backend.batch_tx
         self.lessor = lessor
         self.on_changes: Callable[[int, list[Event]], None] | None = None
+        self.prepare_changes: PrepareChanges | None = None
+        self.is_loading = False
+        # The compact revision that each open `PinnedTxn` saw, oldest first.
+        self._pins: list[int] = []
         self.range_total = 0
         self.put_total = 0
         self.delete_total = 0
@@ -59,8 +70,19 @@ class KeySpace:
             if self.on_changes is not None:
                 self.on_changes(self.current_revision, changes)
 
-    def _refuse_inside_write(self) -> None:
+    def _leave_prepared_write(self, deliver: Callable[[], None]) -> None:
+        """Close a write transaction whose events went to `prepare_changes`."""
+        self._is_writing = False
+        self.current_revision += 1
+        deliver()
+
+    def _require_readable(self) -> None:
         if self.is_poisoned:
             raise StorePoisonedError("a write failed half-way; restart the member")
+        if self.is_loading:
+            raise InvariantError("the store is loading")
+
+    def _refuse_inside_write(self) -> None:
+        self._require_readable()
         if self._is_writing:
             raise InvariantError("a write transaction is open")

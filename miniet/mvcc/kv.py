@@ -13,8 +13,11 @@ from typing import Final
 from miniet.protowire import read_varint, signed64, varint
 
 # Tags: field number times eight, plus the wire type.
-_KEY_TAG, _VALUE_TAG = 0x0A, 0x2A
-_CREATE_REVISION_TAG, _MOD_REVISION_TAG, _VERSION_TAG = 0x10, 0x18, 0x20
+_KEY_TAG: Final = 0x0A
+_CREATE_REVISION_TAG: Final = 0x10
+_MOD_REVISION_TAG: Final = 0x18
+_VERSION_TAG: Final = 0x20
+_VALUE_TAG: Final = 0x2A
 _LEASE_TAG: Final = 0x30
 
 _KEY, _VALUE = bytes((_KEY_TAG,)), bytes((_VALUE_TAG,))
@@ -97,39 +100,53 @@ class KeyValue:
         Raises:
             ValueError: `buffer` is not a complete message, or has a field that no
                 etcd 3 writes.
-        Cost: 1.5 us. The general `protowire.fields` would take three times as long, and
-            the store decodes every record when it starts.
         """
-        data = bytes(buffer)
-        kv = cls(b"")
-        position, end = 0, len(data)
-        try:
-            while position < end:
-                tag, number = data[position], data[position + 1]
-                position += 2
-                if number > 127:
-                    number, position = read_varint(data, position - 1)
-                if tag == _KEY_TAG:
-                    kv.key = data[position : position + number]
-                    position += number
-                elif tag == _CREATE_REVISION_TAG:
-                    kv.create_revision = number
-                elif tag == _MOD_REVISION_TAG:
-                    kv.mod_revision = number
-                elif tag == _VERSION_TAG:
-                    kv.version = number
-                elif tag == _VALUE_TAG:
-                    kv.value = data[position : position + number]
-                    position += number
-                elif tag == _LEASE_TAG:
-                    kv.lease = signed64(number)
-                else:
-                    raise ValueError(f"unknown field, tag {tag}")
-        except IndexError:
-            raise ValueError("the pair ends inside a field") from None
-        if position > end:
-            raise ValueError("the pair ends inside a field")
-        return kv
+        return cls(*decode_key_value(bytes(buffer)))
+
+
+def decode_key_value(data: bytes) -> tuple[bytes, int, int, int, bytes, int]:
+    """Return the fields of `KeyValue.decode` as a tuple.
+
+    Startup decodes every record, so this reads varints inline. The general
+    `protowire.fields` would take several times as long.
+    """
+    key = value = b""
+    created = modified = version = lease = 0
+    position, end = 0, len(data)
+    try:
+        while position < end:
+            tag, number = data[position], data[position + 1]
+            position += 2
+            if number > 127:
+                byte, number, shift = number, number & 127, 7
+                while byte > 127:
+                    if shift > 63:
+                        raise ValueError(f"varint longer than ten bytes at {position}")
+                    byte = data[position]
+                    number |= (byte & 127) << shift
+                    position += 1
+                    shift += 7
+            if tag == _KEY_TAG:
+                key = data[position : position + number]
+                position += number
+            elif tag == _CREATE_REVISION_TAG:
+                created = number
+            elif tag == _MOD_REVISION_TAG:
+                modified = number
+            elif tag == _VERSION_TAG:
+                version = number
+            elif tag == _VALUE_TAG:
+                value = data[position : position + number]
+                position += number
+            elif tag == _LEASE_TAG:
+                lease = signed64(number & (1 << 64) - 1)
+            else:
+                raise ValueError(f"unknown field, tag {tag}")
+    except IndexError:
+        raise ValueError("the pair ends inside a field") from None
+    if position > end:
+        raise ValueError("the pair ends inside a field")
+    return key, created, modified, version, value, lease
 
 
 def encode_key_value(
@@ -167,18 +184,30 @@ def encode_tombstone(key: bytes) -> bytes:
 
 def encode_deleted(key: bytes, mod_revision: int) -> bytes:
     """Return the pair of a DELETE event: the key and the revision of the deletion."""
-    return b"".join((_KEY, varint(len(key)), key, _MOD_REVISION, varint(mod_revision)))
+    return encode_tombstone(key) + encode_mod_revision(mod_revision)
+
+
+def encode_mod_revision(mod_revision: int) -> bytes:
+    """Return the field that turns a stored tombstone into the pair of its event."""
+    return _MOD_REVISION + varint(mod_revision)
 
 
 def without_value(buffer: bytes | memoryview) -> bytes:
     """Return a copy of an encoded pair without its value (for `keys_only`)."""
-    position = 0
-    while position < len(buffer):
-        start = position
-        tag, position = read_varint(buffer, position)
-        size, position = read_varint(buffer, position)
-        if tag & 7:
-            position += size
+    data = bytes(buffer)
+    position, end = 0, len(data)
+    while position < end:
+        tag = data[position]
         if tag == _VALUE_TAG:
-            return bytes(buffer[:start]) + bytes(buffer[position:])
-    return bytes(memoryview(buffer))
+            size, start = read_varint(data, position + 1)
+            return data[:position] + data[start + size :]
+        if tag != _KEY_TAG:  # a number, whose last byte is below 128
+            position += 2
+            while data[position - 1] > 127:
+                position += 1
+        elif data[position + 1] < 128:
+            position += 2 + data[position + 1]
+        else:
+            size, start = read_varint(data, position + 1)
+            position = start + size
+    return data

@@ -16,10 +16,12 @@ class ReadTx(Protocol):
         ...
 
     def get_all(
-        self, bucket: bytes, keys: Sequence[bytes | bytearray]
+        self, bucket: bytes, keys: Sequence[bytes | bytearray], bytes_max: int = 0
     ) -> list[memoryview]:
         """Return the value of each key; the views are valid as long as those of `get`.
 
+        Args:
+            bytes_max: stop after the value that reaches this total size; 0 = no limit.
         Raises:
             KeyError: a key does not exist; the error has the first such key.
         """
@@ -54,6 +56,10 @@ class BatchTx(ReadTx, Protocol):
 
     def append(self, bucket: bytes, key: bytes, value: bytes) -> None:
         """Write one pair; its key must sort after all other keys of the bucket."""
+        ...
+
+    def append_all(self, bucket: bytes, pairs: list[tuple[bytes, bytes]]) -> None:
+        """Append (key, value) pairs in ascending key order."""
         ...
 
     def delete(self, bucket: bytes, key: bytes) -> None:

@@ -1,4 +1,4 @@
-"""`RangeQuery` and `RangeResult`, and `run_range`, which answers a query.
+"""`RangeQuery` and `RangeResult`, and `RangeReader`, which executes a query.
 
 The index has all data for matching, counting, filtering and sorting, except for sorting
 by value. So only the pairs of the answer are read from the backend. (etcd reads and
@@ -10,18 +10,15 @@ Source: etcd v3.4.9 etcdserver/apply.go (Range), mvcc/kvstore_txn.go (rangeKeys)
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from enum import IntEnum
-from functools import partial
-from itertools import islice
-from typing import Final
+from operator import itemgetter
+from typing import Final, cast
 
-from miniet.errors import InvariantError
-from miniet.mvcc.errors import CompactedError, FutureRevisionError
-from miniet.mvcc.key_index import Found, Match, Revisions
-from miniet.mvcc.kv import KeyValue, encode_key_value, without_value
+from miniet.mvcc.key_index import Found, KeyIndex, Match, Revisions
+from miniet.mvcc.kv import decode_key_value, encode_key_value, without_value
 from miniet.mvcc.ports import ReadTx
-from miniet.mvcc.revision import parse_revision_key, revision_key
+from miniet.mvcc.records import read_pairs
 from miniet.mvcc.tree_index import TreeIndex
-from miniet.schema import KEY_BUCKET
+from miniet.steps import Sorter, Steps, cost, drain, step_bytes, step_items
 
 
 class SortOrder(IntEnum):
@@ -79,6 +76,13 @@ class RangeQuery:
         return self.sort_order == SortOrder.DESCEND
 
     @property
+    def is_get(self) -> bool:
+        """Whether the query asks for the whole pair of a single key."""
+        return not (
+            self.range_end or self.keys_only or self.count_only or self.has_filter
+        )
+
+    @property
     def has_filter(self) -> bool:
         """Whether the query filters pairs by their revisions."""
         return bool(
@@ -104,159 +108,199 @@ class RangeResult:
     more: bool
     revision: int
 
+    @property
+    def has_views(self) -> bool:
+        """Whether the pairs are views; only a result read in one step has them."""
+        return bool(self.kvs) and isinstance(self.kvs[0], memoryview)
+
     def own(self) -> "RangeResult":
         """Copy the pairs, so that they stay valid after the next write."""
-        self.kvs = list(map(bytes, self.kvs))
+        if self.has_views:
+            self.kvs = list(map(bytes, self.kvs))
         return self
 
 
-def run_range(
-    query: RangeQuery,
-    index: TreeIndex,
-    tx: ReadTx,
-    *,
-    current_revision: int,
-    compact_revision: int,
-    keys_are_in_index: bool,
-) -> RangeResult:
-    """Answer `query` at its revision, or else at `current_revision`.
+_ALL: Final = 2**62
+
+_NUMBERS: Final[dict[SortTarget, int]] = {
+    SortTarget.MOD: 0,
+    SortTarget.CREATE: 2,
+    SortTarget.VERSION: 3,
+}
+"""Sort targets whose values are in the index, with their positions in a `Found`."""
+
+_Row = tuple[int | bytes, KeyIndex]
+"""The value to sort by, and the key that has it."""
+
+
+class RangeReader:
+    """Executes one query: selects keys in the index, then reads their pairs.
 
     Args:
-        keys_are_in_index: answer a query for keys only from the index. Its pairs then
-            have no lease, unless they are sorted by value.
-    Raises:
-        FutureRevisionError: the query's revision is above the current one.
-        CompactedError: the query's revision is below the compact revision.
-    Cost: O(log keys + keys in range + pairs in the answer).
+        at: main revision to read at; it must not be compacted between steps.
+        keys_are_in_index: serve a keys-only query from the index. Its pairs then have
+            no lease, unless they are sorted by value.
     """
-    at = query.revision if query.revision > 0 else current_revision
-    if at > current_revision:
-        raise FutureRevisionError(at, current_revision)
-    if at < compact_revision:
-        raise CompactedError(at, compact_revision)
-    if keys_are_in_index and _is_in_index(query):
-        return _range_in_index(query, index, at, current_revision)
-    keys: list[Revisions]
-    if query.has_filter or query.sort_target in _NUMBERS:
-        matches, count, surviving = _select_by_numbers(query, index, at)
-        keys = [revision_key(found[0], found[1]) for found, _ in matches]
-    elif not query.range_end:
-        single = index.get(query.key, at)
-        keys = [] if single is None else [revision_key(single[0], single[1])]
-        count = surviving = len(keys)
-    else:
-        keys, count = index.revision_keys(
-            query.key, query.range_end, at, _needed(query)
+
+    __slots__ = ("_at", "_index", "_is_in_index", "_query", "_tx")
+
+    def __init__(
+        self,
+        query: RangeQuery,
+        index: TreeIndex,
+        tx: ReadTx,
+        at: int,
+        keys_are_in_index: bool,
+    ) -> None:
+        self._query = query
+        self._index = index
+        self._tx = tx
+        self._at = at
+        self._is_in_index = (
+            keys_are_in_index
+            and query.keys_only
+            and query.sort_target != SortTarget.VALUE
         )
-        surviving = count
-    if query.count_only:
-        return RangeResult([], count, False, current_revision)
-    if query.sort_target == SortTarget.VALUE:
-        keys.sort(key=partial(_value_at, tx), reverse=query.is_descending)
-    elif query.sort_target not in _NUMBERS and query.is_descending:
-        keys.reverse()
-    more = 0 < query.limit < surviving
-    if query.limit > 0:
-        del keys[query.limit :]
-    kvs: Sequence[bytes | memoryview] = _stored(tx, keys)
-    if query.keys_only:
-        kvs = list(map(without_value, kvs))
-    return RangeResult(kvs, count, more, current_revision)
 
+    def steps(self, current_revision: int) -> Steps[RangeResult]:
+        """Return the result of the query.
 
-_ALL: Final = 2**63 - 1
+        Cost: O(log keys + pairs in the result) in key order; sorting by another field
+            visits all keys in the range.
+        """
+        query, needed = self._query, _needed(self._query)
+        if query.count_only:
+            count = yield from self._count_steps()
+            return RangeResult([], count, False, current_revision)
+        if query.sort_target == SortTarget.KEY:
+            selected = yield from self._select_by_key(needed)
+            count = len(selected)
+        else:
+            selected, count = yield from self._select_sorted(needed)
+        more = 0 < query.limit < count
+        if more:
+            del selected[query.limit :]
+        if query.has_filter or count == needed:
+            count = yield from self._count_steps()
+        kvs = yield from self._read_steps(selected)
+        return RangeResult(kvs, count, more, current_revision)
+
+    def _count_steps(self) -> Steps[int]:
+        return self._index.count_steps(self._query.key, self._query.range_end, self._at)
+
+    def _select_by_key(self, needed: int) -> Steps[list[Revisions]]:
+        """Select the first `needed` keys that pass the filters; see `_locate`."""
+        query = self._query
+        selected: list[Revisions] = []
+        for entries in self._index.scan(
+            query.key, query.range_end, needed, reverse=query.is_descending
+        ):
+            selected += self._locate(self._filter(entries))
+            yield len(entries)
+            if len(selected) >= needed:
+                del selected[needed:]
+                break
+        return selected
+
+    def _select_sorted(self, needed: int) -> Steps[tuple[list[Revisions], int]]:
+        """Sort the first `needed` keys that pass the filters.
+
+        Pairs that compare equal stay in key order; etcd does not define their order.
+
+        Returns:
+            (the keys within the limit, see `_locate`; number of keys sorted)
+        """
+        query, at, count = self._query, self._at, 0
+        limit = query.limit if query.limit > 0 else None
+        sorter: Sorter[_Row] = Sorter(
+            itemgetter(0), reverse=query.is_descending, limit=limit
+        )
+        place = _NUMBERS.get(query.sort_target, 0)
+        for entries in self._index.scan(query.key, query.range_end, needed):
+            rows: list[_Row] = []
+            for entry in self._filter(entries):
+                found: tuple[int, ...] | None = entry.get(at)
+                if found is not None:
+                    rows.append((found[place], entry))
+            rows = rows[: needed - count]
+            count += len(rows)
+            if query.sort_target == SortTarget.VALUE:
+                rows = yield from self._with_values([row[1] for row in rows])
+            sorter.add(rows)
+            yield len(entries)
+            if count == needed:
+                break
+        selected: list[Revisions] = []
+        ordered = yield from sorter.merge_steps()
+        for batch in drain(ordered):
+            selected += self._locate([row[1] for row in batch])
+            yield len(batch)
+        return selected, count
+
+    def _with_values(self, entries: list[KeyIndex]) -> Steps[list[_Row]]:
+        values = yield from self._copy_steps(
+            self._index.backend_keys(entries, self._at), _value_of
+        )
+        return list(zip(values, entries, strict=True))
+
+    def _filter(self, entries: list[KeyIndex]) -> list[KeyIndex]:
+        query, at = self._query, self._at
+        if not query.has_filter:
+            return entries
+        return [entry for entry in entries if _passes(query, entry.get(at))]
+
+    def _locate(self, entries: list[KeyIndex]) -> Sequence[Revisions]:
+        """Return the backend keys of the entries that exist at the revision.
+
+        For a query that is served from the index, return the finished pairs instead.
+        """
+        at = self._at
+        if not self._is_in_index:
+            return self._index.backend_keys(entries, at)
+        return encode_matches(
+            [(found, each.key) for each in entries if (found := each.get(at))]
+        )
+
+    def _read_steps(
+        self, selected: list[Revisions]
+    ) -> Steps[Sequence[bytes | memoryview]]:
+        """Return the pairs of the selected keys: as views, if one step reads all."""
+        if self._is_in_index:
+            return cast("list[bytes]", selected)
+        if self._query.keys_only:
+            return (yield from self._copy_steps(selected, without_value))
+        views = read_pairs(self._tx, selected[: step_items()], step_bytes())
+        if len(views) == len(selected):
+            return views
+        first = list(map(bytes, views))
+        del selected[: len(first)]
+        yield step_items()
+        pairs = yield from self._copy_steps(selected, memoryview.tobytes)
+        pairs[:0] = first
+        return pairs
+
+    def _copy_steps(
+        self, keys: list[Revisions], copy: Callable[[memoryview], bytes]
+    ) -> Steps[list[bytes]]:
+        """Read stored pairs and return `copy` of each; this empties `keys`."""
+        copies: list[bytes] = []
+        for batch in drain(keys):
+            while batch:
+                views = read_pairs(self._tx, batch, step_bytes())
+                del batch[: len(views)]
+                copies.extend(map(copy, views))
+                yield cost(len(views), sum(map(len, views)))
+        return copies
 
 
 def _needed(query: RangeQuery) -> int:
-    """Return how many matching keys are needed at most, from the first one on."""
-    if query.count_only:
-        return 0
-    if query.limit > 0 and not query.sort_order and not query.has_filter:
+    """Return after how many matching keys the scan can stop."""
+    is_by_key = query.sort_target == SortTarget.KEY
+    if query.limit > 0 and (is_by_key or not (query.sort_order or query.has_filter)):
         # etcd reads one pair above the limit to find out whether there are more. With
         # order NONE and a sort target, that pair takes part in the sorting.
-        return min(query.limit + (1 if query.sort_target else 0), _ALL)
+        return min(query.limit + 1, _ALL)
     return _ALL
-
-
-_NUMBERS: Final[dict[SortTarget, Callable[[Match], int]]] = {
-    SortTarget.VERSION: lambda match: match[0][3],
-    SortTarget.CREATE: lambda match: match[0][2],
-    SortTarget.MOD: lambda match: match[0][0],
-}
-"""Sort targets whose values are in the index, with functions that return them."""
-
-
-def _select_by_numbers(
-    query: RangeQuery, index: TreeIndex, at: int
-) -> tuple[list[Match], int, int]:
-    """Filter and sort by keys, revisions and versions, which are all in the index.
-
-    Pairs that compare equal stay in key order; etcd does not define their order.
-
-    Returns:
-        (matches, number of keys in the range, number of keys that passed the filters)
-    """
-    alive = index.matches(query.key, query.range_end, at)
-    matches = list(islice(alive, _needed(query)))
-    count = surviving = len(matches) + sum(1 for _ in alive)
-    if query.has_filter:
-        matches = [match for match in matches if _passes(query, match[0])]
-        surviving = len(matches)
-    if query.sort_target in _NUMBERS:
-        matches.sort(key=_NUMBERS[query.sort_target], reverse=query.is_descending)
-    return matches, count, surviving
-
-
-def run_page(
-    query: RangeQuery,
-    index: TreeIndex,
-    tx: ReadTx,
-    count_max: int,
-    *,
-    compact_revision: int,
-    keys_are_in_index: bool,
-) -> tuple[list[bytes | memoryview], bytes | None]:
-    """Read the first pairs of a range, in key order, without counting the others.
-
-    Args:
-        query: its revision must be set and not lie in the future; limit, filters and
-            sort options have no effect.
-        count_max: most pairs to return.
-    Returns:
-        (pairs, key at which the next page begins, or None after the last)
-    Raises:
-        CompactedError: the query's revision is below the compact revision.
-    """
-    if query.revision < compact_revision:
-        raise CompactedError(query.revision, compact_revision)
-    alive = index.matches(query.key, query.range_end, query.revision)
-    matches = list(islice(alive, count_max + 1))
-    next_key = matches.pop()[1] if len(matches) > count_max else None
-    if query.keys_only and keys_are_in_index:
-        return list(encode_matches(matches)), next_key
-    stored = _stored(tx, [revision_key(found[0], found[1]) for found, _ in matches])
-    if query.keys_only:
-        return list(map(without_value, stored)), next_key
-    return list(stored), next_key
-
-
-def _is_in_index(query: RangeQuery) -> bool:
-    """Say whether the index has all that a query asks for, except for leases."""
-    is_of_keys = query.keys_only and not query.count_only
-    return is_of_keys and query.sort_target != SortTarget.VALUE
-
-
-def _range_in_index(
-    query: RangeQuery, index: TreeIndex, at: int, current_revision: int
-) -> RangeResult:
-    """Answer a query for keys without reading the backend; the pairs have no lease."""
-    matches, count, surviving = _select_by_numbers(query, index, at)
-    if query.sort_target == SortTarget.KEY and query.is_descending:
-        matches.reverse()
-    more = 0 < query.limit < surviving
-    if query.limit > 0:
-        del matches[query.limit :]
-    return RangeResult(encode_matches(matches), count, more, current_revision)
 
 
 def encode_matches(matches: Iterable[Match]) -> list[bytes]:
@@ -267,7 +311,9 @@ def encode_matches(matches: Iterable[Match]) -> list[bytes]:
     ]
 
 
-def _passes(query: RangeQuery, found: Found) -> bool:
+def _passes(query: RangeQuery, found: Found | None) -> bool:
+    if found is None:
+        return False
     mod, _, create, _ = found
     return not (
         (query.max_mod_revision and mod > query.max_mod_revision)
@@ -277,15 +323,5 @@ def _passes(query: RangeQuery, found: Found) -> bool:
     )
 
 
-def _value_at(tx: ReadTx, key: Revisions) -> bytes:
-    return KeyValue.decode(_stored(tx, [key])[0]).value
-
-
-def _stored(tx: ReadTx, keys: list[Revisions]) -> list[memoryview]:
-    """Read the pairs of these backend keys, all at once."""
-    try:
-        return tx.get_all(KEY_BUCKET, keys)
-    except KeyError as error:
-        main, sub, _ = parse_revision_key(error.args[0])
-        text = f"revision {main}.{sub} is not in the backend"
-        raise InvariantError(text) from error
+def _value_of(pair: memoryview) -> bytes:
+    return decode_key_value(pair.tobytes())[4]

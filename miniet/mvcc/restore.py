@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 
 from miniet.errors import InvariantError
 from miniet.mvcc.errors import StoreDamagedError
-from miniet.mvcc.kv import KeyValue
+from miniet.mvcc.kv import decode_key_value
 from miniet.mvcc.ports import ReadTx
 from miniet.mvcc.revision import parse_revision_key
 from miniet.mvcc.tree_index import TreeIndex
@@ -20,11 +20,12 @@ from miniet.schema import (
     META_BUCKET,
     SCHEDULED_COMPACT_KEY,
 )
+from miniet.steps import Steps, step_bytes, step_items
 
 
 @dataclass(slots=True)
 class Restored:
-    """What `restore_index` found in the records, apart from the index.
+    """What `restore_steps` found in the records, apart from the index.
 
     last_revision: main revision of the last record; 1 if there are no records.
     lease_of_key: lease id of each existing key that has a lease.
@@ -55,8 +56,13 @@ def _read_mark(tx: ReadTx, mark: bytes) -> int:
         raise StoreDamagedError(f"mark {mark.decode()}: {error}", mark) from error
 
 
-def restore_index(tx: ReadTx, index: TreeIndex, compact_revision: int) -> Restored:
+def restore_steps(
+    tx: ReadTx, index: TreeIndex, compact_revision: int
+) -> Steps[Restored]:
     """Fill an empty `index` from the records.
+
+    One cursor reads them all, because seeking could skip damaged records. So nothing
+    may be written or committed between the steps.
 
     Args:
         compact_revision: revision of the last accepted compaction. Up to this revision,
@@ -65,59 +71,58 @@ def restore_index(tx: ReadTx, index: TreeIndex, compact_revision: int) -> Restor
     Raises:
         StoreDamagedError: a record cannot be decoded, or contradicts earlier records.
     """
-    restored = Restored()
-    last = b""
+    leases: dict[bytes, int] = {}
+    last, main = b"", 1
+    count = size_bytes = 0
+    count_max, bytes_max = step_items(), step_bytes()
     for view, value in tx.range(KEY_BUCKET, b""):
-        key = bytes(view)
+        key, pair = view.tobytes(), value.tobytes()
         try:
             if key <= last:
                 # Such a record can be read in a range, but not found by its key.
                 raise ValueError("the record is out of order")
-            last = key
-            main, sub, is_tombstone = parse_revision_key(key)
-            pair = KeyValue.decode(value)
-            if (
-                is_tombstone
-                and main > compact_revision
-                and index.entry(pair.key) is None
-            ):
-                raise ValueError("a key is deleted that was never put")
-            if not len(value) and not is_tombstone and main <= compact_revision:
-                # `etcdutl snapshot restore --bump-revision` writes an empty record.
-                # etcd indexes it under the empty key, which no request can name. So it
-                # survives compactions and is part of HashKV.
-                pair = KeyValue(b"", main, main, 1)
-            elif not pair.key:
-                raise ValueError("the record has no key")
-            _restore_record(index, restored, pair, main, sub, is_tombstone)
+            main = _restore_record(index, leases, key, pair, compact_revision)
         except (ValueError, InvariantError) as error:
             raise StoreDamagedError(str(error), key) from error
-        restored.last_revision = main
-    return restored
+        last = key
+        count += 1
+        size_bytes += len(pair)
+        if count == count_max or size_bytes >= bytes_max:
+            yield count_max
+            count = size_bytes = 0
+    return Restored(main, leases)
 
 
 def _restore_record(
     index: TreeIndex,
-    restored: Restored,
-    pair: KeyValue,
-    main: int,
-    sub: int,
-    is_tombstone: bool,
-) -> None:
-    key, leases = pair.key, restored.lease_of_key
+    leases: dict[bytes, int],
+    record_key: bytes,
+    pair: bytes,
+    compact_revision: int,
+) -> int:
+    """Add one record to `index` and `leases`; return its main revision."""
+    main, sub, is_tombstone = parse_revision_key(record_key)
+    key, created, modified, version, _, lease = decode_key_value(pair)
+    if not pair and not is_tombstone and main <= compact_revision:
+        # `etcdutl snapshot restore --bump-revision` writes an empty record.
+        # etcd indexes it under the empty key, which no request can name. So it
+        # survives compactions and is part of HashKV.
+        created, modified, version = main, main, 1
+    elif not key:
+        raise ValueError("the record has no key")
     if is_tombstone:
         if index.entry(key) is not None:
             index.tombstone(key, main, sub)
-            leases.pop(key, None)
+        elif main > compact_revision:
+            raise ValueError("a key is deleted that was never put")
         elif index.keeps_deletes:
             index.restore_tombstone(key, main, sub)
-        return
-    if pair.mod_revision != main or pair.version < 1 or pair.create_revision > main:
+    elif modified != main or version < 1 or created > main:
         raise ValueError("the pair belongs to another revision")
-    index.restore(
-        key, main, sub, created_main=pair.create_revision, version=pair.version
-    )
-    if pair.lease:
-        leases[key] = pair.lease
     else:
+        index.restore(key, main, sub, created_main=created, version=version)
+    if lease and not is_tombstone:
+        leases[key] = lease
+    elif leases:
         leases.pop(key, None)
+    return main

@@ -15,17 +15,25 @@ from miniet.mvcc.errors import (
     CompactedError,
     FutureRevisionError,
     StoreDamagedError,
-    StorePoisonedError,
 )
 from miniet.mvcc.hash import HashJob, KvHash
 from miniet.mvcc.key_space import KeySpace
-from miniet.mvcc.kv import Event, EventType, KeyValue, encode_deleted, encode_tombstone
+from miniet.mvcc.kv import (
+    Event,
+    EventType,
+    KeyValue,
+    decode_key_value,
+    encode_deleted,
+    encode_tombstone,
+)
 from miniet.mvcc.ports import Backend, LeaseAttacher
-from miniet.mvcc.restore import read_marks, restore_index
+from miniet.mvcc.records import scan_records
+from miniet.mvcc.restore import read_marks, restore_steps
 from miniet.mvcc.revision import parse_revision_key, revision_key
-from miniet.mvcc.txn import ReadTxn, WriteTxn
+from miniet.mvcc.txn import PinnedTxn, ReadTxn, WriteTxn
 from miniet.releases import Release
 from miniet.schema import FINISHED_COMPACT_KEY, KEY_BUCKET, SCHEDULED_COMPACT_KEY
+from miniet.steps import Steps, drain, finish
 
 _HASHES_KEPT: Final = 10
 """Compactions whose hashes etcd keeps."""
@@ -119,9 +127,13 @@ class Store(KeySpace):
 
     def read(self) -> ReadTxn:
         """Open a read transaction at the current revision."""
-        if self.is_poisoned:
-            raise StorePoisonedError("a write failed half-way; restart the member")
+        self._require_readable()
         return ReadTxn(self)
+
+    def pin(self) -> PinnedTxn:
+        """Open a read transaction for work that takes several steps."""
+        self._require_readable()
+        return PinnedTxn(self)
 
     def write(self) -> WriteTxn:
         """Open the write transaction; only one can be open.
@@ -136,9 +148,15 @@ class Store(KeySpace):
 
     def delete_keys(self, keys: Iterable[bytes]) -> None:
         """Delete `keys` in order, in one transaction; called to revoke a lease."""
+        finish(self.delete_keys_steps(list(keys)))
+
+    def delete_keys_steps(self, keys: list[bytes]) -> Steps[None]:
+        """Run `delete_keys` in steps; this empties `keys`."""
         with self.write() as txn:
-            for key in keys:
-                txn.delete_range(key)
+            for batch in drain(keys):
+                txn.delete_keys(batch)
+                yield len(batch)
+            yield from txn.prepare_end_steps()
 
     # History
 
@@ -146,19 +164,14 @@ class Store(KeySpace):
         """Yield the stored changes of these main revisions, both included.
 
         The oldest change comes first. Changes below the compact revision may be
-        missing. Do not write while iterating.
+        missing. Writes may happen while iterating.
         """
         start = revision_key(max(from_revision, 0), 0)
         end = revision_key(max(to_revision + 1, 0), 0)
-        for key, value in self.batch_tx.range(KEY_BUCKET, start, end):
-            main, _, is_tombstone = parse_revision_key(key)
-            pair = KeyValue.decode(value)
-            if is_tombstone:
-                encoded = encode_deleted(pair.key, main)
-                yield Event(EventType.DELETE, pair.key, main, 0, encoded)
-            else:
-                created = pair.create_revision
-                yield Event(EventType.PUT, pair.key, main, created, bytes(value))
+        for records, _ in scan_records(self.batch_tx, start, end):
+            copies = [(key.tobytes(), value.tobytes()) for key, value in records]
+            for record_key, pair in copies:
+                yield _event_of(record_key, pair)
 
     # Compaction
 
@@ -188,11 +201,21 @@ class Store(KeySpace):
         """Whether a compaction is running or waiting."""
         return bool(self._compactions)
 
+    @property
+    def is_compacting_index(self) -> bool:
+        """Whether the next `step_compaction` works in memory, and so needs no pause."""
+        jobs = self._compactions
+        return bool(jobs) and not jobs[0].is_index_done and not self._is_pinned(jobs[0])
+
+    def _is_pinned(self, job: CompactionJob) -> bool:
+        return bool(self._pins) and min(self._pins) < job.revision
+
     def step_compaction(self, batch_limit: int = 1000) -> bool:
         """Do one step of the oldest compaction: compact index keys or delete records.
 
         Each full batch of records is committed. etcd pauses 10 ms between batches; here
-        the caller must do that.
+        the caller must do that. A compaction makes no progress while a `PinnedTxn` from
+        before it is open.
 
         Args:
             batch_limit: most backend records to visit.
@@ -203,6 +226,8 @@ class Store(KeySpace):
         if not self._compactions:
             return False
         job = self._compactions[0]
+        if self._is_pinned(job):
+            return True
         if not job.is_index_done:
             job.step_index(self.index)
             return True
@@ -229,8 +254,13 @@ class Store(KeySpace):
                 `keeps_compaction_hashes`, the compact revision counts as compacted.
             FutureRevisionError: `revision` is above the current one.
         """
-        job = self._hash_job(revision)
-        return job.result(job.run(self.batch_tx))
+        return finish(self.hash_steps(revision))
+
+    def hash_steps(self, revision: int) -> Steps[KvHash]:
+        """Run `hash_by_revision` in steps; keep a `PinnedTxn` open meanwhile."""
+        job = yield from self._hash_job_steps(revision)
+        value = yield from job.steps(self.batch_tx)
+        return job.result(value)
 
     def prepare_hash(self, revision: int) -> HashJob:
         """Prepare a hash that can be computed in another thread; commit the backend.
@@ -241,7 +271,8 @@ class Store(KeySpace):
         Raises:
             CompactedError, FutureRevisionError: see `hash_by_revision`.
         """
-        job = self._hash_job(revision)
+        self._refuse_inside_write()
+        job = finish(self._hash_job_steps(revision))
         self.backend.commit()
         return job
 
@@ -250,8 +281,8 @@ class Store(KeySpace):
         """Revisions of the last compactions whose hashes are kept, newest first."""
         return [known.revision for known in reversed(self._hashes)]
 
-    def _hash_job(self, revision: int) -> HashJob:
-        self._refuse_inside_write()
+    def _hash_job_steps(self, revision: int) -> Steps[HashJob]:
+        self._require_readable()
         for known in self._hashes:
             if known.revision == revision:
                 known.current_revision = self.current_revision
@@ -260,12 +291,16 @@ class Store(KeySpace):
             raise CompactedError(revision, self.compact_revision)
         if revision > self.current_revision:
             raise FutureRevisionError(revision, self.current_revision)
-        revision = revision or self.current_revision
+        compacted, current = self.compact_revision, self.current_revision
+        revision = revision or current
+        keep: set[bytes] = set()
+        if compacted > 0:  # otherwise every record is hashed
+            keep = yield from self.index.keep_steps(revision)
         return HashJob(
-            self.index.keep(revision),
+            keep,
             revision=revision,
-            compact_revision=self.compact_revision,
-            current_revision=self.current_revision,
+            compact_revision=compacted,
+            current_revision=current,
         )
 
     def _known_hash(self, job: CompactionJob, value: int) -> HashJob:
@@ -289,19 +324,35 @@ class Store(KeySpace):
             StoreDamagedError: the backend has a record that this store cannot have
                 written; the store is empty now.
         """
+        finish(self.restore_steps())
+
+    def restore_steps(self) -> Steps[None]:
+        """Run `restore` in steps; the store `is_loading` meanwhile.
+
+        Response headers keep the previous current revision until the last step.
+        """
+        previous, revision = self.index, self.current_revision
         self.reset()
+        self.current_revision, self.is_loading = revision, True
         try:
-            finished, scheduled = read_marks(self.batch_tx)
-            restored = restore_index(
-                self.batch_tx, self.index, max(finished, scheduled)
-            )
+            yield from previous.free_steps()
+            yield from self._load_steps()
         except StoreDamagedError:
-            self.reset()
+            self._clear()
             raise
+        finally:
+            self.is_loading = False
+
+    def _load_steps(self) -> Steps[None]:
+        finished, scheduled = read_marks(self.batch_tx)
+        restored = yield from restore_steps(
+            self.batch_tx, self.index, max(finished, scheduled)
+        )
         for key, lease in restored.lease_of_key.items():
             # As in etcd, a key whose lease does not exist stays, without a lease.
             with suppress(RequestError):
                 self.lessor.attach(lease, key)
+            yield 1
         # Compaction may have deleted the newest record, if that was a tombstone. The
         # current revision must still not go back below the compaction revisions.
         self.current_revision = max(restored.last_revision, finished, scheduled)
@@ -389,3 +440,12 @@ class Store(KeySpace):
                 pair.version,
             ) == (entry.key, created, main, version)
         assert not expected, f"in the index, not stored: {sorted(expected)}"
+
+
+def _event_of(record_key: bytes, pair: bytes) -> Event:
+    main, _, is_tombstone = parse_revision_key(record_key)
+    fields = decode_key_value(pair)
+    key, created = fields[0], fields[1]
+    if is_tombstone:
+        return Event(EventType.DELETE, key, main, 0, encode_deleted(key, main))
+    return Event(EventType.PUT, key, main, created, pair)

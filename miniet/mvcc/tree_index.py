@@ -1,15 +1,20 @@
 """`TreeIndex`: all keys in memory, as an ordered map from key to `KeyIndex`.
 
-The map is a `SortedDict`: a dict to find one key, and a sorted list of the keys for
-ranges. etcd uses a B-tree of degree 32.
+The map is a dict to find one key, and a `SortedList` of the keys for ranges. etcd uses
+a B-tree of degree 32.
+
+Counting a range does not visit its keys. Bisection gives the number of all keys in the
+range and of the deleted ones; two `KeyLog`s correct the difference for earlier
+revisions.
 
 Source: etcd v3.4.9 mvcc/index.go.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from itertools import islice, repeat
+from typing import Final
 
-from sortedcontainers import SortedDict
+from sortedcontainers import SortedList
 
 from miniet.errors import InvariantError
 from miniet.mvcc.key_index import (
@@ -20,7 +25,12 @@ from miniet.mvcc.key_index import (
     Match,
     Revisions,
 )
+from miniet.mvcc.key_log import KeyLog
 from miniet.mvcc.revision import revision_key
+from miniet.steps import Steps, finish, step_items
+
+_LOGGED_PER_ITEM: Final = 16
+"""Checking this many elements of a `KeyLog` takes as long as visiting one key."""
 
 
 class TreeIndex:
@@ -44,8 +54,12 @@ class TreeIndex:
     """
 
     __slots__ = (
+        "_creations",
         "_cut_so_far",
+        "_deleted_keys",
+        "_deletions",
         "_entries",
+        "_keys",
         "compacted_revision_count",
         "cut_revision_count",
         "generation_count",
@@ -58,7 +72,12 @@ class TreeIndex:
 
     def __init__(self, *, keeps_deletes: bool = False) -> None:
         self.keeps_deletes = keeps_deletes
-        self._entries: SortedDict[bytes, KeyIndex] = SortedDict()
+        self._entries: dict[bytes, KeyIndex] = {}
+        # All keys of `_entries`, and those of them that are deleted now.
+        self._keys: SortedList[bytes] = SortedList()
+        self._deleted_keys: SortedList[bytes] = SortedList()
+        self._creations = KeyLog()
+        self._deletions = KeyLog()
         self.live_count = 0
         self.generation_count = 0
         self.revision_count = 0
@@ -80,8 +99,7 @@ class TreeIndex:
 
     def entry(self, key: bytes) -> KeyIndex | None:
         """Return the history of `key`, or None if the key is not in the index."""
-        entry: KeyIndex | None = self._entries.get(key)
-        return entry
+        return self._entries.get(key)
 
     def put(self, key: bytes, main: int, sub: int) -> KeyIndex:
         """Record a put; `key` is copied only if it is new.
@@ -92,13 +110,15 @@ class TreeIndex:
             InvariantError: the revision is not above the newest one of the key.
         Memory: 17 bytes; a new key: its entry. Cost: O(1); a new key: O(log n).
         """
-        entry: KeyIndex | None = self._entries.get(key)
+        entry = self._entries.get(key)
         if entry is None:
-            entry = self._insert(key, main, sub, main, 1)
+            entry = self._insert(bytes(memoryview(key)), main, sub, main, 1)
         else:
-            if not entry.revisions:
-                self.live_count += 1
             entry.put(main, sub)
+            if entry.version == 1:
+                self.live_count += 1
+                self._deleted_keys.remove(key)
+                self._creations.add(entry.key, main)
             self.revision_count += 1
             self.newest_main = main
         return entry
@@ -131,10 +151,11 @@ class TreeIndex:
         created_main: int,
         version: int,
     ) -> KeyIndex:
-        own_key = bytes(memoryview(key))
-        entry = KeyIndex(own_key, main, sub, created_main=created_main, version=version)
-        self._entries[own_key] = entry
-        self.key_bytes += len(own_key)
+        entry = KeyIndex(key, main, sub, created_main=created_main, version=version)
+        self._entries[key] = entry
+        self._keys.add(key)
+        self._creations.add(key, main)
+        self.key_bytes += len(key)
         self.live_count += 1
         self.generation_count += 1
         self.revision_count += 1
@@ -147,13 +168,12 @@ class TreeIndex:
         Raises:
             InvariantError: the key is not in the index, or is deleted already.
         """
-        entry: KeyIndex | None = self._entries.get(key)
+        entry = self._entries.get(key)
         if entry is None:
             raise InvariantError(f"deletion at {main}.{sub} of an unknown key")
         entry.tombstone(main, sub)
         self.newest_main = main
-        self.live_count -= 1
-        self.generation_count += 1
+        self._note_deleted(entry.key, main)
         self.revision_count += 1
         return entry
 
@@ -161,12 +181,17 @@ class TreeIndex:
         """Record a deletion whose puts are compacted; it was read at start-up."""
         entry = self._insert(key, main, sub, main, 1)
         entry.close()
+        self._note_deleted(key, main)
+
+    def _note_deleted(self, key: bytes, main: int) -> None:
+        self._deleted_keys.add(key)
+        self._deletions.add(key, main)
         self.live_count -= 1
         self.generation_count += 1
 
     def get(self, key: bytes, at: int) -> Found | None:
         """Find `key` at main revision `at`; None if it did not exist then."""
-        entry: KeyIndex | None = self._entries.get(key)
+        entry = self._entries.get(key)
         return None if entry is None else entry.get(at)
 
     def walk(self, key: bytes, range_end: bytes) -> Iterator[KeyIndex]:
@@ -176,16 +201,67 @@ class TreeIndex:
             range_end: as in `RangeQuery`.
         Do not change the index while iterating. Cost: O(log keys + keys in range).
         """
-        entries = self._entries
         if not range_end:
-            keys = iter((key,) if key in entries else ())
-        elif range_end == b"\x00":
-            keys = entries.irange(key)
-        elif key < range_end:
-            keys = entries.irange(key, range_end, inclusive=(True, False))
-        else:
-            keys = iter(())
-        return map(entries.__getitem__, keys)
+            entry = self._entries.get(key)
+            return iter(() if entry is None else (entry,))
+        keys = self._between(key, _end_of(key, range_end))
+        return map(self._entries.__getitem__, keys)
+
+    def scan(
+        self, key: bytes, range_end: bytes, expected: int = 0, *, reverse: bool = False
+    ) -> Iterator[list[KeyIndex]]:
+        """Yield what `walk` does, in batches; the index may change between them.
+
+        Args:
+            expected: number of entries after which the caller will probably stop; it
+                limits the first batch. 0: unknown.
+            reverse: start with the last key.
+        """
+        end = _end_of(key, range_end)
+        size = min(expected or step_items(), step_items())
+        while True:
+            keys = islice(self._between(key, end, reverse), size)
+            batch = list(map(self._entries.__getitem__, keys))
+            if batch:
+                yield batch
+            if len(batch) < size:
+                return
+            if reverse:
+                end = batch[-1].key
+            else:
+                key = batch[-1].key + b"\x00"
+            size = min(2 * size, step_items())
+
+    def _between(
+        self, start: bytes, end: bytes | None, reverse: bool = False
+    ) -> Iterator[bytes]:
+        keys: Iterator[bytes] = self._keys.irange(
+            start, end, inclusive=(True, False), reverse=reverse
+        )
+        return keys
+
+    def count_steps(self, key: bytes, range_end: bytes, at: int) -> Steps[int]:
+        """Count the keys in a range that existed at main revision `at`.
+
+        Cost: O(log keys + keys created or deleted after `at`). The range is scanned
+            instead if that is cheaper, or if the logs no longer reach back to `at`.
+        """
+        end = _end_of(key, range_end)
+        size = _count_between(self._keys, key, end)
+        created, deleted = self._creations, self._deletions
+        is_logged = at >= max(created.complete_after, deleted.complete_after)
+        logged = created.length_after(at) + deleted.length_after(at)
+        if is_logged and logged <= size * _LOGGED_PER_ITEM:
+            count = size - _count_between(self._deleted_keys, key, end)
+            count -= created.count_after(at, key, end)
+            count += deleted.count_after(at, key, end)
+            yield 1 + logged // _LOGGED_PER_ITEM
+            return count
+        count = 0
+        for entries in self.scan(key, range_end):
+            count += len(self.backend_keys(entries, at))
+            yield len(entries)
+        return count
 
     def alive(self, key: bytes, range_end: bytes, at: int) -> Iterator[Found]:
         """Find the keys in a range that existed at main revision `at`, in key order.
@@ -210,13 +286,19 @@ class TreeIndex:
             count_max: return only the first `count_max` backend keys.
         Returns:
             (backend keys, number of all keys found).
-        Cost: a third of `alive`, if no key in the range has changed after `at`.
         """
-        after = revision_key(at + 1, 0)
+        keys = self.backend_keys(self.walk(key, range_end), at)
+        return keys[:count_max], len(keys)
+
+    def backend_keys(self, entries: Iterable[KeyIndex], at: int) -> list[Revisions]:
+        """Return the backend key of each entry that existed at main revision `at`.
+
+        Cost: a third of `KeyIndex.get`, for keys that have not changed after `at`.
+        """
+        after = revision_key(max(at + 1, 0), 0)
         has_newer = at < self.newest_main
         keys: list[Revisions] = []
-        count = 0
-        for entry in self.walk(key, range_end):
+        for entry in entries:
             newest = entry.revisions
             size = len(newest)
             if size != REVISION_BYTES:  # most keys have only one revision
@@ -226,19 +308,22 @@ class TreeIndex:
                 if found is None:
                     continue
                 newest = revision_key(found[0], found[1])
-            count += 1
-            if count <= count_max:
-                keys.append(newest)
-        return keys, count
+            keys.append(newest)
+        return keys
 
     def keep(self, at: int) -> set[bytes]:
         """Return the backend keys up to `at` that a compaction at `at` would keep.
 
         Memory: about 100 bytes per key, while the caller holds it. Cost: O(keys).
         """
+        return finish(self.keep_steps(at))
+
+    def keep_steps(self, at: int) -> Steps[set[bytes]]:
+        """Run `keep` in steps."""
         keep: set[bytes] = set()
-        for entry in self._entries.values():
-            entry.keep(at, keep)
+        for entries in self.scan(b"", b"\x00"):
+            keep.update(map(bytes, self.backend_keys(entries, at)))
+            yield len(entries)
         return keep
 
     def compact(
@@ -253,10 +338,12 @@ class TreeIndex:
         Returns:
             The `start` for the next call, or None if all keys are compacted.
         """
-        keys = list(islice(self._entries.irange(start), limit + 1 if limit else None))
+        keys = list(islice(self._keys.irange(start), limit + 1 if limit else None))
         resume = keys.pop() if limit and len(keys) > limit else None
         if not start:
             self._cut_so_far = 0
+            self._creations.forget(at)
+            self._deletions.forget(at)
         for key in keys:
             entry = self._entries[key]
             generations, revisions = entry.compact(at, keep, self.keeps_deletes)
@@ -265,6 +352,8 @@ class TreeIndex:
                 self.revision_count -= revisions
                 if entry.is_empty:
                     del self._entries[key]
+                    self._keys.remove(key)
+                    self._deleted_keys.remove(key)
                     self.generation_count -= 1
                     self.key_bytes -= len(key)
                 else:
@@ -276,13 +365,24 @@ class TreeIndex:
 
     def entries(self) -> Iterator[KeyIndex]:
         """Iterate over all entries in key order; do not change the index meanwhile."""
-        entries: Iterator[KeyIndex] = iter(self._entries.values())
-        return entries
+        return self.walk(b"", b"\x00")
+
+    def free_steps(self) -> Steps[None]:
+        """Free the entries of an index that is no longer used."""
+        self._keys.clear()
+        self._deleted_keys.clear()
+        while self._entries:
+            count = min(len(self._entries), step_items())
+            for _ in range(count):
+                self._entries.popitem()
+            yield count
 
     def _check(self) -> None:
         """Verify each entry and all counts."""
         entries = list(self._entries.items())
-        assert [key for key, _ in entries] == sorted(self._entries)
+        assert list(self._keys) == sorted(self._entries)
+        deleted = [key for key, entry in entries if not entry.revisions]
+        assert list(self._deleted_keys) == sorted(deleted)
         for key, entry in entries:
             assert entry.key == key
             entry._check()
@@ -301,3 +401,16 @@ class TreeIndex:
             self.key_bytes,
         )
         assert counted == kept, f"counted {counted}, kept {kept}"
+
+
+def _end_of(key: bytes, range_end: bytes) -> bytes | None:
+    """Return the exclusive upper bound of a range, not below `key`; None: unbounded."""
+    if not range_end:
+        return key + b"\x00"
+    return None if range_end == b"\x00" else max(key, range_end)
+
+
+def _count_between(keys: "SortedList[bytes]", start: bytes, end: bytes | None) -> int:
+    first: int = keys.bisect_left(start)
+    last: int = len(keys) if end is None else keys.bisect_left(end)
+    return last - first

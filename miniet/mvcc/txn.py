@@ -1,26 +1,32 @@
-"""`ReadTxn` and `WriteTxn`: transactions of the store.
+"""`ReadTxn`, `PinnedTxn` and `WriteTxn`: transactions of the store.
 
 Source: etcd v3.4.9 mvcc/kvstore_txn.go.
 """
 
+from collections.abc import Callable
 from types import TracebackType
 from typing import Final
 
 from miniet.errors import InvariantError
+from miniet.mvcc.errors import CompactedError, FutureRevisionError
 from miniet.mvcc.key_index import Found
 from miniet.mvcc.key_space import KeySpace
 from miniet.mvcc.kv import (
     Event,
     EventType,
-    encode_deleted,
+    KeyValue,
     encode_key_value,
+    encode_mod_revision,
     encode_tombstone,
 )
-from miniet.mvcc.range_query import RangeQuery, RangeResult, run_page, run_range
+from miniet.mvcc.range_query import RangeQuery, RangeReader, RangeResult
+from miniet.mvcc.records import read_pairs
 from miniet.mvcc.revision import revision_key, tombstone_key
 from miniet.schema import KEY_BUCKET
+from miniet.steps import Steps, finish, step_items
 
 _PUT: Final = EventType.PUT
+_DELETE: Final = EventType.DELETE
 
 
 class ReadTxn:
@@ -50,33 +56,46 @@ class ReadTxn:
         Raises:
             FutureRevisionError, CompactedError: the query's revision cannot be read.
         """
-        store = self._store
+        if not query.is_get:
+            return finish(self.range_steps(query))
+        store, current = self._store, self._seen_revision()
+        found = store.index.get(query.key, self._begin_range(query.revision, current))
+        if found is None:
+            return RangeResult([], 0, False, current)
+        kvs = read_pairs(store.batch_tx, [revision_key(found[0], found[1])])
+        return RangeResult(kvs, 1, False, current)
+
+    def range_steps(self, query: RangeQuery) -> Steps[RangeResult]:
+        """Run `range` in steps; use a `PinnedTxn` if a compaction may run meanwhile."""
+        store, current = self._store, self._seen_revision()
+        at = self._begin_range(query.revision, current)
+        return RangeReader(
+            query, store.index, store.batch_tx, at, store.keys_are_in_index
+        ).steps(current)
+
+    def _begin_range(self, revision: int, current: int) -> int:
+        """Count a range and return the main revision to read at."""
         self._count_operation()
-        store.range_total += 1
-        return run_range(
-            query,
-            store.index,
-            store.batch_tx,
-            current_revision=self._seen_revision(),
-            compact_revision=store.compact_revision,
-            keys_are_in_index=store.keys_are_in_index,
-        )
+        self._store.range_total += 1
+        if revision > current:
+            raise FutureRevisionError(revision, current)
+        at = revision if revision > 0 else current
+        if at < self._oldest_revision():
+            raise CompactedError(at, self._oldest_revision())
+        return at
 
     def page(
         self, query: RangeQuery, count_max: int
     ) -> tuple[list[bytes | memoryview], bytes | None]:
-        """Read the first pairs of a range; see `run_page`."""
-        store = self._store
-        self._count_operation()
-        store.range_total += 1
-        return run_page(
-            query,
-            store.index,
-            store.batch_tx,
-            count_max,
-            compact_revision=store.compact_revision,
-            keys_are_in_index=store.keys_are_in_index,
-        )
+        """Read the first pairs of a range in key order, ignoring limit and filters.
+
+        Returns:
+            (at most `count_max` pairs, first key of the next page or None)
+        """
+        plain = RangeQuery(query.key, query.range_end, count_max + 1, query.revision)
+        plain.keys_only = query.keys_only
+        kvs = list(self.range(plain).kvs)
+        return kvs, KeyValue.decode(kvs.pop()).key if len(kvs) > count_max else None
 
     def find(self, key: bytes, range_end: bytes = b"", at: int = 0) -> list[Found]:
         """Find the existing keys in a range, in key order, without their values.
@@ -91,13 +110,59 @@ class ReadTxn:
         store.range_total += 1
         return list(store.index.alive(key, range_end, at or self._seen_revision()))
 
+    def find_steps(self, key: bytes, range_end: bytes, place: int) -> Steps[list[int]]:
+        """Run `find` in steps, but return only one field of each `Found`."""
+        at = self._begin_range(0, self._seen_revision())
+        numbers: list[int] = []
+        for entries in self._store.index.scan(key, range_end):
+            numbers += [found[place] for each in entries if (found := each.get(at))]
+            yield len(entries)
+        return numbers
+
     def _seen_revision(self) -> int:
         return self.revision
+
+    def _oldest_revision(self) -> int:
+        return self._store.compact_revision
 
     def _count_operation(self) -> None:
         self._operation_count += 1
         if self._operation_count == 2:
             self._store.txn_total += 1
+
+
+class PinnedTxn(ReadTxn):
+    """A read transaction that stays readable across steps; use it in a `with` block.
+
+    Compactions accepted inside the block delete nothing until it ends. It holds no
+    backend transaction, so it delays neither page reuse nor defragmentation.
+    """
+
+    __slots__ = ("_index",)
+
+    def __init__(self, store: KeySpace) -> None:
+        super().__init__(store)
+        self._index = store.index
+
+    def __enter__(self) -> "PinnedTxn":
+        self._store._pins.append(self.first_revision)
+        return self
+
+    def __exit__(
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        traceback: TracebackType | None,
+    ) -> None:
+        self._store._pins.remove(self.first_revision)
+
+    @property
+    def is_stale(self) -> bool:
+        """Whether the store's content was replaced; the read must then start over."""
+        return self._index is not self._store.index
+
+    def _oldest_revision(self) -> int:
+        return self.first_revision
 
 
 class WriteTxn(ReadTxn):
@@ -116,13 +181,14 @@ class WriteTxn(ReadTxn):
     changes: one event for each change so far; its position is the sub revision.
     """
 
-    __slots__ = ("_is_dirty", "_is_open", "changes")
+    __slots__ = ("_deliver", "_is_dirty", "_is_open", "changes")
 
     def __init__(self, store: KeySpace) -> None:
         super().__init__(store)
         self.changes: list[Event] = []
         self._is_open = True
         self._is_dirty = False  # True once a change has begun
+        self._deliver: Callable[[], None] | None = None  # see `prepare_end_steps`
 
     def __enter__(self) -> "WriteTxn":
         return self
@@ -192,32 +258,62 @@ class WriteTxn(ReadTxn):
             (number of deleted keys, revision). The revision is this transaction's if it
             has changed anything so far, else the one before.
         """
-        self._require_open()
-        store = self._store
-        main = self.revision + 1
-        self._count_operation()
-        store.delete_total += 1
-        # No change is newer than `main`, so `get(main)` finds the newest state.
-        entries = store.index.walk(key, range_end)
-        keys = [entry.key for entry in entries if entry.get(main)]
-        for each in keys:
-            self._delete(each, main)
-        return len(keys), main if self.changes else self.revision
+        return finish(self.delete_range_steps(key, range_end))
 
-    def _delete(self, key: bytes, main: int) -> None:
-        store = self._store
+    def delete_range_steps(
+        self, key: bytes, range_end: bytes = b""
+    ) -> Steps[tuple[int, int]]:
+        """Run `delete_range` in steps; other readers see no change before `end`."""
+        before = len(self.changes)
+        if range_end:
+            self._begin_delete()
+            for entries in self._store.index.scan(key, range_end):
+                self._delete([entry.key for entry in entries if entry.revisions])
+                yield len(entries)
+        else:
+            self.delete_keys([key])
+        return len(self.changes) - before, self._seen_revision()
+
+    def delete_keys(self, keys: list[bytes]) -> None:
+        """Delete single keys in the given order; skip those that do not exist."""
+        index = self._store.index
+        live: dict[bytes, None] = {}
+        for key in keys:
+            self._begin_delete()
+            entry = index.entry(key)
+            if entry is not None and entry.revisions:
+                live[entry.key] = None
+        self._delete(list(live))
+
+    def _begin_delete(self) -> None:
+        self._require_open()
+        self._count_operation()
+        self._store.delete_total += 1
+
+    def _delete(self, keys: list[bytes]) -> None:
+        """Delete live keys; they are the index's own objects, which events share."""
+        if not keys:
+            return
         self._is_dirty = True
-        sub = len(self.changes)
-        key = store.index.tombstone(key, main, sub).key
-        store.batch_tx.append(
-            KEY_BUCKET, tombstone_key(main, sub), encode_tombstone(key)
-        )
-        self.changes.append(
-            Event(EventType.DELETE, key, main, 0, encode_deleted(key, main))
-        )
-        held_by = store.lessor.lease_of(key)
-        if held_by:
-            store.lessor.detach(held_by, key)
+        store, changes, main = self._store, self.changes, self.revision + 1
+        index, lessor = store.index, store.lessor
+        mod_revision = encode_mod_revision(main)
+        records: list[tuple[bytes, bytes]] = []
+        for sub, key in enumerate(keys, len(changes)):
+            index.tombstone(key, main, sub)
+            stored = encode_tombstone(key)
+            records.append((tombstone_key(main, sub), stored))
+            changes.append(Event(_DELETE, key, main, 0, stored + mod_revision))
+            held_by = lessor.lease_of(key)
+            if held_by:
+                lessor.detach(held_by, key)
+        store.batch_tx.append_all(KEY_BUCKET, records)
+
+    def prepare_end_steps(self) -> Steps[None]:
+        """Hand over many events in steps, so that `end` is quick; call this last."""
+        prepare = self._store.prepare_changes
+        if prepare is not None and len(self.changes) > step_items():
+            self._deliver = yield from prepare(self.revision + 1, self.changes)
 
     def end(self) -> None:
         """Make the changes visible, then pass them to `Store.on_changes`.
@@ -227,7 +323,10 @@ class WriteTxn(ReadTxn):
         """
         self._require_open()
         self._is_open = False
-        self._store._leave_write(changes=self.changes)
+        if self._deliver is None:
+            self._store._leave_write(changes=self.changes)
+        else:
+            self._store._leave_prepared_write(self._deliver)
 
     def _require_open(self) -> None:
         if not self._is_open:

@@ -30,10 +30,16 @@ class _Read:
         return None if value is None else self._view(value)
 
     def get_all(
-        self, bucket: bytes, keys: Sequence[bytes | bytearray]
+        self, bucket: bytes, keys: Sequence[bytes | bytearray], bytes_max: int = 0
     ) -> list[memoryview]:
         pairs = self._buckets.get(bucket, {})
-        return [self._view(pairs[bytes(key)]) for key in keys]
+        values, size = [], 0
+        for key in keys:
+            values.append(self._view(pairs[bytes(key)]))
+            size += len(values[-1])
+            if size >= bytes_max > 0:
+                break
+        return values
 
     def range(
         self, bucket: bytes, start: bytes, end: bytes | None = None, limit: int = 0
@@ -101,6 +107,10 @@ class MemoryBatchTx(_Read):
         if pairs and key <= pairs.peekitem()[0]:
             raise RuntimeError(f"append of {key.hex()} is not after the last key")
         self._write(bucket, key, value)
+
+    def append_all(self, bucket: bytes, pairs: list[tuple[bytes, bytes]]) -> None:
+        for key, value in pairs:
+            self.append(bucket, key, value)
 
     def delete(self, bucket: bytes, key: bytes) -> None:
         self._write(bucket, key, None)

@@ -92,8 +92,8 @@ MUTATIONS = (
     _read_tx(
         name="backend/range-end-inclusive",
         breaks="a walk takes the pair at its end along",
-        old="                if end is not None and bytes(pair[0]) >= end:\n",
-        new="                if end is not None and bytes(pair[0]) > end:\n",
+        old="                if end is not None and pair[0].tobytes() >= end:\n",
+        new="                if end is not None and pair[0].tobytes() > end:\n",
     ),
     _read_tx(
         name="backend/count-read",

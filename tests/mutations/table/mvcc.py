@@ -47,6 +47,12 @@ _txn = partial(
 _range = partial(
     Mutation, file="miniet/mvcc/range_query.py", tests=(_UNIT + "test_range_query.py",)
 )
+_records = partial(
+    Mutation, file="miniet/mvcc/records.py", tests=(_UNIT + "test_range_query.py",)
+)
+_read = partial(
+    Mutation, file="miniet/mvcc/txn.py", tests=(_UNIT + "test_range_query.py",)
+)
 _hash = partial(Mutation, file="miniet/mvcc/hash.py", tests=(_UNIT + "test_hash.py",))
 _restore = partial(
     Mutation, file="miniet/mvcc/restore.py", tests=(_UNIT + "test_restore.py",)
@@ -152,8 +158,7 @@ MUTATIONS = (
     _tree_index(
         name="mvcc/count-live-keys",
         breaks="a deleted key that is put again is not counted as live",
-        old="            if not entry.revisions:\n"
-        "                self.live_count += 1\n",
+        old="                self.live_count += 1\n",
         new="",
     ),
     _compaction(
@@ -240,20 +245,20 @@ MUTATIONS = (
     _txn(
         name="mvcc/sub-revision-of-delete",
         breaks="deletions of one transaction count their subs from 1",
-        old="        sub = len(self.changes)\n",
-        new="        sub = len(self.changes) + 1\n",
+        old="enumerate(keys, len(changes))",
+        new="enumerate(keys, len(changes) + 1)",
     ),
     _txn(
         name="mvcc/delete-order",
         breaks="a range is deleted from its end to its begin",
-        old="        for each in keys:\n",
-        new="        for each in reversed(keys):\n",
+        old="for entry in entries if entry.revisions",
+        new="for entry in entries[::-1] if entry.revisions",
     ),
     _txn(
         name="mvcc/lease-kept-on-delete",
         breaks="a deleted key stays with its lease",
-        old="        if held_by:\n            store.lessor.detach(held_by, key)\n",
-        new="",
+        old="            if held_by:\n",
+        new="            if False:\n",
     ),
     _txn(
         name="mvcc/lease-kept-on-put",
@@ -277,24 +282,14 @@ MUTATIONS = (
     _range(
         name="mvcc/range-limit",
         breaks="one pair more than the limit is answered",
-        old="del keys[query.limit :]",
-        new="del keys[query.limit + 1 :]",
+        old="del selected[query.limit :]",
+        new="del selected[query.limit + 1 :]",
     ),
     _range(
         name="mvcc/range-more",
         breaks="`more` is said of an answer that is complete",
-        old="more = 0 < query.limit < surviving\n"
-        "    if query.limit > 0:\n        del keys[",
-        new="more = 0 < query.limit <= surviving\n"
-        "    if query.limit > 0:\n        del keys[",
-    ),
-    _range(
-        name="mvcc/range-more-from-index",
-        breaks="`more` is said of a complete answer that has only keys",
-        old="more = 0 < query.limit < surviving\n"
-        "    if query.limit > 0:\n        del matches[",
-        new="more = 0 < query.limit <= surviving\n"
-        "    if query.limit > 0:\n        del matches[",
+        old="more = 0 < query.limit < count",
+        new="more = 0 < query.limit <= count",
     ),
     Mutation(
         name="mvcc/range-sees-the-newest",
@@ -304,61 +299,54 @@ MUTATIONS = (
         new="            if not size:",
         tests=(_UNIT + "test_range_query.py",),
     ),
-    _tree_index(
+    _range(
         name="mvcc/range-count",
         breaks="the count stops at the limit",
-        old="        return keys, count\n",
-        new="        return keys, len(keys)\n",
+        old="if query.has_filter or count == needed:",
+        new="if query.has_filter:",
         tests=(_UNIT + "test_range_query.py",),
-    ),
-    _range(
-        name="mvcc/range-count-by-numbers",
-        breaks="the count of a range sorted by version stops at the limit",
-        old="count = surviving = len(matches) + sum(1 for _ in alive)",
-        new="count = surviving = len(matches)",
     ),
     _range(
         name="mvcc/range-count-of-filter",
         breaks="the count leaves out what a filter does",
-        old="return RangeResult(kvs, count, more, current_revision)",
-        new="return RangeResult(kvs, surviving, more, current_revision)",
+        old="if query.has_filter or count == needed:",
+        new="if count == needed:",
     ),
-    _range(
+    _records(
         name="mvcc/range-lost-revision",
         breaks="a pair that the backend has lost is silently left out",
         old="        raise InvariantError(text) from error\n",
         new="        return []\n",
     ),
-    _range(
+    _read(
         name="mvcc/read-at-compact-revision",
         breaks="the compact revision itself cannot be read",
-        old="if at < compact_revision:",
-        new="if at <= compact_revision:",
+        old="if at < self._oldest_revision():",
+        new="if at <= self._oldest_revision():",
     ),
-    _range(
+    _read(
         name="mvcc/read-the-future",
         breaks="the next revision can be read before it is there",
-        old="if at > current_revision:",
-        new="if at > current_revision + 1:",
+        old="if revision > current:",
+        new="if revision > current + 1:",
     ),
     _range(
         name="mvcc/range-sort-cut",
         breaks="the limit cuts before the sort",
-        old="query.limit > 0 and not query.sort_order and not query.has_filter",
-        new="query.limit > 0 and not query.has_filter",
+        old="not (query.sort_order or query.has_filter)",
+        new="not query.has_filter",
     ),
     _hash(
         name="mvcc/hash-counts-doomed",
         breaks="the hash moves while a compaction deletes records",
-        old="if key in keep if keep else not",
-        new="if keep or not",
+        old="if each[0].tobytes() in keep]",
+        new="]",
     ),
     _hash(
         name="mvcc/hash-empty-keep",
         breaks="where no key is alive the hash leaves records out",
-        old="if key in keep if keep else not is_deletion_at("
-        "self.compact_revision, key):",
-        new="if key in keep:",
+        old="        if keep:\n",
+        new="        if True:\n",
     ),
     _hash(
         name="mvcc/hash-sieve-end",
@@ -369,9 +357,8 @@ MUTATIONS = (
     _restore(
         name="mvcc/restore-old-lease",
         breaks="a start gives a key back to a lease that it had left",
-        old="    if pair.lease:\n        leases[key] = pair.lease\n"
-        "    else:\n        leases.pop(key, None)\n",
-        new="    if pair.lease:\n        leases[key] = pair.lease\n",
+        old="    elif leases:\n",
+        new="    elif is_tombstone:\n",
     ),
     _restore(
         name="mvcc/restore-order-unchecked",

@@ -1,0 +1,54 @@
+"""`KeyLog`: the keys that were recently created, or recently deleted.
+
+The index counts the live keys of a range by bisection. To count at an earlier revision,
+it subtracts the keys created since then and adds the keys deleted since then.
+"""
+
+from array import array
+from bisect import bisect_right
+from typing import Final
+
+_LENGTH_MAX: Final = 65_536
+"""A longer log drops its older half. Searching a full log takes about one step."""
+
+
+class KeyLog:
+    """Keys with the main revision at which they were logged, oldest first.
+
+    Memory: 16 bytes per element, at most 1 MiB; the keys belong to the index.
+
+    complete_after: the log has all elements with a higher revision.
+    """
+
+    __slots__ = ("_keys", "_revisions", "complete_after")
+
+    def __init__(self) -> None:
+        self._keys: list[bytes] = []
+        self._revisions = array("q")
+        self.complete_after = 0
+
+    def add(self, key: bytes, main: int) -> None:
+        """Append a key; revisions must not decrease."""
+        if main > self.complete_after:
+            self._keys.append(key)
+            self._revisions.append(main)
+            if len(self._keys) > _LENGTH_MAX:
+                self.forget(self._revisions[_LENGTH_MAX // 2])
+
+    def forget(self, main: int) -> None:
+        """Drop the elements up to and including a revision."""
+        if main > self.complete_after:
+            self.complete_after = main
+            count = bisect_right(self._revisions, main)
+            self._keys, self._revisions = self._keys[count:], self._revisions[count:]
+
+    def length_after(self, main: int) -> int:
+        """Return the number of elements with a higher revision."""
+        return len(self._keys) - bisect_right(self._revisions, main)
+
+    def count_after(self, main: int, start: bytes, end: bytes | None) -> int:
+        """Return how many of those elements have a key in [start, end)."""
+        keys = self._keys[bisect_right(self._revisions, main) :]
+        if end is None:
+            return len([key for key in keys if start <= key])
+        return len([key for key in keys if start <= key < end])
