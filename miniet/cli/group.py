@@ -22,6 +22,13 @@ COMMANDS = {
 class _Commands(click.Group):
     """A group that imports a command when it is used."""
 
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        """Imply `serve` before a server flag, so miniet can replace the etcd binary."""
+        own = {"--", *(name for param in self.get_params(ctx) for name in param.opts)}
+        if args and args[0].startswith("-") and args[0] not in own:
+            args = ["serve", *args]
+        return super().parse_args(ctx, args)
+
     def list_commands(self, ctx: click.Context) -> list[str]:
         return list(COMMANDS)
 
@@ -42,4 +49,7 @@ class _Commands(click.Group):
 @click.group(cls=_Commands, context_settings={"help_option_names": ["-h", "--help"]})
 @click.version_option(__version__, prog_name="miniet", message="%(prog)s %(version)s")
 def main() -> None:
-    """A real etcd v3 server in Python whose memory is visible."""
+    """A real etcd v3 server in Python whose memory is visible.
+
+    With etcd flags and no command, as in `miniet --data-dir=DIR`, it runs `serve`.
+    """

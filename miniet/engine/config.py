@@ -51,6 +51,8 @@ class EngineConfig:
     """Called after each request of the log was applied or refused."""
     hash_password: Callable[[str], bytes] | None = None
     """Hashes the plaintext password in an entry that etcd 3.4 proposed."""
+    quota_overhead_bytes: int = 0
+    """See `Quota`."""
     raises_cluster_version: bool = True
     """Whether to upgrade a cluster that has an older version, when leading it."""
 

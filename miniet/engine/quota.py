@@ -41,11 +41,15 @@ class Quota:
 
     Args:
         quota_bytes: 0 = etcd's default of 2 GiB; negative = no limit.
+        overhead_bytes: fixed file overhead that etcd does not have. It is not counted,
+            so a small quota admits the writes that it admits in etcd.
     """
 
-    def __init__(self, quota_bytes: int = 0) -> None:
+    def __init__(self, quota_bytes: int = 0, overhead_bytes: int = 0) -> None:
+        self._overhead_bytes = overhead_bytes
         self.quota_bytes = quota_bytes or DEFAULT_QUOTA_BYTES
 
     def allows(self, size_bytes: int, cost_bytes: int) -> bool:
         """Say whether a write of `cost_bytes` fits into a file of `size_bytes`."""
-        return self.quota_bytes < 0 or size_bytes + cost_bytes < self.quota_bytes
+        used_bytes = max(0, size_bytes - self._overhead_bytes)
+        return self.quota_bytes < 0 or used_bytes + cost_bytes < self.quota_bytes

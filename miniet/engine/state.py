@@ -63,7 +63,7 @@ class State:
             config.release,
             may_raise=config.raises_cluster_version,
         )
-        self.quota = Quota(config.quota_bytes)
+        self.quota = Quota(config.quota_bytes, config.quota_overhead_bytes)
         self.auth = AuthStore(
             backend,
             tokens or SimpleTokens(clock),

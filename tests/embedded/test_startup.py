@@ -108,3 +108,13 @@ def test_log_escapes_control_characters(caplog):
     get_logger("miniet.test").error("name=%s", "a\nb\x9b\udce9", exc_info=error)
     assert caplog.messages == [r"name=a\nb\x9b\udce9"]
     assert r"ValueError: \x1b[2J" in caplog.text
+
+
+def test_64_kib_quota_accepts_small_puts():
+    settings = config(quota_backend_bytes=65_536)
+    with miniet.Server(config=settings) as etcd, ApiClient(etcd.endpoint) as client:
+        for number in range(8):
+            client.put(b"%d" % number, bytes(512))
+            client.commit()
+        refusal = client.refusal("Put", key=b"large", value=bytes(65_536))
+        assert "database space exceeded" in refusal.text

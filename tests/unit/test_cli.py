@@ -210,3 +210,9 @@ def test_package_runs_as_a_module() -> None:
     line = [sys.executable, "-m", "miniet", "--version"]
     done = subprocess.run(line, capture_output=True, text=True, check=True)
     assert done.stdout == f"miniet {__version__}\n"
+
+
+@pytest.mark.parametrize("words", [["--data-dir=keys"], ["-data-dir", "keys"]])
+def test_server_flags_imply_serve(words, served):
+    assert invoke(*words).exit_code == 0
+    assert served == [Config(data_dir="keys")]

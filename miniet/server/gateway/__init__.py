@@ -22,7 +22,7 @@ Differences from etcd 3.6.14:
 - Errors have the member `error`, too, as in etcd 3.5 and earlier; several clients read
   no other. Errors in a stream have the members of both forms.
 - The texts for malformed JSON are Python's, with the same status.
-- All of a request's body is read before the call begins.
+- Except over a WebSocket, a request's whole body is read before the call begins.
 - A sort order or another enum may be a number in a string; etcd 3.6 ignores it.
 - WebSockets are not supported.
 """

@@ -138,6 +138,7 @@ class Gateway:
             seconds_max=None,
             is_endless=is_endless,
             body_bytes_max=self._body_bytes_max,
+            accepts_websocket=True,
         )
 
 
@@ -158,6 +159,8 @@ async def _unary(
 ) -> Response:
     _check_method(request)
     method = cast("UnaryMethod[Any, Any]", calls.method)
+    if request.arriving is not None:
+        request.body = await anext(request.arriving)
     read = partial(read_first, request.body, method.request_type)
     try:
         message = await _convert(workers, len(request.body), read)
@@ -189,7 +192,7 @@ async def _stream(
 ) -> Response:
     """Begin to answer with the first message, whose error decides the status."""
     _check_method(request)
-    lines = _lines(calls, workers, call, request.body)
+    lines = _lines(calls, workers, call, request)
     try:
         first = await _next(lines, call)
     except CallError as error:
@@ -221,11 +224,11 @@ async def _next(lines: AsyncGenerator[bytes, None], call: GatewayCall) -> bytes:
 
 
 async def _lines(
-    calls: MethodCalls, workers: Workers, call: GatewayCall, body: bytes
+    calls: MethodCalls, workers: Workers, call: GatewayCall, request: Request
 ) -> AsyncGenerator[bytes, None]:
     """Yield a line of JSON for each response of a streaming method."""
     method = cast("StreamMethod[Any, Any]", calls.method)
-    receive = _receiver(calls, workers, body)
+    receive = _receiver(calls, workers, request)
     stream = LocalStream(method, call, receive, calls.encode_all)
     with _Counted(calls, call):
         async with aclosing(stream.responses()) as responses:
@@ -235,21 +238,29 @@ async def _lines(
 
 
 def _receiver(
-    calls: MethodCalls, workers: Workers, body: bytes
+    calls: MethodCalls, workers: Workers, request: Request
 ) -> Callable[[], Awaitable[Any | None]]:
     """Return a function that returns the next request of a stream, or None.
 
     As in etcd 3.6, a malformed request ends them.
     """
+    body = request.body
     messages = read_all(body, calls.method.request_type)
-    read = partial(next, messages, None)
 
     async def receive() -> Any | None:
-        try:
-            message = await _convert(workers, len(body), read)
-        except MalformedJsonError:
-            return None
-        return None if message is None else calls.parse(message)
+        nonlocal body, messages
+        while True:
+            read = partial(next, messages, None)
+            try:
+                message = await _convert(workers, len(body), read)
+            except MalformedJsonError:
+                return None
+            if message is not None:
+                return calls.parse(message)
+            if request.arriving is None:
+                return None
+            body = await anext(request.arriving)  # the next WebSocket message
+            messages = read_all(body, calls.method.request_type)
 
     return receive
 

@@ -48,6 +48,12 @@ class Access:
             return Response(b"", headers=self.headers(request))
         return None
 
+    def allows_websocket(self, request: Request, *, is_secure: bool) -> bool:
+        """Check host and origin: browsers do not apply CORS to WebSockets."""
+        if "origin" in request.headers and not self.headers(request):
+            return False
+        return self.early_response(request, is_secure=is_secure) is None
+
     def headers(self, request: Request) -> Headers:
         """Return what allows a browser's page to read the response; empty: nothing."""
         origin = request.headers.get("origin", "")

@@ -60,6 +60,7 @@ class Route:
         connection of a request that has one closes after the response.
     streams_body: the handler runs while the body arrives, however long that is; the
         connection closes after the response.
+    accepts_websocket: a client may upgrade; its messages are then `Request.arriving`.
     """
 
     handler: Callable[[Request], Awaitable[Response]]
@@ -68,6 +69,7 @@ class Route:
     is_endless: bool = False
     body_bytes_max: int = 0
     streams_body: bool = False
+    accepts_websocket: bool = False
 
 
 Routes = Mapping[str, Route]

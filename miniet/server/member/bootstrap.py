@@ -11,6 +11,7 @@ entries. The log of a new member starts with one membership change.
 The directory may be that of a real etcd: see `takeover`.
 """
 
+import mmap
 import os
 import random
 import shutil
@@ -61,6 +62,9 @@ from miniet.wal import (
 logger = get_logger(__name__)
 
 _RESTORE = "restore the data directory from one backup as a whole"
+
+_LMDB_OVERHEAD_BYTES = 12 * mmap.PAGESIZE
+"""A nearly empty store takes 17 pages in LMDB and 5 in bbolt, which inlines buckets."""
 
 OpenWal = Callable[[Path, WalSnapshot], tuple[Wal, WalContents]]
 
@@ -141,12 +145,7 @@ def build_member(
     log: LogStore = MemoryLog()
     try:
         is_durable = temporary is None and not config.unsafe_no_fsync
-        make_directory(root / "snap", sync=is_durable)
-        if is_durable:
-            # An earlier start may have made the directories and been killed before they
-            # were synced.
-            for directory in (root, root.parent):
-                sync_directory(directory)
+        _make_directories(root, is_durable=is_durable)
         if temporary is None:
             log, identity = _open_log(config, root, storage, durations, joined)
             if config.force_new_cluster:
@@ -185,6 +184,14 @@ def build_member(
     if storage.last_index() == 0 and _founds(config, identity):
         member.engine.bootstrap()
     return member
+
+
+def _make_directories(root: Path, *, is_durable: bool) -> None:
+    make_directory(root / "snap", sync=is_durable)
+    if is_durable:
+        # An earlier process may have created them and been killed before the sync.
+        for directory in (root, root.parent):
+            sync_directory(directory)
 
 
 def _founds(config: Config, identity: etcdserver_pb2.Metadata) -> bool:
@@ -282,6 +289,7 @@ def _engine(
             catchup_entries=config.snapshot_catchup_entries,
             max_request_bytes=config.max_request_bytes,
             quota_bytes=config.quota_backend_bytes,
+            quota_overhead_bytes=_LMDB_OVERHEAD_BYTES,
             election_ticks=config.election_ticks,
             election_timeout_s=config.election_timeout_ms / 1000,
             request_timeout_s=config.request_timeout_s,

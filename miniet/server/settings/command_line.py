@@ -121,7 +121,7 @@ def read_config(
     ]
     values: dict[Flag, Any] = {}
     for name, text in arguments:
-        _set(values, name, f"--{name}", _parse_argument(name, text))
+        warnings += _set(values, name, f"--{name}", _parse_argument(name, text))
     for variable, text in environment.items():
         known = _NAME_OF_VARIABLE.get(variable)
         is_kept = not is_exact and known in FLAG_OF_NAME
@@ -129,7 +129,7 @@ def read_config(
             _check_conflict(variable, known, names)
             if text:
                 value = _parse_variable(known, variable, text)
-                _set(values, known, variable, value)
+                warnings += _set(values, known, variable, value)
         elif text and variable.startswith("ETCD_"):
             warnings.append(f"unrecognized environment variable {variable}={text}")
     config = _config_of(values, warnings)
@@ -182,18 +182,20 @@ def _read_file(
     warnings += by_release.check_names([name for name, _ in pairs], release)
     values: dict[Flag, Any] = {}
     for name, text in pairs:
-        _set(values, name, f"{path}: {name}", _parse_variable(name, path, text))
+        warnings += _set(
+            values, name, f"{path}: {name}", _parse_variable(name, path, text)
+        )
     for name, text in own:
         _set(values, name, f"--{name}", _parse_argument(name, text))
     return _config_of(values, warnings), warnings
 
 
-def _set(values: dict[Flag, Any], name: str, written: str, value: object) -> None:
-    """Keep the value of a flag, or check that it needs no field."""
-    if name in FLAG_OF_NAME:
-        values[FLAG_OF_NAME[name]] = value
-    else:
-        OTHER_FLAGS[name].check(written, value)
+def _set(values: dict[Flag, Any], name: str, written: str, value: object) -> list[str]:
+    """Store the value of a supported flag, or check another flag; return warnings."""
+    if name not in FLAG_OF_NAME:
+        return OTHER_FLAGS[name].check(written, value)
+    values[FLAG_OF_NAME[name]] = value
+    return []
 
 
 def _parse_argument(name: str, text: str) -> Any:

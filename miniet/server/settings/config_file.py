@@ -7,6 +7,7 @@ is an integer of nanoseconds. etcd ignores unknown keys without a word; miniet w
 Source: etcd v3.6.14, tried.
 """
 
+import re
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
@@ -52,6 +53,8 @@ _ONLY_FLAGS = {"client-crl-file", "config-file"}.union(
 _OTHER_NAMES = {
     "experimental-snapshot-catch-up-entries": "experimental-snapshot-catchup-entries"
 }
+
+_EXPONENT = re.compile(r"[-+]?[0-9]+(\.[0-9]*)?[eE][-+]?[0-9]+")
 
 _LISTS = frozenset(
     (
@@ -137,6 +140,11 @@ def _text(name: str, kind: Kind, value: object) -> str:
             return str(value).lower()
         raise ValueError("true or false")
     if kind in (INT, UINT, UINT32, DURATION):
+        # Helm writes large integers as 8.589934592e+09. PyYAML reads 8e9 as a string.
+        if isinstance(value, str) and _EXPONENT.fullmatch(value):
+            value = float(value)
+        if isinstance(value, float) and value.is_integer():
+            value = int(value)
         if isinstance(value, int) and not isinstance(value, bool):
             return f"{value}ns" if kind is DURATION else str(value)
         unit = " of nanoseconds" if kind is DURATION else ""

@@ -155,10 +155,11 @@ def _integer(metavar: str, lowest: int, highest: int) -> Kind:
     return Kind(metavar, parse, check)
 
 
-def choice(*values: str) -> Kind:
+def choice(*values: str, ignore_case: bool = False) -> Kind:
     """Make a kind that accepts only `values`."""
 
     def parse(text: str) -> str:
+        text = text.lower() if ignore_case else text
         if text not in values:
             raise ValueError("invalid value")
         return text

@@ -367,7 +367,7 @@ class Settings:
     )
     log_level: str = _observation(
         "log-level",
-        choice("debug", "info", "warn", "error", "panic", "fatal"),
+        choice("debug", "info", "warn", "error", "panic", "fatal", ignore_case=True),
         "info",
         "Least important message to log.",
     )

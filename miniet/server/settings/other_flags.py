@@ -27,23 +27,28 @@ class OtherFlag:
     """A flag without a field.
 
     nothing: the value that asks for nothing; None: every value does.
-    reason: why miniet refuses other values.
+    reason: why miniet does not support other values.
+    is_diagnostic: the flag affects only logs or profiles, so a warning is enough.
     """
 
     kind: Kind
     nothing: Any = None
     reason: str = ""
+    is_diagnostic: bool = False
 
-    def check(self, written: str, value: object) -> None:
-        """Refuse a value that asks for something.
+    def check(self, written: str, value: object) -> list[str]:
+        """Reject an unsupported value, or return a warning if ignoring it is safe.
 
         Args:
             written: the flag or variable, as the user wrote it.
         Raises:
             ConfigError: miniet cannot do what the value asks for.
         """
-        if self.nothing is not None and value != self.nothing:
-            raise ConfigError(f"{written} is not supported by miniet: {self.reason}")
+        if self.nothing is None or value == self.nothing:
+            return []
+        if self.is_diagnostic:
+            return [f"{written} is ignored: {self.reason}"]
+        raise ConfigError(f"{written} is not supported by miniet: {self.reason}")
 
 
 OTHER_FLAGS: dict[str, OtherFlag] = {}
@@ -57,6 +62,10 @@ def _unused(kind: Kind, names: str) -> None:
 def _refused(names: str, kind: Kind, nothing: object, reason: str) -> None:
     flag = OtherFlag(kind, nothing, reason)
     OTHER_FLAGS.update(dict.fromkeys(names.split(), flag))
+
+
+def _warned(name: str, kind: Kind, nothing: object, reason: str) -> None:
+    OTHER_FLAGS[name] = OtherFlag(kind, nothing, reason, is_diagnostic=True)
 
 
 # ---- about other members
@@ -148,10 +157,10 @@ _refused(
 # ---- about logs, traces and profiles
 
 _refused("debug", BOOL, False, "use --log-level=debug")
-_refused("log-package-levels", TEXT, "", "use --log-level")
+_warned("log-package-levels", TEXT, "", "use --log-level")
 _refused("enable-log-rotation", BOOL, False, "leave that to logrotate or journald")
 _unused(TEXT, "log-rotation-config-json")
-_refused("enable-pprof", BOOL, False, "Go's profiles are not there; see /debug/memory")
+_warned("enable-pprof", BOOL, False, "Go's profiles are not there; see /debug/memory")
 _refused(
     "enable-distributed-tracing experimental-enable-distributed-tracing",
     BOOL,

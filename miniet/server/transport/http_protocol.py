@@ -144,6 +144,9 @@ class HttpProtocol(asyncio.Protocol):
                 self._reader.wants_continue = False
                 self._write(b"HTTP/1.1 100 Continue\r\n\r\n")
             return
+        if received.websocket_handshake:
+            self._upgrade(received)
+            return
         self._stop_deadline()
         self._is_last |= received.is_last
         self._is_endless = received.route is not None and received.route.is_endless
@@ -156,6 +159,21 @@ class HttpProtocol(asyncio.Protocol):
             # Else only when more arrives: a pause costs two system calls. With TLS the
             # end of the client's bytes would close both directions.
             self._transport.pause_reading()
+
+    def _upgrade(self, received: ReceivedRequest) -> None:
+        """Hand the connection over to a `WebSocketProtocol`."""
+        from miniet.server.transport.websocket import WebSocketProtocol  # slow import
+
+        request, access = received.request, self._access
+        if access and not access.allows_websocket(request, is_secure=self._is_secure):
+            self._refuse(HTTPStatus.FORBIDDEN)
+            return
+        assert received.route is not None
+        self.connection_lost(None)
+        protocol = WebSocketProtocol(self._clients, received.route, request)
+        self._transport.set_protocol(protocol)
+        protocol.connection_made(self._transport)
+        protocol.data_received(received.websocket_handshake)
 
     def _read_body(self) -> None:
         """Hand what has arrived of a body to its handler."""

@@ -37,12 +37,14 @@ class ReceivedRequest:
     route: None: no route has this path.
     takes_chunks: whether the client understands chunks (HTTP/1.1).
     is_last: whether to close the connection after the response.
+    websocket_handshake: the encoded request, if it asks for a WebSocket.
     """
 
     request: Request
     route: Route | None
     takes_chunks: bool
     is_last: bool
+    websocket_handshake: bytes = b""
 
 
 class RequestReader:
@@ -122,7 +124,8 @@ class RequestReader:
         try:
             self._parser.feed_data(piece)
         except httptools.HttpParserUpgrade as upgrade:
-            self._ignore_upgrade(piece[upgrade.args[0] :])
+            if not self._take_websocket():
+                self._ignore_upgrade(piece[upgrade.args[0] :])
         except httptools.HttpParserError:
             self._refuse(HTTPStatus.BAD_REQUEST)
         if self._header_bytes > HEADERS_BYTES_MAX:
@@ -133,24 +136,40 @@ class RequestReader:
             self._is_over = True
             self._error = BadRequestError(status)
 
+    def _take_websocket(self) -> bool:
+        """Finish the request if it asks for a WebSocket that its route accepts."""
+        if self._is_over or self._headers.get("upgrade", "").lower() != "websocket":
+            return False
+        self._path = self._url.partition(b"?")[0].decode("latin-1")
+        self._route = find_route(self._routes, self._path)
+        if self._route is None or not self._route.accepts_websocket:
+            return False
+        self._takes_chunks = True
+        self._finish(is_last=True)
+        self._ready[-1].websocket_handshake = self._encoded_head()
+        return True
+
+    def _encoded_head(self) -> bytes:
+        lines = [f"{name}: {value}" for name, value in self._headers.items()]
+        version = f" HTTP/{self._parser.get_http_version()}"
+        rest = "\r\n".join([version, *lines, "", ""]).encode("latin-1")
+        return self._parser.get_method() + b" " + self._url + rest
+
     def _ignore_upgrade(self, rest: bytes) -> None:
         """Parse a request again without its offer to change to another protocol.
 
         Java's HTTP client offers HTTP/2 with its first request, and the parser would
         take the request's body for the other protocol.
         """
-        method = self._parser.get_method()
         if "upgrade" not in self._headers:  # CONNECT
             self._refuse(HTTPStatus.BAD_REQUEST)
             return
         del self._headers["upgrade"]
-        lines = [f"{name}: {value}" for name, value in self._headers.items()]
-        version = f" HTTP/{self._parser.get_http_version()}"
-        head = "\r\n".join([version, *lines, "", ""]).encode("latin-1")
+        head = self._encoded_head()
         self._parser = httptools.HttpRequestParser(self)
         self._unparsed[:0] = rest
         self._header_bytes = 0  # `_parse` counts the headers again
-        self._parse(method + b" " + self._url + head)
+        self._parse(head)
 
     # ---- called by the parser
 

@@ -222,7 +222,12 @@ OTHER_VALUES = {bool: "true", str: "x", int: "7", float: "7s", tuple: "http://a:
 
 
 @pytest.mark.parametrize(
-    "name", sorted(name for name, flag in OTHER_FLAGS.items() if flag.reason)
+    "name",
+    sorted(
+        name
+        for name, flag in OTHER_FLAGS.items()
+        if flag.reason and not flag.is_diagnostic
+    ),
 )
 def test_flag_that_asks_too_much_is_refused_with_the_reason(name: str) -> None:
     # The newest release that has the flag: others do not know it.
@@ -337,3 +342,14 @@ def test_every_flag_of_the_etcd_here_is_taken_or_refused_by_name() -> None:
     names = set(re.findall(r"^  --([a-z0-9-]+)", answer.stdout + answer.stderr, re.M))
     assert len(names) >= 80
     assert names - QUESTIONS <= KINDS.keys()
+
+
+@pytest.mark.parametrize("emulate", [[], ["--emulate=3.4"]])
+def test_harmless_flags_only_warn(emulate):
+    words = ["--enable-pprof", "--log-package-levels=raft=DEBUG", "--enable-v2=false"]
+    config, warnings = read_config(split_arguments([*emulate, *words]), {})
+    assert config == read(*emulate)
+    assert [w.split()[0] for w in warnings] == [
+        "--enable-pprof",
+        "--log-package-levels",
+    ]

@@ -106,7 +106,8 @@ def test_unknown_keys_are_ignored_with_a_warning(tmp_path: Path) -> None:
         ("log-outputs: stderr", "log-outputs must be a list of texts"),
         ("client-transport-security: x", "must be a map of settings"),
         ("client-transport-security: {allowed-cn: x}", "is not supported by miniet"),
-        ("enable-pprof: true", "enable-pprof is not supported by miniet: Go's"),
+        ("memory-mlock: true", "memory-mlock is not supported by miniet"),
+        ("snapshot-count: 1.5", "snapshot-count must be an integer"),
         ("discovery-config: {token: x}", "discovery-token is not supported"),
         ("listen-client-urls: nonsense", "URL scheme must be http, https, unix"),
         ("name: [x", "etcd.yaml is not YAML: "),
@@ -125,3 +126,11 @@ def test_missing_file_is_refused() -> None:
         ConfigError, match=r"^open /no/file: no such file or directory$"
     ):
         read_config([("config-file", "/no/file")], {})
+
+
+@pytest.mark.parametrize("quota", ["8e9", "8.0e+09", "8E+9", "8000000000.0"])
+def test_generated_values_are_accepted(tmp_path, quota):
+    text = f"quota-backend-bytes: {quota}\nlog-level: WARN\nenable-pprof: true\n"
+    config, [warning] = read(tmp_path, text)
+    assert (config.quota_bytes, config.log_level) == (8 * 10**9, "warn")
+    assert "enable-pprof is ignored" in warning
