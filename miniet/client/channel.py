@@ -3,7 +3,7 @@
 import socket
 import ssl
 from pathlib import Path
-from typing import Any
+from typing import Any, cast
 
 import grpc
 
@@ -41,6 +41,8 @@ def open_channel(endpoint: Endpoint, credentials: Credentials) -> grpc.Channel:
         # gRPC has its own list of authorities. Use the system's, as the pages do.
         path = credentials.cacert or ssl.get_default_verify_paths().cafile
         trusted = Path(path).read_bytes() if path else None
+        if endpoint.path:
+            options = [*options, ("grpc.ssl_target_name_override", endpoint.host)]
     shown = [
         Path(path).read_bytes() if path else None
         for path in (credentials.key, credentials.cert)
@@ -98,14 +100,32 @@ def _certificate_wanted(endpoint: Endpoint) -> str:
 
 
 def _connect(endpoint: Endpoint, context: ssl.SSLContext) -> ssl.SSLSocket:
-    """Open a TLS connection.
+    """Open a TLS connection for a probe."""
+    return cast(ssl.SSLSocket, connect(endpoint, context))
+
+
+def connect(
+    endpoint: Endpoint,
+    context: ssl.SSLContext | None = None,
+    timeout_s: float = _PROBE_TIMEOUT_S,
+) -> socket.socket:
+    """Open a TCP or Unix connection, with TLS if there is a `context`.
 
     Raises:
         OSError: the connection or the handshake failed.
     """
-    place = endpoint.host, endpoint.port
-    plain = socket.create_connection(place, timeout=_PROBE_TIMEOUT_S)
+    if not endpoint.path:
+        plain = socket.create_connection((endpoint.host, endpoint.port), timeout_s)
+    elif hasattr(socket, "AF_UNIX"):
+        plain = socket.socket(socket.AF_UNIX)
+    else:
+        raise OSError("this system has no Unix sockets")
     try:
+        if endpoint.path:
+            plain.settimeout(timeout_s)
+            plain.connect(endpoint.path)
+        if context is None:
+            return plain
         return context.wrap_socket(plain, server_hostname=endpoint.host)
     except BaseException:
         plain.close()
@@ -120,9 +140,8 @@ def _any_certificate() -> ssl.SSLContext:
 
 
 def _speaks_plain_http(endpoint: Endpoint) -> bool:
-    place = endpoint.host, endpoint.port
     try:
-        with socket.create_connection(place, timeout=_PROBE_TIMEOUT_S) as connection:
+        with connect(endpoint) as connection:
             connection.sendall(b"GET /version HTTP/1.0\r\n\r\n")
             return connection.recv(5) == b"HTTP/"
     except OSError:

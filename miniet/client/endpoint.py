@@ -1,5 +1,6 @@
 """`Endpoint`: the address of a server, parsed from a user's text."""
 
+import re
 from dataclasses import dataclass
 from ipaddress import ip_address
 from typing import Self
@@ -9,6 +10,7 @@ from miniet.client.errors import ClientError
 
 DEFAULT_PORT = 2379
 _SCHEMES = ("http", "https")
+_UNIX = re.compile(r"unix(s?):(?://)?(?!\d+$)(/?[^/].*)")
 
 
 @dataclass(frozen=True, slots=True)
@@ -18,14 +20,21 @@ class Endpoint:
     host: str
     port: int
     is_tls: bool = False
+    path: str = ""
+    """Path of a Unix socket; `host` is then only the name that TLS verifies."""
 
     @classmethod
     def parse(cls, text: str) -> Self:
-        """Parse `localhost:2379`, `https://[::1]:2379` or a host alone.
+        """Parse `localhost:2379`, `https://[::1]:2379`, `unix://PATH` or a host.
 
         Raises:
             ClientError: `text` has none of these forms.
         """
+        text = text.strip()
+        if found := _UNIX.fullmatch(text):
+            # etcd names its sockets host:port.
+            name, colon, _ = found[2].rpartition("/")[2].partition(":")
+            return cls(name if colon else "localhost", 0, bool(found[1]), found[2])
         url = text if "://" in text else f"http://{text}"
         try:
             parts = urlsplit(url)
@@ -38,11 +47,13 @@ class Endpoint:
         return cls(host, port, parts.scheme == "https")
 
     def __str__(self) -> str:
-        return self.url if self.is_tls else self.address
+        return self.url if self.is_tls or self.path else self.address
 
     @property
     def is_local(self) -> bool:
         """Whether traffic to this endpoint cannot leave the machine."""
+        if self.path:
+            return True
         try:
             return ip_address(self.host).is_loopback
         except ValueError:
@@ -51,10 +62,30 @@ class Endpoint:
     @property
     def address(self) -> str:
         """Host and port, in the form that gRPC expects."""
+        if self.path:
+            return f"unix:{self.path}"
         host = f"[{self.host}]" if ":" in self.host else self.host
         return f"{host}:{self.port}"
 
     @property
     def url(self) -> str:
-        """Root of the status pages."""
+        """The endpoint with its scheme."""
+        if self.path:
+            return f"unix{'s' if self.is_tls else ''}://{self.path}"
         return f"http{'s' if self.is_tls else ''}://{self.address}"
+
+
+def split_endpoints(text: str) -> list[str]:
+    """Split a comma-separated list, as in `--endpoints`, and drop repeats.
+
+    If one endpoint uses TLS, so do those without a scheme.
+    """
+    words = [word.strip() for word in text.split(",") if word.strip()] or [text]
+    if any(word.lower().startswith("https://") for word in words):
+        words = [word if has_scheme(word) else f"https://{word}" for word in words]
+    return list(dict.fromkeys(words))
+
+
+def has_scheme(text: str) -> bool:
+    """Tell whether an endpoint names its transport."""
+    return "://" in text or bool(_UNIX.fullmatch(text))

@@ -37,29 +37,36 @@ def read_capture(
         ClientError: the server does not answer, or `pid` is another process.
     """
     with EtcdClient(endpoint, credentials=credentials) as client:
-        request = memory_pb2.CaptureRequest(label=label, reset_peak=new_peak)
-        try:
-            answer = client.call(
-                "/miniet.Memory/Capture", request, memory_pb2.CaptureResponse
-            )
-        except ClientError as error:
-            if error.code != "UNIMPLEMENTED":
-                raise
-            return read_etcd(
-                client,
-                pid=pid,
-                label=label,
-                collect=collect,
-                new_peak=new_peak,
-                samples=samples,
-            )
-        try:
-            capture = Capture.from_json(json.loads(answer.json))
-        except ValueError as error:
-            raise ClientError(
-                f"{client.endpoint.address} sent a capture of another miniet: {error}"
-            ) from error
-        return replace(capture, health=read_health(client, client.status()))
+        return own_capture(client, label=label, new_peak=new_peak) or read_etcd(
+            client,
+            pid=pid,
+            label=label,
+            collect=collect,
+            new_peak=new_peak,
+            samples=samples,
+        )
+
+
+def own_capture(
+    client: EtcdClient, *, label: str = "", new_peak: bool = False
+) -> Capture | None:
+    """Fetch the capture that miniet makes of itself; None for a real etcd."""
+    request = memory_pb2.CaptureRequest(label=label, reset_peak=new_peak)
+    try:
+        response = client.call(
+            "/miniet.Memory/Capture", request, memory_pb2.CaptureResponse
+        )
+    except ClientError as error:
+        if error.code != "UNIMPLEMENTED":
+            raise
+        return None
+    try:
+        capture = Capture.from_json(json.loads(response.json))
+    except ValueError as error:
+        raise ClientError(
+            f"{client.endpoint.address} runs an incompatible miniet version: {error}"
+        ) from error
+    return replace(capture, health=read_health(client, client.status()))
 
 
 def set_tracing(

@@ -5,3 +5,11 @@ from miniet.errors import MinietError
 
 class EvidenceError(MinietError):
     """A source is missing, unsupported or too large, or describes another member."""
+
+
+class UnsupportedError(EvidenceError):
+    """A file is not evidence of any supported kind. In a folder it is skipped."""
+
+
+class LimitError(EvidenceError):
+    """An input exceeds a limit on size, expansion, nesting or number of files."""

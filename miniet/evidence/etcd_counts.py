@@ -20,7 +20,7 @@ from miniet.evidence.etcd_payload import (
     LiveHeap,
     estimate_payload,
 )
-from miniet.evidence.etcd_server import EtcdServer
+from miniet.evidence.etcd_server import EtcdServer, EtcdView
 from miniet.evidence.metrics import Metrics
 from miniet.evidence.samples import lease_keys, mean_key_bytes
 from miniet.memory.counts import Counts
@@ -73,7 +73,7 @@ class SeenCounts:
 
 
 def count(
-    server: EtcdServer, go: GoMemory | None, *, peer_count: int = 0, samples: bool
+    server: EtcdView, go: GoMemory | None, *, peer_count: int = 0, samples: bool
 ) -> SeenCounts:
     """Find out the counts of an etcd.
 
@@ -112,22 +112,22 @@ def _is_young(metrics: Metrics) -> bool:
     return collected_s - started_s < _START_S
 
 
-def _add_told(seen: SeenCounts, server: EtcdServer) -> None:
+def _add_told(seen: SeenCounts, server: EtcdView) -> None:
     """Add the counts that the server reports itself."""
     status, get = server.status, server.metrics.get
     started = get("grpc_server_started_total")
     in_use = get("etcd_mvcc_db_total_size_in_use_in_bytes")
     if server.release.tells_space_in_use:
-        in_use = int(status.dbSizeInUse)
+        in_use = int(status.dbSizeInUse) or None
     seen.add(
         {
-            "raft_last_index": int(status.raftIndex),
+            "raft_last_index": int(status.raftIndex) or None,
             "key_count": get(f"{_MVCC}keys_total"),
-            "current_revision": int(status.header.revision),
+            "current_revision": int(status.header.revision) or None,
             "compact_revision": get(f"{_MVCC}compact_revision"),
             "put_total": get(*PUT_TOTAL),
             "put_bytes_total": get(f"{_MVCC}total_put_size_in_bytes"),
-            "backend_size_bytes": int(status.dbSize),
+            "backend_size_bytes": int(status.dbSize) or None,
             "backend_in_use_bytes": in_use,
             "stream_count": get(f"{_MVCC}watch_stream_total"),
             "watcher_count": get(f"{_MVCC}watcher_total"),
@@ -156,7 +156,7 @@ def _add_told(seen: SeenCounts, server: EtcdServer) -> None:
         )
 
 
-def _add_index(seen: SeenCounts, server: EtcdServer, *, samples: bool) -> None:
+def _add_index(seen: SeenCounts, server: EtcdView, *, samples: bool) -> None:
     """Estimate the size of the index from the writes since the start."""
     keys = seen.values.get("key_count")
     if keys is None:
@@ -164,7 +164,7 @@ def _add_index(seen: SeenCounts, server: EtcdServer, *, samples: bool) -> None:
     get = server.metrics.get
     operations = seen.values.get("put_total", 0) + (get(*DELETE_TOTAL) or 0)
     # A restarted process has counted only the operations since its start.
-    current = seen.values["current_revision"]
+    current = seen.values.get("current_revision", 0)
     compacted = seen.values.get("compact_revision", 0)
     if operations >= current - 1:
         revisions = operations - (get(f"{_MVCC}db_compaction_keys_total") or 0)
@@ -182,15 +182,25 @@ def _add_index(seen: SeenCounts, server: EtcdServer, *, samples: bool) -> None:
     )
     if not keys:
         seen.add({"index_key_bytes": 0})
-    elif samples:
+    elif samples and isinstance(server, EtcdServer):
         value_bytes = seen.values.get("backend_in_use_bytes", 0) / keys
         mean = mean_key_bytes(server.client, keys, value_bytes)
         if mean is not None:
             seen.add({"index_key_bytes": round(mean * keys)}, "the length of some keys")
 
 
-def _add_leases(seen: SeenCounts, server: EtcdServer, *, samples: bool) -> None:
+def _add_leases(seen: SeenCounts, server: EtcdView, *, samples: bool) -> None:
     """Count the leases, and read the keys of some leases."""
+    if not isinstance(server, EtcdServer):
+        granted = server.metrics.get("etcd_debugging_lease_granted_total")
+        revoked = server.metrics.get("etcd_debugging_lease_revoked_total")
+        if granted is not None and revoked is not None:
+            left = max(granted - revoked, 0)
+            seen.add(
+                {"lease_count": left, "lease_heap_element_count": left},
+                "leases granted and revoked since startup",
+            )
+        return
     try:
         leases = server.client.leases()
     except ClientError:  # this user may not list leases
@@ -201,24 +211,25 @@ def _add_leases(seen: SeenCounts, server: EtcdServer, *, samples: bool) -> None:
         seen.add(keys or {}, "the keys of some leases" if leases else "")
 
 
-def _add_connections(seen: SeenCounts, server: EtcdServer, peer_count: int) -> None:
+def _add_connections(seen: SeenCounts, server: EtcdView, peer_count: int) -> None:
     """Count the connections of the process, or estimate them from its open files."""
-    process, port = server.process, server.client.endpoint.port
-    if process is not None:
-        # Behind a proxy the process listens on another port than the endpoint's.
-        ports = {port} if process.listens_on(port) else server.settings.client_ports
-        seen.add({"connection_count": connection_count(ports, process.pid)})
+    if isinstance(server, EtcdServer) and server.process is not None:
+        connections = connection_count(server.client_ports, server.process.pid)
+        seen.add({"connection_count": connections})
     opened = server.metrics.get("process_open_fds")
     if "connection_count" not in seen.values and opened is not None:
         clients = max(opened - _EMPTY_FILES - _PEER_FILES * peer_count, 1)
         seen.add({"connection_count": clients}, "the files that the process has open")
 
 
-def _add_log(seen: SeenCounts, server: EtcdServer, heap: LiveHeap | None) -> None:
+def _add_log(seen: SeenCounts, server: EtcdView, heap: LiveHeap | None) -> None:
     """Read the files of the raft log, or estimate its size."""
     rule = LogRule(release=server.release, flags=server.flags)
+    if "raft_last_index" not in seen.values:
+        return
+    process = server.process if isinstance(server, EtcdServer) else None
     applied, last = server.applied_index, seen.values["raft_last_index"]
-    found = server.process and log_on_disk(server.process, rule, applied)
+    found = process and log_on_disk(process, rule, applied)
     if found:
         start, sizes = found
         is_exact = start.first_index == 1 or not rule.release.memory_snapshot_count

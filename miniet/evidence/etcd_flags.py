@@ -12,14 +12,16 @@ returned only if it is set.
 Sources: etcd v3.4.23, v3.5.33, v3.6.14 and v3.7.1, tried; v3.6 embed/config.go.
 """
 
+import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any, Self
 
 import yaml
 
 from miniet.client.endpoint import DEFAULT_PORT, Endpoint
 from miniet.evidence.metrics import Metrics
+from miniet.evidence.model import Configuration, Form, Setting
 from miniet.memory.go_numbers import go_integer
 from miniet.releases import CATCHUP_ENTRIES, QUOTA_BYTES, Release
 
@@ -37,8 +39,18 @@ _DEFAULTS = {
 _OLD_CATCH_UP = "experimental-snapshot-catchup-entries"
 _OLD_CATCH_UP_IN_FILE = "experimental-snapshot-catch-up-entries"
 """In a configuration file this flag is spelled differently."""
-_VARIABLES = {"GOGC": "100", "GOMEMLIMIT": "off", "GODEBUG": ""}
+GO_VARIABLES = {"GOGC": "100", "GOMEMLIMIT": "off", "GODEBUG": ""}
 """Variables that Go's runtime reads, and their defaults."""
+TUNING = frozenset({*_DEFAULTS, "snapshot-count", CATCH_UP, _OLD_CATCH_UP})
+"""The flags that the memory model uses."""
+KEPT = TUNING | {
+    "name", "data-dir", "wal-dir", "listen-client-urls", "advertise-client-urls",
+    "listen-client-http-urls", "listen-metrics-urls", "max-request-bytes", "max-txn-ops",
+    "max-concurrent-streams", "max-wals", "auth-token", "auth-token-ttl", "enable-pprof",
+    "enable-v2", "enable-distributed-tracing", "experimental-enable-distributed-tracing",
+    "memory-mlock", "experimental-memory-mlock", "experimental-enable-lease-checkpoint",
+}  # fmt: skip
+"""The flags that evidence records. Others may hold secrets."""
 _NO_LIMIT_BYTES = 1 << 62
 """Larger values mean that GOMEMLIMIT is off: Go's metric is then 2^63 - 1."""
 
@@ -51,6 +63,10 @@ class Settings:
     """Values by flag, as written. They may hold secrets, so never report them."""
     is_whole: bool
     """Whether all sources could be read, so that a missing flag has its default."""
+    forms: Mapping[str, Form] = field(default_factory=dict, compare=False)
+    config_file: str = field(default="", compare=False)
+    embedded_in: str = ""
+    """The name of the program, if it is not etcd itself."""
 
     @classmethod
     def read(
@@ -72,24 +88,64 @@ class Settings:
             for name, value in (variables or {}).items()
             if name.startswith("ETCD_") and value
         }
-        values |= _from_command_line(words)
+        flags = dict(_from_command_line(words))
+        forms = dict.fromkeys(values, Form.VARIABLE) | dict.fromkeys(flags, Form.FLAG)
+        values |= flags
         if path := values.get("config-file"):
-            return cls._of_file(read_file(path))
-        return cls(values, variables is not None)
+            return replace(cls.of_file(read_file(path)), config_file=path)
+        return cls(values, variables is not None, forms)
 
     @classmethod
-    def _of_file(cls, text: str | None) -> Self:
+    def of_file(cls, text: str | None) -> Self:
+        """Read a configuration file; nothing is known if it is missing or invalid."""
         try:
             document = yaml.safe_load(text or "")
         except yaml.YAMLError:
             document = None
-        if not isinstance(document, dict):
-            return cls({}, False)
-        values = {str(name): str(value) for name, value in document.items()}
+        return (
+            cls.of_document(document) if isinstance(document, dict) else cls({}, False)
+        )
+
+    @classmethod
+    def of_document(cls, document: Mapping[Any, Any]) -> Self:
+        """Read a parsed configuration file."""
+        values = {
+            str(name): str(value).lower() if isinstance(value, bool) else str(value)
+            for name, value in document.items()
+            if isinstance(value, str | int | float)
+        }
         values.pop(_OLD_CATCH_UP, None)
         if _OLD_CATCH_UP_IN_FILE in values:
             values[_OLD_CATCH_UP] = values[_OLD_CATCH_UP_IN_FILE]
-        return cls(values, True)
+        return cls(values, True, dict.fromkeys(values, Form.CONFIG_FILE))
+
+    def configuration(
+        self, origin: str, variables: Mapping[str, str] | None = None
+    ) -> Configuration:
+        """Return the settings that are safe to record, with Go's from `variables`."""
+        settings = {
+            # After the token type come the paths of its keys.
+            name: Setting(
+                value.partition(",")[0] if name == "auth-token" else value,
+                self.forms.get(name, Form.REPORTED),
+                origin,
+            )
+            for name, value in self.values.items()
+            if name in KEPT and value
+        }
+        forms = [
+            each.form for each in settings.values() if each.form is not Form.REPORTED
+        ]
+        usual = max(forms, key=forms.count, default=None)
+        for name in GO_VARIABLES:
+            if value := (variables or {}).get(name, ""):
+                settings[name] = Setting(value, Form.VARIABLE, origin)
+        return Configuration(
+            settings=settings,
+            is_complete=self.is_whole,
+            form=Form.CONFIG_FILE if self.config_file else usual,
+            config_file=self.config_file,
+        )
 
     def urls(self, *names: str) -> list[str]:
         """Return the URLs in the named flags, without Unix sockets."""
@@ -124,7 +180,7 @@ def variables_in_force(variables: Mapping[str, str] | None) -> dict[str, str]:
     """Return the variables that Go's runtime uses; empty if they cannot be read."""
     if variables is None:
         return {}
-    found = {name: variables.get(name) or text for name, text in _VARIABLES.items()}
+    found = {name: variables.get(name) or text for name, text in GO_VARIABLES.items()}
     return {name: text for name, text in found.items() if text}
 
 
@@ -152,7 +208,15 @@ def _from_command_line(words: Sequence[str]) -> Iterator[tuple[str, str]]:
     for word, after in zip(words, [*words, ""][1:], strict=True):
         name, equals, value = word.lstrip("-").partition("=")
         if word.startswith("-"):
-            yield name, value if equals else after
+            is_switch = not after or (after[0] == "-" and not after[1:].isdecimal())
+            yield name, value if equals else "true" if is_switch else after
+
+
+def effective(name: str, value: str) -> str:
+    """Normalize a flag's value, so that two spellings compare equal."""
+    if name == "auto-compaction-retention":  # 1 and 1h are logged as 1h0m0s
+        return re.sub(r"(?<=[hm])(0m)?0s$|ns$", "", value).removesuffix("h")
+    return _plain(value, _DEFAULTS.get(name, "")) or ""
 
 
 def _plain(text: str, default: str) -> str | None:

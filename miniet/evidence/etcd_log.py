@@ -18,7 +18,6 @@ from miniet.errors import MinietError
 from miniet.evidence.etcd_flags import CATCH_UP
 from miniet.evidence.etcd_process import EtcdProcess, start_of
 from miniet.releases import CATCHUP_ENTRIES, Release
-from miniet.wal.sizes import entry_sizes
 
 _BATCH_ENTRIES = 256
 """etcd takes a due snapshot only after it has applied the current batch of entries; a
@@ -106,6 +105,8 @@ def log_on_disk(
     started_s = start_of(process.pid)
     if wal is None or snap is None or started_s is None:
         return None
+    from miniet.wal.sizes import entry_sizes  # Unix-only
+
     try:
         snapshots = dict(_snapshots(snap))
         began_at = max(

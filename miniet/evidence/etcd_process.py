@@ -8,6 +8,7 @@ listens on the port, so only the time helps.
 import os
 import socket
 from collections.abc import Iterator, Mapping
+from contextlib import suppress
 from dataclasses import dataclass, field
 from operator import itemgetter
 from pathlib import Path
@@ -38,6 +39,8 @@ class EtcdProcess:
     """The environment; None if the process belongs to another user."""
     backend_path: str | None = None
     """Path of the mapped backend file; None if the process belongs to another user."""
+    program: str = ""
+    """Name of the program: `etcd`, or one that embeds it, such as `k3s-server`."""
 
     @classmethod
     def read(cls, pid: int) -> Self:
@@ -49,28 +52,30 @@ class EtcdProcess:
         folder = _PROC / str(pid)
         try:
             words = tuple(_words(folder / "cmdline")[1:])
+            program = (folder / "comm").read_text(errors="replace").strip()
         except OSError as error:
             raise ClientError(
                 f"process {pid} cannot be read: {error.strerror}"
             ) from error
         try:
+            maps = (folder / "maps").read_text(errors="replace").splitlines()
+            paths = [line.partition("/")[2] for line in maps if line.endswith(_BACKEND)]
+            if not paths:
+                raise ClientError(
+                    f"process {pid} is no etcd: no {_BACKEND[1:]} is open"
+                )
             variables = dict(
                 text.partition("=")[::2] for text in _words(folder / "environ")
             )
-            maps = (folder / "maps").read_text(errors="replace").splitlines()
         except OSError:  # another user's process shows only its command line
-            return cls(pid, words)
-        paths = (line.partition("/")[2] for line in maps if line.endswith(_BACKEND))
-        path = next(paths, None)
-        if path is None:
-            raise ClientError(f"process {pid} is no etcd: no {_BACKEND[1:]} is open")
-        return cls(pid, words, variables, f"/{path}")
+            return cls(pid, words, program=program)
+        return cls(pid, words, variables, f"/{paths[0]}", program)
 
     def listens_on(self, port: int) -> bool | None:
         """Tell whether this process listens on `port`; None if that is unknown."""
         folder = _PROC / str(self.pid)
         try:
-            opened = {os.readlink(link) for link in (folder / "fd").iterdir()}
+            opened = set(_open_files(folder))
             sockets = list(_sockets_listening(folder, port))
         except OSError:
             return None
@@ -91,6 +96,11 @@ class EtcdProcess:
             return None
 
     @property
+    def data_dir(self) -> str:
+        """The data directory as the process sees it; empty if it is unknown."""
+        return (self.backend_path or "").removesuffix(_BACKEND)
+
+    @property
     def snap_directory(self) -> Path | None:
         """Directory of the backend and the snapshots; None if it cannot be read."""
         if self.backend_path is None:
@@ -103,7 +113,7 @@ class EtcdProcess:
         """Directory of the log, also with `--wal-dir`; None if it cannot be read."""
         folder = _PROC / str(self.pid)
         try:
-            opened = [os.readlink(link) for link in (folder / "fd").iterdir()]
+            opened = list(_open_files(folder))
         except OSError:
             return None
         paths = (folder / "root" / path[1:] for path in opened if path.endswith(".wal"))
@@ -126,7 +136,8 @@ def find_process(
     """
     if pid is not None:
         return _checked(EtcdProcess.read(pid), endpoint, started_s)
-    return _search(endpoint.port, started_s) if _is_here(endpoint.host) else None
+    is_here = endpoint.is_local or _is_here(endpoint.host)
+    return _search(endpoint.port, started_s) if is_here else None
 
 
 def _checked(
@@ -191,13 +202,10 @@ def _etcds(started_s: float | None) -> Iterator[EtcdProcess]:
         if _start_gap_s(pid, started_s, booted_s) >= _SAME_S:
             continue
         try:
-            is_named_so = "etcd" in (folder / "comm").read_text()
-            if started_s is None and not is_named_so:
-                continue
             process = EtcdProcess.read(pid)
         except (OSError, ClientError):
             continue
-        if is_named_so or process.backend_path:
+        if "etcd" in process.program or process.backend_path:
             yield process
 
 
@@ -232,6 +240,12 @@ def _sockets_listening(folder: Path, port: int) -> Iterator[str]:
             cells = line.split()
             if cells[3] == _LISTEN and int(cells[1].rpartition(":")[2], 16) == port:
                 yield cells[9]
+
+
+def _open_files(folder: Path) -> Iterator[str]:
+    for link in (folder / "fd").iterdir():
+        with suppress(FileNotFoundError):  # closed since the listing
+            yield os.readlink(link)
 
 
 def _words(file: Path) -> list[str]:

@@ -12,6 +12,7 @@ from miniet.evidence.etcd_server import EtcdServer
 from miniet.evidence.go_heap import read_heap
 from miniet.evidence.health import read_health
 from miniet.memory.capture import Capture
+from miniet.memory.go_memory import GoMemory
 from miniet.memory.process import ProcessMemory, read_process, reset_peak
 
 
@@ -26,14 +27,21 @@ def read_etcd(
 ) -> Capture:
     """Capture a real etcd; arguments and errors as for `read_capture`."""
     server = EtcdServer.open(client, pid)
-    # Read the process right after the heap: a garbage collection frees pages.
     go = read_heap(server, collect=collect)
+    capture = capture_etcd(server, go, label=label, samples=samples)
+    if new_peak and server.process is not None:
+        reset_peak(server.process.pid)
+    return capture
+
+
+def capture_etcd(
+    server: EtcdServer, go: GoMemory | None, *, label: str = "", samples: bool = True
+) -> Capture:
+    """Capture a server right after its heap was read: a collection frees pages."""
     memory = _memory(server)
-    health = read_health(client, server.status)
+    health = read_health(server.client, server.status)
     peer_count = max(len(health.members) - 1, 0)
     seen = count(server, go, peer_count=peer_count, samples=samples)
-    if server.process is not None and new_peak:
-        reset_peak(server.process.pid)
     return Capture(
         label=label,
         time_s=time.time(),

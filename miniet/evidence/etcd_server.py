@@ -1,14 +1,17 @@
 """`EtcdServer`: a real etcd with all sources of information about it."""
 
 import json
+import time
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import cached_property
+from pathlib import PurePosixPath
 from typing import Any, Self
 
 from miniet.client.errors import ClientError
 from miniet.client.etcd import EtcdClient
 from miniet.evidence.etcd_flags import (
+    GO_VARIABLES,
     Settings,
     flags_in_force,
     told_by_server,
@@ -16,67 +19,36 @@ from miniet.evidence.etcd_flags import (
 )
 from miniet.evidence.etcd_process import EtcdProcess, find_process
 from miniet.evidence.metrics import Metrics
+from miniet.evidence.model import Form
 from miniet.evidence.pages import Pages
 from miniet.releases import Release, release_of
 
 
 @dataclass(frozen=True, kw_only=True)
-class EtcdServer:
-    """A real etcd, seen from outside; every source but the Status may be missing."""
+class EtcdView:
+    """What an etcd reported, now or earlier."""
 
-    client: EtcdClient
     status: Any
-    """The server's StatusResponse."""
+    """A StatusResponse; 0 means unknown."""
     release: Release
-    pages: Pages
     metrics: Metrics
     """Empty if `/metrics` cannot be read."""
-    process: EtcdProcess | None
-    """None if the process is on another machine, or hidden from this user."""
     settings: Settings
 
-    @classmethod
-    def open(cls, client: EtcdClient, pid: int | None) -> Self:
-        """Read the Status, then look for the other sources.
-
-        Args:
-            pid: the server's process, if the user names it.
-        Raises:
-            ClientError: the server does not answer, it is not an etcd from 3.3 on, or
-                `pid` is another process.
-        """
-        status = client.status()
-        try:
-            release = release_of(status.version)
-        except ValueError as error:
-            raise ClientError(f"{client.endpoint.address}: {error}") from error
-        pages = Pages(client.endpoint, client.credentials)
-        metrics = Metrics(pages.read("/metrics") or "")
-        started_s = metrics.seconds("process_start_time_seconds")
-        process = find_process(client.endpoint, started_s, pid)
-        settings = _settings(process, pages)
-        if started_s is None:
-            urls = settings.urls("listen-client-http-urls", "listen-metrics-urls")
-            pages.look_also_at(urls)
-            metrics = Metrics(pages.read("/metrics") or "")
-        return cls(
-            client=client,
-            status=status,
-            release=release,
-            pages=pages,
-            metrics=metrics,
-            process=process,
-            settings=settings,
-        )
+    @property
+    def variables(self) -> Mapping[str, str] | None:
+        """The whole environment of the process; None if it is unknown."""
+        return None
 
     @cached_property
     def flags(self) -> Mapping[str, str]:
         """The known flags and variables that affect memory, flags first."""
-        variables = None if self.process is None else self.process.variables
+        values = self.settings.values
         found = {
-            **told_by_server(self.metrics, self.status),
             **flags_in_force(self.settings, self.release),
-            **variables_in_force(variables),
+            **{name: values[name] for name in GO_VARIABLES if name in values},
+            **told_by_server(self.metrics, self.status),
+            **variables_in_force(self.variables),
         }
         return dict(sorted(found.items(), key=lambda pair: pair[0].isupper()))
 
@@ -90,12 +62,86 @@ class EtcdServer:
         )
 
 
+@dataclass(frozen=True, kw_only=True)
+class EtcdServer(EtcdView):
+    """A running etcd; every source but the Status may be missing."""
+
+    client: EtcdClient
+    pages: Pages
+    process: EtcdProcess | None
+    """None if the process is on another machine, or hidden from this user."""
+
+    @classmethod
+    def open(cls, client: EtcdClient, pid: int | None, *, remote: bool = False) -> Self:
+        """Read the Status, then look for the other sources.
+
+        Args:
+            pid: the server's process, if the user names it.
+            remote: do not look for the process.
+        Raises:
+            ClientError: the server does not answer, it is not an etcd from 3.3 on, or
+                `pid` is another process.
+        """
+        status = client.status()
+        try:
+            release = release_of(status.version)
+        except ValueError as error:
+            raise ClientError(f"{client.endpoint.address}: {error}") from error
+        pages = Pages(client.endpoint, client.credentials)
+        metrics = scrape(pages)
+        started_s = metrics.seconds("process_start_time_seconds")
+        process = None if remote else find_process(client.endpoint, started_s, pid)
+        settings = _settings(process, pages)
+        if started_s is None:
+            urls = settings.urls("listen-client-http-urls", "listen-metrics-urls")
+            pages.look_also_at(urls)
+            metrics = scrape(pages)
+        return cls(
+            client=client,
+            status=status,
+            release=release,
+            pages=pages,
+            metrics=metrics,
+            process=process,
+            settings=settings,
+        )
+
+    @property
+    def variables(self) -> Mapping[str, str] | None:
+        return None if self.process is None else self.process.variables
+
+    @property
+    def client_ports(self) -> set[int]:
+        """The ports of the process; behind a proxy they differ from the endpoint's."""
+        port = self.client.endpoint.port
+        is_direct = self.process is not None and self.process.listens_on(port)
+        return {port} if is_direct else self.settings.client_ports
+
+
+def scrape(pages: Pages) -> Metrics:
+    """Read `/metrics`; the result is empty if the page is unavailable."""
+    text, time_s = pages.read("/metrics") or "", time.time()
+    return Metrics(replace(Metrics(text).sample, time_s=time_s))
+
+
 def _settings(process: EtcdProcess | None, pages: Pages) -> Settings:
     """Read the server's flags from its process, or its command line from a page."""
     if process is not None:
-        return Settings.read(process.words, process.variables, process.read_text)
-    try:
-        words = json.loads(pages.read("/debug/vars") or "{}").get("cmdline", [])
-    except ValueError:
-        words = []
-    return Settings.read(words[1:], None, lambda _: None)
+        program = process.program
+        settings = Settings.read(process.words, process.variables, process.read_text)
+    else:
+        try:
+            path, *words = json.loads(pages.read("/debug/vars") or "{}")["cmdline"]
+        except (ValueError, KeyError, TypeError):
+            path, words = "", []
+        program = PurePosixPath(path).name
+        settings = Settings.read(words, None, lambda _: None)
+    if not program or "etcd" in program.lower():
+        return settings
+    # An embedding program has its own defaults. k3s writes them to a file.
+    if process is not None and process.data_dir:
+        generated = Settings.of_file(process.read_text(f"{process.data_dir}/config"))
+        if generated.is_whole:
+            forms = dict.fromkeys(generated.values, Form.REPORTED)
+            return replace(generated, forms=forms, embedded_in=program)
+    return replace(settings, is_whole=False, embedded_in=program)

@@ -2,50 +2,58 @@
 
 from miniet.evidence.etcd_server import EtcdServer
 from miniet.evidence.go_profile import GoProfile
+from miniet.evidence.heap_profiles import parse_text
+from miniet.evidence.metrics import Metrics
+from miniet.evidence.model import HeapProfile
 from miniet.evidence.pages import Pages
 from miniet.memory.go_memory import GoMemory
 
+_PATH = "/debug/pprof/heap"
+
 
 def read_heap(server: EtcdServer, *, collect: bool = False) -> GoMemory | None:
-    """Read Go's own figures about its heap; None if neither page can be read.
+    """Read Go's statistics of its heap; None if neither page can be read.
 
     Args:
-        collect: make the server collect its garbage first; needs --enable-pprof.
+        collect: force a garbage collection first; needs --enable-pprof.
     """
-    metrics, profile = server.metrics, _profile(server.pages, collect=collect)
+    profile = read_profile(server.pages, collect=collect)
+    return go_memory(server.metrics, profile, is_collected=collect)
 
-    def figure(memstat: str, metric: str) -> int:
-        """Read a figure from the profile if possible: its figures are of one moment."""
-        if profile is not None:
-            return profile.memstats.get(memstat, 0)
-        return metrics.get(f"go_memstats_{metric}_bytes") or 0
 
-    if profile is None and metrics.get("go_memstats_heap_alloc_bytes") is None:
+def read_profile(pages: Pages, *, collect: bool = False) -> HeapProfile | None:
+    """Fetch the heap profile; None without --enable-pprof.
+
+    `collect` forces two collections, because only the second frees a sync.Pool.
+    """
+    query = "gc=1&debug=1" if collect else "debug=1"
+    if collect:
+        pages.read(f"{_PATH}?{query}")
+    return parse_text(pages.read(f"{_PATH}?{query}") or "", _PATH)
+
+
+def go_memory(
+    metrics: Metrics, profile: HeapProfile | None, *, is_collected: bool = False
+) -> GoMemory | None:
+    """Combine a scrape and a profile; None if neither has Go's heap statistics."""
+    memstats = profile.memstats if profile else {}
+
+    def size(memstat: str, metric: str) -> int:
+        return memstats.get(memstat, metrics.get(f"go_memstats_{metric}_bytes") or 0)
+
+    if not size("HeapAlloc", "heap_alloc") or not size("NextGC", "next_gc"):
         return None
+    components = None
+    if profile is not None and profile.has_in_use:
+        components = GoProfile.of(profile).bytes_by_component
     return GoMemory(
         version=metrics.label("go_info", "version").removeprefix("go"),
-        heap_alloc_bytes=figure("HeapAlloc", "heap_alloc"),
-        heap_in_use_bytes=figure("HeapInuse", "heap_inuse"),
-        heap_idle_bytes=figure("HeapIdle", "heap_idle"),
-        heap_released_bytes=figure("HeapReleased", "heap_released"),
-        stack_in_use_bytes=figure("Stack", "stack_inuse"),
-        next_gc_bytes=figure("NextGC", "next_gc"),
-        is_collected=collect and profile is not None,
-        bytes_by_component=None if profile is None else profile.bytes_by_component,
+        heap_alloc_bytes=size("HeapAlloc", "heap_alloc"),
+        heap_in_use_bytes=size("HeapInuse", "heap_inuse"),
+        heap_idle_bytes=size("HeapIdle", "heap_idle"),
+        heap_released_bytes=size("HeapReleased", "heap_released"),
+        stack_in_use_bytes=size("Stack", "stack_inuse"),
+        next_gc_bytes=size("NextGC", "next_gc"),
+        is_collected=is_collected and profile is not None,
+        bytes_by_component=components,
     )
-
-
-def _profile(pages: Pages, *, collect: bool) -> GoProfile | None:
-    """Read the heap profile; None without --enable-pprof.
-
-    `collect` forces two collections, because objects in a sync.Pool are freed only by
-    the second.
-    """
-    if collect:
-        pages.read("/debug/pprof/heap?gc=1&debug=1")
-    query = "gc=1&debug=1" if collect else "debug=1"
-    text = pages.read(f"/debug/pprof/heap?{query}")
-    try:
-        return None if text is None else GoProfile.parse(text)
-    except ValueError:
-        return None  # the server has another page at this path

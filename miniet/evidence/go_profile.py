@@ -1,21 +1,18 @@
-"""Reads a Go heap profile (`/debug/pprof/heap?debug=1`) and sums it by etcd component.
+"""Sums a Go heap profile by etcd component.
 
 Each block has the stack frames of its allocation. The search begins at the frame that
 allocated the block and goes to its callers: the first frame that matches a rule decides
 the component. Blocks without a match are `fixed`: logging, metrics, Go's runtime.
-
-The profile is a sample of one block per `MemProfileRate` bytes (512 KiB); this module
-scales it up as `go tool pprof` does. The error for a component of 20 MiB is about 15 %;
-a component of a few 100 KiB may be missing.
 """
 
-import math
 import re
 from collections import Counter
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Self
 
+from miniet.evidence.heap_profiles import parse_text
+from miniet.evidence.model import HeapProfile
 from miniet.memory.components import GoComponent
 
 # Every frame is compared with the rules in this order. In 3.4, 3.5 and 3.6 the names
@@ -68,11 +65,6 @@ _RULES = tuple(
     )
 )
 
-_SAMPLE = re.compile(r"(\d+): (\d+) \[")
-_FRAME = re.compile(r"#\t0x[0-9a-f]+\t(\S+?)\+0x")
-_RATE = re.compile(r"@ heap/(\d+)")
-_MEMSTAT = re.compile(r"^# (\w+) = (\d+)", re.MULTILINE)
-
 
 @dataclass(frozen=True, slots=True)
 class GoProfile:
@@ -90,16 +82,19 @@ class GoProfile:
         Raises:
             ValueError: `text` is not a heap profile in text form.
         """
-        head = _RATE.search(text)
-        if not text.startswith("heap profile:") or head is None:
+        profile = parse_text(text)
+        if profile is None:
             raise ValueError("not a Go heap profile in text form")
-        # The header has twice the rate, for historical reasons.
-        rate = int(head[1]) // 2
+        return cls.of(profile)
+
+    @classmethod
+    def of(cls, profile: HeapProfile) -> Self:
+        """Add up the stacks of a parsed profile."""
         sizes: Counter[str] = Counter(dict.fromkeys(GoComponent, 0))
-        for objects, size, frames in _samples(text):
-            sizes[component_of(frames)] += round(_scaled(objects, size, rate))
-        memstats = {name: int(value) for name, value in _MEMSTAT.findall(text)}
-        return cls(dict(sizes), memstats)
+        for stack in profile.stacks:
+            if stack.in_use_bytes:
+                sizes[component_of(list(stack.frames))] += stack.in_use_bytes
+        return cls(dict(sizes), profile.memstats)
 
 
 def component_of(frames: list[str]) -> GoComponent:
@@ -113,22 +108,3 @@ def component_of(frames: list[str]) -> GoComponent:
             if pattern.search(frame):
                 return component
     return GoComponent.FIXED
-
-
-def _samples(text: str) -> Iterator[tuple[int, int, list[str]]]:
-    """Yield (objects in use, their bytes, frames) for each stack."""
-    for block in text.split("\n\n"):
-        sample = None
-        frames: list[str] = []
-        for line in block.splitlines():
-            if found := _FRAME.match(line):
-                frames.append(found[1])
-            elif found := _SAMPLE.match(line):
-                sample = int(found[1]), int(found[2])
-        if sample is not None and sample[0] > 0:
-            yield *sample, frames
-
-
-def _scaled(objects: int, size: int, rate: int) -> float:
-    """Scale a sample up: a block of n bytes is in it with chance 1 - exp(-n / rate)."""
-    return size / -math.expm1(-size / objects / rate) if rate > 1 else size

@@ -1,7 +1,8 @@
 """Counts the keys of a running server by prefix, without their values.
 
     KeyWalk ──► pages of keys, at one revision ──► PrefixTally
-                └─► one key in 32 is read with its value, for the sizes of values
+                └─► one key in 32 is read with its value, for the sizes of values,
+                    and so is each key that is rewritten far more than its neighbours
 
 Counts that need more than the keys are estimated and named in `estimated`: sizes of
 values from the samples, history from the versions of the keys. Keys deleted since the
@@ -12,11 +13,13 @@ made it count many keys, the next request waits a hundred times as long as that 
 took.
 """
 
+import math
 import random
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import groupby
+from statistics import median_low
 from typing import Any
 
 from miniet.client.errors import ClientError
@@ -32,6 +35,8 @@ PAGE_KEYS_MIN = 10
 page, however large they are."""
 SAMPLE_KEYS = 32
 """One of this many neighbouring keys is read with its value."""
+HOT_FACTOR = 8
+"""A key with this many times the median version of its neighbours is always read."""
 SAMPLES_TOGETHER = 16
 """Samples per request: 24 MiB at most, if every value has the largest size."""
 QUICK_S = 0.005
@@ -70,6 +75,18 @@ class KeyReading:
     request_count: int = 0
     compacted_count: int = 0
     """Compactions after which the remaining keys were read at a later revision."""
+    is_complete: bool = True
+    """False if the time budget ended the reading."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Budget:
+    """Limits on the load and the duration of a reading."""
+
+    seconds: float = math.inf
+    retry_count: int = RETRIES_MAX
+    page_keys_min: int = PAGE_KEYS_MIN
+    page_keys_max: int = PAGE_KEYS_MAX
 
 
 class KeyReader:
@@ -84,6 +101,7 @@ class KeyReader:
         compact_revision: int | None,
         on_keys: Callable[[int], None] = lambda count: None,
         sleep: Callable[[float], None] = time.sleep,
+        budget: Budget | None = None,
     ) -> None:
         """Prepare the reading.
 
@@ -100,7 +118,9 @@ class KeyReader:
         self._sleep = sleep
         self._walk = KeyWalk()
         self._random = random.Random(0)
-        self._page_keys = PAGE_KEYS_MIN
+        self._budget = budget or Budget()
+        self._ends_s = time.monotonic() + self._budget.seconds
+        self._page_keys = self._budget.page_keys_min
         self._tells_leases = release.reads_values_for_keys
         estimated = {"value_bytes": _SAMPLED}
         if not self._tells_leases:
@@ -118,7 +138,7 @@ class KeyReader:
             ClientError: the server refused, or could not be reached for too long.
         """
         walk, reading = self._walk, self._reading
-        while not walk.is_done:
+        while not walk.is_done and time.monotonic() < self._ends_s:
             limit = self._page_keys
             range_end = walk.range_end(limit)
             answer = self._keys(limit, range_end)
@@ -131,6 +151,7 @@ class KeyReader:
                 self._count(run, sample)
             self._on_keys(reading.key_count)
             walk.advance([pair.key for pair in answer.kvs], range_end, answer.count)
+        reading.is_complete = walk.is_done
         return reading
 
     def _keys(self, limit: int, range_end: bytes) -> Any:
@@ -145,7 +166,7 @@ class KeyReader:
     def _ask(self, call: Callable[[int], Any]) -> Any:
         """Call with the revision of the first answer; None if it was compacted."""
         reading = self._reading
-        for attempt in range(RETRIES_MAX + 1):
+        for attempt in range(self._budget.retry_count + 1):
             reading.request_count += 1
             started = time.perf_counter()
             try:
@@ -156,7 +177,7 @@ class KeyReader:
                     reading.compacted_count += 1
                     self._walk.forget_counts()
                     return None
-                if error.code not in _LOST or attempt == RETRIES_MAX:
+                if error.code not in _LOST or attempt == self._budget.retry_count:
                     raise
                 self._sleep(RETRY_S)
             else:
@@ -169,14 +190,19 @@ class KeyReader:
         """Wait before the next request, and choose the size of the next page."""
         is_quick = took_s <= QUICK_S
         size = 2 * self._page_keys if is_quick else self._page_keys // 2
-        self._page_keys = max(PAGE_KEYS_MIN, min(PAGE_KEYS_MAX, size))
+        budget = self._budget
+        self._page_keys = max(budget.page_keys_min, min(budget.page_keys_max, size))
         is_slow = counted > COUNTED_KEYS
-        self._sleep(min(REST_S_MAX, REST * took_s) if is_slow else took_s)
+        longest_s = min(REST_S_MAX, budget.seconds / 8)
+        self._sleep(min(longest_s, REST * took_s) if is_slow else took_s)
 
     def _runs(self, pairs: Sequence[Any]) -> Iterator[list[Any]]:
         """Split a page into runs of at most `SAMPLE_KEYS` keys with equal prefixes."""
         for _, found in groupby(pairs, lambda pair: pair.key.split(b"/", 3)[:3]):
             kind = list(found)
+            hot = HOT_FACTOR * median_low(pair.version for pair in kind)
+            yield from ([pair] for pair in kind if pair.version >= hot)
+            kind = [pair for pair in kind if pair.version < hot]
             for at in range(0, len(kind), SAMPLE_KEYS):
                 yield kind[at : at + SAMPLE_KEYS]
 
@@ -212,6 +238,9 @@ class KeyReader:
     def _count(self, run: Sequence[Any], sample: Any) -> None:
         """Count the keys of a run, each with the value size and lease of the sample."""
         size = len(sample.value)
+        self._tally.note_value(sample.key, size, sample.version)
+        if old := self._old_revisions(sample):
+            self._tally.note_history(sample.key, size, old)
         for pair in run:
             row = self._tally.row(pair.key)
             old = self._old_revisions(pair)

@@ -77,6 +77,8 @@ def parse_series(text: str) -> dict[str, float]:
     Raises:
         ValueError: `text` has another format.
     """
+    # With TYPE comments, the parser would rename counters that lack `_total`.
+    text = re.sub(r"(?m)^#.*", "", text)
     return {
         series_name(sample.name, sample.labels): sample.value
         for family in text_string_to_metric_families(text)

@@ -7,7 +7,7 @@ and addresses of clients are kept; values and credentials never are.
 import json
 import os
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from pathlib import Path
 from typing import Any, Self
@@ -15,6 +15,7 @@ from typing import Any, Self
 from miniet.evidence.metrics import MetricSample
 from miniet.memory import records
 from miniet.memory.capture import Capture
+from miniet.memory.counts import Counts
 from miniet.memory.prefix_table import PrefixTable
 
 FORMAT = "miniet evidence"
@@ -56,6 +57,21 @@ class Identity:
     version: str = ""
     """Such as `3.5.14`. If it is unknown, `Capture.profile` is an assumption."""
     client_urls: Sequence[str] = ()
+    instance: str = ""
+    """The Prometheus instance, pod or container that a source names."""
+
+    @classmethod
+    def of(cls, capture: Capture) -> Self:
+        """Return what a capture shows of its member."""
+        if capture.health is None:
+            return cls()
+        for member in capture.health.members:
+            if member.member_id == capture.health.member_id:
+                urls = (member.endpoint,) if member.endpoint else ()
+                return cls(
+                    member_id=member.member_id, name=member.name, client_urls=urls
+                )
+        return cls(member_id=capture.health.member_id)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -145,6 +161,7 @@ class LogDigest:
     events: Sequence[LogEvent] = ()
     """The latest events of each kind, oldest first."""
     event_counts: Mapping[str, int] = field(default_factory=dict)
+    go_version: str = ""
 
 
 class Form(StrEnum):
@@ -251,6 +268,8 @@ class WalFacts:
     by_prefix: Sequence[Share] = ()
     snapshot_file_bytes: int | None = None
     """Size of the newest `.snap` file, which holds the v2 store."""
+    purged_entry_count: int = 0
+    """Older entries that are still in memory, but whose WAL segments were deleted."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -259,7 +278,7 @@ class KeySize:
 
     key: str
     value_bytes: int
-    """Size of the newest value."""
+    """Size of the newest value; for a hot key in a file, the mean of its old values."""
     old_revision_count: int = 0
     old_revision_bytes: int = 0
     version: int | None = None
@@ -337,6 +356,27 @@ class Evidence:
     context: Context = Context()
     notes: Sequence[str] = ()
     """What was skipped or assumed, as sentences for the user."""
+
+    @classmethod
+    def part(cls, kind: Kind, name: str, time_s: float | None = None) -> Self:
+        """Return empty evidence of one source; `merge` derives its capture."""
+        capture = Capture(label="", time_s=0.0, product="", counts=Counts())
+        return cls(capture=capture, origins=(Origin(kind, name, time_s),))
+
+    def with_notes(self, *notes: str) -> Self:
+        """Return a copy with further notes."""
+        return replace(self, notes=tuple(dict.fromkeys((*self.notes, *notes))))
+
+    @property
+    def peer_count(self) -> int:
+        """Other members, from the member list or else from the metrics."""
+        health = self.capture.health
+        if health and health.members:
+            return len(health.members) - 1
+        if active := self.metric("etcd_network_active_peers"):
+            return int(active)
+        sent = "etcd_network_peer_sent_bytes_total"
+        return len(self.metrics[-1].by_label(sent, "To")) if self.metrics else 0
 
     def metric(self, *names: str, **labels: str) -> float | None:
         """Return a value of the latest sample; see `MetricSample.get`."""

@@ -1,52 +1,55 @@
-"""The status pages of a server: `/metrics`, `/debug/vars`, `/debug/pprof`."""
+"""The HTTP pages of a server: `/metrics`, `/debug/vars`, `/debug/pprof`."""
 
 from collections.abc import Iterable
-from http.client import HTTPException
-from urllib.error import HTTPError
-from urllib.request import BaseHandler, HTTPSHandler, ProxyHandler, build_opener
+from contextlib import closing, suppress
+from http import HTTPStatus
+from http.client import HTTPConnection, HTTPException
 
+from miniet.client.channel import connect
 from miniet.client.credentials import Credentials
 from miniet.client.endpoint import Endpoint
+from miniet.client.errors import ClientError
 
 PAGE_TIMEOUT_S = 30.0
 """Long, because a heap profile that first collects some GB of garbage takes seconds."""
+PAGE_BYTES_MAX = 64 << 20
 
 
 class Pages:
     """Reads pages from the client URL, or from the server's other URLs.
 
     With --listen-client-http-urls etcd serves all pages at other URLs, with
-    --listen-metrics-urls also /metrics. A page that cannot be read is not an error: the
-    server may still work well.
+    --listen-metrics-urls also /metrics. A page that cannot be read is not an error.
+    Requests carry no password, use no proxy and follow no redirect.
     """
 
     def __init__(self, endpoint: Endpoint, credentials: Credentials) -> None:
-        """Prepare the reader.
-
-        Raises:
-            ClientError: a certificate cannot be read.
-        """
-        self._roots = [endpoint.url]
-        # Request the pages directly, even if the system has a proxy.
-        handlers: list[BaseHandler] = [ProxyHandler({})]
-        if endpoint.is_tls:
-            handlers.append(HTTPSHandler(context=credentials.tls()))
-        self._open = build_opener(*handlers).open
+        self._endpoints = [endpoint]
+        self._credentials = credentials
 
     def look_also_at(self, urls: Iterable[str]) -> None:
         """Add URLs to try after the client URL, in this order."""
-        self._roots += [url.rstrip("/") for url in urls if url.startswith("http")]
+        for url in urls:
+            with suppress(ClientError):
+                self._endpoints.append(Endpoint.parse(url))
 
-    def read(self, path: str) -> str | None:
-        """Return the text of a page; None if no URL answers with it."""
-        for root in self._roots:
-            try:
-                with self._open(f"{root}{path}", timeout=PAGE_TIMEOUT_S) as answer:
-                    text: bytes = answer.read()
-            except HTTPError as error:
-                error.close()
-            except (OSError, HTTPException):
-                pass
-            else:
-                return text.decode(errors="replace")
+    def read(self, path: str, timeout_s: float = PAGE_TIMEOUT_S) -> str | None:
+        """Return the text of a page; None if no URL serves it.
+
+        Raises:
+            ClientError: a certificate file cannot be read.
+        """
+        for endpoint in self._endpoints:
+            context = self._credentials.tls() if endpoint.is_tls else None
+            with (
+                suppress(OSError, HTTPException),
+                closing(HTTPConnection(endpoint.host, endpoint.port)) as connection,
+            ):
+                connection.sock = connect(endpoint, context, timeout_s)
+                connection.request("GET", path)
+                with connection.getresponse() as response:
+                    body = response.read(PAGE_BYTES_MAX)
+                is_whole = len(body) < PAGE_BYTES_MAX and not response.length
+                if response.status == HTTPStatus.OK and is_whole:
+                    return body.decode(errors="replace")
         return None

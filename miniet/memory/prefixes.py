@@ -130,6 +130,12 @@ class PrefixTally:
         """
         return self._rows.get(key[: key.rfind(b"/") + 1]) or self._find(key)
 
+    def note_value(self, key: bytes, value_bytes: int, version: int = 0) -> None:
+        """Hook for subclasses: a reader has measured the current value of a key."""
+
+    def note_history(self, key: bytes, value_bytes: int, count: int = 1) -> None:
+        """Hook for subclasses: a reader has found old revisions of a key."""
+
     def _find(self, key: bytes) -> PrefixCounts:
         """Walk down the tree to the node of a key; make the node if it is missing."""
         node = self.root

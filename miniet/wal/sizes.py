@@ -27,28 +27,39 @@ def entry_sizes(directory: str | os.PathLike[str], after: int) -> list[int]:
         OSError: the log cannot be read.
     Cost: 5 to 10 us for an entry of any size.
     """
-    path = Path(directory)
     sizes: list[int] = []
-    for name in segments_from(list_segments(path), after, path):
-        for index, size in _entries(path / str(name)):
-            if index > after:
-                # An entry replaces all earlier entries from its index on.
-                del sizes[index - after - 1 :]
-                sizes.append(size)
+    for index, size, _ in entry_heads(directory, after, 0):
+        # An entry replaces all earlier entries from its index on.
+        del sizes[index - after - 1 :]
+        sizes.append(size)
     return sizes
 
 
-def _entries(path: Path) -> Iterator[tuple[int, int]]:
-    """Yield (index, data size in bytes) of each entry of a segment."""
+def entry_heads(
+    directory: str | os.PathLike[str], after: int, data_bytes: int
+) -> Iterator[tuple[int, int, bytes]]:
+    """Yield (index, data size, first `data_bytes` of the data) in the order written.
+
+    Errors are those of `entry_sizes`. Consume the iterator, so that it closes its file.
+    """
+    path = Path(directory)
+    for name in segments_from(list_segments(path), after, path):
+        for entry in _entries(path / str(name), data_bytes):
+            if entry[0] > after:
+                yield entry
+
+
+def _entries(path: Path, data_bytes: int) -> Iterator[tuple[int, int, bytes]]:
+    wanted = _HEAD_BYTES + data_bytes
     fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     try:
         offset = 0
         while length := int.from_bytes(
-            (head := os.pread(fd, _HEAD_BYTES, offset))[:LENGTH_BYTES], "little"
+            (head := os.pread(fd, wanted, offset))[:LENGTH_BYTES], "little"
         ):
             size, padding = split_length(length)
             if head[LENGTH_BYTES + 1] == RecordType.ENTRY:
-                yield _entry(head)
+                yield _entry(head, data_bytes)
             offset += LENGTH_BYTES + size + padding
     except (ValueError, IndexError):
         return  # the server is still writing this record
@@ -56,8 +67,8 @@ def _entries(path: Path) -> Iterator[tuple[int, int]]:
         os.close(fd)
 
 
-def _entry(head: bytes) -> tuple[int, int]:
-    """Read (index, data size in bytes) from the beginning of a record.
+def _entry(head: bytes, data_bytes: int) -> tuple[int, int, bytes]:
+    """Read (index, data size, start of the data) from the beginning of a record.
 
     Raises:
         ValueError, IndexError: the record is not completely written yet.
@@ -70,7 +81,7 @@ def _entry(head: bytes) -> tuple[int, int]:
         tag = head[position]
         value, position = read_varint(head, position + 1)
         if tag == _DATA_TAG:
-            return index, value
+            return index, value, head[position : position + min(value, data_bytes)]
         if tag == _INDEX_TAG:
             index = value
-    return index, 0
+    return index, 0, b""

@@ -1,0 +1,183 @@
+"""Derives a `Capture` from saved scrapes, profiles, status rows and settings.
+
+It uses the same estimates as for a live server on another machine.
+"""
+
+import time
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import Any
+
+from miniet.evidence.errors import EvidenceError
+from miniet.evidence.etcd_counts import SeenCounts, count
+from miniet.evidence.etcd_flags import Settings
+from miniet.evidence.etcd_server import EtcdView
+from miniet.evidence.go_heap import go_memory
+from miniet.evidence.metrics import Metrics
+from miniet.evidence.model import Evidence, MemberStatus
+from miniet.evidence.status import ALARM
+from miniet.memory.capture import Capture, Source
+from miniet.memory.health import Alarm, Health
+from miniet.memory.process import ProcessMemory
+from miniet.pb import rpc_pb2
+from miniet.releases import DEFAULT_RELEASE, Release, release_of
+
+_MODULE_PATHS = {
+    "go.etcd.io/etcd/etcdserver": "3.4",
+    "github.com/coreos/etcd/": "3.3",
+    "go.etcd.io/etcd/raft/v3": "3.5",
+}
+"""Packages that only one minor release has."""
+_OF_STARTUP = ("raft_", "wal_", "put_", "peer_")
+"""Counts for which files show the state after a restart, not the running process."""
+
+
+def with_capture(evidence: Evidence, captures: Sequence[Capture]) -> Evidence:
+    """Combine `captures`, best first, with what the other sources show.
+
+    Raises:
+        EvidenceError: the evidence is from an unsupported etcd release.
+    """
+    live = next((each for each in captures if each.source is Source.SERVER), None)
+    stored = next((each for each in captures if each.files), None)
+    version = evidence.identity.version or next((each.profile for each in captures), "")
+    try:
+        release = release_of(version or _likely_release(evidence))
+    except ValueError as error:
+        raise EvidenceError(f"{evidence.origins[0].name}: {error}") from None
+    if not version:
+        evidence = evidence.with_notes(
+            f"The etcd version is unknown; assuming {release.line}. A full /metrics "
+            "scrape includes it."
+        )
+    derived = _derive(evidence, release)
+    if live is None and stored and not (derived.process or derived.go):
+        capture = replace(stored, flags=derived.flags, profile=release.name)
+        return replace(evidence, capture=capture)
+    base = live or derived
+    seen = _best_counts(live, derived, stored)
+    capture = replace(
+        base,
+        flags={**derived.flags, **base.flags},
+        counts=seen.counts,
+        unseen=seen.unseen,
+        estimated=seen.estimated,
+        process=base.process or derived.process,
+        go=base.go if base.go and base.go.bytes_by_component else derived.go or base.go,
+        health=base.health or derived.health,
+        files=stored.files if stored else None,
+    )
+    if stored and stored.health and not live and not evidence.status:
+        has_leader = derived.health.has_leader if derived.health else None
+        health = replace(stored.health, has_leader=has_leader, members=())
+        capture = replace(capture, health=health)
+    return replace(evidence, capture=capture)
+
+
+def _best_counts(
+    live: Capture | None, derived: Capture, stored: Capture | None
+) -> SeenCounts:
+    """Take each count from the first capture that has it exactly, else estimated."""
+    seen = SeenCounts()
+    # Settings or a profile improve a remote estimate of the raft log.
+    is_remote = live is not None and "raft_entry_count" in live.estimated
+    is_remote &= not (live and live.process and live.process.anonymous_bytes)
+    for name in derived.counts.to_json():
+        order = (
+            [derived, live]
+            if is_remote and name.startswith("raft_")
+            else [live, derived]
+        )
+        order += [] if name.startswith(_OF_STARTUP) else [stored]
+        known = [each for each in order if each and name not in each.unseen]
+        if known:
+            best = next(
+                (each for each in known if name not in each.estimated), known[0]
+            )
+            seen.add({name: getattr(best.counts, name)}, best.estimated.get(name, ""))
+    return seen
+
+
+def _likely_release(evidence: Evidence) -> str:
+    for stack in evidence.heap.stacks if evidence.heap else ():
+        for path, release in _MODULE_PATHS.items():
+            if any(frame.startswith(path) for frame in stack.frames):
+                return release
+    return DEFAULT_RELEASE
+
+
+def _derive(evidence: Evidence, release: Release) -> Capture:
+    metrics = Metrics(evidence.metrics[-1] if evidence.metrics else "")
+    configuration = evidence.configuration
+    values = {name: setting.value for name, setting in configuration.settings.items()}
+    view = EtcdView(
+        status=_status(metrics, evidence.status or MemberStatus()),
+        release=release,
+        metrics=metrics,
+        settings=Settings(values, configuration.is_complete),
+    )
+    go = go_memory(metrics, evidence.heap)
+    if go and not go.version and evidence.log:
+        go = replace(go, version=evidence.log.go_version)
+    seen = count(view, go, peer_count=evidence.peer_count, samples=False)
+    resident = metrics.get("process_resident_memory_bytes")
+    # Go collects at least every two minutes, which dates a saved scrape.
+    times = [origin.time_s for origin in evidence.origins]
+    times.append(metrics.seconds("go_memstats_last_gc_time_seconds"))
+    return Capture(
+        label="",
+        time_s=max(filter(None, times), default=time.time()),
+        product=f"etcd {evidence.identity.version}".strip(),
+        profile=release.name,
+        flags=view.flags,
+        counts=seen.counts,
+        unseen=seen.unseen,
+        estimated=seen.estimated,
+        process=ProcessMemory(resident_bytes=resident) if resident else None,
+        go=go,
+        health=_health(evidence),
+    )
+
+
+def _status(metrics: Metrics, row: MemberStatus) -> Any:
+    """Build the StatusResponse that the server would have sent; 0 means unknown."""
+
+    def value(known: int | None, *names: str) -> int:
+        number = metrics.get(*names) or known or 0
+        return number if 0 < number < 1 << 63 else 0
+
+    applied = value(row.applied_index, "etcd_server_proposals_applied_total")
+    status = rpc_pb2.StatusResponse(
+        dbSize=value(
+            row.db_size_bytes,
+            "etcd_mvcc_db_total_size_in_bytes",
+            "etcd_debugging_mvcc_db_total_size_in_bytes",
+        ),
+        dbSizeInUse=value(
+            row.db_in_use_bytes, "etcd_mvcc_db_total_size_in_use_in_bytes"
+        ),
+        dbSizeQuota=value(row.quota_bytes),
+        raftIndex=value(
+            row.raft_index or applied, "etcd_server_proposals_committed_total"
+        ),
+        raftAppliedIndex=applied,
+    )
+    status.header.revision = value(row.revision, "etcd_debugging_mvcc_current_revision")
+    return status
+
+
+def _health(evidence: Evidence) -> Health | None:
+    has_leader = evidence.metric("etcd_server_has_leader")
+    if evidence.status is None and has_leader is None:
+        return None
+    errors = " ".join(evidence.status.errors) if evidence.status else ""
+    return Health(
+        alarms=tuple(
+            Alarm(kind=kind, member_id=int(member))
+            for member, kind in ALARM.findall(errors)
+        ),
+        member_id=evidence.identity.member_id,
+        has_leader="no leader" not in errors
+        if has_leader is None
+        else bool(has_leader),
+    )

@@ -1,0 +1,115 @@
+"""Detects the kind of a text by its content, and hands it to that kind's parser."""
+
+import io
+import json
+from collections.abc import Iterator
+from dataclasses import replace
+from itertools import chain
+from typing import Any, TextIO
+
+from miniet.evidence import heap_profiles, manifests, status
+from miniet.evidence.logs import read_log
+from miniet.evidence.model import FORMAT, Evidence, HeapProfile, Identity, Kind, Origin
+from miniet.evidence.scrapes import parse_scrapes
+from miniet.evidence.text import clean, json_documents
+from miniet.memory import capture
+
+DOCUMENT_BYTES_MAX = 32 << 20
+"""Limit for everything that is not streamed, as logs and databases are."""
+LINE_BYTES_MAX = 64 << 10
+"""A longer log line is skipped."""
+_PROBE_BYTES = 1 << 20
+_OF_REPORTS = {"product", "profile"}
+
+
+def read_text(file: TextIO, name: str) -> list[Evidence]:
+    """Return the parts in a text; none if its kind is unknown.
+
+    Raises:
+        ValueError: the kind is known, but the text is invalid or too large.
+    """
+    text = ""
+    for size in (_PROBE_BYTES, DOCUMENT_BYTES_MAX):
+        text += file.read(size - len(text))
+        if len(text) < size:
+            return _parse(text, name)
+        text += file.readline(LINE_BYTES_MAX)
+        if read_log(_lines(_reopened(text)), name):
+            return read_log(chain(_lines(_reopened(text)), _lines(file)), name)
+    raise ValueError(
+        f"larger than {DOCUMENT_BYTES_MAX >> 20} MiB, and no line in that part is from "
+        "an etcd log; pass only the relevant part"
+    )
+
+
+def heap_part(profile: HeapProfile | None) -> list[Evidence]:
+    """Return the part for a parsed profile, if there is one."""
+    if profile is None:
+        return []
+    part = Evidence.part(Kind.HEAP, profile.origin, profile.time_s)
+    return [replace(part, heap=profile)]
+
+
+def _reopened(text: str) -> TextIO:
+    # StringIO would take four bytes per character.
+    return io.TextIOWrapper(io.BytesIO(text.encode()), encoding="utf-8")
+
+
+def _lines(file: TextIO) -> Iterator[str]:
+    while line := file.readline(LINE_BYTES_MAX):
+        yield line
+        while len(line) == LINE_BYTES_MAX and not line.endswith("\n"):
+            line = file.readline(LINE_BYTES_MAX)
+
+
+def _parse(raw: str, name: str) -> list[Evidence]:
+    text = clean(raw)
+    parts: list[Evidence] = []
+    invalid = None
+    try:
+        for document in json_documents(text):
+            parts += _parse_json(document, name)
+    except json.JSONDecodeError as error:
+        invalid = f"invalid JSON at line {error.lineno}: {error.msg}"
+    if parts:
+        note = f"{name}: skipped the rest after {invalid}."
+        return [part.with_notes(note) if invalid else part for part in parts]
+    # A pasted terminal session may hold several of these.
+    parts += parse_scrapes(text, name)
+    parts += heap_part(
+        heap_profiles.parse_text(text, name) or heap_profiles.parse_top(text, name)
+    )
+    parts += status.parse_status_text(text, name)
+    parts += read_log(_lines(_reopened(text)), name)
+    if parts:
+        return parts
+    if invalid and text.lstrip().startswith(("{", "[")):
+        raise ValueError(invalid)
+    documents = manifests.load_yaml(text)
+    for document in documents:
+        parts += manifests.parse_manifest(document, name)
+    if documents:
+        return parts
+    # The command after a prompt counts only if nothing else does.
+    return manifests.parse_commands(text, name) or manifests.parse_commands(raw, name)
+
+
+def _parse_json(document: Any, name: str) -> list[Evidence]:
+    head = document if isinstance(document, dict) else {}
+    if head.get("format") == FORMAT:
+        # A saved URL may lead to another cluster from here.
+        return [replace(Evidence.from_json(head), endpoint="")]
+    if head.get("format") == capture.FORMAT:
+        saved = capture.Capture.from_json(head)
+        origin = Origin(Kind.CAPTURE, name, saved.time_s)
+        return [Evidence(capture=saved, origins=(origin,), identity=Identity.of(saved))]
+    if head.keys() & {"findings", "stages", "rows"} and head.keys() & _OF_REPORTS:
+        raise ValueError(
+            "this is a miniet report, not evidence; pass its sources, or a file "
+            "written by `miniet memory capture`"
+        )
+    if "msg" in head:  # a log line
+        return []
+    return status.parse_status_json(document, name) or manifests.parse_manifest(
+        document, name
+    )

@@ -1,0 +1,263 @@
+"""Collects evidence from a running server, and from its host if that is this machine.
+
+Collection only reads and forces no garbage collection. Memory and rates are measured
+before keys are scanned. Keys come from the backend file where possible, which costs
+the server nothing; otherwise from a paced scan with a time budget.
+"""
+
+import time
+from contextlib import suppress
+from dataclasses import replace
+
+from google.protobuf.json_format import MessageToDict
+
+from miniet.client import ClientError, EtcdClient
+from miniet.client.endpoint import Endpoint
+from miniet.evidence.capture import own_capture
+from miniet.evidence.etcd_process import start_of
+from miniet.evidence.etcd_reader import capture_etcd
+from miniet.evidence.etcd_server import EtcdServer, scrape
+from miniet.evidence.go_heap import go_memory, read_profile
+from miniet.evidence.host import read_cgroup, read_sockets
+from miniet.evidence.key_pages import Budget, KeyReader
+from miniet.evidence.key_sizes import KeyTally
+from miniet.evidence.metrics import Metrics, MetricSample
+from miniet.evidence.model import (
+    Context,
+    Evidence,
+    Identity,
+    Kind,
+    Origin,
+    ProcessFacts,
+)
+from miniet.evidence.options import Options
+from miniet.evidence.pages import Pages
+from miniet.evidence.scrapes import parse_scrapes
+from miniet.evidence.status import status_of
+
+FILE_SCAN_BYTES_MAX = 2 << 30
+FILE_SCAN_REVISIONS_MAX = 1_000_000
+API_SCAN_KEYS_MAX = 100_000
+API_SCAN_S = 8.0
+_PAGE_BYTES = 4 << 20
+"""Values that a page of the scan should make the server load."""
+_PAGE_KEYS_MAX = 128
+_NEAR_LIMIT = 0.9
+_FALLBACK_TIMEOUT_S = 5.0
+_NO_SERVICE = (
+    "UNAVAILABLE",
+    "DEADLINE_EXCEEDED",
+    "UNIMPLEMENTED",
+    "INTERNAL",
+    "UNKNOWN",
+)
+"""gRPC codes after which /metrics may still work, unlike after a wrong password."""
+
+
+def read_endpoint(target: str, options: Options) -> Evidence:
+    """Read a client URL, a metrics port, or the URL of `/metrics` on either.
+
+    Raises:
+        ClientError: neither gRPC nor /metrics responds, the credentials are rejected,
+            or `options.pid` is another process.
+    """
+    target = target.rstrip("/").removesuffix("/metrics")
+    with EtcdClient(target, credentials=options.credentials) as client:
+        try:
+            return _read_member(client, options)
+        except ClientError as error:
+            if error.code not in _NO_SERVICE:
+                raise
+            return _read_pages(client.endpoint, options, error)
+
+
+def _read_member(client: EtcdClient, options: Options) -> Evidence:
+    url = client.endpoint.url
+    origins = [Origin(Kind.ENDPOINT, url, time.time())]
+    capture = own_capture(client)
+    if capture and not options.keys and not options.interval_s:
+        identity = Identity.of(capture)
+        return Evidence(
+            capture=capture, endpoint=url, origins=tuple(origins), identity=identity
+        )
+    is_miniet = capture is not None
+    pid = None if is_miniet else options.pid
+    server = EtcdServer.open(client, pid, remote=options.remote)
+    samples = _samples(server.metrics.sample, server.pages, url, options)
+    heap = None
+    if capture is None:
+        if len(samples) > 1:  # describe the moment of the later scrape
+            server = replace(
+                server, status=client.status(), metrics=Metrics(samples[1])
+            )
+        heap = read_profile(server.pages) if options.pprof else None
+        capture = capture_etcd(server, go_memory(server.metrics, heap))
+    status = status_of(
+        url, MessageToDict(server.status, preserving_proto_field_name=True)
+    )
+    if server.process is not None:
+        origins.append(Origin(Kind.PROCESS, str(server.process.pid), time.time()))
+    evidence = Evidence(
+        capture=capture,
+        endpoint=url,
+        origins=tuple(origins),
+        identity=replace(
+            Identity.of(capture), cluster_id=status.cluster_id, version=status.version
+        ),
+        metrics=samples,
+        heap=heap,
+        configuration=server.settings.configuration(url, server.variables),
+        process=_process_facts(server),
+        status=status,
+        context=_context(server, is_miniet=is_miniet),
+    )
+    if not options.keys:
+        return evidence
+    evidence = _with_files(evidence, server, options)
+    return evidence if evidence.keys else _with_key_scan(evidence, server, options)
+
+
+def _read_pages(endpoint: Endpoint, options: Options, error: ClientError) -> Evidence:
+    """Read a port whose gRPC service failed; raise `error` if it has no metrics."""
+    pages = Pages(endpoint, options.credentials)
+    url = f"{endpoint.url}/metrics"
+    parts = []
+    with suppress(ValueError):
+        parts = parse_scrapes(pages.read("/metrics", _FALLBACK_TIMEOUT_S) or "", url)
+    if len(parts) != 1 or not parts[0].identity.version:
+        raise error
+    is_client_port = pages.read("/version", _FALLBACK_TIMEOUT_S) is not None
+    first = replace(parts[0].metrics[0], time_s=time.time())
+    note = (
+        f"Only metrics were read, because the etcd API failed: {error}."
+        if is_client_port
+        else f"{endpoint.address} serves only metrics. Pass the client URL to also "
+        "check keys, alarms and members."
+    )
+    return replace(
+        parts[0],
+        endpoint=endpoint.url if is_client_port else "",
+        origins=(Origin(Kind.METRICS, url, first.time_s),),
+        metrics=_samples(first, pages, endpoint.url, options),
+        heap=read_profile(pages) if options.pprof and is_client_port else None,
+        notes=(note,),
+    )
+
+
+def _samples(
+    first: MetricSample, pages: Pages, url: str, options: Options
+) -> tuple[MetricSample, ...]:
+    samples = [first]
+    if first.series and options.interval_s:
+        time.sleep(options.interval_s)
+        samples.append(scrape(pages).sample)
+    return tuple(replace(each, origin=url) for each in samples if each.series)
+
+
+def _process_facts(server: EtcdServer) -> ProcessFacts | None:
+    process = server.process
+    if process is None:
+        return None
+    return ProcessFacts(
+        pid=process.pid,
+        program=process.program,
+        started_s=start_of(process.pid),
+        data_dir=process.data_dir,
+        cgroup=read_cgroup(process.pid),
+        sockets=read_sockets(process.pid, server.client_ports),
+    )
+
+
+def _context(server: EtcdServer, *, is_miniet: bool) -> Context:
+    def exists(key: bytes) -> bool | None:
+        try:
+            response = server.client.range(key, count_only=True, serializable=True)
+        except ClientError:
+            return None
+        return bool(response.count)
+
+    compacts = exists(b"compact_rev_key")
+    sign = "compact_rev_key exists" if compacts else ""
+    if not sign and exists(b"/registry/namespaces/kube-system"):
+        sign = "/registry/namespaces/kube-system exists"
+    return Context(
+        kubernetes=sign,
+        has_apiserver_compaction=compacts,
+        embedded_in="" if is_miniet else server.settings.embedded_in,
+        in_pod="KUBERNETES_SERVICE_HOST" in (server.variables or {}),
+    )
+
+
+def _with_files(evidence: Evidence, server: EtcdServer, options: Options) -> Evidence:
+    """Add what the backend and the WAL of a local process show."""
+    if server.process is None or (snap := server.process.snap_directory) is None:
+        return evidence
+    from miniet.evidence.stored import read_keys, read_wal
+
+    counts = evidence.capture.counts
+    if wal := server.process.wal_directory:
+        evidence = replace(evidence, wal=read_wal(wal, snap, counts.raft_first_index))
+    if (
+        counts.backend_in_use_bytes <= FILE_SCAN_BYTES_MAX
+        and counts.index_revision_count <= FILE_SCAN_REVISIONS_MAX
+    ):
+        evidence = replace(evidence, keys=read_keys(snap / "db", options))
+    return evidence
+
+
+def _with_key_scan(
+    evidence: Evidence, server: EtcdServer, options: Options
+) -> Evidence:
+    """Add key sizes from the API, unless the scan could hurt the server."""
+    capture, counts = evidence.capture, evidence.capture.counts
+    if reason := _reason_not_to_scan(evidence):
+        return evidence.with_notes(f"Keys were not scanned: {reason}.")
+    mean_bytes = max(counts.backend_in_use_bytes // max(counts.key_count, 1), 1)
+    is_known = "compact_revision" not in capture.unseen
+    tally = KeyTally()
+    reader = KeyReader(
+        server.client,
+        tally,
+        release=server.release,
+        compact_revision=counts.compact_revision if is_known else None,
+        on_keys=lambda done: options.on_progress(done, counts.key_count),
+        budget=Budget(
+            seconds=API_SCAN_S,
+            retry_count=0,
+            page_keys_min=min(max(_PAGE_BYTES // mean_bytes, 4), _PAGE_KEYS_MAX // 2),
+            page_keys_max=_PAGE_KEYS_MAX,
+        ),
+    )
+    try:
+        reading = reader.read()
+    except ClientError as error:
+        return evidence.with_notes(f"Keys were not scanned: {error}.")
+    if not reading.is_complete:
+        evidence = evidence.with_notes(
+            f"Only the first {reading.key_count:,} of {counts.key_count:,} keys were "
+            "scanned; `miniet keys` reads all."
+        )
+    keys = tally.facts(
+        is_complete=reading.is_complete,
+        unseen=reading.unseen,
+        estimated=reading.estimated,
+    )
+    return replace(evidence, keys=keys)
+
+
+def _reason_not_to_scan(evidence: Evidence) -> str:
+    capture = evidence.capture
+    if "key_count" in capture.unseen:
+        return "their number is unknown; `miniet keys` reads all"
+    if capture.counts.key_count > API_SCAN_KEYS_MAX:
+        return f"there are more than {API_SCAN_KEYS_MAX:,}; `miniet keys` reads all"
+    cgroup = evidence.process.cgroup if evidence.process else None
+    used = capture.process.anonymous_bytes if capture.process else None
+    if (
+        used
+        and cgroup
+        and cgroup.limit_bytes
+        and used > _NEAR_LIMIT * cgroup.limit_bytes
+    ):
+        return "the server is close to its memory limit"
+    return ""

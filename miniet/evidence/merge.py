@@ -1,0 +1,176 @@
+"""Merges the parts of one member into one `Evidence`."""
+
+from collections import Counter
+from collections.abc import Sequence
+from dataclasses import fields, replace
+from itertools import pairwise
+from typing import Any, TypeVar
+
+from miniet.evidence.derived import with_capture
+from miniet.evidence.etcd_flags import TUNING, effective
+from miniet.evidence.log_requests import combined
+from miniet.evidence.metrics import STARTED, MetricSample
+from miniet.evidence.model import (
+    Configuration,
+    Context,
+    Evidence,
+    Form,
+    HeapProfile,
+    Kind,
+    LogDigest,
+    Setting,
+)
+from miniet.memory.prefix_table import KUBERNETES
+
+_Record = TypeVar("_Record")
+_TRUST = (
+    Kind.ENDPOINT, Kind.PROCESS, Kind.CAPTURE, Kind.METRICS, Kind.STATUS, Kind.HEAP,
+    Kind.LOG, Kind.SETTINGS, Kind.DATA,
+)  # fmt: skip
+"""What a server reports wins over what a file says it should do."""
+_EMBEDDERS = {
+    "github.com/k3s-io/k3s/": "k3s",
+    "github.com/rancher/k3s/": "k3s",
+    "github.com/tikv/pd/": "pd-server",
+    "github.com/milvus-io/milvus/": "milvus",
+    "github.com/openshift/microshift/": "microshift",
+}
+_REGISTRIES = tuple(prefix.decode() for prefix in KUBERNETES)
+
+
+def merge(parts: Sequence[Evidence]) -> Evidence:
+    """Merge parts; of two that show the same thing, the later one wins."""
+    ranked = sorted(reversed(parts), key=_rank)
+    notes = [note for part in parts for note in part.notes]
+    keys = [part.keys for part in ranked if part.keys]
+    evidence = replace(
+        _overlay(ranked),
+        origins=tuple(dict.fromkeys(each for part in ranked for each in part.origins)),
+        identity=_overlay([part.identity for part in ranked]),
+        metrics=_in_order([each for part in parts for each in part.metrics]),
+        heap=_heap([part.heap for part in ranked if part.heap], notes),
+        log=_log([part.log for part in parts if part.log], notes),
+        configuration=_configuration(ranked, notes),
+        keys=max(keys, key=lambda facts: facts.is_exact, default=None),
+        context=_overlay([part.context for part in ranked]),
+    )
+    version = evidence.identity.version
+    notes += (
+        f"{part.origins[0].name} is from etcd {part.identity.version}, not {version}."
+        for part in ranked
+        if part.origins
+        and not f"{version}.".startswith(f"{part.identity.version or version}.")
+    )
+    evidence = replace(evidence, notes=(), context=_context(evidence)).with_notes(
+        *notes
+    )
+    captures = [part.capture for part in ranked if part.capture.product]
+    return (
+        evidence
+        if len(parts) == len(captures) == 1
+        else with_capture(evidence, captures)
+    )
+
+
+def _rank(part: Evidence) -> tuple[int, float]:
+    if not part.origins:
+        return len(_TRUST), 0
+    origin = part.origins[0]
+    started_s = part.metric(STARTED) or 0
+    return _TRUST.index(origin.kind), -(origin.time_s or started_s)
+
+
+def _overlay(records: Sequence[_Record]) -> _Record:
+    """Return the first record, with its empty fields filled from the others."""
+    first: Any = records[0]
+    values = {
+        spec.name: value
+        for record in reversed(records)
+        for spec in fields(first)
+        if (value := getattr(record, spec.name))
+    }
+    result: _Record = replace(first, **values)
+    return result
+
+
+def _in_order(samples: list[MetricSample]) -> tuple[MetricSample, ...]:
+    if all(sample.time_s for sample in samples):
+        return tuple(sorted(samples, key=lambda sample: sample.time_s or 0))
+    growing = (STARTED, "process_cpu_seconds_total", "go_memstats_alloc_bytes_total")
+    return tuple(sorted(samples, key=lambda each: [each.get(n) or 0 for n in growing]))
+
+
+def _heap(profiles: Sequence[HeapProfile], notes: list[str]) -> HeapProfile | None:
+    best = max(
+        profiles, key=lambda each: (each.has_callers, each.has_in_use), default=None
+    )
+    if best and len(profiles) > 1:
+        notes.append(f"Of {len(profiles)} heap profiles, only {best.origin} was used.")
+    return best
+
+
+def _log(digests: list[LogDigest], notes: list[str]) -> LogDigest | None:
+    if len(digests) <= 1:
+        return next(iter(digests), None)
+    digests.sort(key=lambda digest: digest.first_s or 0)
+    for old, new in pairwise(digest for digest in digests if digest.requests):
+        if old.last_s and new.first_s and new.first_s < old.last_s:
+            notes.append(
+                f"{old.origin} and {new.origin} overlap in time; requests may be "
+                "counted twice, or be those of another member."
+            )
+    events = [event for digest in digests for event in digest.events]
+    return replace(
+        _overlay(digests[::-1]),
+        origin=", ".join(digest.origin for digest in digests),
+        line_count=sum(digest.line_count for digest in digests),
+        first_s=min(filter(None, (each.first_s for each in digests)), default=None),
+        last_s=max(filter(None, (each.last_s for each in digests)), default=None),
+        requests=combined(group for digest in digests for group in digest.requests),
+        events=tuple(sorted(events, key=lambda event: event.time_s or 0)),
+        event_counts=dict(sum((Counter(d.event_counts) for d in digests), Counter())),
+    )
+
+
+def _configuration(ranked: Sequence[Evidence], notes: list[str]) -> Configuration:
+    settings: dict[str, Setting] = {}
+    is_settled = False
+    for part in ranked:
+        for name, new in part.configuration.settings.items():
+            old = settings.get(name)
+            if old is None and not (is_settled and name in TUNING):
+                settings[name] = new
+            elif old and effective(name, old.value) == effective(name, new.value):
+                settings[name] = new if old.form is Form.REPORTED else old
+            elif name in TUNING and part.log is None:
+                used = f"{old.value} from {old.origin}" if old else "the default"
+                notes.append(f"{new.origin} sets {name}={new.value}; using {used}.")
+        # With all flags of the running process known, a file cannot add any.
+        is_running = bool(part.process or part.log)
+        is_settled |= is_running and part.configuration.is_complete
+    merged = _overlay([part.configuration for part in ranked])
+    return replace(merged, settings=settings)
+
+
+def _context(evidence: Evidence) -> Context:
+    """Add the signs of Kubernetes and of an embedding program in any source."""
+    sign = embedder = ""
+    rows = evidence.keys.prefixes.rows if evidence.keys else ()
+    groups = evidence.log.requests if evidence.log else ()
+    if any(row.prefix.startswith(_REGISTRIES) for row in rows):
+        sign = "keys have Kubernetes prefixes"
+    elif any(
+        group.prefix.startswith((*_REGISTRIES, "compact_rev_key")) for group in groups
+    ):
+        sign = "the log names Kubernetes keys"
+    if evidence.metric("apiserver_request_total", "kubernetes_build_info") is not None:
+        sign, embedder = (
+            "the scrape has Kubernetes metrics",
+            "a Kubernetes distribution",
+        )
+    stacks = evidence.heap.stacks if evidence.heap else ()
+    frames = {frame for stack in stacks for frame in stack.frames}
+    for module, program in _EMBEDDERS.items():
+        if any(frame.startswith(module) for frame in frames):
+            embedder = program
+    return _overlay([evidence.context, Context(kubernetes=sign, embedded_in=embedder)])

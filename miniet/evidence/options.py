@@ -1,0 +1,32 @@
+"""`Options`: how sources are read."""
+
+import os
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from miniet.client.credentials import NO_CREDENTIALS, Credentials
+
+
+def _ignore_progress(done: int, total: int) -> None:
+    pass
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Options:
+    """The keyword arguments of `collect`."""
+
+    credentials: Credentials = NO_CREDENTIALS
+    pid: int | None = None
+    """The server's process on this machine; None: search for it."""
+    wal_dir: str | os.PathLike[str] | None = None
+    """The member's `--wal-dir`. A running server's is found automatically."""
+    remote: bool = False
+    """Use only the network, even if the server runs on this machine."""
+    pprof: bool = True
+    """Fetch a heap profile if the server has `--enable-pprof`."""
+    keys: bool = True
+    """Find the largest and hottest keys in the backend and the WAL."""
+    interval_s: float = 1.0
+    """Time between the two scrapes that give rates; 0: scrape once."""
+    on_progress: Callable[[int, int], None] = _ignore_progress
+    """Called with the work done and the total work of the current source."""

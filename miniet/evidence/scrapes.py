@@ -1,0 +1,75 @@
+"""Parses saved `/metrics` scrapes: whole, filtered with grep, or several in a row."""
+
+import re
+from dataclasses import replace
+
+from miniet.evidence.metrics import MetricSample, parse_series
+from miniet.evidence.model import Evidence, Identity, Kind
+
+_SERIES = re.compile(
+    r"([a-z]+_[\w:]+(?:\{.*\})?)\s+([-+]?(?:[\d.]+(?:[eE][-+]?\d+)?|Inf)|NaN)"
+    r"(?:\s+(\d{13}))?"
+)
+_INSTANCE = re.compile(r'[{,] ?instance="([^"]*)"')
+_OF_ETCD = (
+    "etcd_server_",
+    "etcd_debugging_",
+    "etcd_mvcc_",
+    "etcd_network_",
+    "etcd_disk_",
+)
+_OF_RUNTIME = ("go_", "process_", "grpc_")
+
+
+def parse_scrapes(text: str, name: str) -> list[Evidence]:
+    """Return one part per scrape in `text`.
+
+    Raises:
+        ValueError: the metrics are those of another program.
+    """
+    by_instance: dict[str, list[dict[str, re.Match[str]]]] = {}
+    invalid = []
+    for line in map(str.strip, text.splitlines()):
+        if found := _SERIES.fullmatch(line):
+            instance = _INSTANCE.search(line)
+            scrapes = by_instance.setdefault(instance[1] if instance else "", [{}])
+            # The next scrape starts where the first series comes again.
+            if len(scrapes[-1]) > 1 and found[1] == next(iter(scrapes[-1])):
+                scrapes.append({})
+            earlier = scrapes[-1].setdefault(found[1], found)
+            if earlier[2] != found[2]:
+                scrapes.append({found[1]: found})
+        elif line.startswith(_OF_ETCD + _OF_RUNTIME):
+            invalid.append(line)
+    parts = [
+        _part(list(rows.values()), name, instance)
+        for instance, scrapes in by_instance.items()
+        for rows in scrapes
+        if any(series.startswith(_OF_ETCD) for series in rows)
+        or all(series.startswith(_OF_RUNTIME) for series in rows)
+    ]
+    if by_instance and not parts and "# TYPE " in text:
+        raise ValueError("these metrics are not etcd's; scrape an etcd member")
+    if invalid:
+        note = (
+            f"{name}: skipped invalid metric lines ({len(invalid):,}), starting with "
+            f"{invalid[0][:80]!r}."
+        )
+        parts = [part.with_notes(note) for part in parts]
+    return parts
+
+
+def _part(rows: list[re.Match[str]], name: str, instance: str) -> Evidence:
+    sample = MetricSample(
+        series=parse_series("".join(f"{row[1]} {row[2]}\n" for row in rows)),
+        time_s=int(rows[0][3]) / 1000 if rows[0][3] else None,
+        origin=name,
+    )
+    member = sample.label("etcd_server_id", "server_id")
+    identity = Identity(
+        member_id=int(member, 16) if re.fullmatch("[0-9a-f]{1,16}", member) else None,
+        version=sample.label("etcd_server_version", "server_version"),
+        instance=instance,
+    )
+    part = Evidence.part(Kind.METRICS, name, sample.time_s)
+    return replace(part, identity=identity, metrics=(sample,))

@@ -1,0 +1,156 @@
+"""Reads facts from a member's backend and WAL, without changing or locking them.
+
+This module needs the storage packages, which are Unix-only: import it where it is used.
+"""
+
+from collections.abc import Iterator
+from contextlib import closing, suppress
+from pathlib import Path
+
+from miniet import datadir
+from miniet.backend import open_tree_file
+from miniet.datadir.place import find_place
+from miniet.datadir.revisions import RevisionCounter, lease_set
+from miniet.errors import MinietError
+from miniet.evidence.key_sizes import KeyTally, Totals, prefix_of
+from miniet.evidence.model import Evidence, Identity, KeyFacts, Kind, Origin, WalFacts
+from miniet.evidence.options import Options
+from miniet.protowire import LENGTH_DELIMITED, read_varint
+from miniet.schema import KEY_BUCKET, LEASE_BUCKET
+from miniet.wal.segment import list_segments
+from miniet.wal.sizes import entry_heads
+
+_LOG_COUNTS = ("log_entry_count", "log_bytes")
+_HEAD_BYTES = 768
+"""Enough of an entry for a comparison and a put with long keys."""
+_CHUNK_ENTRIES = 100
+_CHUNKS_MAX = 2000
+_REQUEST_HEADER = 100
+_TYPES = {
+    2: b"v2",
+    4: b"put",
+    5: b"delete_range",
+    6: b"txn",
+    7: b"compaction",
+    8: b"lease_grant",
+    9: b"lease_revoke",
+    1012: b"authenticate",
+}
+"""Fields of InternalRaftRequest."""
+_KEY_PATHS = {
+    b"put": [(1,)],
+    b"delete_range": [(1,)],
+    # success.request_put.key, success.request_delete_range.key, compare.key
+    b"txn": [(2, 2, 1), (2, 3, 1), (1, 3)],
+}
+
+
+def read_data(path: Path, options: Options) -> Evidence:
+    """Read a data directory or a snapshot file; errors as for `datadir.read`."""
+    tally = KeyTally() if options.keys else None
+    capture = datadir.read(
+        path, tally=tally, on_progress=options.on_progress, wal_dir=options.wal_dir
+    )
+    place = find_place(path, options.wal_dir)
+    wal = keys = None
+    if tally is not None:
+        if place.log is not None:
+            wal = read_wal(place.log, place.snapshots, capture.counts.raft_first_index)
+        keys = tally.facts(
+            is_complete=not (capture.files and capture.files.damages),
+            unseen=() if wal else _LOG_COUNTS,
+        )
+    return Evidence(
+        capture=capture,
+        origins=(Origin(Kind.DATA, str(path), place.backend.stat().st_mtime),),
+        identity=Identity.of(capture),
+        wal=wal,
+        keys=keys,
+    )
+
+
+def read_keys(backend: Path, options: Options) -> KeyFacts | None:
+    """Count the keys in a running server's backend; None if it cannot be read."""
+    tally, done = KeyTally(), 0
+
+    def advance(size: int) -> None:
+        nonlocal done
+        done += size
+        options.on_progress(min(done, total), total)
+
+    try:
+        total = backend.stat().st_size
+        with closing(open_tree_file(backend, advance)) as file:
+            leases, _ = lease_set(lease for lease, _ in file.pairs(LEASE_BUCKET))
+            counter = RevisionCounter(
+                -1, keeps_deletes=True, leases=leases, tally=tally
+            )
+            for revision, record in file.pairs(KEY_BUCKET):
+                counter.add(revision, record)
+            return tally.facts(is_complete=not file.damage_count, unseen=_LOG_COUNTS)
+    except (OSError, ValueError, MinietError):
+        return None
+
+
+def read_wal(directory: Path, snapshots: Path, first_index: int) -> WalFacts | None:
+    """Summarize the entries from `first_index` on; None if they cannot be read."""
+    types, keys, prefixes = Totals(), Totals(), Totals()
+    sizes: list[int] = []
+    try:
+        oldest = list_segments(directory)[0].first_index
+        after = max(first_index - 1, oldest)
+        for index, size, head in entry_heads(directory, after, _HEAD_BYTES):
+            del sizes[index - after - 1 :]  # a new leader may overwrite entries
+            sizes.append(size)
+            kind, key = _request(head)
+            types.add(kind, size)
+            if key:
+                keys.add(key, size)
+                prefixes.add(prefix_of(key), size)
+        newest = max(snapshots.glob("*.snap"), default=None)
+        snapshot_bytes = newest.stat().st_size if newest else None
+    except (OSError, MinietError):
+        return None
+    sizes.reverse()
+    step = _CHUNK_ENTRIES * (1 + len(sizes) // (_CHUNK_ENTRIES * _CHUNKS_MAX))
+    return WalFacts(
+        first_index=after + 1,
+        purged_entry_count=after + 1 - max(first_index, 1),
+        entry_count=len(sizes),
+        size_bytes=sum(sizes),
+        entry_bytes_max=max(sizes, default=0),
+        chunk_entry_count=step,
+        chunk_bytes=tuple(sum(sizes[n : n + step]) for n in range(0, len(sizes), step)),
+        by_type=types.shares(),
+        by_key=keys.shares(),
+        by_prefix=prefixes.shares(),
+        snapshot_file_bytes=snapshot_bytes,
+    )
+
+
+def _request(head: bytes) -> tuple[bytes, bytes]:
+    """Return the type and the first key of a request, from its first bytes."""
+    for number, body in _fields(head):
+        if number != _REQUEST_HEADER:
+            kind = _TYPES.get(number, b"other")
+            keys = (_find(body, path) for path in _KEY_PATHS.get(kind, ()))
+            return kind, next(filter(None, keys), b"")
+    return b"other", b""
+
+
+def _find(message: bytes, path: tuple[int, ...]) -> bytes:
+    for wanted in path:
+        message = next((body for n, body in _fields(message) if n == wanted), b"")
+    return message
+
+
+def _fields(message: bytes) -> Iterator[tuple[int, bytes]]:
+    """Yield the length-delimited fields of a message that may be truncated."""
+    position = 0
+    with suppress(ValueError, IndexError):
+        while position < len(message):
+            tag, position = read_varint(message, position)
+            value, position = read_varint(message, position)
+            if tag & 7 == LENGTH_DELIMITED:
+                yield tag >> 3, message[position : position + value]
+                position += value
