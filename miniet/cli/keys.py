@@ -8,8 +8,13 @@ from dataclasses import dataclass, field
 
 import click
 
-from miniet.cli.reading import credentials_options, give_up, target_argument
-from miniet.cli.target import is_path, progress, read_files
+from miniet.cli.reading import (
+    credentials_options,
+    give_up,
+    target_argument,
+    wal_dir_option,
+)
+from miniet.cli.target import choose_endpoint, is_path, progress, read_files
 from miniet.client import Credentials, EtcdClient
 from miniet.errors import MinietError
 from miniet.evidence import read_capture
@@ -42,6 +47,7 @@ class _Answer:
 
 @click.command("keys", short_help="Show storage and memory usage by key prefix.")
 @target_argument
+@wal_dir_option
 @click.option(
     "--prefix-depth",
     type=click.IntRange(1, DEPTH_MAX),
@@ -63,6 +69,7 @@ class _Answer:
 @credentials_options
 def command(
     target: str,
+    wal_dir: str | None,
     prefix_depth: int | None,
     exact: bool,
     as_json: bool,
@@ -82,8 +89,9 @@ def command(
     """
     tally = PrefixTally(prefix_depth or DEPTH_MAX)
     try:
+        target = choose_endpoint(target, credentials)
         if is_path(target):
-            answer = _read_files(target, tally)
+            answer = _read_files(target, tally, wal_dir)
         elif exact:
             answer = _fetch(target, credentials, tally)
         else:
@@ -123,9 +131,9 @@ def _json(target: str, answer: _Answer, table: PrefixTable) -> str:
     return json.dumps(document, indent=1) + "\n"
 
 
-def _read_files(path: str, tally: PrefixTally) -> _Answer:
+def _read_files(path: str, tally: PrefixTally, wal_dir: str | None = None) -> _Answer:
     """Count the keys in a data directory or a snapshot file."""
-    capture = read_files(path, tally=tally)
+    capture = read_files(path, tally=tally, wal_dir=wal_dir)
     notes = list(file_notes(capture))
     if basis := capture.estimated.get("key_count"):
         notes.append(f"Keys are counted from {basis}.")

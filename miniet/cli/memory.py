@@ -12,12 +12,15 @@ from miniet.cli.reading import (
     credentials_options,
     give_up,
     pid_option,
-    target_argument,
+    sources_argument,
+    wal_dir_option,
 )
+from miniet.cli.target import is_path, read_files, targets
 from miniet.client import ClientError, Credentials
+from miniet.errors import MinietError
 from miniet.evidence import set_tracing
-from miniet.memory.capture import Capture
 from miniet.memory.records import to_json
+from miniet.quantities import parse_seconds
 from miniet.report import text
 from miniet.report.live import view
 from miniet.report.pages import capture_page, growth_page
@@ -47,9 +50,9 @@ def _seconds(ctx: click.Context, option: click.Parameter, text: str) -> float | 
     if text is None:
         return None
     try:
-        seconds = float(text)
+        seconds = parse_seconds(text)
     except ValueError:
-        message = f"{text!r} is not a number of seconds; put TARGET before --watch."
+        message = f"{text!r} is not a duration such as 5s; put TARGET before --watch."
         raise click.BadParameter(message) from None
     if not 0.1 <= seconds <= 86_400:
         raise click.BadParameter(f"{text} is not between 0.1 and 86400 seconds.")
@@ -73,7 +76,8 @@ def command() -> None:
 
 
 @command.command("show", short_help="Report memory usage (the default command).")
-@target_argument
+@sources_argument
+@wal_dir_option
 @pid_option
 @credentials_options
 @click.option(
@@ -81,7 +85,7 @@ def command() -> None:
     is_flag=False,
     flag_value=str(_WATCH_S),
     callback=_seconds,
-    metavar="[SECONDS]",
+    metavar="[DURATION]",
     help=f"Refresh at this interval until Ctrl-C [default: {_WATCH_S:g}].",
 )
 @click.option(
@@ -94,18 +98,21 @@ def command() -> None:
 )
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON line per report.")
 def show(
-    target: str,
+    sources: tuple[str, ...],
+    wal_dir: str | None,
     pid: int | None,
     credentials: Credentials,
     watch: float | None,
     trace: str | None,
     as_json: bool,
 ) -> None:
-    """Report the memory usage of TARGET: an endpoint, data directory or snapshot."""
-    reader = Reader(target, pid, credentials)
+    """Report the memory usage of TARGET: an endpoint, or files of one member."""
+    reader = Reader(sources, pid, credentials, wal_dir)
+    if trace and is_path(reader.target):
+        raise click.UsageError("--trace needs the endpoint of a miniet server.")
     if trace:
         try:
-            set_tracing(target, trace == "on", credentials=credentials)
+            set_tracing(reader.target, trace == "on", credentials=credentials)
         except ClientError as error:
             give_up(error)
     page = _json_page if as_json else _text_page
@@ -123,7 +130,8 @@ def show(
 
 
 @command.command("capture", short_help="Save a memory capture to a file.")
-@target_argument
+@targets("target", from_environment=False)
+@wal_dir_option
 @click.argument("file", type=click.Path(dir_okay=False, path_type=Path))
 @click.option(
     "--label", default="", metavar="TEXT", help="Label to store in the capture."
@@ -131,10 +139,15 @@ def show(
 @pid_option
 @credentials_options
 def capture(
-    target: str, file: Path, label: str, pid: int | None, credentials: Credentials
+    target: str,
+    wal_dir: str | None,
+    file: Path,
+    label: str,
+    pid: int | None,
+    credentials: Credentials,
 ) -> None:
     """Save the memory usage of TARGET to FILE, for `miniet memory diff`."""
-    reading, _ = Reader(target, pid, credentials).read(label)
+    reading, _ = Reader(target, pid, credentials, wal_dir).read(label)
     try:
         reading.save(file)
     except OSError as error:
@@ -151,8 +164,8 @@ def diff(a: Path, b: Path) -> None:
     If tracing was on, the report includes growth by component and source line.
     """
     try:
-        before, after = Capture.load(a), Capture.load(b)
-    except (OSError, ValueError) as error:
+        before, after = read_files(str(a)), read_files(str(b))
+    except MinietError as error:
         give_up(error)
     click.echo(text.write(growth_page(before, after)), nl=False)
 

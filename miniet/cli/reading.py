@@ -1,34 +1,49 @@
 """`Reader`: read a server or files for a command, and predict a Go etcd's memory."""
 
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
+from contextlib import nullcontext
+from dataclasses import replace
 from functools import wraps
 from typing import Any, NoReturn
 
 import click
 
-from miniet.cli.target import is_path, read_files
+from miniet.cli.target import choose_endpoint, is_path, print_notes, progress, targets
 from miniet.client import NO_CREDENTIALS, Credentials
 from miniet.errors import MinietError
-from miniet.evidence import read_capture
+from miniet.evidence import Evidence, collect, collect_members
+from miniet.evidence.options import no_progress
 from miniet.memory.capture import Capture
 from miniet.predict import GoModel, Prediction, model_of, step_capture
 from miniet.terminal import escape
 
-target_argument = click.argument("target", metavar="TARGET", envvar="ETCDCTL_ENDPOINTS")
+# gRPC would log failed handshakes; miniet's error reports them more clearly.
+os.environ.setdefault("GRPC_VERBOSITY", "NONE")
+
+target_argument = targets("target")
+sources_argument = targets("sources", many=True)
 pid_option = click.option(
     "--pid",
     type=click.IntRange(min=1),
     metavar="N",
-    help="Process of a real etcd on this machine, if it is not found by itself.",
+    help="Process ID of a local etcd, if it is not found automatically.",
+)
+wal_dir_option = click.option(
+    "--wal-dir",
+    metavar="DIR",
+    help="The member's --wal-dir, when reading a data directory.",
 )
 _CREDENTIALS: dict[str, dict[str, Any]] = {
-    "cacert": {"metavar": "FILE", "help": "Authorities to trust, for https://."},
-    "cert": {"metavar": "FILE", "help": "Client certificate, if the server wants one."},
-    "key": {"metavar": "FILE", "help": "Key of that certificate."},
-    "insecure-skip-tls-verify": {"is_flag": True, "help": "Trust any certificate."},
-    "user": {"metavar": "NAME[:PASSWORD]", "help": "User, if the server wants one."},
-    "password": {"metavar": "TEXT", "help": "Its password; asked for if missing."},
+    "cacert": {"metavar": "FILE", "help": "CA certificate to verify the server."},
+    "cert": {"metavar": "FILE", "help": "Client certificate for mutual TLS."},
+    "key": {"metavar": "FILE", "help": "Private key of the client certificate."},
+    "insecure-skip-tls-verify": {
+        "is_flag": True,
+        "help": "Do not verify the server's certificate.",
+    },
+    "user": {"metavar": "NAME[:PASSWORD]", "help": "User for authentication."},
+    "password": {"metavar": "TEXT", "help": "Password; prompted for if missing."},
 }
 """etcdctl's flags; each also has etcdctl's variable, such as `ETCDCTL_CACERT`."""
 
@@ -95,30 +110,38 @@ class Reader:
 
     def __init__(
         self,
-        target: str,
+        target: str | Sequence[str],
         pid: int | None = None,
         credentials: Credentials = NO_CREDENTIALS,
+        wal_dir: str | None = None,
     ) -> None:
-        self._target = target
+        sources = [target] if isinstance(target, str) else target
+        try:
+            # Choose once, so that repeated readings are of the same member.
+            self._sources = [choose_endpoint(each, credentials) for each in sources]
+        except MinietError as error:
+            give_up(error)
+        self.target = min(self._sources, key=is_path)
+        """The endpoint, or else the first file."""
         self._pid = pid
         self._credentials = credentials
         self._forecast = Forecast()
-        # gRPC would log failed handshakes; miniet's error says the same more clearly.
-        os.environ.setdefault("GRPC_VERBOSITY", "NONE")
+        self._wal_dir = wal_dir
+        self._has_printed_notes = False
 
     @property
     def address(self) -> str:
         """Host and port of a server; empty for files."""
-        if is_path(self._target):
+        if is_path(self.target):
             return ""
-        return self._credentials.endpoint(self._target).address
+        return self._credentials.endpoint(self.target).address
 
     @property
     def access(self) -> str:
         """Flags that every etcdctl command needs for this server; empty for files."""
-        if is_path(self._target):
+        if is_path(self.target):
             return ""
-        return self._credentials.access(self._credentials.endpoint(self._target), {})
+        return self._credentials.access(self._credentials.endpoint(self.target), {})
 
     def read(self, label: str = "") -> tuple[Capture, Prediction]:
         """Take a capture; if that fails, print the reason and exit with status 2."""
@@ -138,11 +161,33 @@ class Reader:
         return capture, self._forecast.step(capture)
 
     def _capture(self, label: str) -> Capture:
-        if is_path(self._target):
-            return read_files(self._target, label=label)
-        return read_capture(
-            self._target, credentials=self._credentials, pid=self._pid, label=label
-        )
+        # A progress bar must not disturb the live view of later readings.
+        is_first, self._has_printed_notes = not self._has_printed_notes, True
+        with progress("Reading") if is_first else nullcontext(no_progress) as advance:
+            evidence = collect(
+                *self._sources,
+                credentials=self._credentials,
+                pid=self._pid,
+                wal_dir=self._wal_dir,
+                keys=False,
+                interval_s=0,
+                on_progress=advance,
+            )
+        print_notes(evidence.notes if is_first else ())
+        return replace(evidence.capture, label=label or evidence.capture.label)
+
+
+def read_members(
+    sources: Sequence[str], *, cluster: bool = False, **options: Any
+) -> list[Evidence]:
+    """Run `collect_members` with a progress bar; on an error, exit with status 2."""
+    try:
+        with progress("Reading") as advance:
+            return collect_members(
+                *sources, cluster=cluster, on_progress=advance, **options
+            )
+    except MinietError as error:
+        give_up(error)
 
 
 def _is_another(capture: Capture, before: Capture) -> bool:

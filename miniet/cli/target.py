@@ -1,38 +1,135 @@
-"""The target of a command: a running server, or the files of a member."""
+"""What a command reads: endpoints and files, as users name them."""
 
+import os
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
+from dataclasses import replace
+from functools import wraps
 from pathlib import Path
+from typing import Any
 
+import click
 from rich.console import Console
 from rich.progress import Progress
 
-from miniet.datadir import read
+from miniet.client import ClientError, Credentials, EtcdClient
+from miniet.client.endpoint import split_endpoints
+from miniet.evidence import EvidenceError, collect
+from miniet.evidence.model import Kind
+from miniet.evidence.sources import is_path
 from miniet.memory.capture import Capture
 from miniet.memory.prefixes import PrefixTally
+from miniet.terminal import escape
+
+__all__ = [
+    "choose_endpoint",
+    "is_path",
+    "print_notes",
+    "progress",
+    "read_files",
+    "targets",
+]
+
+_Command = Callable[..., Any]
+_PROBE_TIMEOUT_S = 5.0
 
 
-def is_path(target: str) -> bool:
-    """Tell whether a target is a file or directory, not the endpoint of a server.
+def targets(
+    name: str, *, many: bool = False, from_environment: bool = True
+) -> Callable[[_Command], _Command]:
+    """Add a positional argument that `--endpoints` or ETCDCTL_ENDPOINTS can replace.
 
-    A target is a path if it exists or begins like a path.
+    Args:
+        many: accept several, and pass them as a tuple.
+        from_environment: use the variable if nothing is named.
     """
-    return target.startswith(("/", "./", "../", "~")) or Path(target).exists()
+    metavar = "TARGET..." if many else name.upper()
+
+    def decorate(command: _Command) -> _Command:
+        @wraps(command)
+        def run(*args: Any, endpoints: Sequence[str], **options: Any) -> Any:
+            named = list(options[name])
+            if endpoints:
+                named.append(",".join(endpoints))
+            if not named and from_environment:
+                named += filter(None, [os.environ.get("ETCDCTL_ENDPOINTS")])
+            if not named:
+                raise click.UsageError(f"Missing argument '{metavar}'.")
+            if len(named) > 1 and not many:
+                raise click.UsageError(f"Expected one {metavar}, got {len(named)}.")
+            return command(
+                *args, **options | {name: tuple(named) if many else named[0]}
+            )
+
+        option = click.option(
+            "--endpoints",
+            multiple=True,
+            metavar="URLS",
+            help="Comma-separated endpoints, as for etcdctl.",
+        )
+        return click.argument(name, nargs=-1, metavar=metavar)(option(run))
+
+    return decorate
+
+
+def choose_endpoint(target: str, credentials: Credentials) -> str:
+    """Return the first endpoint of a list that responds; any other target unchanged.
+
+    Raises:
+        ClientError: no endpoint of the list responds.
+    """
+    endpoints = [target] if is_path(target) else split_endpoints(target)
+    if len(endpoints) == 1:
+        return endpoints[0]
+    errors = []
+    for endpoint in endpoints:
+        try:
+            with EtcdClient(
+                endpoint, credentials=credentials, timeout_s=_PROBE_TIMEOUT_S
+            ) as client:
+                client.status()
+        except ClientError as error:
+            errors.append(str(error))
+        else:
+            print_notes([f"Using {endpoint}, the first endpoint that responded."])
+            return endpoint
+    raise ClientError("; ".join(errors), "UNAVAILABLE")
 
 
 def read_files(
-    path: str, *, label: str = "", tally: PrefixTally | None = None
+    path: str,
+    *,
+    label: str = "",
+    tally: PrefixTally | None = None,
+    wal_dir: str | None = None,
 ) -> Capture:
-    """Read a data directory or a snapshot file, and show the progress.
+    """Read a file or folder of any supported kind, and show the progress.
 
     Raises:
-        NoDataError, BackendDamagedError: as `miniet.datadir.read`.
+        EvidenceError, DataError: as `collect`; or there are no keys for `tally`.
     """
     with progress("Reading") as advance:
-        return read(
-            Path(path).expanduser(), label=label, tally=tally, on_progress=advance
+        evidence = collect(
+            path if path == "-" else Path(path),
+            keys=False,
+            tally=tally,
+            wal_dir=wal_dir,
+            on_progress=advance,
         )
+    has_keys = any(origin.kind is Kind.DATA for origin in evidence.origins)
+    if tally is not None and (not has_keys or evidence.keys):
+        raise EvidenceError(
+            f"{path}: contains no keys; pass an endpoint, data directory or snapshot"
+        )
+    print_notes(evidence.notes)
+    return replace(evidence.capture, label=label or evidence.capture.label)
+
+
+def print_notes(notes: Sequence[str]) -> None:
+    """Print to stderr what was skipped or assumed."""
+    for note in notes:
+        click.echo(escape(note), err=True)
 
 
 @contextmanager
@@ -42,5 +139,5 @@ def progress(what: str) -> Iterator[Callable[[int, int], None]]:
     with Progress(
         console=console, transient=True, disable=not sys.stderr.isatty()
     ) as bar:
-        task = bar.add_task(what)
-        yield lambda done, total: bar.update(task, completed=done, total=total)
+        task = bar.add_task(what, total=None)
+        yield lambda done, total: bar.update(task, completed=done, total=total or None)

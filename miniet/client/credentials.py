@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
-from miniet.client.endpoint import Endpoint
+from miniet.client.endpoint import Endpoint, has_scheme
 from miniet.client.errors import ClientError
 
 
@@ -33,10 +33,10 @@ class Credentials:
         Raises:
             ClientError: `text` is not an endpoint.
         """
-        if "://" not in text and (
+        if not has_scheme(text) and (
             self.cacert or self.cert or self.insecure_skip_tls_verify
         ):
-            text = f"https://{text}"
+            text = f"https://{text.strip()}"
         return Endpoint.parse(text)
 
     def for_advertised(self, url: str, given: Endpoint) -> "Credentials":

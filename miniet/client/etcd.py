@@ -24,6 +24,7 @@ CALLS_IN_FLIGHT = 32
 """Highest number of unanswered calls while loading. More calls are not faster, because
 grpcio's client is the bottleneck."""
 
+_STALE_TOKEN = ("invalid auth token", "revision of auth store is old")
 _ATTEMPTS = re.compile(r"failed to connect to all addresses; last error: \w+: \S+: ")
 """The part of gRPC's error text before the reason."""
 
@@ -253,17 +254,24 @@ class EtcdClient:
         *,
         timeout_s: float | None = None,
     ) -> Any:
-        """Call a unary method and return its response.
+        """Call a unary method and return its response; renew an expired token.
 
         Args:
             method: for methods of etcd `KV/Put`, for others `/package.Service/Method`.
         """
         call = self._unary(method, response_type)
         timeout_s = self._timeout_s if timeout_s is None else timeout_s
-        metadata = self._metadata
-        return self._answer(
-            method, lambda: call(request, timeout=timeout_s, metadata=metadata)
-        )
+
+        def attempt() -> Any:
+            return call(request, timeout=timeout_s, metadata=self._metadata)
+
+        try:
+            return self._answer(method, attempt)
+        except ClientError as error:
+            if not self._metadata or not str(error).endswith(_STALE_TOKEN):
+                raise
+        self._log_in()  # the server rejected the request without running it
+        return self._answer(method, attempt)
 
     def snapshot(self) -> Iterator[Any]:
         """Yield the backend's file as SnapshotResponses.

@@ -106,7 +106,9 @@ class RevisionCounter:
             row.key_bytes += len(name)
             row.value_bytes += value_bytes
             row.leased_key_count += is_leased
+            self._tally.note_value(name, value_bytes)
         else:
+            self._tally.note_history(name, value_bytes)
             row.old_revision_count += 1
             row.old_revision_bytes += len(name) + value_bytes
 

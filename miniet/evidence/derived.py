@@ -13,11 +13,11 @@ from miniet.evidence.etcd_counts import SeenCounts, count
 from miniet.evidence.etcd_flags import Settings
 from miniet.evidence.etcd_server import EtcdView
 from miniet.evidence.go_heap import go_memory
+from miniet.evidence.health import parse_alarms
 from miniet.evidence.metrics import Metrics
 from miniet.evidence.model import Evidence, MemberStatus
-from miniet.evidence.status import ALARM
 from miniet.memory.capture import Capture, Source
-from miniet.memory.health import Alarm, Health
+from miniet.memory.health import Health
 from miniet.memory.process import ProcessMemory
 from miniet.pb import rpc_pb2
 from miniet.releases import DEFAULT_RELEASE, Release, release_of
@@ -172,10 +172,7 @@ def _health(evidence: Evidence) -> Health | None:
         return None
     errors = " ".join(evidence.status.errors) if evidence.status else ""
     return Health(
-        alarms=tuple(
-            Alarm(kind=kind, member_id=int(member))
-            for member, kind in ALARM.findall(errors)
-        ),
+        alarms=tuple(parse_alarms([errors])),
         member_id=evidence.identity.member_id,
         has_leader="no leader" not in errors
         if has_leader is None

@@ -45,10 +45,11 @@ TUNING = frozenset({*_DEFAULTS, "snapshot-count", CATCH_UP, _OLD_CATCH_UP})
 """The flags that the memory model uses."""
 KEPT = TUNING | {
     "name", "data-dir", "wal-dir", "listen-client-urls", "advertise-client-urls",
-    "listen-client-http-urls", "listen-metrics-urls", "max-request-bytes", "max-txn-ops",
-    "max-concurrent-streams", "max-wals", "auth-token", "auth-token-ttl", "enable-pprof",
-    "enable-v2", "enable-distributed-tracing", "experimental-enable-distributed-tracing",
-    "memory-mlock", "experimental-memory-mlock", "experimental-enable-lease-checkpoint",
+    "listen-client-http-urls", "listen-metrics-urls", "max-request-bytes",
+    "max-txn-ops", "max-concurrent-streams", "max-wals", "auth-token", "auth-token-ttl",
+    "enable-pprof", "enable-v2", "memory-mlock", "experimental-memory-mlock",
+    "enable-distributed-tracing", "experimental-enable-distributed-tracing",
+    "experimental-enable-lease-checkpoint",
 }  # fmt: skip
 """The flags that evidence records. Others may hold secrets."""
 _NO_LIMIT_BYTES = 1 << 62

@@ -39,7 +39,7 @@ def capture_etcd(
 ) -> Capture:
     """Capture a server right after its heap was read: a collection frees pages."""
     memory = _memory(server)
-    health = read_health(server.client, server.status)
+    health = read_health(server.client, server.status, server.metrics.sample)
     peer_count = max(len(health.members) - 1, 0)
     seen = count(server, go, peer_count=peer_count, samples=samples)
     return Capture(

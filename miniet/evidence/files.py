@@ -37,6 +37,7 @@ SUPPORTED = (
 )
 _MAGICS = (0xED0CDAED, 0xBEEFC0DE)
 """Of bbolt and LMDB, 16 bytes into each of the first two pages."""
+_MAGIC_OFFSETS = [page + 16 for page in (0, 4096, 16384, 65536)]
 _BUFFER_BYTES = 1 << 20
 _SKIPPED_SHOWN = 3
 
@@ -86,7 +87,10 @@ def _errors(name: str) -> Iterator[None]:
             f"{name}: truncated or damaged archive ({error}); copy it again"
         ) from error
     except OSError as error:
-        raise EvidenceError(f"{name}: {error.strerror or error}") from error
+        problem = (error.strerror or str(error)).lower()
+        if isinstance(error, PermissionError):
+            problem += "; run as the file's owner or as root"
+        raise EvidenceError(f"{name}: {problem}") from error
     except RecursionError:
         raise EvidenceError(f"{name}: nested too deeply") from None
     except (ValueError, TypeError, OverflowError) as error:
@@ -162,7 +166,7 @@ class _Reader:
         elif head[257:263] in (b"ustar\0", b"ustar "):
             self._tar(file, name, meter, depth + 1)
         elif any(
-            int.from_bytes(head[n : n + 4], "little") in _MAGICS for n in (16, 4112)
+            int.from_bytes(head[n : n + 4], "little") in _MAGICS for n in _MAGIC_OFFSETS
         ):
             with _on_disk(file, path) as copy:
                 self.parts.append(self._data(copy) if path else self._copy(copy, name))

@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 
 from miniet.evidence.model import KeyFacts, KeySize, Share
 from miniet.memory.prefix_table import table_of
-from miniet.memory.prefixes import PrefixTally
+from miniet.memory.prefixes import DEPTH_MAX, PrefixTally
 
 TOP_COUNT = 10
 _TRACKED_MAX = 20_000
@@ -61,8 +61,8 @@ class Totals:
 class KeyTally(PrefixTally):
     """A tally by prefix that also remembers single keys."""
 
-    def __init__(self) -> None:
-        super().__init__()
+    def __init__(self, depth: int = DEPTH_MAX) -> None:
+        super().__init__(depth)
         self._largest: list[tuple[int, bytes]] = []
         self._history = Totals()
         self._rewritten = Totals()

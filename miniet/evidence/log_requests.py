@@ -5,11 +5,11 @@ from collections import deque
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from functools import lru_cache
-from os.path import commonprefix
 from typing import Any
 
 from miniet.evidence.key_sizes import key_text, prefix_of
 from miniet.evidence.model import RequestGroup
+from miniet.evidence.samples import common_prefix
 
 GROUPS_MAX = 200
 _TRACKED_MAX = 4000
@@ -195,7 +195,7 @@ def _prefix(quoted_key: str, quoted_end: str) -> str:
     listed = end[:-1] + bytes([max(end[-1] - 1, 0)])
     if end != b"\0" and key.startswith(listed):
         return key_text(listed)
-    shared = commonprefix([key, end]) or b""
+    shared = common_prefix(key, end)
     return key_text(shared[: shared.rfind(b"/") + 1])
 
 

@@ -96,7 +96,7 @@ def _is_linked(part: Evidence, group: Sequence[Evidence]) -> bool:
     )
 
 
-def _marks(who: Identity) -> set[object]:
+def _marks(who: Identity) -> set[str | int | None]:
     addresses = (url.rpartition("//")[2] for url in who.client_urls)
     return {who.member_id, who.name, who.instance, *addresses} - {None, ""}
 

@@ -40,7 +40,7 @@ _REGISTRIES = tuple(prefix.decode() for prefix in KUBERNETES)
 
 def merge(parts: Sequence[Evidence]) -> Evidence:
     """Merge parts; of two that show the same thing, the later one wins."""
-    ranked = sorted(reversed(parts), key=_rank)
+    ranked = sorted(parts, key=_rank, reverse=True)[::-1]  # ties: last first
     notes = [note for part in parts for note in part.notes]
     keys = [part.keys for part in ranked if part.keys]
     evidence = replace(

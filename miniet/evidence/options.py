@@ -5,10 +5,11 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from miniet.client.credentials import NO_CREDENTIALS, Credentials
+from miniet.memory.prefixes import PrefixTally
 
 
-def _ignore_progress(done: int, total: int) -> None:
-    pass
+def no_progress(done: int, total: int) -> None:
+    """Ignore progress."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -26,7 +27,9 @@ class Options:
     """Fetch a heap profile if the server has `--enable-pprof`."""
     keys: bool = True
     """Find the largest and hottest keys in the backend and the WAL."""
+    tally: PrefixTally | None = None
+    """With `keys=False`: receives the keys of a data directory or snapshot."""
     interval_s: float = 1.0
     """Time between the two scrapes that give rates; 0: scrape once."""
-    on_progress: Callable[[int, int], None] = _ignore_progress
+    on_progress: Callable[[int, int], None] = no_progress
     """Called with the work done and the total work of the current source."""

@@ -46,7 +46,7 @@ def mean_key_bytes(
         if not keys:
             break
         groups.append((answer.count, sum(map(len, keys)) / len(keys)))
-        start = _after(_common_prefix(keys[0], keys[-1]))
+        start = _after(common_prefix(keys[0], keys[-1]))
         if not answer.more or not start:
             break
     if not groups:
@@ -84,7 +84,7 @@ def lease_keys(client: EtcdClient, leases: Sequence[int]) -> dict[str, int] | No
     }
 
 
-def _common_prefix(first: bytes, last: bytes) -> bytes:
+def common_prefix(first: bytes, last: bytes) -> bytes:
     """Return the common prefix of two keys, which all keys between them share."""
     pairs = enumerate(zip(first, last, strict=False))
     return first[: next((n for n, (a, b) in pairs if a != b), len(first))]

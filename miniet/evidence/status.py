@@ -5,6 +5,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from typing import Any
 
+from miniet.evidence.health import parse_alarms
 from miniet.evidence.model import Evidence, Identity, Kind, MemberStatus
 from miniet.evidence.text import mappings
 
@@ -16,7 +17,6 @@ _RAFT = ("IS LEADER", "IS LEARNER", "RAFT TERM", "RAFT INDEX", "RAFT APPLIED IND
 _COLUMNS_33 = (*_HEAD, "DB SIZE", "IS LEADER", "RAFT TERM", "RAFT INDEX")
 _COLUMNS_34 = (*_HEAD, "DB SIZE", *_RAFT)
 _COLUMNS_36 = (*_HEAD, "STORAGE", "DB SIZE", "IN USE", "UNUSED", "QUOTA", *_RAFT)
-ALARM = re.compile(r"memberID:(\d+)\s+alarm:(\w+)")
 
 
 def status_of(endpoint: str, response: Mapping[str, Any]) -> MemberStatus:
@@ -121,7 +121,7 @@ def _row(cells: Mapping[str, str]) -> MemberStatus:
 
 
 def _errors(text: str) -> tuple[str, ...]:
-    alarms = [f"memberID:{member} alarm:{kind}" for member, kind in ALARM.findall(text)]
+    alarms = [f"memberID:{a.member_id} alarm:{a.kind}" for a in parse_alarms([text])]
     return (*alarms, *re.findall("etcdserver: no leader", text))
 
 

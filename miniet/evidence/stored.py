@@ -37,7 +37,7 @@ _TYPES = {
     1012: b"authenticate",
 }
 """Fields of InternalRaftRequest."""
-_KEY_PATHS = {
+_KEY_PATHS: dict[bytes, list[tuple[int, ...]]] = {
     b"put": [(1,)],
     b"delete_range": [(1,)],
     # success.request_put.key, success.request_delete_range.key, compare.key
@@ -49,7 +49,10 @@ def read_data(path: Path, options: Options) -> Evidence:
     """Read a data directory or a snapshot file; errors as for `datadir.read`."""
     tally = KeyTally() if options.keys else None
     capture = datadir.read(
-        path, tally=tally, on_progress=options.on_progress, wal_dir=options.wal_dir
+        path,
+        tally=tally or options.tally,
+        on_progress=options.on_progress,
+        wal_dir=options.wal_dir,
     )
     place = find_place(path, options.wal_dir)
     wal = keys = None

@@ -7,7 +7,7 @@ from typing import IO, Any
 
 from miniet.evidence.errors import LimitError
 
-HEAD_BYTES = 8192
+HEAD_BYTES = 68 << 10
 INPUT_BYTES_MAX = 32 << 30
 EXPANSION_MAX = 200
 FREE_EXPANSION_BYTES = 512 << 20

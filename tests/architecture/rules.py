@@ -13,6 +13,7 @@ from tests.architecture.sources import ROOT, Import, Module
 Modules = Mapping[str, Module]
 
 LEAVES = {
+    "quantities",
     "steps",
     "errors", "clock", "releases", "version", "protowire", "compiled", "schema",
     "checksum", "deprecated", "commands", "terminal", "units",

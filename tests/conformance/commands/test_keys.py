@@ -227,7 +227,7 @@ def test_server_rests_after_it_had_to_count_many_keys(
     [
         ("/no/such/directory", "/no/such/directory: no such file or directory"),
         ("127.0.0.1:1", "cannot reach 127.0.0.1:1: "),
-        ("a/b", "'a/b' is not an endpoint"),
+        ("a/b", "a/b: no such file"),
     ],
 )
 def test_wrong_target_is_one_line(target: str, message: str) -> None:

@@ -1,12 +1,9 @@
 """What follows from a real etcd's figures, and what is only worked out."""
 
-from miniet.client.credentials import NO_CREDENTIALS
-from miniet.client.etcd import EtcdClient
 from miniet.evidence.etcd_counts import SeenCounts, count
 from miniet.evidence.etcd_flags import Settings
-from miniet.evidence.etcd_server import EtcdServer
+from miniet.evidence.etcd_server import EtcdView
 from miniet.evidence.metrics import Metrics
-from miniet.evidence.pages import Pages
 from miniet.pb import rpc_pb2
 from miniet.releases import release_of
 
@@ -30,17 +27,13 @@ def seen(
     if release != "3.3":
         status.raftAppliedIndex, status.dbSizeInUse = revision, 1024
     text = "".join(f"{name} {value}\n" for name, value in (metrics or {}).items())
-    with EtcdClient("127.0.0.1:1") as client:
-        server = EtcdServer(
-            client=client,
-            status=status,
-            release=release_of(release),
-            pages=Pages(client.endpoint, NO_CREDENTIALS),
-            metrics=Metrics(text),
-            process=None,
-            settings=Settings(flags or {}, False),
-        )
-        return count(server, None, peer_count=peer_count, samples=True)
+    view = EtcdView(
+        status=status,
+        release=release_of(release),
+        metrics=Metrics(text),
+        settings=Settings(flags or {}, False),
+    )
+    return count(view, None, peer_count=peer_count, samples=True)
 
 
 def test_revisions_of_a_whole_life_are_exact() -> None:

@@ -1,0 +1,35 @@
+"""Option types that accept `100k`, `1e6` and `5m`."""
+
+from typing import Any
+
+import click
+
+from miniet.quantities import parse_count, parse_seconds
+
+
+class Count(click.IntRange):
+    """A whole number in a range, such as `1,000`, `100k` or `1e6`."""
+
+    def convert(
+        self, value: Any, param: click.Parameter | None, ctx: click.Context | None
+    ) -> Any:
+        try:
+            return super().convert(parse_count(str(value)), param, ctx)
+        except ValueError as error:
+            self.fail(f"{error}.", param, ctx)
+
+
+class Duration(click.FloatRange):
+    """A time such as `90s` or `5m`. Bare numbers and the result are in `unit_s`."""
+
+    def __init__(self, unit_s: float = 1) -> None:
+        super().__init__(min=0)
+        self._unit_s = unit_s
+
+    def convert(
+        self, value: Any, param: click.Parameter | None, ctx: click.Context | None
+    ) -> Any:
+        try:
+            return parse_seconds(str(value), self._unit_s) / self._unit_s
+        except ValueError as error:
+            self.fail(f"{error}.", param, ctx)
