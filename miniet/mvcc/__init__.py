@@ -45,6 +45,7 @@ Differences from etcd
     keep their capacity.
 """
 
+from miniet.deprecated import keep_old_names
 from miniet.mvcc.compaction import CompactionJob
 from miniet.mvcc.errors import (
     CompactedError,
@@ -70,11 +71,13 @@ __all__ = [
     "Generation",
     "HashJob",
     "KeyIndex",
+    "KeyRange",  # deprecated
     "KeyValue",
     "KvHash",
     "RangeQuery",
     "RangeResult",
     "ReadTxn",
+    "Revision",  # deprecated
     "SortOrder",
     "SortTarget",
     "Store",
@@ -84,3 +87,6 @@ __all__ = [
     "TreeIndex",
     "WriteTxn",
 ]
+
+
+keep_old_names(globals())

@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from enum import IntEnum
 from typing import Final
 
+from miniet.deprecated import keep_old_names
 from miniet.protowire import read_varint, signed64, varint
 
 # Tags: field number times eight, plus the wire type.
@@ -211,3 +212,6 @@ def without_value(buffer: bytes | memoryview) -> bytes:
             size, start = read_varint(data, position + 1)
             position = start + size
     return data
+
+
+keep_old_names(globals())

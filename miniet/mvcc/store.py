@@ -31,7 +31,7 @@ from miniet.mvcc.records import scan_records
 from miniet.mvcc.restore import read_marks, restore_steps
 from miniet.mvcc.revision import parse_revision_key, revision_key
 from miniet.mvcc.txn import PinnedTxn, ReadTxn, WriteTxn
-from miniet.releases import Release
+from miniet.releases import BASE_RELEASE, Release
 from miniet.schema import FINISHED_COMPACT_KEY, KEY_BUCKET, SCHEDULED_COMPACT_KEY
 from miniet.steps import Steps, drain, finish
 
@@ -98,7 +98,7 @@ class Store(KeySpace):
     """
 
     def __init__(
-        self, backend: Backend, lessor: LeaseAttacher, release: Release
+        self, backend: Backend, lessor: LeaseAttacher, release: Release = BASE_RELEASE
     ) -> None:
         super().__init__(backend, lessor, release)
         self._keeps_hashes = release.keeps_compaction_hashes

@@ -27,6 +27,7 @@ COMMANDS = {"__init__", "__main__", "cli", "pytest_plugin"}
 MAY_IMPORT: dict[str, set[str]] = {
     **{leaf: set() for leaf in LEAVES},
     "directories": set(),
+    "retired": LEAVES | {"predict", "raft"},
     "pb": set(),
     "raft": LEAVES,
     "mvcc": LEAVES,
