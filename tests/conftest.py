@@ -48,6 +48,7 @@ NOT_COMPILED = {
             "tests/unit/server/peers/",
             "tests/unit/server/settings/",
             "tests/unit/test_cli.py",
+            "tests/unit/test_incidents.py",
             "tests/unit/test_lab_command.py",
             "tests/unit/test_memory_commands.py",
             "tests/unit/test_predict_command.py",

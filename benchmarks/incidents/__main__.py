@@ -1,0 +1,194 @@
+"""Plant memory problems in real etcds and score `miniet doctor` on them.
+
+Results are cached by seed, so an interrupted run resumes and rescoring is quick. The
+exit status is 1 if a target is missed or a seed could not be run. Linux only.
+"""
+
+import argparse
+import json
+import resource
+import sys
+from collections.abc import Callable, Sequence
+from concurrent.futures import ProcessPoolExecutor, as_completed
+from multiprocessing import get_context
+from pathlib import Path
+
+import miniet
+from miniet.evidence import EvidenceError
+
+from .advice import ADVICE_FILE, follow_advice
+from .generate import RUN_ERRORS, TRUTH_FILE, generate
+from .plan import MIB, plan_incident
+from .score import (
+    KINDS,
+    PROMISE_FACTOR,
+    Claim,
+    Followed,
+    Outcome,
+    Rate,
+    Trial,
+    confusion,
+    rates,
+    table,
+)
+from .truth import Truth
+from .views import VIEWS, load_evidence
+
+_SEEDS = range(1000, 1100)
+_ADVICE_SAMPLE = 20
+
+
+def _parse_seeds(text: str) -> list[int]:
+    seeds: list[int] = []
+    for part in text.split(","):
+        first, _, last = part.partition("-")
+        last = last or first
+        if not (first.isdecimal() and last.isdecimal() and int(first) <= int(last)):
+            raise argparse.ArgumentTypeError(f"{part!r} is not like 7 or 0-49")
+        seeds += range(int(first), int(last) + 1)
+    return list(dict.fromkeys(seeds))
+
+
+def _parse_arguments() -> argparse.Namespace:
+    parser = argparse.ArgumentParser("python -m benchmarks.incidents", None, __doc__)
+    add = parser.add_argument
+    add(
+        "action",
+        nargs="?",
+        choices=("run", "plan", "generate", "score", "advice"),
+        default="run",
+        help="run (default) generates and scores; plan lists the incidents; "
+        "advice follows the remedies for the first 20 that have a cause (needs root)",
+    )
+    add("--seeds", type=_parse_seeds, help="such as 3,10-19 (default: 1000-1099)")
+    add("--cache", type=Path, default=Path("build/incidents"), help="results folder")
+    add("--jobs", type=int, default=2, help="concurrent incidents, up to 3 GiB each")
+    add("--view", action="append", choices=VIEWS, help="score only this view")
+    add(
+        "--healthy",
+        nargs="+",
+        default=(),
+        metavar="FILE",
+        help="scrapes of other healthy servers, which must have no finding",
+    )
+    add("-v", "--verbose", action="count", default=0, help="list misses; twice: all")
+    return parser.parse_args()
+
+
+def _run_missing(
+    work: Callable[[int, Path], str],
+    result: str,
+    seeds: Sequence[int],
+    options: argparse.Namespace,
+) -> bool:
+    """Run `work` for the seeds that have no `result` file; return whether all ran."""
+    _, most_files = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (most_files, most_files))
+    is_complete = True
+    pool = ProcessPoolExecutor(options.jobs, get_context("spawn"))
+    try:
+        futures = {
+            pool.submit(work, seed, options.cache / str(seed)): seed
+            for seed in seeds
+            if not (options.cache / str(seed) / result).exists()
+        }
+        for done, future in enumerate(as_completed(futures), 1):
+            try:
+                line = future.result()
+            except (*RUN_ERRORS, EvidenceError) as error:
+                line, is_complete = f"FAILED, run again to retry: {error!r}", False
+            progress = f"[{done}/{len(futures)}] seed {futures[future]}"
+            print(f"{progress}: {line}", file=sys.stderr)
+    finally:
+        pool.shutdown(cancel_futures=True)
+    return is_complete
+
+
+def _diagnose(folder: Path, view: str, truth: Truth) -> Outcome:
+    findings = miniet.diagnose(load_evidence(folder, view)).findings
+    return Outcome(
+        truth, [Claim(f.kind, f.confidence, f.at_stake_bytes or 0) for f in findings]
+    )
+
+
+def _score(seeds: Sequence[int] | None, options: argparse.Namespace) -> bool:
+    """Print the tables for these seeds, or all cached; return whether targets hold."""
+    cached = {int(file.parent.name) for file in options.cache.glob(f"*/{TRUTH_FILE}")}
+    wanted = set(seeds or cached)
+    found = sorted(cached & wanted)
+    if not found:
+        sys.exit(f"no such incidents in {options.cache}; run the generate action first")
+    outcomes: dict[str, list[Outcome]] = {view: [] for view in options.view or VIEWS}
+    redrawn = 0
+    for seed in found:
+        folder = options.cache / str(seed)
+        record = json.loads((folder / TRUTH_FILE).read_text())
+        truth = Truth(record["planted"], record["side_effects"])
+        redrawn += len(record["rejected"])
+        lines = []
+        for view, results in outcomes.items():
+            results.append(outcome := _diagnose(folder, view, truth))
+            is_miss = outcome.is_certain_and_wrong or not outcome.is_right
+            if options.verbose >= (1 if is_miss else 2):
+                lines.append(f"  {view:7}{outcome}")
+        if lines:
+            sizes = {**truth.planted, **truth.side_effects}
+            measured = ", ".join(f"{name} {n // MIB} MiB" for name, n in sizes.items())
+            print(f"{seed}: {record['summary']} {measured}", *lines, sep="\n")
+    print(f"\n{len(found)} of {len(wanted)} incidents; attempts redrawn: {redrawn}")
+    is_met = _print_scores(outcomes)
+    alarms = Rate.of(
+        (bool(miniet.diagnose(file).findings) for file in options.healthy), at_most=0
+    )
+    print(f"\nFindings on other healthy scrapes (--healthy): {alarms}")
+    return is_met and alarms.is_met and wanted <= cached
+
+
+def _print_scores(outcomes: dict[str, list[Outcome]]) -> bool:
+    rows = [
+        (cause, *(confusion(results, cause) for results in outcomes.values()))
+        for cause in (*KINDS, "healthy")
+    ]
+    print("", *table(("Truth / first finding", *outcomes), rows), sep="\n")
+    scores = [rates(view, results) for view, results in outcomes.items()]
+    rows = [(name, *(str(score[name]) for score in scores)) for name in scores[0]]
+    print("", *table(("", *outcomes), rows), sep="\n")
+    return all(rate.is_met for score in scores for rate in score.values())
+
+
+def _check_advice(seeds: Sequence[int], options: argparse.Namespace) -> bool:
+    """Follow the advice and print the results. A seed that fails to run is a miss."""
+    sample = [seed for seed in seeds if plan_incident(seed).planted][:_ADVICE_SAMPLE]
+    _run_missing(follow_advice, ADVICE_FILE, sample, options)
+    results = {seed: Followed(str(plan_incident(seed)), "FAILED") for seed in sample}
+    for seed in sample:
+        if (file := options.cache / str(seed) / ADVICE_FILE).exists():
+            record = json.loads(file.read_text())
+            trials = [Trial(**each) for each in record.pop("trials")]
+            results[seed] = Followed(**record, trials=trials)
+    rows = [(seed, *result.row()) for seed, result in results.items()]
+    print(*table(("Seed", *Followed.HEADER), rows), sep="\n")
+    kept = Rate.of((each.is_promise_kept for each in results.values()), at_least=100)
+    survived = Rate.of((each.has_survived for each in results.values()), at_least=100)
+    print(f"\nFreed within {PROMISE_FACTOR}x of the promise: {kept}")
+    print(f"Survived under the advised limits: {survived}")
+    return kept.is_met and survived.is_met
+
+
+def main() -> bool:
+    """Run the chosen action and return whether it succeeded."""
+    options = _parse_arguments()
+    seeds = options.seeds or _SEEDS
+    if options.action == "plan":
+        print(*(f"{seed}: {plan_incident(seed)}" for seed in seeds), sep="\n")
+        return True
+    if options.action == "advice":
+        return _check_advice(seeds, options)
+    if options.action == "score":
+        return _score(options.seeds, options)
+    is_complete = _run_missing(generate, TRUTH_FILE, seeds, options)
+    return is_complete if options.action == "generate" else _score(seeds, options)
+
+
+if __name__ == "__main__":
+    sys.exit(0 if main() else 1)

@@ -1,0 +1,171 @@
+"""Follows the doctor's advice on a live incident, then tests its memory limits."""
+
+import os
+import re
+import subprocess
+import sys
+import time
+from collections.abc import Collection
+from dataclasses import asdict, replace
+from pathlib import Path
+
+import miniet
+from miniet.doctor.finding import Finding, How
+
+from .cgroup import memory_limit
+from .client import PASSWORD
+from .connection import TIMEOUT_S
+from .fixes import fix_client, run_fixed_client
+from .generate import RUN_ERRORS, write_json
+from .incident import Incident, run_incident
+from .plan import IN_BACKEND, MIB, Planted, plan_incident
+from .score import KINDS, Followed, Trial
+from .servers import ServerError
+from .truth import Reading, read
+from .views import collect_live
+
+ADVICE_FILE = "advice.json"
+_RESTART = re.compile(r"Restart (the server|one member)")
+
+
+def follow_advice(seed: int, folder: Path) -> str:
+    """Run one incident and its remedies, save the result, return a progress line."""
+    plan = plan_incident(seed)
+    folder.mkdir(parents=True, exist_ok=True)
+    with run_incident(plan) as incident:
+        evidence = collect_live(incident, "host")
+        evidence.save(folder / "before-advice.json")
+        diagnosis = miniet.diagnose(evidence)
+        # From here on, stored data grows gradually instead of by a bulk load.
+        incident.plan = replace(plan, is_restarted=False)
+        operator = _Operator(incident)
+        result = Followed(str(plan))
+        if diagnosis.findings:
+            result = operator.measure(diagnosis.findings[0], result)
+        for finding in diagnosis.findings[1:]:
+            operator.follow(finding)
+        incident.stop()
+        limits = [(limit, set()) for limit in diagnosis.limits[:1]]
+        if reduced := diagnosis.limit_after_remedies:
+            # If a client had to change, the higher limit must hold without that change.
+            limits = [(reduced, operator.fixed), *(limits if operator.fixed else [])]
+        trials = [
+            _try_limit(incident, limit.limit_bytes, limit.go_limit_bytes, fixed)
+            for limit, fixed in limits
+        ]
+    result = replace(result, trials=trials)
+    write_json(folder / ADVICE_FILE, asdict(result))
+    return "; ".join(result.row())
+
+
+class _Operator:
+    """Carries out steps. Settings and restarts apply to the diagnosed member."""
+
+    def __init__(self, incident: Incident) -> None:
+        self._incident = incident
+        self.fixed: set[Planted] = set()
+
+    def measure(self, finding: Finding, result: Followed) -> Followed:
+        """Follow a finding and measure what that frees, on the basis of its promise."""
+        incident, planted = self._incident, self._subject(finding)
+        cause = planted.cause if planted else ""
+        before = read(incident.client)
+        self.follow(finding)
+        if cause == "large-ranges":
+            incident.restart()  # resets the peak
+        if planted in self.fixed:
+            run_fixed_client(incident, planted)
+        elif cause == "raft-log":
+            incident.run_load(planted)
+        incident.background.run(500)
+        after = self._settled()
+        freed = before.heap - after.heap
+        if cause == "large-ranges":
+            freed = before.peak - after.peak
+        elif cause in IN_BACKEND:
+            freed += before.mapped - after.mapped
+        return replace(
+            result,
+            kind=finding.kind,
+            promised=finding.at_stake_bytes or 0,
+            freed=freed,
+            rss_drop=before.rss - after.rss,
+        )
+
+    def follow(self, finding: Finding) -> None:
+        """Run commands and apply settings exactly as printed."""
+        incident, planted = self._incident, self._subject(finding)
+        for step in finding.steps:
+            if step.how is How.START_WITH:
+                for word in step.arguments:
+                    if word.startswith("--"):
+                        incident.member.command.append(word)
+                    else:
+                        incident.member.environment.update([word.split("=", 1)])
+                incident.restart()
+            elif step.how is not How.BY_HAND:
+                self._paste(step.text)
+            elif _RESTART.match(step.text):
+                incident.restart()
+            elif planted and planted not in self.fixed:
+                fix_client(incident, planted)
+                self.fixed.add(planted)
+
+    def _subject(self, finding: Finding) -> Planted | None:
+        planted = self._incident.plan.planted
+        return next((p for p in planted if finding.kind in KINDS[p.cause]), None)
+
+    def _paste(self, command: str) -> None:
+        member = self._incident.member
+        tools = [str(Path(each).parent) for each in (member.command[0], sys.executable)]
+        environment = {"PATH": os.pathsep.join([*tools, *os.get_exec_path()])}
+        if "--endpoints" not in command:  # never fall back to etcd's default port
+            environment["ETCDCTL_ENDPOINTS"] = member.url
+        if self._incident.plan.has_auth:
+            environment["ETCDCTL_PASSWORD"] = PASSWORD
+        done = subprocess.run(
+            ["bash", "-c", command],
+            cwd=self._incident.folder,
+            env=environment,
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            text=True,
+            timeout=5 * TIMEOUT_S,
+        )
+        if done.returncode:
+            raise ServerError(
+                f"advised command failed: {command}: {done.stderr[-400:]}"
+            )
+
+    def _settled(self) -> Reading:
+        """Wait while etcd is still releasing the state of closed connections."""
+        latest = read(self._incident.client)
+        while True:
+            time.sleep(2)
+            self._incident.commit()
+            previous, latest = latest, read(self._incident.client)
+            if latest.heap > previous.heap - MIB:
+                return latest
+
+
+def _try_limit(
+    incident: Incident, limit: int, go_limit: int | None, fixed: Collection[Planted]
+) -> Trial:
+    """Start the stopped member under a limit, and run all of its load again."""
+    incident.member.environment["GOMEMLIMIT"] = str(go_limit or "off")
+    stage, failure = "startup", ""
+    with memory_limit(incident.member, limit) as is_oom_killed:
+        try:
+            incident.start()
+            for planted in incident.plan.planted:
+                stage = planted.cause
+                if planted in fixed:
+                    run_fixed_client(incident, planted)
+                else:
+                    incident.run_load(planted)
+            stage = "background"
+            incident.background.run(1500)
+        except RUN_ERRORS as error:
+            failure = f"{'OOM-killed' if is_oom_killed() else repr(error)} in {stage}"
+    incident.client.disconnect()
+    return Trial(limit, bool(fixed), failure)

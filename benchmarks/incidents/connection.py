@@ -1,0 +1,192 @@
+"""A pipelining gRPC client on a blocking socket.
+
+grpcio spends more CPU time on a request than etcd does, and it hides the flow control
+that a stalled client is made of.
+"""
+
+import socket
+import struct
+from collections.abc import Iterable
+from functools import lru_cache
+
+import hpack
+
+TIMEOUT_S = 120
+_DATA, _HEADERS, _SETTINGS, _PING, _WINDOW_UPDATE = 0, 1, 4, 6, 8
+_END_STREAM = _ACK = 1
+_END_HEADERS = 4
+_HEADER_TABLE_SIZE, _INITIAL_WINDOW_SIZE = 1, 4
+_FRAME = struct.Struct(">IBI")
+_SETTING = struct.Struct(">HI")
+_FRAME_BYTES = 16384
+DEFAULT_WINDOW = 65535
+_LARGE_WINDOW = 1 << 30
+
+
+class CallError(Exception):
+    """etcd responded with an error."""
+
+
+class Connection:
+    """One HTTP/2 connection to a port on loopback.
+
+    etcd can send `window` bytes on each stream, and more only after `consume`.
+    """
+
+    def __init__(self, port: int, token: str = "", window: int = _LARGE_WINDOW) -> None:
+        self.token = token
+        self._socket = socket.create_connection(("127.0.0.1", port), TIMEOUT_S)
+        self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        self._input = b""
+        self._output = bytearray(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n")
+        self._next_stream = 1
+        self._send_window = self._initial_window = DEFAULT_WINDOW
+        self._unacknowledged: dict[int, int] = {}
+        self._received: dict[int, int] = {}
+        self._bodies: dict[int, bytearray] = {}
+        self._consumed = 0
+        # Without a header table, only the headers of errors need to be decoded.
+        settings = _SETTING.pack(_HEADER_TABLE_SIZE, 0)
+        settings += _SETTING.pack(_INITIAL_WINDOW_SIZE, window)
+        self._frame(_SETTINGS, 0, 0, settings)
+        self._frame(_WINDOW_UPDATE, 0, 0, _LARGE_WINDOW.to_bytes(4))
+
+    def close(self) -> None:
+        """Disconnect, which ends all streams."""
+        self._socket.close()
+
+    def call(self, method: str, request: bytes = b"") -> bytes:
+        """Make a unary call, such as `KV/Range`, and return the response."""
+        stream = self.open(method, request, is_last=True)
+        self._bodies[stream] = bytearray()
+        self.finish()
+        return bytes(self._bodies.pop(stream)[5:])
+
+    def pipeline(self, calls: Iterable[tuple[str, bytes]]) -> None:
+        """Make unary calls, about 128 or 1 MiB at a time, and drop the responses."""
+        size = 0
+        for method, request in calls:
+            self.open(method, request, is_last=True)
+            size += len(request)
+            if len(self._received) >= 128 or size >= 1 << 20:
+                self.finish()
+                size = 0
+        self.finish()
+
+    def open(self, method: str, request: bytes, *, is_last: bool = False) -> int:
+        """Queue the start of a call, and return its stream."""
+        stream = self._next_stream
+        self._next_stream += 2
+        self._received[stream] = self._unacknowledged[stream] = 0
+        self._frame(_HEADERS, _END_HEADERS, stream, _headers(method, self.token))
+        self.send(stream, request, is_last=is_last)
+        return stream
+
+    def send(self, stream: int, request: bytes, *, is_last: bool = False) -> None:
+        """Queue a message, waiting for flow control if necessary."""
+        rest = memoryview(len(request).to_bytes(5) + request)
+        while rest:
+            stream_window = self._initial_window - self._unacknowledged[stream]
+            size = min(len(rest), _FRAME_BYTES, self._send_window, stream_window)
+            if size <= 0:
+                self._read()
+                continue
+            flags = _END_STREAM if is_last and size == len(rest) else 0
+            self._frame(_DATA, flags, stream, rest[:size])
+            self._send_window -= size
+            self._unacknowledged[stream] += size
+            rest = rest[size:]
+
+    def flush(self) -> None:
+        """Send what is queued."""
+        if self._output:
+            self._socket.sendall(self._output)
+            self._output.clear()
+
+    def finish(self) -> None:
+        """Wait until all calls have ended."""
+        while self._received:
+            self._read()
+
+    def wait(self, stream: int, size: int = 1) -> None:
+        """Wait until a stream has received `size` bytes in total, or has ended."""
+        while self._received.get(stream, size) < size:
+            self._read()
+
+    def consume(self, stream: int, size: int) -> None:
+        """Read `size` more bytes of a stalled stream."""
+        self._frame(_WINDOW_UPDATE, 0, stream, size.to_bytes(4))
+        self.wait(stream, self._received[stream] + size)
+
+    def drain(self) -> None:
+        """Read what has arrived, without waiting for more."""
+        self.flush()
+        self._socket.setblocking(False)
+        try:
+            while True:
+                self._receive()
+        except BlockingIOError:
+            self._socket.settimeout(TIMEOUT_S)
+
+    def _frame(
+        self, kind: int, flags: int, stream: int, payload: bytes | memoryview
+    ) -> None:
+        self._output += _FRAME.pack(len(payload) << 8 | kind, flags, stream)
+        self._output += payload
+
+    def _read(self) -> None:
+        self.flush()
+        self._receive()
+
+    def _receive(self) -> None:
+        chunk = self._socket.recv(100_000)
+        if not chunk:
+            raise ConnectionError("etcd closed the connection")
+        data, start = self._input + chunk, 0
+        while start + _FRAME.size <= len(data):
+            head, flags, stream = _FRAME.unpack_from(data, start)
+            end = start + _FRAME.size + (head >> 8)
+            if end > len(data):
+                break
+            self._handle(head & 0xFF, flags, stream, data[start + _FRAME.size : end])
+            start = end
+        self._input = data[start:]
+
+    def _handle(self, kind: int, flags: int, stream: int, payload: bytes) -> None:
+        if kind == _DATA:
+            self._received[stream] += len(payload)
+            if stream in self._bodies:
+                self._bodies[stream] += payload
+            self._consumed += len(payload)
+            if self._consumed > _LARGE_WINDOW // 2:
+                self._frame(_WINDOW_UPDATE, 0, 0, self._consumed.to_bytes(4))
+                self._consumed = 0
+        elif kind == _HEADERS and flags & _END_STREAM:
+            del self._unacknowledged[stream]
+            if not self._received.pop(stream):
+                raise CallError(dict(hpack.Decoder().decode(payload))["grpc-message"])
+        elif kind == _WINDOW_UPDATE and stream == 0:
+            self._send_window += int.from_bytes(payload)
+        elif kind == _WINDOW_UPDATE and stream in self._unacknowledged:
+            self._unacknowledged[stream] -= int.from_bytes(payload)
+        elif kind == _SETTINGS and not flags & _ACK:
+            self._initial_window = dict(_SETTING.iter_unpack(payload)).get(
+                _INITIAL_WINDOW_SIZE, self._initial_window
+            )
+            self._frame(_SETTINGS, _ACK, 0, b"")
+        elif kind == _PING and not flags & _ACK:
+            self._frame(_PING, _ACK, 0, payload)
+
+
+@lru_cache
+def _headers(method: str, token: str) -> bytes:
+    headers = {
+        ":method": "POST",
+        ":scheme": "http",
+        ":path": f"/etcdserverpb.{method}",
+        ":authority": "127.0.0.1",
+        "content-type": "application/grpc",
+        "te": "trailers",
+    } | ({"token": token} if token else {})
+    literals = [hpack.NeverIndexedHeaderTuple(*each) for each in headers.items()]
+    return hpack.Encoder().encode(literals, huffman=False)

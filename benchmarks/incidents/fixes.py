@@ -1,0 +1,62 @@
+"""What an operator does for a step that is a sentence, such as "fix the client"."""
+
+import urllib.request
+
+from miniet.pb import rpc_pb2 as pb
+
+from .causes import LEAKED_LEASES, list_shape
+from .client import delete_prefix, get
+from .connection import TIMEOUT_S
+from .incident import Incident
+from .plan import IN_BACKEND, Planted
+from .servers import HTTP
+
+_PAGE_KEYS = 500
+
+
+def fix_client(incident: Incident, planted: Planted) -> None:
+    """Stop a misbehaving client and remove what it left behind."""
+    client, cause = incident.client, planted.cause
+    client.disconnect(cause)
+    if cause == "lease-leak":
+        listed = client.connect(cause).call("Lease/LeaseLeases")
+        client.send(
+            ("Lease/LeaseRevoke", pb.LeaseRevokeRequest(ID=each.ID).SerializeToString())
+            for each in pb.LeaseLeasesResponse.FromString(listed).leases
+            if each.ID in LEAKED_LEASES
+        )
+    elif cause == "v2-store":
+        url = f"{incident.member.url}/v2/keys/queue?recursive=true"
+        request = urllib.request.Request(url, method="DELETE")
+        HTTP.open(request, timeout=TIMEOUT_S).close()
+        incident.write_until_snapshot()  # the last snapshot is a copy of the v2 store
+    elif cause in IN_BACKEND:
+        if cause == "many-keys":
+            client.send([delete_prefix(incident.prefix_of(planted))])
+        incident.background.compact()
+        client.send([("Maintenance/Defragment", b"")])
+
+
+def run_fixed_client(incident: Incident, planted: Planted) -> None:
+    """Do the client's work in the advised way. A fixed leak adds no load."""
+    client = incident.client
+    if planted.cause == "raft-log":  # small values, until they have replaced the log
+        client.send(incident.background.heartbeats(5200))
+        incident.write_until_snapshot()
+    elif planted.cause == "large-ranges":
+        _, clients = list_shape(incident.load_of(planted))
+        first, *others = [client.connect("pages") for _ in range(clients)]
+        method, encoded = get(incident.prefix_of(planted), _PAGE_KEYS)
+        request = pb.RangeRequest.FromString(encoded)
+        while True:
+            encoded = request.SerializeToString()
+            for connection in others:
+                connection.open(method, encoded, is_last=True)
+                connection.flush()
+            page = pb.RangeResponse.FromString(first.call(method, encoded))
+            for connection in others:
+                connection.finish()
+            if not page.more:
+                break
+            request.key = page.kvs[-1].key + b"\0"
+        client.disconnect("pages")

@@ -1,0 +1,150 @@
+"""Runs a plan on real servers."""
+
+import tempfile
+import time
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+
+from .apiserver import kube_apiserver
+from .background import Background
+from .causes import LOADS, Load
+from .client import Client
+from .plan import STORED, Plan, Planted, log_uniform
+from .servers import configure_members, wait_for
+from .truth import NOTABLE_BYTES, Reading, Truth, effect, read
+
+
+class Incident:
+    """A running cluster. Clients use its first member, which is the one diagnosed."""
+
+    def __init__(self, plan: Plan, stack: ExitStack) -> None:
+        self.plan = plan
+        self._stack = stack
+        scratch = tempfile.TemporaryDirectory(prefix="miniet-incident-")
+        self.folder = Path(stack.enter_context(scratch))
+        self.members = configure_members(plan, self.folder)
+        self.member = self.members[0]
+        for member in self.members:
+            member.start()
+            stack.callback(member.kill)
+        for member in self.members:
+            wait_for(member.is_healthy, member.name)
+        self.client = Client(self.member, plan.release)
+        stack.callback(self.client.disconnect)
+        self.background = Background(plan, self.client)
+        self._readings: dict[str, tuple[Reading, Reading]] = {}
+
+    def develop(self) -> None:
+        """Run the background and plant the causes."""
+        plan, rng = self.plan, self.plan.random("incident")
+        if plan.has_auth:
+            self.client.enable_auth()
+        self.background.populate()
+        self.background.connect()
+        self.background.run(log_uniform(rng, 500, 2500 if plan.planted else 12_000))
+        if plan.background != "application" or rng.random() < 0.4:
+            self.background.compact()
+        stored = next((each for each in plan.planted if each.cause in STORED), None)
+        if stored:
+            before = read(self.client)
+            self.run_load(stored)
+        if plan.is_restarted:
+            if stored:
+                self.write_until_snapshot()
+            self.restart()
+        if stored:
+            self._readings[stored.cause] = before, read(self.client)
+        if plan.background == "kube-apiserver":
+            self._stack.enter_context(kube_apiserver(self.member.url, self.folder, rng))
+        for planted in plan.planted:
+            if planted is not stored:
+                before = read(self.client)
+                self.run_load(planted)
+                after = read(self.client, collect=planted.cause != "large-ranges")
+                self._readings[planted.cause] = before, after
+        # The evidence must not come from a quiet server with a freshly collected heap.
+        self.background.run(rng.randint(300, 1500))
+        self.commit()
+
+    def prefix_of(self, planted: Planted) -> bytes:
+        """Return the prefix of the keys that a cause uses."""
+        return self.background.spare_prefixes[self.plan.planted.index(planted)]
+
+    def run_load(self, planted: Planted) -> None:
+        """Run the misbehaving client of one cause."""
+        LOADS[planted.cause](self.load_of(planted))
+
+    def load_of(self, planted: Planted) -> Load:
+        """Return the inputs of a cause's client, which are the same on every call."""
+        return Load(
+            plan=self.plan,
+            client=self.client,
+            background=self.background,
+            rng=self.plan.random(planted.cause),
+            cause=planted.cause,
+            variant=planted.variant,
+            size=planted.target_bytes,
+            prefix=self.prefix_of(planted),
+        )
+
+    def restart(self) -> None:
+        """Restart the member. Only the background's clients reconnect."""
+        self.stop()
+        self.start()
+
+    def stop(self) -> None:
+        """Disconnect all clients and stop the member."""
+        self.client.disconnect()
+        self.member.stop()
+
+    def start(self) -> None:
+        """Start the stopped member and the background's clients."""
+        self.member.start()
+        wait_for(self.member.is_healthy, "the restart")
+        self.client.reconnect()
+        self.background.connect()
+
+    def commit(self) -> None:
+        """Cause the backend commits after which etcd reports freed pages."""
+        for _ in range(3):
+            self.client.send(self.background.heartbeats(1))
+            time.sleep(0.15)
+
+    def measure_truth(self) -> tuple[Truth, Reading]:
+        """Measure the causes. This compacts the history, so save the evidence first."""
+        final = read(self.client)
+        planted = {
+            cause: effect(cause, before, after, final)
+            for cause, (before, after) in self._readings.items()
+        }
+        others = {
+            "raft-log": self.client.peak_log_bytes,
+            "fragmentation": final.resident(final.backend - final.backend_in_use),
+        }
+        if planted.keys().isdisjoint({"hot-key-history", "many-revisions"}):
+            self.background.compact()
+            self.commit()
+            history = final.backend_in_use - self.client.status().dbSizeInUse
+            others["hot-key-history"] = final.resident(history)
+        side_effects = {
+            cause: size
+            for cause, size in others.items()
+            if size >= NOTABLE_BYTES and cause not in planted
+        }
+        return Truth(planted, side_effects), final
+
+    def write_until_snapshot(self) -> None:
+        """Keep a restart from reading the writes so far back into the raft log."""
+        index = self.client.status().raftIndex
+        while self.member.snapshot_index() < index:
+            self.client.send(self.background.heartbeats(500))
+
+
+@contextmanager
+def run_incident(plan: Plan) -> Iterator[Incident]:
+    """Yield the developed incident, then stop its servers and delete their data."""
+    with ExitStack() as stack:
+        incident = Incident(plan, stack)
+        incident.develop()
+        yield incident

@@ -1,0 +1,200 @@
+"""Compares findings with the truth, and the totals with the targets."""
+
+from collections import Counter
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass
+
+from .plan import MIB
+from .truth import Truth
+
+KINDS = {
+    "raft-log": {"raft-log"},
+    "large-ranges": {"large-ranges"},
+    "hot-key-history": {"history"},
+    "many-revisions": {"history"},
+    "many-keys": {"keys", "many-keys"},
+    "fragmentation": {"free-pages"},
+    "watch-backlog": {"slow-watchers"},
+    "watch-leak": {"watchers"},
+    "connection-leak": {"connections"},
+    "lease-leak": {"leases", "leases-without-keys"},
+    "token-leak": {"auth-tokens"},
+    "v2-store": {"v2-store"},
+}
+"""The kinds of finding that name each cause."""
+UNDECIDED = {"unexplained", "freed-heap", "no-evidence"}
+"""Findings that name no cause. They are never right, and never a wrong cause."""
+RANKED_FIRST_PERCENT = {"host": 95, "files": 90, "remote": 80}
+WRONG_PERCENT = 2
+PROMISE_FACTOR = 1.5
+
+
+@dataclass(frozen=True)
+class Claim:
+    """What the score needs of a finding."""
+
+    kind: str
+    confidence: str
+    size: int = 0
+
+
+@dataclass(frozen=True)
+class Outcome:
+    """One diagnosis of one incident from one view."""
+
+    truth: Truth
+    claims: Sequence[Claim]
+    """In the doctor's order; empty if it reported a healthy server."""
+
+    @property
+    def first(self) -> str:
+        """The kind of the first finding."""
+        return self.claims[0].kind if self.claims else "healthy"
+
+    @property
+    def is_right(self) -> bool:
+        """A planted cause ranks first, or a healthy server has no finding."""
+        if not self.truth.planted:
+            return not self.claims
+        return self.first in _kinds(self.truth.planted)
+
+    @property
+    def is_certain_and_wrong(self) -> bool:
+        """A finding of any rank is certain of a cause that was not measured."""
+        allowed = UNDECIDED | _kinds([*self.truth.planted, *self.truth.side_effects])
+        return any(
+            claim.confidence == "certain" and claim.kind not in allowed
+            for claim in self.claims
+        )
+
+    @property
+    def cause(self) -> str:
+        """The planted cause that was ranked first, otherwise the largest."""
+        planted = self.truth.planted
+        return max(
+            planted,
+            key=lambda cause: (self.first in KINDS[cause], planted[cause]),
+            default="healthy",
+        )
+
+    def __str__(self) -> str:
+        mark = (
+            "WRONG" if self.is_certain_and_wrong else "ok" if self.is_right else "MISS"
+        )
+        claims = [f"{c.kind} {c.size // MIB} MiB ({c.confidence})" for c in self.claims]
+        return f"{mark:5} {', '.join(claims) or 'healthy'}"
+
+
+@dataclass(frozen=True)
+class Trial:
+    """One run of an incident's load under an advised memory limit."""
+
+    limit: int
+    has_fixed_clients: bool
+    failure: str
+
+    def __str__(self) -> str:
+        load = "fixed clients" if self.has_fixed_clients else "same load"
+        return f"{self.limit // MIB} MiB, {load}: {self.failure or 'survived'}"
+
+
+@dataclass(frozen=True)
+class Followed:
+    """The result of following the advice; the sizes are for the first finding."""
+
+    HEADER = ("Incident", "Finding", "Promised", "Freed", "RSS drop", "Limits")
+
+    summary: str
+    kind: str = "healthy"
+    promised: int = 0
+    freed: int = 0
+    rss_drop: int = 0
+    """For information: Go takes minutes to return freed heap to the OS."""
+    trials: Sequence[Trial] = ()
+
+    @property
+    def is_promise_kept(self) -> bool:
+        """The advice freed neither much less nor much more than promised."""
+        low, high = sorted((self.promised, self.freed))
+        return low > 0 and high <= PROMISE_FACTOR * low
+
+    @property
+    def has_survived(self) -> bool:
+        """A limit was advised, and every trial passed."""
+        return bool(self.trials) and not any(trial.failure for trial in self.trials)
+
+    def row(self) -> tuple[str, ...]:
+        """Format the cells for `HEADER`."""
+        return (
+            self.summary,
+            self.kind,
+            f"{self.promised // MIB} MiB",
+            f"{self.freed // MIB} MiB{'' if self.is_promise_kept else ' MISS'}",
+            f"{self.rss_drop // MIB} MiB",
+            "; ".join(map(str, self.trials)) or "none advised",
+        )
+
+
+@dataclass(frozen=True)
+class Rate:
+    """A count among a total, with the percentages that it must stay between."""
+
+    count: int
+    total: int
+    at_least: int = 0
+    at_most: int = 100
+
+    @classmethod
+    def of(cls, results: Iterable[bool], **target: int) -> "Rate":
+        """Count the true results."""
+        counts = Counter(results)
+        return cls(counts[True], counts.total(), **target)
+
+    @property
+    def is_met(self) -> bool:
+        """The target holds, without rounding."""
+        return (
+            self.at_least * self.total <= 100 * self.count <= self.at_most * self.total
+        )
+
+    def __str__(self) -> str:
+        if not self.total:
+            return "not run"
+        text = f"{self.count}/{self.total} ({self.count / self.total:.0%})"
+        target = self.at_least or self.at_most
+        return text if self.is_met else f"{text}, MISSES {target}%"
+
+
+def rates(view: str, outcomes: Sequence[Outcome]) -> dict[str, Rate]:
+    """Score one view. Healthy servers do not count towards "ranks first"."""
+    planted = [each for each in outcomes if each.truth.planted]
+    healthy = [each for each in outcomes if not each.truth.planted]
+    return {
+        "Planted cause first": Rate.of(
+            (each.is_right for each in planted),
+            at_least=RANKED_FIRST_PERCENT.get(view, 0),
+        ),
+        "Wrong cause as certain": Rate.of(
+            (each.is_certain_and_wrong for each in outcomes), at_most=WRONG_PERCENT
+        ),
+        "Finding when healthy": Rate.of((not e.is_right for e in healthy), at_most=0),
+        "Healthy when planted": Rate.of((not e.claims for e in planted), at_most=0),
+    }
+
+
+def confusion(outcomes: Sequence[Outcome], cause: str) -> str:
+    """List what was ranked first in the incidents with one cause."""
+    counts = Counter(each.first for each in outcomes if each.cause == cause)
+    return ", ".join(f"{kind} {count}" for kind, count in counts.most_common())
+
+
+def table(header: Sequence[str], rows: Iterable[Sequence[object]]) -> Iterator[str]:
+    """Format the lines of a Markdown table with aligned columns."""
+    cells = [[str(cell) for cell in row] for row in rows]
+    widths = [max(map(len, column)) for column in zip(header, *cells, strict=True)]
+    for row in (header, ["-" * width for width in widths], *cells):
+        yield f"| {' | '.join(map(str.ljust, row, widths))} |"
+
+
+def _kinds(causes: Iterable[str]) -> set[str]:
+    return {kind for cause in causes for kind in KINDS[cause]}

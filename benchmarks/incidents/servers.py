@@ -1,0 +1,147 @@
+"""Starts the real etcds of an incident, and reads their memory from the outside."""
+
+import os
+import re
+import socket
+import subprocess
+import time
+import urllib.request
+from collections.abc import Callable
+from contextlib import suppress
+from itertools import cycle
+from pathlib import Path
+
+from tests.support.binaries import find_binary
+
+from .connection import TIMEOUT_S
+from .plan import CAUSES, Plan
+
+HTTP = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+_PORT_OFFSETS = cycle(range(20))
+
+
+class ServerError(Exception):
+    """A server is not installed, or has exited."""
+
+
+def free_port() -> int:
+    """Return a port below the ephemeral range, which leaked connections fill up."""
+    base = 10000 + os.getpid() % 1000 * 20
+    for _ in range(20):
+        port = base + next(_PORT_OFFSETS)
+        with suppress(OSError), socket.create_server(("127.0.0.1", port)):
+            return port
+    raise ServerError(f"no free port from {base} to {base + 19}")
+
+
+def wait_for(condition: Callable[[], object], what: str) -> None:
+    """Poll until `condition` holds. A network error counts as "not yet"."""
+    deadline = time.monotonic() + 2 * TIMEOUT_S
+    while time.monotonic() < deadline:
+        with suppress(OSError):
+            if condition():
+                return
+        time.sleep(0.2)
+    raise TimeoutError(f"timed out waiting for {what}")
+
+
+class Member:
+    """One etcd process. Changes to its attributes apply at the next start."""
+
+    def __init__(self, binary: str, name: str, folder: Path) -> None:
+        self.name = name
+        self.port = free_port()
+        self.url = f"http://127.0.0.1:{self.port}"
+        self.peer_url = f"http://127.0.0.1:{free_port()}"
+        self.data_dir = folder / name
+        self.log = folder / f"{name}.log"
+        self.environment: dict[str, str] = {}
+        self.command = [
+            binary,
+            f"--name={name}",
+            f"--data-dir={self.data_dir}",
+            f"--listen-client-urls={self.url}",
+            f"--advertise-client-urls={self.url}",
+            f"--listen-peer-urls={self.peer_url}",
+            f"--initial-advertise-peer-urls={self.peer_url}",
+            "--enable-pprof",
+            "--unsafe-no-fsync",
+        ]
+
+    def start(self) -> None:
+        """Start the process with an empty log, as a new container does."""
+        with self.log.open("wb") as log:
+            self.process = subprocess.Popen(
+                self.command, env=self.environment, stdout=log, stderr=log
+            )
+
+    def is_healthy(self) -> bool:
+        """Check /health; raise `ServerError` if the process has exited."""
+        if self.process.poll() is not None:
+            tail = self.log.read_text()[-300:]
+            raise ServerError(f"etcd exited with {self.process.returncode}: {tail}")
+        return b"true" in self.get("/health")
+
+    def stop(self) -> None:
+        """Shut down cleanly: without fsync, a kill can lose the end of the WAL."""
+        self.process.terminate()
+        self.process.wait(TIMEOUT_S)
+
+    def kill(self) -> None:
+        """End the process immediately."""
+        self.process.kill()
+        self.process.wait()
+
+    def get(self, path: str) -> bytes:
+        """Fetch a page from the client port."""
+        with HTTP.open(self.url + path, timeout=TIMEOUT_S) as response:
+            return response.read()
+
+    def metrics(self) -> dict[str, float]:
+        """Return the metrics that have no labels."""
+        found = re.findall(r"^(\w+) (\S+)$", self.get("/metrics").decode(), re.M)
+        return {name: float(value) for name, value in found}
+
+    def collect_garbage(self) -> None:
+        """Stand in for four minutes, in which Go collects twice and empties pools."""
+        for _ in range(2):
+            self.get("/debug/pprof/heap?gc=1")
+
+    def status_bytes(self, field: str) -> int:
+        """Return a size from /proc/PID/status, such as `VmRSS`."""
+        return self._proc_bytes("status", rf"{field}:\s+(\d+)")
+
+    def mapped_bytes(self) -> int:
+        """Return the resident size of the backend file."""
+        return self._proc_bytes("smaps", r"(?s)/snap/db\n.*?Rss:\s+(\d+)")
+
+    def snapshot_index(self) -> int:
+        """Return the raft index of the latest snapshot on disk, or 0."""
+        files = self.data_dir.glob("member/snap/*.snap")
+        return max((int(file.stem[-16:], 16) for file in files), default=0)
+
+    def _proc_bytes(self, file: str, pattern: str) -> int:
+        text = Path(f"/proc/{self.process.pid}/{file}").read_text()
+        return 1024 * sum(map(int, re.findall(pattern, text)))
+
+
+def configure_members(plan: Plan, folder: Path) -> list[Member]:
+    """Return the members of a plan's cluster, not yet started."""
+    binary = find_binary("etcd", plan.release)
+    if binary is None:
+        raise ServerError(
+            f"etcd {plan.release} not found; run tests/conformance/api/install_etcd"
+        )
+    members = [Member(binary, f"etcd-{n}", folder) for n in range(plan.members)]
+    peers = ",".join(f"{member.name}={member.peer_url}" for member in members)
+    # Long enough for a busy machine. etcd derives its request timeout from it, too.
+    election_ms = 2000 if plan.members == 1 else 5000
+    for member in members:
+        member.command += [
+            f"--initial-cluster={peers}",
+            f"--election-timeout={election_ms}",
+            *plan.flags,
+        ]
+        if any(CAUSES[each.cause].is_slow for each in plan.planted):
+            member.environment["GOMAXPROCS"] = "1"  # less CPU time per request
+    return members

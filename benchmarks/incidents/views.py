@@ -1,0 +1,47 @@
+"""The evidence that different operators have, saved to and loaded from a folder."""
+
+import json
+import shutil
+from pathlib import Path
+
+from miniet.client import Credentials
+from miniet.evidence import Evidence, collect
+
+from .client import PASSWORD, USER
+from .incident import Incident
+
+_SCRAPE, _PROFILE, _LOG = "metrics.txt", "heap.pb.gz", "etcd.log"
+_FILE_VIEWS = {"files": (_SCRAPE, _PROFILE, _LOG), "scrape": (_SCRAPE,)}
+# In the order of collection: the remote view's key scan disturbs the server most.
+_LIVE_VIEWS = {
+    "host": {},
+    "host-no-pprof": {"pprof": False},
+    "remote": {"remote": True, "pprof": False},
+}
+VIEWS = ("host", "files", "remote", "scrape", "host-no-pprof")
+
+
+def collect_live(incident: Incident, view: str) -> Evidence:
+    """Collect as `miniet doctor ENDPOINT` does, with no hint about the incident."""
+    login = {"user": USER, "password": PASSWORD} if incident.plan.has_auth else {}
+    return collect(
+        incident.member.url, credentials=Credentials(**login), **_LIVE_VIEWS[view]
+    )
+
+
+def save_evidence(incident: Incident, folder: Path) -> None:
+    """Save all views: the files as etcd wrote them, live views as JSON."""
+    member = incident.member
+    folder.mkdir(parents=True, exist_ok=True)
+    (folder / _SCRAPE).write_bytes(member.get("/metrics"))
+    (folder / _PROFILE).write_bytes(member.get("/debug/pprof/heap"))
+    shutil.copy(member.log, folder / _LOG)
+    for view in _LIVE_VIEWS:
+        collect_live(incident, view).save(folder / f"{view}.json")
+
+
+def load_evidence(folder: Path, view: str) -> Evidence:
+    """Load one saved view."""
+    if view in _FILE_VIEWS:
+        return collect(*(str(folder / name) for name in _FILE_VIEWS[view]))
+    return Evidence.from_json(json.loads((folder / f"{view}.json").read_text()))

@@ -1,0 +1,150 @@
+"""The incident benchmark's planner, truth checks and scoring."""
+
+from collections import Counter
+from dataclasses import replace
+
+import pytest
+
+from benchmarks.incidents.causes import LOADS
+from benchmarks.incidents.plan import BLOCK, CAUSES, MIB, STORED, plan_incident
+from benchmarks.incidents.score import (
+    KINDS,
+    Claim,
+    Followed,
+    Outcome,
+    Rate,
+    Trial,
+    confusion,
+    rates,
+)
+from benchmarks.incidents.truth import Reading, Truth, effect
+
+HEALTHY = Truth({}, {})
+TWO_CAUSES = Truth({"raft-log": 200, "watch-leak": 90}, {"hot-key-history": 50})
+
+
+def causes(plan):
+    return {each.cause for each in plan.planted}
+
+
+def outcome(truth, *kinds, confidence="certain"):
+    return Outcome(truth, [Claim(kind, confidence) for kind in kinds])
+
+
+def in_bytes(sizes):
+    return {name: mib * MIB for name, mib in sizes.items()}
+
+
+def reading(**mib):
+    return replace(Reading(*[10 * MIB] * 7), **in_bytes(mib))
+
+
+@pytest.mark.parametrize("first", [0, 7 * BLOCK])
+def test_block_has_every_cause_and_a_fifth_healthy(first):
+    plans = [plan_incident(seed) for seed in range(first, first + BLOCK)]
+    counts = Counter(len(plan.planted) for plan in plans)
+    assert (counts[0], set(counts)) == (BLOCK / 5, {0, 1, 2})
+    assert set().union(*map(causes, plans)) == set(CAUSES) == set(LOADS) == set(KINDS)
+    assert {plan.release for plan in plans} == {"3.4", "3.5", "3.6", "3.7"}
+    assert {plan.members for plan in plans} == {1, 3}
+
+
+def test_plan_is_repeatable_and_a_redraw_keeps_the_cause():
+    for seed in range(BLOCK):
+        plan, redrawn = plan_incident(seed), plan_incident(seed, attempt=1)
+        assert plan == plan_incident(seed)
+        assert causes(plan) & causes(redrawn) or plan.planted == redrawn.planted == ()
+
+
+def test_plans_are_possible_on_their_release():
+    for plan in map(plan_incident, range(500)):
+        assert len(causes(plan) & set(STORED)) <= 1
+        assert "v2-store" not in causes(plan) or "--enable-v2" in plan.flags
+        assert "--enable-v2" not in plan.flags or plan.release in ("3.4", "3.5")
+        assert "token-leak" not in causes(plan) or plan.has_auth
+        assert plan.background == "application" or not plan.has_auth
+
+
+@pytest.mark.parametrize(
+    ("cause", "after", "mib"),
+    [
+        ("lease-leak", {"heap": 110, "raft_log": 40}, 70),
+        ("raft-log", {"heap": 20, "raft_log": 300}, 20),
+        ("fragmentation", {"backend": 210, "mapped": 105}, 100),
+        ("hot-key-history", {"backend": 200, "backend_in_use": 200, "mapped": 0}, 0),
+        ("large-ranges", {"peak": 410}, 400),
+    ],
+)
+def test_effect_counts_only_memory_that_the_cause_took(cause, after, mib):
+    assert effect(cause, reading(), reading(**after), reading(**after)) == mib * MIB
+
+
+@pytest.mark.parametrize(
+    ("planted", "side_effects", "heap", "is_valid"),
+    [
+        ({}, {}, 20, True),
+        ({}, {}, 100, False),
+        ({}, {"raft-log": 40}, 50, False),
+        ({"v2-store": 40}, {}, 50, False),
+        ({"v2-store": 90, "watch-leak": 5}, {}, 100, False),
+        ({"v2-store": 90}, {"raft-log": 40}, 140, True),
+        ({"v2-store": 90}, {"raft-log": 95}, 190, False),
+    ],
+)
+def test_measurements_must_confirm_the_plan(planted, side_effects, heap, is_valid):
+    truth = Truth(in_bytes(planted), in_bytes(side_effects))
+    assert (not truth.flaw(reading(heap=heap))) == is_valid
+
+
+@pytest.mark.parametrize(
+    ("result", "is_right", "is_wrong"),
+    [
+        (outcome(TWO_CAUSES, "watchers"), True, False),
+        (outcome(TWO_CAUSES, "history", "raft-log"), False, False),
+        (outcome(TWO_CAUSES, "unexplained", "raft-log"), False, False),
+        (outcome(TWO_CAUSES, "raft-log", "leases"), True, True),
+        (outcome(TWO_CAUSES, "leases", confidence="likely"), False, False),
+        (outcome(TWO_CAUSES), False, False),
+        (outcome(HEALTHY), True, False),
+        (outcome(HEALTHY, "unexplained"), False, False),
+        (outcome(HEALTHY, "raft-log"), False, True),
+    ],
+)
+def test_outcome(result, is_right, is_wrong):
+    assert (result.is_right, result.is_certain_and_wrong) == (is_right, is_wrong)
+
+
+def test_rates_and_confusion():
+    outcomes = [
+        *[outcome(TWO_CAUSES, "raft-log")] * 8,
+        outcome(TWO_CAUSES, "watchers"),
+        outcome(TWO_CAUSES),
+        *[outcome(HEALTHY)] * 10,
+    ]
+    assert {name: str(rate) for name, rate in rates("host", outcomes).items()} == {
+        "Planted cause first": "9/10 (90%), MISSES 95%",
+        "Wrong cause as certain": "0/20 (0%)",
+        "Finding when healthy": "0/10 (0%)",
+        "Healthy when planted": "1/10 (10%), MISSES 0%",
+    }
+    assert rates("files", outcomes)["Planted cause first"].is_met
+    assert confusion(outcomes, "raft-log") == "raft-log 8, healthy 1"
+    assert confusion(outcomes, "watch-leak") == "watchers 1"
+
+
+def test_promise_is_checked_in_both_directions():
+    results = [Followed("", promised=90, freed=n) for n in (-90, 59, 60, 135, 136)]
+    assert [each.freed for each in results if each.is_promise_kept] == [60, 135]
+    assert not Followed("no finding").is_promise_kept
+
+
+def test_survival_needs_a_limit_and_every_trial():
+    passed, killed = Trial(MIB, True, ""), Trial(MIB, False, "OOM-killed in startup")
+    assert Followed("", trials=[passed]).has_survived
+    assert not Followed("", trials=[passed, killed]).has_survived
+    assert not Followed("no limit").has_survived
+
+
+def test_rounding_does_not_meet_a_target():
+    assert not Rate(949, 1000, at_least=95).is_met
+    assert not Rate(21, 1000, at_most=2).is_met
