@@ -48,6 +48,7 @@ WORKLOADS = {
     "collecting": 3,
     "tracing": 3,
     "large_values": 3,
+    "log_reading": 1,
 }
 """Modules of `workloads` and their rounds: fewer where a round takes a minute."""
 

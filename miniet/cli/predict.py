@@ -1,18 +1,19 @@
 """`miniet predict`: the memory of a Go etcd under a load, or with given counts."""
 
 import json
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Container, Iterator, Mapping
 from dataclasses import dataclass, fields, replace
 from pathlib import Path
 from typing import Any, Self
 
 import click
 
-from miniet.cli.reading import credentials_options, give_up
+from miniet.cli.reading import Reader, credentials_options, give_up, wal_dir_option
 from miniet.cli.target import read_files
+from miniet.cli.types import Count
 from miniet.client import Credentials
 from miniet.errors import MinietError
-from miniet.evidence import read_capture
+from miniet.evidence.documents import load_json
 from miniet.memory.capture import FORMAT, Capture
 from miniet.memory.counts import Counts
 from miniet.memory.records import to_json
@@ -27,7 +28,8 @@ from miniet.predict import (
     profile_of,
     under_release,
 )
-from miniet.predict.workload import SIZES, parse_size
+from miniet.predict.workload import SIZES
+from miniet.quantities import parse_size
 from miniet.releases import DEFAULT_RELEASE
 from miniet.report import text
 from miniet.report.document import Paragraph
@@ -71,7 +73,7 @@ def _size(ctx: click.Context, option: click.Parameter, words: str | None) -> int
 def _workload_options(function: Callable[..., None]) -> Callable[..., None]:
     """Add an option for every setting of a workload."""
     for spec in reversed(fields(Workload)):
-        how: dict[str, Any] = {"type": int, "metavar": "N"}
+        how: dict[str, Any] = {"type": Count(), "metavar": "N"}
         if isinstance(spec.default, bool):
             how = {"is_flag": True, "default": None}
         elif spec.name.endswith(SIZES):
@@ -122,6 +124,7 @@ def _workload_options(function: Callable[..., None]) -> Callable[..., None]:
 )
 @click.option(
     "--server",
+    "--endpoints",
     metavar="ENDPOINT",
     help=("Predict from the contents of a running server."),
 )
@@ -139,12 +142,13 @@ def _workload_options(function: Callable[..., None]) -> Callable[..., None]:
 )
 @click.option(
     "--listing-clients",
-    type=click.IntRange(0, 2**31 - 1),
+    type=Count(0, 2**31 - 1),
     default=1,
     metavar="N",
     help="With --limit: clients that concurrently list all keys and values [1].",
 )
 @click.option("--json", "as_json", is_flag=True, help="Print JSON.")
+@wal_dir_option
 @credentials_options
 @_workload_options
 def command(
@@ -156,6 +160,7 @@ def command(
     counts_file: Path | None,
     server: str | None,
     path: str | None,
+    wal_dir: str | None,
     credentials: Credentials,
     wants_limit: bool,
     listing_clients: int,
@@ -187,10 +192,11 @@ def command(
             )
         subject: _Load | _Captured
         if server:
-            capture = read_capture(server, credentials=credentials)
+            capture, _ = Reader(server, credentials=credentials).try_read()
             subject = _Captured.of(capture, server, emulate, flags, peers)
         elif path:
-            subject = _Captured.of(read_files(path), path, emulate, flags, peers)
+            capture = read_files(path, wal_dir=wal_dir)
+            subject = _Captured.of(capture, path, emulate, flags, peers)
         elif counts_file:
             subject = _read_counts(counts_file, emulate, flags, peers)
         else:
@@ -332,15 +338,33 @@ def _read_counts(
     file: Path, name: str | None, flags: Mapping[str, str], peer_count: int | None
 ) -> _Captured:
     """Load a JSON file: a capture with its profile and flags, or only counts."""
-    try:
-        document = json.loads(file.read_bytes())
-    except ValueError:
-        raise ValueError(f"{file}: this is not JSON") from None
+    document = load_json(file)
     if isinstance(document, dict) and document.get("format") == FORMAT:
-        return _Captured.of(Capture.load(file), file.name, name, flags, peer_count)
+        return _Captured.of(read_files(str(file)), file.name, name, flags, peer_count)
     try:
         counts = Counts.from_json(document)
     except ValueError as error:
         raise ValueError(f"{file}: {error}") from None
-    capture = Capture(label="", time_s=0.0, product="", counts=counts)
+    implied = _implied_by_keys(counts, document.keys())
+    capture = Capture(
+        label="",
+        time_s=0.0,
+        product="",
+        profile=DEFAULT_RELEASE,
+        counts=replace(counts, **implied),
+        estimated=dict.fromkeys(implied, "the number of keys and leases"),
+    )
     return _Captured.of(capture, file.name, name, flags, peer_count)
+
+
+def _implied_by_keys(counts: Counts, given: Container[str]) -> dict[str, int]:
+    """Return the omitted counts that cannot be 0 with these keys and leases."""
+    keys = counts.index_key_count or counts.key_count
+    least = {
+        "index_key_count": keys,
+        "index_generation_count": keys,
+        "index_revision_count": keys,
+        "index_key_bytes": keys * Workload().key_size,
+        "lease_heap_element_count": counts.lease_count,
+    }
+    return {name: n for name, n in least.items() if n and name not in given}

@@ -10,6 +10,9 @@ from miniet.quantities import parse_count, parse_seconds
 class Count(click.IntRange):
     """A whole number in a range, such as `1,000`, `100k` or `1e6`."""
 
+    def _describe_range(self) -> str:
+        return "" if self.min is None else super()._describe_range()
+
     def convert(
         self, value: Any, param: click.Parameter | None, ctx: click.Context | None
     ) -> Any:

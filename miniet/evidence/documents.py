@@ -5,13 +5,14 @@ import json
 from collections.abc import Iterator
 from dataclasses import replace
 from itertools import chain
+from pathlib import Path
 from typing import Any, TextIO
 
 from miniet.evidence import heap_profiles, manifests, status
 from miniet.evidence.logs import read_log
 from miniet.evidence.model import FORMAT, Evidence, HeapProfile, Identity, Kind, Origin
 from miniet.evidence.scrapes import parse_scrapes
-from miniet.evidence.text import clean, json_documents
+from miniet.evidence.text import clean, encoding_of, json_documents
 from miniet.memory import capture
 
 DOCUMENT_BYTES_MAX = 32 << 20
@@ -40,6 +41,21 @@ def read_text(file: TextIO, name: str) -> list[Evidence]:
         f"larger than {DOCUMENT_BYTES_MAX >> 20} MiB, and no line in that part is from "
         "an etcd log; pass only the relevant part"
     )
+
+
+def load_json(path: Path) -> Any:
+    """Read the first JSON document of a file, in any encoding and after any prompt.
+
+    Raises:
+        OSError, ValueError: the file cannot be read, or is not JSON.
+    """
+    with path.open("rb") as file:
+        data = file.read(DOCUMENT_BYTES_MAX)
+    text = clean(data.decode(encoding_of(data) or "utf-8", "replace"))
+    try:
+        return next(json_documents(text), None) or json.loads(text)
+    except (ValueError, RecursionError) as error:
+        raise ValueError(f"{path}: this is not JSON ({error})") from None
 
 
 def heap_part(profile: HeapProfile | None) -> list[Evidence]:
@@ -80,15 +96,15 @@ def _parse(raw: str, name: str) -> list[Evidence]:
         heap_profiles.parse_text(text, name) or heap_profiles.parse_top(text, name)
     )
     parts += status.parse_status_text(text, name)
+    parts += manifests.parse_described(text, name)
     parts += read_log(_lines(_reopened(text)), name)
     if parts:
         return parts
     if invalid and text.lstrip().startswith(("{", "[")):
         raise ValueError(invalid)
-    documents = manifests.load_yaml(text)
-    for document in documents:
+    for document in manifests.load_yaml(text):
         parts += manifests.parse_manifest(document, name)
-    if documents:
+    if parts or "containers:" in text or "services:" in text:
         return parts
     # The command after a prompt counts only if nothing else does.
     return manifests.parse_commands(text, name) or manifests.parse_commands(raw, name)

@@ -215,6 +215,6 @@ def _seconds(duration: str | float) -> float:
     if not isinstance(duration, str):
         return float(duration)
     total = 0.0
-    for number, unit in _DURATION.findall(duration):
+    for number, unit in _DURATION.findall(duration, 0, 40):
         total += float(number) * _UNITS_S.get(unit, 1e-6)
     return total

@@ -32,7 +32,9 @@ def load_yaml(text: str) -> list[Any]:
     Raises:
         ValueError: the text is a manifest or configuration file, but cannot be read.
     """
-    if not re.search(rf"(?m)^[ -]*[\"']?(?:image|{'|'.join(KEPT)})[\"']? *:", text):
+    if not re.search(
+        rf"(?m)^[ -]*[\"']?(?:image|{'|'.join(KEPT - {'name'})})[\"']? *:", text
+    ):
         return []
     if len(text) > YAML_BYTES_MAX:
         raise ValueError(
@@ -42,6 +44,8 @@ def load_yaml(text: str) -> list[Any]:
         lines = "\n".join(map(str.rstrip, text.expandtabs(2).splitlines()))
         return list(yaml.load_all(lines, yaml.BaseLoader))
     except yaml.YAMLError as error:
+        if _FLAG_LINE.search(text) and "containers:" not in text:
+            return []  # an excerpt of a manifest: `parse_commands` reads its flags
         mark = getattr(error, "problem_mark", None)
         where = f" at line {mark.line + 1}" if mark else ""
         raise ValueError(f"invalid YAML{where}") from None
@@ -63,6 +67,49 @@ def parse_manifest(document: Any, name: str) -> list[Evidence]:
                 _service(each, name) for each in services.values() if _runs_etcd(each)
             )
     return parts
+
+
+def parse_described(text: str, name: str) -> list[Evidence]:
+    """Read the output of `kubectl describe pod`."""
+    parts = []
+    for pod in re.split(r"(?m)^Name: +", text)[1:]:
+        section = _first(r"^Containers: *\n((?: .*\n?)+)", pod)
+        for block in re.split(r"(?m)^  (?=\S)", section)[1:]:
+            own = block.partition(":")[0]
+            variables = re.findall(r"(?m)^ {6}([A-Z][A-Z\d_]+): +(\S+)", block)
+            words = re.findall(r"(?:Command|Args): *\n((?: {6}.*\n)+)", block)
+            limit = _first(r"Limits: *\n(?: {6}.*\n)*? {6}memory: +(\S+)", block)
+            container = {
+                "name": own,
+                "image": _first(r"^ +Image: +(\S+)", block),
+                "command": "".join(words).split(),
+                "env": [
+                    {"name": key, "value": value}
+                    for key, value in variables
+                    if value[0] not in "(<"
+                ],
+                "envFrom": [],  # references are not resolved in this output
+                "resources": {"limits": {"memory": limit}},
+            }
+            status = {
+                "name": own,
+                "restartCount": _first(r"Restart Count: +(\d+)", block) or 0,
+                "lastState": {"terminated": {"reason": _first("(OOMKilled)", block)}},
+            }
+            if _runs_etcd(container):
+                labels = {"tier": _first(r"\btier=(\S+)", pod)}
+                document = {
+                    "metadata": {"name": pod.split()[0], "labels": labels},
+                    "status": {"containerStatuses": [status]},
+                }
+                parts.append(_pod(document, container, name))
+                break
+    return parts
+
+
+def _first(pattern: str, text: str) -> str:
+    found = re.search(pattern, text, re.MULTILINE)
+    return found[1] if found else ""
 
 
 def parse_commands(text: str, name: str) -> list[Evidence]:

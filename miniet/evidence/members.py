@@ -9,8 +9,10 @@ from collections import defaultdict
 from collections.abc import Sequence
 from os.path import dirname
 
-from miniet.evidence.errors import EvidenceError
+from miniet.evidence.errors import EvidenceError, LimitError
 from miniet.evidence.model import Evidence, Identity, Kind
+
+PARTS_MAX = 1000
 
 
 def group_by_member(parts: Sequence[Evidence]) -> list[list[Evidence]]:
@@ -22,6 +24,11 @@ def group_by_member(parts: Sequence[Evidence]) -> list[list[Evidence]]:
     Raises:
         EvidenceError: a part could belong to several members.
     """
+    if len(parts) > PARTS_MAX:
+        raise LimitError(
+            f"{_source(parts[-1])}: more than {PARTS_MAX:,} scrapes, captures or other "
+            "items in total; pass only the relevant period"
+        )
     by_source: dict[str, list[Evidence]] = defaultdict(list)
     for part in parts:
         by_source[_source(part)].append(part)

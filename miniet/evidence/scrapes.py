@@ -33,12 +33,9 @@ def parse_scrapes(text: str, name: str) -> list[Evidence]:
         if found := _SERIES.fullmatch(line):
             instance = _INSTANCE.search(line)
             scrapes = by_instance.setdefault(instance[1] if instance else "", [{}])
-            # The next scrape starts where the first series comes again.
-            if len(scrapes[-1]) > 1 and found[1] == next(iter(scrapes[-1])):
+            if _starts_next(scrapes[-1], found):
                 scrapes.append({})
-            earlier = scrapes[-1].setdefault(found[1], found)
-            if earlier[2] != found[2]:
-                scrapes.append({found[1]: found})
+            scrapes[-1][found[1]] = found
         elif line.startswith(_OF_ETCD + _OF_RUNTIME):
             invalid.append(line)
     parts = [
@@ -57,6 +54,15 @@ def parse_scrapes(text: str, name: str) -> list[Evidence]:
         )
         parts = [part.with_notes(note) for part in parts]
     return parts
+
+
+def _starts_next(rows: dict[str, re.Match[str]], row: re.Match[str]) -> bool:
+    """Tell whether the first metric comes again, or a series with another value."""
+    if not rows:
+        return False
+    series = next(iter(rows)), next(reversed(rows)), row[1]
+    first, last, own = (each.partition("{")[0] for each in series)
+    return own == first != last or rows.get(row[1], row)[2] != row[2]
 
 
 def _part(rows: list[re.Match[str]], name: str, instance: str) -> Evidence:

@@ -1,16 +1,16 @@
 """`Workload`: a load described by flags or a file, and the counts after each stage."""
 
-import re
+import codecs
 import tomllib
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import asdict, dataclass, field
-from decimal import Decimal
 from pathlib import Path
 from typing import Any, Self
 
 from miniet.memory.counts import Counts
 from miniet.predict.planned_member import PlannedMember, request_bytes
 from miniet.predict.profiles import Profile
+from miniet.quantities import parse_count, parse_size
 from miniet.releases import (
     CATCHUP_ENTRIES,
     MAX_REQUEST_BYTES,
@@ -88,14 +88,17 @@ class Workload:
     def load(cls, path: Path) -> Self:
         """Read a workload from a TOML file whose keys are the names of the fields.
 
-        Sizes may be text, as `1MiB`.
+        Sizes and counts may be strings, such as `1MiB` and `100k`.
 
         Raises:
             ValueError: the file is no TOML, or has a wrong name or value.
             OSError: the file cannot be read.
         """
+        data = path.read_bytes()
+        is_wide = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
         try:
-            return cls._of(tomllib.loads(path.read_text(encoding="utf-8")))
+            text = data.decode("utf-16" if is_wide else "utf-8-sig")
+            return cls._of(tomllib.loads(text))
         except UnicodeDecodeError:
             raise ValueError(f"{path}: this is no text") from None
         except ValueError as error:
@@ -107,13 +110,21 @@ class Workload:
         for name, value in document.items():
             if name not in kinds:
                 raise ValueError(f"no such setting of a workload: {name}")
-            if name.endswith(SIZES) and isinstance(value, str):
-                document[name] = value = parse_size(value)
+            if kinds[name] is int and isinstance(value, str):
+                parse = parse_size if name.endswith(SIZES) else parse_count
+                try:
+                    document[name] = value = parse(value)
+                except ValueError as error:
+                    raise ValueError(f"{name}: {error}") from None
+            elif isinstance(value, float) and value.is_integer() and value >= 1000:
+                document[name] = value = int(value)  # 1e6, but not the ambiguous 1.000
             if type(value) is not kinds[name]:
                 raise ValueError(f"{name} must be {_NAMES[kinds[name]]}: {value!r}")
         return cls(**document)
 
     def __post_init__(self) -> None:
+        if self.quota_backend_bytes == 0:  # the default, as in etcd
+            object.__setattr__(self, "quota_backend_bytes", QUOTA_BYTES)
         for name, value in asdict(self).items():
             if value < (name in AT_LEAST_ONE):
                 least = "at least 1" if name in AT_LEAST_ONE else "0 or more"
@@ -212,19 +223,3 @@ class Workload:
 
 
 _NAMES = {int: "a whole number", bool: "true or false"}
-_UNITS = {"": 1, "k": 2**10, "m": 2**20, "g": 2**30}
-_SIZE = re.compile(
-    r"(\d{1,15}(?:\.\d{1,6}(?=\s*[kmg]))?)\s*(?:b|([kmg])(?:i?b)?)?", re.ASCII
-)
-
-
-def parse_size(text: str) -> int:
-    """Read a number of bytes: `1024`, `16KiB`, `1M`, `1.5MiB`.
-
-    Raises:
-        ValueError: the text is no size.
-    """
-    found = _SIZE.fullmatch(text.strip().lower())
-    if not found:
-        raise ValueError(f"{text!r} is no size: write 1024, 16KiB or 1.5MiB")
-    return round(Decimal(found[1]) * _UNITS[found[2] or ""])

@@ -111,11 +111,28 @@ def test_counts_may_be_bare_or_a_capture(tmp_path: Path) -> None:
     Capture(
         label="now", time_s=0.0, product="miniet", profile="3.5", counts=counts
     ).save(capture)
-    for file, release in ((bare, "3.4.23"), (capture, "3.5.33")):
+    for file, release in ((bare, "3.6.14"), (capture, "3.5.33")):
         result = predict(f"--counts={file}")
         assert f"A Go etcd {release} with the counts of {file.name}" in result.output
         now = stages(f"--counts={file}")["now"]["components"]["connections"]
-        assert now["likely"] == (104_750_000 if file is bare else 39_800_000)
+        named = stages(f"--counts={bare}", f"--emulate={release}")["now"]
+        assert now == named["components"]["connections"]
+    assert now["likely"] == 39_800_000
+
+
+def test_key_count_alone_implies_an_index(tmp_path):
+    file = tmp_path / "counts.json"
+    file.write_text('$ cat counts.json\n{"key_count": 1000000}', encoding="utf-16")
+    assert stages(f"--counts={file}")["now"]["components"]["mvcc"]["likely"] > 100 * MIB
+
+
+def test_typed_forms_equal_plain_numbers(tmp_path):
+    plain = stages("--puts=100000", "--keys=1000", "--value-size=2048")
+    typed = "--puts=100k", "--keys=1,000", "--value-size=2Ki", "--quota-backend-bytes=0"
+    assert stages(*typed) == plain
+    file = tmp_path / "load.toml"
+    file.write_text('puts = 1e5\nkeys = "1k"\nvalue_size = "2Ki"', encoding="utf-8-sig")
+    assert stages(f"--workload={file}") == plain
 
 
 @pytest.mark.parametrize(
@@ -125,7 +142,7 @@ def test_counts_may_be_bare_or_a_capture(tmp_path: Path) -> None:
         (["--emulate=3.2", "--puts=1"], "no etcd release is called '3.2'"),
         (["--puts=-1"], "puts must be 0 or more: -1"),
         (["--puts=1", "--keys=0"], "keys must be at least 1: 0"),
-        (["--value-size=1MB5"], "is no size: write 1024"),
+        (["--value-size=1MB5"], "is not a size; use 1024"),
         (["--puts=1", "--value-size=10GB"], "gRPC has no messages above 2 GiB"),
         (["--workload=nothing.toml"], "miniet: nothing.toml: No such file"),
         (["--counts=nothing.json"], "miniet: nothing.json: No such file"),

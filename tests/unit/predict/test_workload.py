@@ -74,7 +74,7 @@ def test_size_is_read_with_its_unit(text: str, size: int) -> None:
 
 @pytest.mark.parametrize("text", ["", "MiB", "1.5", "1.5B", "-1", "1TiB", "1kk"])
 def test_what_is_no_size_is_refused(text: str) -> None:
-    with pytest.raises(ValueError, match=r"no size: write 1024, 16KiB or 1\.5MiB"):
+    with pytest.raises(ValueError, match=r"not a size; use 1024, 16KiB or 1\.5MiB"):
         parse_size(text)
 
 
@@ -82,7 +82,7 @@ def test_what_is_no_size_is_refused(text: str) -> None:
     ("text", "said"),
     [
         ("put = 1", "no such setting of a workload: put"),
-        ('puts = "1"', "puts must be a whole number: '1'"),
+        ('puts = "many"', "puts: 'many' is not a whole number"),
         ("puts = true", "puts must be a whole number: True"),
         ("compact = 1", "compact must be true or false: 1"),
         ("puts = -1", "puts must be 0 or more: -1"),

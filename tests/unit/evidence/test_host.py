@@ -1,0 +1,51 @@
+"""The cgroup limit in force, and the send queues of clients."""
+
+import os
+import socket
+import sys
+
+import pytest
+
+from miniet.evidence.host import read_cgroup, read_sockets
+
+V1 = {
+    "7/cgroup": "4:memory:/docker/etcd\n0::/",
+    "self/mountinfo": "1 1 0:1 /docker/etcd {}/sys rw - cgroup cgroup rw,memory",
+    "sys/memory.stat": "cache 1\nhierarchical_memory_limit 4096",
+    "sys/memory.oom_control": "oom_kill_disable 0\noom_kill 2",
+}
+V2 = {
+    "7/cgroup": "0::/pods/one/etcd",
+    "self/mountinfo": "1 1 0:1 / {}/sys rw shared:4 - cgroup2 cgroup2 rw",
+    "sys/pods/memory.max": "8192",
+    "sys/pods/one/memory.max": "4096",
+    "sys/pods/one/etcd/memory.max": "max",
+    "sys/pods/one/etcd/memory.events": "oom 5\noom_kill 2",
+}
+UNLIMITED = V1 | {"sys/memory.stat": "hierarchical_memory_limit 9223372036854771712"}
+
+
+@pytest.mark.parametrize(
+    ("files", "limit"), [(V1, 4096), (V2, 4096), (UNLIMITED, None)]
+)
+def test_limit_includes_ancestors(tmp_path, files, limit):
+    for name, text in files.items():
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / name).write_text(text.format(tmp_path))
+    cgroup = read_cgroup(7, tmp_path)
+    assert (cgroup.limit_bytes, cgroup.oom_kill_count) == (limit, 2)
+    assert read_cgroup(8, tmp_path) is None
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")
+def test_client_that_does_not_read_has_a_send_queue():
+    with (
+        socket.create_server(("127.0.0.1", 0)) as server,
+        socket.create_connection(server.getsockname()),
+        server.accept()[0] as connection,
+    ):
+        connection.setblocking(False)
+        sent = connection.send(bytes(16 << 20))
+        (found,) = read_sockets(os.getpid(), {server.getsockname()[1]})
+    assert (found.client, found.queued_connection_count) == ("127.0.0.1", 1)
+    assert 0 < found.send_queue_bytes <= sent
