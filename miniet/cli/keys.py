@@ -19,6 +19,8 @@ from miniet.client import Credentials, EtcdClient
 from miniet.errors import MinietError
 from miniet.evidence import read_capture
 from miniet.evidence.key_pages import KeyReader, KeyReading
+from miniet.evidence.key_sizes import KeyTally
+from miniet.evidence.model import KeyFacts
 from miniet.memory.capture import Capture, Source
 from miniet.memory.prefix_table import PrefixTable, table_of
 from miniet.memory.prefixes import DEPTH_MAX, PrefixTally
@@ -87,7 +89,7 @@ def command(
 
     Exit status: 0 on success, 2 on error.
     """
-    tally = PrefixTally(prefix_depth or DEPTH_MAX)
+    tally = KeyTally(prefix_depth or DEPTH_MAX)
     try:
         target = choose_endpoint(target, credentials)
         if is_path(target):
@@ -104,21 +106,23 @@ def command(
         unseen=answer.unseen,
         estimated=answer.estimated,
     )
-    click.echo((_json if as_json else _text)(target, answer, table), nl=False)
+    keys = tally.facts(unseen=answer.unseen, estimated=answer.estimated)
+    click.echo((_json if as_json else _text)(target, answer, table, keys), nl=False)
 
 
-def _text(target: str, answer: _Answer, table: PrefixTable) -> str:
+def _text(target: str, answer: _Answer, table: PrefixTable, keys: KeyFacts) -> str:
     capture = answer.capture
     page = keys_page(
         table,
         title=f"Keys of {capture.product}: {target}",
         profile=capture.profile,
         notes=answer.notes,
+        keys=keys,
     )
     return text.write(page)
 
 
-def _json(target: str, answer: _Answer, table: PrefixTable) -> str:
+def _json(target: str, answer: _Answer, table: PrefixTable, keys: KeyFacts) -> str:
     capture = answer.capture
     document = {
         "target": target,
@@ -126,6 +130,8 @@ def _json(target: str, answer: _Answer, table: PrefixTable) -> str:
         "source": capture.source,
         "time_s": capture.time_s,
         **to_json(table),
+        "largest_keys": to_json(keys.largest),
+        "hottest_keys": to_json(keys.hottest),
         "notes": list(answer.notes),
     }
     return json.dumps(document, indent=1) + "\n"

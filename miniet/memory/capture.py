@@ -125,6 +125,6 @@ class Capture:
         except json.JSONDecodeError as error:
             raise ValueError(f"{path}: not JSON: {error}") from error
         except UnicodeDecodeError as error:
-            raise ValueError(f"{path}: not JSON: it is no text") from error
+            raise ValueError(f"{path}: not JSON: it is a binary file") from error
         except ValueError as error:
             raise ValueError(f"{path}: {error}") from error

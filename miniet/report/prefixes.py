@@ -3,6 +3,7 @@
 from collections.abc import Iterable, Iterator, Sequence
 
 from miniet.doctor.case import FLOOR_BYTES
+from miniet.evidence.model import KeyFacts, KeySize
 from miniet.memory.components import Component
 from miniet.memory.counts import Counts
 from miniet.memory.prefix_table import KUBERNETES, PrefixRow, PrefixTable
@@ -13,6 +14,7 @@ from miniet.report.sheet import Column, Scale, Sheet
 from miniet.units import counted, number, size
 
 _ROWS_MAX = 20
+_KEYS_MAX = 5
 _ROW_SHARE = 0.002
 """Smallest prefix with a row of its own, as a share of all bytes. Smaller prefixes are
 added up: to change them would not help."""
@@ -58,19 +60,52 @@ _VALUES = "Delete keys that are no longer needed, and attach temporary ones to a
 
 
 def keys_page(
-    table: PrefixTable, *, title: str, profile: str, notes: Sequence[str] = ()
+    table: PrefixTable,
+    *,
+    title: str,
+    profile: str,
+    notes: Sequence[str] = (),
+    keys: KeyFacts | None = None,
 ) -> Document:
     """Return a page that names the largest prefixes: in words, then as a table.
 
     Args:
         profile: the etcd release to predict the index's memory for; see `profile_of`.
         notes: sentences on how the table was read.
+        keys: the largest and the most rewritten keys, to list below the table.
     """
     blocks: list[Block] = [Paragraph(" ".join(filter(None, _verdict(table))))]
     if table.rows:
         blocks.append(_sheet(table, profile))
+    if keys is not None:
+        sampled = "" if keys.is_exact else " among the sampled values"
+        blocks.append(
+            _key_sheet("Hottest keys, by bytes rewritten", keys.hottest, "mean value")
+        )
+        blocks.append(_key_sheet(f"Largest keys{sampled}", keys.largest, "value"))
     blocks += map(Paragraph, [*_doubts(table), *notes])
     return Document(title, blocks)
+
+
+def _key_sheet(title: str, keys: Sequence[KeySize], value: str) -> Sheet:
+    return Sheet(
+        title=title,
+        columns=(
+            Column(name="key", is_text=True),
+            Column(name=value),
+            Column(name="writes"),
+            Column(name="history"),
+        ),
+        rows=[
+            (
+                key.key,
+                size(key.value_bytes),
+                number(key.version) if key.version else "-",
+                size(key.old_revision_bytes) if key.old_revision_bytes else "-",
+            )
+            for key in keys[:_KEYS_MAX]
+        ],
+    )
 
 
 def _verdict(table: PrefixTable) -> Iterator[str]:

@@ -88,6 +88,19 @@ def _counts(answer: Mapping[str, Any], *, without: str = "") -> dict[str, Any]:
     }
 
 
+def test_hot_key_among_small_ones_is_named(server: Target) -> None:
+    hot = "/registry/leases/ns1/hot\x1b[2J"
+    with EtcdClient(server.endpoint) as client:
+        client.put_all((hot.encode(), bytes(400_000)) for _ in range(60))
+    for answer in (_keys(server.endpoint), _keys(server.endpoint, "--exact")):
+        assert answer["rows"][0]["prefix"] == "/registry/leases/"
+        for first, *_ in (answer["hottest_keys"], answer["largest_keys"]):
+            assert (first["key"], first["value_bytes"]) == (hot, 400_000)
+    page = CliRunner().invoke(main, ["keys", server.endpoint], color=True).stdout
+    assert "/registry/leases/ns1/hot\\x1b[2J" in page
+    assert "\x1b" not in page
+
+
 def test_backend_directory_and_snapshot_agree(server: Target, tmp_path: Path) -> None:
     snapshot = tmp_path / "backup.db"
     with EtcdClient(server.endpoint) as client:

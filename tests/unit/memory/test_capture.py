@@ -86,7 +86,7 @@ def test_an_unknown_component_is_refused() -> None:
     [
         (b"", "not JSON: Expecting value"),
         (b'{"format": ', "not JSON: Expecting value"),
-        (b"\xff\xfe\x00", "not JSON: it is no text"),
+        (b"\xff\xfe\x00", "not JSON: it is a binary file"),
         (b"[]", "this is not a capture"),
     ],
     ids=["empty", "cut off", "binary", "list"],
