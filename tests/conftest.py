@@ -57,6 +57,7 @@ NOT_COMPILED = {
     ),
     **dict.fromkeys(
         (
+            "tests/compatibility/",
             "tests/conformance/cluster/",
             "tests/conformance/commands/test_doctor.py",
             "tests/conformance/commands/test_keys",
