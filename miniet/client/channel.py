@@ -71,8 +71,8 @@ def why_unreachable(endpoint: Endpoint, credentials: Credentials) -> str | None:
         reason = error.verify_message.rstrip(".")
         refused = f"the certificate of {endpoint.address} is not trusted: {reason}"
         if "mismatch" in reason:
-            return f"{refused}; use a name that it has"
-        return f"{refused}; name its authority with --cacert=FILE"
+            return f"{refused}; connect with a name in the certificate"
+        return f"{refused}; pass its CA certificate with --cacert=FILE"
     except ssl.SSLError as error:
         if "ALERT" in (error.reason or ""):  # only a TLS server sends alerts
             return _certificate_wanted(endpoint) if endpoint.is_tls else _tls(endpoint)
@@ -81,21 +81,21 @@ def why_unreachable(endpoint: Endpoint, credentials: Credentials) -> str | None:
     else:
         return None if endpoint.is_tls else _tls(endpoint)
     if endpoint.is_tls and _speaks_plain_http(endpoint):
-        return f"{endpoint.address} does not speak TLS: write http://{endpoint.address}"
+        return f"{endpoint.address} does not use TLS; use http://{endpoint.address}"
     return None
 
 
 def _tls(endpoint: Endpoint) -> str:
     return (
-        f"{endpoint.address} speaks TLS: write https://{endpoint.address} and "
+        f"{endpoint.address} requires TLS; use https://{endpoint.address} and "
         "--cacert=FILE"
     )
 
 
 def _certificate_wanted(endpoint: Endpoint) -> str:
     return (
-        f"{endpoint.address} wants a client certificate that it trusts: "
-        "name one with --cert=FILE --key=FILE"
+        f"{endpoint.address} requires a trusted client certificate; "
+        "pass one with --cert=FILE --key=FILE"
     )
 
 

@@ -16,7 +16,7 @@ class Credentials:
     """Certificates and a user; the fields are named like etcdctl's flags."""
 
     cacert: str = ""
-    """File with the trusted authorities; empty: use the system's authorities."""
+    """File with the CA certificates; empty: use the system trust store."""
     cert: str = ""
     """File with the client's certificate."""
     key: str = ""
@@ -99,10 +99,10 @@ class Credentials:
             except OSError as missing:
                 return f"{path}: {missing.strerror}"
         if self.cert and self.key:
-            return f"{self.cert} and {self.key} are no certificate with its key"
+            return f"{self.cert} and {self.key} are not a certificate and its key"
         if self.cert or self.key:
             return "a client certificate needs both --cert and --key"
-        return f"{self.cacert} holds no certificate"
+        return f"{self.cacert} contains no certificate"
 
 
 NO_CREDENTIALS = Credentials()

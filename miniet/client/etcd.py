@@ -356,13 +356,13 @@ class EtcdClient:
         details = " ".join((error.details() or "no reason given").split())
         name = method.rpartition("/")[2]
         if "Failed parsing HTTP/2" in details:
-            message = f"{self.endpoint.address} does not speak gRPC, as etcd does"
+            message = f"{self.endpoint.address} is not an etcd client port (no gRPC)"
         elif code == "UNAVAILABLE":
             reason = _ATTEMPTS.sub("", details)
             message = f"cannot reach {self.endpoint.address}: {reason}"
             message = why_unreachable(self.endpoint, self.credentials) or message
         elif code == "DEADLINE_EXCEEDED":
-            message = f"{self.endpoint.address} did not answer {name} in time"
+            message = f"{self.endpoint.address} did not respond to {name} in time"
         else:
             message = f"{self.endpoint.address} refused {name}: {details}"
         return ClientError(message, code)

@@ -34,7 +34,7 @@ def read_capture(
         samples: read some keys and leases of a real etcd, to estimate the sizes of all.
             This takes a little of its memory, and may delay its writes by 50 ms.
     Raises:
-        ClientError: the server does not answer, or `pid` is another process.
+        ClientError: the server does not respond, or `pid` is another process.
     """
     with EtcdClient(endpoint, credentials=credentials) as client:
         return own_capture(client, label=label, new_peak=new_peak) or read_etcd(
@@ -81,7 +81,7 @@ def set_tracing(
     Args:
         frame_count: stack frames to keep per block; 0: the server's default.
     Raises:
-        ClientError: the server does not answer, or is a real etcd.
+        ClientError: the server does not respond, or is a real etcd.
     """
     request = memory_pb2.SetTracingRequest(on=on, frame_count=frame_count)
     with EtcdClient(endpoint, credentials=credentials) as client:

@@ -100,6 +100,8 @@ def _parse(raw: str, name: str) -> list[Evidence]:
     parts += read_log(_lines(_reopened(text)), name)
     if parts:
         return parts
+    if not invalid and (parts := read_log(_log_records(text), name)):
+        return parts
     if invalid and text.lstrip().startswith(("{", "[")):
         raise ValueError(invalid)
     for document in manifests.load_yaml(text):
@@ -108,6 +110,14 @@ def _parse(raw: str, name: str) -> list[Evidence]:
         return parts
     # The command after a prompt counts only if nothing else does.
     return manifests.parse_commands(text, name) or manifests.parse_commands(raw, name)
+
+
+def _log_records(text: str) -> Iterator[str]:
+    """Restore the lines of a log that jq has indented or put into an array."""
+    for document in json_documents(text):
+        yield from map(
+            json.dumps, document if isinstance(document, list) else [document]
+        )
 
 
 def _parse_json(document: Any, name: str) -> list[Evidence]:

@@ -152,7 +152,7 @@ def _add_told(seen: SeenCounts, server: EtcdView) -> None:
                 "backend_last_commit_count": puts // commits,
                 "backend_last_commit_bytes": put_bytes // commits,
             },
-            "the mean commit since the start",
+            "the mean commit since startup",
         )
 
 
@@ -178,7 +178,7 @@ def _add_index(seen: SeenCounts, server: EtcdView, *, samples: bool) -> None:
             "index_generation_count": keys,
             "index_revision_count": max(revisions, keys),
         },
-        "keys, and what was put, deleted and compacted since the start",
+        "the key count, and puts, deletes and compactions since startup",
     )
     if not keys:
         seen.add({"index_key_bytes": 0})
@@ -186,7 +186,7 @@ def _add_index(seen: SeenCounts, server: EtcdView, *, samples: bool) -> None:
         value_bytes = seen.values.get("backend_in_use_bytes", 0) / keys
         mean = mean_key_bytes(server.client, keys, value_bytes)
         if mean is not None:
-            seen.add({"index_key_bytes": round(mean * keys)}, "the length of some keys")
+            seen.add({"index_key_bytes": round(mean * keys)}, "a sample of keys")
 
 
 def _add_leases(seen: SeenCounts, server: EtcdView, *, samples: bool) -> None:
@@ -208,7 +208,7 @@ def _add_leases(seen: SeenCounts, server: EtcdView, *, samples: bool) -> None:
     seen.add({"lease_count": len(leases), "lease_heap_element_count": len(leases)})
     if samples or not leases:
         keys = lease_keys(server.client, leases)
-        seen.add(keys or {}, "the keys of some leases" if leases else "")
+        seen.add(keys or {}, "a sample of leases" if leases else "")
 
 
 def _add_connections(seen: SeenCounts, server: EtcdView, peer_count: int) -> None:
@@ -219,7 +219,7 @@ def _add_connections(seen: SeenCounts, server: EtcdView, peer_count: int) -> Non
     opened = server.metrics.get("process_open_fds")
     if "connection_count" not in seen.values and opened is not None:
         clients = max(opened - _EMPTY_FILES - _PEER_FILES * peer_count, 1)
-        seen.add({"connection_count": clients}, "the files that the process has open")
+        seen.add({"connection_count": clients}, "open file descriptors")
 
 
 def _add_log(seen: SeenCounts, server: EtcdView, heap: LiveHeap | None) -> None:
@@ -233,7 +233,7 @@ def _add_log(seen: SeenCounts, server: EtcdView, heap: LiveHeap | None) -> None:
     if found:
         start, sizes = found
         is_exact = start.first_index == 1 or not rule.release.memory_snapshot_count
-        basis = "" if is_exact else f"its files, and {rule.basis}"
+        basis = "" if is_exact else f"the WAL, and {rule.basis}"
         entries = len(sizes)
         seen.add({"raft_payload_bytes": sum(sizes)}, basis)
     else:

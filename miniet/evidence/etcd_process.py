@@ -62,7 +62,7 @@ class EtcdProcess:
             paths = [line.partition("/")[2] for line in maps if line.endswith(_BACKEND)]
             if not paths:
                 raise ClientError(
-                    f"process {pid} is no etcd: no {_BACKEND[1:]} is open"
+                    f"process {pid} is not etcd: no {_BACKEND[1:]} is open"
                 )
             variables = dict(
                 text.partition("=")[::2] for text in _words(folder / "environ")

@@ -34,7 +34,8 @@ _TIME = r"\d{4}-\d\d-\d\d[T ]\d\d:\d\d:\d\d(?:\.\d+)?(?:Z|[-+]\d\d:?\d\d)?"
 _ANY_TIME = re.compile(_TIME)
 _TEXT_LEVEL = re.compile(r" [A-Z] \| [\w/]+: ")
 _CONSOLE = re.compile(r"\t([\w/@.-]+\.go:\d+)\t([^\t\n]*)(?:\t(\{.*))?")
-_JOURNAL = re.compile(r" etcd(?:\[\d+\])?: ")
+_JOURNAL = re.compile(r"(?<=\w) etcd(?:\[\d+\])?: ")
+_CLOCK = re.compile(r"\d\d:\d\d:\d\d")
 _STREAM = re.compile(r"\[pod/([^/\]]+)|(?:\d\d:\d\d:\d\d +)?([\w.-]+) +\| ")
 """The label that `kubectl logs --prefix`, Compose or goreman puts before a line."""
 _OOM = re.compile(r"Killed process \d+ \((?:etcd|k3s)[^)]*\)(?:.*anon-rss:(\d+)kB)?")
@@ -152,7 +153,7 @@ class _Stream:
                 self._record(record)
             elif inner := record.get("log") or record.get("MESSAGE"):
                 self.add(inner)
-        elif found := _JOURNAL.search(line):
+        elif (found := _JOURNAL.search(line)) and _CLOCK.search(line, 0, found.start()):
             self._text(line[: found.start()], line[found.end() :])
         elif found := _OOM.search(line):
             self._line(line[: found.start()])
@@ -227,6 +228,8 @@ class _Stream:
 
     def _report(self, values: Mapping[str, Any]) -> None:
         for flag, value in values.items():
+            if value is None:
+                continue
             text = ",".join(map(str, value)) if isinstance(value, list) else str(value)
             if flag == "quota-size-bytes":  # its name in the log of early 3.5
                 flag = "quota-backend-bytes"

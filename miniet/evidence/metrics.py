@@ -103,7 +103,7 @@ class Metrics:
             try:
                 text = MetricSample(series=parse_series(text))
             except ValueError as error:
-                raise ClientError(f"/metrics cannot be understood: {error}") from None
+                raise ClientError(f"/metrics cannot be parsed: {error}") from None
         self.sample = text
 
     def get(self, *names: str) -> int | None:

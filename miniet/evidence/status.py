@@ -27,7 +27,9 @@ def status_of(endpoint: str, response: Mapping[str, Any]) -> MemberStatus:
     }
 
     def number(name: str) -> int | None:
-        value = str(values.get(name, 0))
+        value = str(values.get(name) or 0).removesuffix(".0")
+        if not re.fullmatch("-?[0-9a-f]{1,20}", value):
+            raise ValueError(f"{name} is {value[:40]!r}, not a whole number")
         # `--hex` prints IDs in hexadecimal.
         return int(value, 10 if value.lstrip("-").isdecimal() else 16) or None
 

@@ -58,7 +58,7 @@ def test_server_of_another_kind_is_told_from_none() -> None:
         listener.shutdown(socket.SHUT_RDWR)
         thread.join()
     assert result.exit_code == 2
-    assert result.stderr == f"miniet: {address} does not speak gRPC, as etcd does\n"
+    assert result.stderr == f"miniet: {address} is not an etcd client port (no gRPC)\n"
 
 
 def test_capture_of_nobody_leaves_no_file(nobody: str, tmp_path: Path) -> None:

@@ -114,7 +114,7 @@ def test_process_is_found_behind_a_proxy(etcd: RealEtcd) -> None:
 
 
 def test_other_process_is_refused(etcd: RealEtcd, tmp_path: Path) -> None:
-    with pytest.raises(ClientError, match=r"process \d+ is no etcd"):
+    with pytest.raises(ClientError, match=r"process \d+ is not etcd"):
         read_capture(etcd.client_url, pid=os.getpid())
     with (
         RealEtcd(tmp_path / "data", binary=etcd_binary()) as other,

@@ -3,6 +3,7 @@
 import json
 import shutil
 import subprocess
+from contextlib import ExitStack
 from pathlib import Path
 from urllib.request import urlopen
 
@@ -13,7 +14,7 @@ import miniet
 from miniet.cli.group import main
 from miniet.client import ClientError, Credentials, EtcdClient
 from miniet.cluster.ports import free_ports
-from miniet.evidence import Evidence, EvidenceError, collect, live
+from miniet.evidence import Evidence, EvidenceError, collect, collect_members, live
 from miniet.evidence.pages import Pages
 from tests.support.binaries import find_binary
 from tests.support.real_etcd import ETCD, RealEtcd
@@ -159,6 +160,26 @@ def test_rejected_token_is_renewed(tmp_path):
             collect(
                 server.client_url, credentials=Credentials(user="root", password="x")
             )
+
+
+def test_cluster_is_read_with_and_without_a_leader(tmp_path):
+    servers = {name: RealEtcd(tmp_path / name, binary=BINARY) for name in "ab"}
+    peers = ",".join(f"{name}={each.peer_url}" for name, each in servers.items())
+    options = {"credentials": Credentials(user="root", password="pw"), "interval_s": 0}
+    with ExitStack() as stack:
+        for name, server in servers.items():
+            server.flags = f"--name={name}", f"--initial-cluster={peers}"
+            server.spawn()
+            stack.callback(server.kill)
+        server.wait_healthy()
+        etcdctl(server, "user", "add", "root:pw")
+        etcdctl(server, "auth", "enable")
+        members = collect_members(server.client_url, cluster=True, **options)
+        pids = {each.identity.name: each.process.pid for each in members}
+        assert pids == {name: each.pid for name, each in servers.items()}
+        servers["a"].kill()
+        # Logging in needs a quorum, so only the metrics can show the cause.
+        assert collect(server.client_url, **options).capture.health.has_leader is False
 
 
 @pytest.mark.skipif(not shutil.which("openssl"), reason="needs openssl")

@@ -57,29 +57,27 @@ def test_certificate_may_be_left_unverified(strict: str, files: Files) -> None:
 
 def test_plain_client_is_told_to_speak_tls(endpoint: str) -> None:
     assert refusal(endpoint) == (
-        f"{endpoint} speaks TLS: write https://{endpoint} and --cacert=FILE"
+        f"{endpoint} requires TLS; use https://{endpoint} and --cacert=FILE"
     )
 
 
 def test_tls_client_is_told_to_speak_plainly(files: Files) -> None:
     with miniet.Server() as etcd:
         said = refusal(etcd.endpoint, Credentials(cacert=files.ca))
-        assert said == (
-            f"{etcd.endpoint} does not speak TLS: write http://{etcd.endpoint}"
-        )
+        assert said == (f"{etcd.endpoint} does not use TLS; use http://{etcd.endpoint}")
 
 
 def test_authority_that_is_missing_is_asked_for(endpoint: str) -> None:
     said = refusal(f"https://{endpoint}")
     assert "is not trusted" in said
-    assert said.endswith("name its authority with --cacert=FILE")
+    assert said.endswith("pass its CA certificate with --cacert=FILE")
 
 
 def test_client_certificate_that_is_missing_is_asked_for(
     strict: str, files: Files
 ) -> None:
     said = refusal(strict, Credentials(cacert=files.ca))
-    assert said.endswith("name one with --cert=FILE --key=FILE")
+    assert said.endswith("pass one with --cert=FILE --key=FILE")
 
 
 def test_name_that_the_certificate_lacks_is_no_matter_of_the_authority(
@@ -88,7 +86,7 @@ def test_name_that_the_certificate_lacks_is_no_matter_of_the_authority(
     cert, key = files.issue("other", "db.example")
     with miniet.Server(config=files.config(cert_file=cert, key_file=key)) as etcd:
         said = refusal(etcd.endpoint, Credentials(cacert=files.ca))
-    assert said.endswith("use a name that it has")
+    assert said.endswith("connect with a name in the certificate")
 
 
 def test_commands_take_the_variables_of_etcdctl(

@@ -47,9 +47,9 @@ def test_file_at_fault_is_named(tmp_path: Path) -> None:
     text.write_text("no certificate")
     for message, credentials in {
         "/no/file: No such file": Credentials(cacert="/no/file"),
-        f"{text} holds no certificate": Credentials(cacert=str(text)),
+        f"{text} contains no certificate": Credentials(cacert=str(text)),
         "needs both --cert and --key": Credentials(cert=files.cert),
-        "are no certificate with its key": Credentials(
+        "are not a certificate and its key": Credentials(
             cert=files.cert, key=files.client_key
         ),
     }.items():

@@ -56,7 +56,7 @@ def test_estimates_say_what_they_rest_on() -> None:
 def test_open_files_tell_connections() -> None:
     result = seen(peer_count=2, metrics={"process_open_fds": 127})
     assert result.counts.connection_count == 100
-    assert "files" in result.estimated["connection_count"]
+    assert "file descriptors" in result.estimated["connection_count"]
 
 
 def test_what_3_3_does_not_tell_is_not_known() -> None:

@@ -35,7 +35,7 @@ def test_start_of_a_process_is_known(young: int) -> None:
 
 def test_process_that_is_no_etcd_is_refused_by_its_number(young: int) -> None:
     here = Endpoint("127.0.0.1", 1)
-    with pytest.raises(ClientError, match=f"process {young} is no etcd"):
+    with pytest.raises(ClientError, match=f"process {young} is not etcd"):
         find_process(here, None, young)
 
 

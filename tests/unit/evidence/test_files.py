@@ -52,6 +52,7 @@ def test_encoding_and_prompts_do_not_change_the_result(text):
     for variant in (
         text.replace("\n", "\r\n").encode("utf-16"),
         text.encode("utf-16-le"),
+        text.replace("\n", "  \n"),
         text.encode("utf-8-sig"),
         f"root@node-1:~# cat x \\\n  | less\n{text}root@node-1:~# ",
         f"```\n$ cat x\n{text}```\n",
@@ -163,6 +164,12 @@ def test_log_wrappers_are_ignored(log):
         lambda line: json.dumps({"log": line, "stream": "stderr"}),
     ):
         assert read("\n".join(map(wrap, log.splitlines()))).log == read(log).log
+
+
+def test_log_reformatted_by_jq():
+    records = list(map(json.loads, LOG.splitlines()))
+    assert read(json.dumps(records, indent=2)) == read(LOG)
+    assert read("\n".join(json.dumps(each, indent=2) for each in records)) == read(LOG)
 
 
 def test_lists_are_grouped_by_client_and_prefix():

@@ -27,5 +27,5 @@ def test_missing_metric_is_not_zero() -> None:
 
 
 def test_page_of_something_else_is_refused() -> None:
-    with pytest.raises(ClientError, match="cannot be understood"):
+    with pytest.raises(ClientError, match="cannot be parsed"):
         Metrics("<html>\nhello there\n")
