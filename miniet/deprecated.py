@@ -22,6 +22,7 @@ _Callable = TypeVar("_Callable", bound=Callable[..., Any])
 
 MOVED_MODULES: dict[str, list[str]] = {
     "miniet.backend.schema": ["miniet.schema"],
+    "miniet.engine.parts": ["miniet.engine.engine"],
     "miniet.lab.child": ["miniet.cluster.member", "miniet.cluster.ports"],
     "miniet.raft.membership": ["miniet.raft.configuration"],
     "miniet.report.findings": ["miniet.doctor.diagnosis"],

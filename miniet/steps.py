@@ -68,6 +68,10 @@ class Work(Generic[T]):
             return True
         return False
 
+    def close(self) -> None:
+        """Abandon the work, and run the cleanup code of its generator."""
+        self._steps.close()
+
 
 def finish(steps: Steps[T]) -> T:
     """Run all steps without interruption and return the result."""

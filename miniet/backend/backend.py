@@ -9,7 +9,7 @@ import lmdb
 
 from miniet.backend.batch_tx import BatchTx
 from miniet.backend.committer import Committer
-from miniet.backend.defragment import replace_file
+from miniet.backend.defragment import replace_file_steps
 from miniet.backend.errors import (
     BackendBusyError,
     BackendClosedError,
@@ -35,6 +35,7 @@ from miniet.deprecated import warn
 from miniet.directories import sync_directory
 from miniet.errors import DataError, InvariantError, MinietError
 from miniet.schema import BUCKETS
+from miniet.steps import Steps, finish
 
 
 class Backend:
@@ -390,11 +391,17 @@ class Backend:
         Cost: reads and writes all pairs, 1.6 us for a pair of 300 bytes, and blocks
             all other calls. The old and the new file need disk space together.
         """
+        finish(self.defragment_steps())
+
+    def defragment_steps(self) -> Steps[None]:
+        """Run `defragment` in steps; between them, only read, and by `batch_tx`."""
         self._require_usable()
         self._require_no_read_tx("the store cannot be defragmented")
         self.commit()
         assert self._env is not None
-        fd = replace_file(self._path, self._env, self._databases, sync=self._durable)
+        fd = yield from replace_file_steps(
+            self._path, self._env, self._databases, sync=self._durable
+        )
         self._switch_to(fd)
         self._defragment_count += 1
 

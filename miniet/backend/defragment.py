@@ -2,7 +2,6 @@
 
 import os
 from collections.abc import Iterable, Iterator, Mapping
-from itertools import chain, islice
 from pathlib import Path
 from typing import Final
 
@@ -11,21 +10,22 @@ import lmdb
 from miniet.backend.errors import DefragmentError
 from miniet.backend.files import copy_beside, lock, write_trouble
 from miniet.schema import BUCKETS
+from miniet.steps import Steps, finish, step_bytes, step_items
 
-_PAIRS_PER_TRANSACTION: Final = 10_000
-"""Limits the memory that the copy needs; etcd uses the same number."""
+_BATCHES_PER_SYNC: Final = 16
+"""A single sync at the end would block the server for a long time."""
 
 Batch = Iterable[tuple[bytes, bytes]] | Iterable[tuple[memoryview, memoryview]]
 """Pairs that are written in one transaction, in ascending key order."""
 
 
-def replace_file(
+def replace_file_steps(
     path: Path,
     source: lmdb.Environment,
     databases: Mapping[bytes, lmdb._Database],
     *,
     sync: bool,
-) -> int:
+) -> Steps[int]:
     """Replace the file of `source` by a compact copy; return the copy's descriptor.
 
     The copy is locked; `source` still has the old file open.
@@ -35,7 +35,7 @@ def replace_file(
     """
     with copy_beside(path) as copy:
         try:
-            write_compact_copy(source, databases, copy)
+            yield from _copy_steps(source, databases, copy, sync)
             fd = os.open(copy, os.O_RDWR | os.O_CLOEXEC)
             try:
                 # Lock before the rename: the file at `path` is always locked.
@@ -51,11 +51,12 @@ def replace_file(
         return fd
 
 
-def write_compact_copy(
+def _copy_steps(
     source: lmdb.Environment,
     databases: Mapping[bytes, lmdb._Database],
     target: Path,
-) -> None:
+    sync: bool,
+) -> Steps[None]:
     """Copy the last committed pairs of all buckets into the new file `target`.
 
     This copies pair by pair. LMDB's own compacting copy leaves out free pages, but
@@ -65,7 +66,7 @@ def write_compact_copy(
 
     Args:
         databases: the buckets of `source`.
-        target: created by this call, but not synced.
+        target: created by this call; the caller does the final sync.
     Raises:
         lmdb.Error, OSError: the copy is unfinished; the caller removes it.
     """
@@ -74,14 +75,20 @@ def write_compact_copy(
             (bucket, _batches(reading.cursor(database)))
             for bucket, database in databases.items()
         )
-        write_file(target, source.info()["map_size"], buckets)
+        yield from _write_steps(target, source.info()["map_size"], buckets, sync)
 
 
 def _batches(source: "lmdb.Cursor[memoryview]") -> Iterator[Batch]:
-    pairs = iter(source)
-    # A list of all pairs of a batch would take as long as writing them.
-    for first in pairs:
-        yield chain((first,), islice(pairs, _PAIRS_PER_TRANSACTION - 1))
+    batch: list[tuple[memoryview, memoryview]] = []
+    size_bytes, count_max, bytes_max = 0, step_items(), step_bytes()
+    for pair in source:
+        batch.append(pair)
+        size_bytes += len(pair[1])
+        if len(batch) == count_max or size_bytes >= bytes_max:
+            yield batch
+            batch, size_bytes = [], 0
+    if batch:
+        yield batch
 
 
 def write_file(
@@ -97,6 +104,15 @@ def write_file(
         lmdb.Error, OSError: the file is unfinished; the caller removes it.
     Memory: the pages of one batch.
     """
+    finish(_write_steps(target, map_bytes, buckets, False))
+
+
+def _write_steps(
+    target: Path,
+    map_bytes: int,
+    buckets: Iterable[tuple[bytes, Iterable[Batch]]],
+    sync: bool,
+) -> Steps[None]:
     copy = lmdb.open(
         bytes(target),
         subdir=False,
@@ -112,8 +128,11 @@ def write_file(
     try:
         for bucket, batches in buckets:
             database = copy.open_db(bucket)
-            for batch in batches:
+            for number, batch in enumerate(batches, 1):
                 with copy.begin(write=True) as writing:
                     writing.cursor(database).putmulti(batch, append=True)
+                if sync and number % _BATCHES_PER_SYNC == 0:
+                    copy.sync(True)
+                yield step_items()
     finally:
         copy.close()

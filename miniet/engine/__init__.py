@@ -1,46 +1,53 @@
-"""engine: one member of an etcd cluster, without network and without waiting.
+"""One member of an etcd cluster as a state machine, without I/O.
 
-    propose ──► raft ──► ready ──► (driver writes the log) ──► persisted
+    propose ──► raft ──► ready ──► (the driver writes the log) ──► persisted
                  ▲ │                    │
        messages ─┘ └─► messages         │
                                         │
-    answer ◄── apply ◄── committed entries, in order
-                 ├──► mvcc.Store, lease.Lessor, watch.WatchableStore
-                 └──► alarms, membership        all in one backend transaction
+    response ◄── apply ◄── committed entries, in order
+                   ├──► mvcc.Store, lease.Lessor, watch.WatchableStore
+                   └──► alarms, membership        all in one backend transaction
 
-`Engine` joins the parts of the core: it takes requests, and returns what to persist and
-the answers. Only `Applier` changes the state; the result depends only on the log's
-entries and the state before. `ConsistentIndex` knows which entries the backend has
-already, so that each entry is applied exactly once, even after a restart.
+`Engine` combines the core packages. It accepts requests, tells its driver what to
+persist and send, and delivers results through callbacks. The result of an entry depends
+only on that entry and the state before it. `ConsistentIndex` records which entries the
+backend contains, so each is applied exactly once, even across restarts.
 
-Where to look
-    `state`: everything that the log decides. `parts`: raft and what stands around it.
-    `peers`: messages of other members. `leadership`: who leads. `read_points`:
-    linearizable reads. `conf_changes`: which membership changes are applied;
-    `quorum_checks`: which are not even proposed. `publication`: what a member tells the
-    cluster about itself.
+Modules by topic
+    Interface       engine, config, ports, errors, statistics
+    Requests        requests, results, validation, request_codec, request_ids
+    Proposing       proposals, waiters
+    Applying        state, apply, txn, consistent_index
+    Raft            peers, leadership, read_points, log_snapshots
+    Membership      membership, conf_changes, quorum_checks, publication, versions
+    Leases          lease_store, lease_expiry, renewals
+    Compaction      compactions (runs them), compactor (auto-compaction)
+    Quota           quota, space, alarms
+    Authentication  auth_calls, authorization
+    v2 formats      v2_requests, v2_tree
 
-Definitions
-    *proposal*: a request on its way through the log. *read point*: an index; once it is
-    applied, the state has every write that was acknowledged before the read began.
-    *serving*: the member has applied all entries from before its start, and published
-    its name through the log. A follower serves, too: raft passes its proposals and
-    reads to the leader, and it answers them when they are applied here.
-    *primary*: the lessor of a leader whose term has begun; only there do leases expire.
+Terms
+    A *proposal* is a request on its way through the log. Once a *read index* (a "read
+    point" in the code) is applied, the state contains every write acknowledged before
+    the read began. A member is *serving* when it has replayed its log and published its
+    name; followers serve by forwarding proposals and read index requests to the leader.
+    The leader's lessor is the *primary*, the only one on which leases expire.
 
-Invariants: entries are applied in index order, each once. A request is answered only
-after it is applied, and applied only after it is durable. A refused request changes
-nothing (for an exception see `NoSpaceError`). After an entry that failed half-way,
-nothing is committed. All members reach the same verdict about each entry.
+Invariants
+    - Entries are applied once, in index order, with the same outcome on all members.
+    - An entry is durable before it is applied, and applied before it is acknowledged.
+    - A rejected request changes nothing (see `NoSpaceError` for the exception).
+    - The backend never commits part of an entry, whether it failed or is between steps.
 
-Kept in memory: a closure and a queue entry per request in flight; a record per alarm
-and per member, and the ids of removed members. Everything large belongs to the other
-packages.
+Memory
+    A callback and a queue element per request in flight, a record per alarm and member,
+    and the IDs of removed members. Requests are decoded into plain records, so no
+    protobuf object is retained. All large structures belong to other packages.
 
-`requests` decodes an entry with the protobuf library and returns plain records, so no
-protobuf object is kept. Differences from etcd: there is one thread, so no locks and no
-apply queue; victim watchers are tried again after their stream was read; reads that
-come while there is no leader wait for the next one, and do not fail when it comes.
+Differences from etcd
+    There is one thread: a long entry is applied in steps that alternate with raft's
+    work. Reads that arrive while there is no leader wait for the next one instead of
+    failing when it is elected.
 """
 
 from miniet.deprecated import keep_old_names

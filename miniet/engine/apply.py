@@ -1,6 +1,6 @@
 """`Applier`: applies the requests in the log; nothing else changes the state.
 
-Source: etcd v3.4.9 etcdserver/apply.go. `Applier.apply` does its checks in the order of
+Source: etcd v3.4.9 etcdserver/apply.go. `Applier` does its checks in the order of
 etcd's chain of appliers (corrupt, no space, auth, quota, backend).
 """
 
@@ -58,6 +58,7 @@ from miniet.errors import InvariantError
 from miniet.lease import Lessor
 from miniet.mvcc import Store
 from miniet.releases import Release
+from miniet.steps import Steps
 
 # Constants, because looking up an enum member takes longer than the checks themselves.
 _CORRUPT: Final = AlarmType.CORRUPT
@@ -95,17 +96,21 @@ class Applier:
     slow_applies_total: int = field(init=False)
     auth: AuthStore = field(init=False)
     _handlers: dict[type, Callable[[Any], ApplyResult]] = field(init=False)
+    _long_handlers: dict[type, Callable[[Any], Steps[ApplyResult]]] = field(init=False)
 
     def __post_init__(self) -> None:
         self.slow_applies_total = 0
         self.auth = self.authorization.auth
-        self._handlers = {
-            PutRequest: self._put,
+        # Requests whose work can grow with the store.
+        self._long_handlers = {
             DeleteRangeRequest: self._delete_range,
             TxnRequest: self._txn,
+            LeaseRevokeRequest: self._lease_revoke,
+        }
+        self._handlers = {
+            PutRequest: self._put,
             CompactionRequest: self._compact,
             LeaseGrantRequest: self._lease_grant,
-            LeaseRevokeRequest: self._lease_revoke,
             LeaseCheckpointRequest: self._lease_checkpoint,
             AlarmRequest: self._alarm,
             AuthRequest: self._auth_request,
@@ -115,8 +120,10 @@ class Applier:
             V2Request: lambda _: DoneResult(),
         }
 
-    def apply(self, request: Request, identity: Identity | None = None) -> ApplyResult:
-        """Apply one request.
+    def apply_steps(
+        self, request: Request, identity: Identity | None = None
+    ) -> Steps[ApplyResult]:
+        """Apply one request; its changes become visible in the last step.
 
         Args:
             identity: the user who made the request.
@@ -128,7 +135,14 @@ class Applier:
         begun_s = self.clock.monotonic_s()
         is_done = False
         try:
-            result = self._apply(request, identity)
+            fits = self._check(request, identity)
+            handler = self._handlers.get(type(request))
+            if handler is not None:
+                result = handler(request)
+            else:
+                result = yield from self._long_handlers[type(request)](request)
+            if not fits:
+                raise NoSpaceError
             is_done = True
         finally:
             duration_s = self.clock.monotonic_s() - begun_s
@@ -138,7 +152,8 @@ class Applier:
                 self.on_applied(request, is_done, duration_s)
         return result
 
-    def _apply(self, request: Request, identity: Identity | None) -> ApplyResult:
+    def _check(self, request: Request, identity: Identity | None) -> bool:
+        """Reject a request that must not run; return whether it fits the quota."""
         if self.alarms.is_up(_CORRUPT) and isinstance(request, _REFUSED_WHEN_CORRUPT):
             raise CorruptError
         cost_bytes = _cost_bytes(request, self.release.counts_nested_puts)
@@ -146,11 +161,7 @@ class Applier:
             raise NoSpaceError
         if self.auth.is_enabled:
             self.authorization.check(identity, request)
-        fits = not cost_bytes or self.quota.allows(self.backend.size_bytes, cost_bytes)
-        result = self._handlers[type(request)](request)
-        if not fits:
-            raise NoSpaceError
-        return result
+        return not cost_bytes or self.quota.allows(self.backend.size_bytes, cost_bytes)
 
     def _put(self, request: PutRequest) -> PutResult:
         txn.check_lease(request.lease, self.lessor)
@@ -159,12 +170,15 @@ class Applier:
         with self.store.write() as write:
             return txn.put(write, request)
 
-    def _delete_range(self, request: DeleteRangeRequest) -> DeleteRangeResult:
+    def _delete_range(self, request: DeleteRangeRequest) -> Steps[DeleteRangeResult]:
         with self.store.write() as write:
-            return txn.delete_range(write, request)
+            result = yield from txn.delete_range_steps(write, request)
+            yield from write.prepare_end_steps()
+        return result
 
-    def _txn(self, request: TxnRequest) -> TxnResult:
-        return txn.execute(request, self.store, self.lessor, self.release)
+    def _txn(self, request: TxnRequest) -> Steps[TxnResult]:
+        view = self.store.read()
+        return txn.execute_steps(request, self.store, self.lessor, self.release, view)
 
     def _compact(self, request: CompactionRequest) -> CompactionResult:
         self.store.compact(request.revision)
@@ -174,7 +188,11 @@ class Applier:
         lease = self.lessor.grant(request.lease_id, request.ttl_s)
         return LeaseGrantResult(self.store.current_revision, lease.id, lease.ttl_s)
 
-    def _lease_revoke(self, request: LeaseRevokeRequest) -> LeaseRevokeResult:
+    def _lease_revoke(self, request: LeaseRevokeRequest) -> Steps[LeaseRevokeResult]:
+        lease = self.lessor.lookup(request.lease_id)
+        if lease is not None and lease.key_count:
+            keys = yield from lease.sorted_keys_steps()
+            yield from self.store.delete_keys_steps(keys)
         self.lessor.revoke(request.lease_id)
         return LeaseRevokeResult(self.store.current_revision)
 

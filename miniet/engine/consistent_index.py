@@ -32,6 +32,8 @@ class ConsistentIndex:
         """Term of the entry at `value`."""
         self.conf_state = ConfState()
         """The members after that entry."""
+        self.is_between_steps = False
+        """Whether an entry may be partly applied right now, which forbids a commit."""
         self._saved = 0
         backend.before_commit = self.save
 
@@ -65,7 +67,7 @@ class ConsistentIndex:
             reason = f"beyond the end of the log at {last_index}"
         raise DataError(
             f"the backend ends at index {self.value}, {reason}",
-            remedy="restore the data directory from one backup as a whole",
+            remedy="restore the whole data directory from a single backup",
         )
 
     def reset(self) -> None:
@@ -86,6 +88,8 @@ class ConsistentIndex:
         Call it before a commit if nothing else was written: the backend commits only if
         there is something to write.
         """
+        if self.is_between_steps:
+            _refuse_commit()
         if self.value != self._saved:
             self._backend.batch_tx.put(
                 META_BUCKET, CONSISTENT_INDEX_KEY, self.value.to_bytes(8, "big")

@@ -10,6 +10,12 @@ The driver does this in a loop:
 4. When the log store is done, call `persisted()`. Then begin again.
 
 Requests that arrive in the meantime share the next write.
+
+`apply` and `install` run to completion. A server calls `begin_apply` and
+`begin_install` instead, which run a single step (see `miniet.steps`). While the engine
+`is_applying`, the loop continues for heartbeats and replication, and calls `step_apply`
+between turns. Reads and lease renewals are possible meanwhile. Anything that commits
+the backend is not: compaction, snapshots, defragmentation and `reset`.
 """
 
 from collections.abc import Collection
@@ -17,6 +23,7 @@ from random import Random
 
 from miniet.auth import Identity, Tokens
 from miniet.clock import Clock
+from miniet.engine.compactions import Compactions
 from miniet.engine.compactor import Compactor
 from miniet.engine.conf_changes import (
     CONF_CHANGE,
@@ -26,10 +33,17 @@ from miniet.engine.conf_changes import (
 )
 from miniet.engine.config import APPLY_LAG_MAX, EngineConfig
 from miniet.engine.errors import NoSpaceError, TooManyRequestsError
-from miniet.engine.parts import Parts
+from miniet.engine.leadership import Leadership
+from miniet.engine.lease_expiry import LeaseExpiry
+from miniet.engine.log_snapshots import LogSnapshots
+from miniet.engine.peers import Peers
 from miniet.engine.ports import EngineBackend
-from miniet.engine.read_points import ReadAnswer
-from miniet.engine.renewals import RenewAnswer
+from miniet.engine.proposals import Proposals
+from miniet.engine.publication import Publication
+from miniet.engine.quorum_checks import QuorumChecks
+from miniet.engine.read_points import ReadAnswer, ReadPoints
+from miniet.engine.renewals import Renewals, RenewAnswer
+from miniet.engine.request_ids import RequestIds
 from miniet.engine.requests import (
     AnyKind,
     LeaseCheckpointRequest,
@@ -37,6 +51,7 @@ from miniet.engine.requests import (
     Request,
 )
 from miniet.engine.results import ApplyResult, CompactionResult, DoneResult
+from miniet.engine.space import Space
 from miniet.engine.state import State
 from miniet.engine.statistics import EngineStatistics
 from miniet.engine.waiters import Answer
@@ -47,11 +62,14 @@ from miniet.raft import (
     MemoryStorage,
     Message,
     MessageType,
+    RaftConfig,
+    RawNode,
     Ready,
     Snapshot,
     SoftState,
     decode_conf_change,
 )
+from miniet.steps import Steps, Work
 
 
 class Engine:
@@ -91,26 +109,59 @@ class Engine:
         self.authorization = state.authorization
         self._applier = state.applier
         self._consistent_index = state.consistent_index
-        parts = Parts(config, clock, raft_storage, state, rng, compactor)
-        self._raft = parts.raft
-        self.peers = parts.peers
-        self.quorum_checks = parts.quorum_checks
-        self.request_ids = parts.request_ids
-        self._leadership = parts.leadership
-        self._proposals = parts.proposals
-        self._read_points = parts.read_points
-        self._renewals = parts.renewals
-        self._lease_expiry = parts.lease_expiry
-        self._publication = parts.publication
-        self._space = parts.space
-        self._snapshots = parts.snapshots
-        self._compactions = parts.compactions
+        self._build_consensus(rng, compactor)
+        # Entries, a snapshot or maintenance that the state machine has not finished.
+        self._work: Work[None] | None = None
         # The backend had the changes of all entries up to this index before the start.
         self._replayed_index = 0
         self._applied_index = 0
         # Copied from the last Ready, so that reading them costs nothing.
         self._hard_state, self._conf_state = raft_storage.initial_state()
         self._campaign_pending = False
+
+    def _build_consensus(self, rng: Random, compactor: Compactor | None) -> None:
+        """Create raft and the components that depend on it."""
+        config, clock = self.config, self._clock
+        state, storage = self._state, self._raft_storage
+        own_id, membership = config.member.member_id, state.membership
+        raft_config = RaftConfig(
+            id=own_id,
+            random=rng,
+            election_ticks=config.election_ticks,
+            pre_vote=config.pre_vote,
+            check_quorum=True,
+        )
+        self._raft = RawNode(raft_config, storage)
+        self.peers = Peers(self._raft, membership, own_id)
+        self.quorum_checks = QuorumChecks(membership, clock, own_id)
+        self._leadership = Leadership(config, clock, self.quorum_checks)
+        self.request_ids = RequestIds(own_id, clock.unix_s())
+        self._proposals = Proposals(
+            self._raft,
+            self.request_ids,
+            clock,
+            state.access,
+            timeout_s=config.request_timeout_s,
+            timeout_error=self._leadership.timeout_error,
+            request_bytes_max=config.max_request_bytes,
+        )
+        self._read_points = ReadPoints(config.request_timeout_s)
+        self._renewals = Renewals(state.lessor, self._proposals)
+        self._lease_expiry = LeaseExpiry(state.lessor, self._proposals)
+        self._publication = Publication(
+            config.member, membership, state.versions, self._proposals
+        )
+        self._space = Space(
+            state.quota, state.backend, state.alarms, self._proposals, own_id
+        )
+        self._snapshots = LogSnapshots(config, storage, membership, clock)
+        self._compactions = Compactions(
+            state.store,
+            state.backend,
+            self._proposals,
+            compactor,
+            batch_limit=config.compaction_batch_limit,
+        )
 
     # ---- start and stop
 
@@ -175,6 +226,11 @@ class Engine:
         return self._publication.is_done and (
             self.lessor.is_primary or not self._leadership.is_leader
         )
+
+    @property
+    def is_applying(self) -> bool:
+        """Whether `step_apply` has work; the backend may hold part of an entry."""
+        return self._work is not None
 
     @property
     def applied_index(self) -> int:
@@ -256,7 +312,7 @@ class Engine:
             self._read_points.ask(context)
             self._raft.read_index(context)
         if not self._raft.has_ready():
-            if not self._campaign_pending:
+            if not self._campaign_pending or self._work is not None:
                 return None
             self._campaign_pending = False
             if len(self._conf_state.voters) > 1:
@@ -282,8 +338,13 @@ class Engine:
         Raises:
             DataError: the database cannot be read.
         """
+        self.begin_install(snapshot)
+        self.finish_apply()
+
+    def begin_install(self, snapshot: Snapshot) -> None:
+        """Run the first step of `install`; the store `is_loading` until the last."""
         self._raft_storage.apply_snapshot(snapshot)
-        self._state.replaced()
+        loading = self._state.replaced()
         self._lease_expiry.reset()
         self._renewals.reset()
         # The database's own index may be lower: etcd 3.4 does not count membership
@@ -294,25 +355,69 @@ class Engine:
         self._snapshots.disk_index = snapshot.index
         self._conf_state = snapshot.conf_state
         self._publication.replaced()
+        self.begin_exclusive(loading)
 
     def apply(self, ready: Ready) -> None:
         """Apply the committed entries, and answer their requests and waiting reads.
 
         After an exception, restart the member: it cannot commit anything more.
         """
+        self.begin_apply(ready)
+        self.finish_apply()
+
+    def begin_apply(self, ready: Ready) -> None:
+        """Run the first step of `apply`, which is usually the only one."""
+        if ready.committed_entries:
+            self.begin_exclusive(self._apply_steps(ready.committed_entries))
+        else:
+            self._read_points.release(self._applied_index)
+            self.step_commit()
+
+    def begin_exclusive(self, steps: Steps[None]) -> None:
+        """Run the first step of work during which nothing else may change the state."""
+        if self._work is not None:
+            raise InvariantError("the state machine is busy")
+        self._work = Work(steps)
+        self._raft.pause_apply()
+        self.step_apply()
+
+    def step_apply(self) -> None:
+        """Run the next step; call this only while the engine `is_applying`."""
+        assert self._work is not None
+        self._consistent_index.is_between_steps = False
         try:
-            for entry in ready.committed_entries:
-                self._apply_entry(entry)
+            is_done = self._work.step()
         except BaseException:
-            self._consistent_index.forbid_commits()
+            self.abort_apply()
             raise
+        self._consistent_index.is_between_steps = not is_done
+        if is_done:
+            self._work = None
+            if self._raft.resume_apply():
+                self._compact_log()
         self._read_points.release(self._applied_index)
         self.step_commit()
+
+    def finish_apply(self) -> None:
+        """Run all remaining steps."""
+        while self._work is not None:
+            self.step_apply()
+
+    def abort_apply(self) -> None:
+        """Abandon unfinished work, if any; nothing can be committed after that."""
+        work, self._work = self._work, None
+        if work is not None:
+            self._consistent_index.forbid_commits()
+            work.close()
 
     def persisted(self, ready: Ready) -> None:
         """Note that the log store has written the entries and hard state of `ready`."""
         self._raft_storage.append(ready.entries)
         self._raft.advance()
+        if self._work is None:
+            self._compact_log()
+
+    def _compact_log(self) -> None:
         if self._snapshots.is_due_in_memory(self._applied_index):
             snapshot = self._snapshots.take(self._applied_index, self._conf_state)
             self._snapshots.compact(snapshot)
@@ -328,19 +433,21 @@ class Engine:
         if state.lead and not self._leadership.is_leader:
             self._publication.step()
 
-    def _apply_entry(self, entry: Entry) -> None:
-        is_new = entry.index > self._replayed_index
-        if entry.type == CONF_CHANGE:
-            self._apply_conf_change(decode_conf_change(entry.data), is_new)
-        elif not entry.data:
-            self._begin_term(entry.term)
-        elif is_new:
-            self._apply_request(entry)
-        self._applied_index = entry.index
-        if is_new:
-            self._consistent_index.value = entry.index
-            self._consistent_index.term = entry.term
-            self._consistent_index.conf_state = self._conf_state
+    def _apply_steps(self, entries: list[Entry]) -> Steps[None]:
+        for entry in entries:
+            is_new = entry.index > self._replayed_index
+            if entry.type == CONF_CHANGE:
+                self._apply_conf_change(decode_conf_change(entry.data), is_new)
+            elif not entry.data:
+                self._begin_term(entry.term)
+            elif is_new:
+                yield 1
+                yield from self._apply_request(entry)
+            self._applied_index = entry.index
+            if is_new:
+                self._consistent_index.value = entry.index
+                self._consistent_index.term = entry.term
+                self._consistent_index.conf_state = self._conf_state
 
     def _begin_term(self, term: int) -> None:
         """Start to serve when the empty entry that begins a leader's term is applied.
@@ -355,11 +462,11 @@ class Engine:
         if not self.has_peers:
             self.step_versions(())
 
-    def _apply_request(self, entry: Entry) -> None:
+    def _apply_request(self, entry: Entry) -> Steps[None]:
         request_id, request, identity = self._proposals.decode(entry)
         outcome: ApplyResult | RequestError
         try:
-            outcome = self._applier.apply(request, identity)
+            outcome = yield from self._applier.apply_steps(request, identity)
         except RequestError as error:
             if self.store.is_poisoned:
                 raise InvariantError("request refused after its first write") from error
@@ -421,7 +528,8 @@ class Engine:
 
     def step_commit(self) -> None:
         """Commit the backend if a commit is due."""
-        self.backend.step_commit(self._clock.monotonic_s())
+        if self._work is None:
+            self.backend.step_commit(self._clock.monotonic_s())
 
     # ---- raft snapshots
 

@@ -19,6 +19,7 @@ from miniet.engine.quota import Quota
 from miniet.engine.versions import Versions
 from miniet.lease import Lessor
 from miniet.mvcc import Store
+from miniet.steps import Steps
 from miniet.watch import WatchableStore
 
 
@@ -94,31 +95,40 @@ class State:
         )
 
     def restore(self) -> None:
-        """Load everything from the backend: at the start, or when its data is replaced.
+        """Load everything from the backend at startup.
 
         Raises:
             DataError: the backend has data that cannot be read.
         """
+        self._restore_all_but_keys()
+        self.store.restore()
+
+    def _restore_all_but_keys(self) -> None:
         self.consistent_index.restore()
         self.membership.restore()
         self.versions.restore()
         self.alarms.restore()
         # Restore the leases first, because the store attaches keys to them.
         self.lessor.restore()
-        self.store.restore()
         self.auth.restore()
 
-    def replaced(self) -> None:
+    def replaced(self) -> Steps[None]:
         """Load the data of another member, whose file is now the backend's.
 
-        Watchers go on after the last revision that they got.
+        Watchers resume after the last revision that they received.
 
+        Returns:
+            The steps that load the keys; run the first one immediately.
         Raises:
             DataError: the backend has data that cannot be read.
         """
-        self.watch.reset()
-        self.restore()
+        self._restore_all_but_keys()
         self.access.reset()
+        return self._load_keys_steps()
+
+    def _load_keys_steps(self) -> Steps[None]:
+        yield from self.store.restore_steps()
+        self.watch.reset()
 
     def reset(self) -> None:
         """Delete everything but the membership and the cluster version."""

@@ -19,7 +19,6 @@ from miniet.engine.requests import (
     DeleteRangeRequest,
     EmptyOp,
     PutRequest,
-    TxnOp,
     TxnRequest,
 )
 from miniet.engine.results import (
@@ -35,11 +34,13 @@ from miniet.mvcc import (
     FutureRevisionError,
     KeyValue,
     RangeQuery,
+    RangeResult,
     ReadTxn,
     Store,
     WriteTxn,
 )
 from miniet.releases import Release
+from miniet.steps import Steps, cost, drain, finish
 
 
 @dataclass(slots=True)
@@ -78,8 +79,14 @@ def execute(
         KeyNotFoundError, LeaseNotFoundError: a put in a chosen branch is refused.
         CompactedError, FutureRevisionError: a range in a chosen branch is refused.
     """
-    view = store.read()
-    branch = _choose(view, request)
+    return finish(execute_steps(request, store, lessor, release, store.read()))
+
+
+def execute_steps(
+    request: TxnRequest, store: Store, lessor: Lessor, release: Release, view: ReadTxn
+) -> Steps[TxnResult]:
+    """Run `execute` in steps; `view` reads the state before the txn."""
+    branch = yield from _choose(view, request)
     checks = _Checks(view, lessor, release.checks_lease_of_put_first)
     if release.checks_txn_in_order:
         checks.run(branch, puts=True, ranges=True)
@@ -87,32 +94,59 @@ def execute(
         checks.run(branch, puts=True)
         checks.run(branch, ranges=True)
     if not _writes(branch):
-        return _run(view, branch, _refuse_write)
+        return (yield from _run(view, branch))
     with store.write() as txn:
-        result = _run(txn, branch, lambda operation: _write(txn, operation))
+        result = yield from _run(txn, branch)
+        yield from txn.prepare_end_steps()
     # Only known after the txn: if it changed nothing, there is no new revision.
     result.revision = store.current_revision
     return result
 
 
-def _choose(view: ReadTxn, request: TxnRequest) -> Branch:
-    succeeded = all(_holds(view, compare) for compare in request.compare)
-    chosen = request.success if succeeded else request.failure
-    return Branch(succeeded, [_chosen(view, operation) for operation in chosen])
+def _choose(view: ReadTxn, request: TxnRequest) -> Steps[Branch]:
+    branch = Branch(True, [])
+    for compare in request.compare:
+        if compare.range_end:
+            branch.succeeded = yield from _holds_for_range(view, compare)
+        else:
+            branch.succeeded = _holds(compare, _actuals(view, compare))
+            yield 1
+        if not branch.succeeded:
+            break
+    for operation in request.success if branch.succeeded else request.failure:
+        if isinstance(operation, TxnRequest):
+            nested = yield from _choose(view, operation)
+            branch.operations.append(nested)
+        elif isinstance(operation, EmptyOp):
+            raise KeyNotFoundError(b"")
+        else:
+            branch.operations.append(operation)
+    return branch
 
 
-def _chosen(
-    view: ReadTxn, operation: TxnOp
-) -> PutRequest | DeleteRangeRequest | RangeQuery | Branch:
-    if isinstance(operation, TxnRequest):
-        return _choose(view, operation)
-    if isinstance(operation, EmptyOp):
-        raise KeyNotFoundError(b"")
-    return operation
+def _holds_for_range(view: ReadTxn, compare: Compare) -> Steps[bool]:
+    """Evaluate a comparison that must be true for every key of a range."""
+    key, range_end = compare.key, compare.range_end
+    place = _PLACES.get(compare.target)
+    holds = True
+    if place is not None:
+        numbers = yield from view.find_steps(key, range_end, place)
+        for some in drain(numbers or [0]):
+            holds = holds and _holds(compare, some)
+            yield len(some)
+        return holds
+    result = yield from view.range_steps(RangeQuery(key, range_end))
+    pairs, result.kvs = list(result.own().kvs), ()
+    if not pairs:
+        return _holds(compare, _fields_of(pairs, compare))
+    while pairs:
+        pair = pairs.pop()
+        holds = holds and _holds(compare, _fields_of([pair], compare))
+        yield cost(1, len(pair))
+    return holds
 
 
-def _holds(view: ReadTxn, compare: Compare) -> bool:
-    actuals = _actuals(view, compare)
+def _holds(compare: Compare, actuals: list[Any]) -> bool:
     compares = _OPERATORS.get(compare.result)
     if compares is None or not actuals:
         return bool(actuals)
@@ -135,12 +169,16 @@ _PLACES: Final[dict[int, int]] = {
 
 
 def _actuals(view: ReadTxn, compare: Compare) -> list[Any]:
-    """Return the compared field of each pair; [0] for a range without pairs."""
-    key, range_end, target = compare.key, compare.range_end, compare.target
-    place = _PLACES.get(target)
+    """Return the compared field of a single key; see `_fields_of`."""
+    place = _PLACES.get(compare.target)
     if place is not None:
-        return [found[place] for found in view.find(key, range_end)] or [0]
-    pairs = map(KeyValue.decode, view.range(RangeQuery(key, range_end)).kvs)
+        return [found[place] for found in view.find(compare.key)] or [0]
+    return _fields_of(view.range(RangeQuery(compare.key)).kvs, compare)
+
+
+def _fields_of(kvs: Sequence[bytes | memoryview], compare: Compare) -> list[Any]:
+    """Return the compared field of each pair; without pairs, a number counts as 0."""
+    pairs, target = map(KeyValue.decode, kvs), compare.target
     if target == CompareTarget.VALUE:
         # A key that does not exist has no value, not even an empty one.
         return [pair.value for pair in pairs]
@@ -233,31 +271,32 @@ def _writes(branch: Branch) -> bool:
     )
 
 
-def _refuse_write(operation: PutRequest | DeleteRangeRequest) -> OpResult:
-    raise InvariantError(f"a read-only txn has a write: {operation!r}")
-
-
-def _run(
-    txn: ReadTxn,
-    branch: Branch,
-    write: Callable[[PutRequest | DeleteRangeRequest], OpResult],
-) -> TxnResult:
+def _run(txn: ReadTxn, branch: Branch) -> Steps[TxnResult]:
     responses: list[OpResult] = []
+    response: OpResult
     for operation in branch.operations:
         if isinstance(operation, Branch):
-            responses.append(_run(txn, operation, write))
+            response = yield from _run(txn, operation)
         elif isinstance(operation, RangeQuery):
-            # Copy the pairs: other writes may happen before the answer is sent.
-            responses.append(txn.range(operation).own())
+            response = yield from _range_steps(txn, operation)
+        elif not isinstance(txn, WriteTxn):
+            raise InvariantError(f"a read-only txn has a write: {operation!r}")
+        elif isinstance(operation, PutRequest):
+            response = put(txn, operation)
         else:
-            responses.append(write(operation))
+            response = yield from delete_range_steps(txn, operation)
+        responses.append(response)
+        yield 1
     return TxnResult(txn.revision, branch.succeeded, responses)
 
 
-def _write(txn: WriteTxn, request: PutRequest | DeleteRangeRequest) -> OpResult:
-    if isinstance(request, PutRequest):
-        return put(txn, request)
-    return delete_range(txn, request)
+def _range_steps(txn: ReadTxn, query: RangeQuery) -> Steps[RangeResult]:
+    result = txn.range(query) if query.is_get else (yield from txn.range_steps(query))
+    if result.has_views:
+        # Copy the pairs: other writes may happen before the response is sent.
+        result.own()
+        yield cost(0, sum(map(len, result.kvs)))
+    return result
 
 
 def put(txn: WriteTxn, request: PutRequest) -> PutResult:
@@ -275,11 +314,16 @@ def put(txn: WriteTxn, request: PutRequest) -> PutResult:
     return PutResult(txn.put(request.key, value, lease), prev_kv)
 
 
-def delete_range(txn: WriteTxn, request: DeleteRangeRequest) -> DeleteRangeResult:
+def delete_range_steps(
+    txn: WriteTxn, request: DeleteRangeRequest
+) -> Steps[DeleteRangeResult]:
     """Delete a range of keys; read the previous pairs first if they are requested."""
     prev_kvs: Sequence[bytes | memoryview] = []
     if request.prev_kv:
         query = RangeQuery(key=request.key, range_end=request.range_end)
-        prev_kvs = txn.range(query).own().kvs
-    deleted, revision = txn.delete_range(request.key, request.range_end)
+        previous = yield from _range_steps(txn, query)
+        prev_kvs = previous.kvs
+    deleted, revision = yield from txn.delete_range_steps(
+        request.key, request.range_end
+    )
     return DeleteRangeResult(revision, deleted, prev_kvs)

@@ -3,6 +3,8 @@
 from math import inf
 from typing import Final
 
+from miniet.steps import Steps, sort_steps
+
 LEASE_TTL_S_MAX: Final = 9_000_000_000
 """Longest TTL that a client may request; in nanoseconds it still fits an int64."""
 
@@ -43,6 +45,10 @@ class Lease:
     def sorted_keys(self) -> list[bytes]:
         """Return the attached keys in byte order."""
         return sorted(self._keys or ())
+
+    def sorted_keys_steps(self) -> Steps[list[bytes]]:
+        """Sort the keys that are attached now, in steps."""
+        return sort_steps(list(self._keys or ()))
 
     def add_key(self, key: bytes) -> None:
         """Attach `key` and keep it; the caller must have copied it."""

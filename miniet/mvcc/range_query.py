@@ -162,8 +162,8 @@ class RangeReader:
             and query.sort_target != SortTarget.VALUE
         )
 
-    def steps(self, current_revision: int) -> Steps[RangeResult]:
-        """Return the result of the query.
+    def steps(self, current_revision: int, counts: bool) -> Steps[RangeResult]:
+        """Return the result of the query; without `counts`, its count may be too low.
 
         Cost: O(log keys + pairs in the result) in key order; sorting by another field
             visits all keys in the range.
@@ -180,7 +180,7 @@ class RangeReader:
         more = 0 < query.limit < count
         if more:
             del selected[query.limit :]
-        if query.has_filter or count == needed:
+        if counts and (query.has_filter or count == needed):
             count = yield from self._count_steps()
         kvs = yield from self._read_steps(selected)
         return RangeResult(kvs, count, more, current_revision)

@@ -65,13 +65,17 @@ class ReadTxn:
         kvs = read_pairs(store.batch_tx, [revision_key(found[0], found[1])])
         return RangeResult(kvs, 1, False, current)
 
-    def range_steps(self, query: RangeQuery) -> Steps[RangeResult]:
-        """Run `range` in steps; use a `PinnedTxn` if a compaction may run meanwhile."""
+    def range_steps(self, query: RangeQuery, counts: bool = True) -> Steps[RangeResult]:
+        """Run `range` in steps; use a `PinnedTxn` if a compaction may run meanwhile.
+
+        Args:
+            counts: False if the caller ignores the `count` of the result.
+        """
         store, current = self._store, self._seen_revision()
         at = self._begin_range(query.revision, current)
         return RangeReader(
             query, store.index, store.batch_tx, at, store.keys_are_in_index
-        ).steps(current)
+        ).steps(current, counts)
 
     def _begin_range(self, revision: int, current: int) -> int:
         """Count a range and return the main revision to read at."""
@@ -94,7 +98,7 @@ class ReadTxn:
         """
         plain = RangeQuery(query.key, query.range_end, count_max + 1, query.revision)
         plain.keys_only = query.keys_only
-        kvs = list(self.range(plain).kvs)
+        kvs = list(finish(self.range_steps(plain, False)).kvs)
         return kvs, KeyValue.decode(kvs.pop()).key if len(kvs) > count_max else None
 
     def find(self, key: bytes, range_end: bytes = b"", at: int = 0) -> list[Found]:

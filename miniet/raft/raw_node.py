@@ -100,7 +100,9 @@ class RawNode:
         "_allow_unstable",
         "_applied_conf_state",
         "_handout",
+        "_is_apply_paused",
         "_raft",
+        "_unapplied",
     )
 
     def __init__(
@@ -117,6 +119,9 @@ class RawNode:
         self._applied_conf_state = self._raft.conf_state
         # Set between `ready` and `advance`.
         self._handout: _Handout | None = None
+        # See `pause_apply`; the Ready that was advanced before it was fully applied.
+        self._is_apply_paused = False
+        self._unapplied: _Handout | None = None
 
     def __repr__(self) -> str:
         return f"<RawNode {self._raft!r}>"
@@ -299,9 +304,14 @@ class RawNode:
         Snapshots are not checked: they always come with a change of the hard state.
         """
         raft, log = self._raft, self._raft.log
+        if self._is_apply_paused and log.unstable.snapshot is not None:
+            return False
         return bool(
             log.has_next_unstable_entries()
-            or log.has_next_committed_entries(allow_unstable=self._allow_unstable)
+            or (
+                not self._is_apply_paused
+                and log.has_next_committed_entries(allow_unstable=self._allow_unstable)
+            )
             or raft.messages
             or raft.messages_after_append
             or raft.read_states
@@ -337,9 +347,9 @@ class RawNode:
             hard_state=raft.hard_state if has_new_vote or has_new_commit else None,
             entries=entries,
             snapshot=log.unstable.next_snapshot(),
-            committed_entries=log.next_committed_entries(
-                allow_unstable=self._allow_unstable
-            ),
+            committed_entries=[]
+            if self._is_apply_paused
+            else log.next_committed_entries(allow_unstable=self._allow_unstable),
             messages=raft.messages,
             read_states=raft.read_states,
             must_sync=bool(entries) or has_new_vote,
@@ -367,13 +377,32 @@ class RawNode:
             step(self._raft, message)
         if handout.last is not None or handout.snapshot is not None:
             stable_to(self._raft, handout.term, handout.last, handout.snapshot)
-        if handout.applying:
-            applied_to(
-                self._raft,
-                handout.applying,
-                handout.encoded_bytes,
-                handout.payload_bytes,
-            )
+        if handout.applying and self._is_apply_paused:
+            self._unapplied = handout
+        elif handout.applying:
+            self._report_applied(handout)
+
+    def pause_apply(self) -> None:
+        """Report that the state machine is busy, possibly beyond the next `advance`.
+
+        Heartbeats, votes and replication continue. Until `resume_apply`, no further
+        entries are handed out to be applied, and those of the current Ready do not
+        count as applied. If a snapshot arrives meanwhile, its Ready waits, too.
+        """
+        self._is_apply_paused = True
+
+    def resume_apply(self) -> bool:
+        """End `pause_apply`; return whether this completes an advanced Ready."""
+        handout, self._unapplied = self._unapplied, None
+        self._is_apply_paused = False
+        if handout is not None:
+            self._report_applied(handout)
+        return handout is not None
+
+    def _report_applied(self, handout: _Handout) -> None:
+        applied_to(
+            self._raft, handout.applying, handout.encoded_bytes, handout.payload_bytes
+        )
 
     def _accept(self, ready: Ready) -> None:
         """Remember what `ready` hands out, so that it is handed out only once."""
@@ -463,7 +492,7 @@ class RawNode:
 
     def _check(self) -> None:
         self._raft._check()
-        handout, log = self._handout, self._raft.log
+        handout, log = self._unapplied or self._handout, self._raft.log
         handed_out = 0 if handout is None else handout.encoded_bytes
         if self._allow_unstable and log.applying_bytes != handed_out:
             raise RaftInvariantError(

@@ -1,9 +1,10 @@
 """`CatchUp`: read history once for many unsynced watchers."""
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 
 from miniet.mvcc import Event
-from miniet.watch.event_batch import EventBatch, WatchEvent
+from miniet.steps import Steps, cost
+from miniet.watch.event_batch import WATCHERS_PER_ITEM, EventBatch, WatchEvent
 from miniet.watch.watcher import Watcher
 from miniet.watch.watcher_group import WatcherGroup
 
@@ -47,7 +48,7 @@ class CatchUp:
         self._batches: dict[Watcher, EventBatch] = {}
         self._unfilled_count = len(group)
 
-    def read(self, history: Iterable[Event], current_revision: int) -> int:
+    def read_steps(self, history: Iterable[Event], current_revision: int) -> Steps[int]:
         """Add the events of `history` to the batches of their watchers.
 
         Args:
@@ -65,17 +66,19 @@ class CatchUp:
                     or byte_count >= self._bytes_max
                 ):
                     return revision
-            byte_count += self._hand_out(event)
+            watchers = self._group.watchers_of(event.key)
+            byte_count += self._hand_out(event, watchers)
+            yield cost(1 + len(watchers) // WATCHERS_PER_ITEM, len(event.kv))
         return current_revision + 1
 
     def batch_of(self, watcher: Watcher) -> EventBatch | None:
         """Return the watcher's batch, or None if there are no events for it."""
         return self._batches.get(watcher)
 
-    def _hand_out(self, event: Event) -> int:
+    def _hand_out(self, event: Event, watchers: Collection[Watcher]) -> int:
         """Add an event to the batches of its watchers; return its encoded size."""
         shared: WatchEvent | None = None
-        for watcher in self._group.watchers_of(event.key):
+        for watcher in watchers:
             if not watcher.wants(event):
                 continue
             batch = self._batches.get(watcher)

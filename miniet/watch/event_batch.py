@@ -14,6 +14,9 @@ _TYPE_DELETE: Final = b"\x08\x01"
 _KV: Final = b"\x12"
 _PREV_KV: Final = b"\x1a"
 
+WATCHERS_PER_ITEM: Final = 8
+"""Adding an event to this many batches counts as one item of a step."""
+
 
 class WatchEvent:
     """One change of one key in the wire form of `mvccpb.Event`; never changed.

@@ -132,6 +132,14 @@ class Outbox:
         """Whether to read further requests of the client."""
         return self._control_count < self._controls_max
 
+    @property
+    def next_event_count(self) -> int:
+        """Number of events in the response that `pop` would return."""
+        first = self._queue[0] if self._queue else None
+        if isinstance(first, QueuedResponses) and first.batch is not None:
+            return len(first.batch.events)
+        return 0
+
     def put(
         self,
         watch_id: int,

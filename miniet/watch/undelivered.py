@@ -1,9 +1,14 @@
 """`Undelivered`: counts of all events that wait in streams or with victims."""
 
 from collections import Counter
+from typing import Final
 
 from miniet.errors import InvariantError
-from miniet.watch.event_batch import EventBatch
+from miniet.steps import Steps, Work, drain, step_items
+from miniet.watch.event_batch import EventBatch, WatchEvent
+
+_EVENTS_PER_ITEM: Final = 16
+"""Counting this many events is one item of a step."""
 
 
 class Undelivered:
@@ -12,9 +17,13 @@ class Undelivered:
     An event that many watchers wait for is counted once per watcher in the `pending_`
     and `victim_` counts, which tell how much there is to send. It is counted only once
     in the `held_` counts, which tell how much memory it takes.
+
+    For a very large batch, `step_backlog` updates the `held_` counts shortly afterwards
+    and frees the events.
     """
 
     __slots__ = (
+        "backlog",
         "control_count",
         "events_total",
         "held_event_bytes",
@@ -37,6 +46,7 @@ class Undelivered:
         self.held_event_count = 0
         self.held_event_bytes = 0
         self.events_total = 0
+        self.backlog: list[Work[None]] = []
 
     def enter_queue(self, batch: EventBatch) -> None:
         """Count a batch that was put into a stream's outbox."""
@@ -73,8 +83,24 @@ class Undelivered:
         self.victim_event_bytes -= batch.byte_count
         self._release(batch, 1)
 
+    def step_backlog(self) -> None:
+        """Run one step of the oldest postponed update, if there is one."""
+        if self.backlog and self.backlog[0].step():
+            del self.backlog[0]
+
     def _hold(self, batch: EventBatch) -> None:
-        for event in batch.events:
+        if len(batch.events) > step_items() * _EVENTS_PER_ITEM:
+            self.backlog.append(Work(self._hold_steps(batch.events)))
+        else:
+            self._hold_events(batch.events)
+
+    def _hold_steps(self, events: list[WatchEvent]) -> Steps[None]:
+        for some in drain(events.copy()):
+            self._hold_events(some)
+            yield 1 + len(some) // _EVENTS_PER_ITEM
+
+    def _hold_events(self, events: list[WatchEvent]) -> None:
+        for event in events:
             if not event.holder_count:
                 self.held_event_count += 1
                 self.held_event_bytes += len(event.encoded)
@@ -84,7 +110,18 @@ class Undelivered:
         batch.holder_count -= count
         if batch.holder_count:
             return
-        for event in batch.events:
+        if len(batch.events) > step_items() * _EVENTS_PER_ITEM:
+            self.backlog.append(Work(self._release_steps(batch.events)))
+        else:
+            self._release_events(batch.events)
+
+    def _release_steps(self, events: list[WatchEvent]) -> Steps[None]:
+        for some in drain(events):
+            self._release_events(some)
+            yield 1 + len(some) // _EVENTS_PER_ITEM
+
+    def _release_events(self, events: list[WatchEvent]) -> None:
+        for event in events:
             event.holder_count -= 1
             if not event.holder_count:
                 self.held_event_count -= 1
@@ -104,6 +141,8 @@ class Undelivered:
             pending, kept: the batches in outboxes and with victims, each as often as it
                 waits.
         """
+        while self.backlog:
+            self.step_backlog()
         holders = Counter((*pending, *kept))
         events = [event for batch in holders for event in batch.events]
         held = {id(event): event for event in events}.values()

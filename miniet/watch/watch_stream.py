@@ -9,6 +9,7 @@ from typing import Final, Protocol
 
 from miniet.errors import InvariantError
 from miniet.releases import BASE_RELEASE, Release
+from miniet.steps import Steps, cost, drain
 from miniet.watch.errors import WatchStreamClosedError
 from miniet.watch.event_batch import WatchEvent
 from miniet.watch.messages import (
@@ -188,16 +189,21 @@ class WatchStream:
                 watcher.send(revision, None)
             watcher.had_events = False
 
-    def take(self, limit: int, bytes_max: int = _UNBOUNDED) -> list[WatchResponse]:
+    def take(
+        self, limit: int, bytes_max: int = _UNBOUNDED, events_max: int = _UNBOUNDED
+    ) -> list[WatchResponse]:
         """Remove and return the oldest responses; send them in this order.
 
         Args:
             limit: most responses to return; all fragments of a response count as one.
             bytes_max: most bytes of events; the last response may exceed it.
+            events_max: stop before a response with more events; see `take_steps`.
         Cost: with prev_kv, one read of the store per event.
         """
         responses: list[WatchResponse] = []
-        while limit > 0 and bytes_max > 0:
+        while (
+            limit > 0 and bytes_max > 0 and self._outbox.next_event_count <= events_max
+        ):
             queued = self._outbox.pop(limit, bytes_max)
             if queued is None:
                 break
@@ -209,6 +215,28 @@ class WatchStream:
                 responses += self._finished(queued, events)
                 limit -= len(queued.watch_ids)
                 bytes_max -= len(queued.watch_ids) * sum(map(len, events))
+        return responses
+
+    def take_steps(self) -> Steps[list[WatchResponse]]:
+        """Take the oldest response, of one watcher and any size, or its fragments."""
+        if not self._outbox.next_event_count:
+            return self.take(1)
+        queued = self._outbox.pop()
+        assert isinstance(queued, QueuedResponses)
+        assert queued.batch is not None
+        events: list[bytes] = []
+        for some in drain(queued.batch.events.copy()):
+            if queued.prev_kv:
+                for event in some:
+                    events.append(self._with_previous(event))
+                    yield cost(2, len(events[-1]))
+            else:
+                events += [event.encoded for event in some]
+                yield len(some)
+        responses: list[WatchResponse] = []
+        for response in self._finished(queued, events):
+            responses.append(response)
+            yield len(response.events)
         return responses
 
     def close(self) -> None:

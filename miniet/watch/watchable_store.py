@@ -4,6 +4,7 @@ Source: etcd v3.4.9 mvcc/watchable_store.go.
 """
 
 from collections.abc import Callable, Iterable
+from functools import partial
 from itertools import islice
 from random import Random
 from typing import Final
@@ -12,8 +13,9 @@ from miniet.clock import Clock
 from miniet.errors import InvariantError
 from miniet.mvcc import CompactedError, Event, FutureRevisionError, RangeQuery, Store
 from miniet.releases import BASE_RELEASE, Release
+from miniet.steps import Steps, drain, finish
 from miniet.watch.catch_up import CatchUp
-from miniet.watch.event_batch import EventBatch, WatchEvent
+from miniet.watch.event_batch import WATCHERS_PER_ITEM, EventBatch, WatchEvent
 from miniet.watch.outbox import Outbox, QueuedResponses
 from miniet.watch.statistics import WatchStatistics
 from miniet.watch.tick_schedule import TickSchedule
@@ -37,7 +39,7 @@ class WatchableStore:
     """All watchers of a store and their streams.
 
     The store calls `notify` at the end of each transaction that changed something. The
-    driver must call the three `step_` methods. None of these methods waits or fails
+    driver must call the four `step_` methods. None of these methods waits or fails
     because of a slow stream. `on_output` callbacks must not call this object.
 
     Args:
@@ -87,7 +89,10 @@ class WatchableStore:
         # Revision of the last change passed to the synced watchers, 0 for none.
         # Watchers that became synced later have a `min_revision` above it.
         self._told_revision = 0
+        # Watchers that became synced during `_prepare_steps`; None at other times.
+        self._latecomers: list[Watcher] | None = None
         store.on_changes = self.notify
+        store.prepare_changes = self._prepare_steps
 
     def __repr__(self) -> str:
         return (
@@ -110,6 +115,11 @@ class WatchableStore:
     def has_victims(self) -> bool:
         """Whether there are victims, so that `step_victims` has work."""
         return bool(self._places.victims)
+
+    @property
+    def has_backlog(self) -> bool:
+        """Whether `step_backlog` has work."""
+        return bool(self._undelivered.backlog)
 
     # Streams
 
@@ -173,18 +183,51 @@ class WatchableStore:
             return
         batches: dict[Watcher, EventBatch] = {}
         for event in events:
-            shared: WatchEvent | None = None
-            for watcher in synced.watchers_of(event.key):
-                if watcher.wants(event):
-                    if shared is None:
-                        shared = WatchEvent(event)
-                    batch = batches.get(watcher)
-                    if batch is None:
-                        batch = batches[watcher] = EventBatch()
-                    batch.add(shared)
+            self._add_to_batches(event, batches)
+        self._send_batches(revision, batches)
+
+    def _add_to_batches(self, event: Event, batches: dict[Watcher, EventBatch]) -> int:
+        """Add an event to its synced watchers' batches; return how many watch it."""
+        shared: WatchEvent | None = None
+        watchers = self._places.synced.watchers_of(event.key)
+        for watcher in watchers:
+            if watcher.wants(event):
+                if shared is None:
+                    shared = WatchEvent(event)
+                batch = batches.get(watcher)
+                if batch is None:
+                    batch = batches[watcher] = EventBatch()
+                batch.add(shared)
+        return len(watchers)
+
+    def _send_batches(self, revision: int, batches: dict[Watcher, EventBatch]) -> None:
         for watcher, batch in batches.items():
-            if not watcher.send(revision, batch):
+            is_synced = watcher.state is WatcherState.SYNCED
+            if is_synced and not watcher.send(revision, batch):
                 self._make_victim(watcher, revision, batch)
+
+    def _prepare_steps(
+        self, revision: int, events: list[Event]
+    ) -> Steps[Callable[[], None]]:
+        """Do the work of `notify` in steps; see `Store.prepare_changes`."""
+        batches: dict[Watcher, EventBatch] = {}
+        self._latecomers = []
+        for some in drain(events):
+            if not self._places.synced:
+                yield len(some)
+                continue
+            for event in some:
+                yield 1 + self._add_to_batches(event, batches) // WATCHERS_PER_ITEM
+        return partial(self._deliver, revision, batches)
+
+    def _deliver(self, revision: int, batches: dict[Watcher, EventBatch]) -> None:
+        """Send prepared batches. Those of latecomers are incomplete: they catch up."""
+        self._told_revision = revision
+        latecomers, self._latecomers = self._latecomers, None
+        for watcher in latecomers or ():
+            if watcher.state is WatcherState.SYNCED:
+                self._move(watcher, WatcherChange.BEHIND)
+        self._send_batches(revision, batches)
 
     def _notify_one(self, revision: int, event: Event) -> None:
         """Pass on a single change, the usual case: all its watchers share one batch."""
@@ -215,6 +258,10 @@ class WatchableStore:
             True if this call made progress and unsynced watchers remain: call it again
             soon.
         """
+        return finish(self.unsynced_steps())
+
+    def unsynced_steps(self) -> Steps[bool]:
+        """Run `step_unsynced` in steps: one pass at a time, inside a `Store.pin`."""
         unsynced = self._places.unsynced
         if not unsynced:
             return False
@@ -222,7 +269,7 @@ class WatchableStore:
         chosen = list(islice(unsynced, self._watchers_per_sync_max))
         reading = self._dismiss(chosen)
         if reading:
-            self._catch_up(reading)
+            yield from self._catch_up(reading)
         return bool(reading or len(unsynced) < count) and self.has_unsynced
 
     def _dismiss(self, chosen: list[Watcher]) -> list[Watcher]:
@@ -243,7 +290,7 @@ class WatchableStore:
                 others.append(watcher)
         return others
 
-    def _catch_up(self, chosen: list[Watcher]) -> None:
+    def _catch_up(self, chosen: list[Watcher]) -> Steps[None]:
         """Read one window of history and send its events to the chosen watchers.
 
         The window begins at the revision that the first watcher needs. Watchers that
@@ -263,9 +310,10 @@ class WatchableStore:
             events_max=self._pass_events_max,
             bytes_max=self._pass_bytes_max,
         )
-        unread = catch_up.read(self._store.read_events(begin, current), current)
+        history = self._store.read_events(begin, current)
+        unread = yield from catch_up.read_steps(history, current)
         for watcher in ahead:
-            if watcher.min_revision >= unread:
+            if watcher.min_revision >= unread or watcher.state is WatcherState.CANCELED:
                 continue
             batch = catch_up.batch_of(watcher)
             watcher.min_revision = (batch and batch.more_revision) or unread
@@ -289,6 +337,10 @@ class WatchableStore:
                 self._settle(watcher)
                 moved = True
         return moved and self.has_victims
+
+    def step_backlog(self) -> None:
+        """Count or free part of a very large batch; call this while `has_backlog`."""
+        self._undelivered.step_backlog()
 
     def step_progress(self) -> None:
         """Send the progress ticks that are due. Cost: O(1) if none is due."""
@@ -327,6 +379,8 @@ class WatchableStore:
         """Make a watcher synced or unsynced, by the revision that it needs next."""
         if watcher.min_revision > self.current_revision:
             self._move(watcher, WatcherChange.CAUGHT_UP)
+            if self._latecomers is not None:
+                self._latecomers.append(watcher)
         else:
             self._move(watcher, WatcherChange.BEHIND)
 

@@ -11,6 +11,7 @@
      |      +-STORE_REPLACED--+ |  |  +----------------+
      +----------- BEHIND -------+  +--- COMPACTED --> COMPACTED
 
+A watcher that becomes synced in the middle of a large transaction falls BEHIND again.
 An unsynced watcher that is still BEHIND stays unsynced. CANCEL leads from every state
 but NEW to CANCELED, the final state. `TRANSITIONS` lists all allowed changes; any other
 change is a bug.
@@ -61,6 +62,7 @@ TRANSITIONS: Final = MappingProxyType(
         (_STATE.NEW, _CHANGE.BEHIND): _STATE.UNSYNCED,
         (_STATE.SYNCED, _CHANGE.NO_ROOM): _STATE.VICTIM,
         (_STATE.SYNCED, _CHANGE.STORE_REPLACED): _STATE.UNSYNCED,
+        (_STATE.SYNCED, _CHANGE.BEHIND): _STATE.UNSYNCED,
         (_STATE.SYNCED, _CHANGE.CANCEL): _STATE.CANCELED,
         (_STATE.UNSYNCED, _CHANGE.CAUGHT_UP): _STATE.SYNCED,
         (_STATE.UNSYNCED, _CHANGE.BEHIND): _STATE.UNSYNCED,

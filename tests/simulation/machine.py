@@ -268,6 +268,8 @@ class Machine:
             self.life.member.backend,
         )
         for part in parts:
+            if part is engine.store and engine.is_applying:
+                continue  # its invariants hold between entries
             try:
                 part._check()
             except Exception as error:
@@ -353,6 +355,9 @@ class Machine:
         for task in tasks:
             task.cancel()
         outcomes = await asyncio.gather(*tasks, return_exceptions=True)
+        if driver is not None:
+            with suppress(PowerLost):
+                driver.engine.abort_apply()
         for task, outcome in zip(tasks, outcomes, strict=True):
             expected = (asyncio.CancelledError, RequestError, DataError, PowerLost)
             if isinstance(outcome, BaseException) and not isinstance(outcome, expected):

@@ -16,6 +16,7 @@ class Plan:
     fault_pause_s: mean time between two faults.
     segment_bytes: size of the log's segments, small enough to be cut now and then.
     is_compacted_by_itself: whether the server compacts unasked.
+    step_items, step_s: size and duration of a step; small steps interleave requests.
     """
 
     config: Config
@@ -27,6 +28,8 @@ class Plan:
     fault_pause_s: float
     segment_bytes: int
     is_compacted_by_itself: bool
+    step_items: int
+    step_s: float
 
     @classmethod
     def of(cls, random: Random) -> "Plan":
@@ -48,6 +51,8 @@ class Plan:
             fault_pause_s=random.choice((0.1, 0.5, 2.0)),
             segment_bytes=random.choice((4_000, 16_000, 64_000)),
             is_compacted_by_itself=bool(retention),
+            step_items=random.choice((1, 2, 5, 1024)),
+            step_s=random.choice((0.0002, 0.002)),
         )
 
 

@@ -31,6 +31,7 @@ from tests.simulation.watchers import EVERYTHING, WatchClient, random_watch
 from tests.support.linearizability import Operation
 from tests.support.model_api import Watch
 from tests.support.small_segments import small_segments
+from tests.support.small_steps import small_steps
 
 _COMES_BACK_S = 60.0
 """Time after the last fault in which a member serves again, at the latest."""
@@ -386,6 +387,7 @@ def run_seed(seed: int, make: type[Run] = Run) -> Outcome:
         stack.callback(loop.close)
         run = make(seed, loop, path, stack)
         stack.enter_context(small_segments(run.plan.segment_bytes))
+        stack.enter_context(small_steps(run.plan.step_items, run.plan.step_s))
         loop.run_until_complete(_play_and_judge(run))
         return run.outcome()
 

@@ -129,6 +129,8 @@ class HealthPages:
         return error_response(HTTPStatus.OK, "".join((*listed, "ok\n")))
 
     async def _check_local_read(self) -> str:
+        if self._engine.store.is_loading:
+            await self._driver.wait_idle()
         self._engine.store.read()
         return ""
 

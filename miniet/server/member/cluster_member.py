@@ -115,7 +115,7 @@ class ClusterMember(PeerAnswers):
     async def install(self, snapshot: Snapshot) -> None:
         """Replace the state by the database that came with a snapshot."""
         await self._received.install(snapshot.index)
-        self._engine.install(snapshot)
+        self._engine.begin_install(snapshot)
         logger.info("applied snapshot index=%d", snapshot.index)
 
     def end_turn(self) -> None:
@@ -125,7 +125,7 @@ class ClusterMember(PeerAnswers):
             self._tell_members()
         self._received.drop_up_to(engine.applied_index)
         requests = engine.peers.snapshot_requests
-        if requests:
+        if requests and not engine.is_applying:
             engine.peers.snapshot_requests = []
             for request in requests:
                 self._send_snapshot(request)

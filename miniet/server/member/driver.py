@@ -4,6 +4,9 @@ One turn handles all requests since the last turn: their proposals share one wri
 the log and one fsync. The fsync runs on a thread while the event loop applies entries
 that were committed earlier. For a single request on a fast disk, the event loop does
 the fsync itself.
+
+Long work runs in steps (see `miniet.steps`). Steps that change the state alternate with
+turns; long reads share the remaining time through a `Pacer`.
 """
 
 import asyncio
@@ -11,27 +14,32 @@ from collections.abc import Callable, Coroutine
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from time import monotonic, time
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
 from miniet.auth import Identity
 from miniet.engine import Engine
+from miniet.engine.errors import StoppedError
 from miniet.engine.requests import AnyKind, Request
 from miniet.errors import DataError, RequestError
-from miniet.mvcc import KvHash
+from miniet.mvcc import KvHash, ReadTxn
 from miniet.raft import Ready, Snapshot
 from miniet.server.errors import RemovedError
 from miniet.server.member.log_store import LogStore
 from miniet.server.member.ports import Link
+from miniet.server.rpc.pacer import Pacer, pause
 from miniet.server.rpc.recorders import Durations
-from miniet.server.rpc.workers import in_thread
+from miniet.steps import Steps, Work
 from miniet.terminal import get_logger
 
 logger = get_logger(__name__)
+
+T = TypeVar("T")
 
 _LEASE_PERIOD_S: Final = 0.5
 _WATCH_PERIOD_S: Final = 0.1
 _SLOW_PERIOD_S: Final = 1.0
 _PURGE_PERIOD_S: Final = 30.0
+_APPLIED_POLL_S: Final = 0.002
 
 # A turn costs as much as several puts, mostly for the sync and its thread. So when
 # several clients wait, a turn begins only after this many rounds of the event loop
@@ -82,6 +90,11 @@ class Driver:
         """The other members; None for a member alone."""
         self._work = asyncio.Event()
         self._compaction = asyncio.Event()
+        self._unsynced = asyncio.Event()
+        self._idle = asyncio.Event()  # set when the engine stops applying
+        self._pacer = Pacer()
+        self._exclusive: list[tuple[Steps[None], asyncio.Future[None]]] = []
+        self._is_stopped = False
         self._watch_pass_due = False
         # Requests proposed so far; proposed and not yet answered; settled in this round
         # of the event loop, which count as unanswered until the round ends.
@@ -115,6 +128,7 @@ class Driver:
         self._spawn(self._every(_SLOW_PERIOD_S, self._slow_steps))
         self._spawn(self._every(_PURGE_PERIOD_S, self._log.purge))
         self._spawn(self._compact())
+        self._spawn(self._catch_up())
         self._work.set()
 
     async def wait_serving(self) -> None:
@@ -129,12 +143,29 @@ class Driver:
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
-        self.engine.stop()
+        self._finish_apply()
+        self._refuse_requests()
         try:
             if not self.failed:
                 await self._loop.run_in_executor(self._executor, self._log.flush, True)
         finally:
             self._executor.shutdown()
+
+    def _finish_apply(self) -> None:
+        """Complete a partly applied entry, so that the backend can be committed."""
+        try:
+            if self.failed:
+                self.engine.abort_apply()
+            self.engine.finish_apply()
+        except Exception as error:
+            self.fail(error)
+
+    def _refuse_requests(self) -> None:
+        self.engine.stop()
+        self._is_stopped = True
+        self._idle.set()
+        while self._exclusive:
+            settle(self._exclusive.pop()[1], StoppedError())
 
     def _spawn(self, work: Coroutine[Any, Any, None]) -> None:
         task = self._loop.create_task(work)
@@ -145,7 +176,7 @@ class Driver:
         if task.cancelled() or self.failed:
             return
         error = task.exception()
-        if error is not None:
+        if error is not None and not isinstance(error, StoppedError):
             self.fail(error)
 
     def fail(self, error: BaseException) -> None:
@@ -166,7 +197,7 @@ class Driver:
         if self._has_ended:  # a removed member may fail before its grace is over
             return
         self._has_ended = True
-        self.engine.stop()
+        self._refuse_requests()
         if self._serving.done():
             self._on_failure(error)
         else:
@@ -233,21 +264,81 @@ class Driver:
         """Start a turn: the engine has new work."""
         self._work.set()
 
+    # ---- long work
+
+    async def read(self, begin: Callable[[ReadTxn], Steps[T]]) -> T:
+        """Run a read in steps, at the current revision; a short read never waits.
+
+        Args:
+            begin: returns the steps. It is called again if a leader's snapshot replaces
+                the store meanwhile.
+        """
+        store = self.engine.store
+        while True:
+            if store.is_loading:
+                await self.wait_idle()
+            with store.pin() as view:
+                work = Work(begin(view))
+                while not view.is_stale:
+                    if work.step():
+                        return work.result
+                    await self._wait_turn()
+
+    async def run(self, steps: Steps[T]) -> T:
+        """Run work in steps that needs no fixed revision and changes no state."""
+        work = Work(steps)
+        while True:
+            if self.engine.store.is_loading:
+                await self.wait_idle()
+            if work.step():
+                return work.result
+            await self._wait_turn()
+
+    async def _wait_turn(self) -> None:
+        await self._pacer.wait_turn()
+        if self._is_stopped:
+            raise StoppedError
+
+    async def run_exclusive(self, steps: Steps[None]) -> None:
+        """Run maintenance in steps while no entries are applied; reads continue."""
+        if self._is_stopped:
+            raise StoppedError
+        done: asyncio.Future[None] = self._loop.create_future()
+        self._exclusive.append((steps, done))
+        self._work.set()
+        await done
+
+    async def wait_idle(self) -> None:
+        """Wait until no entry is partly applied; this holds until the next `await`."""
+        while self.engine.is_applying:
+            if self._is_stopped:
+                raise StoppedError
+            self._idle.clear()
+            await self._idle.wait()
+
+    async def wait_applied(self) -> None:
+        """Wait for the entries that are committed now, and then as in `wait_idle`.
+
+        During a long entry, a faster follower may already acknowledge later ones.
+        """
+        index = self.engine.committed_index
+        await self.wait_idle()
+        while self.engine.applied_index < index:
+            if self._is_stopped:
+                raise StoppedError
+            await asyncio.sleep(_APPLIED_POLL_S)
+            await self.wait_idle()
+
     async def hash_kv(self, revision: int) -> KvHash:
-        """Hash the history up to a revision, on a thread; 0: the current revision.
+        """Hash the history up to a revision; 0: the current revision.
 
         Raises:
             CompactedError, FutureRevisionError: see `Store.hash_by_revision`.
         """
         begun_s = monotonic()
-        job = self.engine.store.prepare_hash(revision)
-        read_tx = self.engine.backend.read_tx()
-        try:
-            value = await in_thread(lambda: job.run(read_tx))
-        finally:
-            read_tx.close()
+        found = await self.read(lambda _: self.engine.store.hash_steps(revision))
         self._durations.hash_kv_s.observe(monotonic() - begun_s)
-        return job.result(value)
+        return found
 
     def kick_watchers(self) -> None:
         """Send to watchers that are behind, because their streams may have room now.
@@ -256,7 +347,9 @@ class Driver:
         try every 10 ms as etcd does.
         """
         watch = self.engine.watch
-        if not self._watch_pass_due and (watch.has_unsynced or watch.has_victims):
+        if watch.has_unsynced:
+            self._unsynced.set()
+        if not self._watch_pass_due and (watch.has_victims or watch.has_backlog):
             self._watch_pass_due = True
             self._loop.call_soon(self._watch_pass)
 
@@ -268,15 +361,34 @@ class Driver:
             self._work.clear()
             while True:
                 await self._gather()
-                if (ready := self.engine.ready()) is None:
+                while self._exclusive and not self.engine.is_applying:
+                    self.engine.begin_exclusive(_reporting(*self._exclusive.pop(0)))
+                if (ready := self.engine.ready()) is not None:
+                    await self._turn(ready)
+                elif not self.engine.is_applying:
                     break
-                await self._turn(ready)
+                if self.engine.is_applying and not await self._step_apply():
+                    continue
                 if not self._serving.done() and self.engine.is_serving:
                     self._serving.set_result(None)
                 if self.engine.is_snapshot_due:
                     await self._snapshot()
             if self.engine.store.compaction_pending:
                 self._compaction.set()
+
+    async def _step_apply(self) -> bool:
+        """Let others run, then do the engine's next step; True if it was the last."""
+        await pause()
+        self.engine.step_apply()
+        if self.engine.is_applying:
+            return False
+        if self.link is not None:
+            self.link.end_turn()
+        self.kick_watchers()
+        # Callers of `wait_idle` run before the next long entry can begin.
+        self._idle.set()
+        await asyncio.sleep(0)
+        return True
 
     async def _gather(self) -> None:
         """Wait a moment for requests that are on their way, if several clients wait.
@@ -304,7 +416,7 @@ class Driver:
             link.send(ready.messages)
         if ready.snapshot is not None:
             await self._install(ready, ready.snapshot)
-            engine.apply(ready)
+            engine.begin_apply(ready)
         else:
             await self._write_and_apply(ready)
         if link is not None:
@@ -326,7 +438,7 @@ class Driver:
         except OSError as error:
             raise DataError(
                 f"cannot save the leader's snapshot: {error.strerror}",
-                remedy="make room or mend the disk, then restart",
+                remedy="free up space or repair the disk, then restart",
             ) from error
         log.append(ready.hard_state, ready.entries)
         await run(self._executor, log.flush, True)
@@ -337,7 +449,7 @@ class Driver:
         log.append(ready.hard_state, ready.entries)
         if not (ready.must_sync and log.is_durable):
             # If only the commit index changed, the next sync is soon enough.
-            engine.apply(ready)
+            engine.begin_apply(ready)
         elif (
             self._unanswered_count < 2
             and log.last_sync_s < _SYNC_HERE_S_MAX
@@ -346,7 +458,7 @@ class Driver:
             and not (self.link is not None and engine.is_leader)
         ):
             log.flush(True)
-            engine.apply(ready)
+            engine.begin_apply(ready)
         else:
             # The thread mostly waits for the disk, and does not hold the GIL meanwhile.
             durable = self._loop.run_in_executor(self._executor, log.flush, True)
@@ -354,14 +466,14 @@ class Driver:
                 # An entry must be durable before it is applied. Only at the first start
                 # does one turn write an entry and apply it.
                 await durable
-                engine.apply(ready)
+                engine.begin_apply(ready)
             else:
                 if self.link is not None and engine.is_leader:
                     # Let the messages leave before the event loop is busy: in one
                     # round their streams write them, in the next they are sent.
                     await asyncio.sleep(0)
                     await asyncio.sleep(0)
-                engine.apply(ready)
+                engine.begin_apply(ready)
                 await durable
 
     async def _snapshot(self) -> None:
@@ -401,9 +513,20 @@ class Driver:
         watch = self.engine.watch
         if watch.has_victims:
             watch.step_victims()
-        if watch.has_unsynced and watch.step_unsynced():
+        if watch.has_unsynced:
+            self._unsynced.set()
+        if watch.has_backlog:
+            watch.step_backlog()
             self.kick_watchers()
         watch.step_progress()
+
+    async def _catch_up(self) -> None:
+        watch = self.engine.watch
+        while True:
+            await self._unsynced.wait()
+            self._unsynced.clear()
+            while await self.read(lambda _: watch.unsynced_steps()):
+                await self._wait_turn()
 
     def _slow_steps(self) -> None:
         if self.link is not None:
@@ -417,8 +540,13 @@ class Driver:
             await self._compaction.wait()
             self._compaction.clear()
             begun_s = monotonic()
-            while self._compact_batch():  # noqa: ASYNC110 (a pace, not a wait)
-                await asyncio.sleep(self._compaction_pause_s)
+            await self.wait_idle()
+            while self._compact_batch():
+                if self.engine.store.is_compacting_index:
+                    await self._wait_turn()
+                else:
+                    await asyncio.sleep(self._compaction_pause_s)
+                await self.wait_idle()
             total_ms = (monotonic() - begun_s) * 1000
             self._durations.compaction_total_ms.observe(total_ms)
             self._durations.compacted_unix_s = time()
@@ -429,6 +557,18 @@ class Driver:
         batch_ms = (monotonic() - begun_s) * 1000
         self._durations.compaction_batch_ms.observe(batch_ms)
         return is_more
+
+
+def _reporting(steps: Steps[None], done: "asyncio.Future[None]") -> Steps[None]:
+    """Pass the outcome of maintenance to its caller; an error must not stop turns."""
+    try:
+        yield from steps
+        settle(done, None)
+    except Exception as error:
+        if not done.done():
+            done.set_exception(error)
+    finally:
+        settle(done, StoppedError())
 
 
 def _overlaps(ready: Ready) -> bool:

@@ -87,6 +87,9 @@ class LeaderCalls:
         Raises:
             NotPrimaryError: this member does not lead, or not any more.
         """
+        if self._engine.lessor.lookup(lease_id) is None:
+            # Its grant may be queued. A known lease must not wait, or it could expire.
+            await self._driver.wait_applied()
         ttl_s: int = await self._driver.call(partial(self._engine.renew, lease_id))
         return ttl_s
 
@@ -95,12 +98,11 @@ class LeaderCalls:
     ) -> tuple[int, int, list[bytes]] | None:
         """Return a lease's remaining and granted TTL and keys; None: unknown."""
         if self.network is None:
-            return self._engine.lessor.time_to_live(lease_id, with_keys)
+            return await self.time_to_live_here(lease_id, with_keys)
 
         async def ask() -> tuple[int, int, list[bytes]] | None:
-            lessor = self._engine.lessor
-            if lessor.is_primary:
-                return lessor.time_to_live(lease_id, with_keys)
+            if self._engine.lessor.is_primary:
+                return await self.time_to_live_here(lease_id, with_keys)
             wanted = rpc_pb2.LeaseTimeToLiveRequest(ID=lease_id, keys=with_keys)
             request = lease_pb2.LeaseInternalRequest(LeaseTimeToLiveRequest=wanted)
             body = request.SerializeToString()
@@ -112,6 +114,18 @@ class LeaderCalls:
             return lease.TTL, lease.grantedTTL, list(lease.keys)
 
         return await self._until_answered(ask)
+
+    async def time_to_live_here(
+        self, lease_id: int, with_keys: bool
+    ) -> tuple[int, int, list[bytes]] | None:
+        """Return the result of `time_to_live` from this member's lessor."""
+        if with_keys:
+            await self._driver.wait_idle()  # a running delete has detached some keys
+        lessor = self._engine.lessor
+        lease, found = lessor.lookup(lease_id), lessor.time_to_live(lease_id, False)
+        if lease is None or found is None or not with_keys:
+            return found
+        return found[0], found[1], await self._driver.run(lease.sorted_keys_steps())
 
     async def promote(self, member_id: int, token: str) -> None:
         """Make a learner a voter.

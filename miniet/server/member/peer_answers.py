@@ -64,10 +64,10 @@ class PeerAnswers:
 
     async def lease_time_to_live(self, lease_id: int, with_keys: bool) -> Answer:
         """Answer `/leases/internal`; the body is a `LeaseInternalResponse`."""
-        lessor = self._engine.lessor
-        if not lessor.is_primary:
+        await self._driver.wait_applied()
+        if not self._engine.lessor.is_primary:
             return HTTPStatus.BAD_REQUEST, b"not a primary lessor\n"
-        found = lessor.time_to_live(lease_id, with_keys)
+        found = await self._leader_calls.time_to_live_here(lease_id, with_keys)
         if found is None:
             return _NO_LEASE
         remaining_s, granted_s, keys = found

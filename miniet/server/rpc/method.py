@@ -5,10 +5,10 @@ transport serves the table.
 
     bytes ──parse──► request ──handler(call, request)──► result ──encode──► bytes
 
-Handlers return results, never bytes. The transport encodes a result before the event
-loop does anything else, because its key-value pairs may be memory views that the next
-write makes invalid. A handler refuses a request by raising a `RequestError`;
-`rpc_errors` has its status and text.
+Handlers return results; only a large response is encoded by its handler, in steps. The
+transport encodes a result before the event loop does anything else, because its
+key-value pairs may be memory views that the next write invalidates. A handler rejects a
+request by raising a `RequestError`; `rpc_errors` has its status and text.
 """
 
 from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence

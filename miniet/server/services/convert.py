@@ -23,7 +23,7 @@ def _embedded(tag: bytes, message: bytes | memoryview) -> bytes:
     return b"".join((tag, varint(len(message)), message))
 
 
-def _add_repeated(
+def add_repeated(
     parts: list[bytes | memoryview],
     tag: bytes,
     messages: Sequence[bytes | memoryview],
@@ -53,11 +53,11 @@ def _tag(number: int, wire_type: int = 2) -> bytes:
     return varint(number << 3 | wire_type)
 
 
-_FIELD_1, _FIELD_2, _FIELD_3 = _tag(1), _tag(2), _tag(3)
-_EVENTS: Final = _tag(11)
+FIELD_1, FIELD_2, FIELD_3 = _tag(1), _tag(2), _tag(3)
+EVENTS: Final = _tag(11)
 
 # The field of ResponseOp for each type of result.
-_OP_TAGS: Final[dict[type, bytes]] = {
+OP_TAGS: Final[dict[type, bytes]] = {
     RangeResult: _tag(1),
     PutResult: _tag(2),
     DeleteRangeResult: _tag(3),
@@ -82,7 +82,7 @@ class Headers:
             return self._encoded
         self._revision = revision
         fields = self._identity + _number(b"\x18", revision) + self._term_field
-        self._encoded = _FIELD_1 + varint(len(fields)) + fields
+        self._encoded = FIELD_1 + varint(len(fields)) + fields
         return self._encoded
 
 
@@ -90,13 +90,13 @@ def put_response(header: bytes, result: PutResult) -> bytes:
     """Encode a PutResponse."""
     if result.prev_kv is None:
         return header
-    return header + _embedded(_FIELD_2, result.prev_kv)
+    return header + _embedded(FIELD_2, result.prev_kv)
 
 
 def range_response(header: bytes, result: RangeResult) -> bytes:
     """Encode a RangeResponse."""
     parts: list[bytes | memoryview] = [header]
-    _add_repeated(parts, _FIELD_2, result.kvs)
+    add_repeated(parts, FIELD_2, result.kvs)
     parts.append(_number(b"\x18", result.more))
     parts.append(_number(b"\x20", result.count))
     return b"".join(parts)
@@ -104,29 +104,33 @@ def range_response(header: bytes, result: RangeResult) -> bytes:
 
 def range_stream_response(header: bytes, part: RangeResult) -> bytes:
     """Encode a RangeStreamResponse; only the last one has a header."""
-    return _embedded(_FIELD_1, range_response(header, part))
+    return _embedded(FIELD_1, range_response(header, part))
 
 
 def delete_range_response(header: bytes, result: DeleteRangeResult) -> bytes:
     """Encode a DeleteRangeResponse."""
     parts: list[bytes | memoryview] = [header, _number(b"\x10", result.deleted)]
-    _add_repeated(parts, _FIELD_3, result.prev_kvs)
+    add_repeated(parts, FIELD_3, result.prev_kvs)
     return b"".join(parts)
 
 
 def txn_response(header: bytes, result: TxnResult) -> bytes:
     """Encode a TxnResponse; the headers of its operations have only a revision."""
     parts: list[bytes | memoryview] = [header, _number(b"\x10", result.succeeded)]
-    _add_repeated(parts, _FIELD_3, list(map(_op_response, result.responses)))
+    add_repeated(parts, FIELD_3, list(map(_op_response, result.responses)))
     return b"".join(parts)
 
 
+def op_header(result: OpResult) -> bytes:
+    """Encode the header of an operation in a txn; a nested txn's is empty."""
+    revision = 0 if isinstance(result, TxnResult) else result.revision
+    return _embedded(FIELD_1, _number(b"\x18", revision))
+
+
 def _op_response(result: OpResult) -> bytes:
-    tag = _OP_TAGS[type(result)]
+    tag, header = OP_TAGS[type(result)], op_header(result)
     if isinstance(result, TxnResult):
-        # The response of a nested txn has an empty header, as in etcd.
-        return _embedded(tag, txn_response(_embedded(_FIELD_1, b""), result))
-    header = _embedded(_FIELD_1, _number(b"\x18", result.revision))
+        return _embedded(tag, txn_response(header, result))
     if isinstance(result, PutResult):
         return _embedded(tag, put_response(header, result))
     if isinstance(result, RangeResult):
@@ -152,5 +156,5 @@ def _after_watch_id(answer: WatchResponse) -> bytes:
         _embedded(_tag(6), reason) if reason else b"",
         _number(b"\x38", answer.fragment),
     ]
-    _add_repeated(parts, _EVENTS, answer.events)
+    add_repeated(parts, EVENTS, answer.events)
     return b"".join(parts)

@@ -1,7 +1,8 @@
 """The service `etcdserverpb.KV`."""
 
+from collections.abc import Callable
 from functools import partial
-from typing import Final
+from typing import Any, Final
 
 from miniet.engine import quota, txn, validation
 from miniet.engine.request_codec import (
@@ -11,7 +12,7 @@ from miniet.engine.request_codec import (
     txn_request,
 )
 from miniet.engine.requests import PutRequest, RequestKind
-from miniet.engine.results import DeleteRangeResult, PutResult, TxnResult
+from miniet.engine.results import DeleteRangeResult, OpResult, PutResult, TxnResult
 from miniet.mvcc import RangeResult
 from miniet.pb import rpc_pb2
 from miniet.server.member.driver import Driver
@@ -23,6 +24,7 @@ from miniet.server.services.convert import (
     range_response,
     txn_response,
 )
+from miniet.server.services.large_responses import is_large, response_steps
 from miniet.server.services.service import Service
 
 # A thread reads larger txns, so that other clients are served meanwhile: a txn of 2 MiB
@@ -47,7 +49,7 @@ class KvService(Service):
                 "/etcdserverpb.KV/Range",
                 by_request,
                 self.range,
-                encode=self._with_header(range_response),
+                encode=self._unless_encoded(range_response),
             ),
             unary(
                 "/etcdserverpb.KV/Put",
@@ -60,18 +62,31 @@ class KvService(Service):
                 "/etcdserverpb.KV/DeleteRange",
                 by_request,
                 self.delete_range,
-                encode=self._with_header(delete_range_response),
+                encode=self._unless_encoded(delete_range_response),
             ),
             unary(
                 "/etcdserverpb.KV/Txn",
                 by_request,
                 self.txn,
-                encode=self._with_header(txn_response),
+                encode=self._unless_encoded(txn_response),
             ),
             unary("/etcdserverpb.KV/Compact", self._callers.check_root, self.compact),
         ]
 
-    async def range(self, call: Call, request: rpc_pb2.RangeRequest) -> RangeResult:
+    def _unless_encoded(
+        self, encode: Callable[[bytes, Any], bytes]
+    ) -> Callable[[Any], bytes]:
+        """Return an encoder that passes on what `_encode_large` has encoded."""
+        small = self._with_header(encode)
+        return lambda result: result if isinstance(result, bytes) else small(result)
+
+    async def _encode_large(self, result: OpResult) -> bytes:
+        header = self._headers.encode(result.revision, self._engine.term)
+        return await self._driver.run(response_steps(header, result))
+
+    async def range(
+        self, call: Call, request: rpc_pb2.RangeRequest
+    ) -> RangeResult | bytes:
         """Read keys, linearizably unless the request says serializable."""
         query = range_query(request)
         validation.check_range(query)
@@ -80,7 +95,11 @@ class KvService(Service):
         if self._auth.is_enabled:
             identity = self._callers.identity(call)
             self._engine.authorization.check_read(identity, query)
-        return self._engine.store.read().range(query)
+        store = self._engine.store
+        if not query.range_end and not store.is_loading:
+            return store.read().range(query)
+        result = await self._driver.read(lambda view: view.range_steps(query))
+        return await self._encode_large(result) if is_large(result) else result
 
     async def put(self, call: Call, request: tuple[bytes, PutRequest]) -> PutResult:
         """Write one key."""
@@ -95,7 +114,7 @@ class KvService(Service):
 
     async def delete_range(
         self, call: Call, request: rpc_pb2.DeleteRangeRequest
-    ) -> DeleteRangeResult:
+    ) -> DeleteRangeResult | bytes:
         """Delete keys."""
         record = delete_range_request(request)
         validation.check_range(record)
@@ -105,9 +124,9 @@ class KvService(Service):
             record,
             self._callers.identity(call),
         )
-        return result
+        return await self._encode_large(result) if is_large(result) else result
 
-    async def txn(self, call: Call, request: rpc_pb2.TxnRequest) -> TxnResult:
+    async def txn(self, call: Call, request: rpc_pb2.TxnRequest) -> TxnResult | bytes:
         """Compare, then run one of two branches; do not log a txn that only reads."""
         if request.ByteSize() < _LARGE_TXN_BYTES:
             record = txn_request(request)
@@ -121,8 +140,9 @@ class KvService(Service):
                 await self._driver.read_point()
             identity = self._callers.identity(call)
             self._engine.authorization.check_read(identity, record)
-            result = txn.execute(
-                record, self._engine.store, self._engine.lessor, self._release
+            store, lessor = self._engine.store, self._engine.lessor
+            result = await self._driver.read(
+                partial(txn.execute_steps, record, store, lessor, self._release)
             )
         else:
             if self._auth.is_enabled and not self._release.authorizes_txn_put_options:
@@ -136,7 +156,7 @@ class KvService(Service):
                 record,
                 self._callers.identity(call),
             )
-        return result
+        return await self._encode_large(result) if is_large(result) else result
 
     async def compact(
         self, call: Call, request: rpc_pb2.CompactionRequest

@@ -66,6 +66,7 @@ class LeaseService(Service):
         self, call: Call, request: rpc_pb2.LeaseTimeToLiveRequest
     ) -> rpc_pb2.LeaseTimeToLiveResponse:
         """Return the remaining time of a lease; -1 if the lease does not exist."""
+        await self._driver.wait_applied()
         identity = self._callers.identity(call)
         if request.keys:
             self._engine.authorization.check_lease_reads(identity, request.ID)

@@ -11,8 +11,8 @@ from miniet.backend import (
     BackendBusyError,
     BoltSnapshot,
     ReadTx,
-    hash_buckets,
 )
+from miniet.backend.hash import hash_buckets_steps
 from miniet.engine.alarms import alarm_name
 from miniet.engine.request_codec import encode_body
 from miniet.engine.requests import AlarmType, RequestKind
@@ -155,15 +155,15 @@ class MaintenanceService(Service):
         self, call: Call, request: rpc_pb2.DefragmentRequest
     ) -> rpc_pb2.DefragmentResponse:
         """Return free pages to the file system; the response has no header."""
-        while not self._try_defragment():  # noqa: ASYNC110 (no event when readers end)
+        while not await self._try_defragment():  # noqa: ASYNC110 (no event for it)
             await asyncio.sleep(_BUSY_PAUSE_S)
         return rpc_pb2.DefragmentResponse()
 
-    def _try_defragment(self) -> bool:
+    async def _try_defragment(self) -> bool:
         """Defragment; return False if a snapshot or hash still reads the file."""
         begun_s = monotonic()
         try:
-            self._backend.defragment()
+            await self._driver.run_exclusive(self._backend.defragment_steps())
         except BackendBusyError:
             return False
         self._durations.backend_defrag_s.observe(monotonic() - begun_s)
@@ -174,8 +174,8 @@ class MaintenanceService(Service):
     ) -> rpc_pb2.HashResponse:
         """Hash the whole backend."""
         begun_s = monotonic()
-        with self._read_tx() as read_tx:
-            value = await in_thread(lambda: hash_buckets(read_tx))
+        with await self._read_tx() as read_tx:
+            value = await self._driver.run(hash_buckets_steps(read_tx))
         self._durations.hash_s.observe(monotonic() - begun_s)
         return rpc_pb2.HashResponse(header=self._header(), hash=value)
 
@@ -208,15 +208,16 @@ class MaintenanceService(Service):
     ) -> None:
         """Stream the backend as a bbolt file, then its SHA-256."""
         begun_s = monotonic()
-        with self._read_tx() as read_tx:
+        with await self._read_tx() as read_tx:
             file = await in_thread(lambda: BoltSnapshot(read_tx))
             responses = _snapshot_responses(file, self._engine.versions.storage)
             while batch := _next_batch(responses):
                 await stream.send(batch)
         self._durations.backend_snapshot_s.observe(monotonic() - begun_s)
 
-    def _read_tx(self) -> ReadTx:
+    async def _read_tx(self) -> ReadTx:
         """Open a read transaction with all applied changes; a thread may use it."""
+        await self._driver.wait_idle()
         self._backend.commit()
         return self._backend.read_tx()
 

@@ -7,12 +7,13 @@ Range.
 Source: etcd v3.7.1 server/etcdserver/v3_server.go, RangeStream; seen live.
 """
 
+from collections.abc import Sequence
 from dataclasses import replace
 from typing import Final
 
 from miniet.engine import validation
 from miniet.engine.request_codec import range_query
-from miniet.mvcc import RangeQuery, RangeResult, SortOrder, SortTarget
+from miniet.mvcc import KeyValue, RangeQuery, RangeResult, SortOrder, SortTarget
 from miniet.pb import rpc_pb2
 from miniet.server.member.driver import Driver
 from miniet.server.rpc.method import Method, Stream, Unchecked, streaming
@@ -60,30 +61,27 @@ class RangeStreamService(Service):
             await self._driver.read_point()
         identity = self._callers.identity(stream)
         self._engine.authorization.check_read(identity, query)
-        view = self._engine.store.read()
-        revision = view.revision
         if query.count_only or query.limit < 0:
-            await stream.send(view.range(query))
+            await stream.send(await self._read(query))
             return
-        # Also refuses a revision that is compacted or lies in the future.
-        view.range(replace(query, range_end=b"", count_only=True))
-        query = replace(query, revision=max(query.revision, 0) or revision)
-        left, count, part_count = query.limit or _ALL, 0, _FIRST_COUNT
-        while True:
-            txn = self._engine.store.read()
-            kvs, next_key = txn.page(query, min(part_count, left))
-            left -= len(kvs)
-            count += len(kvs)
-            if next_key is None or not left:
-                break
-            await stream.send(RangeResult(kvs, 0, False, 0))
-            query.key = next_key
-            part_count = self._next_count(part_count, kvs)
-        if next_key is not None:
-            count += len(txn.find(next_key, query.range_end, query.revision))
-        await stream.send(RangeResult(kvs, count, next_key is not None, revision))
+        left = query.limit or _ALL
+        query = replace(
+            query, sort_target=SortTarget.KEY, limit=min(_FIRST_COUNT, left)
+        )
+        part = await self._read(query)
+        count, revision = part.count, part.revision
+        query.revision = max(query.revision, 0) or revision
+        while part.more and (left := left - len(part.kvs)):
+            query.key = KeyValue.decode(part.kvs[-1]).key + b"\x00"
+            query.limit = min(self._next_count(query.limit, part.kvs), left)
+            await stream.send(RangeResult(part.kvs, 0, False, 0))
+            part = await self._read(query, counts=False)
+        await stream.send(RangeResult(part.kvs, count, part.more, revision))
 
-    def _next_count(self, count: int, kvs: list[bytes | memoryview]) -> int:
+    async def _read(self, query: RangeQuery, counts: bool = True) -> RangeResult:
+        return await self._driver.read(lambda view: view.range_steps(query, counts))
+
+    def _next_count(self, count: int, kvs: Sequence[bytes | memoryview]) -> int:
         """Return how many pairs the next part has, by the size of the last one."""
         size = sum(map(len, kvs)) + _PAIR_HEAD_BYTES * len(kvs)
         if size < self._part_bytes / 2:

@@ -1,23 +1,35 @@
 """The service `etcdserverpb.Watch`."""
 
 import asyncio
+from collections.abc import Callable, Sequence
 from functools import partial
 
 from miniet.errors import RequestError
 from miniet.pb import rpc_pb2
+from miniet.server.member.driver import Driver
 from miniet.server.rpc.method import Call, Method, Stream, Unchecked, streaming
 from miniet.server.rpc.rpc_errors import status_of
 from miniet.server.services.convert import watch_responses
+from miniet.server.services.large_responses import watch_response_steps
 from miniet.server.services.service import Service
+from miniet.steps import Steps, step_items
 from miniet.watch import WatchCreate, WatchResponse, WatchStream
 
 # Most responses and event bytes to send at once, so that small responses share a frame.
 _RESPONSES_MAX = 128
 _EVENT_BYTES_MAX = 12 * 1024
 
+_Result = WatchResponse | bytes
+"""A response, or a large one that is already encoded."""
+
 
 class WatchService(Service):
     """Serves watch streams; one call carries many watchers."""
+
+    def __init__(self, driver: Driver) -> None:
+        super().__init__(driver)
+        # Large responses in preparation; their streams send nothing else meanwhile.
+        self._preparing: dict[WatchStream, asyncio.Task[list[bytes]]] = {}
 
     def methods(self) -> list[Method]:
         """Return the rows of this service."""
@@ -26,15 +38,14 @@ class WatchService(Service):
                 "/etcdserverpb.Watch/Watch",
                 Unchecked.BY_REQUEST,
                 self.watch,
-                # A compaction notice has revision 0, so its header has no revision.
-                encode=self._with_header(watch_responses),
+                encode=self._encode,
             )
         ]
 
-    async def watch(self, stream: Stream[rpc_pb2.WatchRequest, WatchResponse]) -> None:
+    async def watch(self, stream: Stream[rpc_pb2.WatchRequest, _Result]) -> None:
         """Serve one watch stream until its client leaves."""
         watch_stream = self._engine.watch.new_stream(stream.wake)
-        stream.send_from(partial(self._next, watch_stream))
+        stream.send_from(partial(self._next, stream, watch_stream))
         try:
             while (request := await stream.receive()) is not None:
                 self._take(stream, request, watch_stream)
@@ -45,19 +56,52 @@ class WatchService(Service):
             # Events still go out after the client's last request.
             await asyncio.get_running_loop().create_future()
         finally:
+            preparing = self._preparing.pop(watch_stream, None)
+            if preparing is not None:
+                preparing.cancel()
             watch_stream.close()
 
-    def _next(self, watch_stream: WatchStream) -> list[WatchResponse]:
+    def _encode(self, result: _Result) -> list[bytes]:
+        if isinstance(result, bytes):
+            return [result]
+        # A compaction notice has revision 0, so its header has no revision.
+        header = self._headers.encode(result.revision, self._engine.term)
+        return watch_responses(header, result)
+
+    def _next(
+        self, stream: Stream[rpc_pb2.WatchRequest, _Result], watch_stream: WatchStream
+    ) -> Sequence[_Result]:
         """Take the next responses from the outbox of the watch stream.
 
         Take few at a time, because a slow client needs less memory for responses in the
         outbox: they share their events, previous values are not yet read, and the
         statistics count them.
         """
-        answers = watch_stream.take(_RESPONSES_MAX, _EVENT_BYTES_MAX)
+        preparing = self._preparing.get(watch_stream)
+        if preparing is not None:
+            if not preparing.done():
+                return []
+            self._driver.kick_watchers()
+            return self._preparing.pop(watch_stream).result()
+        # Previous values cannot be read while the store is loading.
+        events_max = 0 if self._engine.store.is_loading else step_items()
+        answers = watch_stream.take(_RESPONSES_MAX, _EVENT_BYTES_MAX, events_max)
         if answers:
             self._driver.kick_watchers()
+        elif watch_stream.has_output:
+            task = asyncio.create_task(self._driver.run(self._take_steps(watch_stream)))
+            task.add_done_callback(partial(_prepared, stream.wake))
+            self._preparing[watch_stream] = task
         return answers
+
+    def _take_steps(self, watch_stream: WatchStream) -> Steps[list[bytes]]:
+        encoded: list[bytes] = []
+        responses = yield from watch_stream.take_steps()
+        for response in responses:
+            header = self._headers.encode(response.revision, self._engine.term)
+            message = yield from watch_response_steps(header, response)
+            encoded.append(message)
+        return encoded
 
     def _take(
         self, call: Call, request: rpc_pb2.WatchRequest, watch_stream: WatchStream
@@ -90,6 +134,12 @@ class WatchService(Service):
             status = status_of(error, self._release)
             return f"rpc error: code = {status.code.title} desc = {status.message}"
         return ""
+
+
+def _prepared(wake: Callable[[], None], task: "asyncio.Task[list[bytes]]") -> None:
+    if not task.cancelled():
+        task.exception()  # the stream may end before it asks for the result
+        wake()
 
 
 def _watch_create(request: rpc_pb2.WatchCreateRequest) -> WatchCreate:

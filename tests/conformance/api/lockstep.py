@@ -26,11 +26,15 @@ from tests.conformance.api.pair import Pair, ServersDiffer, shortened
 from tests.conformance.api.releases import Release, release_of, releases_found
 from tests.conformance.api.shrinking import shrink
 from tests.conformance.api.targets import MINIET, MINIET_ON_DISK
+from tests.support.small_steps import small_steps
 
 COMMANDS_PER_SEQUENCE = 100
 
 # A fresh pair has never compacted; one in so many sequences runs on such.
 SEQUENCES_PER_BLOCK = 20
+
+STEP_ITEMS = 3
+"""Requests on one key stay within a step; most others take several."""
 
 _REPORT_SECONDS = 20.0
 
@@ -89,6 +93,7 @@ def run_block(block: Block) -> Outcome:
     outcome = Outcome(block.release, miniet)
     with (
         scratch() as directory,
+        small_steps(STEP_ITEMS),
         Pair(block.release, miniet, Path(directory)) as pair,
     ):
         outcome.counts = pair.counts
@@ -111,6 +116,7 @@ def run_script(
     """Run these commands on fresh servers; return how they differ, or ""."""
     with (
         scratch() as directory,
+        small_steps(STEP_ITEMS),
         Pair(release, miniet, Path(directory)) as pair,
     ):
         try:

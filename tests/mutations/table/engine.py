@@ -92,8 +92,8 @@ MUTATIONS = (
         file="miniet/engine/state.py",
         name="engine/leases-after-keys",
         breaks="a start restores keys before their leases",
-        old="        self.lessor.restore()\n        self.store.restore()\n",
-        new="        self.store.restore()\n        self.lessor.restore()\n",
+        old="        self._restore_all_but_keys()\n        self.store.restore()\n",
+        new="        self.store.restore()\n        self._restore_all_but_keys()\n",
     ),
     _engine(
         name="engine/promote-without-extension",
@@ -152,8 +152,8 @@ MUTATIONS = (
     _txn(
         name="engine/txn-answer-is-views",
         breaks="pairs of an answer are read after a later write of the txn",
-        old="txn.range(operation).own()",
-        new="txn.range(operation)",
+        old="        result.own()\n",
+        new="",
     ),
     _txn(
         name="engine/txn-revision",

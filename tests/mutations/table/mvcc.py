@@ -302,15 +302,15 @@ MUTATIONS = (
     _range(
         name="mvcc/range-count",
         breaks="the count stops at the limit",
-        old="if query.has_filter or count == needed:",
-        new="if query.has_filter:",
+        old="(query.has_filter or count == needed)",
+        new="query.has_filter",
         tests=(_UNIT + "test_range_query.py",),
     ),
     _range(
         name="mvcc/range-count-of-filter",
         breaks="the count leaves out what a filter does",
-        old="if query.has_filter or count == needed:",
-        new="if count == needed:",
+        old="(query.has_filter or count == needed)",
+        new="count == needed",
     ),
     _records(
         name="mvcc/range-lost-revision",

@@ -2,6 +2,7 @@ from collections.abc import Iterator
 from random import Random
 
 from miniet.mvcc import Event, EventType
+from miniet.steps import finish
 from miniet.watch import WatchCreate, Watcher, WatcherGroup
 from miniet.watch.catch_up import CatchUp
 from miniet.watch.outbox import Outbox
@@ -46,14 +47,14 @@ def test_reads_to_the_end_and_gives_each_what_it_watches() -> None:
     a, b, c = watchers_of(b"a", b"b", b"c")
     history = History(b"a", b"b", b"a")
     catch_up = a_pass([a, b, c])
-    assert catch_up.read(history, history.current) == 5
+    assert finish(catch_up.read_steps(history, history.current)) == 5
     assert [revisions(catch_up, w) for w in (a, b, c)] == [[2, 4], [3], []]
 
 
 def test_watchers_of_one_key_share_the_encoded_event() -> None:
     first, second = watchers_of(b"a", b"a")
     catch_up = a_pass([first, second])
-    catch_up.read(History(b"a"), 2)
+    finish(catch_up.read_steps(History(b"a"), 2))
     one, other = catch_up.batch_of(first), catch_up.batch_of(second)
     assert one is not None
     assert other is not None
@@ -64,7 +65,7 @@ def test_stops_when_every_batch_is_full() -> None:
     (a,) = watchers_of(b"a")
     history = History(*[b"a"] * 50)
     catch_up = a_pass([a], batch_revisions_max=3)
-    unread = catch_up.read(history, history.current)
+    unread = finish(catch_up.read_steps(history, history.current))
     assert revisions(catch_up, a) == [2, 3, 4]
     assert catch_up.batch_of(a).more_revision == 5  # type: ignore[union-attr]
     assert unread == 6
@@ -75,7 +76,7 @@ def test_a_full_batch_does_not_stop_the_others() -> None:
     a, b = watchers_of(b"a", b"b")
     history = History(*[b"a"] * 5, b"b")
     catch_up = a_pass([a, b], batch_revisions_max=3)
-    assert catch_up.read(history, history.current) == 8
+    assert finish(catch_up.read_steps(history, history.current)) == 8
     assert revisions(catch_up, b) == [7]
 
 
@@ -83,7 +84,7 @@ def test_events_bound_ends_the_window_between_revisions() -> None:
     (a,) = watchers_of(b"a")
     history = History(*[b"a"] * 10, each=3)
     catch_up = a_pass([a], events_max=4)
-    assert catch_up.read(history, history.current) == 4
+    assert finish(catch_up.read_steps(history, history.current)) == 4
     assert revisions(catch_up, a) == [2, 2, 2, 3, 3, 3]
 
 
@@ -91,12 +92,12 @@ def test_bytes_bound_counts_wanted_events_only() -> None:
     (a,) = watchers_of(b"a")
     history = History(*[b"x"] * 10, *[b"a"] * 10, size=100)
     catch_up = a_pass([a], bytes_max=250)
-    assert catch_up.read(history, history.current) == 15
+    assert finish(catch_up.read_steps(history, history.current)) == 15
     assert revisions(catch_up, a) == [12, 13, 14]
 
 
 def test_earlier_revisions_than_the_watcher_wants_are_left_out() -> None:
     (a,) = watchers_of(b"a", start=4)
     catch_up = a_pass([a])
-    catch_up.read(History(*[b"a"] * 4), 5)
+    finish(catch_up.read_steps(History(*[b"a"] * 4), 5))
     assert revisions(catch_up, a) == [4, 5]

@@ -1,0 +1,49 @@
+"""`Pacer`: interleaves the steps of long requests with the rest of the event loop."""
+
+import asyncio
+from io import BytesIO
+from typing import TypeVar
+
+from miniet.steps import Steps, Work, cost
+
+T = TypeVar("T")
+
+# The simulation raises this value, because its steps take no time.
+_PAUSE_S = 0.0
+
+
+async def pause() -> None:
+    """Let the event loop poll its sockets and run everything that is ready."""
+    await asyncio.sleep(_PAUSE_S)
+
+
+class Pacer:
+    """Lets long requests take turns, with at most one step per event loop iteration.
+
+    The latency of heartbeats and small requests therefore does not depend on how many
+    long requests are running.
+    """
+
+    def __init__(self) -> None:
+        self._turn = asyncio.Lock()
+
+    async def wait_turn(self) -> None:
+        """Wait until the caller may run its next step."""
+        async with self._turn:
+            await pause()
+
+    async def run(self, steps: Steps[T]) -> T:
+        """Run work to its end; the first step runs immediately."""
+        work = Work(steps)
+        while not work.step():
+            await self.wait_turn()
+        return work.result
+
+
+def join_steps(parts: list[bytes]) -> Steps[bytes]:
+    """Concatenate the parts of a large response; this empties `parts`."""
+    joined = BytesIO()  # grows in place, and `getvalue` does not copy
+    parts.reverse()
+    while parts:
+        yield cost(1, joined.write(parts.pop()))
+    return joined.getvalue()

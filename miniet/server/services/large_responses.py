@@ -1,0 +1,85 @@
+"""Encode large responses in steps; the bytes are the same as those of `convert`.
+
+The encoders empty the lists of a result as they go, so that its key-value pairs are
+also freed in steps.
+"""
+
+from collections.abc import Sequence
+from dataclasses import replace
+
+from miniet.engine.results import DeleteRangeResult, OpResult, PutResult, TxnResult
+from miniet.mvcc import RangeResult
+from miniet.protowire import varint
+from miniet.server.rpc.pacer import join_steps
+from miniet.server.services import convert
+from miniet.steps import Steps, cost, drain, step_bytes, step_items
+from miniet.watch import WatchResponse
+
+
+def is_large(result: OpResult) -> bool:
+    """Return whether encoding a result takes more than one step."""
+    return _items(result) > step_items()
+
+
+def _items(result: OpResult) -> int:
+    if isinstance(result, PutResult):
+        return cost(1, len(result.prev_kv or b""))
+    if isinstance(result, TxnResult):
+        return sum(map(_items, result.responses))
+    if isinstance(result, RangeResult) and result.has_views:
+        return 0  # read in one step, and invalid after the next
+    pairs = result.kvs if isinstance(result, RangeResult) else result.prev_kvs
+    count = len(pairs)
+    return count if count > step_items() else cost(count, sum(map(len, pairs)))
+
+
+def response_steps(header: bytes, result: OpResult) -> Steps[bytes]:
+    """Encode the response to a range, delete or txn."""
+    parts = yield from _parts_steps(header, result)
+    return (yield from join_steps(parts))
+
+
+def watch_response_steps(header: bytes, response: WatchResponse) -> Steps[bytes]:
+    """Encode a response to a single watcher."""
+    head = convert.watch_responses(header, replace(response, events=()))
+    events = yield from _repeated_steps(convert.EVENTS, response.events)
+    return (yield from join_steps(head + events))
+
+
+def _parts_steps(header: bytes, result: OpResult) -> Steps[list[bytes]]:
+    if isinstance(result, PutResult):
+        yield _items(result)
+        return [convert.put_response(header, result)]
+    if isinstance(result, RangeResult):
+        kvs = yield from _repeated_steps(convert.FIELD_2, result.kvs)
+        return [header, *kvs, convert.range_response(b"", replace(result, kvs=()))]
+    if isinstance(result, DeleteRangeResult):
+        head = convert.delete_range_response(header, replace(result, prev_kvs=()))
+        kvs = yield from _repeated_steps(convert.FIELD_3, result.prev_kvs)
+        return [head, *kvs]
+    parts = [convert.txn_response(header, replace(result, responses=[]))]
+    for each in result.responses:
+        inner = yield from _parts_steps(convert.op_header(each), each)
+        parts += _embedded(
+            convert.FIELD_3, _embedded(convert.OP_TAGS[type(each)], inner)
+        )
+    return parts
+
+
+def _embedded(tag: bytes, parts: list[bytes]) -> list[bytes]:
+    return [tag + varint(sum(map(len, parts))), *parts]
+
+
+def _repeated_steps(
+    tag: bytes, messages: Sequence[bytes | memoryview]
+) -> Steps[list[bytes]]:
+    parts: list[bytes] = []
+    for batch in drain(messages if isinstance(messages, list) else list(messages)):
+        fields: list[bytes | memoryview] = []
+        convert.add_repeated(fields, tag, batch)
+        if sum(map(len, batch)) <= step_bytes():
+            parts.append(b"".join(fields))
+        else:
+            parts += map(bytes, fields)  # large values are copied only once, later
+        yield len(batch)
+    return parts
