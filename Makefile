@@ -1,6 +1,6 @@
 # Everything runs in .venv, made on first use from any Python >= 3.11.
 #
-#   make demo     the case study: which structure holds 2 GB for one key?
+#   make demo     why etcd uses 2 GB for one key; ARGS=--verbose prints the tables
 #   make test     style, types and tests
 #   make lint     style and types only
 #   make test-compiled   the same tests on the core compiled to C
@@ -45,7 +45,7 @@ ARGS ?=
 .PHONY: demo test test-compiled compiler lint bench protos clean oracle mutants soak simulate hostile advice crash cluster clients
 
 demo: $(INSTALLED)
-	@$(BIN)/miniet lab run case-study --out demo
+	@$(BIN)/miniet lab run case-study --out demo $(ARGS)
 
 # Every check runs, whatever the one before it said, and pytest has the last word.
 test: $(INSTALLED)
@@ -95,7 +95,8 @@ hostile: $(INSTALLED)
 
 advice: $(INSTALLED)
 	@tests/conformance/api/install_etcd
-	@$(BIN)/python -m pytest -m 'slow or not slow' tests/advice $(ARGS)
+	@$(BIN)/python -m pytest -m 'slow or not slow' tests/advice \
+		tests/conformance/commands/test_no_harm.py $(ARGS)
 
 cluster: $(INSTALLED)
 	@tests/conformance/api/install_etcd

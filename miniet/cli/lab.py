@@ -18,6 +18,7 @@ from miniet.errors import MinietError
 from miniet.lab import LabError, Options, Scenario, run_scenario, target_of
 from miniet.lab.scenarios import SCENARIOS
 from miniet.lab.subject import Progress
+from miniet.lab.summary import summary_page
 from miniet.lab.target import Embedded
 from miniet.releases import ARTICLE_RELEASE, CURRENT
 from miniet.report import data, html, plot, text
@@ -63,16 +64,16 @@ def _progress_line() -> Iterator[Progress]:
 
 @click.group(short_help="Run an experiment on etcd's memory.")
 def command() -> None:
-    """Ask a question about etcd's memory, by experiment.
+    """Run experiments on etcd's memory usage.
 
-    Each experiment loads a server, reads it at every stage, predicts what a Go etcd
-    would hold, and says in words what the figures mean.
+    Each experiment runs a workload, measures the server at every stage, predicts etcd's
+    memory usage and explains the result.
     """
 
 
 @command.command("list")
 def list_scenarios() -> None:
-    """List the experiments: name, question, what it takes."""
+    """List the experiments, with the memory and disk space they need."""
     formatter = click.HelpFormatter(width=_WIDTH)
     formatter.write_dl(
         [
@@ -92,43 +93,49 @@ def list_scenarios() -> None:
     "--target",
     default="embedded",
     show_default=True,
-    help="`embedded`: miniet, a process per variant; the path of an etcd's program: "
-    "the same with that; or the endpoint of a server that runs.",
+    help="Where to run: `embedded` starts miniet servers, the path of an etcd binary "
+    "starts etcd servers, and an endpoint uses a running server.",
 )
-@click.option("--pid", type=int, help="Process of that server, to see its memory.")
+@click.option("--pid", type=int, help="PID of the running server, to read its RSS.")
 @click.option(
     "--scale",
     type=float,
     default=1.0,
     show_default=True,
-    help="Size of the load; 0.1 is a tenth of it.",
+    help="Workload multiplier; 0.1 runs a tenth of the workload.",
 )
 @click.option(
     "--emulate",
     "--profile",
     type=click.Choice(CURRENT),
     help="The etcd release to emulate and predict; --profile is deprecated. "
-    f"[default: {ARTICLE_RELEASE}; another server says its own]",
+    f"[default: {ARTICLE_RELEASE}; only with --target=embedded]",
 )
 @click.option(
     "--members",
     type=click.IntRange(1),
-    help="Members of each cluster, which all run on this machine. "
-    "[default: 1, and 3 for slow-follower]",
+    help="Cluster size; all members run on this machine. [default: 1, and 3 for "
+    "slow-follower]",
 )
 @click.option(
     "--idle",
     type=float,
     default=0.0,
     metavar="MINUTES",
-    help="Leave the server of case-study alone at the end, to see what it gives back.",
+    help="For case-study: wait this long at the end, to measure the memory returned "
+    "to the OS.",
 )
 @click.option(
     "--out",
     type=click.Path(file_okay=False, writable=True, path_type=Path),
-    help="Directory of the report. [default: miniet-lab-NAME]",
+    help="Output directory for the report. [default: miniet-lab-NAME]",
 )
-@click.option("--yes", is_flag=True, help="Do not ask before disturbing a server.")
+@click.option(
+    "--yes",
+    is_flag=True,
+    help="Do not ask before compacting or defragmenting a running server.",
+)
+@click.option("--verbose", "-v", is_flag=True, help="Also print all tables.")
 def run_one(
     name: str,
     target: str,
@@ -139,18 +146,19 @@ def run_one(
     idle: float,
     out: Path | None,
     yes: bool,
+    verbose: bool,
 ) -> None:
-    """Run the experiment NAME and print what it shows.
+    """Run the experiment NAME and print its conclusions.
 
-    The report is left in a directory as well: a page to open, its pictures, and
-    run.json with all figures.
+    The output directory receives the full report (report.html), its plots and all
+    measurements (run.json).
     """
     scenario = SCENARIOS[name]
     directory = out or Path(f"miniet-lab-{name}")
     try:
         found = target_of(target, pid)
         if emulate and not isinstance(found, Embedded):
-            raise LabError(f"--emulate is miniet's: {target} has a release of its own")
+            raise LabError(f"--emulate requires --target=embedded, not {target}")
         if not found.is_own and not yes:
             _ask(scenario, target)
         with exit_on_signals(), _directory(directory), _progress_line() as progress:
@@ -164,7 +172,10 @@ def run_one(
                 command=_command_line(),
             )
             run = run_scenario(scenario, options)
-        click.echo(text.render(run), nl=False)
+        click.echo(err=True)
+        if verbose:
+            click.echo(text.render(run))
+        click.echo(text.write(summary_page(run)), nl=False)
         _write_report(run, directory)
     except (MinietError, OSError) as error:
         give_up(error)
@@ -191,20 +202,22 @@ def _write_report(run: Run, directory: Path) -> None:
     try:
         plot.save(run, directory)
     except plot.PlotsMissingError as error:
-        click.echo(f"\nNo pictures: {error}.", err=True, nl=False)
-    click.echo(f"\nThe report: {escape(str(page))}", err=True)
+        click.echo(f"\nPlots were skipped: {error}.", err=True, nl=False)
+    click.echo(f"\nFull report: {escape(str(page))}", err=True)
 
 
 def _ask(scenario: Scenario, endpoint: str) -> None:
     """Say what the experiment does to a running server, and ask if it disturbs it."""
     click.echo(
-        f"The experiment writes to {endpoint}, below a prefix of its own "
-        "(miniet-lab/...), and deletes that at the end.",
+        f"The experiment writes to {endpoint} under the prefix miniet-lab/ and "
+        "deletes its keys at the end.",
         err=True,
     )
     if scenario.DISTURBS:
         click.confirm(
-            f"It {scenario.DISTURBS} of the whole server. Go on?", abort=True, err=True
+            f"It {scenario.DISTURBS} of the whole server. Continue?",
+            abort=True,
+            err=True,
         )
 
 

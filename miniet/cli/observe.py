@@ -76,6 +76,11 @@ def _peer_options(command: Callable[..., Any]) -> Callable[..., Any]:
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON line per report.")
 @credentials_options
 @_peer_options
+@click.option(
+    "--peer-skip-client-san-verification",
+    is_flag=True,
+    help="Accept peer certificates that do not list the member's source address.",
+)
 def command(
     endpoint: str,
     yes: bool,
@@ -84,7 +89,7 @@ def command(
     peer_url: str,
     as_json: bool,
     credentials: Credentials,
-    **peer_files: str,
+    **peer_tls: str | bool,
 ) -> None:
     """Show a member's memory usage, with exact counts of its keys and revisions.
 
@@ -100,7 +105,7 @@ def command(
     log = logging.getLogger("miniet")
     click.get_current_context().call_on_close(partial(log.setLevel, log.level))
     log.setLevel(logging.ERROR)
-    observer = Observer(endpoint, credentials, peer_files)
+    observer = Observer(endpoint, credentials, peer_tls)
     try:
         with EtcdClient(endpoint, credentials=credentials) as client:
             plan = plan_of(client, peer_url)

@@ -1,10 +1,11 @@
-"""What a cluster asks its members, over HTTP: miniet and etcd 3.4 to 3.7 answer alike.
+"""What a cluster asks its members, over HTTP: miniet and etcd 3.3 to 3.7 answer alike.
 
 gRPC has the same calls, but importing grpcio would take longer than all of them.
 """
 
 import json
 from dataclasses import dataclass
+from http import HTTPStatus
 from http.client import HTTPConnection, HTTPException
 from typing import Any
 
@@ -55,7 +56,11 @@ def _ask(endpoint: str, method: str, path: str, body: str | None = None) -> Any:
     connection = HTTPConnection(endpoint, timeout=_TIMEOUT_S)
     try:
         connection.request(method, path, body)
-        return json.load(connection.getresponse())
+        response = connection.getresponse()
+        if response.status == HTTPStatus.NOT_FOUND and path.startswith("/v3/"):
+            # etcd 3.3 serves the gateway under another prefix.
+            return _ask(endpoint, method, path.replace("/v3/", "/v3beta/"), body)
+        return json.load(response)
     except (OSError, HTTPException, ValueError):
         return None
     finally:

@@ -1,18 +1,18 @@
-"""The lab: experiments that answer questions about etcd's memory and can be repeated.
+"""The lab: repeatable experiments on etcd's memory usage.
 
     scenario ──► Lab ──► Subject: servers and a client, stage by stage
                   │          │
                   │          ├── target: `miniet serve` or an etcd binary as child
-                  │          │   processes, or a server that runs already
-                  │          └── capture and Go's prediction at every stage
+                  │          │   processes, or a running server
+                  │          └── a capture and a prediction for etcd at every stage
                   └────► Run: variants, tables, verdict, for miniet.report
 
-With `--members 3` each server is a cluster of three. Then every member has a variant of
-its own, because each holds memory of its own.
+With `--members 3` each server is a cluster of three. Each member is then reported as
+a separate variant.
 
 A *scenario* answers one question. A *variant* is the scenario's load under certain
 flags; it has a new server if the target can start one. A *stage* is a named moment of a
-variant, at which the lab reads all figures.
+variant, at which the lab takes a capture.
 
 To write a scenario, add a module to `scenarios/` with
 
@@ -21,7 +21,7 @@ To write a scenario, add a module to `scenarios/` with
     DISTURBS = "compacts all history"        how it affects other users of the server
     MEMBERS = 1                              members of the cluster, if not --members
 
-    def need(scale: float) -> Need: ...      memory and disk, checked before the start
+    def need(scale: float) -> Need: ...      memory and disk, checked in advance
 
     def run(lab: Lab) -> None:               the load, as plain code
         puts = lab.scaled(1_000)
@@ -33,14 +33,13 @@ To write a scenario, add a module to `scenarios/` with
             subject.stage("compacted")
 
     def explain(variants: Sequence[Variant]) -> Findings: ...
-        the verdict, the tables and what is missing, from the figures alone: it says
-        only what the figures of this run show. Its tests use made-up variants.
+        the verdict, tables and omissions. It may state only what this run's
+        measurements show. Its tests use synthetic variants.
 
-and add the module to `scenarios/__init__.py`. If the target cannot have a setup (flags
-for a server that runs already), the lab leaves the variant out and the report says so.
-So `explain` must work with any of the variants. Make all keys with `subject.key`: on a
-server that others use, it puts them below the lab's own prefix, which the lab deletes
-at the end.
+and add the module to `scenarios/__init__.py`. The lab skips and reports a setup that
+the target does not support, such as flags for a running server, so `explain` must work
+with any subset of the variants. Create all keys with `subject.key`: on a shared server,
+it adds a prefix that the lab deletes at the end.
 
 Memory: a capture and a prediction per stage and timeline point, some KiB each.
 """

@@ -43,20 +43,20 @@ class Cost:
         )
 
     def __str__(self) -> str:
-        """Return all known figures: `164 B in Go (measured: 165 B), 345 B here`."""
+        """Return the known sizes: `164 B in etcd, 345 B in miniet`."""
         parts = [self.in_go] if self.in_go else []
         if self.booked is not None:
-            parts.append(f"{number(self.booked)} B here")
+            parts.append(f"{number(self.booked)} B in miniet")
         return ", ".join(parts)
 
     @property
     def in_go(self) -> str:
-        """The figures for Go: `164 B in Go (measured: 165 B)`."""
+        """The sizes for etcd: `164 B in etcd (measured: 165 B)`."""
         if self.predicted is None:
             return ""
         measured = self.measured
         seen = "" if measured is None else f" (measured: {number(measured)} B)"
-        return f"{number(self.predicted)} B in Go{seen}"
+        return f"{number(self.predicted)} B in etcd{seen}"
 
 
 def cost_table(
@@ -77,7 +77,9 @@ def cost_table(
         for name, sizes in columns.items()
         if None not in sizes
     }
-    note = "A real etcd's is its live heap, less what is predicted for the rest."
+    note = (
+        "etcd, measured: the live heap minus the prediction for all other components."
+    )
     names = [(first, second) for first, second, _ in rows]
     return Table(
         title=title,
@@ -93,7 +95,7 @@ def untraced(costs: Iterable[Cost]) -> tuple[str, ...]:
     """Return a sentence if the costs have no traced bytes from Python."""
     if any(cost.booked is not None for cost in costs):
         return ()
-    return ("Python's bytes: the server does not trace.",)
+    return ("Python memory: tracemalloc is not enabled on this server.",)
 
 
 def cost_of(

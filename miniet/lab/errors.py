@@ -4,4 +4,4 @@ from miniet.errors import MinietError
 
 
 class LabError(MinietError):
-    """The experiment cannot be done as asked; one line says why."""
+    """The experiment cannot run as requested; the message gives the reason."""

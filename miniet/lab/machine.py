@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from miniet.lab.errors import LabError
+from miniet.memory.available import available_memory_bytes
 
 GIB = 1 << 30
 _MEMINFO = Path("/proc/meminfo")
@@ -33,19 +34,19 @@ class Need:
         Raises:
             LabError: too little memory is available, or too little disk is free.
         """
-        available = _available_bytes()
+        available = available_memory_bytes()
         if available is not None and available < self.memory_bytes:
             raise LabError(
-                f"this needs {_gib(self.memory_bytes)} of memory and "
-                f"{_gib(available)} is available; a smaller --scale takes less"
+                f"the experiment needs {_gib(self.memory_bytes)} of memory and "
+                f"{_gib(available)} is available; pass a smaller --scale"
             )
         folder = tempfile.gettempdir()
         free = shutil.disk_usage(folder).free
         if free < self.disk_bytes:
             raise LabError(
-                f"this needs {_gib(self.disk_bytes)} of disk and {folder} has "
-                f"{_gib(free)} free; a smaller --scale takes less, and TMPDIR chooses "
-                "another directory"
+                f"the experiment needs {_gib(self.disk_bytes)} of disk and {folder} "
+                f"has {_gib(free)} free; pass a smaller --scale or set TMPDIR to a "
+                "larger disk"
             )
 
     def __str__(self) -> str:
@@ -70,10 +71,6 @@ def _processor() -> str:
         return platform.machine()
     names = (line.partition(":")[2] for line in lines if line.startswith("model name"))
     return next(names, platform.machine()).strip()
-
-
-def _available_bytes() -> int | None:
-    return _meminfo("MemAvailable")
 
 
 def _meminfo(name: str) -> int | None:

@@ -58,5 +58,5 @@ def _with_known(capture: Capture, known: Mapping[str, int]) -> Capture:
         capture,
         counts=replace(capture.counts, **added),
         unseen=tuple(name for name in capture.unseen if name not in added),
-        estimated={**capture.estimated, **dict.fromkeys(added, "what the lab put")},
+        estimated={**capture.estimated, **dict.fromkeys(added, "the lab's workload")},
     )

@@ -25,7 +25,7 @@ PREFIX = "miniet-lab/"
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Findings:
-    """The conclusions that a scenario draws from its figures."""
+    """The conclusions that a scenario draws from its measurements."""
 
     verdict: Sequence[str]
     """Paragraphs that answer the question, the main answer first."""
@@ -45,10 +45,10 @@ class Scenario(Protocol):
         """Return the memory and disk that the scenario needs for each member."""
 
     def run(self, lab: "Lab") -> None:
-        """Put the load on each variant's server, and read the figures at each stage."""
+        """Run the workload on each variant's server and capture each stage."""
 
     def explain(self, variants: Sequence[Variant]) -> Findings:
-        """Answer the scenario's question from the figures."""
+        """Answer the scenario's question from the measurements."""
 
 
 class Silent:
@@ -77,7 +77,7 @@ class Options:
     members: int = 0
     """Members of each cluster; 0 for the scenario's own number."""
     idle_s: float = 0.0
-    """Seconds without load at the end, to see how much memory the server gives back."""
+    """Seconds without load at the end, to measure memory returned to the OS."""
     progress: Progress = field(default_factory=Silent)
     clock: Clock = field(default_factory=SystemClock)
     command: str = ""
@@ -107,7 +107,7 @@ class Lab:
     def subjects(self, setups: Sequence[Setup]) -> Iterator[Subject]:
         """Yield a server for each setup; it is new if the target starts servers.
 
-        A setup that the target cannot have is left out, and the report says why.
+        A setup that the target does not support is skipped, and the report says why.
         """
         for asked in setups:
             setup = replace(asked, members=self.members)
@@ -121,7 +121,7 @@ class Lab:
                     reason = str(error)  # perhaps this release lacks a flag
             if reason:
                 reason = reason.rstrip(".")
-                self.left_out.append(f"Variant {setup.name} is left out: {reason}.")
+                self.left_out.append(f"Variant {setup.name} was skipped: {reason}.")
                 continue
             yield subject
             self.variants += subject.variants()
@@ -153,17 +153,20 @@ def run_scenario(scenario: Scenario, options: Options) -> Run:
 
     Raises:
         LabError: the machine is too small, the scale is not above 0, the idle time is
-            negative, or several members are asked of a server that runs already.
+            negative, or several members are requested with a running server.
         StartError: a server does not start.
-        ClientError: a server refused a request of the load.
+        ClientError: a server rejected a request.
     """
     if not 0 < options.scale < math.inf:
-        raise LabError(f"a scale is a number above 0, not {options.scale:g}")
+        raise LabError(f"--scale must be greater than 0, not {options.scale:g}")
     if not 0 <= options.idle_s < math.inf:
-        raise LabError(f"time is 0 or more, not {options.idle_s:g} s")
+        raise LabError(f"--idle must be 0 or more, not {options.idle_s:g} s")
     members = options.members or scenario.MEMBERS
     if members > 1 and not options.target.is_own:
-        raise LabError("a cluster is started by the lab; the target runs already")
+        raise LabError(
+            "an experiment with several members cannot use a running server; pass "
+            "--target=embedded or the path of an etcd binary"
+        )
     scenario.need(options.scale).times(members).check()
     lab = Lab(options, members)
     with lab.running:
@@ -198,12 +201,12 @@ def _unseen(variants: Sequence[Variant]) -> Iterator[str]:
         for name, basis in capture.estimated.items():
             estimated.setdefault(basis, {})[_words(name)] = None
     for basis, names in estimated.items():
-        yield f"Worked out from {basis}: {', '.join(names)}."
+        yield f"Estimated from {basis}: {', '.join(names)}."
     unseen = dict.fromkeys(
         _words(name) for capture in captures for name in capture.unseen
     )
     if unseen:
-        yield f"Not seen from outside a real etcd: {', '.join(unseen)}."
+        yield f"Not reported by etcd: {', '.join(unseen)}."
 
 
 def _words(field: str) -> str:

@@ -21,6 +21,12 @@ from miniet.releases import Release, release_of
 CATCH_UP_FLAG = "--snapshot-catchup-entries"
 """Flag for the entries that a cut leaves in the raft log. Older releases have another
 name for it."""
+_OPTIONAL_FLAGS = (
+    "--unsafe-no-fsync",
+    "--enable-pprof",
+    "--logger=zap",
+    "--log-level=error",
+)
 _CRASH_S_MAX = 1.0
 """Longest wait for the end of a member that has failed to answer."""
 
@@ -93,7 +99,7 @@ class Target(Protocol):
     """Whether the lab starts its own server for every variant."""
 
     def refusal(self, setup: Setup) -> str:
-        """Say why the target cannot have a setup; empty if it can."""
+        """Return why the target does not support a setup; empty if it does."""
 
     @renamed_arguments(profile="emulate")
     def start(
@@ -140,7 +146,7 @@ class Embedded:
 class Binary:
     """Runs a real etcd as a child process for every member of every variant.
 
-    The server offers its heap profile (--enable-pprof) and does not wait for the disk.
+    It enables heap profiles and, if the binary supports that, disables fsync.
     """
 
     is_own = True
@@ -150,7 +156,7 @@ class Binary:
 
     def refusal(self, setup: Setup) -> str:
         if setup.emulate:
-            return f"--emulate={setup.emulate} is miniet's"
+            return f"--emulate={setup.emulate} applies only to miniet"
         release = self._release
         needs_flag = any(flag.startswith(CATCH_UP_FLAG) for flag in setup.flags)
         if needs_flag and release is not None and not release.catch_up_flag:
@@ -161,11 +167,10 @@ class Binary:
     def start(
         self, setup: Setup, emulate: str, directory: Path
     ) -> AbstractContextManager[Servers]:
-        fixed = ("--unsafe-no-fsync", "--enable-pprof", "--logger=zap")
         cluster = Cluster(
             setup.members,
             directory,
-            flags=(*fixed, "--log-level=error", *self.own_flags(setup)),
+            flags=(*self._optional_flags, *self.own_flags(setup)),
             command=(self._path,),
             has_gates=False,
         )
@@ -176,12 +181,18 @@ class Binary:
         return [self._own(flag) for flag in setup.flags]
 
     @cached_property
+    def _optional_flags(self) -> list[str]:
+        """The optional flags that the binary accepts; its --help omits some."""
+        return [flag for flag in _OPTIONAL_FLAGS if not self._version(flag).returncode]
+
+    def _version(self, *flags: str) -> subprocess.CompletedProcess[str]:
+        command = [self._path, "--version", *flags]
+        return subprocess.run(command, capture_output=True, text=True, check=False)
+
+    @cached_property
     def _release(self) -> Release | None:
         """The release that the program reports; None if it reports none."""
-        said = subprocess.run(
-            [self._path, "--version"], capture_output=True, text=True, check=False
-        )
-        found = re.match(r"etcd Version: (\S+)", said.stdout)
+        found = re.match(r"etcd Version: (\S+)", self._version().stdout)
         return None if found is None else release_of(found[1])
 
     def _own(self, flag: str) -> str:
@@ -202,7 +213,7 @@ class Running:
     def refusal(self, setup: Setup) -> str:
         if setup.is_plain:
             return ""
-        return f"{setup.name} needs a server of the lab's own"
+        return f"{setup.name} needs flags that cannot be set on a running server"
 
     @renamed_arguments(profile="emulate")
     def start(
@@ -224,7 +235,7 @@ class RunningServer:
         self.members = (self,)
 
     def restart(self) -> None:
-        raise LabError("a server that somebody runs is not restarted")
+        raise LabError("the lab cannot restart a server that it did not start")
 
     start = stop = restart
 
@@ -253,11 +264,15 @@ def target_of(text: str, pid: int | None = None) -> Target:
     """
     if text == "embedded" or os.sep in text.replace("://", "").rstrip("/"):
         if pid is not None:
-            raise LabError("--pid goes with the endpoint of a running server")
+            raise LabError(
+                "--pid requires --target to be the endpoint of a running server"
+            )
         if text == "embedded":
             return Embedded()
         path = shutil.which(text)
         if path is None:
-            raise LabError(f"{text} is no program")
+            raise LabError(
+                f"{text} is not executable; pass the path of an etcd binary as --target"
+            )
         return Binary(path)
     return Running(text, pid)

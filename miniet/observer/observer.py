@@ -1,6 +1,5 @@
 """`Observer`: a learner in this process that joins a cluster and leaves it again."""
 
-import logging
 import threading
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -21,8 +20,9 @@ from miniet.observer.resources import check_resources
 from miniet.pb import rpc_pb2
 from miniet.server.server import Server
 from miniet.server.settings.observer_config import ObserverConfig
+from miniet.terminal import get_logger
 
-logger = logging.getLogger(__name__)
+logger = get_logger(__name__)
 
 NAME = "miniet-observe"
 """Name under which the cluster lists the learner."""

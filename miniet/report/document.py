@@ -60,10 +60,13 @@ class BarChart:
 
     title: str
     bars: Sequence[Bar]
+    is_comparison: bool = False
+    """The bars do not add up: scale them to the largest, and omit percentages."""
 
     def share(self, bar: Bar) -> float:
         """Return a bar's share of the whole, from 0 to 1."""
-        return bar.size_bytes / max(1, sum(each.size_bytes for each in self.bars))
+        sizes = [each.size_bytes for each in self.bars]
+        return bar.size_bytes / max(1, max(sizes) if self.is_comparison else sum(sizes))
 
 
 Block = Heading | Paragraph | Facts | Command | Figure | Sheet | BarChart

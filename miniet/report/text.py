@@ -109,9 +109,10 @@ def _bar_chart(chart: BarChart) -> str:
     lines = _wrap(chart.title, WIDTH)
     for bar in chart.bars:
         share = chart.share(bar)
+        percent = "" if chart.is_comparison else f"{share:4.0%}"
         drawn = ("#" if bar.is_measured else "~") * round(share * _BAR_WIDTH)
         lines.append(
-            f"{_GAP}{bar.label:{margin}} {size(bar.size_bytes):>10} {share:4.0%} "
+            f"{_GAP}{bar.label:{margin}} {size(bar.size_bytes):>10} {percent} "
             f"{drawn:{_BAR_WIDTH}} {bar.note}".rstrip()
         )
     return "\n".join(map(escape, lines))

@@ -52,7 +52,7 @@ def test_case_study_shows_the_log_keeping_what_compaction_does_not_reach(
     assert stages["loaded"].capture.counts.backend_size_bytes > 15 << 20
     assert end.backend_size_bytes < 2 << 20
     assert end.raft_payload_bytes == pytest.approx(20 << 20, rel=0.02)
-    assert "The raft log holds it" in study.verdict[0]
+    assert "The raft log is the cause" in study.verdict[0]
     assert stages["restarted"].capture.counts.raft_payload_bytes > 19 << 20
     for stage in stages.values():
         assert stage.prediction is not None
@@ -66,10 +66,10 @@ def test_case_study_shows_what_frees_the_log(study: Run) -> None:
     freed = [name for name, size in held.items() if size < 8]
     if len(held) == 4:
         assert freed == ["--snapshot-count=10, few catch-up entries"]
-        assert any(text.startswith("What frees it") for text in study.verdict)
+        assert any(text.startswith("Fix") for text in study.verdict)
     else:  # etcd 3.4 has no flag for it
         assert not freed
-        assert any("Nothing tried here freed it" in text for text in study.verdict)
+        assert any("No tested setting freed" in text for text in study.verdict)
 
 
 @pytest.mark.etcd
@@ -77,8 +77,8 @@ def test_case_study_shows_what_frees_the_log(study: Run) -> None:
 @NEEDS_ETCD[1]
 def test_variant_that_an_etcd_cannot_have_is_left_out_with_the_reason() -> None:
     result = run(case_study, ETCD, 0.002)
-    left_out = [text for text in result.not_shown if "left out" in text]
-    assert "--emulate=3.6 is miniet's" in left_out[0]
+    left_out = [text for text in result.not_shown if "was skipped" in text]
+    assert "--emulate=3.6 applies only to miniet" in left_out[0]
     assert "flag provided but not defined" in left_out[1]
     assert len(result.variants) == 2
 
@@ -108,7 +108,7 @@ def test_raft_log_shows_cuts_and_where_there_are_none(target: str) -> None:
     if target == MINIET:
         cut = by_name["1.0 KiB --snapshot-count=100"].stages[-1].capture.counts
         assert 100 <= cut.raft_entry_count <= 210
-    assert any("nothing was cut" in text for text in result.verdict)
+    assert any("never truncated" in text for text in result.verdict)
 
 
 @pytest.mark.slow
@@ -164,7 +164,7 @@ class TestRunningServer:
         result = run(case_study, server.endpoint, 0.002)
         assert [variant.name for variant in result.variants] == ["default"]
         assert (
-            sum("needs a server of the lab's own" in t for t in result.not_shown) == 3
+            sum("cannot be set on a running server" in t for t in result.not_shown) == 3
         )
 
     @pytest.mark.etcd
@@ -229,7 +229,7 @@ def test_server_that_ends_under_the_load_is_told_by_what_it_said(
 
 @pytest.mark.parametrize("scale", [0.0, -1.0, float("nan"), float("inf")])
 def test_scale_that_is_none_is_refused(scale: float) -> None:
-    with pytest.raises(LabError, match="a scale is a number above 0"):
+    with pytest.raises(LabError, match="--scale must be greater than 0"):
         run(Question(), MINIET, scale)
 
 

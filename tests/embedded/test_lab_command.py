@@ -12,6 +12,7 @@ from miniet.client import EtcdClient
 from miniet.cluster.ports import free_ports
 from miniet.lab.scenarios import SCENARIOS
 from miniet.report import data
+from tests.support.binaries import CACHE
 
 
 @pytest.fixture
@@ -50,6 +51,7 @@ def test_run_prints_the_verdict_and_leaves_a_report(
                  "--scale=0.01")  # fmt: skip
     assert result.exit_code == 0, result.output
     assert "leaves 1 entry" in result.stdout
+    assert "Bytes retained per put" not in result.stdout
     assert max(map(len, result.stdout.splitlines())) <= 80
     left = directory / "miniet-lab-write-path"
     assert (left / "report.html").read_text().startswith("<!DOCTYPE html>")
@@ -59,7 +61,7 @@ def test_run_prints_the_verdict_and_leaves_a_report(
     assert run.command == (
         f"miniet lab run write-path --target={server.endpoint} --scale=0.01 --yes"
     )
-    assert f"The report: {left.name}/report.html" in result.stderr
+    assert f"Full report: {left.name}/report.html" in result.stderr
 
 
 def test_somebody_s_server_is_written_to_only_after_a_yes(
@@ -67,7 +69,7 @@ def test_somebody_s_server_is_written_to_only_after_a_yes(
 ) -> None:
     result = lab("run", "write-path", f"--target={server.endpoint}", answer="n\n")
     assert result.exit_code == 1
-    assert "below a prefix of its own (miniet-lab/...)" in result.stderr
+    assert "under the prefix miniet-lab/" in result.stderr
     assert "compacts all history and defragments the backend" in result.stderr
     with EtcdClient(server.endpoint) as client:
         assert client.range(b"\0", b"\0").header.revision == 1
@@ -78,18 +80,32 @@ def test_scenario_that_disturbs_nothing_asks_nothing(
     directory: Path, server: miniet.Server
 ) -> None:
     result = lab("run", "expensive-range", f"--target={server.endpoint}",
-                 "--scale=0.01")  # fmt: skip
+                 "--scale=0.01", "--verbose")  # fmt: skip
     assert result.exit_code == 0, result.output
-    assert "deletes that at the end" in result.stderr
+    assert "Memory usage of range requests" in result.stdout
+    assert "deletes its keys at the end" in result.stderr
+
+
+@pytest.mark.etcd
+@pytest.mark.parametrize("release", ["3.3", "3.4.9"])
+def test_case_study_runs_on_releases_without_the_optional_flags(directory, release):
+    binary = CACHE / release / "bin/etcd"
+    if not binary.exists():
+        pytest.skip(f"etcd {release} is not installed")
+    result = lab(
+        "run", "case-study", f"--target={binary}", "--members=3", "--scale=0.01"
+    )
+    assert result.exit_code == 0, result.output
+    assert "The raft log is the cause" in result.stdout
 
 
 def refusals() -> Iterator[tuple[str, list[str], str]]:
     (port,) = free_ports(1)
     yield "no such scenario", ["nothing"], "'nothing' is not one of"
-    yield "no such program", ["raft-log", "--target=/no/etcd"], "is no program"
+    yield "no such program", ["raft-log", "--target=/no/etcd"], "is not executable"
     yield "too large", ["raft-log", "--scale=1e9"], "GiB of memory"
-    yield "no scale", ["raft-log", "--scale=0"], "a scale is a number above 0"
-    yield "pid of its own", ["raft-log", "--pid=1"], "--pid goes with"
+    yield "no scale", ["raft-log", "--scale=0"], "--scale must be greater than 0"
+    yield "pid of its own", ["raft-log", "--pid=1"], "--pid requires"
     yield (
         "nobody there",
         ["raft-log", f"--target=127.0.0.1:{port}"],

@@ -34,6 +34,6 @@ def test_keys_go_when_deleted_and_compacted_and_live_ones_keep_arrays_in_go(
     assert grown < 0.6 * more
     assert restarted < 0.2 * grown
     text = "\n".join(result.verdict)
-    assert "takes the keys out" in text
-    assert "compaction does not shrink the slices of a live key in Go" in text
-    assert ("B here" in text) == (target != ETCD)
+    assert "removes the keys" in text
+    assert "compaction does not shrink a live key" in text
+    assert ("B in miniet" in text) == (target != ETCD)

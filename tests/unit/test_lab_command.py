@@ -1,6 +1,7 @@
 """`miniet lab run`: what it says of a mistake, before anything is started."""
 
 import os
+import sys
 from pathlib import Path
 
 import pytest
@@ -18,13 +19,13 @@ def lab(out: Path, *words: str) -> Result:
 @pytest.mark.parametrize(
     ("words", "said"),
     [
-        (["--scale=0"], "a scale is a number above 0, not 0"),
-        (["--idle=-1"], "time is 0 or more, not -60 s"),
-        (["--idle=nan"], "time is 0 or more, not nan s"),
-        (["--scale=1e9"], "this needs "),
-        (["--emulate=3.6", "--target=localhost", "--yes"], "--emulate is miniet's"),
-        (["--pid=1"], "--pid goes with the endpoint"),
-        (["--target=/no/such/program"], "/no/such/program is no program"),
+        (["--scale=0"], "--scale must be greater than 0, not 0"),
+        (["--idle=-1"], "--idle must be 0 or more, not -60 s"),
+        (["--idle=nan"], "--idle must be 0 or more, not nan s"),
+        (["--scale=1e9"], "the experiment needs "),
+        (["--emulate=3.6", f"--target={sys.executable}"], "--emulate requires"),
+        (["--pid=1"], "--pid requires"),
+        (["--target=/no/such/program"], "/no/such/program is not executable"),
         (["--target=http://[", "--yes"], "is not an endpoint"),
         (["--out=/proc/none"], "/proc/none"),
     ],

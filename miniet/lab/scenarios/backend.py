@@ -1,8 +1,8 @@
 """`backend`: how much of the backend's file is in use, and how much is resident?
 
-It shows more than the article: loading a database does not make its file resident.
-Reading does, and so does every start (bbolt maps the file with MAP_POPULATE). During a
-defragmentation the old and the new file are resident at once.
+Writing does not make the database file resident. Reading does, and so does every
+startup (bbolt maps the file with MAP_POPULATE). During defragmentation, both the old
+and the new file are resident.
 """
 
 from collections.abc import Iterator, Sequence
@@ -17,7 +17,7 @@ from miniet.units import MIB, size
 
 NAME = "backend"
 QUESTION = (
-    "How much of the backend's file is resident after loading, reading, a restart, "
+    "How much of the database file is resident after loading, reading, a restart, "
     "compaction and defragmentation?"
 )
 DISTURBS = "compacts all history and defragments the backend"
@@ -88,7 +88,9 @@ def explain(variants: Sequence[Variant]) -> Findings:
     verdict += _of_defragmentation(variant)
     not_shown = []
     if any(_mapped(stage) is None for stage in variant.stages):
-        not_shown.append("What is resident: the server's process is not known.")
+        not_shown.append(
+            "Resident memory: the server's process was not found; pass --pid."
+        )
     else:
         verdict += _of_go(variant)
     return Findings(
@@ -121,15 +123,15 @@ def _of_restarts(variant: Variant) -> Iterator[str]:
         return
     is_etcd = first.capture.product.startswith("etcd")
     why = (
-        "With MAP_POPULATE bbolt asks the kernel for all of it"
+        "bbolt preloads the whole file with MAP_POPULATE"
         if is_etcd
-        else "LMDB does not ask for it, but all of it is read to build the index"
+        else "LMDB does not preload the file, but rebuilding the index reads all of it"
     )
-    ends = f"{_resident(first)}, and after the second start {_resident(again)}"
+    ends = f"{_resident(first)}, and after the second restart {_resident(again)}"
     if min(_share(first) or 0, _share(again) or 0) >= MOST_SHARE:
-        yield f"So does every start: {ends}. {why}."
+        yield f"A restart makes the file resident: {ends}. {why}."
     else:
-        yield f"After a start {ends}."
+        yield f"After a restart, {ends}."
 
 
 def _of_deletion(variant: Variant) -> Iterator[str]:
@@ -141,13 +143,13 @@ def _of_deletion(variant: Variant) -> Iterator[str]:
     stays = (
         ""
         if _share(compacted) is None
-        else f", and all that time {_resident(compacted)}"
+        else f", while {_resident(compacted)}"
         if (_share(compacted) or 0) >= MOST_SHARE
         else f"; {_resident(compacted)}"
     )
     yield (
-        f"Deleting half and compacting frees {size(freed)} inside the file, which "
-        f"stays at {size(after.backend_size_bytes)}{stays}."
+        f"Deleting half of the keys and compacting frees {size(freed)} inside the "
+        f"file, which stays at {size(after.backend_size_bytes)}{stays}."
     )
 
 
@@ -155,7 +157,7 @@ def _of_defragmentation(variant: Variant) -> Iterator[str]:
     """Say what the defragmentation gave back, and what it needed while it ran."""
     before, after = (stage_of(variant, n) for n in ("compacted", "defragmented"))
     old, new = (s.capture.counts.backend_size_bytes for s in (before, after))
-    yield f"Defragmentation takes the file from {size(old)} to {size(new)}."
+    yield f"Defragmentation shrinks the file from {size(old)} to {size(new)}."
     process, then = before.capture.process, after.capture.process
     if process is None or then is None or then.peak_resident_bytes is None:
         return
@@ -163,17 +165,17 @@ def _of_defragmentation(variant: Variant) -> Iterator[str]:
     whole = (process.mapped_bytes or 0) + more
     if more > LITTLE_SHARE * new:
         yield (
-            "While it runs the old file and the new one are there at once: the process "
-            f"peaked at {size(then.peak_resident_bytes)}, {size(more)} above the "
-            f"{size(process.resident_bytes)} before. With the old file's pages that "
-            f"is {whole / max(old, 1):.1f} times the old file, and a file with nothing "
-            f"to free would peak at {1 + more / max(new, 1):.1f} times itself. After "
-            f"it {_resident(after)}."
+            "Both files are resident during defragmentation: RSS peaked at "
+            f"{size(then.peak_resident_bytes)}, {size(more)} above the "
+            f"{size(process.resident_bytes)} before. Including the old file's pages, "
+            f"that is {whole / max(old, 1):.1f} times the old file size; an "
+            f"unfragmented file would peak at {1 + more / max(new, 1):.1f} times its "
+            f"size. Afterwards, {_resident(after)}."
         )
     else:
         yield (
-            f"The process peaked at {size(then.peak_resident_bytes)} then, "
-            f"{size(more)} above what was resident before."
+            f"RSS peaked at {size(then.peak_resident_bytes)} during defragmentation, "
+            f"an increase of {size(more)}."
         )
 
 
@@ -192,9 +194,12 @@ def _of_go(variant: Variant) -> Iterator[str]:
                 "predicted"
             )
     if differing:
-        yield f"Unlike what is predicted for Go's bbolt: {'; '.join(differing)}."
+        yield (
+            "These stages differ from the prediction for etcd's bbolt: "
+            f"{'; '.join(differing)}."
+        )
     else:
-        yield "At every stage that is what is predicted for Go's bbolt."
+        yield "Every stage matches the prediction for etcd's bbolt."
 
 
 def _mapped(stage: Stage) -> int | None:
@@ -235,12 +240,12 @@ def _table(variant: Variant) -> Table:
     }
     names = [stage.name for stage in variant.stages]
     return Table(
-        title="The backend's file, MiB",
+        title="Database file, MiB",
         columns=("stage", *known),
         rows=tuple(zip(names, *known.values(), strict=True)),
-        note="mapped: pages of the file that are resident; the kernel takes them back "
-        "when it runs short. predicted: the same of a Go etcd. peak: since the start, "
-        "and from compacted on since then.",
+        note="mapped: resident pages of the file, which the kernel can reclaim. "
+        "predicted: mapped pages predicted for etcd. peak: peak RSS since "
+        "startup, reset before defragmentation.",
     )
 
 

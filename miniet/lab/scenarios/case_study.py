@@ -1,11 +1,10 @@
 """`case-study`: one key of 1 MiB is put 1,000 times; what holds 2 GB at the end?
 
-It repeats the load of the article under four settings, and shows more: only half of the
-2 GB is the raft log. The rest is garbage and freed heap, which Go gives back by itself
-within minutes, or keeps until the kernel needs it (MADV_FREE).
+It runs this workload under four settings. Only half of the 2 GB is the raft log. The
+rest is garbage and freed heap, which Go returns to the OS within minutes, or leaves
+resident until the kernel needs it (MADV_FREE, Go 1.12 to 1.15).
 
-The article has three members. `--members 3` tells the case as it was: the load under
-the default settings only, and what each member holds.
+With `--members 3` it runs only the default settings and reports each member.
 """
 
 from collections.abc import Iterator, Sequence
@@ -25,14 +24,16 @@ from miniet.lab.target import CATCH_UP_FLAG, Setup
 from miniet.memory.capture import Capture
 from miniet.memory.counts import Counts
 from miniet.predict import GoModel, profile_of
+from miniet.predict.profiles import Profile
 from miniet.releases import CATCHUP_ENTRIES, release_of
+from miniet.report.document import Bar, BarChart, Document, Paragraph
 from miniet.report.run import Stage, Table, Variant
 from miniet.units import MIB, counted, duration, number, percent, size
 
 NAME = "case-study"
 QUESTION = (
-    "One key of 1 MiB is put again and again, then compacted and defragmented: which "
-    "structure still holds the memory, and what frees it?"
+    "One key of 1 MiB is overwritten repeatedly, then compacted and defragmented. "
+    "Which structure still holds the memory, and what frees it?"
 )
 DISTURBS = "compacts all history and defragments the backend"
 MEMBERS = 1
@@ -55,7 +56,7 @@ _TOLD = ("defragmented", "left alone")
 """Stages whose measured RSS the verdict mentions."""
 _IDLE_MINUTES = (0, 2, 5, 8)
 _MADV_FREE = "3.4.9"
-"""The article's release; its Go keeps freed pages resident."""
+"""A release whose Go keeps freed pages resident, for comparison."""
 
 
 def need(scale: float) -> Need:
@@ -89,7 +90,7 @@ def run(lab: Lab) -> None:
         subject.defragment()
         last = subject.stage("defragmented", known=known)
         if subject.name == "default":
-            lab.tell(_story(subject.variants()[0]))
+            lab.tell([_cause(subject.variants()[0])])
         if lab.idle_s:
             subject.idle(lab.idle_s)
             last = subject.stage("left alone", known=known, idle_s=lab.idle_s)
@@ -120,8 +121,60 @@ def explain(variants: Sequence[Variant]) -> Findings:
     if first.member:
         verdict += _members(variants)
         others = []
-    verdict += [*_others(first, others), *_remedy([first, *others])]
+    verdict += [*_others(first, others), _remedy([first, *others])]
     return Findings(verdict=verdict, tables=[*_ends(variants), *_later(first)])
+
+
+def summary(variants: Sequence[Variant]) -> Document:
+    """Return the cause, a chart of the stages and the fix, on one screen."""
+    first, *others = variants
+    puts = counts_of(first, "loaded").put_total - counts_of(first, "started").put_total
+    stages = {
+        name: counts_of(first, name)
+        for name in ("loaded", "compacted", "defragmented", "restarted")
+        if has_stage(first, name)
+    }
+    compared = [first] if first.member else [first, *others]
+    if fixed := _fixed(compared):
+        stages["with the fix"] = fixed.counts
+    bars = [
+        bar
+        for name, counts in stages.items()
+        for bar in (
+            Bar(f"{name:14}raft log", counts.raft_payload_bytes),
+            Bar(f"{'':14}database file", counts.backend_size_bytes),
+        )
+    ]
+    title = "Size after each stage" + (", per member" if first.member else "")
+    return Document(
+        f"What uses the memory after {counted(puts, 'put')} of 1 MiB to one key?",
+        [
+            Paragraph(_cause(first) + _rss(stage_of(first, "defragmented"))),
+            BarChart(title, bars, is_comparison=True),
+            Paragraph(_remedy(compared)),
+        ],
+    )
+
+
+def _cause(variant: Variant) -> str:
+    loaded, end = counts_of(variant, "loaded"), counts_of(variant, "defragmented")
+    is_cause = end.raft_payload_bytes > FREED_SHARE * loaded.put_bytes_total
+    return (
+        f"The raft log is {'' if is_cause else 'not '}the cause. After compaction and "
+        f"defragmentation the database is {size(end.backend_size_bytes)}, and the log "
+        f"still holds {_log(end)}."
+    )
+
+
+def _rss(stage: Stage) -> str:
+    capture = stage.capture
+    if capture.go is not None and capture.process is not None:
+        rss = f"RSS is {size(capture.process.resident_bytes)}"
+    elif stage.prediction is not None:
+        rss = f"predicted RSS is {size(stage.prediction.resident.likely)}"
+    else:
+        return ""
+    return f" With garbage and freed heap, etcd's {rss}."
 
 
 def _members(variants: Sequence[Variant]) -> Iterator[str]:
@@ -130,34 +183,28 @@ def _members(variants: Sequence[Variant]) -> Iterator[str]:
     logs = [stage.capture.counts.raft_payload_bytes for stage in stages]
     if min(logs) > (1 - NOTICED_SHARE) * max(logs):
         held = (
-            f"Each of the {len(logs)} members holds the same, {size(sum(logs))} in all"
+            f"Each of the {len(logs)} members holds the same, {size(sum(logs))} in "
+            "total"
         )
     else:
         held = f"The members hold {', '.join(map(size, logs))}"
     yield (
-        f"{held}: every member keeps the whole log, so that any of them can lead and "
-        "bring a slow one up to date."
+        f"{held}: every member keeps the whole log, so that any of them can become "
+        "leader and catch up a slow follower."
     )
 
 
 def _story(variant: Variant) -> Iterator[str]:
     loaded, stage = counts_of(variant, "loaded"), stage_of(variant, "defragmented")
     end = stage.capture.counts
-    backend = (
-        "after compaction and defragmentation the backend is "
-        f"{size(end.backend_size_bytes)}"
-    )
-    log = f"the raft log still holds {_log(end)}"
-    if end.raft_payload_bytes > FREED_SHARE * loaded.put_bytes_total:
-        yield f"The raft log holds it: {backend}, but {log}, the puts as proposed."
-    else:
-        yield f"The raft log does not hold it: {backend}, and {log}."
+    yield _cause(variant)
     revisions = counted(loaded.index_revision_count, "revision")
     yield (
-        f"Compaction took treeIndex from {revisions} to "
-        f"{number(end.index_revision_count)}, and defragmentation the backend's file "
-        f"from {size(loaded.backend_size_bytes)} to {size(end.backend_size_bytes)}. "
-        f"Neither reaches the log. {_cut(stage.capture)}"
+        f"Compaction shrank treeIndex from {revisions} to "
+        f"{number(end.index_revision_count)}, and defragmentation shrank the database "
+        f"file from {size(loaded.backend_size_bytes)} to "
+        f"{size(end.backend_size_bytes)}. Neither affects the raft log. "
+        f"{_cut(stage.capture)}"
     )
     if has_stage(variant, "restarted"):
         back = counts_of(variant, "restarted")
@@ -175,11 +222,11 @@ def _cut(capture: Capture) -> str:
     last = f"the last {number(catchup_entries(capture))} stay for followers that are "
     if every := release_of(capture.profile).memory_snapshot_count:
         return (
-            f"It is cut every {number(every)} entries, whatever --snapshot-count says, "
-            f"and {last}behind ({CATCH_UP_FLAG})."
+            f"It is truncated every {number(every)} entries, regardless of "
+            f"--snapshot-count, and {last}behind ({CATCH_UP_FLAG})."
         )
     return (
-        "It is cut only when raft takes a snapshot, after more than "
+        "It is truncated only when raft takes a snapshot, after more than "
         f"{number(snapshot_count(capture))} entries (--snapshot-count), and even then "
         f"{last}behind (catch-up entries)."
     )
@@ -196,18 +243,32 @@ def _of_go(variant: Variant, stage: Stage) -> Iterator[str]:
         return
     live, rss = stage.prediction.live_heap, stage.prediction.resident
     log, release = stage.prediction.components["raft"].likely, stage.prediction.profile
-    later, kept = (
-        _idle_predictions(variant, name)[-1] for name in (release, _MADV_FREE)
-    )
     yield (
-        f"A Go etcd {release} is predicted at {size(rss.likely)} RSS right then "
-        f"({size(rss.low)} to {size(rss.high)}). Of that the raft log is {size(log)}, "
-        f"{log / rss.likely:.0%}, out of {size(live.likely)} of live heap; the rest is "
-        "garbage, freed heap that is not returned yet, and the program. Left alone for "
-        f"{_IDLE_MINUTES[-1]} minutes it comes to {size(later)}, as Go from 1.16 on "
-        f"gives freed pages back at once (MADV_DONTNEED). An etcd {_MADV_FREE} (Go "
-        f"1.12, MADV_FREE) goes on to show {size(kept)} until the kernel runs short of "
-        "memory."
+        f"The predicted RSS of etcd {release} is {size(rss.likely)} "
+        f"({size(rss.low)} to {size(rss.high)}). The raft log is {size(log)}, "
+        f"{log / rss.likely:.0%}, and the whole live heap is {size(live.likely)}. The "
+        "rest is garbage, freed heap not yet returned to the OS, and the binary. "
+        + " ".join(_when_idle(variant, profile) for profile in _profiles(stage.capture))
+    )
+
+
+def _profiles(capture: Capture) -> list[Profile]:
+    """Return the server's build; for miniet, also one that uses MADV_FREE."""
+    if capture.go is not None:
+        return [profile_of(capture.profile, go=capture.go.version)]
+    own = profile_of(capture.profile)
+    return [own] if own.go.keeps_freed_pages else [own, profile_of(_MADV_FREE)]
+
+
+def _when_idle(variant: Variant, profile: Profile) -> str:
+    reason = (
+        "leaves freed pages resident until the kernel needs them (MADV_FREE)"
+        if profile.go.keeps_freed_pages
+        else "returns freed pages to the OS (MADV_DONTNEED)"
+    )
+    return (
+        f"After {_IDLE_MINUTES[-1]} idle minutes, etcd {profile.name} is predicted at "
+        f"{size(_idle_predictions(variant, profile)[-1])}: its Go runtime {reason}."
     )
 
 
@@ -221,7 +282,11 @@ def _measured(variant: Variant) -> Iterator[str]:
         if measured is not None:
             predicted = prediction.live_heap.likely
             log = (capture.go.bytes_by_component or {}).get("raft")
-            of_it = f", {size(log)} of it the log by its profile" if log else ""
+            of_it = (
+                f", {size(log)} of it in the raft log according to the heap profile"
+                if log
+                else ""
+            )
             yield (
                 f"Measured when {stage.name}: {size(measured)} of live heap{of_it}; "
                 f"predicted {size(predicted)} ({percent(predicted / measured - 1)})."
@@ -249,13 +314,13 @@ def _given_back(variant: Variant) -> Iterator[str]:
     if gone > NOTICED_SHARE * before.process.resident_bytes:
         time = duration(after.time_s - before.time_s)
         yield (
-            f"So {size(gone)} of garbage and freed heap went by themselves in {time}, "
-            "with nothing cut, compacted or restarted."
+            f"Go returned {size(gone)} of garbage and freed heap to the OS in {time}, "
+            "without truncation, compaction or a restart."
         )
     if lazy > NOTICED_SHARE * resident:
         yield (
-            f"Of the {size(resident)}, {size(lazy)} are freed heap that Go has given "
-            "back with MADV_FREE: resident until the kernel runs short of memory."
+            f"Of the {size(resident)}, {size(lazy)} are freed heap that Go has "
+            "released with MADV_FREE: resident until the kernel runs short of memory."
         )
 
 
@@ -270,8 +335,8 @@ def _others(first: Variant, others: Sequence[Variant]) -> Iterator[str]:
         if end.raft_first_index > 2 and freed > 0.01 * whole.raft_payload_bytes:
             yield (
                 f"With {variant.name} the log ends with {_log(end)}, {size(freed)} "
-                f"less: snapshots cut it, and each leaves {catchup} entries behind it."
-                f"{_kept_by_allocator(capture, freed)}"
+                f"less: each snapshot truncates it to {catchup} "
+                f"entries.{_kept_by_allocator(capture, freed)}"
             )
         elif end.raft_snapshot_index:
             yield (
@@ -302,32 +367,32 @@ def _kept_by_allocator(capture: Capture, freed: int) -> str:
     )
 
 
-def _remedy(variants: Sequence[Variant]) -> Iterator[str]:
-    """Say which flags freed the log, and what stays in releases without such a flag."""
-    first = counts_of(variants[0], "defragmented")
-    mean = first.raft_payload_bytes / max(first.raft_entry_count, 1)
-    floor = size(mean * CATCHUP_ENTRIES)
-    ends = [stage_of(variant, "defragmented").capture for variant in variants[1:]]
-    freeing = [
-        f"--snapshot-count={snapshot_count(end)} with "
-        f"{CATCH_UP_FLAG}={catchup_entries(end)}"
-        for end in ends
-        if end.counts.raft_payload_bytes < FREED_SHARE * first.raft_payload_bytes
-    ]
-    if freeing:
-        yield (
-            f"What frees it: {' or '.join(freeing)}. The price: a follower that falls "
-            "further behind is sent a whole snapshot. etcd has that flag from 3.5.14 "
-            "on, in 3.5 as --experimental-snapshot-catchup-entries; before, catch-up "
-            f"entries are {number(CATCHUP_ENTRIES)}, here {floor}, which only smaller "
-            "values make less."
+def _fixed(variants: Sequence[Variant]) -> Capture | None:
+    """Return the final capture of the first variant that freed the log, if any."""
+    first, *others = (stage_of(each, "defragmented").capture for each in variants)
+    limit = FREED_SHARE * first.counts.raft_payload_bytes
+    return next((end for end in others if end.counts.raft_payload_bytes < limit), None)
+
+
+def _remedy(variants: Sequence[Variant]) -> str:
+    """Return the flags that freed the log, or else how large the log can stay."""
+    if fixed := _fixed(variants):
+        return (
+            f"Fix: --snapshot-count={snapshot_count(fixed)} "
+            f"{CATCH_UP_FLAG}={catchup_entries(fixed)}. A follower that lags further "
+            "then gets a full snapshot. The second flag needs etcd 3.6, or 3.5.14 "
+            "with the --experimental- prefix; on older releases, write smaller "
+            "values."
         )
-    else:
-        tried = "Nothing tried here freed it. " if ends else ""
-        yield (
-            f"{tried}With {number(CATCHUP_ENTRIES)} catch-up entries the log may keep "
-            f"{floor} of values of this size."
-        )
+    end = counts_of(variants[0], "defragmented")
+    mean = end.raft_payload_bytes / max(end.raft_entry_count, 1)
+    tried = "No tested setting freed the log. " if variants[1:] else ""
+    return (
+        f"{tried}With {number(CATCHUP_ENTRIES)} catch-up entries the log may keep "
+        f"{size(mean * CATCHUP_ENTRIES)} of these values. Write smaller values, or "
+        f"lower --snapshot-count and {CATCH_UP_FLAG} (etcd 3.6; experimental from "
+        "3.5.14)."
+    )
 
 
 def _later(variant: Variant) -> Iterator[Table]:
@@ -335,18 +400,18 @@ def _later(variant: Variant) -> Iterator[Table]:
     stage = stage_of(variant, "defragmented")
     if stage.prediction is None:
         return
-    names = dict.fromkeys((stage.prediction.profile, _MADV_FREE))
-    columns = [_idle_predictions(variant, name) for name in names]
+    profiles = _profiles(stage.capture)
+    columns = [_idle_predictions(variant, profile) for profile in profiles]
     yield Table(
-        title="Predicted RSS of a Go etcd that is left alone then",
-        columns=("minutes", *(f"etcd {name}, MiB" for name in names)),
+        title="Predicted RSS of an idle etcd after defragmentation",
+        columns=("minutes", *(f"etcd {each.name}, MiB" for each in profiles)),
         rows=tuple(
             (minutes, *(round(column[row] / MIB) for column in columns))
             for row, minutes in enumerate(_IDLE_MINUTES)
         ),
-        note="The likely figures. After 2 minutes without a collection Go forces one; "
-        "then its scavenger gives pages back, slowly. With MADV_FREE (Go 1.12 to 1.15) "
-        "they count as resident until the kernel wants them.",
+        note="Go forces a garbage collection after 2 minutes without one; its "
+        "scavenger then releases pages gradually. With MADV_FREE (Go 1.12 to "
+        "1.15), released pages stay resident until the kernel needs them.",
     )
 
 
@@ -367,7 +432,7 @@ def _ends(variants: Sequence[Variant]) -> Iterator[Table]:
             )
         )
     yield Table(
-        title="The variants, defragmented",
+        title="Variants after defragmentation",
         columns=(
             "variant",
             "log entries",
@@ -380,9 +445,9 @@ def _ends(variants: Sequence[Variant]) -> Iterator[Table]:
     )
 
 
-def _idle_predictions(variant: Variant, profile: str) -> list[int]:
+def _idle_predictions(variant: Variant, profile: Profile) -> list[int]:
     """Predict the RSS of a Go etcd after the stages, for each of `_IDLE_MINUTES`."""
-    model = GoModel(profile_of(profile))
+    model = GoModel(profile)
     for stage in variant.stages:
         sizes = [model.step(stage.capture.counts).resident.likely]
         if stage.name == "defragmented":

@@ -1,8 +1,8 @@
-"""`expensive-range`: what does it cost if 1 to 8 clients read 100 MiB each at once?
+"""`expensive-range`: how much memory do 1 to 8 concurrent reads of 100 MiB use?
 
-It shows more than the article: while Go builds a reply it needs twice its size, for the
-decoded pairs and for the encoded reply. keys_only reads all values too, and drops them.
-With a limit, only the returned pairs cost memory; count_only costs none.
+etcd needs twice the size of a response while building it: the decoded key-value pairs
+and the encoded response. keys_only also reads all values, then drops them. With a
+limit, only the returned pairs use memory; count_only uses none.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -18,8 +18,8 @@ from miniet.units import MIB, counted, size
 
 NAME = "expensive-range"
 QUESTION = (
-    "What does one range over 100 MiB cost, alone and 8 at once, and what do "
-    "keys_only, limit and count_only save?"
+    "How much memory does a 100 MiB range request use with 1 to 8 concurrent "
+    "clients, and what do keys_only, limit and count_only save?"
 )
 DISTURBS = ""
 MEMBERS = 1
@@ -120,16 +120,16 @@ def _growth(variant: Variant) -> Iterator[str]:
         (few, alone), (most, together) = seen[0], seen[-1]
         each = (together - alone) / (most - few)
         yield (
-            f"A reply of {size(reply)}: {counted(few, 'client')} that asks for it "
-            f"takes {base.capture.product} to {size(alone)} above what it held, "
-            f"{most} at once to {size(together)}. So each further client costs "
-            f"{size(each)}, {each / reply:.1f} times its reply."
+            f"With a {size(reply)} response, the peak RSS of {base.capture.product} "
+            f"rises by {size(alone)} for {counted(few, 'client')} and by "
+            f"{size(together)} for {most} concurrent clients. Each additional client "
+            f"costs {size(each)}, {each / reply:.1f} times its response."
         )
     if base.capture.go is None:
         most = AT_ONCE[-1]
         yield (
-            f"A Go etcd takes {GO_TIMES:.0f} times the replies while they are built, "
-            "because the decoded pairs and the encoded answer are there at once: "
+            f"etcd needs {GO_TIMES:.0f} times the response size, because it holds "
+            "both the decoded key-value pairs and the encoded response: "
             f"{size(GO_TIMES * most * reply)} for {counted(most, 'client')}."
         )
 
@@ -145,7 +145,9 @@ def _cheaper(variant: Variant) -> Iterator[str]:
         peak = _above(base, stage)
         words = []
         if peak is not None and whole:
-            words.append(f"peaks {size(peak)} above, {peak / whole:.0%} of the whole")
+            words.append(
+                f"raises peak RSS by {size(peak)} ({peak / whole:.0%} of a full range)"
+            )
         read = _read_bytes(stage)
         if read is not None:
             words.append(f"reads {size(read / CLIENTS)} of values for each client")
@@ -161,11 +163,11 @@ def _keys_only_in_go(variant: Variant) -> Iterator[str]:
     read = _read_bytes(stage_of(variant, f"{CLIENTS} at once, keys_only"))
     if whole and read and read > 0.9 * whole:
         yield (
-            "So keys_only saves the reply, not the reading. miniet passes over the "
-            "values where they lie; Go copies them out before it drops them: etcd "
-            f"3.4.23 with {counted(CLIENTS, 'client')} and 100 MiB was measured at "
-            f"{GO_KEYS_ONLY_MIB} MiB above, {GO_KEYS_ONLY_MIB / GO_WHOLE_MIB:.0%} of "
-            "what whole replies took."
+            "keys_only shrinks the response but still reads every value. miniet "
+            "skips values in place, whereas etcd copies them first: with "
+            f"{counted(CLIENTS, 'client')} and 100 MiB, the heap of etcd 3.4.23 grew "
+            f"by {GO_KEYS_ONLY_MIB} MiB, {GO_KEYS_ONLY_MIB / GO_WHOLE_MIB:.0%} of its "
+            "growth for full responses."
         )
 
 
@@ -185,11 +187,11 @@ def _peaks(variant: Variant) -> Table:
             )
         )
     return Table(
-        title="What the ranges took",
-        columns=("ranges", "peak RSS, MiB more", "values read, MiB", "in flight, MiB"),
+        title="Memory usage of range requests",
+        columns=("ranges", "RSS growth, MiB", "values read, MiB", "in flight, MiB"),
         rows=tuple(rows),
-        note="Peak: above what was resident before, of a server started anew. In "
-        "flight: the most of replies at once.",
+        note="RSS growth: peak RSS minus the RSS before the requests. In flight: peak "
+        "total size of concurrent responses.",
     )
 
 

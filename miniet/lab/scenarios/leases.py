@@ -1,7 +1,7 @@
-"""`leases`: what do a lease and an attached key cost, and what does revoking give back?
+"""`leases`: how much memory do leases and their keys use, before and after revocation?
 
-It shows more than the article: Go's maps never shrink, so a lessor that once had many
-leases keeps the memory of its maps until a restart.
+Go's maps never shrink, so a lessor that once had many leases keeps the memory of its
+maps until a restart.
 """
 
 from collections.abc import Iterator, Sequence
@@ -18,8 +18,8 @@ from miniet.units import counted, number
 
 NAME = "leases"
 QUESTION = (
-    "What do a lease and a key attached to it cost, and what does revoking them give "
-    "back?"
+    "How much memory do a lease and an attached key use, and how much does revoking "
+    "them free?"
 )
 DISTURBS = "compacts all history"
 MEMBERS = 1
@@ -114,8 +114,8 @@ def _of_keys(variant: Variant) -> Iterator[str]:
     keys = _key_count(variant)
     if keys:
         yield (
-            f"With {variant.name}, an attached key takes {_of_key(variant)}, besides "
-            "what the index and the backend keep of it."
+            f"With {variant.name}, an attached key takes {_of_key(variant)}, in "
+            "addition to its index entry and database record."
         )
 
 
@@ -131,10 +131,10 @@ def _of_revoking(variant: Variant) -> Iterator[str]:
     if (kept.predicted or 0) > 0:
         reasons.append("Go's maps never shrink")
     if left.lease_heap_element_count:
-        reasons.append(f"{queued} wait in the expiry queue until their time has come")
+        reasons.append(f"{queued} stay in the expiry queue until their TTL ends")
     yield (
         f"With {variant.name}, revoking all {number(_lease_count(variant))} leases "
-        f"leaves, of each, {kept}{': ' if reasons else ''}{', and '.join(reasons)}."
+        f"leaves {kept} per lease{': ' if reasons else ''}{', and '.join(reasons)}."
     )
 
 
@@ -172,4 +172,4 @@ def _table(variants: Sequence[Variant]) -> Table:
             (variant.name, "per key attached", _of_key(variant)),
             (variant.name, "left per lease revoked", _of_lease(variant, "revoked")),
         ]
-    return cost_table("The lessor, bytes", ("load", "what"), rows)
+    return cost_table("Lease memory, bytes", ("load", "item"), rows)

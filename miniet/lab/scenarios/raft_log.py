@@ -1,9 +1,8 @@
 """`raft-log`: how many entries stay in memory, by value size and --snapshot-count?
 
-It puts to a single key, with a stage after every 2,000 puts, and shows more than the
-article: 5,000 entries are the fewest after a snapshot, not the most. Before the first
-snapshot the log keeps all entries. Later it varies between the catch-up entries and the
-catch-up entries plus --snapshot-count.
+It writes a single key, with a stage after every 2,000 puts. The 5,000 catch-up entries
+are a minimum, not a maximum. Before the first snapshot the log keeps all entries. Later
+it varies between the catch-up entries and that number plus --snapshot-count.
 """
 
 from collections.abc import Iterator, Sequence
@@ -22,7 +21,7 @@ from miniet.units import KIB, number, size
 NAME = "raft-log"
 QUESTION = (
     "How many entries does the raft log keep in memory, before and after a snapshot, "
-    "and what does an entry cost?"
+    "and how large is an entry?"
 )
 DISTURBS = ""
 MEMBERS = 1
@@ -114,17 +113,17 @@ def _life(variant: Variant) -> Iterator[str]:
     every = f"snapshots are due every {number(snapshot_count(capture))} entries"
     if not cuts:
         yield (
-            f"{variant.name}: nothing was cut. {every.capitalize()}, and all "
-            f"{_log(held[-1])} are still there."
+            f"{variant.name}: the log was never truncated. {every.capitalize()}, and "
+            f"all {_log(held[-1])} are still in memory."
         )
         return
     in_memory = release_of(capture.profile).memory_snapshot_count
     oftener = f", in memory every {number(in_memory)}" if in_memory else ""
     least = min(cuts, key=lambda counts: counts.raft_entry_count)
     yield (
-        f"{variant.name}: {every}{oftener}, and leave "
-        f"{number(catchup_entries(capture))} behind them. The log held up to "
-        f"{_log(most)}; the least seen after a cut was {_log(least)}."
+        f"{variant.name}: {every}{oftener}, and retain "
+        f"{number(catchup_entries(capture))} catch-up entries. The log held up to "
+        f"{_log(most)}; the minimum after truncation was {_log(least)}."
     )
 
 
@@ -142,8 +141,8 @@ def _cost(variants: Sequence[Variant]) -> Iterator[str]:
         other = f", one with {number(last[1])} takes {number(last[2])}"
         yield (
             f"An entry with {number(first[1])} bytes of data takes {number(first[2])} "
-            f"in a Go etcd{other if last != first else ''}: the size class above it, "
-            "and a slot in an array that has grown by more than it needs."
+            f"bytes in etcd{other if last != first else ''}. Go rounds each "
+            "allocation up to a size class, and the entry slice has spare capacity."
         )
 
 
@@ -172,8 +171,9 @@ def _costs(variants: Sequence[Variant]) -> Table:
     for name, data, taken in filter(None, map(_entry, variants)):
         rows.append((name, data, taken, f"{taken / max(data, 1) - 1:.0%}"))
     return Table(
-        title="Bytes of an entry",
-        columns=("variant", "data", "in Go", "more"),
+        title="Bytes per raft entry",
+        columns=("variant", "data", "in etcd", "overhead"),
         rows=tuple(rows),
-        note="Where most entries were held; with the array of their headers.",
+        note="Predicted at the stage with the most entries, including the slice of "
+        "entry headers.",
     )

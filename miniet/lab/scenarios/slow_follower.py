@@ -1,8 +1,8 @@
-"""`slow-follower`: what does a member cost that stops for a while and comes back?
+"""`slow-follower`: how much memory does it take to catch up a stopped follower?
 
-One of three members is stopped twice while the others write: first for a few entries,
-then for many. Back again, it gets the entries that it has missed, or the whole database
-if the leader's log no longer reaches back to them.
+One of three members is stopped twice during writes: first for a few entries, then for
+many. After restarting, it receives the missed entries, or a snapshot of the whole
+database if the leader has truncated them.
 """
 
 from collections.abc import Iterator, Sequence
@@ -22,9 +22,8 @@ from miniet.units import KIB, MIB, counted, number, size
 
 NAME = "slow-follower"
 QUESTION = (
-    "A member stops while the others write: how does the log grow for it, when do "
-    "entries no longer suffice, and what does the whole database cost that it gets "
-    "then?"
+    "A follower is down during writes. When can it catch up from the raft log, and "
+    "how much memory does a snapshot transfer use otherwise?"
 )
 DISTURBS = ""
 MEMBERS = 3
@@ -50,7 +49,10 @@ def need(scale: float) -> Need:
 
 def run(lab: Lab) -> None:
     if lab.members < MEMBERS:
-        raise LabError("two members write while one is away: this takes three or more")
+        raise LabError(
+            "slow-follower needs a quorum while one member is down; pass --members=3 "
+            "or more"
+        )
     every = f"--snapshot-count={lab.scaled(SNAPSHOT_COUNT)}"
     few = f"{CATCH_UP_FLAG}={lab.scaled(SMALL_CATCHUP)}"
     # A smaller load would never leave the usual number of catch-up entries behind.
@@ -160,13 +162,13 @@ def _returns(setup: str, leader: Variant, follower: Variant) -> Iterator[_Return
 def _answer(returns: Sequence[_Return]) -> str:
     if not any(each.needs_database for each in returns):
         return (
-            "Entries sufficed each time: the leader's log reached back to what the "
-            "member had missed."
+            "No snapshot was needed: the leader's raft log still had all entries "
+            "that the follower missed."
         )
     return (
-        "The raft log does not wait for a member that is away: it is cut as always, "
-        "and spares the catch-up entries. A member that has missed more gets the whole "
-        "database."
+        "The leader truncates its raft log even while a follower is down, retaining "
+        "only the catch-up entries. A follower that missed more receives a snapshot "
+        "of the whole database."
     )
 
 
@@ -179,10 +181,13 @@ def _story(each: _Return) -> str:
     )
     received = size(each.follower.counts.peer_received_bytes_total)
     if not each.needs_database:
-        return f"{held}; they sufficed, {received} in all."
+        return f"{held}; the follower caught up from the log and received {received}."
     growth = each.leader_growth_bytes
     cost = "" if growth is None else f", and the leader's memory grew by {size(growth)}"
-    return f"{held}, too few: the member got the database, {received} in all{cost}."
+    return (
+        f"{held}, too few: the follower needed a snapshot and received "
+        f"{received}{cost}."
+    )
 
 
 def _price(returns: Sequence[_Return]) -> str:
@@ -191,9 +196,9 @@ def _price(returns: Sequence[_Return]) -> str:
     log = longest.leader.counts
     mean = size(log.raft_payload_bytes / max(log.raft_entry_count, 1))
     return (
-        f"With a higher {CATCH_UP_FLAG} (etcd 3.5.14 and later) entries suffice for "
-        "longer absences. Every member then keeps so many in memory all the time, here "
-        f"{mean} each."
+        f"A higher {CATCH_UP_FLAG} (etcd 3.5.14 and later) covers longer outages. "
+        f"Every member then keeps that many entries in memory, {mean} each in this "
+        "run."
     )
 
 
@@ -214,7 +219,7 @@ def _table(returns: Sequence[_Return]) -> Table:
             )
         )
     return Table(
-        title="How the member caught up",
+        title="Follower catch-up",
         columns=(
             "variant",
             "missed",
@@ -222,10 +227,10 @@ def _table(returns: Sequence[_Return]) -> Table:
             "sent",
             "MiB",
             "leader",
-            "member",
+            "follower",
         ),
         rows=tuple(rows),
-        note="missed and log: entries, the latter those that the leader's log held. "
-        "leader: by how many MiB its memory grew meanwhile. member: its highest memory "
-        "since its start, in MiB. Both without pages of the database's file.",
+        note="missed: entries written during the outage. log: entries in the leader's "
+        "log. leader: RSS growth during catch-up, MiB. follower: peak RSS since "
+        "its restart, MiB. Both exclude the mapped database file.",
     )

@@ -1,8 +1,8 @@
-"""`tree-index`: what do a key and a revision cost, and what does compaction give back?
+"""`tree-index`: how much index memory do keys and revisions use, and what frees it?
 
-The index has every key, and per key every revision since the last compaction. The
-scenario shows more than the article: compaction does not free memory of a key that
-still exists. Go only re-slices its revisions; the array stays until it must grow.
+The index has every key, with every revision since the last compaction. Compaction frees
+no memory of a live key: etcd only reslices its revisions, and the backing array stays
+until it must grow.
 """
 
 from collections.abc import Iterator, Sequence
@@ -19,8 +19,8 @@ from miniet.units import counted, number
 
 NAME = "tree-index"
 QUESTION = (
-    "What do a key and each of its revisions cost in the index, and what do "
-    "compaction, deletion and a restart give back?"
+    "How much index memory do a key and its revisions use, and how much do "
+    "compaction, deletion and a restart free?"
 )
 DISTURBS = "compacts all history"
 MEMBERS = 1
@@ -178,16 +178,16 @@ def _of_deletion(variant: Variant) -> Iterator[str]:
     if after.index_key_count < before.index_key_count:
         return
     kept = (
-        f"Deleting all {number(_key_count(variant))} of them takes nothing out of the "
-        f"index, it adds a tombstone each: {deleted} per key"
+        f"Deleting all {number(_key_count(variant))} keys frees no index memory and "
+        f"adds a tombstone to each: {deleted} per key"
     )
     left = counts_of(variant, "compacted").index_key_count
     left -= counts_of(variant, "started").index_key_count
     if left > 0:
-        yield f"{kept}. The compaction left {counted(left, 'key')} in it."
+        yield f"{kept}. The compaction left {counted(left, 'key')} in the index."
     else:
         yield (
-            f"{kept}. The compaction after that takes the keys out: "
+            f"{kept}. The next compaction removes the keys, leaving "
             f"{_cost(variant, 'compacted')}."
         )
 
@@ -197,22 +197,22 @@ def _of_history(variant: Variant) -> Iterator[str]:
     cut = counts_of(variant, "loaded").index_revision_count
     cut -= counts_of(variant, "compacted").index_revision_count
     yield (
-        f"A key with {number(REVISIONS)} revisions takes {loaded}. Compaction "
-        f"took {number(cut)} of them from {number(_key_count(variant))} keys that live "
-        f"on, and a key then takes {compacted}."
+        f"A key with {number(REVISIONS)} revisions takes {loaded}. Compaction removed "
+        f"{number(cut)} revisions from {number(_key_count(variant))} live keys, and a "
+        f"key then takes {compacted}."
     )
     if _is_same(loaded.predicted, compacted.predicted):
         yield (
-            "So compaction does not shrink the slices of a live key in Go: it moves "
-            f"their start, and the array stays{_agrees(loaded, compacted)}."
-            f"{_shrinks_here(loaded, compacted)}"
+            "In etcd, compaction does not shrink a live key: it reslices the "
+            "revisions and keeps the backing "
+            f"array{_agrees(loaded, compacted)}.{_shrinks_here(loaded, compacted)}"
         )
     more, grown = (_cost(variant, name) for name in (MORE, ONE_MORE))
     if _is_same(compacted.predicted, more.predicted) and _is_less(grown, more):
         yield (
-            f"The array goes when it must grow: the next {FREE_SLOTS} puts per key fit "
-            f"in its end, and it stays {more.in_go}; put number {FREE_SLOTS + 1} "
-            f"copies what is left into a new one, {grown.in_go}."
+            f"The array is freed when it must grow. The next {FREE_SLOTS} puts per "
+            f"key fit its spare capacity, so a key stays at {more.in_go}; put number "
+            f"{FREE_SLOTS + 1} reallocates it, leaving {grown.in_go}."
         )
     if has_stage(variant, "restarted"):
         again, restarted = (
@@ -220,8 +220,8 @@ def _of_history(variant: Variant) -> Iterator[str]:
         )
         if _is_less(restarted, again):
             yield (
-                "A restart does it at once, as it reads the index back into new "
-                f"arrays: from {again}, to {restarted}."
+                f"A restart rebuilds the index, which shrinks a key from {again} to "
+                f"{restarted}."
             )
 
 
@@ -261,10 +261,11 @@ def _shrinks_here(before: Cost, after: Cost) -> str:
         return ""
     if after.booked < (1 - SAME_SHARE) * before.booked:
         return (
-            f" Here it does, from {number(before.booked)} to {number(after.booked)} B: "
-            "what is left is copied into a new array."
+            f" In miniet a key shrinks from {number(before.booked)} to "
+            f"{number(after.booked)} B: the remaining revisions are copied into a new "
+            "array."
         )
-    return " Here neither."
+    return " It does not shrink in miniet either."
 
 
 def _table(variants: Sequence[Variant]) -> Table:
@@ -273,5 +274,5 @@ def _table(variants: Sequence[Variant]) -> Table:
         for variant in variants
         for stage in variant.stages[1:]
     ]
-    title = "Index, bytes per key, the key's own bytes among them"
+    title = "Index memory per key in bytes, including the key itself"
     return cost_table(title, ("keys", "stage"), rows)

@@ -1,8 +1,7 @@
-"""`watchers`: what do connections, streams, watchers and slow watchers cost?
+"""`watchers`: how much memory do connections, streams and (slow) watchers use?
 
-The article has the sum `c1 * connections + c2 * streams + c3 * watchers`. This scenario
-fits the three costs to growing numbers of each. It shows more than the article: a slow
-watcher costs memory when it catches up, not while it lags.
+The scenario fits `c1 * connections + c2 * streams + c3 * watchers` to growing numbers
+of each. It also shows that a slow watcher uses most memory while it catches up.
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -24,8 +23,7 @@ from miniet.units import counted, number, size
 
 NAME = "watchers"
 QUESTION = (
-    "What do a connection, a watch stream and a watcher cost, and what does a watcher "
-    "that does not keep up?"
+    "How much memory do a connection, a watch stream, a watcher and a slow watcher use?"
 )
 DISTURBS = ""
 MEMBERS = 1
@@ -45,7 +43,7 @@ PASSES_S = 4.0
 """Wait for history: etcd sends `HISTORY_EVENTS` events of it every 100 ms."""
 CHANNEL = 128
 """Responses that wait for a stream's client in etcd, from 3.4.10 on."""
-ARTICLE = ("the article, etcd 3.4.9", 17_000, 18_000, 350)
+PUBLISHED = ("etcd's documentation", 17_000, 18_000, 350)
 MEASURED = ("etcd 3.4.23, heap and stacks", 119_000, 28_000, 470)
 """Costs fitted to the heap and stacks of a real etcd under 29 loads. Each watcher had
 its own key, with 1,000 watchers per stream."""
@@ -226,18 +224,18 @@ def _of_fits(fits: Mapping[str, Fit]) -> Iterator[str]:
         how = "measured" if HERE_GO in fits else "predicted"
         times = [
             f"{weight / known:.1f}"
-            for weight, known in zip(go.weights, ARTICLE[1:], strict=True)
+            for weight, known in zip(go.weights, PUBLISHED[1:], strict=True)
         ]
         yield (
-            f"In Go a connection costs {_bytes(go, 0)}, a watch stream {_bytes(go, 1)} "
-            f"and a watcher {_bytes(go, 2)}, heap and stacks together ({how}). The "
-            "article has 17 KB, 18 KB and 350 B: what is found here is "
-            f"{times[0]}, {times[1]} and {times[2]} times that."
+            f"In etcd a connection costs {_bytes(go, 0)}, a watch stream "
+            f"{_bytes(go, 1)} and a watcher {_bytes(go, 2)}, heap and stacks together "
+            f"({how}). That is {times[0]}, {times[1]} and {times[2]} times the 17 KB, "
+            "18 KB and 350 B in etcd's documentation."
         )
     resident = fits.get(RSS)
     if resident is not None:
         yield (
-            f"Of this server the RSS grew by {_bytes(resident, 0)} per connection, "
+            f"This server's RSS grew by {_bytes(resident, 0)} per connection, "
             f"{_bytes(resident, 1)} per stream and {_bytes(resident, 2)} per watcher."
         )
 
@@ -256,20 +254,20 @@ def _of_backlog(variant: Variant) -> Iterator[str]:
     yield (
         f"{counted(counts.slow_watcher_count, 'watcher')} that did not read fell "
         f"{number(_events(variant))} events behind. While they lag, "
-        f"{number(counts.pending_event_count)} events wait in their streams, "
-        f"{counted(counts.held_event_count, 'different one')} with "
-        f"{size(counts.held_event_bytes)}{_in_go(lag)}. The rest is not kept: it is in "
-        "the backend."
+        f"{number(counts.pending_event_count)} events are queued in their streams, "
+        f"sharing {counted(counts.held_event_count, 'distinct event')} of "
+        f"{size(counts.held_event_bytes)}{_in_go(lag)}. Later events are only in the "
+        "database."
     )
     yield from _of_catching_up(variant, held)
     late = counts_of(variant, "from the start")
     cost = cost_of(variant, "from the start", _KINDS, since="watching")
     if late.pending_event_count > counts.pending_event_count:
         yield (
-            "A watcher that begins with the oldest event and does not read is worse "
-            f"than all of those: {number(late.pending_event_count)} events wait, up to "
-            f"{number(HISTORY_EVENTS)} in each response, {size(late.held_event_bytes)}"
-            f"{_in_go(cost)}."
+            "A watcher that starts at the oldest revision and does not read queues "
+            f"more than all of those together: {number(late.pending_event_count)} "
+            f"events, up to {number(HISTORY_EVENTS)} in each response, "
+            f"{size(late.held_event_bytes)}{_in_go(cost)}."
         )
 
 
@@ -280,12 +278,15 @@ def _of_catching_up(variant: Variant, held: int) -> Iterator[str]:
         return
     more = after.peak_resident_bytes - before.resident_bytes
     peak = (
-        f"when they read all of it the server peaked at "
+        "while the watchers caught up, RSS peaked at "
         f"{size(after.peak_resident_bytes)}, {size(more)} above the "
         f"{size(before.resident_bytes)} before"
     )
     if more > CATCHING_UP_TIMES * held:
-        yield f"A slow watcher costs when it catches up, not while it lags: {peak}."
+        yield (
+            "A slow watcher uses most memory when it catches up, not while it lags: "
+            f"{peak}."
+        )
     else:
         yield f"{peak[0].upper()}{peak[1:]}."
 
@@ -299,21 +300,21 @@ def _in_go(cost: Cost) -> str:
     if cost.predicted is None:
         return ""
     measured = "" if cost.measured is None else f", measured: {size(cost.measured)}"
-    return f" (in Go {size(cost.predicted)}{measured})"
+    return f" (predicted for etcd: {size(cost.predicted)}{measured})"
 
 
 def _table(fits: dict[str, Fit]) -> Table:
     rows: list[tuple[str, int | str, int | str, int | str, str]] = [
-        (*known, "") for known in (ARTICLE, MEASURED)
+        (*known, "") for known in (PUBLISHED, MEASURED)
     ]
     for name, found in fits.items():
         c1, c2, c3 = (round(weight) for weight in found.weights)
         rows.append((name, c1, c2, c3, f"{found.worst:.0%}"))
     return Table(
         title="Bytes per connection, stream and watcher",
-        columns=("by", "connection", "stream", "watcher", "worst error"),
+        columns=("source", "connection", "stream", "watcher", "worst error"),
         rows=tuple(rows),
-        note="Least squares of relative errors over growing numbers of each; the worst "
-        "error is that of one step. A step opens so many connections x streams on each "
-        "x watchers on each. A Go process's RSS has garbage in it.",
+        note="Least-squares fit of relative errors; the worst error is that of a "
+        "single stage. Stages are named connections x streams per connection x "
+        "watchers per stream. etcd's RSS includes garbage.",
     )

@@ -16,21 +16,21 @@ from miniet.report.run import Stage, Table, Variant
 from miniet.units import KIB, counted, number, size
 
 NAME = "write-path"
-QUESTION = "What does one put of 4 KiB leave in each room that it passes?"
+QUESTION = "What does one put of 4 KiB leave in each component on the write path?"
 DISTURBS = "compacts all history and defragments the backend"
 MEMBERS = 1
 
 PUTS = 2_000
 VALUE_BYTES = 4 * KIB
 
-_ROOMS: tuple[tuple[str, str, Callable[[Counts], int]], ...] = (
+_COUNTS: tuple[tuple[str, str, Callable[[Counts], int]], ...] = (
     ("raft log", "entries", lambda counts: counts.raft_entry_count),
     ("raft log", "bytes of data", lambda counts: counts.raft_payload_bytes),
     ("treeIndex", "keys", lambda counts: counts.index_key_count),
     ("treeIndex", "bytes of keys", lambda counts: counts.index_key_bytes),
     ("treeIndex", "revisions", lambda counts: counts.index_revision_count),
-    ("backend", "pairs not committed", lambda counts: counts.backend_uncommitted_count),
-    ("backend", "bytes of those", lambda counts: counts.backend_uncommitted_bytes),
+    ("backend", "uncommitted records", lambda counts: counts.backend_uncommitted_count),
+    ("backend", "uncommitted bytes", lambda counts: counts.backend_uncommitted_bytes),
     ("backend", "bytes of pages in use", lambda counts: counts.backend_in_use_bytes),
 )
 
@@ -76,7 +76,7 @@ def explain(variants: Sequence[Variant]) -> Findings:
     """Say what the put left in each component, and what is left at the end."""
     (variant,) = variants
     verdict = [*_one(variant), *_many(variant), *_end(variant)]
-    return Findings(verdict=verdict, tables=[_rooms(variant), _bytes(variant)])
+    return Findings(verdict=verdict, tables=[_growth(variant), _bytes(variant)])
 
 
 def _one(variant: Variant) -> Iterator[str]:
@@ -90,19 +90,21 @@ def _one(variant: Variant) -> Iterator[str]:
         f"One put of {size(VALUE_BYTES)} leaves "
         f"{counted(entries, 'entry', 'entries')} of {number(data)} bytes in the raft "
         f"log, {counted(keys, 'key')} and {counted(revisions, 'revision')} in "
-        "treeIndex, which never has the value, and a pair in the backend's file."
+        "treeIndex, which stores no values, and a key-value pair in the database "
+        "file."
     )
     if put.backend_uncommitted_bytes:
         committed = counts_of(variant, "committed")
         yield (
-            f"Right after the put {size(put.backend_uncommitted_bytes)} waited for the "
-            f"backend's next commit, {size(committed.backend_uncommitted_bytes)} a "
-            "moment later. From then on the log alone keeps the value in memory."
+            f"Right after the put {size(put.backend_uncommitted_bytes)} waited for "
+            f"the backend's next commit, {size(committed.backend_uncommitted_bytes)} "
+            "a moment later. From then on only the raft log keeps the value in "
+            "memory."
         )
     if not put.raft_unstable_count and "raft_unstable_count" not in unseen:
         yield (
-            "The unstable log and the WAL's buffer only pass it on: by the time of the "
-            "answer it was written, and both were empty again."
+            "The unstable log and the WAL buffer hold the entry only until it is "
+            "written, which happens before the response."
         )
 
 
@@ -113,13 +115,13 @@ def _many(variant: Variant) -> Iterator[str]:
     per_put = _per_put(before, many)
     python = {name: booked for name, booked, _ in per_put if booked}
     go = {name: predicted for name, _, predicted in per_put if predicted}
-    for who, sizes in (("Python", python), ("Go, as predicted", go)):
+    for who, sizes in (("Python", python), ("etcd (predicted)", go)):
         if sizes:
             parts = sorted(sizes.items(), key=lambda item: -item[1])
             said = ", ".join(f"{name} {number(part)}" for name, part in parts[:4])
             yield (
-                f"{who}: {number(sum(sizes.values()))} bytes per put stay, over "
-                f"{number(puts)} puts: {said}."
+                f"{who}: {number(sum(sizes.values()))} bytes retained per put, "
+                f"averaged over {number(puts)} puts: {said}."
             )
 
 
@@ -132,19 +134,19 @@ def _end(variant: Variant) -> Iterator[str]:
     if more > 0:
         yield (
             "Deleting all keys makes treeIndex larger, by "
-            f"{counted(more, 'revision')}: a tombstone each. "
-            "Compaction takes keys, revisions and tombstones."
+            f"{counted(more, 'revision')}: a tombstone each. Compaction removes keys, "
+            "revisions and tombstones."
         )
     yield (
         f"At the end treeIndex has {counted(end.index_revision_count, 'revision')}, "
         f"the backend is {size(end.backend_size_bytes)}, and the raft log has "
         f"{counted(end.raft_entry_count, 'entry', 'entries')} with "
-        f"{size(end.raft_payload_bytes)}: neither deleting, compacting nor "
-        "defragmenting takes anything from it."
+        f"{size(end.raft_payload_bytes)}: deletion, compaction and defragmentation do "
+        "not shrink it."
         if end.raft_payload_bytes >= many.raft_payload_bytes
         else f"At the end the raft log has {size(end.raft_payload_bytes)}, "
-        f"{size(many.raft_payload_bytes - end.raft_payload_bytes)} less: a snapshot "
-        "cut it."
+        f"{size(many.raft_payload_bytes - end.raft_payload_bytes)} less: a "
+        "snapshot truncated it."
     )
 
 
@@ -179,19 +181,19 @@ def _predicted(stage: Stage, component: Component) -> int:
     return sum(stage.prediction.components[go].likely for go in COUNTERPARTS[component])
 
 
-def _rooms(variant: Variant) -> Table:
+def _growth(variant: Variant) -> Table:
     """Return a table of how each component has grown since the first stage."""
     before, *later = variant.stages
     rows: list[tuple[str | int | float, ...]] = []
-    for room, what, read in _ROOMS:
+    for component, what, read in _COUNTS:
         changes = [
             read(stage.capture.counts) - read(before.capture.counts) for stage in later
         ]
         if any(changes):
-            rows.append((f"{room}, {what}", *changes))
+            rows.append((f"{component}, {what}", *changes))
     return Table(
-        title="More than before the put",
-        columns=("room", *(stage.name for stage in later)),
+        title="Growth since before the first put",
+        columns=("component", *(stage.name for stage in later)),
         rows=tuple(rows),
     )
 
@@ -200,7 +202,7 @@ def _bytes(variant: Variant) -> Table:
     before, many = stage_of(variant, "committed"), stage_of(variant, "put many")
     rows = [row for row in _per_put(before, many) if any(row[1:])]
     return Table(
-        title="Bytes that stay, per put",
-        columns=("component", "Python, booked", "Go, predicted"),
+        title="Bytes retained per put",
+        columns=("component", "Python, traced", "Go, predicted"),
         rows=tuple(rows),
     )

@@ -75,15 +75,15 @@ def test_loading_that_brought_the_file_in_is_said_to_have_done_so() -> None:
 
 
 def test_start_that_maps_all_of_it_is_explained_by_the_product() -> None:
-    assert "So does every start" in verdict(run())
+    assert "A restart makes the file resident" in verdict(run())
     assert "MAP_POPULATE" in verdict(run())
-    assert "LMDB does not ask for it" in verdict(run("miniet 1"))
+    assert "LMDB does not preload" in verdict(run("miniet 1"))
 
 
 def test_start_that_maps_nothing_is_not_said_to() -> None:
     text = verdict(run(restarted=3))
-    assert "every start" not in text
-    assert "After a start 3.0 MiB of 118.0 MiB are resident" in text
+    assert "A restart makes" not in text
+    assert "After a restart, 3.0 MiB of 118.0 MiB are resident" in text
 
 
 def test_server_that_was_not_restarted_is_not_spoken_of() -> None:
@@ -99,14 +99,14 @@ def test_defragmentation_peaks_with_the_old_file_and_the_new_one() -> None:
     text = verdict(run())
     assert "from 118.0 MiB to 59.0 MiB" in text
     assert "peaked at 514.0 MiB, 104.0 MiB above the 410.0 MiB before" in text
-    assert "1.9 times the old file, and a file with nothing to free would" in text
-    assert "at 2.8 times itself" in text
+    assert "1.9 times the old file size; an unfragmented file would" in text
+    assert "at 2.8 times its size" in text
 
 
 def test_defragmentation_without_a_peak_is_not_said_to_have_one() -> None:
     quiet = with_stage(run(), "defragmented", peak_resident_bytes=411 * MIB)
-    assert "are there at once" not in verdict(quiet)
-    assert "1.0 MiB above what was resident" in verdict(quiet)
+    assert "Both files" not in verdict(quiet)
+    assert "an increase of 1.0 MiB" in verdict(quiet)
 
 
 def test_pages_unlike_those_of_bbolt_are_named() -> None:
@@ -125,7 +125,7 @@ def test_process_that_is_not_known_is_a_gap() -> None:
     )
     findings = backend.explain([blind])
     assert findings.not_shown == (
-        "What is resident: the server's process is not known.",
+        "Resident memory: the server's process was not found; pass --pid.",
     )
     assert "resident" not in "\n".join(findings.verdict)
     (table,) = findings.tables

@@ -7,6 +7,7 @@ import pytest
 
 from miniet.lab.scenarios import case_study
 from miniet.report.run import Variant
+from miniet.report.text import write
 from tests.unit.lab.records import MIB, capture, live_heap, process, variant
 
 PUTS = 1000
@@ -67,8 +68,8 @@ def verdict(*variants: Variant) -> str:
 
 def test_log_that_kept_the_puts_is_named_with_its_figures() -> None:
     text = verdict(study())
-    assert "The raft log holds it" in text
-    assert "the backend is 1.0 MiB" in text
+    assert "The raft log is the cause" in text
+    assert "the database is 1.0 MiB" in text
     assert "1,000 entries with 1000.0 MiB" in text
     assert "treeIndex from 1,000 revisions to 1" in text
     assert "1100.0 MiB to 1.0 MiB" in text
@@ -76,8 +77,8 @@ def test_log_that_kept_the_puts_is_named_with_its_figures() -> None:
 
 def test_log_that_is_empty_is_not_blamed() -> None:
     text = verdict(study(entries=10))
-    assert "The raft log does not hold it" in text
-    assert "holds it:" not in text
+    assert "The raft log is not the cause" in text
+    assert "is the cause" not in text
 
 
 @pytest.mark.parametrize(
@@ -112,7 +113,7 @@ def test_half_of_what_go_shows_is_the_log_and_the_rest_goes_by_itself() -> None:
 
 def test_idle_rss_shrinks_with_current_go_but_not_with_go_1_12() -> None:
     tables = {table.title: table for table in case_study.explain([study()]).tables}
-    table = tables["Predicted RSS of a Go etcd that is left alone then"]
+    table = tables["Predicted RSS of an idle etcd after defragmentation"]
     first, *_, last = table.rows
     assert list(table.columns[1:]) == ["etcd 3.4.23, MiB", "etcd 3.4.9, MiB"]
     assert float(last[1]) < 0.75 * float(first[1])
@@ -139,10 +140,7 @@ def test_snapshot_that_freed_is_told_with_how_much() -> None:
     assert "With few the log ends with 100 entries with 100.0 MiB, 900.0 MiB less" in (
         text
     )
-    assert (
-        "What frees it: --snapshot-count=500 with "
-        "--snapshot-catchup-entries=100." in text
-    )
+    assert "Fix: --snapshot-count=500 --snapshot-catchup-entries=100." in text
 
 
 @pytest.mark.parametrize(
@@ -175,10 +173,10 @@ def test_variant_without_a_snapshot_says_so() -> None:
 
 def test_nothing_is_recommended_that_freed_nothing() -> None:
     text = verdict(study(), study("often", snapshot=501))
-    assert "Nothing tried here freed it" in text
+    assert "No tested setting freed" in text
     assert "may keep 5000.0 MiB" in text
-    assert "What frees it" not in text
-    assert "Nothing tried" not in verdict(study())
+    assert "Fix" not in text
+    assert "No tested" not in verdict(study())
 
 
 def test_real_etcd_is_held_against_the_prediction() -> None:
@@ -198,7 +196,7 @@ def test_real_etcd_is_held_against_the_prediction() -> None:
     }
     text = verdict(variant("default", collected))
     assert "Measured when garbage collected: 1012.0 MiB of live heap" in text
-    assert "1007.8 MiB of it the log" in text
+    assert "1007.8 MiB of it in the raft log" in text
     assert "Measured when defragmented: 2025.0 MiB RSS; predicted 1" in text
     assert "1500" not in text
 
@@ -220,9 +218,34 @@ def test_what_a_real_etcd_gave_back_by_itself_is_told_as_measured(
         "left alone": capture(**seen, process=later, time_s=360.0),
     }
     text = verdict(variant("default", stages))
-    assert ("800.0 MiB of garbage and freed heap went by themselves" in text) == gone
+    assert ("800.0 MiB of garbage and freed heap to the OS" in text) == gone
     assert ("Of the 1990.0 MiB, 800.0 MiB are freed heap" in text) == lazy
     assert ("in 6 min" in text) == gone
+
+
+@pytest.mark.parametrize(
+    ("go", "cited", "other"),
+    [
+        ("1.13.11", "MADV_FREE", "MADV_DONTNEED"),
+        ("1.19.8", "MADV_DONTNEED", "MADV_FREE"),
+    ],
+)
+def test_verdict_describes_only_the_go_of_the_binary(go, cited, other):
+    build = {"profile": "3.4.9", "go": replace(live_heap(1500), version=go)}
+    stages = {each.name: replace(each.capture, **build) for each in study().stages}
+    text = verdict(variant("default", stages))
+    assert cited in text
+    assert other not in text
+
+
+def test_summary_leaves_two_lines_of_a_screen_for_the_report_path():
+    few = study("few", 100, snapshot_count="500", snapshot_catchup_entries="100")
+    text = write(case_study.summary([study(restarted=PUTS), few]))
+    assert len(text.splitlines()) <= 22
+    assert max(map(len, text.splitlines())) <= 80
+    bars = [line.count("#") for line in text.splitlines() if "  raft log" in line]
+    assert bars == [22, 22, 22, 22, 2]
+    assert "Fix: --snapshot-count=500" in text
 
 
 def test_size_of_the_run_decides_what_it_needs() -> None:
@@ -246,5 +269,5 @@ def test_members_that_hold_the_same_are_summed_up() -> None:
         for name in ("infra2", "infra1", "infra3")
     ]
     text = verdict(*members)
-    assert "Each of the 3 members holds the same, 3000.0 MiB in all" in text
+    assert "Each of the 3 members holds the same, 3000.0 MiB in total" in text
     assert "With default, infra1" not in text

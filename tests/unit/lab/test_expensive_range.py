@@ -39,21 +39,21 @@ def verdict(found: Variant) -> str:
 
 def test_each_further_client_is_told_in_replies() -> None:
     text = verdict(ranges())
-    assert "1 client that asks for it takes miniet 1 to 250.0 MiB" in text
-    assert "8 at once to 1650.0 MiB" in text
-    assert "each further client costs 200.0 MiB, 2.0 times its reply" in text
+    assert "miniet 1 rises by 250.0 MiB for 1 client" in text
+    assert "by 1650.0 MiB for 8 concurrent" in text
+    assert "Each additional client costs 200.0 MiB, 2.0 times its response" in text
 
 
 def test_keys_only_is_shown_to_read_all_values() -> None:
     text = verdict(ranges())
-    assert "keys_only, 4 clients: peaks 200.0 MiB above, 24% of the whole" in text
+    assert "keys_only, 4 clients: raises peak RSS by 200.0 MiB (24% of a full" in text
     assert "reads 25.0 MiB of values for each client" in text
 
 
 def test_keys_only_is_said_to_cost_go_where_it_was_seen_to_read_all() -> None:
-    assert "keys_only saves the reply, not the reading" in verdict(ranges())
+    assert "still reads every value" in verdict(ranges())
     for found in (ranges(read_mib=None), ranges(read_mib=0), ranges(go=live_heap(1))):
-        assert "not the reading" not in verdict(found)
+        assert "still reads every value" not in verdict(found)
 
 
 def test_what_is_read_is_not_told_where_it_is_unseen() -> None:
@@ -61,8 +61,8 @@ def test_what_is_read_is_not_told_where_it_is_unseen() -> None:
 
 
 def test_go_s_twice_is_told_beside_miniet_only() -> None:
-    assert "A Go etcd takes 2 times the replies" in verdict(ranges())
-    assert "A Go etcd" not in verdict(ranges(go=live_heap(100)))
+    assert "etcd needs 2 times the response" in verdict(ranges())
+    assert "etcd needs" not in verdict(ranges(go=live_heap(100)))
 
 
 def test_peaks_are_those_above_what_was_held() -> None:

@@ -56,20 +56,20 @@ def test_lease_and_key_cost_what_is_predicted_for_each() -> None:
     text = verdict(run())
     lease = predicted(run(), "granted")
     key = predicted(run(), "attached", "granted")
-    assert f"A lease takes {lease} B in Go." in text
-    assert f"an attached key takes {key} B in Go, besides what the index" in text
+    assert f"A lease takes {lease} B in etcd." in text
+    assert f"an attached key takes {key} B in etcd, in addition to its index" in text
 
 
 def test_python_s_bytes_stand_beside_it() -> None:
     text = verdict(run(booked=(3_180_000, 6_210_000, 890_000)))
-    assert "B in Go, 318 B here." in text
-    assert "B in Go, 303 B here, besides" in text
-    assert f"leaves, of each, {predicted(run(), 'revoked')} B in Go, 89 B here" in text
+    assert "B in etcd, 318 B in miniet." in text
+    assert "B in etcd, 303 B in miniet, in addition" in text
+    assert f"leaves {predicted(run(), 'revoked')} B in etcd, 89 B in miniet" in text
 
 
 def test_what_stays_of_revoked_leases_is_explained() -> None:
     text = verdict(run(queued=7))
-    assert "Go's maps never shrink, and 7 revoked leases wait in the expiry queue" in (
+    assert "Go's maps never shrink, and 7 revoked leases stay in the expiry queue" in (
         text
     )
     assert "queue" not in verdict(run())

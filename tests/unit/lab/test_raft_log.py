@@ -28,20 +28,20 @@ def test_cut_is_found_and_told_with_the_most_and_the_least() -> None:
     logs = [held(1, n, snapshot_count="50") for n in (40, 80)]
     logs += [held(61, 90, snapshot_count="50"), held(71, 140, snapshot_count="50")]
     (text, *_) = raft_log.explain([life("small", logs)]).verdict
-    assert text.startswith("small: snapshots are due every 50 entries, and leave")
+    assert text.startswith("small: snapshots are due every 50 entries, and retain")
     assert "held up to 80 entries (7.8 KiB)" in text
-    assert "least seen after a cut was 30 entries" in text
+    assert "minimum after truncation was 30 entries" in text
 
 
 def test_log_that_only_grew_was_not_cut() -> None:
     (text, *_) = raft_log.explain([life("big", [held(1, 10), held(1, 20)])]).verdict
-    assert "big: nothing was cut" in text
+    assert "big: the log was never truncated" in text
     assert "all 20 entries" in text
 
 
 def test_first_snapshot_that_cuts_one_entry_is_no_cut() -> None:
     (text, *_) = raft_log.explain([life("big", [held(1, 10), held(2, 20)])]).verdict
-    assert "nothing was cut" in text
+    assert "the log was never truncated" in text
 
 
 def test_entry_costs_go_more_than_its_data_and_small_ones_most() -> None:
@@ -59,7 +59,7 @@ def test_entry_costs_go_more_than_its_data_and_small_ones_most() -> None:
 
 def test_entry_of_a_single_size_is_told_once() -> None:
     text = raft_log.explain([life("one", [held(1, 100)])]).verdict[-1]
-    assert "in a Go etcd: the size class" in text
+    assert "bytes in etcd. Go rounds" in text
 
 
 def test_without_predictions_nothing_is_said_of_go() -> None:

@@ -44,19 +44,19 @@ def verdict(*variants: Variant) -> str:
 
 def test_entries_that_sufficed_are_said_to() -> None:
     text = verdict(*pair("default", 20_000))
-    assert text.startswith("Entries sufficed each time")
+    assert text.startswith("No snapshot was needed")
     assert "After 10,000 missed entries the leader's log held 11,010" in text
-    assert "the member got the database" not in text
+    assert "needed a snapshot" not in text
 
 
 def test_database_is_told_with_its_cost_for_the_leader() -> None:
     text = verdict(*pair("default", 5_000))
-    assert text.startswith("The raft log does not wait for a member that is away")
+    assert text.startswith("The leader truncates its raft log")
     assert "default: After 1,000 missed entries the leader's log held 1,010" in text
-    assert "they sufficed, 1.0 MiB in all. After 10,000 missed entries" in text
+    assert "from the log and received 1.0 MiB. After 10,000 missed entries" in text
     assert (
-        "held 5,000 (4.9 MiB), too few: the member got the database, 9.8 MiB in all, "
-        "and the leader's memory grew by 30.0 MiB." in text
+        "held 5,000 (4.9 MiB), too few: the follower needed a snapshot and received "
+        "9.8 MiB, and the leader's memory grew by 30.0 MiB." in text
     )
 
 

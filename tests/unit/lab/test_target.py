@@ -35,7 +35,7 @@ def test_target_is_told_by_its_form(text: str, kind: type) -> None:
 
 
 def test_program_that_is_none_is_refused() -> None:
-    with pytest.raises(LabError, match="is no program"):
+    with pytest.raises(LabError, match="is not executable"):
         target_of("/nowhere/etcd")
 
 
@@ -49,18 +49,18 @@ def test_running_server_takes_no_flags() -> None:
     running = target_of("localhost:1")
     assert not running.is_own
     assert running.refusal(Setup("plain")) == ""
-    assert "needs a server of the lab's own" in running.refusal(FLAG)
+    assert "cannot be set on a running server" in running.refusal(FLAG)
     assert running.refusal(EMULATING)
 
 
 def test_program_takes_flags_and_no_release() -> None:
     binary = target_of(sys.executable)
     assert binary.refusal(FLAG) == ""
-    assert "miniet's" in binary.refusal(EMULATING)
+    assert "only to miniet" in binary.refusal(EMULATING)
 
 
 def test_running_server_is_not_restarted() -> None:
-    with pytest.raises(LabError, match="not restarted"):
+    with pytest.raises(LabError, match="cannot restart"):
         RunningServer("localhost:1", None).restart()
 
 

@@ -72,7 +72,7 @@ def history(*, booked: tuple[int, int] | None = None, **fields: Any) -> Variant:
 def predicted(found: Variant, name: str) -> str:
     """Return what a key is predicted to take at a stage."""
     size = cost_of(found, name, [Component.MVCC]).per(KEYS).predicted
-    return f"{size:,} B in Go"
+    return f"{size:,} B in etcd"
 
 
 def verdict(*variants: Variant) -> str:
@@ -88,33 +88,33 @@ def test_key_is_said_to_cost_what_is_predicted() -> None:
 def test_deleted_keys_go_with_the_compaction() -> None:
     found = deleted()
     text = verdict(found)
-    assert f"a tombstone each: {predicted(found, 'deleted')} per key" in text
-    assert "takes the keys out: 0 B in Go" in text
+    assert f"a tombstone to each: {predicted(found, 'deleted')} per key" in text
+    assert "removes the keys, leaving 0 B in etcd" in text
 
 
 def test_keys_that_a_compaction_left_are_counted() -> None:
     text = verdict(deleted(keys_left=7))
-    assert "The compaction left 7 keys in it" in text
-    assert "takes the keys out" not in text
+    assert "The compaction left 7 keys in the index" in text
+    assert "removes the keys" not in text
 
 
 def test_compaction_does_not_shrink_the_slices_of_a_live_key_in_go() -> None:
     text = verdict(history())
-    assert "990,000 of them from 10,000 keys that live on" in text
-    assert "compaction does not shrink the slices of a live key in Go" in text
+    assert "990,000 revisions from 10,000 live keys" in text
+    assert "compaction does not shrink a live key" in text
     assert "as measured" not in text
 
 
 def test_array_goes_with_the_put_that_makes_it_grow() -> None:
     found = history()
     text = verdict(found)
-    assert f"it stays {predicted(found, MORE)}; put number 29" in text
-    assert f"a new one, {predicted(found, ONE_MORE)}" in text
+    assert f"stays at {predicted(found, MORE)}; put number 29" in text
+    assert f"reallocates it, leaving {predicted(found, ONE_MORE)}" in text
 
 
 def test_python_list_that_is_cut_is_said_to_shrink_only_if_it_did() -> None:
-    assert "Here it does, from 1,900 to 340 B" in verdict(history(booked=(1900, 340)))
-    assert "Here neither" in verdict(history(booked=(1900, 1900)))
+    assert "a key shrinks from 1,900 to 340 B" in verdict(history(booked=(1900, 340)))
+    assert "not shrink in miniet either" in verdict(history(booked=(1900, 1900)))
     assert "Here" not in verdict(history())
 
 
@@ -133,7 +133,7 @@ def measured(loaded_mib: float, compacted_mib: float) -> Variant:
 
 
 def test_real_etcd_that_agrees_is_a_witness() -> None:
-    assert "the array stays, as measured" in verdict(measured(25, 25))
+    assert "the backing array, as measured" in verdict(measured(25, 25))
 
 
 def test_real_etcd_that_does_not_agree_is_said_so() -> None:
@@ -163,5 +163,5 @@ def test_table_has_a_column_for_each_witness_that_is_there() -> None:
 
 def test_missing_tracing_is_a_gap() -> None:
     assert tree_index.explain([deleted()]).not_shown == (
-        "Python's bytes: the server does not trace.",
+        "Python memory: tracemalloc is not enabled on this server.",
     )

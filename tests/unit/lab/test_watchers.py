@@ -86,11 +86,11 @@ def table(*variants: Variant) -> Table:
     return found
 
 
-def test_prediction_is_held_against_the_article() -> None:
+def test_prediction_is_held_against_the_documented_costs() -> None:
     text = verdict(idle())
     assert "(predicted)" in text
-    assert "The article has 17 KB, 18 KB and 350 B" in text
-    assert "what is found here is 7." in text
+    assert "times the 17 KB, 18 KB and 350 B" in text
+    assert "That is 7." in text
 
 
 def test_measured_costs_of_a_real_etcd_come_before_the_prediction() -> None:
@@ -99,7 +99,7 @@ def test_measured_costs_of_a_real_etcd_come_before_the_prediction() -> None:
         "a connection costs 34,000 B, a watch stream 18,000 B and a watcher 700 B"
     ) in text
     assert "(measured)" in text
-    assert "is 2.0, 1.0 and 2.0 times that" in text
+    assert "is 2.0, 1.0 and 2.0 times the" in text
 
 
 def test_growth_of_the_process_is_said() -> None:
@@ -107,7 +107,7 @@ def test_growth_of_the_process_is_said() -> None:
     assert "RSS grew by 22,000 B per connection, 20,000 B per stream and 500 B" in text
 
 
-def test_table_has_the_article_the_measured_and_each_witness() -> None:
+def test_table_has_the_documented_costs_the_measured_and_each_witness() -> None:
     found = table(idle(), idle(TRACED, booked=(2_000, 8_000, 490)))
     assert [row[1:4] for row in found.rows[:2]] == [
         (17_000, 18_000, 350),
@@ -135,8 +135,10 @@ def test_process_that_is_not_known_has_no_row() -> None:
 def test_slow_watcher_costs_when_it_catches_up_not_while_it_lags() -> None:
     text = verdict(backlog())
     assert "10 watchers that did not read fell 20,000 events behind" in text
-    assert "1,280 events wait in their streams, 128 different ones" in text
-    assert "costs when it catches up, not while it lags" in text
+    assert (
+        "1,280 events are queued in their streams, sharing 128 distinct events" in text
+    )
+    assert "memory when it catches up, not while it lags" in text
     assert "peaked at 220.0 MiB, 135.0 MiB above the 85.0 MiB before" in text
 
 
@@ -152,5 +154,5 @@ def test_watchers_that_kept_up_are_not_called_slow() -> None:
 
 
 def test_watcher_from_the_start_is_named_if_more_waits_for_it() -> None:
-    assert "14,000 events wait, up to 1,000 in each response" in verdict(backlog())
-    assert "oldest event" not in verdict(backlog(late=900))
+    assert "14,000 events, up to 1,000 in each response" in verdict(backlog())
+    assert "oldest revision" not in verdict(backlog(late=900))

@@ -72,14 +72,18 @@ def test_commit_is_not_told_where_nothing_waited() -> None:
 
 
 def test_rooms_that_pass_it_on_are_told_where_they_are_seen() -> None:
-    assert "only pass it on" in verdict(path())
-    assert "only pass it on" not in verdict(path(unseen=("raft_unstable_count",)))
+    assert "only until it is written" in verdict(path())
+    assert "only until it is written" not in verdict(
+        path(unseen=("raft_unstable_count",))
+    )
 
 
 def test_bytes_per_put_are_those_between_one_and_many() -> None:
     text = verdict(path())
-    assert "Python: 4,600 bytes per put stay, over 1,000 puts: raft log 4,300" in text
-    assert "Go, as predicted: " in text
+    assert (
+        "Python: 4,600 bytes retained per put, averaged over 1,000 puts: raft log 4,300"
+    ) in text
+    assert "etcd (predicted): " in text
 
 
 def test_deleting_is_told_to_grow_the_index() -> None:
@@ -87,5 +91,5 @@ def test_deleting_is_told_to_grow_the_index() -> None:
 
 
 def test_log_that_stays_is_told_so_and_one_that_was_cut_too() -> None:
-    assert "takes anything from it" in verdict(path())
-    assert "a snapshot cut it" in verdict(path(end_entries=100))
+    assert "do not shrink it" in verdict(path())
+    assert "a snapshot truncated it" in verdict(path(end_entries=100))
