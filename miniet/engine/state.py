@@ -59,10 +59,7 @@ class State:
         self.alarms = Alarms(backend)
         self.membership = Membership(backend, config.cluster_id)
         self.versions = Versions(
-            backend,
-            self.membership,
-            config.release,
-            may_raise=config.raises_cluster_version,
+            backend, self.membership, config.release, config.raises_cluster_version
         )
         self.quota = Quota(config.quota_bytes, config.quota_overhead_bytes)
         self.auth = AuthStore(
