@@ -138,4 +138,5 @@ def map_size_bytes(quota_bytes: int, file_bytes: int, spare_bytes: int) -> int:
     # counts, too: it may have been written under a larger quota.
     if quota_bytes <= 0:
         return _MAP_UNLIMITED_BYTES
+    quota_bytes = min(quota_bytes, _MAP_UNLIMITED_BYTES)
     return 2 * max(quota_bytes, file_bytes) + spare_bytes

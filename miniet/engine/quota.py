@@ -51,5 +51,5 @@ class Quota:
 
     def allows(self, size_bytes: int, cost_bytes: int) -> bool:
         """Say whether a write of `cost_bytes` fits into a file of `size_bytes`."""
-        used_bytes = max(0, size_bytes - self._overhead_bytes)
-        return self.quota_bytes < 0 or used_bytes + cost_bytes < self.quota_bytes
+        size_bytes = max(0, size_bytes - self._overhead_bytes)
+        return self.quota_bytes < 0 or size_bytes + cost_bytes < self.quota_bytes

@@ -138,7 +138,7 @@ class AsyncServer:
                 running, or `memory_trace` is set while miniet runs compiled.
         """
         if self._is_started:
-            raise StartError("the server is running already")
+            raise StartError("the server is already running")
         self._is_started = True
         try:
             await self._start(listening)

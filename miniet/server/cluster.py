@@ -171,5 +171,7 @@ def _find_own(config: Config, existing: ExistingCluster) -> etcdserver_pb2.Metad
         if name == config.name:
             own_id = member.member_id
     if not own_id:
-        raise ConfigError(f"{config.name} is not a member of the cluster")
+        raise ConfigError(
+            f"{config.name} is not a cluster member; run `etcdctl member add` first"
+        )
     return etcdserver_pb2.Metadata(NodeID=own_id, ClusterID=existing.cluster_id)

@@ -1,10 +1,10 @@
-"""Errors of starting and using a server; clients never see them."""
+"""Startup and lifecycle errors of a server; they are never sent to clients."""
 
 from miniet.errors import DataError, MinietError
 
 
 class ConfigError(MinietError):
-    """A setting is invalid, or two contradict. Change what the message names."""
+    """A setting is invalid, or two settings conflict."""
 
 
 class UsageError(ConfigError):
@@ -35,6 +35,6 @@ class LostEntriesError(DataError):
     def __init__(self, reason: str) -> None:
         super().__init__(
             reason,
-            remedy="the data directory is older than what the member has acknowledged: "
-            "remove the member, and add it again with an empty one",
+            remedy="the data directory lacks entries that this member acknowledged; "
+            "remove the member and add it again with an empty data directory",
         )

@@ -91,6 +91,8 @@ def _begin_log(config: Config) -> None:
             raise StartError(f'open sink "{target}": open {target}: {text}') from error
         outputs[-1].setFormatter(lines)
     logging.basicConfig(level=_LOG_LEVELS[config.log_level], handlers=outputs)
+    # At debug level hpack logs every request header, auth tokens included.
+    logging.getLogger("hpack").setLevel(logging.WARNING)
 
 
 async def _serve(server: "AsyncServer", listening: Sequence[Listening]) -> int:
@@ -103,7 +105,7 @@ async def _serve(server: "AsyncServer", listening: Sequence[Listening]) -> int:
     starting = loop.create_task(server.start(listening))
     await asyncio.wait((starting, stopping), return_when=asyncio.FIRST_COMPLETED)
     if not starting.done():
-        logger.info("stopping before the server has started")
+        logger.info("startup interrupted by a signal")
         starting.cancel()
         await asyncio.wait((starting,))
         return 0
@@ -121,7 +123,7 @@ async def _serve(server: "AsyncServer", listening: Sequence[Listening]) -> int:
         "serving version=%s client_urls=%s data_dir=%s",
         server.config.release.name,
         ",".join(server.client_urls),
-        server.data_dir or "none (memory-only: nothing is kept)",
+        server.data_dir or "none (memory-only: data is lost on exit)",
     )
     _notify_systemd()
     server.failed.add_done_callback(lambda _: stop.set())

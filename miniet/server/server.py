@@ -91,7 +91,7 @@ class Server:
             DataError, StartError: as `AsyncServer.start`; the thread has ended.
         """
         if self._thread is not None:
-            raise StartError("the server is running already")
+            raise StartError("the server is already running")
         self._started: Future[None] = Future()
         self._stop_asked: Future[None] = Future()
         self._ended: Future[None] = Future()
@@ -176,7 +176,9 @@ class Server:
             starting.cancel()
             await asyncio.wait((starting,))
         if starting.cancelled():
-            self._started.set_exception(StartError("stopped before it could serve"))
+            self._started.set_exception(
+                StartError("the server was stopped during startup")
+            )
             return
         if error := starting.exception():
             self._started.set_exception(error)

@@ -291,7 +291,7 @@ class Wal:
                 f"write or sync failed: {error.strerror}",
                 path=str(self._segments[-1].path),
                 offset=self._offset,
-                remedy="make room or mend the disk, then restart",
+                remedy="free up space or repair the disk, then restart",
             )
             raise self._failure from error
 

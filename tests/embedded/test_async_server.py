@@ -108,7 +108,7 @@ def test_start_twice_and_stop_twice_do_no_harm() -> None:
         etcd = miniet.AsyncServer()
         await etcd.stop()
         await etcd.start()
-        with pytest.raises(miniet.StartError, match="running already"):
+        with pytest.raises(miniet.StartError, match="already running"):
             await etcd.start()
         async with grpc.aio.insecure_channel(etcd.endpoint) as channel:
             await put(channel, b"k")

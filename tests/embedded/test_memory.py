@@ -307,7 +307,7 @@ def test_requests_go_on_while_blocks_are_booked(tmp_path: Path) -> None:
             served_count += 1
         assert booking.result()["traced"]["bytes_by_component"]["raft"] > 50_000
         assert served_count > 3
-        assert "tracing memory" in server.log
+        assert "memory tracing enabled" in server.log
 
 
 @pytest.mark.traced

@@ -88,7 +88,7 @@ def test_two_servers_do_not_see_each_other() -> None:
 
 def test_start_of_a_running_server_is_refused_and_does_no_harm() -> None:
     with miniet.Server() as etcd:
-        with pytest.raises(miniet.StartError, match="running already"):
+        with pytest.raises(miniet.StartError, match="already running"):
             etcd.start()
         with ApiClient(etcd.endpoint) as client:
             client.put(b"k")

@@ -10,6 +10,7 @@ from miniet.cluster.ports import free_ports
 from miniet.errors import DataError
 from miniet.terminal import get_logger
 from tests.support.api_client import ApiClient
+from tests.support.served import Served
 
 
 def config(**settings):
@@ -118,3 +119,26 @@ def test_64_kib_quota_accepts_small_puts():
             client.commit()
         refusal = client.refusal("Put", key=b"large", value=bytes(65_536))
         assert "database space exceeded" in refusal.text
+
+
+def test_extreme_numbers_start_or_are_rejected():
+    settings = miniet.Config(
+        listen_client_urls=("http://127.0.0.1:0", "https://127.0.0.1:0"),
+        auto_tls=True,
+        self_signed_cert_validity_years=2**64 - 1,
+        quota_backend_bytes=2**63 - 1,
+        max_concurrent_streams=0,
+    )
+    with miniet.Server(config=settings) as etcd, ApiClient(etcd.endpoint) as client:
+        assert client.put(b"k") == 2
+    with pytest.raises(miniet.ConfigError, match="invalid duration"):
+        config(auto_compaction_retention="9" * 400)
+
+
+def test_debug_log_omits_tokens(tmp_path):
+    server = Served(tmp_path / "data", "--log-level=debug")
+    with server, ApiClient(server.endpoint) as client:
+        client.metadata = (("token", "confidential.7"),)
+        client.put(b"k")
+        assert "ready to serve" in server.log
+        assert "confidential" not in server.log

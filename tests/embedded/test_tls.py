@@ -275,7 +275,7 @@ def test_files_that_no_url_needs_are_not_read(
     config = files.config(listen_client_urls=("http://127.0.0.1:0",), cert_file="none")
     with caplog.at_level(logging.WARNING), miniet.Server(config=config) as etcd:
         assert etcd.client_urls[0].startswith("http:")
-    assert "TLS is configured but not used" in caplog.text
+    assert "TLS settings do not apply" in caplog.text
 
 
 # ---- the field's own clients

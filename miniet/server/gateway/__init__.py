@@ -24,5 +24,5 @@ Differences from etcd 3.6.14:
 - The texts for malformed JSON are Python's, with the same status.
 - Except over a WebSocket, a request's whole body is read before the call begins.
 - A sort order or another enum may be a number in a string; etcd 3.6 ignores it.
-- WebSockets are not supported.
+- A WebSocket message must hold whole JSON objects, and `--cors` limits its origin.
 """

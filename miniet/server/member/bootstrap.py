@@ -61,7 +61,7 @@ from miniet.wal import (
 
 logger = get_logger(__name__)
 
-_RESTORE = "restore the data directory from one backup as a whole"
+_RESTORE = "restore the whole data directory from a single backup"
 
 _LMDB_OVERHEAD_BYTES = 12 * mmap.PAGESIZE
 """A nearly empty store takes 17 pages in LMDB and 5 in bbolt, which inlines buckets."""
@@ -235,7 +235,7 @@ def _check_membership(engine: Engine, log: MemoryStorage, backend: Backend) -> N
     membership, own_id = engine.membership, engine.config.member.member_id
     is_known = membership.get(own_id) is not None or own_id in membership.removed
     if membership.members and not is_known and _was_added(own_id, log, backend):
-        raise DataError("the log belongs to another member than the backend")
+        raise DataError("the WAL and the database belong to different members")
 
 
 def _was_added(member_id: int, log: MemoryStorage, backend: Backend) -> bool:
@@ -361,10 +361,9 @@ def _open_log(
             identity = _identity_in(directory, contents)
             if snapshot is not None and not database.exists():
                 raise DataError(
-                    "there is a raft snapshot and no backend",
+                    "the database file is missing, but a raft snapshot exists",
                     path=os.fspath(database),
-                    remedy="bring back the backend, or restore all of the data "
-                    "directory",
+                    remedy="restore this file or the whole data directory",
                 )
         except BaseException:
             wal.close()
@@ -379,9 +378,9 @@ def _open_log(
     else:
         if database.exists():
             raise DataError(
-                "there is a backend and no log",
+                "the WAL is missing, but a database exists",
                 path=os.fspath(directory),
-                remedy="bring back the log files, or start in an empty directory",
+                remedy="check --wal-dir, restore the WAL, or use an empty directory",
             )
         identity = joined or _new_identity(config)
         wal = Wal.create(directory, identity.SerializeToString(), **options)
@@ -407,7 +406,7 @@ def _identity_in(directory: Path, contents: WalContents) -> etcdserver_pb2.Metad
         return etcdserver_pb2.Metadata.FromString(contents.metadata)
     except DecodeError as error:
         raise DataError(
-            f"the log does not say whose it is: {error}",
+            f"cannot read the member ID from the WAL: {error}",
             path=os.fspath(directory),
             remedy=_RESTORE,
         ) from error
@@ -421,7 +420,9 @@ def _read_repaired_log(
         return _read_log(directory, snapshots, open_wal)
     except TornWriteError as error:
         # Nothing is lost: a write that was interrupted was never acknowledged.
-        logger.warning("repairing the log error=%s report=%s", error, repair(directory))
+        logger.warning(
+            "repaired a torn WAL error=%s report=%s", error, repair(directory)
+        )
         return _read_log(directory, snapshots, open_wal)
 
 

@@ -72,7 +72,7 @@ class DataChecks:
                 try:
                     await check()
                 except RequestError as error:
-                    logger.warning("cannot compare the members' data error=%s", error)
+                    logger.warning("corruption check failed to run error=%s", error)
 
     async def of_now(self) -> None:
         """Compare what the members have now."""
@@ -101,7 +101,7 @@ class DataChecks:
 
     async def _accuse(self, member_ids: Iterable[int]) -> None:
         for member_id in member_ids:
-            logger.error("the data of a member is corrupt member=%x", member_id)
+            logger.error("detected data corruption member=%x", member_id)
             if not self._driver.engine.config.release.names_corrupt_member:
                 member_id = WHOLE_CLUSTER
             alarm = AlarmRequest(AlarmAction.ACTIVATE, member_id, AlarmType.CORRUPT)

@@ -58,7 +58,7 @@ def take_over(
         database, {MEMBERS_BUCKET: members}, sync=not config.unsafe_no_fsync
     )
     logger.info(
-        "converted the database of an etcd path=%s cluster-version=%s bytes=%d "
+        "converted etcd's database to LMDB path=%s cluster-version=%s bytes=%d "
         "new-bytes=%d original=%s",
         database,
         version or "unknown",

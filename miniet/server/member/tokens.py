@@ -43,7 +43,7 @@ def tokens_of(config: Config, clock: Clock) -> Tokens:
     if kind == "jwt":
         return JwtTokens(options, clock)
     if kind:
-        raise ConfigError(f"{_INVALID}: --auth-token is simple or jwt, not {kind!r}")
+        raise ConfigError(f"{_INVALID}: --auth-token={kind!r}; use simple or jwt")
     return NoTokens()
 
 
@@ -87,7 +87,7 @@ class JwtTokens:
             verify_key = prepare(_public_key(public)) if public else own_public
         except (self._jwt.PyJWTError, AttributeError, TypeError, ValueError) as error:
             raise ConfigError(
-                f"auth: the keys do not fit sign-method={self._method}: {error}"
+                f"auth: the keys are invalid for sign-method={self._method}: {error}"
             ) from error
         if own_public is not None and verify_key != own_public:
             raise ConfigError("auth: public and private keys don't match")

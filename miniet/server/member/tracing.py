@@ -45,11 +45,11 @@ class TracingSwitch:
             baseline = read_memory(path)
             tracing.start(frame_count or tracing.FRAME_COUNT)
             self.baseline = baseline
-            logger.warning("tracing memory: requests take several times as long")
+            logger.warning("memory tracing enabled; requests are several times slower")
         else:
             tracing.stop()
             self.baseline = None
-            logger.info("stopped tracing memory")
+            logger.info("memory tracing disabled")
         self._is_ours = on
 
     def close(self) -> None:

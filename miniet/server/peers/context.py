@@ -40,7 +40,7 @@ class Context:
         try:
             self.member.step(message)
         except RaftInvariantError as error:
-            logger.error("impossible message peer=%x error=%s", message.sender, error)
+            logger.error("invalid raft message peer=%x error=%s", message.sender, error)
             if stream_of in self._contradicting:
                 self.member.failed(str(error))
             elif stream_of is not None:

@@ -82,7 +82,7 @@ class IncomingStream:
         if error != self._last_error:
             self._last_error = error
             logger.info(
-                "no stream from peer=%x kind=%s url=%s error=%s",
+                "failed to open stream peer=%x kind=%s url=%s error=%s",
                 self._member_id,
                 self._kind.value,
                 url,

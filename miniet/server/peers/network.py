@@ -124,9 +124,13 @@ class PeerNetwork:
             if receiver is None:
                 receiver = self._strangers.get(message.to)
             if receiver is None:
-                logger.debug("no way to peer=%x", message.to)
+                logger.debug(
+                    "dropped a message for an unknown member peer=%x", message.to
+                )
             elif not receiver.send(message):
-                logger.debug("dropped a message: full queue peer=%x", message.to)
+                logger.debug(
+                    "dropped a message: send queue is full peer=%x", message.to
+                )
                 # Later, as raft may be in the middle of a turn.
                 report = self._context.member.report_unreachable
                 asyncio.get_running_loop().call_soon(report, message.to)
@@ -145,14 +149,16 @@ class PeerNetwork:
                 raise ConnectionError("no such member")
             url = peer.urls.current
             logger.info(
-                "sending a database peer=%x bytes=%d", message.to, database.size_bytes
+                "sending snapshot peer=%x bytes=%d", message.to, database.size_bytes
             )
             sending = send_database(self._context, url, message, database)
             await unless_silent(sending, peer.is_silent)
             is_sent = True
             peer.activity.succeeded()
         except OSError as error:
-            logger.warning("cannot send a database peer=%x error=%s", message.to, error)
+            logger.warning(
+                "failed to send snapshot peer=%x error=%s", message.to, error
+            )
             if peer is not None:
                 peer.urls.failed(url)
                 peer.activity.failed(error)

@@ -183,7 +183,7 @@ class PeerPages:
         except (OSError, DataError) as error:
             reason = str(error) or "i/o timeout"
             logger.error(
-                "cannot save a database peer=%x error=%s", message.sender, reason
+                "failed to save snapshot peer=%x error=%s", message.sender, reason
             )
             text = f"failed to save KV snapshot ({reason})\n"
             return self._error(HTTPStatus.INTERNAL_SERVER_ERROR, text)

@@ -1,15 +1,16 @@
-"""Settings of a server: flags and environment variables become a checked `Config`.
+"""Server settings: parses flags, environment variables and YAML into a `Config`.
 
-    flags            every flag once: field, names, kind, default, help
-    flag             the types `Flag` and `Kind`, and the parsers of simple values
-    durations, urls  parsers of durations and URLs
-    tls_options      versions and cipher suites of TLS
-    by_release       flags and gates that not every release of etcd has
-    other_flags      flags of etcd without a field: unused, or refused
-    command_line     arguments and environment -> `Config`, by the rules of Go's flags
-    config_file      a YAML file -> flags
-    config           `Config`: checks, and values derived from the settings
-    identity         ids of a member and its cluster
+    flags            the flag table: field, names, type, default and help
+    flag             the `Flag` and `Kind` types, and parsers for simple values
+    durations, urls  parsers for durations and URLs
+    tls_options      TLS versions and cipher suites
+    by_release       flags and feature gates that depend on the etcd release
+    other_flags      etcd flags without a field: ignored, warned about or rejected
+    command_line     arguments and environment -> `Config`, using Go's flag syntax
+    config_file      YAML file -> flags
+    config           `Config`: validation and derived values
+    observer_config  the settings of `miniet observe`
+    identity         member and cluster IDs
 
 To add a flag, add a field in `flags`. Imports no other part of the server but `errors`.
 """

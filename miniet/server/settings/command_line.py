@@ -178,7 +178,7 @@ def _read_file(
     has_flag = partial(by_release.has_flag, release)
     pairs, warnings = read_file(path, kinds, has_flag)
     if any(name not in _OWN_FLAGS and name != CONFIG_FILE for name, _ in arguments):
-        warnings.append(f"{path} replaces all flags of etcd on the command line")
+        warnings.append(f"using {path}; etcd flags on the command line are ignored")
     warnings += by_release.check_names([name for name, _ in pairs], release)
     values: dict[Flag, Any] = {}
     for name, text in pairs:

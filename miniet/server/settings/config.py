@@ -28,12 +28,20 @@ REQUEST_OVERHEAD_BYTES_MAX = 512 * 1024
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Config(Settings):
-    """The settings of a server; the constructor checks every value.
+    """Immutable server settings, validated on construction.
 
-    `Settings` has the fields; the properties are derived from them.
+    Each keyword argument is a flag of `miniet serve --help`, with the same meaning
+    and default. Its name has underscores, and a unit suffix for times:
+
+        --snapshot-count=500            snapshot_count=500
+        --election-timeout=2000         election_timeout_ms=2000
+        --backend-batch-interval=50ms   backend_batch_interval_s=0.05
+        --listen-client-urls=A,B        listen_client_urls=("A", "B")
+
+    Use `dataclasses.replace` to derive a modified copy.
 
     Raises:
-        ConfigError: a value is invalid, or two values contradict.
+        ConfigError: a value is invalid, or two values conflict.
     """
 
     def __post_init__(self) -> None:
@@ -181,7 +189,8 @@ class Config(Settings):
         """Check the initial cluster of a new member; a member with data ignores it.
 
         Raises:
-            ConfigError: this member is not in it, or with other URLs.
+            ConfigError: the list omits this member, has other URLs for it in a new
+                cluster, or has no other member to join.
         Source: etcd v3.4.9 embed/etcd.go, StartEtcd.
         """
         text = self.initial_cluster_text
@@ -212,12 +221,12 @@ class Config(Settings):
 
     @property
     def data_path(self) -> str:
-        """The data directory of the member."""
+        """The data directory that `miniet serve` uses: `data_dir` or `<name>.etcd`."""
         return self.data_dir or f"{self.name}.etcd"
 
     @property
     def release(self) -> Release:
-        """The rules of the release that the server answers as."""
+        """The behavior of the emulated etcd release."""
         return release_of(self.emulate)
 
     @property
@@ -235,7 +244,7 @@ class Config(Settings):
 
     @property
     def gates(self) -> dict[str, bool]:
-        """Whether each feature gate of the release is open, by name."""
+        """Whether each feature gate of the release is enabled, by name."""
         gates = feature_gates(self.feature_gates, self.release)
         for name, field_name in _FIELD_OF_GATE.items():
             if name in gates and getattr(self, field_name):
@@ -243,52 +252,52 @@ class Config(Settings):
         return gates
 
     def has_feature(self, gate: str) -> bool:
-        """Say whether a feature is on, by its gate or by its flag in older releases."""
+        """Return whether a feature is enabled, by its gate or its older flag."""
         by_flag: bool = getattr(self, _FIELD_OF_GATE[gate])
         return by_flag or self.gates.get(gate, False)
 
     @property
     def logs_json(self) -> bool:
-        """Whether log lines are JSON; by default as the release writes them."""
+        """Whether logs are JSON; the default depends on the release."""
         if self.log_format is None:
             return self.release.logs_json or self.logger == "zap"
         return self.log_format == "json"
 
     @property
     def log_targets(self) -> list[str]:
-        """Where log lines go: `default`, `stderr`, `stdout` and paths of files."""
+        """Log destinations: `default`, `stderr`, `stdout` or file paths."""
         return sorted(set(self.log_outputs.split(",")))
 
     @property
     def raft_snapshot_count(self) -> int:
-        """Entries applied between two raft snapshots; by default the release's."""
+        """The effective `snapshot_count`; the default depends on the release."""
         return self.snapshot_count or self.release.snapshot_count
 
     @property
     def bcrypt_cost_used(self) -> int:
-        """Cost of password hashes; as in etcd, 10 for a value that bcrypt refuses."""
+        """The effective bcrypt cost; as in etcd, 10 if the setting is out of range."""
         return self.bcrypt_cost if 4 <= self.bcrypt_cost <= 31 else 10
 
     @property
     def client_urls(self) -> tuple[str, ...]:
-        """URLs advertised to clients; by default those that the server listens on."""
+        """URLs advertised to clients; defaults to `listen_client_urls`."""
         if self.advertise_client_urls is None:
             return self.listen_client_urls
         return self.advertise_client_urls
 
     @property
     def https_urls(self) -> list[str]:
-        """URLs that the server serves with TLS."""
+        """Client and metrics URLs that use TLS."""
         return [*filter(_is_https, self.listen_client_urls + self.listen_metrics_urls)]
 
     @property
     def allowed_hosts(self) -> list[str]:
-        """Host names that HTTP requests may be for; `*` stands for all."""
+        """Allowed values of the HTTP Host header; `*` allows all."""
         return (self.host_whitelist or "*").split(",")
 
     @property
     def makes_certificate(self) -> bool:
-        """Whether the server needs a certificate and makes it for itself."""
+        """Whether the server generates a self-signed certificate for clients."""
         has_files = self.cert_file or self.key_file
         return self.auto_tls and not has_files and bool(self.https_urls)
 
@@ -307,18 +316,18 @@ class Config(Settings):
 
     @property
     def member_id(self) -> int:
-        """Id of this member at its first start; later the log has the id."""
+        """The member ID at first startup; restarts read it from the WAL."""
         peer_urls = parse_initial_cluster(self.initial_cluster_text)[self.name]
         return identity.member_id(peer_urls, self.initial_cluster_token)
 
     @property
     def cluster_id(self) -> int:
-        """Id of the cluster at its first start; later the log has the id."""
+        """The cluster ID at first startup; restarts read it from the WAL."""
         return identity.cluster_id(self.founders)
 
     @property
     def founders(self) -> dict[int, tuple[str, tuple[str, ...]]]:
-        """Name and peer URLs of each member of a new cluster, by id."""
+        """Name and peer URLs of each initial member, by member ID."""
         return {
             identity.member_id(peer_urls, self.initial_cluster_token): (name, peer_urls)
             for name, peer_urls in parse_initial_cluster(
@@ -328,7 +337,7 @@ class Config(Settings):
 
     @property
     def asks_before_elections(self) -> bool:
-        """Whether there are pre-votes; by default as in the release."""
+        """Whether raft pre-vote is enabled; the default depends on the release."""
         return self.release.pre_vote if self.pre_vote is None else self.pre_vote
 
     @property
@@ -338,12 +347,12 @@ class Config(Settings):
 
     @property
     def min_lease_ttl_s(self) -> int:
-        """Shortest lease: one and a half election timeouts, rounded up."""
+        """Minimum lease TTL: 1.5 election timeouts, rounded up."""
         return -(-(3 * self.election_ticks // 2 * self.heartbeat_interval_ms) // 1000)
 
     @property
     def request_timeout_s(self) -> float:
-        """How long a request may wait: 5 s of work and two elections."""
+        """The request timeout: 5 s plus two election timeouts."""
         return 5 + 2 * self.election_timeout_ms / 1000
 
     @property
@@ -353,19 +362,19 @@ class Config(Settings):
 
     @property
     def quota_bytes(self) -> int | None:
-        """Size of the backend at which writes are refused; None: no limit."""
+        """Database size at which writes are rejected, or None if unlimited."""
         return self.quota_backend_bytes if self.quota_backend_bytes > 0 else None
 
     @property
     def auto_compaction_period_s(self) -> float:
-        """Age of the history that auto-compaction keeps; 0: no compaction by time."""
+        """Seconds of history that periodic compaction retains; 0 if disabled."""
         if self.auto_compaction_mode != "periodic":
             return 0
         return parse_retention("periodic", self.auto_compaction_retention) / NS_PER_S
 
     @property
     def auto_compaction_revisions(self) -> int:
-        """Revisions that auto-compaction keeps; 0: no compaction by revision."""
+        """Revisions that revision-based compaction retains; 0 if disabled."""
         if self.auto_compaction_mode != "revision":
             return 0
         return parse_retention("revision", self.auto_compaction_retention)
@@ -386,6 +395,7 @@ _ZERO_IS_DEFAULT = frozenset(
         "backend_batch_interval_s",
         "backend_batch_limit",
         "compaction_batch_limit",
+        "max_concurrent_streams",
     )
 )
 

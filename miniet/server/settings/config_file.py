@@ -134,7 +134,7 @@ def _text(name: str, kind: Kind, value: object) -> str:
     if name in _LISTS:
         if isinstance(value, list) and all(isinstance(each, str) for each in value):
             return ",".join(value)
-        raise ValueError("a list of texts")
+        raise ValueError("a list of strings")
     if kind is BOOL:
         if isinstance(value, bool):
             return str(value).lower()
@@ -147,8 +147,8 @@ def _text(name: str, kind: Kind, value: object) -> str:
             value = int(value)
         if isinstance(value, int) and not isinstance(value, bool):
             return f"{value}ns" if kind is DURATION else str(value)
-        unit = " of nanoseconds" if kind is DURATION else ""
+        unit = " (nanoseconds)" if kind is DURATION else ""
         raise ValueError(f"an integer{unit}")
     if isinstance(value, str):
         return value
-    raise ValueError("a text; put it in quotes")
+    raise ValueError("a string; put it in quotes")

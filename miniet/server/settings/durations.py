@@ -68,6 +68,8 @@ def parse_retention(mode: str, text: str) -> int:
     """
     if re.fullmatch(r"\+?[0-9]+", text):
         number = int(text)
+        if number > _INT64_MAX:
+            raise ValueError(f'invalid duration "{text}"')
         return number if mode == "revision" else number * 3600 * NS_PER_S
     length = parse_duration_ns(text) if text else 0
     if length < 0:

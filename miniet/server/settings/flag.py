@@ -84,7 +84,7 @@ def _refuse_unless(claim: bool, expected: str, value: object) -> None:
 
 
 def _check_text(value: object) -> None:
-    _refuse_unless(isinstance(value, str), "a text", value)
+    _refuse_unless(isinstance(value, str), "a string", value)
 
 
 def _check_bool(value: object) -> None:
@@ -93,7 +93,7 @@ def _check_bool(value: object) -> None:
 
 def _check_seconds(value: object) -> None:
     is_number = isinstance(value, int | float) and not isinstance(value, bool)
-    _refuse_unless(is_number, "seconds", value)
+    _refuse_unless(is_number, "a number of seconds", value)
     assert isinstance(value, int | float)
     _refuse_unless(0 <= value < 2**63 / NS_PER_S, "0 to 292 years in seconds", value)
 

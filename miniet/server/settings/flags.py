@@ -25,7 +25,7 @@ from miniet.server.settings.flag import (
 _member = partial(setting, "Member")
 _cluster = partial(setting, "Clustering")
 _security = partial(setting, "Security")
-_observation = partial(setting, "Observation and logs")
+_observation = partial(setting, "Monitoring and logging")
 _experimental = partial(setting, "Experimental")
 _unsafe = partial(setting, "Unsafe")
 OWN_SECTION = "Not in etcd"
@@ -34,287 +34,306 @@ _own = partial(setting, OWN_SECTION)
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Settings:
-    """The fields of `Config`, without its checks.
+    """The fields of `Config`, without validation."""
 
-    Each field is a flag of etcd, with etcd's meaning and default. Its name is that of
-    the flag, with the unit at the end. Only the last section has flags that etcd lacks.
-    """
-
-    name: str = _member("name", TEXT, "default", "Name of this member, for people.")
+    name: str = _member("name", TEXT, "default", "Human-readable name of this member.")
     data_dir: str | None = _member(
         "data-dir",
         TEXT,
         "<name>.etcd",
-        "Directory of everything the member keeps.",
+        "Path of the data directory.",
         derived=True,
     )
     wal_dir: str = _member(
-        "wal-dir", TEXT, "", "Directory of the write-ahead log, if not in data-dir."
+        "wal-dir", TEXT, "", "Path of the write-ahead log (WAL), if outside --data-dir."
     )
     snapshot_count: int | None = _member(
         "snapshot-count",
         UINT,
-        "10000; 100000 as 3.4 or 3.5",
-        "Entries applied between two raft snapshots; each frees the log before it.",
+        "10000; 100000 in 3.4 and 3.5",
+        "Number of applied entries between raft snapshots on disk.",
         derived=True,
     )
     snapshot_catchup_entries: int = _member(
         "experimental-snapshot-catchup-entries snapshot-catchup-entries",
         UINT,
         "5000",
-        "Entries kept in memory behind a raft snapshot, for slow followers.",
+        "Raft entries kept in memory after a snapshot, for slow followers.",
     )
     heartbeat_interval_ms: int = _member(
-        "heartbeat-interval", UINT, "100", "Milliseconds of one raft tick."
+        "heartbeat-interval",
+        UINT,
+        "100",
+        "Interval between leader heartbeats, in milliseconds.",
     )
     election_timeout_ms: int = _member(
-        "election-timeout", UINT, "1000", "Milliseconds without a leader to wait."
+        "election-timeout",
+        UINT,
+        "1000",
+        "Milliseconds without a heartbeat before a follower starts an election.",
     )
     initial_election_tick_advance: bool = _member(
         "initial-election-tick-advance",
         BOOL,
         "true",
-        "Begin an election timeout almost elapsed, so that a leader is there sooner.",
+        "Shorten the first election timeout, for a faster startup.",
     )
     enable_grpc_gateway: bool = _member(
-        "enable-grpc-gateway", BOOL, "true", "Serve JSON, too, below `/v3/`."
+        "enable-grpc-gateway",
+        BOOL,
+        "true",
+        "Serve the JSON and WebSocket gateway under /v3/.",
     )
     listen_peer_urls: tuple[str, ...] = _member(
         "listen-peer-urls",
         URLS,
         "http://localhost:2380",
-        "URLs for peers; a single member opens them when it gets a second one.",
+        "URLs to listen on for peers; opened once the cluster has a second member.",
     )
     listen_client_urls: tuple[str, ...] = _member(
         "listen-client-urls",
         URLS,
         "http://localhost:2379",
-        "URLs to serve clients on, gRPC and HTTP alike; https needs a cert-file.",
+        "URLs to listen on for gRPC and HTTP clients; https requires a certificate.",
     )
     max_snapshots: int = _member(
-        "max-snapshots", UINT, "5", "Snapshot files to keep; 0 = all."
+        "max-snapshots",
+        UINT,
+        "5",
+        "Maximum number of raft snapshot files to keep; 0 = unlimited.",
     )
-    max_wals: int = _member("max-wals", UINT, "5", "Log files to keep; 0 = all.")
+    max_wals: int = _member(
+        "max-wals", UINT, "5", "Maximum number of WAL files to keep; 0 = unlimited."
+    )
     quota_backend_bytes: int = _member(
         "quota-backend-bytes",
         INT,
         "2147483648",
-        "Size of the data file at which writes stop; 0 = default, negative = none.",
+        "Database size that raises the NOSPACE alarm; 0 = default, negative = none.",
     )
     backend_batch_interval_s: float = _member(
         "backend-batch-interval",
         DURATION,
         "100ms",
-        "Longest time between two commits of the data file; 0 = default.",
+        "Maximum time between database commits; 0 = default.",
     )
     backend_batch_limit: int = _member(
         "backend-batch-limit",
         INT,
         "10000",
-        "Most operations between two commits of the data file; 0 = default.",
+        "Maximum number of operations between database commits; 0 = default.",
     )
     max_txn_ops: int = _member(
-        "max-txn-ops", UINT, "128", "Most operations in one list of a transaction."
+        "max-txn-ops",
+        UINT,
+        "128",
+        "Maximum number of comparisons, or operations per branch, in a transaction.",
     )
     max_request_bytes: int = _member(
-        "max-request-bytes", UINT, "1572864", "Largest request taken from a client."
+        "max-request-bytes",
+        UINT,
+        "1572864",
+        "Maximum size of a client request, in bytes.",
     )
     max_concurrent_streams: int = _member(
         "max-concurrent-streams",
         UINT32,
         "4294967295",
-        "Most streams that one connection may have open.",
+        "Maximum number of concurrent gRPC streams per connection.",
     )
     grpc_keepalive_min_time_s: float = _member(
         "grpc-keepalive-min-time",
         DURATION,
         "5s",
-        "Shortest time between two pings of a client; 0 = any.",
+        "Minimum interval allowed between a client's pings; 0 = no limit.",
     )
     grpc_keepalive_interval_s: float = _member(
         "grpc-keepalive-interval",
         DURATION,
         "2h",
-        "Time without activity after which the server pings a client; 0 = never.",
+        "Idle time after which the server pings a client; 0 = never.",
     )
     grpc_keepalive_timeout_s: float = _member(
         "grpc-keepalive-timeout",
         DURATION,
         "20s",
-        "Wait for the answer to a ping before the connection is closed; 0 = never.",
+        "Close the connection if a ping gets no response in this time; 0 = never.",
     )
 
     feature_gates: str = _member(
         "feature-gates",
         TEXT,
         "",
-        "Features to switch, as LeaseCheckpoint=true; etcd 3.6 and later.",
+        "Comma-separated feature gates, such as LeaseCheckpoint=true (3.6 and later).",
     )
 
     initial_advertise_peer_urls: tuple[str, ...] = _cluster(
         "initial-advertise-peer-urls",
         URLS,
         "http://localhost:2380",
-        "URLs under which peers would find this member; part of its id.",
+        "URLs that peers use to reach this member; they determine its ID.",
     )
     initial_cluster: str | None = _cluster(
         "initial-cluster",
         TEXT,
         "default=http://localhost:2380",
-        "The members a new cluster begins with, name=URL,name=URL.",
+        "Cluster members at first startup, in the form name=URL,name=URL.",
         derived=True,
     )
     initial_cluster_state: str = _cluster(
         "initial-cluster-state",
         choice("new", "existing"),
         "new",
-        "`existing`: join a cluster, after `member add` there.",
+        "`new` creates a cluster; `existing` joins one after `etcdctl member add`.",
     )
     pre_vote: bool | None = _cluster(
         "pre-vote",
         BOOL,
-        "true; false as 3.4",
-        "Ask if an election can be won before it begins.",
+        "true; false in 3.4",
+        "Use raft pre-vote, so that a rejoining member does not disrupt the leader.",
         derived=True,
     )
     strict_reconfig_check: bool = _cluster(
         "strict-reconfig-check",
         BOOL,
         "true",
-        "Refuse changes of the members that could cost the quorum.",
+        "Reject membership changes that could lose quorum.",
     )
     max_learners: int = _cluster(
         "experimental-max-learners max-learners",
         INT,
         "1",
-        "Learners that the cluster may have at a time.",
+        "Maximum number of learners in the cluster.",
     )
     initial_cluster_token: str = _cluster(
         "initial-cluster-token",
         TEXT,
         "etcd-cluster",
-        "Text that tells clusters apart; part of the ids of member and cluster.",
+        "Token that makes the member and cluster IDs of a new cluster unique.",
     )
     advertise_client_urls: tuple[str, ...] | None = _cluster(
         "advertise-client-urls",
         URLS,
         "http://localhost:2379",
-        "URLs told to clients; needed whenever listen-client-urls is set.",
+        "URLs that clients use to reach this member; set with --listen-client-urls.",
         derived=True,
     )
     auto_compaction_mode: str = _cluster(
         "auto-compaction-mode",
         TEXT,
         "periodic",
-        "What auto-compaction-retention counts: `periodic` time, `revision` changes.",
+        "Retain history by age (`periodic`) or by revision count (`revision`).",
     )
     auto_compaction_retention: str = _cluster(
         "auto-compaction-retention",
         TEXT,
         "0",
-        "History to leave: hours or a duration, or revisions; 0 = compact nothing.",
+        "History to retain: hours, a duration or a revision count; 0 = keep all.",
     )
 
     cert_file: str = _security(
-        "cert-file", TEXT, "", "Certificate (PEM) shown to clients, with its chain."
+        "cert-file", TEXT, "", "TLS certificate chain (PEM) presented to clients."
     )
     key_file: str = _security(
-        "key-file", TEXT, "", "Private key (PEM) of --cert-file, without a password."
+        "key-file", TEXT, "", "Unencrypted private key (PEM) for --cert-file."
     )
     client_cert_auth: bool = _security(
         "client-cert-auth",
         BOOL,
         "false",
-        "Serve only clients that show a certificate of a CA that is trusted.",
+        "Require clients to present a certificate signed by a trusted CA.",
     )
     trusted_ca_file: str = _security(
         "trusted-ca-file",
         TEXT,
         "",
-        "CA (PEM) that client certificates must be from; implies client-cert-auth.",
+        "CA certificate (PEM) for verifying clients; makes a certificate mandatory.",
     )
 
     client_crl_file: str = _security(
         "client-crl-file",
         TEXT,
         "",
-        "Revocation list (PEM or DER): client certificates that are refused.",
+        "Revocation list (PEM or DER) for client certificates.",
     )
     client_cert_allowed_hostname: str = _security(
         "client-cert-allowed-hostname",
         TEXT,
         "",
-        "Host names, with commas: a client's certificate must be for one of them.",
+        "Comma-separated hostnames; a client certificate must be valid for one.",
     )
     auto_tls: bool = _security(
         "auto-tls",
         BOOL,
         "false",
-        "Serve https URLs with a certificate that the server makes for itself.",
+        "Generate a self-signed certificate for https client URLs.",
     )
     self_signed_cert_validity_years: int = _security(
         "self-signed-cert-validity",
         UINT,
         "1",
-        "Years that such a certificate is valid.",
+        "Validity of generated certificates, in years.",
     )
     cipher_suites: str = _security(
         "cipher-suites",
         TEXT,
         "",
-        "Cipher suites of TLS 1.2, by Go's names; with commas.",
+        "Comma-separated TLS 1.2 cipher suites (Go names), for clients and peers.",
     )
     tls_min_version: str = _security(
-        "tls-min-version", TEXT, "TLS1.2", "Oldest version of TLS: TLS1.2 or TLS1.3."
+        "tls-min-version", TEXT, "TLS1.2", "Minimum TLS version: TLS1.2 or TLS1.3."
     )
     tls_max_version: str = _security(
-        "tls-max-version", TEXT, "", "Newest version of TLS, if not all are allowed."
+        "tls-max-version",
+        TEXT,
+        "",
+        "Maximum TLS version: TLS1.2 or TLS1.3; unlimited by default.",
     )
 
     peer_cert_file: str = _security(
-        "peer-cert-file", TEXT, "", "Certificate (PEM) shown to other members."
+        "peer-cert-file", TEXT, "", "TLS certificate chain (PEM) presented to peers."
     )
     peer_key_file: str = _security(
-        "peer-key-file", TEXT, "", "Private key (PEM) of --peer-cert-file."
+        "peer-key-file", TEXT, "", "Unencrypted private key (PEM) for --peer-cert-file."
     )
     peer_client_cert_file: str = _security(
         "peer-client-cert-file",
         TEXT,
         "",
-        "Another certificate for connections that this member opens.",
+        "Certificate for outgoing peer connections; defaults to --peer-cert-file.",
     )
     peer_client_key_file: str = _security(
         "peer-client-key-file",
         TEXT,
         "",
-        "Private key (PEM) of --peer-client-cert-file.",
+        "Unencrypted private key (PEM) for --peer-client-cert-file.",
     )
     peer_client_cert_auth: bool = _security(
         "peer-client-cert-auth",
         BOOL,
         "false",
-        "Let only members connect that show a certificate of a trusted CA.",
+        "Require peers to present a certificate signed by a trusted CA.",
     )
     peer_trusted_ca_file: str = _security(
         "peer-trusted-ca-file",
         TEXT,
         "",
-        "CA (PEM) of the members' certificates; implies peer-client-cert-auth.",
+        "CA certificate (PEM) for verifying peers; implies --peer-client-cert-auth.",
     )
     peer_crl_file: str = _security(
-        "peer-crl-file", TEXT, "", "Revocation list for members' certificates."
+        "peer-crl-file", TEXT, "", "Revocation list (PEM or DER) for peer certificates."
     )
     peer_cert_allowed_cn: str = _security(
         "peer-cert-allowed-cn",
         TEXT,
         "",
-        "Common names, with commas: a member's certificate must have one of them.",
+        "Comma-separated common names (CN); a peer certificate must have one.",
     )
     peer_cert_allowed_hostname: str = _security(
         "peer-cert-allowed-hostname",
         TEXT,
         "",
-        "Host names, with commas: a member's certificate must be for one of them.",
+        "Comma-separated hostnames; a peer certificate must be valid for one.",
     )
     peer_skip_client_san_verification: bool = _security(
         "experimental-peer-skip-client-san-verification "
@@ -327,68 +346,74 @@ class Settings:
         "peer-auto-tls",
         BOOL,
         "false",
-        "Encrypt connections to other members without checking who they are.",
+        "Encrypt peer traffic with a self-signed certificate; peers are not verified.",
     )
 
     cors: tuple[str, ...] = _security(
         "cors",
         ORIGINS,
         "*",
-        "Web pages that may read responses, as https://a.example:443; with commas.",
+        "Comma-separated origins allowed by CORS, such as https://a.example:443.",
     )
     host_whitelist: str = _security(
         "host-whitelist",
         TEXT,
         "*",
-        "Host names that HTTP requests without TLS may be for; with commas.",
+        "Comma-separated Host header values allowed in plain HTTP requests.",
     )
 
     auth_token: str = _security(
         "auth-token",
         TEXT,
         "simple",
-        "Kind of tokens: `simple`, or `jwt,sign-method=RS256,pub-key=FILE,...`.",
+        "Auth token type: `simple`, or `jwt,sign-method=RS256,priv-key=FILE,...`.",
     )
     auth_token_ttl_s: int = _security(
         "auth-token-ttl", UINT, "300", "Seconds until an unused simple token expires."
     )
     bcrypt_cost: int = _security(
-        "bcrypt-cost", UINT, "10", "Cost of a password's hash; a step doubles it."
+        "bcrypt-cost",
+        UINT,
+        "10",
+        "Password hashing cost, 4 to 31; each increment doubles the CPU time.",
     )
 
     metrics: str = _observation(
         "metrics",
         choice("basic", "extensive"),
         "basic",
-        "`extensive` adds a histogram of the time that calls take.",
+        "Level of detail; `extensive` adds gRPC latency histograms.",
     )
     listen_metrics_urls: tuple[str, ...] = _observation(
-        "listen-metrics-urls", URLS, "", "More URLs that serve /metrics and /health."
+        "listen-metrics-urls",
+        URLS,
+        "",
+        "Additional URLs that serve /metrics and /health.",
     )
     log_level: str = _observation(
         "log-level",
         choice("debug", "info", "warn", "error", "panic", "fatal", ignore_case=True),
         "info",
-        "Least important message to log.",
+        "Minimum severity of logged messages.",
     )
     log_outputs: str = _observation(
         "log-outputs log-output",
         TEXT,
         "default",
-        "Where log lines go: stderr (the default), stdout, or files; with commas.",
+        "Comma-separated log destinations: stderr (the default), stdout or files.",
     )
     logger: str | None = _observation(
         "logger",
         choice("zap", "capnslog"),
-        "zap; capnslog as 3.4",
-        "`zap` writes JSON, `capnslog` text.",
+        "zap; capnslog in 3.4",
+        "Log style: `zap` writes JSON, `capnslog` (3.4 only) writes text.",
         derived=True,
     )
     log_format: str | None = _observation(
         "log-format",
         choice("json", "console"),
-        "json; console as 3.4",
-        "`json`: an object per line, as etcd 3.5 and later write it.",
+        "json; console in 3.4",
+        "`json` writes one object per line, `console` writes text.",
         derived=True,
     )
 
@@ -396,81 +421,81 @@ class Settings:
         "experimental-compaction-batch-limit compaction-batch-limit",
         INT,
         "1000",
-        "Revisions deleted in one step of a compaction; 0 = default.",
+        "Maximum number of revisions deleted per compaction batch; 0 = default.",
     )
     compaction_sleep_interval_s: float = _experimental(
         "experimental-compaction-sleep-interval compaction-sleep-interval",
         DURATION,
         "10ms",
-        "Pause between two steps of a compaction.",
+        "Pause between compaction batches.",
     )
     watch_progress_notify_interval_s: float = _experimental(
         "experimental-watch-progress-notify-interval watch-progress-notify-interval",
         DURATION,
         "10m",
-        "Time without events after which watchers with progress_notify get a notice.",
+        "Interval of progress notifications for idle watchers that request them.",
     )
     warning_apply_duration_s: float = _experimental(
         "experimental-warning-apply-duration warning-apply-duration",
         DURATION,
         "100ms",
-        "Time of applying one request beyond which a warning is logged.",
+        "Apply latency above which a request counts as slow in the metrics.",
     )
     enable_lease_checkpoint: bool = _experimental(
         "experimental-enable-lease-checkpoint",
         BOOL,
         "false",
-        "Tell all members every 5 minutes what long leases have left.",
+        "Replicate remaining lease TTLs every 5 minutes, to survive leader changes.",
     )
     enable_lease_checkpoint_persist: bool = _experimental(
         "experimental-enable-lease-checkpoint-persist",
         BOOL,
         "false",
-        "Keep what leases have left through a restart too.",
+        "Persist lease checkpoints, so that remaining TTLs survive a restart.",
     )
     initial_corrupt_check: bool = _experimental(
         "experimental-initial-corrupt-check",
         BOOL,
         "false",
-        "Compare the data with that of the other members before a restart serves it.",
+        "Compare data hashes with the peers at startup, before serving clients.",
     )
     corrupt_check_time_s: float = _experimental(
         "experimental-corrupt-check-time corrupt-check-time",
         DURATION,
         "0s",
-        "Time between two comparisons of all members' data; 0 = never.",
+        "Interval between cluster-wide corruption checks; 0 = disabled.",
     )
     compact_hash_check_enabled: bool = _experimental(
         "experimental-compact-hash-check-enabled",
         BOOL,
         "false",
-        "Compare what the members had at their last compactions.",
+        "Periodically compare the members' compaction hashes to detect corruption.",
     )
     compact_hash_check_time_s: float = _experimental(
         "experimental-compact-hash-check-time compact-hash-check-time",
         DURATION,
         "1m",
-        "Time between two such comparisons.",
+        "Interval between compaction hash checks.",
     )
 
     force_new_cluster: bool = _unsafe(
         "force-new-cluster",
         BOOL,
         "false",
-        "Go on alone with this member's data: for a cluster without a quorum.",
+        "Remove all other members and keep this member's data, after quorum loss.",
     )
     unsafe_no_fsync: bool = _unsafe(
         "unsafe-no-fsync",
         BOOL,
         "false",
-        "Do not wait for the disk: a power loss then loses acknowledged writes.",
+        "Disable fsync. A power failure can then lose acknowledged writes.",
     )
 
     memory_only: bool = _own(
         "memory-only",
         BOOL,
         "false",
-        "Keep nothing on disk: all of it is gone when the server stops.",
+        "Run without a data directory; all data is lost when the server stops.",
     )
     emulate: str = _own(
         "emulate",
@@ -491,5 +516,5 @@ class Settings:
         "memory-trace",
         BOOL,
         "false",
-        "Trace memory from the start: puts take 8 to 10 times as long.",
+        "Enable tracemalloc at startup; puts become 8 to 10 times slower.",
     )

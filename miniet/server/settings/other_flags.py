@@ -1,9 +1,8 @@
-"""Flags of etcd that set no field of `Config`, because miniet has nothing to set.
+"""etcd flags that have no `Config` field.
 
-miniet has no v2 API and no bbolt file. Flags that are only about those are accepted
-with any value. All others are accepted if the value asks for nothing, as
-`--memory-mlock=false` does, and refused with a reason if not: a server that ignored
-`--memory-mlock` would break its user's assumptions without a word.
+Flags that only tune the v2 API or bbolt accept any value. Profiling and per-package log
+flags cause a warning. A flag for any other missing feature is accepted while it is off
+and rejected when on: silently ignoring `--memory-mlock` would mislead the operator.
 """
 
 from dataclasses import dataclass
@@ -82,7 +81,7 @@ _refused(
     "discovery discovery-endpoints discovery-srv discovery-token",
     TEXT,
     "",
-    "it finds other members by --initial-cluster only",
+    "list the members in --initial-cluster instead of using discovery",
 )
 _unused(BOOL, "discovery-insecure-skip-tls-verify discovery-insecure-transport")
 _unused(
@@ -103,9 +102,14 @@ _unused(choice("exit", "proxy"), "discovery-fallback")
 
 # ---- about the v2 API, and etcd's connection to itself
 
-_refused("enable-v2", BOOL, False, "the v2 API is not there; v3 needs no flag")
-_refused("experimental-enable-v2v3", TEXT, "", "the v2 API is not there")
-_refused("proxy", TEXT, "off", "the v2 proxy is not there")
+_refused("enable-v2", BOOL, False, "only the v3 API is served; remove this setting")
+_refused(
+    "experimental-enable-v2v3",
+    TEXT,
+    "",
+    "only the v3 API is served; remove this setting",
+)
+_refused("proxy", TEXT, "off", "there is no v2 proxy; connect clients to the members")
 _unused(
     UINT,
     """
@@ -127,45 +131,45 @@ _unused(
 )
 _unused(BOOL, "experimental-txn-mode-write-with-shared-buffer")
 _unused(BOOL, "socket-reuse-address")  # always on, as in Go
-_refused("socket-reuse-port", BOOL, False, "two servers cannot share a port")
+_refused("socket-reuse-port", BOOL, False, "give each server its own port")
 _refused(
     "memory-mlock experimental-memory-mlock",
     BOOL,
     False,
-    "the kernel decides which pages of the data file stay in memory",
+    "the database cannot be locked in memory; remove this setting",
 )
 _refused(
     "bootstrap-defrag-threshold-megabytes "
     "experimental-bootstrap-defrag-threshold-megabytes",
     UINT,
     0,
-    "it does not defragment at its start; `etcdctl defrag` does it later",
+    "run `etcdctl defrag` after startup instead",
 )
 _refused(
     "experimental-stop-grpc-service-on-defrag",
     BOOL,
     False,
-    "its health service does not change during a defragmentation",
+    "the gRPC health status ignores defragmentation; remove this setting",
 )
 _refused(
     "listen-client-http-urls",
     URLS,
     (),
-    "the URLs of --listen-client-urls serve both gRPC and HTTP",
+    "use --listen-client-urls, which serves both gRPC and HTTP",
 )
 
 # ---- about logs, traces and profiles
 
 _refused("debug", BOOL, False, "use --log-level=debug")
 _warned("log-package-levels", TEXT, "", "use --log-level")
-_refused("enable-log-rotation", BOOL, False, "leave that to logrotate or journald")
+_refused("enable-log-rotation", BOOL, False, "rotate logs with logrotate or journald")
 _unused(TEXT, "log-rotation-config-json")
-_warned("enable-pprof", BOOL, False, "Go's profiles are not there; see /debug/memory")
+_warned("enable-pprof", BOOL, False, "miniet has no Go profiler; use /debug/memory")
 _refused(
     "enable-distributed-tracing experimental-enable-distributed-tracing",
     BOOL,
     False,
-    "it sends no traces",
+    "OpenTelemetry export is not implemented; remove this setting",
 )
 _unused(
     TEXT,
@@ -184,7 +188,7 @@ _refused(
     "warning-unary-request-duration experimental-warning-unary-request-duration",
     DURATION,
     0.3,
-    "it warns of slow applies only, by --warning-apply-duration",
+    "slow requests are not logged; use --metrics=extensive for latency",
 )
 
 # ---- of etcd 2, which etcd 3 ignores with a warning

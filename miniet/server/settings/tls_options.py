@@ -81,8 +81,8 @@ def openssl_suites(suites: str) -> list[str]:
     for suite in filter(None, suites.split(",")):
         if suite in _BROKEN:
             raise ConfigError(
-                f"cipher suite {suite} is not supported by miniet: it is broken, and "
-                "OpenSSL does not have it"
+                f"cipher suite {suite} is not supported by miniet: it is insecure; "
+                "remove it from --cipher-suites"
             )
         if suite in _NAMES_OF_OPENSSL:
             names.append(_NAMES_OF_OPENSSL[suite])

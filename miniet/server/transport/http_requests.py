@@ -63,6 +63,7 @@ class RequestReader:
         self.peer = ""
         self.wants_continue = False
         self._routes = routes
+        self._route: Route | None = None
         self._parser = httptools.HttpRequestParser(self)
         self._unparsed = bytearray()
         self._ready: deque[ReceivedRequest] = deque()
@@ -179,7 +180,7 @@ class RequestReader:
         self._headers: dict[str, str] = {}
         self._has_headers = False  # all of them
         self._body = bytearray()
-        self._route: Route | None = None
+        self._route = None
 
     def on_url(self, url: bytes) -> None:
         self._url += url

@@ -64,6 +64,7 @@ def _make(x509: Any, hosts: list[str], validity_years: int) -> tuple[bytes, byte
     key = ec.generate_private_key(ec.SECP521R1())
     name = x509.Name([x509.NameAttribute(x509.NameOID.ORGANIZATION_NAME, "etcd")])
     now = datetime.now(UTC)
+    validity_years = min(validity_years, 9999 - now.year)  # X.509's last year
     certificate = (
         x509.CertificateBuilder()
         .subject_name(name)

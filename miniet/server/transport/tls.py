@@ -171,7 +171,7 @@ def tls_of(config: Config) -> Tls | None:
     """
     for url in config.listen_client_urls:
         if url.startswith("http:") and (config.cert_file or config.client_cert_auth):
-            logger.warning("TLS is configured but not used at url=%s", url)
+            logger.warning("TLS settings do not apply to plain HTTP url=%s", url)
     if not config.https_urls:
         return None
     tls = Tls(

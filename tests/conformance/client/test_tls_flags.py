@@ -163,7 +163,7 @@ def test_wrong_revocation_list_stops_the_start(files: Files) -> None:
         (
             {"cipher_suites": "TLS_RSA_WITH_RC4_128_SHA"},
             "cipher suite TLS_RSA_WITH_RC4_128_SHA is not supported by miniet: it is "
-            "broken, and OpenSSL does not have it",
+            "insecure; remove it from --cipher-suites",
         ),
     ],
 )

@@ -200,7 +200,7 @@ def test_backend_missing_beside_a_raft_snapshot_is_refused(files: Files) -> None
     with Member(files.data_dir, snapshot_count=5) as member:
         member.put(20)
     files.db.unlink()
-    assert "there is a raft snapshot and no backend" in str(refuse(files))
+    assert "the database file is missing" in str(refuse(files))
     assert not files.db.exists()
 
 
@@ -227,7 +227,7 @@ def test_backend_without_a_log_is_refused(files: Files, directory: str) -> None:
     shutil.rmtree(files.wal)
     if directory == "empty":
         files.wal.mkdir()
-    assert "there is a backend and no log" in str(refuse(files))
+    assert "the WAL is missing" in str(refuse(files))
 
 
 def test_missing_first_segment_is_refused(files: Files) -> None:
@@ -261,4 +261,4 @@ def test_log_of_another_member_is_refused(files: Files, tmp_path: Path) -> None:
         member.put(3)
     shutil.rmtree(files.wal)
     shutil.copytree(tmp_path / "other" / "member" / "wal", files.wal)
-    assert "the log belongs to another member" in str(refuse(files))
+    assert "belong to different members" in str(refuse(files))

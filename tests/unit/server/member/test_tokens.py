@@ -123,9 +123,12 @@ def test_a_token_signed_by_another_method_is_nobodys(keys: Path) -> None:
         ("jwt,sign-method=HS256,pub-key=KEYS/hmac", "auth: missing key data"),
         ("jwt,sign-method=RS256,priv-key=KEYS/missing", "No such file"),
         ("jwt,sign-method=RS256,priv-key=KEYS/rsa,ttl=x", "invalid duration"),
-        ("jwt,sign-method=RS256,priv-key=KEYS/ec", "do not fit sign-method=RS256"),
-        ("jwt,sign-method=ES256,priv-key=KEYS/rsa", "do not fit sign-method=ES256"),
-        ("jwt,sign-method=ES256,priv-key=KEYS/ec.pub", "do not fit"),
+        ("jwt,sign-method=RS256,priv-key=KEYS/ec", "are invalid for sign-method=RS256"),
+        (
+            "jwt,sign-method=ES256,priv-key=KEYS/rsa",
+            "are invalid for sign-method=ES256",
+        ),
+        ("jwt,sign-method=ES256,priv-key=KEYS/ec.pub", "are invalid for"),
         (
             "jwt,sign-method=ES256,priv-key=KEYS/ec,pub-key=KEYS/ec2.pub",
             "auth: public and private keys don't match",

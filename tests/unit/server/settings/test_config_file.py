@@ -69,7 +69,7 @@ def test_file_replaces_flags_except_those_of_miniet(tmp_path: Path) -> None:
     config, warnings = read(tmp_path, "name: y", "memory-only", "unsafe-no-fsync")
     assert config == Config(name="y", memory_only=True)
     path = tmp_path / "etcd.yaml"
-    assert warnings == [f"{path} replaces all flags of etcd on the command line"]
+    assert warnings == [f"using {path}; etcd flags on the command line are ignored"]
 
 
 def test_variable_names_the_file(tmp_path: Path) -> None:
@@ -78,7 +78,7 @@ def test_variable_names_the_file(tmp_path: Path) -> None:
     variables = {"ETCD_CONFIG_FILE": str(path), "ETCD_EMULATE": "3.5"}
     config, warnings = read_config([("wal-dir", "x")], variables)
     assert config == Config(name="y", emulate="3.5")
-    assert warnings == [f"{path} replaces all flags of etcd on the command line"]
+    assert warnings == [f"using {path}; etcd flags on the command line are ignored"]
 
 
 def test_unknown_keys_are_ignored_with_a_warning(tmp_path: Path) -> None:
@@ -96,14 +96,14 @@ def test_unknown_keys_are_ignored_with_a_warning(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("text", "reason"),
     [
-        ("name: 5", "name must be a text; put it in quotes"),
-        ("auto-compaction-retention: 1", "must be a text; put it in quotes"),
+        ("name: 5", "name must be a string; put it in quotes"),
+        ("auto-compaction-retention: 1", "must be a string; put it in quotes"),
         ("snapshot-count: abc", "snapshot-count must be an integer"),
         ("snapshot-count: true", "snapshot-count must be an integer"),
         ("snapshot-count: -5", 'invalid value "-5" for'),
-        ("corrupt-check-time: 5s", "must be an integer of nanoseconds"),
+        ("corrupt-check-time: 5s", "must be an integer (nanoseconds)"),
         ("pre-vote: 1", "pre-vote must be true or false"),
-        ("log-outputs: stderr", "log-outputs must be a list of texts"),
+        ("log-outputs: stderr", "log-outputs must be a list of strings"),
         ("client-transport-security: x", "must be a map of settings"),
         ("client-transport-security: {allowed-cn: x}", "is not supported by miniet"),
         ("memory-mlock: true", "memory-mlock is not supported by miniet"),
