@@ -74,8 +74,11 @@ class State:
         self.consistent_index = ConsistentIndex(
             backend, with_raft_state=config.release.stores_raft_state
         )
-        self.applier = Applier(
-            backend=backend,
+        self.applier = self._new_applier(config, clock)
+
+    def _new_applier(self, config: EngineConfig, clock: Clock) -> Applier:
+        return Applier(
+            backend=self.backend,
             store=self.store,
             lessor=self.lessor,
             alarms=self.alarms,
