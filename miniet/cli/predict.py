@@ -214,12 +214,8 @@ def command(
         document = {"profile": name, "limit": to_json(limit)}
     else:
         page = forecast_page(subject.title.replace("a", "A", 1), forecasts)
-        document = {
-            "profile": name,
-            "release": name,
-            "is_measured": subject.profile.is_measured,
-            "stages": to_json(forecasts),
-        }
+        document = {"profile": name, "stages": to_json(forecasts)}
+    document |= {"release": name, "is_measured": subject.profile.is_measured}
     if isinstance(subject, _Captured) and (notes := list(file_notes(subject.capture))):
         page = replace(page, blocks=[*map(Paragraph, notes), *page.blocks])
         document["notes"] = notes

@@ -133,6 +133,12 @@ _unused(BOOL, "experimental-txn-mode-write-with-shared-buffer")
 _unused(BOOL, "socket-reuse-address")  # always on, as in Go
 _refused("socket-reuse-port", BOOL, False, "give each server its own port")
 _refused(
+    "next-cluster-version-compatible",
+    BOOL,
+    False,
+    "use --emulate to open the data of a newer release",
+)
+_refused(
     "memory-mlock experimental-memory-mlock",
     BOOL,
     False,
