@@ -7,6 +7,7 @@ and each callable to a signature such as `key,limit=,*,revision=`.
 import dataclasses
 import inspect
 import pkgutil
+import re
 from importlib import import_module
 
 import click
@@ -38,12 +39,17 @@ def describe():
     }
 
 
-def flags():
-    """Return the flags of each command."""
+def command_group():
+    """Return the click group of `miniet`."""
     try:
         from miniet.cli.group import main
     except ImportError:  # the first release
         from miniet.cli import main
+    return main
+
+
+def flags():
+    """Return the flags of each command."""
 
     def walk(command, path):
         context = click.Context(command)
@@ -54,7 +60,7 @@ def flags():
             for name in command.list_commands(context):
                 yield from walk(command.get_command(context, name), f"{path} {name}")
 
-    return dict(walk(main, "miniet"))
+    return dict(walk(command_group(), "miniet"))
 
 
 def lost_modules(modules):
@@ -88,6 +94,9 @@ def lost_names(names):
 
 def broken_calls(signature, function):
     """Yield the reasons why a call that fits `signature` may not fit `function`."""
+    wrapper = function.__init__ if inspect.isclass(function) else function
+    renamed = getattr(wrapper, "renamed_arguments", {})
+    signature = re.sub(r"\w+", lambda name: renamed.get(name[0], name[0]), signature)
     old_order, old_names, old_required = _parse(signature)
     order, names, required = _parse(_signature(function) or "")
     if (missing := old_names - names) and "**=" not in (_signature(function) or ""):

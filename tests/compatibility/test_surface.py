@@ -10,18 +10,43 @@ from tests.compatibility import surface
 pytestmark = pytest.mark.filterwarnings("ignore:miniet.*deprecated:DeprecationWarning")
 
 
-@pytest.fixture(params=["c4bcd10"])
+RELEASES = Path(__file__).with_name("releases")
+
+# What c4bcd10 took from 7011879 for good. Do not add to this.
+NOT_RESTORED = {
+    # Parts of replaced implementations; none of their names was exported.
+    "miniet.server.grpc_server",
+    "miniet.server.page",
+    "miniet.server.pumped_stream",
+    "miniet.server.unsupported",
+    # The two releases disagree on the order. Keyword arguments work for both.
+    "miniet.engine:EngineConfig has a different positional order",
+    "miniet.lab:Options has a different positional order",
+    "miniet.raft:RaftConfig has a different positional order",
+    "miniet.raft:RaftStatistics has a different positional order",
+    # An argument has a different type in each release. `Lab.subjects` and
+    # `profile_of` create these objects in both.
+    "miniet.lab:Subject rejects server, where",
+    "miniet.lab:Subject requires context, servers",
+    "miniet.predict:Profile rejects entry_bytes, event_bytes, is_measured, "
+    "key_value_bytes, lease_element_bytes, name, tree_item_bytes, watch_channel_slots",
+}
+
+
+@pytest.fixture(params=sorted(each.name for each in RELEASES.iterdir()))
 def released(request):
-    path = Path(__file__).parent / "releases" / request.param / "surface.json"
-    return json.loads(path.read_text())
+    described = json.loads((RELEASES / request.param / "surface.json").read_text())
+    return described | {"lost": NOT_RESTORED if request.param == "7011879" else set()}
 
 
 def test_modules_import(released):
-    assert "\n".join(surface.lost_modules(released["modules"])) == ""
+    lost = set(surface.lost_modules(released["modules"])) - released["lost"]
+    assert not lost, "\n".join(sorted(lost))
 
 
 def test_exported_names_keep_their_attributes_and_arguments(released):
-    assert "\n".join(surface.lost_names(released["names"])) == ""
+    lost = set(surface.lost_names(released["names"])) - released["lost"]
+    assert not lost, "\n".join(sorted(lost))
 
 
 def test_commands_keep_their_flags(released):
