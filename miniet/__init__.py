@@ -18,6 +18,7 @@ from miniet.version import MINIET_VERSION
 
 if TYPE_CHECKING:
     from miniet.cluster.cluster import Cluster
+    from miniet.doctor.api import diagnose
     from miniet.errors import DataError, InvariantError, MinietError, RequestError
     from miniet.memory.capture import Capture
     from miniet.server.async_server import AsyncServer
@@ -46,10 +47,12 @@ __all__ = [
     "ServerStatistics",
     "StartError",
     "__version__",
+    "diagnose",
 ]
 
 _MODULES = {
     "miniet.cluster.cluster": ("Cluster",),
+    "miniet.doctor.api": ("diagnose",),
     "miniet.errors": ("DataError", "InvariantError", "MinietError", "RequestError"),
     "miniet.memory.capture": ("Capture",),
     "miniet.server.settings.config": ("Config",),

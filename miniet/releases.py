@@ -278,6 +278,10 @@ class Release:
     """How far bbolt from 1.3.7 on lets the file grow beyond its last page."""
     shares_history: bool = False
     """Whether the events read for slow watchers are kept from one pass to the next."""
+    leaks_follower_leases: bool = False
+    """Whether a follower keeps revoked leases in its expiry queue."""
+    leaks_watch_goroutines: bool = True
+    """Whether a goroutine can outlive the watch stream that it served."""
     reads_values_for_keys: bool = True
     """Whether a range that returns only keys reads the values, too. If not, its pairs
     have no lease, because the index does not have it."""
@@ -368,6 +372,9 @@ _GATES = (
 
 _CHANGES = (
     _Change({4: 0}, {"has_learners": True, "tells_space_in_use": True}),
+    _Change({4: 0}, {"leaks_follower_leases": True}),
+    _Change({4: 6}, {"leaks_follower_leases": False}),
+    _Change({4: 35, 5: 17}, {"leaks_watch_goroutines": False}),
     _Change({4: 10}, {"watch_channel_slots": 128}),
     _Change({4: 19, 5: 0}, {"go": "1.16"}),
     _Change({5: 0}, {"program_bytes": 20_700 * 1024}),

@@ -37,6 +37,7 @@ NOT_COMPILED = {
             "tests/property/test_commands.py",
             "tests/unit/client/",
             "tests/unit/cluster/",
+            "tests/unit/doctor/",
             "tests/unit/evidence/",
             "tests/unit/lab/",
             "tests/unit/memory/",

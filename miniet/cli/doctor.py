@@ -1,105 +1,82 @@
-"""`miniet doctor`: find what stops a member or uses its memory, and what to do."""
+"""`miniet doctor`: explain a member's memory, find problems and print their fixes."""
 
 import json
 
 import click
 
 from miniet.cli.reading import (
-    Reader,
     credentials_options,
     pid_option,
-    target_argument,
+    read_members,
+    sources_argument,
+    wal_dir_option,
 )
+from miniet.cli.types import Count
 from miniet.client import Credentials
-from miniet.doctor.diagnosis import diagnose
-from miniet.memory.capture import Capture, Source
-from miniet.memory.records import to_json
-from miniet.predict import MemoryLimit, limit_of, under_release
-from miniet.releases import CURRENT, release_of
+from miniet.doctor.api import diagnose
+from miniet.evidence import Evidence
 from miniet.report import text
 from miniet.report.doctor_page import doctor_page
-from miniet.report.document import Block, Paragraph
-from miniet.report.limit import limit_verdict, releases_sheet
 
 
-@click.command("doctor", short_help="Say what holds a member's memory.")
-@target_argument
+@click.command("doctor", short_help="Explain an etcd's memory usage, and what to fix.")
+@sources_argument
 @pid_option
+@wal_dir_option
 @credentials_options
 @click.option(
     "--listing-clients",
-    type=click.IntRange(min=0),
+    type=Count(min=0),
     default=1,
     metavar="N",
-    help="For the memory limit: clients that list all keys and values at once [1].",
+    help="Concurrent listings of all keys that the memory limit must cover [1].",
 )
-@click.option("--json", "as_json", is_flag=True, help="Answer in JSON.")
+@click.option("--json", "as_json", is_flag=True, help="Print JSON.")
 def command(
-    target: str,
+    sources: tuple[str, ...],
+    *,
     pid: int | None,
+    wal_dir: str | None,
     credentials: Credentials,
     listing_clients: int,
     as_json: bool,
 ) -> None:
-    """Say what holds an etcd's memory, or stops it, and what to do.
+    """Explain an etcd member's memory usage, find problems and print their fixes.
 
     \b
-    miniet doctor localhost:2379   a running server, miniet or etcd
-    miniet doctor /var/lib/etcd    a data directory, whether a server runs or not
-    miniet doctor backup.db        a file of etcdctl snapshot save
+    miniet doctor localhost:2379      a running etcd or miniet
+    miniet doctor /var/lib/etcd       a data directory, in use or not
+    miniet doctor backup.db           a file from etcdctl snapshot save
+    miniet doctor metrics.txt heap.pb.gz etcd.log etcd.yaml
+                                      any of these, a folder of them, or - for stdin
 
-    What stops the server comes first, then what holds most. What could not be judged
-    for want of figures is named.
+    Sources of the same member are combined. The command only reads.
 
     \b
-    Exit status: 0  nothing to change was found
-                 1  there are findings
-                 2  there was nothing to read
+    Exit status: 0  no findings
+                 1  findings
+                 2  a source could not be read
     """
-    reader = Reader(target, pid, credentials)
-    capture, prediction = reader.read()
-    diagnosis = diagnose(
-        capture, prediction, endpoint=reader.address, access=reader.access
-    )
-    if as_json:
-        document = {
-            "product": capture.product,
-            "source": capture.source,
-            "time_s": capture.time_s,
-            "findings": to_json(diagnosis.findings),
-            "not_judged": dict(diagnosis.not_judged),
-            "memory_limits": to_json(_limits(capture, listing_clients)),
-        }
-        click.echo(json.dumps(document, indent=1))
-    else:
-        page = doctor_page(
-            capture,
-            diagnosis,
-            prediction,
-            where=reader.address or target,
-            needs=_needs(capture, listing_clients),
-        )
-        click.echo(text.write(page), nl=False)
-    raise SystemExit(1 if diagnosis.findings else 0)
-
-
-def _limits(capture: Capture, listing_clients: int) -> list[MemoryLimit]:
-    """Return the memory limit that a server needs.
-
-    For files, return one limit for each release that can read them.
-    """
-    if capture.source is Source.SERVER:
-        return [limit_of(capture, listing_clients=listing_clients)]
-    written_by = release_of(capture.profile)
-    return [
-        limit_of(under_release(capture, release.line), listing_clients=listing_clients)
-        for release in map(release_of, CURRENT)
-        if release.minor >= written_by.minor
+    members = read_members(sources, credentials=credentials, pid=pid, wal_dir=wal_dir)
+    diagnoses = [
+        diagnose(member, credentials=credentials, listing_clients=listing_clients)
+        for member in members
     ]
+    results = list(zip(members, diagnoses, strict=True))
+    if as_json:
+        documents = [{"member": _where(m), **found.to_json()} for m, found in results]
+        several = {"members": documents} if len(documents) > 1 else {}
+        click.echo(json.dumps(documents[0] | several, indent=1))
+    else:
+        pages = (doctor_page(m.capture, found, where=_where(m)) for m, found in results)
+        click.echo("\n".join(map(text.write, pages)), nl=False)
+    raise SystemExit(1 if any(found.findings for found in diagnoses) else 0)
 
 
-def _needs(capture: Capture, listing_clients: int) -> list[Block]:
-    limits = _limits(capture, listing_clients)
-    if capture.source is Source.SERVER:
-        return [Paragraph(limit_verdict(limits[0], listing_clients=listing_clients))]
-    return [releases_sheet(limits)]
+def _where(member: Evidence) -> str:
+    """Name a member by its endpoint, or by the sources that describe it."""
+    if member.endpoint:
+        return member.endpoint.removeprefix("http://")
+    names = [member.status.endpoint] if member.status else []
+    names += [origin.name for origin in member.origins]
+    return ", ".join(dict.fromkeys(filter(None, names)))

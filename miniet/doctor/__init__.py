@@ -1,7 +1,14 @@
 """Diagnose a member: find what stops it or uses its memory, and how to fix that.
 
-    Capture ──► Case ──► rules (`*_findings`) ──► Finding ──► steps (`remedies`)
+    Evidence ──► Facts ──► Ledger ──► rules ──► Finding ──► steps (`remedies`)
+                             └──────► limit
 
-`diagnosis` lists and runs the rules. This package performs no I/O: `miniet.evidence`
-collects the facts and `miniet.report` presents the result.
+    facts         values derived from whichever source has them
+    heap_owners   heap profile stacks -> the parts that retain them
+    claims, peak  the live heap by part; past spikes and their suspects
+    ledger        RSS split into `parts` that add up to it
+    usage         when a part is large enough for a finding, and how certain
+    *_findings    the rules, which read a `Case`; `diagnosis` runs and ranks them
+
+Only `api` performs I/O, through `miniet.evidence`. `miniet.report` presents the result.
 """

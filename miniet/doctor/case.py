@@ -1,33 +1,28 @@
-"""`Case`: the data that a rule judges.
+"""`Case`: what a rule reads: the ledger, the facts and the deployment context.
 
-A rule reads counts, flags and other figures from its `Case`. If a figure is not known,
-reading it ends the rule, and the diagnosis says which figure was missing. If a figure
-is estimated, the rule can read it, and the finding says so.
+Reading an unknown count or flag ends the rule, and the diagnosis lists it as not
+checked. Reading an estimated count adds the basis of the estimate to the finding.
 """
 
 from dataclasses import dataclass, field, replace
+from functools import cached_property
 from typing import Any, TypeVar, cast
 
 from miniet.commands import Etcdctl
+from miniet.doctor.facts import Facts
+from miniet.doctor.ledger import Ledger, ledger_of
+from miniet.evidence.model import Evidence
 from miniet.memory.capture import Capture, Source
-from miniet.memory.components import Component
 from miniet.memory.counts import Counts
 from miniet.memory.files import Files
 from miniet.memory.health import Health
 from miniet.memory.process import ProcessMemory
-from miniet.predict.component_bytes import go_bytes, profile_bytes
 from miniet.predict.prediction import Prediction
 from miniet.releases import Release, release_of
 from miniet.units import MIB
 
 FLOOR_BYTES = 4 * MIB
 """Memory of an empty etcd. Nobody changes a flag to save less than this."""
-BUDGET_BYTES = 64 * MIB
-"""Memory that a component may hold before a rule advises a change. It is the size of a
-WAL segment: a restart reads this in a second, and an etcd with a quota of 2 GiB is much
-larger."""
-
-
 _Part = TypeVar("_Part")
 
 
@@ -35,7 +30,7 @@ class NotKnownError(Exception):
     """A rule has read a figure that the capture does not have; the text names it."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@dataclass(frozen=True, kw_only=True)
 class Case:
     """The known figures of a member, for one rule to judge."""
 
@@ -47,6 +42,35 @@ class Case:
     """Flags that every etcdctl command for the server needs: `--endpoints=db:2379`."""
     asked: set[str] = field(default_factory=set)
     """Estimated counts that the rule has read."""
+    collected: Evidence | None = None
+    """The evidence that `capture` belongs to, if there is more than the capture."""
+
+    @cached_property
+    def evidence(self) -> Evidence:
+        """Everything that is known about the member."""
+        return self.collected or Evidence(capture=self.capture)
+
+    @cached_property
+    def facts(self) -> Facts:
+        """Values derived from the evidence."""
+        return Facts(self.evidence)
+
+    @cached_property
+    def ledger(self) -> Ledger:
+        """The member's memory by part."""
+        return ledger_of(self.facts)
+
+    @property
+    def live_data_bytes(self) -> int:
+        """Size of the database after a compaction and a defragmentation."""
+        self.require("backend_in_use_bytes")
+        return self.facts.live_data_bytes
+
+    def require(self, *names: str) -> None:
+        """Raise `NotKnownError` unless these counts are known or estimated."""
+        for name in names:
+            if not self.knows(name):
+                raise NotKnownError(name)
 
     @property
     def counts(self) -> Counts:
@@ -99,66 +123,10 @@ class Case:
         return release_of(self.capture.profile)
 
     @property
-    def mean_put_bytes(self) -> int:
-        """Mean length of key and value over all puts, at least 1."""
-        counts = self.counts
-        return max(1, counts.put_bytes_total // max(1, counts.put_total))
-
-    @property
     def ctl(self) -> Etcdctl:
         """Builds etcdctl commands for this server: `case.ctl("alarm", "list")`."""
         builder = Etcdctl.parse(self.access, self.endpoint)
         return replace(builder, selects_api=self.capture.product.startswith("etcd 3.3"))
-
-    def held(self, component: Component) -> tuple[int, str]:
-        """Return the bytes that a component holds, and how they are known.
-
-        The figure comes from the best source that is available.
-
-        Raises:
-            NotKnownError: no source has the component's bytes.
-        """
-        capture = self.capture
-        known = self._untraced(component)
-        if capture.traced is None:
-            return known
-        booked = capture.traced.bytes_by_component.get(component, 0)
-        # If tracing began after the start, it has missed blocks: a lower bound.
-        is_whole = capture.flags.get("memory-trace") == "true"
-        return (booked, "Python, traced") if is_whole or booked >= known[0] else known
-
-    def _is_counted(self, component: Component) -> bool:
-        """Tell whether the component is a real etcd's log with exact counts."""
-        capture = self.capture
-        doubtful = {*capture.unseen, *capture.estimated}
-        return (
-            component is Component.RAFT
-            and not self.is_miniet
-            and doubtful.isdisjoint(("raft_entry_count", "raft_payload_bytes"))
-        )
-
-    def _untraced(self, component: Component) -> tuple[int, str]:
-        # The heap profile is only a sample, so exact counts of entries are better.
-        exact = (
-            go_bytes(self.prediction, component)
-            if self._is_counted(component)
-            else None
-        )
-        if exact is not None:
-            return exact.likely, "Go, by its entries"
-        measured = profile_bytes(self.capture, component)
-        if measured is not None:
-            return measured, "Go, by its heap profile"
-        payload = self.capture.counts.payload_bytes(component)
-        if self.is_miniet and payload:
-            return payload, "payload in Python, its overhead not counted"
-        band = go_bytes(self.prediction, component)
-        if band is None and payload:
-            return payload, "payload"
-        if band is None:
-            raise NotKnownError("the heap profile")
-        whose = "what a Go etcd would hold" if self.is_miniet else "Go"
-        return band.likely, f"{whose}, predicted"
 
 
 class _KnownCounts:

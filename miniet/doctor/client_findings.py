@@ -1,203 +1,229 @@
-"""Rules about memory that clients cause: connections, watches, ranges, leases."""
+"""Rules about memory that clients cause: ranges, watches, leases and tokens."""
+
+from dataclasses import replace
 
 from miniet.commands import command
-from miniet.doctor.case import BUDGET_BYTES, Case
-from miniet.doctor.finding import Finding, by_hand, run, run_at_server
-from miniet.memory.components import Component
-from miniet.units import MIB, counted, number, size
+from miniet.doctor.case import FLOOR_BYTES, Case
+from miniet.doctor.finding import Confidence, Finding, Step, by_hand, run, run_at_server
+from miniet.doctor.parts import Part
+from miniet.doctor.remedies import change_settings
+from miniet.doctor.usage import Usage, is_large, spike_bytes, usage_of
+from miniet.memory.go_numbers import go_integer
+from miniet.predict.calibration import READ_COPIES
+from miniet.units import counted, number, size
 
-SLOW_EVENTS = 100
-"""Waiting events from which watchers count as slow. A stream's channel takes 128
-responses; a client that is only busy has a few waiting."""
-LARGE_RANGE_BYTES = 16 * MIB
-"""Range response that is too large: ten times the largest request. A client has listed
-keys without a limit."""
-PAGE_BYTES = MIB
-"""Advised size of a range response, if clients read in pages."""
-
-
-def slow_watchers(case: Case) -> Finding | None:
-    """Find watchers that do not read: they cost memory when they catch up."""
-    counts = case.counts
-    events = counts.pending_event_count
-    if case.knows("held_event_count"):
-        events = max(events, counts.held_event_count)
-    if not counts.slow_watcher_count or events < SLOW_EVENTS:
-        return None
-    held = events * case.mean_put_bytes
-    if case.knows("held_event_bytes"):
-        held = counts.held_event_bytes
-    return Finding(
-        kind="slow-watchers",
-        title=f"{counted(counts.slow_watcher_count, 'watcher')} behind",
-        evidence=(
-            f"{counted(events, 'event')} wait, {size(held)}, for "
-            f"{number(counts.slow_watcher_count)} of "
-            f"{counted(counts.watcher_count, 'watcher')}.",
-            "It costs more when they read again: history since their revision is "
-            "read and decoded anew every 100 ms until they are up to date.",
-        ),
-        at_stake_bytes=held,
-        basis="events that wait; catching up may need the whole history at once",
-        steps=[
-            run_at_server(
-                f"ss -Htn state established '( sport = :{_port(case)} )' | sort -rnk2"
-            ),
-            by_hand("Let the first ones read their watches at once, or close them."),
-        ],
-        price="Shows the clients; those that do not read are at the top (second "
-        "column, Send-Q).",
-    )
+_TOKEN_TTL_S = 300
 
 
 def large_ranges(case: Case) -> Finding | None:
-    """Find large range responses: the server builds them whole before it sends them."""
-    counts = case.counts
-    largest = counts.range_response_bytes_max
-    if largest < LARGE_RANGE_BYTES:
+    """Find large range responses, which etcd builds whole before it sends them."""
+    facts, usage = case.facts, usage_of(case, Part.RANGES)
+    seen = round(READ_COPIES * facts.concurrent_range_bytes)
+    if is_large(case, seen):
+        usage = usage or Usage(seen, seen, Confidence.CERTAIN, "twice the responses")
+        usage = replace(usage, confidence=Confidence.CERTAIN)
+    if usage is None:
+        if case.is_running and not case.evidence.metrics:
+            case.require("range_response_bytes_max")
         return None
-    at_once = max(largest, counts.response_in_flight_bytes_max)
-    limit = max(1, PAGE_BYTES // case.mean_put_bytes)
-    return Finding(
-        kind="large-ranges",
-        title=f"A range response had {size(largest)}",
+    peak = max(usage.size_bytes, spike_bytes(case, Part.RANGES))
+    peak = min(peak, case.ledger.peak_bytes or peak)
+    advice = "Make the client read in pages of a few hundred keys (a range limit)."
+    if case.evidence.context.kubernetes:
+        advice = (
+            "Find the client in kube-apiserver's audit log (verb list), and make it "
+            "paginate (limit=500) or use an informer."
+        )
+    return replace(usage, size_bytes=peak, basis="peak memory").finding(
+        "large-ranges",
+        f"Large range requests add up to {size(peak)} at their peak",
         evidence=(
-            f"Most at once since the start: {size(at_once)}; now "
-            f"{size(counts.response_in_flight_bytes)}.",
-            "Go needs twice that while it builds the responses, and keeps the freed "
-            "heap for minutes; --keys-only reads the values all the same.",
+            *_range_evidence(case),
+            "A response needs twice its size while it is built, and the freed heap "
+            "stays in RSS for minutes.",
         ),
-        at_stake_bytes=2 * at_once,
-        basis="peak of a Go etcd: twice the responses at once",
-        steps=[
-            run(case.ctl("get", "", "--prefix", f"--limit={limit}")),
-            by_hand("Let clients ask for pages like this one."),
-        ],
-        price=(
-            f"A page has about {size(PAGE_BYTES)} at this server's mean put. No flag "
-            "of the server bounds a response. The largest one counts until a restart."
-        ),
+        steps=[by_hand(advice)],
+        price="No server flag limits a response. The peak is reported until a restart.",
     )
 
 
-def idle_leases(case: Case) -> Finding | None:
-    """Find leases without keys: the server keeps them until they expire."""
-    counts = case.counts
-    idle = counts.lease_count - counts.keyed_lease_count
-    if idle <= counts.lease_count // 2:
-        return None
-    held, basis = case.held(Component.LEASE)
-    inspect = case.ctl("lease", "timetolive", "{}", "--keys")
-    return Finding(
-        kind="leases-without-keys",
-        title=f"{counted(idle, 'lease')} without a key",
+def slow_watchers(case: Case) -> Finding | None:
+    """Find events that wait for watch clients that do not read them."""
+    usage, counts = usage_of(case, Part.WATCH_BACKLOG), case.facts.counts
+    if usage is None:
+        # Stalled watchers matter early: catching up costs far more than waiting.
+        held = case.ledger.size(Part.WATCH_BACKLOG)
+        is_stalled = case.counts.slow_watcher_count and case.facts.has_backlog
+        if not is_stalled or held < FLOOR_BYTES:
+            return None
+        usage = Usage(held, held, Confidence.LIKELY, "events that wait")
+    replayed = size(case.facts.replayed_bytes)
+    waiting = (
+        f"Pending: {counted(counts.pending_event_count, 'event')}. Marked as slow: "
+        f"{number(counts.slow_watcher_count)} of "
+        f"{counted(counts.watcher_count, 'watcher')}."
+    )
+    return usage.finding(
+        "slow-watchers",
+        f"A backlog of watch events takes {size(usage.size_bytes)}",
         evidence=(
-            f"{counted(counts.lease_count, 'lease')}, "
-            f"{number(counts.keyed_lease_count)} of them with keys.",
+            waiting if case.facts.has_backlog else "",
+            f"Watchers that were behind were sent about {replayed} of events."
+            if case.facts.replayed_bytes > FLOOR_BYTES
+            else "",
+            "For a watcher that is behind, etcd decodes its history every 100 ms.",
+            _client_hosts(case),
         ),
-        at_stake_bytes=held * idle // counts.lease_count,
-        basis=basis,
         steps=[
-            run(
-                case.ctl("lease", "list")
-                | command("sed", "-n", "2,11p")
-                | command("xargs", "-I{}", *inspect.stages[0])
-            ),
+            *_list_clients(case),
             by_hand(
-                "Let the clients that grant them revoke them, or choose a shorter TTL: "
-                "what nobody renews ends by itself."
+                "Restart or fix the clients that do not read their watches. After a "
+                "long gap, a client should read the keys again and watch from there."
             ),
         ],
-        price="Shows ten of them, with their TTL.",
-    )
-
-
-def many_leases(case: Case) -> Finding | None:
-    """Find too many leases: each is an object, two map entries and a heap element."""
-    counts = case.counts
-    if not counts.lease_count:
-        return None
-    held, basis = case.held(Component.LEASE)
-    if held <= BUDGET_BYTES:
-        return None
-    evidence = f"{size(held // counts.lease_count)} each."
-    if case.knows("attached_key_count"):
-        per_lease = counts.attached_key_count / counts.lease_count
-        attached = counted(counts.attached_key_count, "key")
-        evidence = f"{attached} attached, {per_lease:.1f} per lease."
-    return Finding(
-        kind="leases",
-        title=f"{counted(counts.lease_count, 'lease')} are held",
-        evidence=(evidence,),
-        at_stake_bytes=held,
-        basis=basis,
-        steps=[
-            run(
-                case.ctl("lease", "list")
-                | command("tail", "-n", "+2")
-                | command("wc", "-l")
-            ),
-            by_hand(
-                "Let each client take one lease for all its keys, with a TTL as short "
-                "as its absence may last."
-            ),
-        ],
-        price="Counts them.",
-    )
-
-
-def connections(case: Case) -> Finding | None:
-    """Find too many connections: their buffers take more than most clients send."""
-    counts = case.counts
-    if not counts.connection_count:
-        return None
-    held, basis = case.held(Component.SERVER)
-    if held <= BUDGET_BYTES:
-        return None
-    return Finding(
-        kind="connections",
-        title=f"{counted(counts.connection_count, 'connection')} are open",
-        evidence=(
-            f"{counted(counts.stream_count, 'watch stream')} and "
-            f"{counted(counts.calls_in_flight, 'call')} on them.",
-        ),
-        at_stake_bytes=held,
-        basis=basis,
-        steps=[
-            run_at_server(
-                f"ss -Htn state established '( sport = :{_port(case)} )' |\n"
-                "  awk '{sub(/:[0-9]+$/, \"\", $4); print $4}' |\n"
-                "  sort | uniq -c | sort -rn"
-            ),
-            by_hand("Let each process on those hosts share one client."),
-        ],
-        price="Shows which hosts hold them. etcd grpc-proxy joins those of many.",
     )
 
 
 def watchers(case: Case) -> Finding | None:
-    """Find too many watchers: streams and watchers take memory even while idle."""
-    counts = case.counts
-    if not counts.watcher_count:
+    """Find leaked watches: watchers and streams take memory even while idle."""
+    usage, counts = usage_of(case, Part.WATCHERS), case.facts.counts
+    if usage is None:
+        case.require("watcher_count")
         return None
-    held, basis = case.held(Component.WATCH)
-    if held <= BUDGET_BYTES:
-        return None
-    return Finding(
-        kind="watchers",
-        title=f"{counted(counts.watcher_count, 'watcher')} are open",
-        evidence=(f"On {counted(counts.stream_count, 'stream')}.",),
-        at_stake_bytes=held,
-        basis=basis,
+    opened = (
+        f"Open: {counted(counts.watcher_count, 'watcher')} on "
+        f"{counted(counts.stream_count, 'stream')}."
+    )
+    return usage.finding(
+        "watchers",
+        f"Open watches take {size(usage.size_bytes)}",
+        evidence=(opened if case.knows("watcher_count") else "", _client_hosts(case)),
         steps=[
+            *_list_clients(case),
             by_hand(
-                f"Start a proxy, etcd grpc-proxy start --endpoints={case.endpoint}, "
-                "and let the clients connect to it, at 127.0.0.1:23790."
+                "Restart the client that opens watches without canceling them, and fix "
+                "the leak. If all are needed, watch prefixes instead of single keys."
             ),
         ],
-        price="There they share one watcher per key or range at the server.",
     )
 
 
-def _port(case: Case) -> str:
-    return case.endpoint.rpartition(":")[2]
+def connections(case: Case) -> Finding | None:
+    """Find leaked connections, each of which has its own buffers and goroutines."""
+    usage, count = usage_of(case, Part.CONNECTIONS), case.facts.counts.connection_count
+    if usage is None:
+        case.require("connection_count")
+        return None
+    return usage.finding(
+        "connections",
+        f"Client connections take {size(usage.size_bytes)}",
+        evidence=(
+            f"Open: {counted(count, 'connection')}." if count else "",
+            _client_hosts(case),
+        ),
+        steps=[
+            *_list_clients(case),
+            by_hand("Make each process share one etcd client, and close unused ones."),
+        ],
+    )
+
+
+def leases(case: Case) -> Finding | None:
+    """Find leaked leases, which stay in memory until they expire."""
+    usage, counts = usage_of(case, Part.LEASES), case.facts.counts
+    if usage is None:
+        case.require("lease_count")
+        return None
+    count, idle = counts.lease_count, 0
+    if case.knows("keyed_lease_count"):
+        idle = count - case.counts.keyed_lease_count
+    is_idle = 2 * idle > count
+    inspect = case.ctl("lease", "timetolive", "{}", "--keys").stages[0]
+    sample = (
+        case.ctl("lease", "list")
+        | command("sed", "-n", "2,11p")
+        | command("xargs", "-I{}", *inspect)
+    )
+    return usage.finding(
+        "leases-without-keys" if is_idle else "leases",
+        f"Leases{' without keys' if is_idle else ''} take {size(usage.size_bytes)}",
+        evidence=(
+            f"The member holds {counted(count, 'lease')}." if count else "",
+            f"{number(idle)} of them have no key." if idle else "",
+        ),
+        steps=[
+            run(sample, precondition="Show the TTL and keys of ten leases:"),
+            by_hand(
+                "Make the client reuse one lease, revoke those it no longer needs, or "
+                "choose a shorter TTL."
+            ),
+        ],
+        price="" if is_idle else "Revoking a lease deletes its keys.",
+    )
+
+
+def auth_tokens(case: Case) -> Finding | None:
+    """Find simple tokens that pile up: each login adds one until its TTL ends."""
+    usage, facts = usage_of(case, Part.AUTH_TOKENS), case.facts
+    if usage is None:
+        return None
+    ttl_s, logins = go_integer(facts.setting("auth-token-ttl")), facts.login_count
+    steps = [by_hand("Make the client log in once and reuse its token, or use JWT.")]
+    if ttl_s is None or ttl_s > _TOKEN_TTL_S:
+        steps += change_settings(case, {"auth-token-ttl": _TOKEN_TTL_S})
+    return usage.finding(
+        "auth-tokens",
+        f"Auth tokens take {size(usage.size_bytes)}",
+        evidence=(
+            f"Clients logged in {counted(logins, 'time')}." if logins else "",
+            "Every member keeps each token until it has been unused for "
+            + (f"{number(ttl_s)} s." if ttl_s else "--auth-token-ttl."),
+        ),
+        steps=steps,
+        price="A client whose token has expired must log in again.",
+    )
+
+
+def _range_evidence(case: Case) -> list[str]:
+    facts = case.facts
+    if groups := facts.logged_ranges:
+        return [
+            f"The log shows {counted(group.count, 'slow read')} of "
+            f"{group.prefix or 'all keys'}{group.client and ' by '}{group.client}, of "
+            f"up to {size(group.response_bytes_max)} each."
+            for group in groups[:3]
+            if group.message == groups[0].message
+        ]
+    if largest := facts.counts.range_response_bytes_max:
+        at_once = size(facts.concurrent_range_bytes)
+        return [f"Responses had up to {size(largest)}, and {at_once} concurrently."]
+    sent = (
+        f"{counted(facts.calls('Range'), 'Range call')} returned about "
+        f"{size(facts.range_bytes)} since startup."
+    )
+    hint = "Add etcd's log to see the client and prefix of slow reads."
+    return [sent if facts.range_bytes else "", "" if case.evidence.log else hint]
+
+
+def _client_hosts(case: Case) -> str:
+    sockets = case.evidence.process.sockets if case.evidence.process else ()
+    hosts = [
+        f"{host.client} ({counted(host.connection_count, 'connection')})"
+        for host in sorted(sockets, key=lambda host: -host.connection_count)[:3]
+    ]
+    return f"Busiest client hosts: {', '.join(hosts)}." if hosts else ""
+
+
+def _list_clients(case: Case) -> list[Step]:
+    """Count connections by client host, if the client port is known."""
+    port = case.ctl.endpoint.rpartition(":")[2]
+    if not port.isdigit() or case.ctl.endpoint.startswith("unix"):
+        return []
+    hosts = (
+        command("ss", "-Htn", "state", "established", f"( sport = :{port} )")
+        | command("awk", '{sub(/:[0-9]+$/, "", $4); print $4}')
+        | command("sort")
+        | command("uniq", "-c")
+        | command("sort", "-rn")
+    )
+    return [run_at_server(hosts, precondition="Count the connections of each client.")]

@@ -1,24 +1,29 @@
-"""`diagnose`: find what stops a member or holds its memory, and what to do about it.
+"""Run all rules on a member's evidence, and rank their findings.
 
-    Capture, Prediction ──► Case ──► rule ──► Finding, None, or "not known"
-
-A finding uses only figures that are known or estimated, and says what the estimates are
-based on. If a rule reads a figure that is not known, the rule ends, and the diagnosis
-names the rule and the figure: otherwise readers would think that all is well.
+A rule that lacks data is listed as not checked, so that silence never means healthy.
 """
 
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
+from typing import Any
 
 from miniet.doctor import client_findings as clients
 from miniet.doctor import file_findings as files
 from miniet.doctor import health_findings as health
 from miniet.doctor import process_findings as process
 from miniet.doctor import storage_findings as storage
-from miniet.doctor.case import FLOOR_BYTES, Case, NotKnownError
-from miniet.doctor.finding import Finding, Severity, Step
+from miniet.doctor.case import Case, NotKnownError
+from miniet.doctor.finding import Confidence, Finding, Severity, Step
+from miniet.doctor.ledger import Ledger
+from miniet.doctor.limit import ReducedLimit, limits_of, reduced_limit
+from miniet.doctor.raft_findings import raft_log
+from miniet.doctor.release_findings import release_leak
+from miniet.evidence.model import Evidence
 from miniet.memory.capture import Capture, Source
+from miniet.memory.records import to_json
+from miniet.predict import MemoryLimit
 from miniet.predict.prediction import Prediction
+from miniet.units import size
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,6 +37,9 @@ class Rule:
     """The kinds of capture that the rule can judge."""
 
 
+_POSSIBLE_WEIGHT = 0.6
+"""The size of a merely possible cause is an upper bound, so it ranks lower."""
+_LARGE_VALUE = 100 << 10
 _RUNNING = (Source.SERVER,)
 _DEAD = (Source.DIRECTORY, Source.SNAPSHOT)
 _MEMBER = (Source.SERVER, Source.DIRECTORY)
@@ -45,82 +53,153 @@ RULES = (
     Rule("the other members", health.member_behind, _RUNNING),
     Rule("the other members", health.abandoned_observer, _RUNNING),
     Rule("the quota", storage.quota, _MEMBER),
-    Rule("the raft log", storage.raft_log, _MEMBER),
+    Rule("the memory limit", process.near_limit, _MEMBER),
+    Rule("the raft log", raft_log, _MEMBER),
     Rule("history", storage.history),
     Rule("free pages", storage.free_pages),
+    Rule("keys", storage.many_keys),
     Rule("deleted keys", storage.deleted_keys, _RUNNING),
+    Rule("the v2 store", storage.v2_store, _MEMBER),
     Rule("slow watchers", clients.slow_watchers, _RUNNING),
-    Rule("large ranges", clients.large_ranges, _RUNNING),
-    Rule("leases without keys", clients.idle_leases, _MEMBER),
-    Rule("leases", clients.many_leases, _MEMBER),
+    Rule("large ranges", clients.large_ranges, _MEMBER),
+    Rule("leases", clients.leases, _MEMBER),
     Rule("connections", clients.connections, _RUNNING),
     Rule("watchers", clients.watchers, _RUNNING),
+    Rule("auth tokens", clients.auth_tokens, _RUNNING),
+    Rule("known leaks", release_leak, _RUNNING),
+    Rule("the embedding program", process.embedded, _RUNNING),
+    Rule("tracing", process.distributed_tracing, _RUNNING),
+    Rule("unexplained memory", process.unexplained, _RUNNING),
     Rule("freed heap", process.freed_heap, _RUNNING),
     Rule("tracing", process.tracing, _RUNNING),
+    Rule("memory usage", process.no_evidence, _RUNNING),
 )
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Diagnosis:
-    """The results of all rules."""
+    """Where a member's memory is, what is wrong, and which limit it needs."""
 
     findings: Sequence[Finding]
-    """The most urgent first, then by bytes at stake; empty if there is no problem."""
+    """The most urgent first, then by their effect on RSS; empty if it is healthy."""
     not_judged: Sequence[tuple[str, str]]
-    """For each rule that lacked a figure: the rule's subject, and the figure."""
+    """For each rule that could not run: its subject, and the missing data."""
+    ledger: Ledger = field(default_factory=Ledger)
+    limits: Sequence[MemoryLimit] = ()
+    """The limit that holds without any fix; for files, one for each release."""
+    limit_after_remedies: ReducedLimit | None = None
+    listing_clients: int = 1
+    """Concurrent full listings that the limits cover."""
+    notes: Sequence[str] = ()
+    """The deployment context, and what was skipped or assumed."""
+    product: str = ""
+    source: Source = Source.SERVER
+    time_s: float = 0.0
+
+    def to_json(self) -> dict[str, Any]:
+        """Return the document that `miniet doctor --json` prints."""
+        return {
+            "product": self.product,
+            "source": self.source,
+            "time_s": self.time_s,
+            "findings": [to_json(f) | {"command": f.command} for f in self.findings],
+            "not_judged": dict(self.not_judged),
+            "ledger": to_json(self.ledger),
+            "memory_limits": to_json(self.limits),
+            "memory_limit_after_remedies": to_json(self.limit_after_remedies),
+            "notes": list(self.notes),
+        }
 
 
 def diagnose(
-    capture: Capture,
+    capture: Evidence | Capture,
     prediction: Prediction | None = None,
     *,
     endpoint: str = "",
     access: str = "",
+    listing_clients: int = 1,
 ) -> Diagnosis:
-    """Apply all `RULES` to a capture.
+    """Apply all `RULES` to a member.
 
     Args:
-        capture: one reading of a member, running or not.
-        prediction: the memory of a Go etcd; used if nothing was measured.
-        endpoint: host and port of a running server.
+        capture: the member's evidence, or only its capture.
+        prediction: ignored; the ledger has replaced it.
+        endpoint: the server that commands address; by default that of the evidence.
         access: flags that every etcdctl command for the server needs.
+        listing_clients: concurrent full listings that the memory limit must cover.
     """
+    evidence = capture if isinstance(capture, Evidence) else Evidence(capture=capture)
+    case = Case(
+        capture=evidence.capture,
+        collected=evidence,
+        endpoint=endpoint or evidence.endpoint,
+        access=access,
+    )
+    findings, not_judged = _run_rules(case)
+    limits, reduced = limits_of(case, listing_clients), None
+    if limits:
+        reduced = reduced_limit(case, findings, limits[0], listing_clients)
+    return Diagnosis(
+        findings=findings,
+        not_judged=not_judged,
+        ledger=case.ledger,
+        limits=limits,
+        limit_after_remedies=reduced,
+        listing_clients=listing_clients,
+        notes=[*_context(case), *evidence.notes],
+        product=case.capture.product,
+        source=case.capture.source,
+        time_s=case.capture.time_s,
+    )
+
+
+def _run_rules(case: Case) -> tuple[list[Finding], list[tuple[str, str]]]:
     findings: list[Finding] = []
     not_judged: list[tuple[str, str]] = []
     for rule in RULES:
-        if capture.source not in rule.sources:
+        if case.capture.source not in rule.sources:
             continue
-        case = Case(
-            capture=capture, prediction=prediction, endpoint=endpoint, access=access
-        )
+        case.asked.clear()
         try:
             finding = rule.find(case)
         except NotKnownError as unknown:
             not_judged.append((rule.subject, str(unknown)))
             continue
-        if finding is not None and _matters(finding):
-            bases = {capture.estimated[name] for name in case.asked}
+        if finding is not None:
+            bases = {case.capture.estimated[name] for name in case.asked}
             findings.append(replace(finding, estimated=sorted(bases)))
-    findings.sort(key=lambda found: (found.severity, -(found.at_stake_bytes or 0)))
-    return Diagnosis(
-        findings=list(_without_repeats(findings)),
-        not_judged=list(dict.fromkeys(not_judged)),
-    )
+    findings.sort(key=_rank)
+    return list(_without_repeats(findings)), list(dict.fromkeys(not_judged))
+
+
+def _rank(finding: Finding) -> tuple[Severity, float]:
+    weight = _POSSIBLE_WEIGHT if finding.confidence is Confidence.POSSIBLE else 1
+    return finding.severity, -weight * finding.resident_bytes
 
 
 def _without_repeats(findings: Sequence[Finding]) -> Iterator[Finding]:
-    """Leave out findings that the steps of an earlier finding solve too."""
-    told: list[set[Step]] = []
+    """Leave out findings that an earlier one fixes too, and minor transient ones."""
+    advised: list[set[Step]] = []
+    largest = max((finding.resident_bytes for finding in findings), default=0)
     for finding in findings:
+        if finding.severity is Severity.PASSES and finding.resident_bytes < largest:
+            continue
         steps = set(finding.steps)
-        if not any(steps <= before for before in told):
-            told.append(steps)
+        if not any(steps <= before for before in advised):
+            advised.append(steps)
             yield finding
 
 
-def _matters(finding: Finding) -> bool:
-    return (
-        finding.severity < Severity.COSTS
-        or finding.kind == "tracing"
-        or (finding.at_stake_bytes or 0) > FLOOR_BYTES
-    )
+def _context(case: Case) -> Iterator[str]:
+    context = case.evidence.context
+    if context.kubernetes:
+        yield f"This etcd stores a Kubernetes cluster: {context.kubernetes}."
+    if context.embedded_in:
+        yield (
+            f"etcd is embedded in {context.embedded_in}. RSS and the limit cover "
+            "the whole program, and etcd's flags are set through its configuration."
+        )
+    large = [k for k in case.facts.largest_keys[:3] if k.value_bytes >= _LARGE_VALUE]
+    if large:
+        names = ", ".join(f"{key.key} ({size(key.value_bytes)})" for key in large)
+        yield f"Largest keys: {names}."

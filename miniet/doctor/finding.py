@@ -108,3 +108,10 @@ class Finding:
     estimated: Sequence[str] = ()
     """What the estimated figures were estimated from."""
     confidence: Confidence = Confidence.CERTAIN
+    resident_bytes: int = 0
+    """The cause's effect on RSS at its peak, by which findings are ranked."""
+
+    @property
+    def command(self) -> str:
+        """The commands and settings of all steps, one per line."""
+        return "\n".join(s.text for s in self.steps if s.how is not How.BY_HAND)

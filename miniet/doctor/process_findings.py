@@ -1,83 +1,181 @@
-"""Rules about the process: freed heap that stays resident, and tracing."""
+"""Rules about the whole process: its limit, its peak, and what is not explained."""
 
-from miniet.doctor.case import BUDGET_BYTES, Case, NotKnownError
-from miniet.doctor.finding import Finding, Severity, run, start_with
-from miniet.memory.go_memory import GoMemory
-from miniet.units import duration, size
+from miniet.doctor.case import Case
+from miniet.doctor.finding import Confidence, Finding, Severity, Step, by_hand, run
+from miniet.doctor.parts import Part
+from miniet.doctor.remedies import change_settings
+from miniet.doctor.usage import is_large, spike_bytes, usage_of
+from miniet.units import MIB, duration, size
 
+UNEXPLAINED_BYTES_MIN = 40 * MIB
+UNEXPLAINED_SHARE = 0.2
 IDLE_SHARE = 0.25
-"""Garbage and freed heap that are normal, as a share of RSS. A heap has more of them
-under load, and less after some minutes of rest."""
+"""Shares of RSS from which unexplained memory and freed heap are reported."""
+LIMIT_SHARE = 0.85
+_SPIKE_CAUSES = {
+    Part.RAFT_LOG: "a burst of writes that has since left the raft log",
+    Part.RANGES: "large range requests",
+    Part.WATCH_BACKLOG: "watchers that caught up",
+    Part.V2_STORE: "a raft snapshot of the v2 store",
+    Part.BUFFERS: "a defragmentation",
+}
+
+
+def near_limit(case: Case) -> Finding | None:
+    """Find a member that was OOM-killed, or is close to its memory limit."""
+    ledger, was_killed = case.ledger, case.facts.was_oom_killed
+    limit = ledger.limit_bytes
+    # The kernel reclaims mapped pages before it kills.
+    peak = max(0, (ledger.peak_bytes or 0) - case.facts.counts.backend_size_bytes)
+    used = max(peak, ledger.total_bytes - ledger.size(Part.MAPPED_FILE))
+    if not was_killed and (limit is None or used < LIMIT_SHARE * limit):
+        return None
+    evidence = [f"Its memory limit is {size(limit)}."] if limit else []
+    if used:
+        evidence.append(f"It needs at least {size(used)} that cannot be reclaimed.")
+    return Finding(
+        kind="memory-limit",
+        severity=Severity.SOON,
+        title=f"The member {'was' if was_killed else 'is close to being'} OOM-killed",
+        evidence=evidence,
+        steps=[by_hand("Raise the memory limit until the cause is fixed.")],
+        price="",
+    )
+
+
+def no_evidence(case: Case) -> Finding | None:
+    """Report that the sources do not show how much memory the member uses."""
+    if case.ledger.resident_bytes is not None or case.is_miniet:
+        return None
+    scrape = case.ctl.curl("/metrics", "metrics.txt")
+    return Finding(
+        kind="no-evidence",
+        title="The sources do not show the member's memory usage",
+        evidence=("RSS is unknown, so the member cannot be called healthy.",),
+        steps=[
+            run(scrape),
+            by_hand(
+                "Add metrics.txt to this command. If the client port does not serve "
+                "/metrics, use that of --listen-metrics-urls (often 2381)."
+            ),
+        ],
+        price="",
+    )
+
+
+def unexplained(case: Case) -> Finding | None:
+    """Report much memory that the ledger cannot attribute, and how to settle it."""
+    ledger = case.ledger
+    rest = ledger.size(Part.UNEXPLAINED)
+    least = max(UNEXPLAINED_BYTES_MIN, UNEXPLAINED_SHARE * ledger.total_bytes)
+    if rest < least and not (ledger.suspects and is_large(case, 2 * rest)):
+        return None
+    evidence = "No component that the sources show accounts for it."
+    if ledger.suspects:
+        names = ", ".join(suspect.part.label for suspect in ledger.suspects)
+        evidence = f"The sources cannot decide. Candidates: {names}."
+    return Finding(
+        kind="unexplained",
+        title=f"{size(rest)} of {size(ledger.total_bytes)} are unexplained",
+        evidence=(evidence,),
+        steps=_settle(case),
+        price="",
+        resident_bytes=rest,
+    )
 
 
 def freed_heap(case: Case) -> Finding | None:
-    """Find much garbage and freed heap in Go, which keeps freed memory for a while."""
-    go = case.capture.go
-    if go is None:
+    """Find heap left over from a spike that no other finding explains."""
+    ledger, facts, spike = case.ledger, case.facts, case.ledger.spike
+    if spike is None:
         return None
-    process = case.process
-    lazy = process.lazy_free_bytes or 0
-    idle = go.heap_idle_bytes - go.heap_released_bytes + lazy
-    live = _live_bytes(case, go)
-    garbage = max(0, go.heap_in_use_bytes - live)
-    if idle + garbage <= max(BUDGET_BYTES, IDLE_SHARE * process.resident_bytes):
+    causes = " or ".join(_SPIKE_CAUSES[each.part] for each in spike.suspects)
+    idle = ledger.size(Part.FREED_HEAP) + ledger.size(Part.GARBAGE)
+    idle = min(idle, spike.size_bytes)
+    is_much = is_large(case, idle) and idle >= IDLE_SHARE * ledger.total_bytes
+    if not is_much or any(spike_bytes(case, each.part) for each in spike.suspects):
         return None
-    is_lazy = lazy > idle // 2
+    steps = [by_hand("Size the memory limit for the peak.")]
+    if len(spike.suspects) != 1:
+        steps = _settle(case)
+    price = "Go returns freed heap to the OS within about five minutes."
+    if facts.keeps_released_heap:
+        steps += change_settings(case, {"GODEBUG": "madvdontneed=1"})
+        price = "Without it, freed heap stays in RSS until the kernel needs memory."
     return Finding(
         kind="freed-heap",
-        severity=Severity.COSTS if is_lazy else Severity.PASSES,
-        title=f"{size(idle + garbage)} of RSS are garbage and freed heap of Go",
+        severity=Severity.COSTS if facts.keeps_released_heap else Severity.PASSES,
+        title=f"{size(idle)} of RSS are left over from a memory spike",
         evidence=(
-            f"RSS {size(process.resident_bytes)}; live heap {size(live)}, garbage and "
-            f"gaps {size(garbage)}, freed and kept {size(idle)}"
-            + (f", of that {size(lazy)} by MADV_FREE." if lazy else "."),
+            f"The heap once exceeded its contents by {size(spike.size_bytes)}.",
+            f"The traffic points to {causes}." if causes else "The cause is unknown.",
         ),
-        at_stake_bytes=idle + garbage,
-        basis="Go, by its own metrics",
-        steps=[start_with("GODEBUG=madvdontneed=1" if is_lazy else "GOGC=50")],
-        price=(
-            "Pages then leave RSS when they are given back; until now only when the "
-            "kernel runs short."
-            if is_lazy
-            else "Most goes by itself in minutes without load: Go collects after two "
-            "and then gives pages back. The variable halves the garbage, for more time "
-            "spent collecting."
-        ),
+        at_stake_bytes=idle,
+        basis="freed heap and garbage",
+        steps=steps,
+        price=price,
+        confidence=Confidence.LIKELY,
+        resident_bytes=idle,
+    )
+
+
+def embedded(case: Case) -> Finding | None:
+    """Find memory that belongs to the program that embeds etcd."""
+    usage = usage_of(case, Part.HOST_PROGRAM)
+    if usage is None:
+        return None
+    program = case.evidence.context.embedded_in
+    return usage.finding(
+        "embedded",
+        f"{size(usage.size_bytes)} belong to {program}, not to etcd",
+        evidence=("etcd shares its process and heap with that program.",),
+        steps=[by_hand(f"Profile {program}: etcd's settings do not affect this part.")],
+        remaining_bytes=usage.size_bytes,
+    )
+
+
+def distributed_tracing(case: Case) -> Finding | None:
+    """Find OpenTelemetry spans that fill the heap of an etcd."""
+    usage = None if case.is_miniet else usage_of(case, Part.TRACING)
+    if usage is None:
+        return None
+    return usage.finding(
+        "distributed-tracing",
+        f"Distributed tracing holds {size(usage.size_bytes)}",
+        evidence=("The OpenTelemetry SDK allocated this memory.",),
+        steps=[by_hand("Disable distributed tracing, or lower its sampling rate.")],
     )
 
 
 def tracing(case: Case) -> Finding | None:
-    """Find tracing that is still on: it makes puts 8 to 10 times slower."""
+    """Find a miniet server on which memory tracing was left on."""
     traced = case.capture.traced
     if traced is None:
         return None
     on_s = max(0.0, case.capture.time_s - traced.since_s)
     return Finding(
         kind="tracing",
-        title="Tracing is on",
-        evidence=(
-            f"For {duration(on_s)}; {size(traced.total_bytes)} traced, "
-            f"{size(traced.tracer_bytes)} for the tracer's own tables. It makes puts "
-            "8 to 10 times slower.",
-        ),
+        title="Memory tracing is on",
+        evidence=(f"For {duration(on_s)}, it has made puts 8 to 10 times slower.",),
         at_stake_bytes=traced.tracer_bytes,
-        basis="Python, tables of the tracer",
+        basis="tables of tracemalloc",
         steps=[run(case.ctl.miniet("memory", "--trace", "off"))],
-        price="Bytes by component are then no longer known.",
+        price="Memory is then no longer measured by component.",
     )
 
 
-def _live_bytes(case: Case, go: GoMemory) -> int:
-    """Return the measured live heap.
-
-    A prediction would not do: any memory that it misses would count as garbage.
-
-    Raises:
-        NotKnownError: the server has no heap profile.
-    """
-    known = case.capture.live_heap_bytes
-    if known is not None:
-        return known
-    if go.bytes_by_component:
-        return sum(go.bytes_by_component.values())
-    raise NotKnownError("the heap profile (--enable-pprof)")
+def _settle(case: Case) -> list[Step]:
+    """Return the step that shows what the present sources do not."""
+    if case.is_miniet:
+        effect = "Tracing attributes new allocations, and slows puts 8 to 10 times."
+        return [run(case.ctl.miniet("memory", "--trace", "on"), side_effect=effect)]
+    fetch = case.ctl.curl("/debug/pprof/heap?gc=1", "heap.pb.gz")
+    if case.facts.profiled:
+        return [
+            run(fetch, precondition="Take a fresh heap profile while memory is high."),
+            by_hand("Add it to this command, or inspect it with go tool pprof."),
+        ]
+    return [
+        run(fetch, precondition="Take a heap profile; this needs --enable-pprof."),
+        by_hand("Add heap.pb.gz and etcd's log to this command."),
+    ]

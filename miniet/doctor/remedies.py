@@ -15,7 +15,6 @@ from miniet.commands import command
 from miniet.doctor.case import Case
 from miniet.doctor.finding import Step, by_hand, run, run_at_server
 from miniet.doctor.setting_forms import setting_steps
-from miniet.evidence.model import Configuration
 from miniet.memory.health import Member
 from miniet.releases import QUOTA_BYTES
 from miniet.units import MIB
@@ -79,18 +78,10 @@ def make_room(case: Case) -> list[Step]:
     return [*compact(case), *_defragment_online(case)]
 
 
-def larger_quota(case: Case, live_bytes: int | None = None) -> list[Step]:
-    """Raise the quota if live keys need that; [] if `make_room` is enough.
-
-    Args:
-        live_bytes: database size after a compaction; by default estimated from counts.
-    """
-    counts, limit = case.counts, case.flag("quota-backend-bytes") or QUOTA_BYTES
-    if live_bytes is None:
-        live_bytes = counts.backend_in_use_bytes
-        if case.knows("index_revision_count") and counts.index_revision_count:
-            live_bytes = live_bytes * counts.key_count // counts.index_revision_count
-    if limit < 0 or live_bytes < QUOTA_SHARE * QUOTA_SHARE * limit:
+def larger_quota(case: Case) -> list[Step]:
+    """Raise the quota if live keys need that; [] if `make_room` is enough."""
+    limit = case.flag("quota-backend-bytes") or QUOTA_BYTES
+    if limit < 0 or case.live_data_bytes < QUOTA_SHARE * QUOTA_SHARE * limit:
         return []
     larger = 2 * limit if limit >= QUOTA_BYTES_MAX else min(2 * limit, QUOTA_BYTES_MAX)
     return change_settings(case, {"quota-backend-bytes": larger})
@@ -117,7 +108,7 @@ def change_settings(case: Case, settings: Mapping[str, int | str]) -> list[Step]
         name: max(value, floor(case, name)) if isinstance(value, int) else value
         for name, value in settings.items()
     }
-    *steps, last = setting_steps(Configuration(), floored)
+    *steps, last = setting_steps(case.evidence.configuration, floored)
     restarting = _restart_order(case) or "Restart the server to apply the change."
     return [*steps, replace(last, side_effect=restarting)]
 

@@ -1,262 +1,279 @@
-"""Rules about storage: raft log, history, free pages, quota, deleted keys."""
+"""Rules about stored data: history, free pages, the quota, keys and the v2 store."""
 
-from miniet.doctor.case import BUDGET_BYTES, FLOOR_BYTES, Case, NotKnownError
-from miniet.doctor.finding import (
-    Finding,
-    Severity,
-    Step,
-    by_hand,
-    run,
-    start_with,
+from miniet.doctor.case import Case
+from miniet.doctor.finding import Confidence, Finding, Severity, Step, by_hand, run
+from miniet.doctor.parts import Part
+from miniet.doctor.remedies import (
+    QUOTA_SHARE,
+    defragment,
+    larger_quota,
+    make_room,
+    restart,
 )
-from miniet.doctor.remedies import QUOTA_SHARE, defragment, larger_quota, make_room
-from miniet.memory.components import Component
-from miniet.predict.component_bytes import go_bytes, profile_bytes
-from miniet.releases import CATCHUP_ENTRIES, QUOTA_BYTES
-from miniet.units import counted, number, size
+from miniet.doctor.usage import Usage, is_large, usage_of
+from miniet.memory.capture import Source
+from miniet.releases import MAX_REQUEST_BYTES, QUOTA_BYTES
+from miniet.units import MIB, counted, number, size
 
-HISTORY_SHARE = 0.5
-"""Share of old revisions from which compaction is advised. Below it, compaction would
-free less than it leaves."""
-FREE_SHARE = 0.5
-"""Share of free pages in the file from which defragmentation is advised. etcd's own
-alert (etcdDatabaseHighFragmentationRatio) begins there too. Below it, the next puts
-fill the free pages again."""
-LATE_ENTRIES = 16
-"""Entries by which a cut may be late: it comes after the batch that made it due."""
-SNAPSHOT_COUNT_MIN = 1_000
-"""Lowest --snapshot-count to advise for releases that always keep 5,000 entries: a
-lower number would free little more."""
-CATCH_UP_MIN = 100
-"""Fewest catch-up entries to advise in a cluster. With fewer, the leader would send its
-whole database to a follower after any short delay."""
-INDEX_SHARE = 2.0
-"""Ratio of the index's size to the size that living keys need. Above it, the index must
-have deleted keys too."""
-
-
-def raft_log(case: Case) -> Finding | None:
-    """Find a large raft log: it keeps whole proposals until it is cut."""
-    counts = case.counts
-    entries, payload = counts.raft_entry_count, counts.raft_payload_bytes
-    if payload <= BUDGET_BYTES or not entries:
-        return None
-    held, basis = case.held(Component.RAFT)
-    mean = max(1, payload // entries)
-    affordable = max(2, BUDGET_BYTES // mean)
-    steps, most = _cut(case, affordable, entries)
-    after_bytes = held * min(entries, most) // entries
-    if most < entries:
-        price = (
-            "The start reads the log back; it is cut as new entries come, and then "
-            f"keeps at most {number(most)}: {size(after_bytes)} of this size. A "
-            "follower that falls further behind is sent the whole database."
-        )
-    else:
-        price = "With smaller values the log gets smaller, too."
-        after_bytes = BUDGET_BYTES
-    return Finding(
-        kind="raft-log",
-        title=f"The raft log keeps {number(entries)} proposals of {size(mean)} each",
-        evidence=(
-            f"{size(payload)} of proposals, whole. Compaction and defragmentation do "
-            "not reach them.",
-            _growth(case, mean),
-        ),
-        at_stake_bytes=held - after_bytes,
-        basis=basis,
-        steps=steps,
-        price=price,
-    )
+WASTE_BYTES_MIN = 32 * MIB
+WASTE_SHARE = 0.5
+"""History or free pages are reported from this size and this share of the database.
+etcd's own fragmentation alert uses the same share."""
+_REVISION_BYTES = 22
+"""A revision in the key index, with the spare capacity of its array."""
+_KEY_BYTES = 170
+"""A key in the index, without its name."""
+_AUTO_COMPACTION = "--auto-compaction-retention=1h makes etcd compact by itself."
 
 
 def history(case: Case) -> Finding | None:
-    """Find much history: old revisions take pages in the backend, and memory."""
-    counts = case.counts
-    kept, keys = counts.index_revision_count, counts.key_count
-    old = max(0, kept - keys)
-    if old <= HISTORY_SHARE * kept or counts.compact_revision >= (
-        counts.current_revision
-    ):
-        return None
-    compacted = (
-        f"last compacted at {number(counts.compact_revision)}"
-        if counts.compact_revision > 0
-        else "never compacted"
-    )
-    return Finding(
-        kind="history",
-        title=f"{counted(old, 'old revision')} of {counted(keys, 'key')} are kept",
+    """Find old revisions that fill the database, and with it the mapped memory."""
+    case.require("index_revision_count", "key_count")
+    facts, in_use = case.facts, case.counts.backend_in_use_bytes
+    old, held = facts.old_revision_count, facts.history_bytes
+    confidence = Confidence.CERTAIN if facts.has_key_sizes else Confidence.LIKELY
+    basis = "database pages" if facts.has_key_sizes else "database pages, at mean sizes"
+    steps = _drop_history(case)
+    index = round(facts.heap_factor * _REVISION_BYTES * old)
+    if not _is_waste(held, in_use) and not is_large(case, index):
+        held = _hidden_history_bytes(case)
+        if not held:
+            return None
+        confidence, basis = Confidence.POSSIBLE, "database pages, at most"
+        steps = [
+            run(case.ctl.miniet("keys"), side_effect="It shows history by prefix.")
+        ]
+    verb = "may take up to" if confidence is Confidence.POSSIBLE else "takes"
+    return Usage(held, _mapped(case, held) + index, confidence, basis).finding(
+        "history",
+        f"Uncompacted history {verb} {size(held)} of the database",
         evidence=(
-            f"The store is at revision {number(counts.current_revision)}, {compacted}; "
-            f"{size(counts.backend_in_use_bytes)} of its file are in use.",
+            f"It keeps {counted(old, 'old revision')} of "
+            f"{counted(case.counts.key_count, 'key')} in {size(in_use)}.",
+            _last_compaction(case),
+            _hottest(case),
         ),
-        at_stake_bytes=counts.backend_in_use_bytes * old // max(1, kept),
-        basis="pages of the backend, if old revisions are as large as new ones",
-        steps=[*_running(case), *make_room(case)],
-        price=(
-            "Older revisions can no longer be read or watched from; the server answers "
-            "nothing while it defragments. With --auto-compaction-retention=1h "
-            "compaction happens by itself."
-        ),
+        steps=steps,
+        price=_prevention(case),
     )
 
 
 def free_pages(case: Case) -> Finding | None:
-    """Find many free pages: after a compaction they stay in the file and in its map."""
-    counts = case.counts
-    free = counts.backend_size_bytes - counts.backend_in_use_bytes
-    if free <= FREE_SHARE * counts.backend_size_bytes:
+    """Find fragmentation: compaction frees pages, but the file keeps them."""
+    file, in_use = case.counts.backend_size_bytes, case.counts.backend_in_use_bytes
+    free = file - in_use
+    if not _is_waste(free, file):
         return None
-    evidence = [
-        f"File of {size(counts.backend_size_bytes)}, "
-        f"{size(counts.backend_in_use_bytes)} in use."
-    ]
-    process = case.capture.process
-    if process is not None and process.mapped_bytes is not None:
-        resident = size(process.mapped_bytes)
-        evidence.append(f"{resident} of it are resident, which counts as RSS.")
-    return Finding(
-        kind="free-pages",
-        title=f"{size(free)} of the backend's file are free pages",
-        evidence=evidence,
-        at_stake_bytes=free,
-        basis="pages of the backend: disk, quota, and RSS as far as resident",
-        steps=defragment(case),
-        price=(
-            "The server answers nothing meanwhile, and holds old and new file at "
-            "once: one member at a time, the leader last."
+    mapped = case.ledger.size(Part.MAPPED_FILE)
+    return Usage(
+        free, _mapped(case, free), Confidence.CERTAIN, "database pages"
+    ).finding(
+        "free-pages",
+        f"The database is fragmented: {size(free)} are free pages",
+        evidence=(
+            f"The file has {size(file)}, of which {size(in_use)} are in use.",
+            f"{size(mapped)} of it count as RSS." if mapped else "",
         ),
+        steps=defragment(case),
     )
 
 
 def quota(case: Case) -> Finding | None:
-    """Find a backend that is near its quota: at the quota it refuses all writes."""
-    counts = case.counts
+    """Find a database near its quota, at which etcd rejects all writes."""
+    counts, health = case.counts, case.capture.health
     limit = case.flag("quota-backend-bytes") or QUOTA_BYTES
     if limit < 0 or counts.backend_size_bytes < QUOTA_SHARE * limit:
         return None
-    if _raised_alarm(case):
-        return None  # the finding about the alarm says it
-    share = f"{100 * counts.backend_size_bytes / limit:.0f} %"
-    larger = larger_quota(case)
+    if health is not None and any(alarm.kind == "NOSPACE" for alarm in health.alarms):
+        return None  # reported as `no-space`
+    larger, share = larger_quota(case), counts.backend_size_bytes / limit
+    evidence = (
+        f"The file has {size(counts.backend_size_bytes)}, the quota is {size(limit)}, "
+        f"and live keys need about {size(case.live_data_bytes)}.",
+        "At the quota, etcd raises NOSPACE and rejects all writes.",
+        _largest(case) if larger else _hottest(case),
+    )
     return Finding(
         kind="quota",
         severity=Severity.SOON,
-        title=f"The backend has {share} of its quota",
-        evidence=(
-            f"File of {size(counts.backend_size_bytes)}, quota {size(limit)}; "
-            f"{size(counts.backend_in_use_bytes)} in use.",
-            "At the quota the server raises an alarm and refuses every write.",
-        ),
+        title=f"The database is at {share:.0%} of its quota",
+        evidence=tuple(filter(None, evidence)),
         at_stake_bytes=counts.backend_size_bytes,
-        basis="the whole backend: it becomes read-only",
-        steps=larger or [*_running(case), *make_room(case)],
-        price=(
-            "Older revisions can no longer be read; the server answers nothing while "
-            "it defragments."
-            if not larger
-            else "Living keys fill it: what compaction frees would not be enough. A "
-            "larger file is a larger map, and RSS follows what is read of it."
-        ),
+        basis="the whole database, which becomes read-only",
+        steps=larger or [*_start(case), *make_room(case)],
+        price="A larger database also maps more memory." if larger else "",
+    )
+
+
+def many_keys(case: Case) -> Finding | None:
+    """Find a key index that is large because of the number of live keys."""
+    usage, facts = usage_of(case, Part.INDEX), case.facts
+    if usage is None:
+        return None
+    held, count = usage.size_bytes, ""
+    if facts.knows("key_count"):
+        held = min(held, _live_index_bytes(case))
+        count = f"The store has {counted(facts.counts.key_count, 'key')}."
+    resident = round(facts.heap_factor * held)
+    if not is_large(case, resident):
+        return None
+    resident += _mapped(case, facts.live_data_bytes)
+    return Usage(held, resident, usage.confidence, usage.basis).finding(
+        "keys",
+        f"The index of all keys takes {size(held)}",
+        evidence=(count, "etcd keeps every key name in memory.", _most_keys(case)),
+        steps=[
+            run(case.ctl.miniet("keys")),
+            by_hand(
+                "Delete the keys that are no longer needed, then compact and "
+                "defragment. If all are needed, this memory is too."
+            ),
+        ],
     )
 
 
 def deleted_keys(case: Case) -> Finding | None:
-    """Find deleted keys in the index.
-
-    Some releases keep keys that were deleted at the revision of a compaction until the
-    next compaction.
-    """
-    if not case.release.keeps_deletes_at_compaction or case.is_miniet:
+    """Find an index that is much larger than its keys and revisions need."""
+    facts = case.facts
+    if not facts.profiled:
+        return None  # such memory is then reported as unexplained
+    case.require("key_count", "index_revision_count")
+    held = case.ledger.size(Part.INDEX)
+    needed = _live_index_bytes(case) + _REVISION_BYTES * facts.old_revision_count
+    resident = round(facts.heap_factor * (held - needed))
+    if held < 2 * needed or not is_large(case, resident):
         return None
-    counts = case.counts
-    if counts.compact_revision < counts.current_revision - 1 or not case.is_running:
-        return None
-    held = profile_bytes(case.capture, Component.MVCC)
-    needed = go_bytes(case.prediction, Component.MVCC)
-    if held is None or needed is None:
-        raise NotKnownError("the heap profile")
-    if held <= INDEX_SHARE * needed.high + FLOOR_BYTES:
-        return None
-    revision = counts.current_revision + 1
-    return Finding(
-        kind="deleted-keys",
-        title="The index still has keys that were deleted",
+    steps = make_room(case)
+    if not facts.old_revision_count and case.release.keeps_deletes_at_compaction:
+        steps = [by_hand("Compact again after the next write.")]
+    elif not facts.old_revision_count:
+        steps = restart(case)
+    usage = Usage(
+        held, resident, Confidence.LIKELY, "live memory; source: heap profile"
+    )
+    return usage.finding(
+        "deleted-keys",
+        "The key index still holds deleted keys or revisions",
         evidence=(
-            f"It holds {size(held)}; its {counted(counts.key_count, 'living key')} "
-            f"need {size(needed.likely)}. What is deleted at the very revision of a "
-            "compaction stays until the next one.",
+            f"It takes {size(held)}; its {counted(facts.counts.key_count, 'live key')} "
+            f"need {size(needed)}. A deleted key stays until a later revision is "
+            "compacted, and a live key's revision array shrinks at a restart.",
         ),
-        at_stake_bytes=held - needed.likely,
-        basis="Go, by its heap profile",
+        steps=steps,
+        remaining_bytes=needed,
+    )
+
+
+def v2_store(case: Case) -> Finding | None:
+    """Find data in the v2 store, which etcd keeps entirely in memory."""
+    usage, writes = usage_of(case, Part.V2_STORE), case.facts.v2_write_count
+    if usage is None:
+        return None
+    return usage.finding(
+        "v2-store",
+        f"The v2 store holds {size(usage.size_bytes)}",
+        evidence=(
+            f"It received {counted(writes, 'write')} since startup." if writes else "",
+            "It lives in memory, is copied for each raft snapshot, and does not count "
+            "towards the database size or quota.",
+        ),
         steps=[
-            run(case.ctl("put", "miniet-doctor", "")),
-            run(case.ctl("compact", f"{revision}")),
-            run(case.ctl("del", "miniet-doctor")),
+            by_hand(
+                "Move its clients to the v3 API, back up the data directory, then "
+                "delete the v2 keys. A v3 snapshot does not contain them."
+            )
         ],
-        price="Writes a key, compacts at that revision, and deletes the key.",
     )
 
 
-def _cut(case: Case, affordable: int, entries: int) -> tuple[list[Step], int]:
-    """Choose flags that keep the log to about `affordable` entries.
+def _is_waste(waste: int, whole: int) -> bool:
+    return waste >= max(WASTE_BYTES_MIN, WASTE_SHARE * whole)
 
-    Returns:
-        The steps, and the most entries that the log has with these flags.
-    """
-    release = case.release
-    flag = "snapshot-catchup-entries" if case.is_miniet else release.catch_up_flag
-    health = case.capture.health
-    is_alone = health is not None and len(health.members) < 2
-    least = 1 if is_alone else CATCH_UP_MIN
-    if every := release.memory_snapshot_count:
-        catch_up = max(least, affordable - every)
-        return [start_with(f"--{flag}={catch_up}")], catch_up + every + LATE_ENTRIES
-    if flag:
-        catch_up = max(least, min(affordable // 2, CATCHUP_ENTRIES))
-        count = max(1, affordable - catch_up - LATE_ENTRIES)
-        step = start_with(f"--snapshot-count={count}", f"--{flag}={catch_up}")
-        return [step], count + catch_up + LATE_ENTRIES
-    if affordable > CATCHUP_ENTRIES:
-        step = start_with(f"--snapshot-count={affordable - CATCHUP_ENTRIES}")
-        return [step], affordable + LATE_ENTRIES
-    steps = [
-        by_hand(
-            f"etcd {release.name} always keeps the last {number(CATCHUP_ENTRIES)}. "
-            "Upgrade to 3.5.14 or later, which have a flag for it."
+
+def _hidden_history_bytes(case: Case) -> int:
+    """Return how much a few large revisions could hold, if only counts are known."""
+    facts = case.facts
+    if facts.has_key_sizes or facts.compacts_regularly:
+        return 0
+    in_use = facts.counts.backend_in_use_bytes
+    most = min(in_use, facts.old_revision_count * MAX_REQUEST_BYTES)
+    return most if _is_waste(most, in_use) and is_large(case, most) else 0
+
+
+def _mapped(case: Case, file_bytes: int) -> int:
+    """Return the RSS of a part of the database file."""
+    if case.ledger.resident_bytes is None:
+        return file_bytes  # startup maps the whole file
+    whole = max(1, case.facts.counts.backend_size_bytes)
+    return file_bytes * min(whole, case.ledger.size(Part.MAPPED_FILE)) // whole
+
+
+def _live_index_bytes(case: Case) -> int:
+    counts = case.facts.counts
+    return _KEY_BYTES * counts.key_count + counts.index_key_bytes
+
+
+def _drop_history(case: Case) -> list[Step]:
+    if case.evidence.context.kubernetes and case.facts.compacts_regularly:
+        return [
+            by_hand(
+                "Fix the client that rewrites these keys. kube-apiserver already "
+                "compacts regularly; defragment once it has dropped this history."
+            )
+        ]
+    return [*_start(case), *make_room(case)]
+
+
+def _prevention(case: Case) -> str:
+    if case.evidence.context.kubernetes:
+        if case.facts.compacts_regularly:
+            return ""
+        return (
+            "kube-apiserver should compact every 5 minutes: check its "
+            "--etcd-compaction-interval. A manual compaction makes lagging watchers "
+            "list again."
         )
+    retention = case.facts.setting("auto-compaction-retention")
+    if retention in ("", "0", "0s"):
+        return _AUTO_COMPACTION
+    return f"To keep less, lower --auto-compaction-retention (now {retention})."
+
+
+def _last_compaction(case: Case) -> str:
+    counts = case.counts
+    if counts.compact_revision <= 0:
+        return "It was never compacted."
+    behind = number(counts.current_revision - counts.compact_revision)
+    return f"The last compaction is {behind} revisions back."
+
+
+def _hottest(case: Case) -> str:
+    least = case.facts.history_bytes // 10
+    names = [
+        f"{key.key} ({counted(key.old_revision_count, 'old revision')}, "
+        f"{size(key.old_revision_bytes)})"
+        for key in case.facts.hottest_keys[:3]
+        if key.old_revision_bytes > least
     ]
-    most = CATCHUP_ENTRIES + SNAPSHOT_COUNT_MIN + LATE_ENTRIES
-    if most < entries:
-        steps.insert(0, start_with(f"--snapshot-count={SNAPSHOT_COUNT_MIN}"))
-    return steps, most
+    return f"Hottest keys: {', '.join(names)}." if names else ""
 
 
-def _growth(case: Case, mean: int) -> str:
-    """Say how large the log may become with entries of `mean` bytes."""
-    release = case.release
-    catch_up = CATCHUP_ENTRIES
-    try:
-        if release.catch_up_flag or case.is_miniet:
-            catch_up = case.flag("snapshot-catchup-entries")
-        every = release.memory_snapshot_count or case.flag("snapshot-count")
-    except NotKnownError:
-        return "The log is cut after a number of entries, however large they are."
-    return (
-        f"It is cut every {number(every)} entries and spares the last "
-        f"{number(catch_up)} for slow followers: at this size it may grow to "
-        f"{size(mean * (every + catch_up))}."
-    )
+def _largest(case: Case) -> str:
+    names = [f"{k.key} ({size(k.value_bytes)})" for k in case.facts.largest_keys[:3]]
+    return f"Largest keys: {', '.join(names)}." if names else ""
 
 
-def _running(case: Case) -> list[Step]:
-    """Return the step that starts the server; [] if it runs already."""
-    return [] if case.is_running else [by_hand("Start the server.")]
+def _most_keys(case: Case) -> str:
+    keys = case.evidence.keys
+    if keys is None or not keys.prefixes.rows:
+        return ""
+    row = max(keys.prefixes.rows, key=lambda row: row.counts.key_count)
+    least = "" if keys.is_complete else "at least "
+    return f"{row.prefix} has {least}{counted(row.counts.key_count, 'key')}."
 
 
-def _raised_alarm(case: Case) -> bool:
-    health = case.capture.health
-    return health is not None and any(
-        alarm.kind == "NOSPACE" for alarm in health.alarms
-    )
+def _start(case: Case) -> list[Step]:
+    """Return what must happen before commands can reach the data."""
+    if case.capture.source is Source.DIRECTORY:
+        return [by_hand("Start the server if it is not running.")]
+    return []

@@ -10,7 +10,7 @@ from dataclasses import replace
 from miniet.memory.capture import Capture, Source
 from miniet.memory.components import GoComponent
 from miniet.predict.go_model import GoModel
-from miniet.predict.limit import MemoryLimit, memory_limit
+from miniet.predict.limit import MemoryLimit, Observed, memory_limit
 from miniet.predict.prediction import Prediction
 from miniet.predict.profiles import profile_of
 from miniet.releases import release_of
@@ -90,18 +90,26 @@ def step_capture(
 
 
 def limit_of(
-    capture: Capture, *, listing_clients: int = 1, peer_count: int | None = None
+    capture: Capture,
+    *,
+    listing_clients: int = 1,
+    peer_count: int | None = None,
+    observed: Observed | None = None,
 ) -> MemoryLimit:
     """Calculate the container memory limit that the member of a capture needs.
 
     Args:
         listing_clients: clients that list all keys with their values at once.
         peer_count: other members of its cluster; None for those that the capture names.
+        observed: measurements that replace the model's estimates.
     """
     measured, unknown = _not_counted(capture)
+    if observed and capture.process:
+        unknown = ()  # RSS includes them
     return memory_limit(
         capture.counts,
-        profile_of(capture.profile),
+        profile_of(capture.profile, go=capture.go.version if capture.go else ""),
+        observed=observed,
         listing_clients=listing_clients,
         flags=capture.flags,
         measured=measured,

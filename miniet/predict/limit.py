@@ -54,6 +54,23 @@ class Situation(StrEnum):
     RESTART = "restart"
     DEFRAGMENTATION = "defragmentation"
     LISTING = "listing"
+    SPIKE = "spike"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Observed:
+    """Measurements of a member, which replace the model's estimates."""
+
+    other_bytes: int
+    """Live heap and stacks, without the raft log."""
+    entry_bytes: int
+    """Memory to expect for each entry of a full raft log."""
+    data_bytes: int
+    """Database pages of the live keys."""
+    spike_bytes: int = 0
+    """Size of the heap during a past spike."""
+    peak_resident_bytes: int = 0
+    """Highest RSS; the limit is never lower."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -136,6 +153,7 @@ def memory_limit(
     measured: Mapping[str, int] | None = None,
     unknown: tuple[str, ...] = (),
     peer_count: int = 0,
+    observed: Observed | None = None,
 ) -> MemoryLimit:
     """Calculate the container memory limit that a member needs.
 
@@ -148,8 +166,9 @@ def memory_limit(
             counts would give.
         unknown: components that are not known.
         peer_count: other members of its cluster.
+        observed: measurements; with them, the limit covers a full raft log.
     """
-    member = _Member(counts, profile, flags or {}, measured or {}, peer_count)
+    member = _Member(counts, profile, flags or {}, measured or {}, peer_count, observed)
     needs = tuple(member.needs(listing_clients))
     peak = max(need.live_bytes for need in needs)
     limit, go_limit = member.limits(peak)
@@ -186,15 +205,20 @@ class _Member:
         flags: Mapping[str, str],
         measured: Mapping[str, int],
         peer_count: int,
+        observed: Observed | None,
     ) -> None:
         self.counts = counts
         self.profile = profile
         self.flags = flags
         self.measured = measured
         self.peer_count = peer_count
+        self.observed = observed
         self._gogc = go_integer(flags.get("GOGC", "")) or 100
         self._rule = _LogRule.of(profile.release, flags)
-        self._has_cycled = counts.raft_last_index > self._rule.longest
+        self._last_index = counts.raft_last_index
+        if observed and counts.raft_entry_count >= LEARNT_ENTRIES:
+            self._last_index += self._rule.longest + self._rule.replayed
+        self._has_cycled = self._last_index > self._rule.longest
         entries = min(counts.raft_entry_count, self._rule.longest)
         self.load = self._live(self._rule.longest if self._has_cycled else entries)
 
@@ -202,7 +226,7 @@ class _Member:
         """Yield the need in each situation."""
         counts = self.counts
         # Assume the longest log: a start right after a snapshot would read less back.
-        replayed = min(counts.raft_last_index, self._rule.replayed)
+        replayed = min(self._last_index, self._rule.replayed)
         restart = self._live(replayed) + fitted.SEGMENT_BYTES // 2
         for situation, live in (
             (Situation.LOAD, self.load),
@@ -214,6 +238,8 @@ class _Member:
             (Situation.LISTING, self.load + listing_clients * self._listing_bytes()),
         ):
             yield Need(situation=situation, live_bytes=round(live))
+        if self.observed and self.observed.spike_bytes:
+            yield Need(situation=Situation.SPIKE, live_bytes=self.observed.spike_bytes)
 
     def defragmentation(self, pairs: int) -> int:
         """Return the need while a defragmentation copies `pairs` pairs in batches."""
@@ -239,18 +265,22 @@ class _Member:
         if not self.profile.go.has_memory_limit:
             return self.limit_without_go_limit(peak_bytes), None
         go_limit = _rounded(MARGIN * peak_bytes)
-        return _rounded(go_limit + self._beside_bytes), go_limit
+        return self._container_limit(go_limit), go_limit
 
     def limit_without_go_limit(self, peak_bytes: int) -> int:
         """Return the container's limit if garbage may grow as far as GOGC allows."""
-        return _rounded(peak_bytes * (1 + self._gogc / 100) + self._beside_bytes)
+        return self._container_limit(peak_bytes * (1 + self._gogc / 100))
 
-    @property
-    def _beside_bytes(self) -> int:
-        return self.profile.release.program_bytes + CACHE_BYTES
+    def _container_limit(self, go_bytes: float) -> int:
+        needed = go_bytes + self.profile.release.program_bytes + CACHE_BYTES
+        peak = self.observed.peak_resident_bytes if self.observed else 0
+        return _rounded(max(needed, peak))
 
     def _live(self, entries: int) -> int:
         """Return live heap, stacks and the runtime's tables for a log of `entries`."""
+        if self.observed:
+            live = self.observed.other_bytes + entries * self.observed.entry_bytes
+            return round(live * (1 + fitted.RUNTIME_SHARE))
         mean = self.counts.raft_payload_bytes / max(1, self.counts.raft_entry_count)
         counts = replace(
             self.counts,
@@ -267,6 +297,8 @@ class _Member:
         counts = self.counts
         pairs = max(1, counts.index_revision_count, counts.key_count)
         payload = payload_bytes(counts.backend_in_use_bytes / pairs)
+        if self.observed:
+            payload = payload_bytes(self.observed.data_bytes / max(1, counts.key_count))
         extra = self.profile.release.key_value_bytes + LISTED_KEY_BYTES
         return counts.key_count * (fitted.READ_COPIES * payload + extra)
 
@@ -280,7 +312,12 @@ def _savings(member: _Member, listing_clients: int, limit: int) -> Iterator[Savi
     names = {name.removeprefix("experimental-"): n for name, n in flags.items()}
     changed = {**member.flags, **{name: str(n) for name, n in names.items()}}
     thrifty = _Member(
-        member.counts, member.profile, changed, member.measured, member.peer_count
+        member.counts,
+        member.profile,
+        changed,
+        member.measured,
+        member.peer_count,
+        member.observed,
     )
     peak = max(need.live_bytes for need in thrifty.needs(listing_clients))
     saved = limit - thrifty.limits(peak)[0]

@@ -1,24 +1,28 @@
-"""Write a diagnosis as a document: the verdict, what to do, and what is not known.
-
-The page fits a screen: it shows the first findings in full, the others as a line each.
-"""
+"""Present a diagnosis: the verdict, the ledger, the findings and the memory limit."""
 
 from collections.abc import Iterator, Sequence
 
-from miniet.doctor.case import FLOOR_BYTES, Case, NotKnownError
 from miniet.doctor.diagnosis import Diagnosis
-from miniet.doctor.finding import Finding, Severity
+from miniet.doctor.finding import Confidence, Finding, Severity
+from miniet.doctor.ledger import Ledger, ledger_of
+from miniet.doctor.parts import Method, Part
+from miniet.evidence.model import Evidence
 from miniet.memory.capture import Capture, Source
-from miniet.memory.components import Component
 from miniet.predict.prediction import Prediction
-from miniet.report.document import Block, Document, Heading, Paragraph
+from miniet.report.document import Bar, BarChart, Block, Document, Heading, Paragraph
+from miniet.report.limit import limit_verdict, releases_sheet
 from miniet.report.steps import step_blocks
-from miniet.units import size
+from miniet.units import MIB, size
 
 WHOLE_COUNT = 3
-"""Findings that the page shows in full."""
-_MOST = 0.25
-"""A structure with a smaller share of RSS does not explain it."""
+"""Findings that the page shows in full; the others get one line each."""
+_SMALL_SHARE = 0.01
+"""Smaller parts of the ledger share one bar."""
+_VERDICTS = {
+    Confidence.CERTAIN: "{}.",
+    Confidence.LIKELY: "{} (likely).",
+    Confidence.POSSIBLE: "The evidence cannot decide. One possibility: {}.",
+}
 
 
 def doctor_page(
@@ -32,71 +36,113 @@ def doctor_page(
     """Return a diagnosis as a page.
 
     Args:
-        where: endpoint or path, as the user gave it.
-        needs: blocks about the memory limit that the member needs.
+        prediction: ignored; the ledger has replaced it.
+        where: the sources, as the user gave them.
+        needs: blocks to show instead of those about the memory limit.
     """
-    findings = diagnosis.findings
-    blocks: list[Block] = [Paragraph(verdict(capture, findings, prediction))]
-    for number, finding in enumerate(findings[:WHOLE_COUNT], 1):
-        blocks += _whole(number, finding)
-    if rest := findings[WHOLE_COUNT:]:
-        titles = (
-            f"{number}. {finding.title}"
-            for number, finding in enumerate(rest, WHOLE_COUNT + 1)
-        )
-        blocks.append(Heading("Also (all of it: --json)"))
-        blocks += map(Paragraph, titles)
-    blocks += needs
+    blocks: list[Block] = [Paragraph(verdict(capture, diagnosis.findings))]
+    if diagnosis.ledger.entries:
+        blocks.append(ledger_chart(diagnosis.ledger))
+    others = []
+    for number, finding in enumerate(diagnosis.findings, 1):
+        title = f"{number}. {finding.title}"
+        if finding.confidence is not Confidence.CERTAIN:
+            title += f" ({finding.confidence})"
+        if number <= WHOLE_COUNT or finding.kind == "unexplained":
+            blocks += [Heading(title), *finding_blocks(finding)]
+        else:
+            others.append(Paragraph(title))
+    if others:
+        blocks += [Heading("Other findings (use --json for details)"), *others]
+    blocks += needs or limit_blocks(capture, diagnosis)
+    notes = list(diagnosis.notes)
     if diagnosis.not_judged:
         subjects = ", ".join(dict(diagnosis.not_judged))
-        blocks.append(
-            Paragraph(
-                f"Not judged, because figures are missing: {subjects} (--json names "
-                "the figures)."
-            )
-        )
+        notes.append(f"Not checked, for lack of data: {subjects}.")
+    if notes:
+        blocks += [Heading("Notes"), *map(Paragraph, notes)]
     return Document(_title(capture, where), blocks)
 
 
 def verdict(
-    capture: Capture, findings: Sequence[Finding], prediction: Prediction | None
+    capture: Capture, findings: Sequence[Finding], prediction: Prediction | None = None
 ) -> str:
-    """Say in one or two sentences what is wrong, and what holds most memory."""
-    first = findings[0] if findings else None
-    parts = []
-    if first is not None and first.severity < Severity.COSTS:
-        parts.append(f"{first.title}.")
-    if held := most_held(capture, prediction):
-        parts.append(held)
-    if not findings:
-        parts.append("Nothing to change was found.")
-    return " ".join(parts)
+    """Return the result in one sentence. `prediction` is ignored."""
+    if findings:
+        return _VERDICTS[findings[0].confidence].format(findings[0].title)
+    scope = "" if capture.source is Source.SERVER else " in the stored data"
+    return f"No problem was found{scope}."
 
 
-def most_held(capture: Capture, prediction: Prediction | None) -> str:
-    """Name the component with the most memory, its size, and how the size is known."""
-    case = Case(capture=capture, prediction=prediction)
-    found = []
-    for component in Component:
-        try:
-            held, basis = case.held(component)
-        except NotKnownError:
+def most_held(capture: Capture, prediction: Prediction | None = None) -> str:
+    """Name the largest live part of a capture. `prediction` is ignored."""
+    entries = ledger_of(Evidence(capture=capture)).entries
+    for entry in entries:
+        if entry.part.is_live:
+            return f"Largest component: {entry.part.label}, {size(entry.size_bytes)}."
+    return ""
+
+
+def ledger_chart(ledger: Ledger) -> BarChart:
+    """Return the ledger as bars: live parts, then overhead, then the unexplained."""
+    title = f"Live heap {size(ledger.total_bytes)} (RSS is unknown)"
+    if ledger.resident_bytes is not None:
+        title = f"RSS {size(ledger.resident_bytes)}"
+    if ledger.peak_bytes:
+        about = "" if ledger.is_peak_measured else "about "
+        title += f", peak {about}{size(ledger.peak_bytes)}"
+    if ledger.limit_bytes:
+        title += f", limit {size(ledger.limit_bytes)}"
+    bars, small = [], 0
+    for entry in sorted(ledger.entries, key=lambda entry: not entry.part.is_live):
+        if entry.part is Part.UNEXPLAINED:
             continue
-        found.append((held, component, basis))
-    if not found:
-        return ""
-    held, component, basis = max(found)
-    process = capture.process
-    if held <= FLOOR_BYTES:
-        return f"No component holds more than {size(FLOOR_BYTES)}."
-    if process and held < _MOST * process.resident_bytes:
-        return (
-            f"The largest structure is the {component.label}: {size(held)} ({basis}). "
-            f"RSS is {size(process.resident_bytes)}: see what else is resident with "
-            "`miniet memory`."
+        if entry.size_bytes < _SMALL_SHARE * ledger.total_bytes:
+            small += entry.size_bytes
+            continue
+        is_known = entry.method is not Method.ESTIMATED
+        bars.append(Bar(entry.part.label, entry.size_bytes, is_known, entry.method))
+    if small:
+        bars.append(Bar("smaller parts", small, False))
+    if ledger.resident_bytes is not None or ledger.size(Part.UNEXPLAINED):
+        bars.append(Bar(Part.UNEXPLAINED.label, ledger.size(Part.UNEXPLAINED), False))
+    return BarChart(title, bars)
+
+
+def finding_blocks(finding: Finding) -> Iterator[Block]:
+    """Yield a finding's evidence, fix and side effects."""
+    text = list(finding.evidence)
+    if finding.at_stake_bytes and finding.severity >= Severity.COSTS:
+        text.append(f"Reclaimable: {size(finding.at_stake_bytes)} ({finding.basis}).")
+    if finding.estimated:
+        text.append(f"Estimated from {'; '.join(finding.estimated)}.")
+    yield Paragraph(" ".join(text))
+    yield from step_blocks(finding.steps, finding.price)
+
+
+def limit_blocks(capture: Capture, diagnosis: Diagnosis) -> list[Block]:
+    """Return the section on the memory limit; empty if none can be given."""
+    if not diagnosis.limits:
+        return []
+    if capture.source is not Source.SERVER:
+        return [releases_sheet(diagnosis.limits)]
+    limit = diagnosis.limits[0]
+    text = limit_verdict(limit, listing_clients=diagnosis.listing_clients)
+    if any(finding.kind == "raft-log" for finding in diagnosis.findings):
+        text += " This assumes that writes like the recent ones fill the raft log."
+    if reduced := diagnosis.limit_after_remedies:
+        numbers = [
+            str(number)
+            for number, finding in enumerate(diagnosis.findings, 1)
+            if finding.kind in reduced.depends_on
+        ]
+        go = reduced.go_limit_bytes
+        text += (
+            f" Once the fix for finding {' and '.join(numbers)} has taken effect, and "
+            f"not before, {reduced.limit_bytes // MIB} MiB are enough"
+            + (f", with GOMEMLIMIT={go // MIB}MiB." if go else ".")
         )
-    of = f" of {size(process.resident_bytes)} RSS" if process else ""
-    return f"Most memory is held by the {component.label}: {size(held)}{of} ({basis})."
+    return [Heading("Memory limit"), Paragraph(text)]
 
 
 def _title(capture: Capture, where: str) -> str:
@@ -106,14 +152,3 @@ def _title(capture: Capture, where: str) -> str:
         Source.SNAPSHOT: "snapshot, ",
     }[capture.source]
     return f"{what}{capture.product}{f', {where}' if where else ''}"
-
-
-def _whole(number: int, finding: Finding) -> Iterator[Block]:
-    yield Heading(f"{number}. {finding.title}")
-    evidence = " ".join(finding.evidence)
-    if finding.at_stake_bytes is not None:
-        evidence += f" At stake: {size(finding.at_stake_bytes)} ({finding.basis})."
-    if finding.estimated:
-        evidence += f" Estimated from {'; '.join(finding.estimated)}."
-    yield Paragraph(evidence)
-    yield from step_blocks(finding.steps, finding.price)

@@ -15,6 +15,7 @@ _NAMES = {
     Situation.LOAD: "under its load",
     Situation.RESTART: "at a restart, when it reads its log back",
     Situation.DEFRAGMENTATION: "at a defragmentation",
+    Situation.SPIKE: "during a spike like the one observed",
 }
 
 

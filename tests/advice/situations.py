@@ -68,6 +68,11 @@ def put_large(client: EtcdClient, count: int, *, keys: int = 1) -> None:
     )
 
 
+def put_in_a_loop(client: EtcdClient) -> None:
+    """Rewrite one key with 100 MB in total."""
+    client.put_all(((b"large0", bytes(100_000)) for _ in range(1_000)), in_flight=4)
+
+
 def fill(client: EtcdClient, keys: int) -> None:
     """Put values of 1 MiB until the quota refuses them."""
     with suppress(ClientError):
@@ -89,7 +94,7 @@ def leave_free_pages(client: EtcdClient) -> None:
 def delete_many(client: EtcdClient) -> None:
     """Delete very many keys and compact at that very revision."""
     for begin in range(0, 60_000, 100):
-        client.put_together((b"%064d" % (begin + place), b"") for place in range(100))
+        client.put_together((b"%0480d" % (begin + place), b"") for place in range(100))
     client.delete(b"0", b"1")
     client.compact(client.status().header.revision)
 
@@ -117,7 +122,7 @@ def many_watchers(patient: Patient) -> Iterator[None]:
 def leases_without_keys(patient: Patient) -> Iterator[None]:
     """Have a client that grants leases and never uses them."""
     with patient.client() as client:
-        leases = client.grant_all(3_600, [0] * 13_000)
+        leases = client.grant_all(3_600, [0] * 110_000)
         yield
         client.revoke_all(leases)
 
@@ -253,6 +258,7 @@ def listing_clients(patient: Patient) -> Iterator[None]:
         for answer in [client.begin_range(b"\0", b"\0") for _ in range(8)]:
             client.result(answer)
     yield
+    patient.restart()
 
 
 @contextmanager
@@ -309,9 +315,9 @@ SITUATIONS = (
     Situation(
         kind="raft-log",
         name="of-large-values",
-        load=lambda client: put_large(client, 90),
+        load=put_in_a_loop,
         servers=(MINIET, "3.5", "3.6"),
-        afterwards=lambda client: put_large(client, 110),  # 3.6 cuts every 100
+        afterwards=put_in_a_loop,
         measure=live_heap,
     ),
     Situation(
@@ -323,6 +329,7 @@ SITUATIONS = (
     Situation(
         kind="deleted-keys",
         load=delete_many,
+        flags=("--snapshot-catchup-entries=10",),
         servers=("3.6",),
         measure=live_heap,
     ),
@@ -367,7 +374,9 @@ SITUATIONS = (
         is_slow=True,
     ),
     Situation(
-        kind="freed-heap",
+        kind="large-ranges",
+        name="concurrent",
+        is_clients_fault=True,
         load=lambda client: put_large(client, 30, keys=30),
         fall=listing_clients,
         servers=("3.6",),

@@ -1,73 +1,26 @@
-"""The table of findings, made from the rules themselves.
+"""The table of findings whose advice is followed in tests."""
 
-What must be known for a finding is tried out: every figure of a reading that leads to
-it is taken away in turn, and is needed if the rule then cannot judge.
-"""
-
-from collections.abc import Iterator, Sequence
-from dataclasses import fields, replace
 from pathlib import Path
-from typing import Any
 
-from miniet.doctor.diagnosis import diagnose
-from miniet.memory.capture import Capture
-from miniet.memory.counts import Counts
 from tests.advice.situations import SITUATIONS
-from tests.unit.report.ill_members import ROWS, Row
 
 README = Path(__file__).parent / "README.md"
-_PARTS = ("go", "process", "health", "files", "traced")
 _HEAD = """\
-# What the doctor finds, and who has followed its advice
+# Advice that is tested
 
-Each finding with the figures without which it is not made, and the servers on which
-`test_advice.py` builds the situation, does what the doctor says and sees it gone.
-Written by `python -m tests.advice`.
+For these [findings](../../docs/diagnosing.md#findings), `test_advice.py` creates
+the problem, follows the doctor's advice and checks that the finding is gone.
+`python -m tests.advice` writes this page.
 
-| Finding | For example | Must be known | Followed on |
-|---|---|---|---|
+| Finding | Followed on |
+|---|---|
 """
 
 
 def table() -> str:
     """Return the whole page."""
-    seen: dict[str, Row] = {}
-    for row in ROWS:
-        seen.setdefault(row.kind, row)
-    return _HEAD + "".join(
-        f"| `{kind}` | {_title(row)} | {', '.join(_needs(row))} | {_servers(kind)} |\n"
-        for kind, row in seen.items()
-    )
-
-
-def _title(row: Row) -> str:
-    [finding] = diagnose(row.capture, row.prediction).findings
-    return finding.title
-
-
-def _needs(row: Row) -> Sequence[str]:
-    """Return what the finding rests on, by taking it away."""
-    return [
-        name
-        for name, reading in _without(row.capture)
-        if all(
-            finding.kind != row.kind
-            for finding in diagnose(reading, row.prediction).findings
-        )
-        and diagnose(reading, row.prediction).not_judged
-    ]
-
-
-def _without(capture: Capture) -> Iterator[tuple[str, Capture]]:
-    for count in fields(Counts):
-        yield count.name, replace(capture, unseen=(count.name,))
-    for flag in capture.flags:
-        rest = {name: text for name, text in capture.flags.items() if name != flag}
-        yield f"`--{flag}`", replace(capture, flags=rest)
-    for part in _PARTS:
-        if getattr(capture, part) is not None:
-            without: dict[str, Any] = {part: None}
-            yield part, replace(capture, **without)
+    kinds = dict.fromkeys(situation.kind for situation in SITUATIONS)
+    return _HEAD + "".join(f"| `{kind}` | {_servers(kind)} |\n" for kind in kinds)
 
 
 def _servers(kind: str) -> str:
@@ -79,4 +32,4 @@ def _servers(kind: str) -> str:
         for server in situation.servers
     }
     names = [server if server == "miniet" else f"etcd {server}" for server in found]
-    return ", ".join(names) or "**nowhere yet**"
+    return ", ".join(names)

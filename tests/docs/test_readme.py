@@ -169,7 +169,9 @@ def test_doctor_prints_what_the_readme_says(
         line = command.line.replace("localhost:2379", endpoint).split()
         found = run(line, environment, tmp_path, exit_code=1)
     shown = command.output.replace("localhost:2379", endpoint)
-    assert without_figures(found) == without_figures(shown)
+    # The ledger's rows after the first depend on when Go last collected garbage.
+    rows = re.compile(r"(?<=%) #+ +measured\n(  .*\n)+")
+    assert without_figures(rows.sub("", found)) == without_figures(rows.sub("", shown))
 
 
 def test_serve_keeps_its_data_where_it_was_told(served: Path) -> None:

@@ -34,13 +34,13 @@ def etcd(tmp_path: Path) -> Iterator[RealEtcd]:
 def test_fresh_miniet_is_well(served: Served) -> None:
     result = doctor(served.endpoint)
     assert result.exit_code == 0
-    assert "Nothing to change was found." in result.stdout
+    assert "No problem was found." in result.stdout
 
 
 class TestRealEtcd:
     pytestmark = NEEDS_ETCD
 
-    def test_fresh_etcd_is_well_as_far_as_can_be_seen(self, etcd: RealEtcd) -> None:
+    def test_fresh_etcd_is_healthy_and_shows_its_ledger(self, etcd: RealEtcd) -> None:
         result = doctor(etcd.client_url, f"--pid={etcd.pid}")
         assert result.exit_code == 0
-        assert "Not judged" in result.stdout
+        assert "unexplained" in result.stdout

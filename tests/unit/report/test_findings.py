@@ -5,13 +5,11 @@ from dataclasses import replace
 
 import pytest
 
-from miniet.doctor.diagnosis import RULES, diagnose
+from miniet.doctor.diagnosis import diagnose
 from miniet.doctor.finding import Finding
 from miniet.memory.capture import Capture
 from miniet.memory.counts import Counts
-from miniet.memory.go_memory import GoMemory
-from miniet.memory.health import Alarm, Member
-from miniet.memory.process import ProcessMemory
+from miniet.memory.health import Alarm
 from miniet.predict.prediction import Prediction
 from tests.unit.report.ill_members import (
     COMPACT,
@@ -22,15 +20,12 @@ from tests.unit.report.ill_members import (
     GIB,
     HISTORY,
     IDLE,
-    LEASES,
     LOG_OF_LARGE_VALUES,
     MIB,
     ROWS,
     Row,
     capture,
-    go_memory,
     health,
-    predicted,
 )
 from tests.unit.report.records import START_S, prediction, traced
 
@@ -57,7 +52,7 @@ def steps_of(finding: Finding) -> str:
 
 @pytest.mark.parametrize("row", ROWS, ids=str)
 def test_finding_has_its_stake_and_its_steps(row: Row) -> None:
-    [finding] = found(row.capture, row.prediction)
+    [finding] = found(row.capture)
     assert (finding.kind, finding.at_stake_bytes, steps_of(finding)) == (
         row.kind,
         row.stake_bytes,
@@ -65,9 +60,8 @@ def test_finding_has_its_stake_and_its_steps(row: Row) -> None:
     )
 
 
-@pytest.mark.parametrize("product", ["miniet 0.1.0", "etcd 3.4.23"])
-def test_idle_fresh_server_has_no_finding(product: str) -> None:
-    assert found(capture(IDLE, product=product), prediction(0.0, 0.02)) == []
+def test_idle_fresh_server_has_no_finding():
+    assert found(capture(IDLE)) == []
 
 
 def test_keys_put_once_are_no_history() -> None:
@@ -120,106 +114,28 @@ def test_raft_log_says_how_far_it_may_grow(count: str, most: str) -> None:
 
 def test_raft_log_of_unknown_flags_says_no_figure() -> None:
     text = " ".join(only(LOG_OF_LARGE_VALUES, flags={}).evidence)
-    assert "may grow" not in text
-
-
-@pytest.mark.parametrize("profile", ["3.5.14", "3.6.14"])
-def test_followers_keep_entries_to_catch_up_with(profile: str) -> None:
-    members = [Member(member_id=n, name=f"{n}", applied_index=9) for n in (1, 2, 3)]
-    finding = only(
-        LOG_OF_LARGE_VALUES,
-        product=f"etcd {profile}",
-        profile=profile,
-        health=health(*members),
-    )
-    assert "snapshot-catchup-entries=100" in steps_of(finding)
+    assert "can grow" not in text
 
 
 def test_traced_bytes_go_before_counted_ones() -> None:
     log = found(capture(LOG_OF_LARGE_VALUES, traced=traced()))[0]
-    assert log.basis == "Python, traced"
-    assert log.at_stake_bytes == 1002 * MIB - 1002 * MIB * 64 // 1000
+    assert "tracemalloc" in log.basis
+    assert log.resident_bytes == 1002 * MIB
 
 
-def test_tracing_that_began_later_hides_no_finding() -> None:
-    late = traced(log_mib=1)
-    finding, _ = found(capture(LOG_OF_LARGE_VALUES, traced=late))
-    assert (finding.kind, finding.at_stake_bytes) == ("raft-log", 936 * MIB)
-    assert "traced" not in finding.basis
+def test_tracing_that_began_later_hides_no_finding():
+    finding, _ = found(capture(LOG_OF_LARGE_VALUES, traced=traced(log_mib=1)))
+    assert (finding.kind, finding.resident_bytes) == ("raft-log", 1000 * MIB)
 
 
-def test_tracing_from_the_start_says_what_python_pays() -> None:
-    flags = {**FLAGS, "memory-trace": "true"}
-    finding = only(
-        LEASES, predicted("lease", 200), traced=traced(log_mib=1), flags=flags
-    )
-    assert finding.kind == "tracing"  # a lease costs Python little here
-
-
-GUESSED = {"raft_payload_bytes": "the mean put"}
-
-
-def test_heap_profile_goes_before_the_prediction() -> None:
-    go = go_memory(bytes_by_component={"raft": 1008 * MIB})
-    finding = only(
-        LOG_OF_LARGE_VALUES,
-        predicted("raft", 5),
-        product="etcd 3.6.1",
-        go=go,
-        estimated=GUESSED,
-    )
-    assert finding.basis == "Go, by its heap profile"
-
-
-def test_entries_that_were_counted_go_before_a_sample() -> None:
-    go = go_memory(bytes_by_component={"raft": 800 * MIB})
-    finding = only(
-        LOG_OF_LARGE_VALUES, predicted("raft", 1008), product="etcd 3.6.1", go=go
-    )
-    assert finding.basis == "Go, by its entries"
-
-
-def test_etcd_without_a_profile_is_judged_by_the_prediction() -> None:
-    finding = only(
-        LOG_OF_LARGE_VALUES,
-        predicted("raft", 500),
-        product="etcd 3.5.14",
-        estimated=GUESSED,
-    )
-    assert finding.basis == "Go, predicted"
-
-
-@pytest.mark.parametrize(
-    ("go", "garbage_mib"),
-    [
-        (go_memory(heap_alloc_bytes=500 * MIB), 512),
-        (
-            go_memory(is_collected=False, bytes_by_component={"raft": 400 * MIB}),
-            612,
-        ),
-    ],
-    ids=["collected", "profile"],
-)
-def test_garbage_is_what_is_in_use_and_not_live(go: GoMemory, garbage_mib: int) -> None:
-    process = ProcessMemory(resident_bytes=1964 * MIB)
-    finding = only(IDLE, product="etcd 3.4.23", go=go, process=process)
-    assert finding.at_stake_bytes == (900 + garbage_mib) * MIB
-
-
-def test_heap_that_nobody_can_tell_apart_is_not_called_garbage() -> None:
-    reading = capture(
-        IDLE,
-        product="etcd 3.4.23",
-        go=go_memory(is_collected=False),
-        process=ProcessMemory(resident_bytes=1964 * MIB),
-    )
-    diagnosis = diagnose(reading, prediction(0.0, 0.0))
-    assert not diagnosis.findings
-    assert "freed heap" in dict(diagnosis.not_judged)
+def test_tracing_from_the_start_replaces_estimates():
+    leases, flags = Counts(lease_count=400_000), {**FLAGS, "memory-trace": "true"}
+    assert only(leases).kind == "leases-without-keys"
+    assert only(leases, traced=traced(log_mib=1), flags=flags).kind == "tracing"
 
 
 def test_tracing_left_on_is_told_however_little_it_holds() -> None:
-    finding = only(IDLE, traced=traced(), time_s=START_S + 600)
+    finding = only(IDLE, traced=traced(log_mib=1), time_s=START_S + 600)
     assert steps_of(finding) == "miniet memory db:2379 --trace off"
     assert "For 10 min" in finding.evidence[0]
 
@@ -242,10 +158,6 @@ def test_count_that_is_not_known_ends_a_rule() -> None:
 
 
 def test_estimated_figure_says_what_it_rests_on() -> None:
-    estimated = {"raft_payload_bytes": "the mean put", "lease_count": "a guess"}
+    estimated = {"raft_entry_count": "the applied index", "lease_count": "a guess"}
     finding = only(LOG_OF_LARGE_VALUES, estimated=estimated)
-    assert finding.estimated == ["the mean put"]
-
-
-def test_every_rule_is_tried() -> None:
-    assert len({row.kind for row in ROWS}) == len(RULES)
+    assert finding.estimated == ["the applied index"]

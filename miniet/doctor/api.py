@@ -1,0 +1,44 @@
+"""`miniet.diagnose`: collect evidence about a member and diagnose it."""
+
+import os
+
+from miniet.client import NO_CREDENTIALS, Credentials
+from miniet.doctor import diagnosis
+from miniet.evidence import Evidence, collect
+from miniet.memory.capture import Capture
+
+
+def diagnose(
+    *sources: str | os.PathLike[str] | Evidence | Capture,
+    credentials: Credentials = NO_CREDENTIALS,
+    pid: int | None = None,
+    wal_dir: str | os.PathLike[str] | None = None,
+    listing_clients: int = 1,
+) -> diagnosis.Diagnosis:
+    """Explain the memory of one etcd or miniet member, as `miniet doctor` does.
+
+        for finding in miniet.diagnose("metrics.txt", "heap.pb.gz").findings:
+            print(finding.kind, finding.confidence, finding.title)
+
+    Args:
+        sources: endpoints and paths, or a single `Evidence` or `Capture`.
+        credentials: TLS files and user for an endpoint.
+        pid: the process of a local etcd, if it is not found automatically.
+        wal_dir: the WAL of a data directory, if it is stored elsewhere.
+        listing_clients: concurrent full listings that the memory limit must cover.
+    Raises:
+        MinietError: a source cannot be read.
+        TypeError: there is no source, or a record is combined with other sources.
+    """
+    names = [os.fspath(s) for s in sources if not isinstance(s, Evidence | Capture)]
+    if len(sources) == 1 and isinstance(sources[0], Evidence | Capture):
+        evidence = sources[0]
+    elif names and len(names) == len(sources):
+        wal = None if wal_dir is None else os.fspath(wal_dir)
+        evidence = collect(*names, credentials=credentials, pid=pid, wal_dir=wal)
+    else:
+        raise TypeError("pass endpoints and paths, or a single Evidence or Capture")
+    access = ""
+    if isinstance(evidence, Evidence) and evidence.endpoint:
+        access = credentials.access(credentials.endpoint(evidence.endpoint), {})
+    return diagnosis.diagnose(evidence, access=access, listing_clients=listing_clients)

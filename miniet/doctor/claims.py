@@ -1,0 +1,249 @@
+"""Split the live heap into parts.
+
+Each part makes a claim: its likely size, and the most that the evidence allows.
+Measurements replace the claims. Heap that nothing claims goes to a part only if no
+other part could hold it and the part's traffic is of about that size. Otherwise it
+stays unexplained, with a list of suspects.
+"""
+
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass, replace
+
+from miniet.doctor.facts import Facts
+from miniet.doctor.heap_owners import PART_OF
+from miniet.doctor.parts import Entry, Method, Part, Suspect
+from miniet.memory.components import COUNTERPARTS, GoComponent
+from miniet.predict import calibration as fitted
+from miniet.predict.history import History
+from miniet.predict.live_heap import live_heap
+from miniet.releases import MAX_REQUEST_BYTES
+from miniet.units import MIB
+
+ALLOCATION_FACTOR = 1.07
+"""Mean rounding of an allocation to Go's size classes."""
+_TOKEN_BYTES = 170
+"""A simple token, its user name, and their entries in two maps."""
+_V2_NODE_BYTES = 300
+_V2_COPIES = 2
+"""The v2 store itself, and its JSON form in the latest raft snapshot."""
+_UNBOUNDED = 1 << 60
+_NOISE_BYTES = 32 * MIB
+_NOISE_SHARE = 0.15
+"""Unclaimed heap below either of these may be the error of the model."""
+_CLOSE_FACTOR = 4
+_PROFILE = "heap profile"
+
+
+@dataclass(frozen=True, slots=True)
+class Heap:
+    """The live heap: entries that add up to it, and suspects for what they omit."""
+
+    entries: list[Entry]
+    suspects: tuple[Suspect, ...] = ()
+
+
+def split_heap(facts: Facts) -> Heap:
+    """Return the parts of the live heap, without goroutine stacks."""
+    claims = {entry.part: entry for entry in _claims(facts)}
+    if facts.is_miniet:
+        return Heap(list((claims | _traced(facts, claims)).values()))
+    if facts.profiled:
+        return Heap(_profiled(facts, claims))
+    go = facts.capture.go
+    if go is None:
+        return Heap(list(claims.values()))
+    live = max(0, go.live_bytes(round(100 * (facts.heap_factor - 1))))
+    rest = live - total(claims.values())
+    if rest <= 0:
+        # Counted parts and a log that was never truncated may have grown since the
+        # last collection, but not beyond what is allocated.
+        known = total(e for e in claims.values() if e.method is not Method.ESTIMATED)
+        room = min(go.heap_alloc_bytes, max(live, known + fitted.FIXED_BYTES))
+        if not facts.is_restarted and facts.log_count >= facts.applied_count:
+            room = go.heap_alloc_bytes
+        return Heap(fit(list(claims.values()), room))
+    rooms = []
+    if rest > max(_NOISE_BYTES, _NOISE_SHARE * live):
+        rooms = [room for room in _rooms(facts, claims) if 2 * room.size_bytes >= rest]
+    suspects = tuple(Suspect(room.part, min(rest, room.size_bytes)) for room in rooms)
+    if len(rooms) == 1 and rooms[0].size_bytes <= _CLOSE_FACTOR * rest:
+        part, more = suspects[0].part, suspects[0].size_bytes
+        size = more + (claims[part].size_bytes if part in claims else 0)
+        basis = "heap size and traffic"
+        claims[part] = Entry(part, size, Method.ESTIMATED, basis)
+        rest, suspects = rest - more, ()
+    unexplained = Entry(Part.UNEXPLAINED, rest, Method.ESTIMATED, "")
+    return Heap([*claims.values(), unexplained], suspects)
+
+
+def total(entries: Iterable[Entry]) -> int:
+    """Add up the sizes of entries."""
+    return sum(entry.size_bytes for entry in entries)
+
+
+def fit(entries: list[Entry], room: int) -> list[Entry]:
+    """Shrink entries to fit into `room` bytes, the least reliable ones first."""
+    for method in reversed(Method):
+        excess = total(entries) - room
+        own = total(entry for entry in entries if entry.method is method)
+        if excess > 0 and own:
+            left = max(0, own - excess)
+            entries = [
+                replace(entry, size_bytes=entry.size_bytes * left // own)
+                if entry.method is method
+                else entry
+                for entry in entries
+            ]
+    return entries
+
+
+def _claims(facts: Facts) -> Iterator[Entry]:
+    """Yield the likely size of each part, from counts and traffic."""
+    counts = replace(facts.counts, pending_event_count=0, held_event_count=0)
+    history = History(facts.profile)
+    history.see(counts, is_restarted=facts.is_restarted, rested_s=0)
+    bands = live_heap(counts, facts.profile, history)
+    model = {name: band.likely for name, band in bands.items()}
+    is_new = facts.release.returns_write_buffers
+    streams = counts.stream_count * fitted.HTTP_STREAM_BYTES[is_new]
+    model[GoComponent.WATCH] += streams
+    model[GoComponent.CONNECTIONS] -= streams
+    method = Method.ESTIMATED if facts.is_miniet else Method.COUNTED
+    for component, basis in (
+        (GoComponent.MVCC, "key and revision counts"),
+        (GoComponent.LEASE, "lease count"),
+        (GoComponent.WATCH, "watcher and stream counts"),
+        (GoComponent.CONNECTIONS, "connection count"),
+    ):
+        yield Entry(PART_OF[component], model[component], method, basis)
+    if facts.knows("backend_size_bytes") and not facts.is_miniet:
+        peers = fitted.PEER_BYTES * facts.peer_count
+        fixed = model[GoComponent.WAL] + model[GoComponent.FIXED] + peers
+        buffers = fixed + model[GoComponent.BACKEND]
+        yield Entry(Part.BUFFERS, buffers, Method.ESTIMATED, "memory model")
+    yield _raft_log(facts)
+    yield _backlog(facts)
+    yield _v2_store(facts)
+    in_flight = counts.response_in_flight_bytes
+    yield Entry(Part.RANGES, in_flight, Method.MEASURED, "server statistics")
+    tokens = facts.token_count * _TOKEN_BYTES
+    yield Entry(Part.AUTH_TOKENS, tokens, Method.ESTIMATED, "login count")
+
+
+def _raft_log(facts: Facts) -> Entry:
+    count, release = facts.log_count, facts.release
+    payload = facts.counts.raft_payload_bytes
+    slots = count * (release.entry_slot_bytes + release.entry_object_bytes)
+    if facts.is_log_read and facts.is_miniet:
+        return Entry(Part.RAFT_LOG, payload, Method.MEASURED, "entry sizes")
+    method, basis = Method.MEASURED, "WAL"
+    if not facts.is_log_read:
+        method, basis = Method.ESTIMATED, "mean entry size"
+        if facts.evidence.metrics:
+            payload = facts.written_bytes * count // max(1, count, facts.applied_count)
+            replayed = max(0, count - facts.applied_count) * facts.mean_record_bytes
+            payload += min(replayed, facts.counts.backend_in_use_bytes)
+    rounding = min((ALLOCATION_FACTOR - 1) * payload, 8192 * count)
+    return Entry(Part.RAFT_LOG, round(payload + rounding) + slots, method, basis)
+
+
+def _backlog(facts: Facts) -> Entry:
+    counts, part = facts.counts, Part.WATCH_BACKLOG
+    if facts.knows("held_event_bytes"):
+        return Entry(part, counts.held_event_bytes, Method.MEASURED, "event sizes")
+    # Watchers of the same keys share their events, so only one copy is sure to exist.
+    events = max(0, counts.pending_event_count) // max(1, counts.watcher_count)
+    size = min(events * facts.mean_put_bytes, facts.written_bytes)
+    return Entry(part, size, Method.ESTIMATED, "pending events")
+
+
+def _v2_store(facts: Facts) -> Entry:
+    wal = facts.evidence.wal
+    saved = (wal.snapshot_file_bytes or 0) if wal else 0
+    size = _V2_COPIES * saved if saved > MIB else 0
+    return Entry(Part.V2_STORE, size, Method.ESTIMATED, "size of the .snap file")
+
+
+def _rooms(facts: Facts, claims: dict[Part, Entry]) -> Iterator[Suspect]:
+    """Yield how much each part could hold beyond its claim."""
+    for part, most in _upper_bounds(facts):
+        claimed = claims[part].size_bytes if part in claims else 0
+        yield Suspect(part, round(most) - claimed)
+
+
+def _upper_bounds(facts: Facts) -> Iterator[tuple[Part, float]]:
+    """Yield the most that each open-ended part can hold, rarest symptom first."""
+    counts = facts.counts
+    other_bytes = facts.written_bytes - counts.put_bytes_total
+    if facts.has_backlog:
+        # A watcher that catches up has its own decoded and encoded copy of the history.
+        stored = max(facts.written_bytes, counts.backend_in_use_bytes)
+        yield Part.WATCH_BACKLOG, 2 * stored * max(1, counts.watcher_count)
+    else:
+        yield Part.WATCH_BACKLOG, min(3 * facts.replayed_bytes, 2 * facts.sent_bytes)
+    if writes := facts.v2_write_count:
+        yield Part.V2_STORE, _V2_COPIES * (other_bytes + writes * _V2_NODE_BYTES)
+    if facts.token_count:
+        logins = facts.login_count
+        share = logins / max(logins, facts.applied_count - facts.write_count)
+        yield Part.AUTH_TOKENS, share * other_bytes + logins * _TOKEN_BYTES
+    if facts.evidence.context.embedded_in:
+        yield Part.HOST_PROGRAM, _UNBOUNDED
+    if facts.has_large_reads:
+        yield Part.RANGES, fitted.READ_COPIES * facts.range_bytes
+    if not facts.is_log_read:
+        is_replayed = facts.is_restarted and facts.applied_count < facts.full_log_count
+        most = facts.full_log_count * MAX_REQUEST_BYTES
+        written = ALLOCATION_FACTOR * facts.written_bytes
+        yield Part.RAFT_LOG, most if is_replayed else min(most, written)
+    if not facts.has_large_reads:
+        yield Part.RANGES, max(0, facts.range_bytes - facts.replayed_bytes)
+
+
+def _profiled(facts: Facts, claims: dict[Part, Entry]) -> list[Entry]:
+    """Return the profile's sizes, except where a current, exact count is better.
+
+    A profile is a sample, and may be two collections old.
+    """
+    sizes = facts.profiled
+    fixed = min(sizes[Part.UNEXPLAINED], fitted.FIXED_BYTES)
+    sizes[Part.UNEXPLAINED] -= fixed
+    sizes[Part.BUFFERS] += fixed
+    if facts.knows("connection_count", "stream_count"):
+        # The transport allocates HTTP/2 streams before it knows their method.
+        streams = facts.counts.stream_count * max(fitted.HTTP_STREAM_BYTES)
+        spare = sizes[Part.CONNECTIONS] - claims[Part.CONNECTIONS].size_bytes
+        moved = max(0, min(streams, spare))
+        sizes[Part.CONNECTIONS] -= moved
+        sizes[Part.WATCHERS] += moved
+    entries = {
+        part: Entry(part, size, Method.MEASURED, _PROFILE)
+        for part, size in sizes.items()
+    }
+    entries |= {
+        part: claim
+        for part, claim in claims.items()
+        if claim.method is not Method.ESTIMATED and claim.size_bytes > sizes[part]
+    }
+    if facts.is_log_read:
+        entries[Part.RAFT_LOG] = claims[Part.RAFT_LOG]
+    found, go = list(entries.values()), facts.capture.go
+    return fit(found, go.heap_alloc_bytes) if go and go.heap_alloc_bytes else found
+
+
+def _traced(facts: Facts, claims: dict[Part, Entry]) -> dict[Part, Entry]:
+    """Return what tracemalloc measured in a miniet server."""
+    traced = facts.capture.traced
+    if traced is None:
+        return {}
+    sizes = {Part.TRACING: traced.tracer_bytes}
+    for component, counterparts in COUNTERPARTS.items():
+        part = PART_OF[counterparts[0]] if counterparts else Part.BUFFERS
+        sizes[part] = sizes.get(part, 0) + traced.bytes_by_component.get(component, 0)
+    # Tracing that began after startup has missed allocations: a lower bound.
+    is_complete = facts.setting("memory-trace") == "true"
+    return {
+        part: Entry(part, size, Method.MEASURED, "tracemalloc")
+        for part, size in sizes.items()
+        if is_complete or part not in claims or size >= claims[part].size_bytes
+    }

@@ -1,0 +1,156 @@
+"""`Ledger`: a member's observed memory, split into parts that add up to it.
+
+    RSS = live heap and stacks, by part + garbage + freed heap
+          + program and runtime + mapped database file + unexplained
+
+One scrape of `/metrics` is enough; every further source replaces estimates.
+"""
+
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+
+from miniet.doctor.claims import fit, split_heap, total
+from miniet.doctor.facts import Facts
+from miniet.doctor.parts import Entry, Method, Part, Suspect
+from miniet.doctor.peak import Spike, heap_peak_bytes, spike_of
+from miniet.evidence.model import Evidence
+from miniet.memory.process import ProcessMemory
+from miniet.predict import calibration as fitted
+
+_GO = "Go statistics"
+_STACK_BYTES_MAX = 64 << 10
+"""The most stack that the three goroutines of a stream or connection are given."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Ledger:
+    """Where a member's memory is."""
+
+    entries: Sequence[Entry] = ()
+    """Largest first, at most one for each part. They add up to `resident_bytes`."""
+    resident_bytes: int | None = None
+    """RSS. If it is unknown, the entries cover only the live heap."""
+    peak_bytes: int | None = None
+    """Highest RSS since startup."""
+    is_peak_measured: bool = False
+    """False if the peak is derived from the largest size that Go's heap has had."""
+    limit_bytes: int | None = None
+    """The memory limit in force."""
+    suspects: Sequence[Suspect] = ()
+    """The parts that may hold the unexplained memory, the likeliest first."""
+    spike: Spike | None = None
+    """A past growth of the heap that the present contents do not explain."""
+
+    @property
+    def total_bytes(self) -> int:
+        """The sum of all entries."""
+        return total(self.entries)
+
+    def entry(self, part: Part) -> Entry:
+        """Return a part's entry; its size is 0 if the ledger has none."""
+        found = (entry for entry in self.entries if entry.part is part)
+        return next(found, Entry(part, 0, Method.ESTIMATED, ""))
+
+    def size(self, part: Part) -> int:
+        """Return a part's bytes."""
+        return self.entry(part).size_bytes
+
+
+def ledger_of(evidence: Evidence | Facts) -> Ledger:
+    """Account for a member's memory."""
+    facts = evidence if isinstance(evidence, Facts) else Facts(evidence)
+    heap, process = split_heap(facts), facts.capture.process
+    entries = _with_stacks(facts, heap.entries)
+    peak = None
+    if process is not None:
+        entries = _split_resident(facts, process, entries, total(heap.entries))
+        peak = process.peak_resident_bytes or _estimated_peak(facts, entries)
+        peak = peak and max(peak, process.resident_bytes)
+    return Ledger(
+        entries=sorted(
+            (entry for entry in entries if entry.size_bytes > 0),
+            key=lambda entry: -entry.size_bytes,
+        ),
+        resident_bytes=process.resident_bytes if process else None,
+        peak_bytes=peak,
+        is_peak_measured=bool(process and process.peak_resident_bytes),
+        limit_bytes=facts.limit_bytes,
+        suspects=heap.suspects,
+        spike=spike_of(facts, heap),
+    )
+
+
+def _with_stacks(facts: Facts, entries: list[Entry]) -> list[Entry]:
+    """Divide the goroutine stacks between watch streams and connections."""
+    go, counts = facts.capture.go, facts.counts
+    weights = {
+        Part.WATCHERS: 2 * max(0, counts.stream_count),
+        Part.CONNECTIONS: counts.connection_count,
+    }
+    if go is None or not any(weights.values()):
+        return entries
+    stacks = max(0, go.stack_in_use_bytes - fitted.STACK_BYTES)
+    each = min(stacks // sum(weights.values()), _STACK_BYTES_MAX // 2)
+    return [
+        replace(entry, size_bytes=entry.size_bytes + each * weights.get(entry.part, 0))
+        for entry in entries
+    ]
+
+
+def _split_resident(
+    facts: Facts, process: ProcessMemory, live: list[Entry], heap_bytes: int
+) -> list[Entry]:
+    """Hand out RSS, the surest parts first.
+
+    Go also counts pages that it never touched, so its figures can exceed what is left.
+    """
+    entries: list[Entry] = []
+
+    def left() -> int:
+        return process.resident_bytes - total(entries)
+
+    def take(part: Part, size: int, method: Method, basis: str) -> None:
+        entries.append(Entry(part, max(0, min(size, left())), method, basis))
+
+    if process.mapped_bytes is not None:
+        take(Part.MAPPED_FILE, process.mapped_bytes, Method.MEASURED, "/proc")
+    take(Part.RUNTIME, _runtime_bytes(facts, process), Method.ESTIMATED, "memory model")
+    entries += fit(live, left())
+    if go := facts.capture.go:
+        method = Method.MEASURED if facts.profiled else Method.ESTIMATED
+        take(Part.GARBAGE, go.heap_in_use_bytes - heap_bytes, method, _GO)
+        freed = go.heap_idle_bytes - go.heap_released_bytes
+        if facts.keeps_released_heap or process.lazy_free_bytes:
+            is_open = process.mapped_bytes is None
+            spare = left() - freed - is_open * facts.counts.backend_size_bytes
+            freed += max(0, min(go.heap_released_bytes, spare))
+        take(Part.FREED_HEAP, freed, Method.MEASURED, _GO)
+        if process.mapped_bytes is None:
+            file = facts.counts.backend_size_bytes + facts.release.file_step_bytes
+            take(Part.MAPPED_FILE, file, Method.ESTIMATED, "RSS outside Go's heap")
+    entries[:] = [entry for entry in entries if entry.part is not Part.UNEXPLAINED]
+    take(Part.UNEXPLAINED, left(), Method.ESTIMATED, "remainder")
+    return entries
+
+
+def _runtime_bytes(facts: Facts, process: ProcessMemory) -> int:
+    """Return the resident pages of the executable, and the runtime's own tables."""
+    baseline, go = facts.capture.baseline, facts.capture.go
+    if facts.is_miniet and baseline is not None:
+        return baseline.resident_bytes - (baseline.mapped_bytes or 0)
+    program = facts.release.program_bytes
+    if process.file_bytes is not None and process.mapped_bytes is not None:
+        program = max(0, process.file_bytes - process.mapped_bytes)
+    names = ("gc", "mspan", "buck_hash", "other")
+    tables = sum(facts.total(f"go_memstats_{name}_sys_bytes") for name in names)
+    heap = go.heap_in_use_bytes + go.heap_idle_bytes if go else 0
+    modelled = round(fitted.RUNTIME_BYTES[1] + fitted.RUNTIME_SHARE * heap)
+    return program + min(tables or modelled, modelled)
+
+
+def _estimated_peak(facts: Facts, entries: list[Entry]) -> int | None:
+    go = facts.capture.go
+    if go is None:
+        return None
+    beside = (e for e in entries if e.part in (Part.RUNTIME, Part.MAPPED_FILE))
+    return heap_peak_bytes(facts) + go.stack_in_use_bytes + total(beside)

@@ -1,0 +1,90 @@
+"""The parts into which the ledger splits a member's memory."""
+
+from dataclasses import dataclass
+from enum import StrEnum
+
+
+class Part(StrEnum):
+    """A use of memory; the value is its name in JSON."""
+
+    RAFT_LOG = "raft-log"
+    INDEX = "index"
+    LEASES = "leases"
+    WATCHERS = "watchers"
+    WATCH_BACKLOG = "watch-backlog"
+    CONNECTIONS = "connections"
+    RANGES = "ranges"
+    AUTH_TOKENS = "auth-tokens"
+    V2_STORE = "v2-store"
+    TRACING = "tracing"
+    BUFFERS = "buffers"
+    """Write buffers of the WAL and backend, peer queues, and an empty server's heap."""
+    HOST_PROGRAM = "host-program"
+    """Heap of the program that embeds etcd."""
+    GARBAGE = "garbage"
+    """Heap that is in use but not live: garbage and gaps between objects."""
+    FREED_HEAP = "freed-heap"
+    """Heap that is free but not yet returned to the OS."""
+    RUNTIME = "runtime"
+    MAPPED_FILE = "mapped-file"
+    UNEXPLAINED = "unexplained"
+
+    @property
+    def label(self) -> str:
+        """The part's name in reports."""
+        return _LABELS.get(self, self.value.replace("-", " "))
+
+    @property
+    def is_live(self) -> bool:
+        """Whether the part is data that the server still references."""
+        return self not in _NOT_LIVE
+
+
+_LABELS = {
+    Part.INDEX: "key index",
+    Part.RANGES: "range responses",
+    Part.BUFFERS: "server buffers",
+    Part.HOST_PROGRAM: "embedding program",
+    Part.GARBAGE: "Go garbage",
+    Part.FREED_HEAP: "Go freed heap",
+    Part.RUNTIME: "program and runtime",
+    Part.MAPPED_FILE: "mapped database file",
+}
+_NOT_LIVE = {
+    Part.GARBAGE,
+    Part.FREED_HEAP,
+    Part.RUNTIME,
+    Part.MAPPED_FILE,
+    Part.UNEXPLAINED,
+}
+
+
+class Method(StrEnum):
+    """How a size is known, the most reliable first."""
+
+    MEASURED = "measured"
+    """Read from the kernel, Go's statistics, a heap profile or the member's files."""
+    COUNTED = "counted"
+    """An exact count of objects of a known, fixed size."""
+    ESTIMATED = "estimated"
+    """Derived from averages, or by ruling out every other part."""
+
+
+@dataclass(frozen=True, slots=True)
+class Entry:
+    """One row of the ledger."""
+
+    part: Part
+    size_bytes: int
+    method: Method
+    basis: str
+    """The source of the size, such as `heap profile`."""
+
+
+@dataclass(frozen=True, slots=True)
+class Suspect:
+    """A part that may hold unexplained heap, or may have caused a peak."""
+
+    part: Part
+    size_bytes: int
+    """The most that the evidence allows it to explain."""

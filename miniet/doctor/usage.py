@@ -1,0 +1,94 @@
+"""Decide whether a part of the ledger is large enough for a finding, and how sure."""
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+from miniet.doctor.case import Case
+from miniet.doctor.finding import Confidence, Finding, Step
+from miniet.doctor.parts import Method, Part
+from miniet.units import MIB
+
+LIVE_BYTES_MIN = 28 * MIB
+"""The RSS of an empty etcd. A smaller part is never a finding."""
+RESIDENT_SHARE_MIN = 0.15
+"""Nor is a part whose effect on RSS is a smaller share of the process."""
+
+
+@dataclass(frozen=True, slots=True)
+class Usage:
+    """The memory that one cause is responsible for."""
+
+    size_bytes: int
+    resident_bytes: int
+    """Its effect on RSS: with the garbage that Go allows for it, and with its spike."""
+    confidence: Confidence
+    basis: str
+
+    def finding(
+        self,
+        kind: str,
+        title: str,
+        *,
+        evidence: Sequence[str],
+        steps: Sequence[Step],
+        price: str = "",
+        remaining_bytes: int = 0,
+    ) -> Finding:
+        """Return a finding whose steps free all but `remaining_bytes`.
+
+        Empty sentences of `evidence` are dropped.
+        """
+        return Finding(
+            kind=kind,
+            title=title,
+            evidence=tuple(filter(None, evidence)),
+            at_stake_bytes=max(0, self.size_bytes - remaining_bytes),
+            basis=self.basis,
+            steps=steps,
+            price=price,
+            confidence=self.confidence,
+            resident_bytes=self.resident_bytes,
+        )
+
+
+def is_large(case: Case, resident_bytes: float) -> bool:
+    """Return whether so much RSS deserves a finding in this process."""
+    share = RESIDENT_SHARE_MIN * case.ledger.total_bytes
+    return resident_bytes >= max(case.facts.heap_factor * LIVE_BYTES_MIN, share)
+
+
+def usage_of(case: Case, part: Part) -> Usage | None:
+    """Return what a part holds, or is suspected of; None if that is small."""
+    ledger, factor = case.ledger, case.facts.heap_factor
+    entry = ledger.entry(part)
+    size, basis = entry.size_bytes, f"live memory; source: {entry.basis}"
+    is_estimated = entry.method is Method.ESTIMATED
+    confidence = Confidence.LIKELY if is_estimated else Confidence.CERTAIN
+    resident = factor * size
+    if not is_large(case, resident):
+        confidence = Confidence.POSSIBLE
+    for rank, suspect in enumerate(ledger.suspects, 1):
+        if suspect.part is part:
+            resident += factor * suspect.size_bytes / rank
+            if confidence is Confidence.POSSIBLE:
+                size += suspect.size_bytes
+                basis = "at most, if it holds the unexplained memory"
+    spike = spike_bytes(case, part)
+    if confidence is Confidence.POSSIBLE and spike > resident:
+        size, confidence, basis = spike, Confidence.LIKELY, "peak of Go's heap"
+    # The spike includes responses that are still in flight.
+    resident = max(resident, spike) if part is Part.RANGES else resident + spike
+    if not is_large(case, resident):
+        return None
+    return Usage(size, round(resident), confidence, basis)
+
+
+def spike_bytes(case: Case, part: Part) -> int:
+    """Return the size of the heap's spike if `part` is its likeliest cause, else 0."""
+    spike = case.ledger.spike
+    if spike is None or not spike.suspects or spike.suspects[0].part is not part:
+        return 0
+    # The other causes are past, or not shown firmly: `freed_heap` reports them.
+    is_shown = part is Part.RANGES and case.facts.has_large_reads
+    is_shown |= part in (Part.WATCH_BACKLOG, Part.V2_STORE)
+    return spike.suspects[0].size_bytes if is_shown else 0

@@ -1,0 +1,1 @@
+"""Tests of the ledger, the memory rules and the limit policy."""

@@ -1,0 +1,90 @@
+"""Evidence of made-up etcd members, read from a scrape as the doctor would."""
+
+from dataclasses import replace
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+import miniet
+from miniet.evidence import collect
+from miniet.evidence.model import HeapProfile, HeapStack
+from miniet.units import MIB
+
+MVCC = "etcd_debugging_mvcc_"
+METRICS = {
+    "keys": (f"{MVCC}keys_total", 1000),
+    "puts": ("etcd_mvcc_put_total", 1000),
+    "put_bytes": (f"{MVCC}total_put_size_in_bytes", MIB),
+    "compacted": (f"{MVCC}compact_revision", 0),
+    "compactions": (f"{MVCC}index_compaction_pause_duration_milliseconds_count", 0),
+    "dropped": (f"{MVCC}db_compaction_keys_total", 0),
+    "watchers": (f"{MVCC}watcher_total", 10),
+    "streams": (f"{MVCC}watch_stream_total", 10),
+    "slow": (f"{MVCC}slow_watcher_total", 0),
+    "pending": (f"{MVCC}pending_events_total", 0),
+    "events": (f"{MVCC}events_total", 0),
+    "granted": ("etcd_debugging_lease_granted_total", 0),
+    "revoked": ("etcd_debugging_lease_revoked_total", 0),
+    "v2_writes": ('etcd_debugging_store_writes_total{action="set"}', 3),
+    "snapshots": ("etcd_debugging_snap_save_total_duration_seconds_count", 0),
+    "wal": ("etcd_disk_wal_write_bytes_total", MIB),
+    "sent": ("etcd_network_client_grpc_sent_bytes_total", MIB),
+    "ranges": ('grpc_server_started_total{grpc_method="Range"}', 100),
+    "logins": ('grpc_server_started_total{grpc_method="Authenticate"}', 0),
+    "watch_calls": ('grpc_server_started_total{grpc_method="Watch"}', 0),
+    "handled": ('grpc_server_handled_total{grpc_code="OK"}', 100),
+    "responses": ('grpc_server_msg_sent_total{grpc_method="Watch"}', 10),
+    "files": ("process_open_fds", 30),
+    "goroutines": ("go_goroutines", 200),
+    "stacks": ("go_memstats_stack_inuse_bytes", MIB),
+}
+"""Each keyword of `scraped`: its series, and its value in a healthy member."""
+
+
+def scraped(version="3.6.14", *, live=8, freed=0, released=0, db=2, rss=None, **values):
+    """Return the evidence of one scrape. The named sizes are in MiB."""
+    series = {name: values.pop(key, usual) for key, (name, usual) in METRICS.items()}
+    puts = series["etcd_mvcc_put_total"]
+    entries = values.pop("entries", puts)
+    assert not values
+    heap = 1.5 * live
+    stacks = series["go_memstats_stack_inuse_bytes"] / MIB
+    sizes = {
+        "process_resident_memory_bytes": rss
+        or 27 + 1.04 * (heap + freed) + stacks + db,
+        "go_memstats_heap_alloc_bytes": heap,
+        "go_memstats_heap_inuse_bytes": heap,
+        "go_memstats_heap_idle_bytes": freed + released,
+        "go_memstats_heap_released_bytes": released,
+        "go_memstats_next_gc_bytes": 2 * live + stacks,
+        "etcd_mvcc_db_total_size_in_bytes": db,
+        "etcd_mvcc_db_total_size_in_use_in_bytes": db,
+    }
+    series |= {name: round(mib * MIB) for name, mib in sizes.items()} | {
+        f'etcd_server_version{{server_version="{version}"}}': 1,
+        "etcd_server_has_leader": 1,
+        "etcd_server_proposals_applied_total": entries,
+        "etcd_server_proposals_committed_total": entries,
+        f"{MVCC}current_revision": puts + 1,
+    }
+    return read("".join(f"{name} {value}\n" for name, value in series.items()))
+
+
+def read(text):
+    with TemporaryDirectory() as folder:
+        path = Path(folder, "evidence.txt")
+        path.write_text(text)
+        return collect(str(path))
+
+
+def profiled(evidence, mib, *frames, count=1_000_000):
+    """Add a heap profile with one stack."""
+    stack = HeapStack(frames=frames, in_use_bytes=mib * MIB, in_use_count=count)
+    return replace(evidence, heap=HeapProfile(stacks=[stack]))
+
+
+def causes(evidence):
+    return [(f.kind, f.confidence) for f in miniet.diagnose(evidence).findings]
+
+
+def first(evidence):
+    return miniet.diagnose(evidence).findings[0]

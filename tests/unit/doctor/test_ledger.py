@@ -1,0 +1,102 @@
+"""The ledger adds up, and attributes only what the evidence supports."""
+
+import json
+from pathlib import Path
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+import miniet
+from miniet.doctor.ledger import ledger_of
+from miniet.doctor.parts import Part
+from miniet.report import text
+from miniet.report.doctor_page import doctor_page
+from miniet.units import MIB
+from tests.unit.doctor.members import METRICS, causes, first, profiled, read, scraped
+
+SCRAPES = Path(__file__).parents[4] / "shared/samples/metrics"
+SIZES = dict.fromkeys(("live", "freed", "released", "db", "rss"), st.integers(1, 9000))
+COUNTS = dict.fromkeys(METRICS, st.sampled_from([0, 1, 300, 10**5, 10**8]))
+ETCD = "go.etcd.io/etcd/server/v3/"
+
+
+@settings(max_examples=150)
+@given(
+    st.sampled_from(["3.3.10", "3.4.3", "3.5.14", "3.6.4", "3.7.1"]),
+    st.fixed_dictionaries({}, optional=SIZES | COUNTS),
+)
+def test_any_scrape_adds_up_and_gets_a_limit_above_its_peak(version, values):
+    evidence = scraped(version, **values)
+    diagnosis = miniet.diagnose(evidence)
+    ledger = diagnosis.ledger
+    assert ledger.total_bytes == ledger.resident_bytes <= ledger.peak_bytes
+    assert len({entry.part for entry in ledger.entries}) == len(ledger.entries)
+    assert diagnosis.limits[0].limit_bytes >= ledger.peak_bytes
+    assert "unexplained" in text.write(doctor_page(evidence.capture, diagnosis))
+    assert json.loads(json.dumps(diagnosis.to_json()))["ledger"]["entries"]
+
+
+@pytest.mark.parametrize("path", sorted(SCRAPES.glob("*k8s*")), ids=lambda p: p.stem)
+def test_healthy_kubernetes_scrape_has_no_finding(path):
+    assert not miniet.diagnose(path).findings
+
+
+def test_heap_that_nothing_explains_is_a_finding_with_a_command():
+    evidence = scraped(live=500)
+    assert ledger_of(evidence).size(Part.UNEXPLAINED) > 490 * MIB
+    assert causes(evidence) == [("unexplained", "certain")]
+    assert "/debug/pprof/heap" in first(evidence).command
+
+
+def test_memory_outside_the_heap_is_not_called_mapped_beyond_the_file():
+    assert causes(scraped(rss=1000)) == [("unexplained", "certain")]
+
+
+def test_several_candidates_leave_the_heap_unexplained():
+    evidence = scraped(live=500, puts=10**7, dropped=10**7, wal=1 << 33, sent=1 << 33)
+    assert dict(causes(evidence)) == {
+        "large-ranges": "possible",
+        "raft-log": "possible",
+        "unexplained": "certain",
+    }
+
+
+def test_stalled_watchers_share_their_events():
+    written = {"puts": 400, "keys": 400, "put_bytes": 20 * MIB}
+    evidence = scraped(live=36, watchers=50, slow=50, pending=50 * 128, **written)
+    assert ledger_of(evidence).size(Part.WATCH_BACKLOG) // MIB == 6
+    assert causes(evidence) == [("slow-watchers", "likely")]
+
+
+def test_thresholds_scale_with_the_process():
+    assert causes(scraped(live=60, watchers=100_000)) == [("watchers", "certain")]
+    assert not causes(scraped(live=60, watchers=100_000, db=1500))
+
+
+def test_settings_alone_are_never_healthy():
+    diagnosis = miniet.diagnose(read("name: a\ndata-dir: /a\nsnapshot-count: 10000\n"))
+    assert [finding.kind for finding in diagnosis.findings] == ["no-evidence"]
+    assert not diagnosis.limits
+
+
+@pytest.mark.parametrize(
+    ("kind", "frames"),
+    [
+        ("large-ranges", ["x/grpc.encode", "x/grpc.(*Server).sendResponse"]),
+        ("slow-watchers", ["x/grpc.encode", "x/v3rpc.(*serverWatchStream).sendLoop"]),
+        ("auth-tokens", [f"{ETCD}auth.(*tokenSimple).assignSimpleTokenToUser"]),
+        ("v2-store", ["x/raftpb.(*Snapshot).Unmarshal", f"{ETCD}snap.Read"]),
+        ("deleted-keys", [f"{ETCD}mvcc.(*keyIndex).put"]),
+        ("distributed-tracing", ["go.opentelemetry.io/otel/sdk/trace.newSpan"]),
+        ("unexplained", ["example.com/unknown.New"]),
+    ],
+)
+def test_heap_profile_settles_the_cause(kind, frames):
+    assert first(profiled(scraped(live=300), 295, *frames)).kind == kind
+
+
+@pytest.mark.parametrize("sources", [(), (None,)])
+def test_diagnose_rejects_what_is_no_source(sources):
+    with pytest.raises(TypeError):
+        miniet.diagnose(*sources)
