@@ -48,7 +48,7 @@ def command(
     miniet doctor /var/lib/etcd       a data directory, in use or not
     miniet doctor backup.db           a file from etcdctl snapshot save
     miniet doctor metrics.txt heap.pb.gz etcd.log etcd.yaml
-                                      any of these, a folder of them, or - for stdin
+                                      any of these, a folder, or - for stdin
 
     Sources of the same member are combined. The command only reads.
 

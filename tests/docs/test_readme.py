@@ -165,7 +165,7 @@ def test_doctor_prints_what_the_readme_says(
     with RealEtcd(tmp_path / "data", "--unsafe-no-fsync", binary=binary) as etcd:
         endpoint = etcd.client_url.removeprefix("http://")
         with EtcdClient(endpoint) as client:
-            client.put_all((b"/orders/%d" % n, bytes(100 << 10)) for n in range(1_000))
+            client.put_all((b"/orders/%d" % n, bytes(100 << 10)) for n in range(3_000))
         line = command.line.replace("localhost:2379", endpoint).split()
         found = run(line, environment, tmp_path, exit_code=1)
     shown = command.output.replace("localhost:2379", endpoint)
