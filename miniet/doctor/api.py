@@ -2,7 +2,7 @@
 
 import os
 
-from miniet.client import NO_CREDENTIALS, Credentials
+from miniet.client.credentials import NO_CREDENTIALS, Credentials
 from miniet.doctor import diagnosis
 from miniet.evidence import Evidence, collect
 from miniet.memory.capture import Capture

@@ -41,7 +41,7 @@ MAY_IMPORT: dict[str, set[str]] = {
     "memory": LEAVES,
     "predict": LEAVES
     | {"memory.capture", "memory.components", "memory.counts", "memory.go_numbers"},
-    "doctor": LEAVES | {"evidence", "memory", "predict"},
+    "doctor": LEAVES | {"client.credentials", "evidence", "memory", "predict"},
     "report": LEAVES | {"doctor", "evidence", "memory", "predict"},
     "client": LEAVES | {"pb"},
     "evidence": LEAVES
