@@ -5,6 +5,8 @@
 #   make lint     style and types only
 #   make test-compiled   the same tests on the core compiled to C
 #   make bench    the benchmarks, compiled; ARGS="puts --rounds 1" for some of them
+#   make bench-large     expensive requests on 50,000 and 500,000 keys, against etcd
+#   make wheel    a compiled wheel in dist/; installing it needs no compiler
 #   make protos   generate miniet/pb from protos/
 #
 # What takes longer; tests/README.md has the last results:
@@ -16,6 +18,7 @@
 #   make hostile  every attack on the port at full size, beside a real etcd
 #   make advice   do what the doctor says, on miniet and etcd 3.4 to 3.6: does it help?
 #   make cluster  10 minutes of miniets and real etcds in one cluster, under faults
+#   make large    500,000 keys: no request causes an election or expires a lease
 #   make crash    200 kills under load, and every bit of the files' headers
 #   make clients  other people's clients, by their own tests, on etcd and on miniet
 
@@ -34,6 +37,8 @@ INSTALLED := .venv/.installed
 # enough for tests.
 OPTIMIZE ?= 3
 COMPILED := .venv-compiled/.installed-$(OPTIMIZE)
+WHEELS := .venv-compiled/wheel-$(OPTIMIZE)
+COMPILED_PIP := .venv-compiled/bin/python -m pip --quiet --disable-pip-version-check
 COMPILED_TREE := .venv-compiled/tree
 # Compiled away from here: setuptools leaves its own files beside the sources, and .venv
 # may be installed from them at the same time.
@@ -42,7 +47,7 @@ COMPILED_SOURCE := .venv-compiled/source
 # As in `make oracle ARGS="--seconds 60 --seed 7"`; each target's command says --help.
 ARGS ?=
 
-.PHONY: demo test test-compiled compiler lint bench protos clean oracle mutants soak simulate hostile advice crash cluster clients
+.PHONY: demo test test-compiled compiler lint bench bench-large wheel large protos clean oracle mutants soak simulate hostile advice crash cluster clients
 
 demo: $(INSTALLED)
 	@$(BIN)/miniet lab run case-study --out demo $(ARGS)
@@ -73,6 +78,18 @@ lint: $(INSTALLED)
 
 bench: $(COMPILED)
 	@.venv-compiled/bin/python benchmarks/run.py $(ARGS)
+
+bench-large: $(COMPILED)
+	@.venv-compiled/bin/python benchmarks/large_store.py $(ARGS)
+
+# The wheel fits this platform and Python version.
+wheel: $(WHEELS)/built
+	@mkdir -p dist
+	@cp $(WHEELS)/*.whl dist
+	@echo dist/$$(basename $(WHEELS)/*.whl)
+
+large: $(INSTALLED)
+	@$(BIN)/python -m pytest -m slow tests/conformance/cluster/test_large_store.py $(ARGS)
 
 protos: $(INSTALLED)
 	$(BIN)/python protos/generate.py
@@ -125,15 +142,23 @@ compiler:
 		header = pathlib.Path(sysconfig.get_path("include"), "Python.h"); \
 		sys.exit(None if header.exists() else f"there is no {header}")'
 
-$(COMPILED): setup.py pyproject.toml $(shell find miniet -name '*.py') | compiler
-	@echo "compiling, and installing into .venv-compiled with $(PYTHON)"
+$(WHEELS)/built: setup.py pyproject.toml $(shell find miniet -type f ! -name '*.pyc') | compiler
+	@echo "compiling with $(PYTHON); this takes several minutes"
 	@"$(PYTHON)" -m venv .venv-compiled
-	@rm -rf $(COMPILED_SOURCE)
+	@rm -rf $(COMPILED_SOURCE) $(WHEELS)
 	@mkdir $(COMPILED_SOURCE)
-	@cp -Rp miniet setup.py pyproject.toml README.md LICENSE $(COMPILED_SOURCE)
-	@MINIET_COMPILE=1 MINIET_OPTIMIZE=$(OPTIMIZE) .venv-compiled/bin/python -m pip install --quiet \
-		--disable-pip-version-check './$(COMPILED_SOURCE)[dev]'
-	@rm -rf $(COMPILED_SOURCE) .venv-compiled/.installed-*
+	@cp -Rp miniet setup.py pyproject.toml README.md LICENSE NOTICE $(COMPILED_SOURCE)
+	@MINIET_COMPILE=1 MINIET_OPTIMIZE=$(OPTIMIZE) $(COMPILED_PIP) wheel --no-deps \
+		--wheel-dir $(WHEELS) ./$(COMPILED_SOURCE)
+	@rm -rf $(COMPILED_SOURCE)
+	@touch $@
+
+# Twice: pip keeps an installed wheel of the same version unless it is forced.
+$(COMPILED): $(WHEELS)/built
+	@echo "installing into .venv-compiled"
+	@$(COMPILED_PIP) install --force-reinstall --no-deps $(WHEELS)/*.whl
+	@$(COMPILED_PIP) install "$$(echo $(WHEELS)/*.whl)[dev]"
+	@rm -f .venv-compiled/.installed-*
 	@touch $@
 
 clean:

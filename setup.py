@@ -40,6 +40,7 @@ _MODULES = (
     "miniet/server/services/convert.py",
     "miniet/server/member/driver.py",
     "miniet/server/services/kv.py",
+    "miniet/server/services/large_responses.py",
     "miniet/server/services/lease.py",
     "miniet/server/services/maintenance.py",
     "miniet/server/transport/open_call.py",

@@ -46,3 +46,8 @@ def is_compiled() -> bool:
     """Tell whether the core was compiled."""
     spec = find_spec("miniet.protowire")
     return spec is not None and not str(spec.origin).endswith(".py")
+
+
+def build_name() -> str:
+    """Return which build is running, as `--version` prints it."""
+    return "compiled" if is_compiled() else "interpreted"

@@ -20,12 +20,14 @@ from miniet.cluster.ports import free_ports
 from miniet.compiled import INTERPRETED_VARIABLE
 from miniet.pb import rpc_pb2
 
-ANSWER_TIMEOUT_S = STOP_TIMEOUT_S = 20.0
+ANSWER_TIMEOUT_S = 60.0
+STOP_TIMEOUT_S = 20.0
 
 KEYS_PER_TXN = 100
 VALUE_BYTES = 256
 
 ETCD_3_6 = Path.home() / ".cache/miniet/etcd/3.6.14/etcd"
+ETCD_3_7 = Path.home() / ".cache/miniet/etcd/3.7.1/etcd"
 
 # What is installed, compiled if it is, not what lies in the present directory.
 _MINIET = [sys.executable, "-P", "-m", "miniet", "serve"]
@@ -36,6 +38,7 @@ _PROGRAMS = {
     "miniet_traced": [*_INTERPRETED, "--memory-trace"],
     "etcd": [shutil.which("etcd") or "etcd"],
     "etcd_3_6": [str(ETCD_3_6)],
+    "etcd_3_7": [str(ETCD_3_7)],
 }
 
 

@@ -5,6 +5,7 @@ from importlib import import_module
 import click
 
 from miniet import __version__
+from miniet.compiled import build_name
 
 COMMANDS = {
     "serve": "Run an etcd v3 server.",
@@ -47,7 +48,9 @@ class _Commands(click.Group):
 
 
 @click.group(cls=_Commands, context_settings={"help_option_names": ["-h", "--help"]})
-@click.version_option(__version__, prog_name="miniet", message="%(prog)s %(version)s")
+@click.version_option(
+    __version__, prog_name="miniet", message=f"%(prog)s %(version)s ({build_name()})"
+)
 def main() -> None:
     """A real etcd v3 server in Python whose memory is visible.
 

@@ -10,6 +10,7 @@ from typing import NoReturn
 import click
 
 from miniet import __version__
+from miniet.compiled import build_name
 from miniet.errors import DataError
 from miniet.releases import Release
 from miniet.server import serve as server
@@ -119,7 +120,7 @@ def _version_text(release: Release) -> str:
     python = f"{platform.python_implementation()} {platform.python_version()}"
     return (
         f"etcd Version: {release.name}\n"
-        f"miniet Version: {__version__}\n"
+        f"miniet Version: {__version__} ({build_name()})\n"
         f"Python Version: {python}\n"
         f"Python OS/Arch: {system}/{machine}"
     )

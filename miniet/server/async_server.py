@@ -209,6 +209,7 @@ class AsyncServer:
         if self._member.temporary_directory is None:
             raise StartError("only a memory-only server can be reset")
         await self._grpc.end_streams()
+        await self._driver.wait_idle()
         self._member.engine.reset()
         self._driver.wake()
 

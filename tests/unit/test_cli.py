@@ -34,7 +34,7 @@ def invoke(*words: str, **environment: str) -> Result:
 
 
 def test_version_is_one_line() -> None:
-    assert invoke("--version").output == f"miniet {__version__}\n"
+    assert invoke("--version").output == f"miniet {__version__} (interpreted)\n"
 
 
 @pytest.mark.parametrize(
@@ -209,7 +209,7 @@ def test_damaged_file_is_told_without_a_traceback(
 def test_package_runs_as_a_module() -> None:
     line = [sys.executable, "-m", "miniet", "--version"]
     done = subprocess.run(line, capture_output=True, text=True, check=True)
-    assert done.stdout == f"miniet {__version__}\n"
+    assert done.stdout == f"miniet {__version__} (interpreted)\n"
 
 
 @pytest.mark.parametrize("words", [["--data-dir=keys"], ["-data-dir", "keys"]])

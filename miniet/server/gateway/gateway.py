@@ -19,12 +19,13 @@ from miniet.server.gateway.json_reader import (
     read_all,
     read_first,
 )
-from miniet.server.gateway.json_writer import to_json, to_string
+from miniet.server.gateway.json_writer import json_steps, to_string
 from miniet.server.gateway.paths import OLD_PREFIX, PATHS, PREFIX
 from miniet.server.http.messages import Request, Response, Route, Routes
 from miniet.server.rpc.calls import MethodCalls
 from miniet.server.rpc.local_calls import LocalStream
 from miniet.server.rpc.method import Kind, StreamMethod, UnaryMethod
+from miniet.server.rpc.pacer import Pacer
 from miniet.server.rpc.rpc_errors import CallError, Code, Status
 from miniet.server.rpc.workers import Workers
 from miniet.terminal import get_logger
@@ -40,7 +41,7 @@ _EXPIRED: Final = (Code.DEADLINE_EXCEEDED, "context deadline exceeded")
 # JSON of a message takes up to 4/3 of its bytes, plus names and spaces.
 _JSON_FACTOR: Final = 2
 
-# A thread converts larger bodies and responses, so that other clients are served
+# A thread parses larger request bodies, so that other clients are served
 # meanwhile: 4 MiB of `{}` in a list take 15 seconds, and 116 MiB.
 _LARGE_BYTES: Final = 32 * 1024
 
@@ -115,6 +116,7 @@ class Gateway:
     ) -> None:
         self._calls = calls
         self._workers = Workers(1)
+        self._pacer = Pacer()
         self._body_bytes_max = _JSON_FACTOR * receive_bytes_max
 
     def routes(self) -> Routes:
@@ -125,7 +127,9 @@ class Gateway:
             if calls is None:
                 continue
             is_unary = calls.method.kind is Kind.UNARY
-            handler = partial(_unary if is_unary else _stream, calls, self._workers)
+            handler = partial(
+                _unary if is_unary else _stream, calls, self._workers, self._pacer
+            )
             route = self._route(handler, is_endless=calls.method.is_endless)
             for path in paths:
                 routes[PREFIX + path] = routes[OLD_PREFIX + path] = route
@@ -155,7 +159,11 @@ async def _not_found(call: GatewayCall, request: Request) -> Response:
 
 
 async def _unary(
-    calls: MethodCalls, workers: Workers, call: GatewayCall, request: Request
+    calls: MethodCalls,
+    workers: Workers,
+    pacer: Pacer,
+    call: GatewayCall,
+    request: Request,
 ) -> Response:
     _check_method(request)
     method = cast("UnaryMethod[Any, Any]", calls.method)
@@ -175,9 +183,8 @@ async def _unary(
                 result = await handling
         # No await before this: the result may refer to memory of the backend.
         encoded = calls.encode(result)
-    response = method.response_type.FromString(encoded)
-    text = await _convert(workers, len(encoded), partial(to_json, response))
-    return Response(text.encode(), _JSON, headers=_HEADERS)
+    body = await pacer.run(json_steps(method.response_type, encoded))
+    return Response(body, _JSON, headers=_HEADERS)
 
 
 async def _convert(
@@ -188,11 +195,15 @@ async def _convert(
 
 
 async def _stream(
-    calls: MethodCalls, workers: Workers, call: GatewayCall, request: Request
+    calls: MethodCalls,
+    workers: Workers,
+    pacer: Pacer,
+    call: GatewayCall,
+    request: Request,
 ) -> Response:
     """Begin to answer with the first message, whose error decides the status."""
     _check_method(request)
-    lines = _lines(calls, workers, call, request)
+    lines = _lines(calls, workers, pacer, call, request)
     try:
         first = await _next(lines, call)
     except CallError as error:
@@ -224,7 +235,11 @@ async def _next(lines: AsyncGenerator[bytes, None], call: GatewayCall) -> bytes:
 
 
 async def _lines(
-    calls: MethodCalls, workers: Workers, call: GatewayCall, request: Request
+    calls: MethodCalls,
+    workers: Workers,
+    pacer: Pacer,
+    call: GatewayCall,
+    request: Request,
 ) -> AsyncGenerator[bytes, None]:
     """Yield a line of JSON for each response of a streaming method."""
     method = cast("StreamMethod[Any, Any]", calls.method)
@@ -233,8 +248,9 @@ async def _lines(
     with _Counted(calls, call):
         async with aclosing(stream.responses()) as responses:
             async for response in responses:
-                result = to_json(method.response_type.FromString(response))
-                yield f'{{"result":{result}}}\n'.encode()
+                yield await pacer.run(
+                    json_steps(method.response_type, response, b'{"result":', b"}\n")
+                )
 
 
 def _receiver(

@@ -8,11 +8,22 @@ request, or 25 ms of a range of 1,000 keys.
 from binascii import b2a_base64
 from collections.abc import Callable
 from functools import cache
+from io import BytesIO
+from itertools import groupby
 from json import JSONEncoder
+from operator import itemgetter
 from typing import Any, Final
 
 from google.protobuf.descriptor import FieldDescriptor
 from google.protobuf.message import Message
+from google.protobuf.message_factory import GetMessageClass
+
+from miniet.protowire import fields as wire_fields
+from miniet.protowire import varint
+from miniet.steps import Steps, step_items
+
+_BYTES_PER_ITEM: Final = 32
+"""Converting this much of a message with short keys is one item of a step."""
 
 
 def to_json(message: Message) -> str:
@@ -21,6 +32,52 @@ def to_json(message: Message) -> str:
     fields = _fields(message_type)
     written = [fields[field.number](value) for field, value in message.ListFields()]
     return f"{{{','.join(written)}}}"
+
+
+def json_steps(
+    message_type: type[Message], encoded: bytes, before: bytes = b"", after: bytes = b""
+) -> Steps[bytes]:
+    """Convert an encoded message of any size; its fields must be in order."""
+    out = BytesIO()
+    out.write(before)
+    yield from _write_steps(out, message_type, memoryview(encoded))
+    out.write(after)
+    return out.getvalue()
+
+
+def _write_steps(out: BytesIO, message_type: Any, encoded: memoryview) -> Steps[None]:
+    """Write a large message field by field, because even parsing it takes too long."""
+    if len(encoded) <= step_items() * _BYTES_PER_ITEM:
+        out.write(to_json(message_type.FromString(encoded)).encode())
+        return
+    separator = "{"
+    for number, group in groupby(wire_fields(encoded), itemgetter(0)):
+        field = message_type.DESCRIPTOR.fields_by_number[number]
+        nested = field.message_type and GetMessageClass(field.message_type)
+        out.write(f'{separator}"{field.name}":{"[" * field.is_repeated}'.encode())
+        separator = ","
+        for position, (_, value) in enumerate(group):
+            if position:
+                out.write(b",")
+            if nested and isinstance(value, memoryview):
+                yield from _write_steps(out, nested, value)
+            else:
+                out.write(_scalar(message_type, field, value).encode())
+            yield (
+                1 if isinstance(value, int) else 1 + len(value) // (8 * _BYTES_PER_ITEM)
+            )
+        out.write(b"]" * field.is_repeated)
+    out.write(b"}")
+
+
+def _scalar(message_type: Any, field: Any, value: int | memoryview) -> str:
+    """Return one wire value as JSON; protobuf interprets it for the field's type."""
+    if isinstance(value, int):
+        encoded = varint(field.number << 3) + varint(value)
+    else:
+        encoded = varint(field.number << 3 | 2) + varint(len(value)) + value
+    parsed = getattr(message_type.FromString(encoded), field.name)
+    return ",".join(map(_writer(field), parsed if field.is_repeated else [parsed]))
 
 
 to_string: Final = JSONEncoder(ensure_ascii=False, separators=(",", ":")).encode

@@ -1,10 +1,9 @@
 """`Pacer`: interleaves the steps of long requests with the rest of the event loop."""
 
 import asyncio
-from io import BytesIO
 from typing import TypeVar
 
-from miniet.steps import Steps, Work, cost
+from miniet.steps import Steps, Work
 
 T = TypeVar("T")
 
@@ -38,12 +37,3 @@ class Pacer:
         while not work.step():
             await self.wait_turn()
         return work.result
-
-
-def join_steps(parts: list[bytes]) -> Steps[bytes]:
-    """Concatenate the parts of a large response; this empties `parts`."""
-    joined = BytesIO()  # grows in place, and `getvalue` does not copy
-    parts.reverse()
-    while parts:
-        yield cost(1, joined.write(parts.pop()))
-    return joined.getvalue()

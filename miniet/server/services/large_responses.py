@@ -6,11 +6,11 @@ also freed in steps.
 
 from collections.abc import Sequence
 from dataclasses import replace
+from io import BytesIO
 
 from miniet.engine.results import DeleteRangeResult, OpResult, PutResult, TxnResult
 from miniet.mvcc import RangeResult
 from miniet.protowire import varint
-from miniet.server.rpc.pacer import join_steps
 from miniet.server.services import convert
 from miniet.steps import Steps, cost, drain, step_bytes, step_items
 from miniet.watch import WatchResponse
@@ -36,14 +36,14 @@ def _items(result: OpResult) -> int:
 def response_steps(header: bytes, result: OpResult) -> Steps[bytes]:
     """Encode the response to a range, delete or txn."""
     parts = yield from _parts_steps(header, result)
-    return (yield from join_steps(parts))
+    return (yield from _join_steps(parts))
 
 
 def watch_response_steps(header: bytes, response: WatchResponse) -> Steps[bytes]:
     """Encode a response to a single watcher."""
     head = convert.watch_responses(header, replace(response, events=()))
     events = yield from _repeated_steps(convert.EVENTS, response.events)
-    return (yield from join_steps(head + events))
+    return (yield from _join_steps(head + events))
 
 
 def _parts_steps(header: bytes, result: OpResult) -> Steps[list[bytes]]:
@@ -83,3 +83,12 @@ def _repeated_steps(
             parts += map(bytes, fields)  # large values are copied only once, later
         yield len(batch)
     return parts
+
+
+def _join_steps(parts: list[bytes]) -> Steps[bytes]:
+    """Concatenate the parts of a large response; this empties `parts`."""
+    joined = BytesIO()  # grows in place, and `getvalue` does not copy
+    parts.reverse()
+    while parts:
+        yield cost(1, joined.write(parts.pop()))
+    return joined.getvalue()

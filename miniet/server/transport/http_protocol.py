@@ -35,6 +35,8 @@ logger = get_logger(__name__)
 
 REQUEST_S_MAX = 30.0
 """Time for a whole request to arrive, and for the client to read what was written."""
+_COPIED_BYTES_MAX: Final = 1 << 20
+"""A longer body is written separately from its head, to avoid copying it."""
 _WAITING_BYTES_MAX: Final = 64 * 1024
 """Bytes of further requests that a client may send during an endless response."""
 
@@ -256,7 +258,12 @@ class HttpProtocol(asyncio.Protocol):
         has_body = response.status != HTTPStatus.NO_CONTENT
         framing = f"Content-Length: {len(response.body)}\r\n" if has_body else ""
         head = self._head(response, framing)
-        self._write(head if method == "HEAD" else head + response.body)
+        body = b"" if method == "HEAD" else response.body
+        if len(body) > _COPIED_BYTES_MAX:
+            self._write(head)
+            self._write(body)
+        else:
+            self._write(head + body)
 
     async def _send_stream(
         self,

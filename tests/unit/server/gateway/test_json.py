@@ -2,6 +2,7 @@
 
 import json
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 from google.protobuf.descriptor import FieldDescriptor
@@ -11,8 +12,11 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from miniet.pb import rpc_pb2, v3election_pb2, v3lock_pb2
+from miniet.server.gateway import json_writer
 from miniet.server.gateway.json_reader import read_first
-from miniet.server.gateway.json_writer import to_json
+from miniet.server.gateway.json_writer import json_steps, to_json
+from miniet.steps import finish
+from tests.support.small_steps import small_steps
 
 MODULES: tuple[Any, ...] = (rpc_pb2, v3lock_pb2, v3election_pb2)
 TYPES = [
@@ -73,3 +77,16 @@ def test_every_field_of_every_message_can_be_written(
     message_type: type[Message],
 ) -> None:
     assert to_json(message_type()) == "{}"
+
+
+@st.composite
+def responses(draw):
+    types = [each for each in TYPES if each.__name__.endswith("Response")]
+    return filled(draw(st.sampled_from(types)), draw)
+
+
+@given(responses())
+def test_conversion_in_steps_gives_the_same_json(message):
+    with small_steps(1), patch.object(json_writer, "_BYTES_PER_ITEM", 1):
+        text = finish(json_steps(type(message), message.SerializeToString()))
+    assert text.decode() == to_json(message)

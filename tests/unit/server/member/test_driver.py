@@ -315,7 +315,7 @@ def test_full_disk_in_the_way_of_a_leaders_snapshot_is_named() -> None:
             await rig.put()
         [error] = rig.failures
         assert isinstance(error, DataError)
-        assert "No space left on device; make room" in str(error)
+        assert "No space left on device; free up space" in str(error)
 
     run(claim, FullLog())
 
