@@ -16,11 +16,18 @@ from miniet.client import Credentials
 from miniet.doctor.api import diagnose
 from miniet.evidence import Evidence
 from miniet.report import text
+from miniet.report.cluster_page import MemberReport, cluster_page
 from miniet.report.doctor_page import doctor_page
+from miniet.report.document import Document
 
 
 @click.command("doctor", short_help="Explain an etcd's memory usage, and what to fix.")
 @sources_argument
+@click.option(
+    "--cluster",
+    is_flag=True,
+    help="Also read the other members, and compare them side by side.",
+)
 @pid_option
 @wal_dir_option
 @credentials_options
@@ -35,6 +42,7 @@ from miniet.report.doctor_page import doctor_page
 def command(
     sources: tuple[str, ...],
     *,
+    cluster: bool,
     pid: int | None,
     wal_dir: str | None,
     credentials: Credentials,
@@ -50,27 +58,47 @@ def command(
     miniet doctor metrics.txt heap.pb.gz etcd.log etcd.yaml
                                       any of these, a folder, or - for stdin
 
-    Sources of the same member are combined. The command only reads.
+    Sources of the same member are combined; different members are compared side by
+    side. The command only reads.
 
     \b
     Exit status: 0  no findings
                  1  findings
                  2  a source could not be read
     """
-    members = read_members(sources, credentials=credentials, pid=pid, wal_dir=wal_dir)
-    diagnoses = [
-        diagnose(member, credentials=credentials, listing_clients=listing_clients)
+    members = read_members(
+        sources, cluster=cluster, credentials=credentials, pid=pid, wal_dir=wal_dir
+    )
+    reports = [
+        MemberReport(
+            member,
+            diagnose(member, credentials=credentials, listing_clients=listing_clients),
+        )
         for member in members
     ]
-    results = list(zip(members, diagnoses, strict=True))
     if as_json:
-        documents = [{"member": _where(m), **found.to_json()} for m, found in results]
-        several = {"members": documents} if len(documents) > 1 else {}
+        documents = [_document(report) for report in reports]
+        several = {"members": documents} if cluster or len(reports) > 1 else {}
         click.echo(json.dumps(documents[0] | several, indent=1))
     else:
-        pages = (doctor_page(m.capture, found, where=_where(m)) for m, found in results)
-        click.echo("\n".join(map(text.write, pages)), nl=False)
-    raise SystemExit(1 if any(found.findings for found in diagnoses) else 0)
+        click.echo(text.write(_page(reports)), nl=False)
+    raise SystemExit(1 if any(report.diagnosis.findings for report in reports) else 0)
+
+
+def _document(report: MemberReport) -> dict[str, object]:
+    about = {
+        "member": _where(report.evidence),
+        "name": report.name,
+        "role": report.role,
+    }
+    return {**about, **report.diagnosis.to_json()}
+
+
+def _page(reports: list[MemberReport]) -> Document:
+    if len(reports) > 1:
+        return cluster_page(reports)
+    member = reports[0].evidence
+    return doctor_page(member.capture, reports[0].diagnosis, where=_where(member))
 
 
 def _where(member: Evidence) -> str:

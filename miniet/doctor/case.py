@@ -9,6 +9,7 @@ from functools import cached_property
 from typing import Any, TypeVar, cast
 
 from miniet.commands import Etcdctl
+from miniet.deprecated import warn
 from miniet.doctor.facts import Facts
 from miniet.doctor.ledger import Ledger, ledger_of
 from miniet.evidence.model import Evidence
@@ -121,6 +122,11 @@ class Case:
     def release(self) -> Release:
         """The etcd release whose rules the member follows."""
         return release_of(self.capture.profile)
+
+    def etcdctl(self, words: str) -> str:
+        """Return a command line from shell text. Deprecated: use `ctl`."""
+        warn("Case.etcdctl", "use Case.ctl")
+        return f"{self.ctl()} {words}"
 
     @property
     def ctl(self) -> Etcdctl:

@@ -192,6 +192,9 @@ def _without_repeats(findings: Sequence[Finding]) -> Iterator[Finding]:
 
 def _context(case: Case) -> Iterator[str]:
     context = case.evidence.context
+    files = case.capture.files
+    if files and files.has_checksum is False and not files.damages:
+        yield "This file has no checksum; restoring it requires --skip-hash-check."
     if context.kubernetes:
         yield f"This etcd stores a Kubernetes cluster: {context.kubernetes}."
     if context.embedded_in:

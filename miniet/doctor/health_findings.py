@@ -2,6 +2,7 @@
 
 from collections import Counter
 from collections.abc import Iterable, Sequence
+from contextlib import suppress
 
 from miniet.doctor import remedies
 from miniet.doctor.case import Case, NotKnownError
@@ -197,9 +198,10 @@ def _free_space(case: Case, raised: Sequence[Alarm]) -> tuple[list[Step], str]:
     is_listed = any(member.peer_urls for member in case.health.members)
     if is_listed and not any(alarm.member_id in {0, *present} for alarm in raised):
         return remedies.disarm(case), "That member has left, but its alarm remains."
-    knows_quota = "quota-backend-bytes" in case.capture.flags
-    is_known = knows_quota and case.knows("backend_in_use_bytes")
-    if case.is_running and is_known and (larger := remedies.larger_quota(case)):
+    larger: list[Step] = []
+    with suppress(NotKnownError):  # an alarm is reported however little is known
+        larger = remedies.larger_quota(case) if case.is_running else []
+    if larger:
         why = "Compaction would not free enough. A larger database needs more memory."
         return [*larger, *remedies.disarm(case, "Then clear the alarm:")], why
     steps = remedies.make_room(case)

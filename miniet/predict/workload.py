@@ -100,7 +100,7 @@ class Workload:
             text = data.decode("utf-16" if is_wide else "utf-8-sig")
             return cls._of(tomllib.loads(text))
         except UnicodeDecodeError:
-            raise ValueError(f"{path}: this is no text") from None
+            raise ValueError(f"{path}: not a text file") from None
         except ValueError as error:
             raise ValueError(f"{path}: {error}") from None
 
@@ -109,7 +109,7 @@ class Workload:
         kinds = {name: type(value) for name, value in asdict(cls()).items()}
         for name, value in document.items():
             if name not in kinds:
-                raise ValueError(f"no such setting of a workload: {name}")
+                raise ValueError(f"unknown workload setting: {name}")
             if kinds[name] is int and isinstance(value, str):
                 parse = parse_size if name.endswith(SIZES) else parse_count
                 try:
@@ -133,8 +133,7 @@ class Workload:
                 raise ValueError(f"{name} must be at most {COUNT_MAX}")
         if self.puts_per_txn * (self.key_size + self.value_size) > REQUEST_BYTES_MAX:
             raise ValueError(
-                "a put of this size, or a transaction of as many, is refused by every "
-                "etcd: gRPC has no messages above 2 GiB"
+                "gRPC has no messages above 2 GiB: lower value_size or puts_per_txn"
             )
 
     def stages(self, profile: Profile) -> Iterator[PlannedStage]:

@@ -10,11 +10,11 @@ from miniet.report.document import Block, Command, Document, Paragraph
 from miniet.report.sheet import Column, Scale, Sheet
 from miniet.units import MIB, counted, size
 
-STREAMED = ", or by RangeStream"
+STREAMED = " or use RangeStream"
 _NAMES = {
-    Situation.LOAD: "under its load",
-    Situation.RESTART: "at a restart, when it reads its log back",
-    Situation.DEFRAGMENTATION: "at a defragmentation",
+    Situation.LOAD: "under normal load",
+    Situation.RESTART: "during WAL replay at startup",
+    Situation.DEFRAGMENTATION: "during defragmentation",
     Situation.SPIKE: "during a spike like the one observed",
 }
 
@@ -37,8 +37,8 @@ def limit_verdict(limit: MemoryLimit, *, listing_clients: int) -> str:
     with_it = "" if go is None else f", with GOMEMLIMIT={go // MIB}MiB"
     least = "at least " if limit.unknown else ""
     return (
-        f"It needs a container memory limit of {least}{limit.limit_bytes // MIB} MiB"
-        f"{with_it}. Most is needed {what}."
+        "The member needs a container memory limit of "
+        f"{least}{limit.limit_bytes // MIB} MiB{with_it}. Usage peaks {what}."
     )
 
 
@@ -51,11 +51,11 @@ def releases_sheet(limits: Sequence[MemoryLimit]) -> Sheet:
         cells = (live[Situation.RESTART], live[Situation.LOAD], limit.limit_bytes)
         rows.append([f"etcd {limit.profile}", *map(scale.cell, cells)])
     return Sheet(
-        title=f"Memory that these files need, {scale.unit}",
+        title=f"Memory needed to serve this data, {scale.unit}",
         columns=[
-            Column(name="under", is_text=True),
-            Column(name="at a start", group="live in Go"),
-            Column(name="running", group="live in Go"),
+            Column(name="release", is_text=True),
+            Column(name="startup", group="live memory"),
+            Column(name="running", group="live memory"),
             Column(name="container limit"),
         ],
         rows=rows,
@@ -79,8 +79,8 @@ def settings(limit: MemoryLimit) -> str:
 def _needs(limit: MemoryLimit, listing_clients: int) -> Sheet:
     scale = Scale.of(need.live_bytes for need in limit.needs)
     return Sheet(
-        title=f"What the kernel cannot take back, {scale.unit}",
-        columns=[Column(name="when", is_text=True), Column(name="live in Go")],
+        title=f"Peak memory that the kernel cannot reclaim, {scale.unit}",
+        columns=[Column(name="when", is_text=True), Column(name="live memory")],
         rows=[
             [_name(need.situation, listing_clients), scale.cell(need.live_bytes)]
             for need in limit.needs
@@ -92,28 +92,28 @@ def _name(situation: Situation, listing_clients: int) -> str:
     if situation is Situation.LISTING:
         clients = counted(listing_clients, "client")
         verb = "lists" if listing_clients == 1 else "list"
-        return f"when {clients} {verb} everything at once"
+        return f"when {clients} {verb} all keys"
     return _NAMES[situation]
 
 
 def _remarks(limit: MemoryLimit) -> Iterator[str]:
     if limit.compacting_saved_bytes:
         yield (
-            f"{size(limit.compacting_saved_bytes)} less if you always compact before "
+            f"Save {size(limit.compacting_saved_bytes)} by always compacting before "
             "you defragment."
         )
     if limit.paging_saved_bytes:
         streams = release_of(limit.profile).streams_ranges
         yield (
-            f"{size(limit.paging_saved_bytes)} less if the clients read their lists in "
-            f"pages, with a limit of some hundred keys{STREAMED if streams else ''}."
+            f"Save {size(limit.paging_saved_bytes)} if clients paginate lists (a few "
+            f"hundred keys per page){STREAMED if streams else ''}."
         )
     for saving in limit.savings:
         flags = " ".join(f"--{name}={value}" for name, value in saving.flags.items())
         yield (
-            f"{size(saving.saved_bytes)} less with {flags}, once new entries have "
-            "pushed the old ones out of the log. A follower that falls further behind "
-            "is sent the whole database."
+            f"The member needs {size(saving.saved_bytes)} less with {flags}, once new "
+            "writes have truncated the log. A follower that falls further behind is "
+            "sent the whole database."
         )
     if limit.go_limit_bytes is not None:
         yield (
@@ -121,17 +121,17 @@ def _remarks(limit: MemoryLimit) -> Iterator[str]:
             ": Go then lets its heap double before it collects garbage."
         )
     yield (
-        f"The backend's file ({size(limit.file_bytes)}) is read through the page "
-        "cache. That counts in a container, too, but the kernel takes it back before "
-        "it kills. Where little is left for it, starts, defragmentations and large "
-        "reads wait for the disk: a limit larger by the size of the file avoids that."
+        f"The database file ({size(limit.file_bytes)}) uses the page cache, which "
+        "counts toward the limit but is reclaimed before an OOM kill. With little "
+        "cache, startup, defragmentation and large reads are slower; add the file "
+        "size to the limit to avoid that."
     )
     if limit.longest_log is not None:
         yield (
-            "The raft log is still growing: if its next entries are as large as the "
-            f"present ones, it comes to {size(limit.longest_log.live_bytes)} live "
-            "under its load. Ask again then."
+            "The raft log is still growing. At the current entry size, live memory "
+            f"will reach {size(limit.longest_log.live_bytes)}; recalculate the limit "
+            "then."
         )
     if limit.unknown:
         names = ", ".join(GoComponent(key).label for key in limit.unknown)
-        yield f"Not known, and not in these figures: {names}."
+        yield f"Unavailable, and not included: {names}."

@@ -73,6 +73,14 @@ def test_false_corrupt_alarm_without_a_member_replaces_nobody(cluster):
     cluster.write()
 
 
+def test_cluster_option_reads_every_member(cluster):
+    words = ["doctor", cluster.endpoint, "--cluster", "--json"]
+    members = json.loads(CliRunner().invoke(main, words).stdout)["members"]
+    assert {member["name"] for member in members} == set(cluster.members)
+    assert sorted(m["role"] for m in members) == ["follower", "follower", "leader"]
+    assert all(member["ledger"]["resident_bytes"] for member in members)
+
+
 def test_member_with_an_unreachable_client_url_is_not_down(tmp_path):
     with socket.socket() as closed:
         closed.bind(("127.0.0.1", 0))

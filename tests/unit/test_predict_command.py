@@ -208,14 +208,14 @@ def test_what_a_capture_does_not_know_is_said(tmp_path: Path) -> None:
     assert "Note: Not known: raft log. Live heap" in predict(f"--counts={file}").output
     limit = " ".join(predict(f"--counts={file}", "--limit").output.split())
     assert "a container memory limit of at least" in limit
-    assert "Not known, and not in these figures: raft log." in limit
+    assert "Unavailable, and not included: raft log." in limit
 
 
 def test_limit_is_given_in_place_of_a_forecast() -> None:
     load = ("--puts=1000", "--value-size=1MiB", "--compact", "--emulate=3.6")
     result = predict(*load, "--limit", "--listing-clients=2")
     assert max(map(len, result.output.splitlines())) <= 80
-    assert "It needs a container memory limit of" in result.output
+    assert "needs a container memory limit of" in result.output
     document = json.loads(predict(*load, "--limit", "--json").output)
     assert document["profile"] == "3.6.14"
     assert document["limit"]["limit_bytes"] > 1_000 * MIB

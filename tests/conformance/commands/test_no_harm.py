@@ -111,6 +111,7 @@ def test_diagnostic_commands_change_nothing(cluster, tmp_path, monkeypatch):
     saved = tmp_path / "capture.json"
     commands = [
         *(["doctor", member.client_url] for member in members),
+        ["doctor", url, "--cluster"],
         ["doctor", directory],
         ["keys", url],
         ["keys", url, "--exact"],

@@ -81,14 +81,14 @@ def test_what_is_no_size_is_refused(text: str) -> None:
 @pytest.mark.parametrize(
     ("text", "said"),
     [
-        ("put = 1", "no such setting of a workload: put"),
+        ("put = 1", "unknown workload setting: put"),
         ('puts = "many"', "puts: 'many' is not a whole number"),
         ("puts = true", "puts must be a whole number: True"),
         ("compact = 1", "compact must be true or false: 1"),
         ("puts = -1", "puts must be 0 or more: -1"),
         ("keys = 0", "keys must be at least 1: 0"),
         ("puts", "Expected '=' after a key"),
-        ("# \udcff", "this is no text"),
+        ("# \udcff", "not a text file"),
     ],
 )
 def test_file_that_is_wrong_says_where(tmp_path: Path, text: str, said: str) -> None:

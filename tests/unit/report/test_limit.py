@@ -32,7 +32,7 @@ def test_verdict_has_the_limit_and_what_decides_it() -> None:
     limit = memory_limit(LOADED, profile_of("3.6"), listing_clients=4)
     said = limit_verdict(limit, listing_clients=4)
     assert f"limit of {limit.limit_bytes // MIB} MiB, with GOMEMLIMIT=" in said
-    assert said.endswith("Most is needed when 4 clients list everything at once.")
+    assert said.endswith("Usage peaks when 4 clients list all keys.")
 
 
 def test_block_is_of_a_kubernetes_container() -> None:
@@ -55,10 +55,8 @@ def test_flags_that_make_it_smaller_have_the_names_of_the_release() -> None:
 
 
 def test_pages_are_advised_where_lists_decide() -> None:
-    assert "limit of some hundred keys, or by RangeStream." in words(
-        "3.7", listing_clients=9
-    )
-    assert "limit of some hundred keys." in words("3.6", listing_clients=9)
+    assert "keys per page) or use RangeStream." in words("3.7", listing_clients=9)
+    assert "keys per page)." in words("3.6", listing_clients=9)
     assert "some hundred keys" not in words("3.6", listing_clients=0)
 
 

@@ -1,0 +1,184 @@
+"""Present the diagnoses of several members side by side."""
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+
+from miniet.doctor.diagnosis import Diagnosis
+from miniet.doctor.finding import Confidence, Finding
+from miniet.doctor.parts import Part
+from miniet.evidence.model import Evidence
+from miniet.report.doctor_page import finding_blocks, verdict
+from miniet.report.document import Block, Document, Heading, Paragraph
+from miniet.report.limit import limit_verdict
+from miniet.report.sheet import Column, Sheet
+from miniet.units import MIB, counted, size
+
+_OUTLIER_RATIO = 1.5
+_OUTLIER_BYTES = 64 * MIB
+"""The page explains a difference in RSS that reaches both this ratio and size."""
+
+
+@dataclass(frozen=True, slots=True)
+class MemberReport:
+    """One member's evidence and diagnosis."""
+
+    evidence: Evidence
+    diagnosis: Diagnosis
+
+    @property
+    def name(self) -> str:
+        """The member's name, or else its ID or source."""
+        identity = self.evidence.identity
+        if identity.name or identity.member_id:
+            return identity.name or f"{identity.member_id:x}"
+        return next((origin.name for origin in self.evidence.origins), "unnamed")
+
+    @property
+    def role(self) -> str:
+        """`leader`, `follower`, `learner` or `unknown`."""
+        evidence = self.evidence
+        if evidence.status is not None:
+            leads, learns = evidence.status.is_leader, evidence.status.is_learner
+        elif (metric := evidence.metric("etcd_server_is_leader")) is not None:
+            leads, learns = (
+                bool(metric),
+                bool(evidence.metric("etcd_server_is_learner")),
+            )
+        else:
+            return "unknown"
+        return "leader" if leads else "learner" if learns else "follower"
+
+
+_Group = list[tuple[MemberReport, Finding]]
+
+
+def cluster_page(members: Sequence[MemberReport]) -> Document:
+    """Return a table with a column for each member, then each finding once."""
+    members = sorted(members, key=lambda member: member.name)
+    groups = _by_kind(members)
+    worst = [group[0][1] for group in groups]
+    summary = [verdict(members[0].evidence.capture, worst), *_differences(members)]
+    blocks: list[Block] = [Paragraph(" ".join(summary)), _sheet(members)]
+    for number, group in enumerate(groups, 1):
+        blocks += _finding(number, group)
+    blocks += _limit(members)
+    if notes := list(_notes(members)):
+        blocks += [Heading("Notes"), *map(Paragraph, notes)]
+    return Document(f"Comparison of {counted(len(members), 'member')}", blocks)
+
+
+def _by_kind(members: Sequence[MemberReport]) -> list[_Group]:
+    """Group the findings by kind; the most serious group and member come first."""
+
+    def rank(pair: tuple[MemberReport, Finding]) -> tuple[int, int, int]:
+        member, finding = pair
+        position = member.diagnosis.findings.index(finding)
+        return finding.severity, position, -finding.resident_bytes
+
+    pairs = [(m, finding) for m in members for finding in m.diagnosis.findings]
+    groups: dict[str, _Group] = {}
+    for member, finding in sorted(pairs, key=rank):
+        groups.setdefault(finding.kind, []).append((member, finding))
+    return list(groups.values())
+
+
+def _finding(number: int, group: _Group) -> Iterator[Block]:
+    member, finding = group[0]
+    is_certain = finding.confidence is Confidence.CERTAIN
+    doubt = "" if is_certain else f" ({finding.confidence})"
+    yield Heading(f"{number}. {finding.title}{doubt}")
+    names = ", ".join(sorted(each.name for each, _ in group))
+    details = f" The details are those of {member.name}." if len(group) > 1 else ""
+    yield Paragraph(f"Found on {names}.{details}")
+    yield from finding_blocks(finding)
+
+
+def _differences(members: Sequence[MemberReport]) -> Iterator[str]:
+    if len({m.evidence.identity.cluster_id for m in members} - {None}) > 1:
+        yield "These members belong to different clusters."
+    measured = [member for member in members if member.diagnosis.ledger.resident_bytes]
+    if len(measured) < 2:
+        return
+    least, *_, most = sorted(measured, key=lambda m: m.diagnosis.ledger.total_bytes)
+    low, high = least.diagnosis.ledger, most.diagnosis.ledger
+    excess = high.total_bytes - low.total_bytes
+    if (
+        excess >= _OUTLIER_BYTES
+        and high.total_bytes >= _OUTLIER_RATIO * low.total_bytes
+    ):
+        part = max(Part, key=lambda part: high.size(part) - low.size(part))
+        yield (
+            f"{most.name} uses {size(excess)} more than {least.name}. Largest "
+            f"difference: {part.label}, {size(high.size(part) - low.size(part))}."
+        )
+
+
+def _sheet(members: Sequence[MemberReport]) -> Sheet:
+    ledgers = [member.diagnosis.ledger for member in members]
+    captures = [member.evidence.capture for member in members]
+    sizes: dict[str, Sequence[int | None]] = {
+        "RSS": [ledger.resident_bytes for ledger in ledgers]
+    }
+    for part in Part:
+        if part is Part.UNEXPLAINED or any(
+            100 * ledger.size(part) > ledger.total_bytes for ledger in ledgers
+        ):
+            sizes[f"- {part.label}"] = [
+                ledger.size(part) if ledger.entries else None for ledger in ledgers
+            ]
+    sizes["peak RSS"] = [ledger.peak_bytes for ledger in ledgers]
+    sizes["current memory limit"] = [ledger.limit_bytes for ledger in ledgers]
+    for label, name in [
+        ("size", "backend_size_bytes"),
+        ("in use", "backend_in_use_bytes"),
+    ]:
+        sizes[f"database {label}"] = [
+            None if name in capture.unseen else getattr(capture.counts, name)
+            for capture in captures
+        ]
+    rows = [
+        ["role", *(member.role for member in members)],
+        ["version", *(capture.product for capture in captures)],
+    ]
+    rows += [
+        [label, *("-" if value is None else size(value) for value in values)]
+        for label, values in sizes.items()
+        if any(value is not None for value in values)
+    ]
+    for name in sorted({name for capture in captures for name in capture.flags}):
+        if len({capture.flags.get(name) for capture in captures} - {None}) > 1:
+            rows.append([name, *(capture.flags.get(name, "-") for capture in captures)])
+    return Sheet(
+        title="",
+        columns=[
+            Column(name="", is_text=True),
+            *(Column(name=m.name) for m in members),
+        ],
+        rows=rows,
+        note="Parts of RSS and its peak may be estimates. Parts below 1 % and settings "
+        "that are equal on all members are omitted.",
+    )
+
+
+def _limit(members: Sequence[MemberReport]) -> Iterator[Block]:
+    limited = [member.diagnosis for member in members if member.diagnosis.limits]
+    if limited:
+        most = max(limited, key=lambda diagnosis: diagnosis.limits[0].limit_bytes)
+        yield Heading("Memory limit")
+        yield Paragraph(
+            "Clients and leadership move, so size all members like the busiest. "
+            + limit_verdict(most.limits[0], listing_clients=most.listing_clients)
+        )
+
+
+def _notes(members: Sequence[MemberReport]) -> Iterator[str]:
+    """Yield each note once, with member names unless it applies to all."""
+    names: dict[str, list[str]] = {}
+    for member in members:
+        notes = list(member.diagnosis.notes)
+        if subjects := ", ".join(dict(member.diagnosis.not_judged)):
+            notes.append(f"Not checked, for lack of data: {subjects}.")
+        for note in notes:
+            names.setdefault(note, []).append(member.name)
+    for note, found in names.items():
+        yield note if len(found) == len(members) else f"{note} [{', '.join(found)}]"

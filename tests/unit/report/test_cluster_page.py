@@ -1,0 +1,60 @@
+"""Members side by side: the odd one is named, and shared findings appear once."""
+
+from miniet.doctor.diagnosis import Diagnosis
+from miniet.doctor.finding import Finding, by_hand
+from miniet.doctor.ledger import Ledger
+from miniet.doctor.parts import Entry, Method, Part
+from miniet.evidence.model import Evidence, Identity
+from miniet.memory.capture import Capture
+from miniet.memory.counts import Counts
+from miniet.report import text
+from miniet.report.cluster_page import MemberReport, cluster_page
+from miniet.units import MIB
+
+
+def member(name, log_mib, snapshot_count="100"):
+    size = log_mib * MIB
+    flags = {"snapshot-count": snapshot_count, "GOGC": "100"}
+    capture = Capture(
+        label="", time_s=0, product="etcd 3.5.14", counts=Counts(), flags=flags
+    )
+    finding = Finding(
+        kind="raft-log",
+        title=f"Log of {log_mib}",
+        evidence=[],
+        steps=[by_hand("Fix it.")],
+        price="",
+        resident_bytes=size,
+    )
+    ledger = Ledger(
+        entries=[Entry(Part.RAFT_LOG, size, Method.ESTIMATED, "")], resident_bytes=size
+    )
+    return MemberReport(
+        Evidence(capture=capture, identity=Identity(name=name)),
+        Diagnosis(findings=[finding], not_judged=[], ledger=ledger),
+    )
+
+
+def words(*members):
+    return " ".join(text.write(cluster_page(members)).split())
+
+
+def test_outlier_and_its_setting_are_shown():
+    page = words(member("b", 900, "100000"), member("a", 100), member("c", 110))
+    assert "b uses 800.0 MiB more than a. Largest difference: raft log" in page
+    assert "RSS 100.0 MiB 900.0 MiB 110.0 MiB" in page
+    assert "snapshot-count 100 100000 100" in page
+    assert "GOGC" not in page
+
+
+def test_shared_finding_is_shown_once_for_the_worst_member():
+    page = words(member("a", 100), member("b", 110))
+    assert "1. Log of 110" in page
+    assert "Found on a, b." in page
+    assert page.count("Fix it.") == 1
+    assert "more than" not in page
+
+
+def test_long_names_fit_the_page():
+    members = [member(f"ip-10-0-{n}-17.eu-west-1.internal", 100) for n in range(5)]
+    assert max(map(len, text.write(cluster_page(members)).splitlines())) <= 80
