@@ -4,6 +4,7 @@ import tempfile
 import time
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
+from dataclasses import replace
 from pathlib import Path
 
 from .apiserver import kube_apiserver
@@ -66,6 +67,8 @@ class Incident:
         # The evidence must not come from a quiet server with a freshly collected heap.
         self.background.run(rng.randint(300, 1500))
         self.commit()
+        # Read now: the kernel may evict pages while the evidence is collected.
+        self._mapped = self.member.mapped_bytes()
 
     def prefix_of(self, planted: Planted) -> bytes:
         """Return the prefix of the keys that a cause uses."""
@@ -113,7 +116,7 @@ class Incident:
 
     def measure_truth(self) -> tuple[Truth, Reading]:
         """Measure the causes. This compacts the history, so save the evidence first."""
-        final = read(self.client)
+        final = replace(read(self.client), mapped=self._mapped)
         planted = {
             cause: effect(cause, before, after, final)
             for cause, (before, after) in self._readings.items()
