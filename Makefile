@@ -17,6 +17,7 @@
 #   make simulate 10 minutes of whole servers under seeded faults and time
 #   make hostile  every attack on the port at full size, beside a real etcd
 #   make advice   do what the doctor says, on miniet and etcd 3.4 to 3.6: does it help?
+#   make incidents   score the doctor on 100 generated incidents on real etcds
 #   make cluster  10 minutes of miniets and real etcds in one cluster, under faults
 #   make large    500,000 keys: no request causes an election or expires a lease
 #   make crash    200 kills under load, and every bit of the files' headers
@@ -47,7 +48,7 @@ COMPILED_SOURCE := .venv-compiled/source
 # As in `make oracle ARGS="--seconds 60 --seed 7"`; each target's command says --help.
 ARGS ?=
 
-.PHONY: demo test test-compiled compiler lint bench bench-large wheel large protos clean oracle mutants soak simulate hostile advice crash cluster clients
+.PHONY: demo test test-compiled compiler lint bench bench-large wheel large protos clean oracle mutants soak simulate hostile advice incidents crash cluster clients
 
 demo: $(INSTALLED)
 	@$(BIN)/miniet lab run case-study --out demo $(ARGS)
@@ -114,6 +115,10 @@ advice: $(INSTALLED)
 	@tests/conformance/api/install_etcd
 	@$(BIN)/python -m pytest -m 'slow or not slow' tests/advice \
 		tests/conformance/commands/test_no_harm.py $(ARGS)
+
+incidents: $(INSTALLED)
+	@tests/conformance/api/install_etcd
+	@$(BIN)/python -m benchmarks.incidents $(ARGS)
 
 cluster: $(INSTALLED)
 	@tests/conformance/api/install_etcd
