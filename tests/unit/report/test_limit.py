@@ -57,7 +57,7 @@ def test_flags_that_make_it_smaller_have_the_names_of_the_release() -> None:
 def test_pages_are_advised_where_lists_decide() -> None:
     assert "keys per page) or use RangeStream." in words("3.7", listing_clients=9)
     assert "keys per page)." in words("3.6", listing_clients=9)
-    assert "some hundred keys" not in words("3.6", listing_clients=0)
+    assert "keys per page" not in words("3.6", listing_clients=0)
 
 
 def test_log_that_still_grows_is_told() -> None:
