@@ -13,6 +13,9 @@ from rich.progress import Progress as Bars
 
 from miniet.cli.reading import give_up
 from miniet.cli.signals import exit_on_signals
+from miniet.cli.target import choose_endpoint
+from miniet.cli.types import Duration
+from miniet.client import NO_CREDENTIALS
 from miniet.commands import join
 from miniet.errors import MinietError
 from miniet.lab import LabError, Options, Scenario, run_scenario, target_of
@@ -119,7 +122,7 @@ def list_scenarios() -> None:
 )
 @click.option(
     "--idle",
-    type=float,
+    type=Duration(unit_s=60, least=None),
     default=0.0,
     metavar="MINUTES",
     help="For case-study: wait this long at the end, to measure the memory returned "
@@ -156,7 +159,7 @@ def run_one(
     scenario = SCENARIOS[name]
     directory = out or Path(f"miniet-lab-{name}")
     try:
-        found = target_of(target, pid)
+        found = target_of(choose_endpoint(target, NO_CREDENTIALS), pid)
         if emulate and not isinstance(found, Embedded):
             raise LabError(f"--emulate requires --target=embedded, not {target}")
         if not found.is_own and not yes:

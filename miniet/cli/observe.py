@@ -13,6 +13,8 @@ import click
 from miniet import commands
 from miniet.cli.reading import Forecast, credentials_options, give_up
 from miniet.cli.signals import exit_on_signals, without_ctrl_c
+from miniet.cli.target import choose_endpoint, targets
+from miniet.cli.types import Duration
 from miniet.client import ClientError, Credentials, EtcdClient
 from miniet.commands import Etcdctl, Placeholder, ShellCommand
 from miniet.datadir import read
@@ -52,7 +54,7 @@ def _peer_options(command: Callable[..., Any]) -> Callable[..., Any]:
 
 
 @click.command("observe", short_help="Join a cluster as a learner and count its data.")
-@click.argument("endpoint", metavar="ENDPOINT", envvar="ETCDCTL_ENDPOINTS")
+@targets("endpoint")
 @click.option("--yes", is_flag=True, help="Join without asking for confirmation.")
 @click.option(
     "--force",
@@ -62,8 +64,8 @@ def _peer_options(command: Callable[..., Any]) -> Callable[..., Any]:
 @click.option(
     "--for",
     "for_s",
-    type=click.FloatRange(min=0),
-    metavar="SECONDS",
+    type=Duration(),
+    metavar="DURATION",
     help="Leave after this time; 0 prints one report. [default: until Ctrl-C]",
 )
 @click.option(
@@ -105,6 +107,10 @@ def command(
     log = logging.getLogger("miniet")
     click.get_current_context().call_on_close(partial(log.setLevel, log.level))
     log.setLevel(logging.ERROR)
+    try:
+        endpoint = choose_endpoint(endpoint, credentials)
+    except MinietError as error:
+        give_up(error)
     observer = Observer(endpoint, credentials, peer_tls)
     try:
         with EtcdClient(endpoint, credentials=credentials) as client:

@@ -32,7 +32,7 @@ from miniet.predict.workload import SIZES
 from miniet.quantities import parse_size
 from miniet.releases import DEFAULT_RELEASE
 from miniet.report import text
-from miniet.report.document import Paragraph
+from miniet.report.document import Document, Paragraph
 from miniet.report.forecast import Forecast, forecast_page
 from miniet.report.limit import limit_page
 from miniet.report.pages import file_notes
@@ -215,6 +215,18 @@ def command(
     else:
         page = forecast_page(subject.title.replace("a", "A", 1), forecasts)
         document = {"profile": name, "stages": to_json(forecasts)}
+    _show(subject, page, document, as_json=as_json)
+
+
+def _show(
+    subject: "_Load | _Captured",
+    page: Document,
+    document: dict[str, Any],
+    *,
+    as_json: bool,
+) -> None:
+    """Print a result, with what is known about its source."""
+    name = subject.profile.name
     document |= {"release": name, "is_measured": subject.profile.is_measured}
     if isinstance(subject, _Captured) and (notes := list(file_notes(subject.capture))):
         page = replace(page, blocks=[*map(Paragraph, notes), *page.blocks])

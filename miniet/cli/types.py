@@ -1,5 +1,6 @@
 """Option types that accept `100k`, `1e6` and `5m`."""
 
+from contextlib import suppress
 from typing import Any
 
 import click
@@ -25,13 +26,18 @@ class Count(click.IntRange):
 class Duration(click.FloatRange):
     """A time such as `90s` or `5m`. Bare numbers and the result are in `unit_s`."""
 
-    def __init__(self, unit_s: float = 1) -> None:
-        super().__init__(min=0)
+    def __init__(self, unit_s: float = 1, *, least: float | None = 0) -> None:
+        super().__init__(min=least)
         self._unit_s = unit_s
+
+    def _describe_range(self) -> str:
+        return ""
 
     def convert(
         self, value: Any, param: click.Parameter | None, ctx: click.Context | None
     ) -> Any:
+        with suppress(ValueError):
+            return super().convert(float(value), param, ctx)
         try:
             return parse_seconds(str(value), self._unit_s) / self._unit_s
         except ValueError as error:

@@ -12,7 +12,9 @@ from miniet.evidence.model import RequestGroup
 from miniet.evidence.samples import common_prefix
 
 GROUPS_MAX = 200
-_TRACKED_MAX = 4000
+_TRACKED_MAX = 20_000
+_OVERLAPS_MAX = 2000
+"""Groups whose recent large responses are remembered."""
 _LARGE_BYTES = 256 << 10
 """Only responses of at least this size are checked for overlap in time."""
 _CONCURRENT_MAX = 128
@@ -22,6 +24,7 @@ _RANGE = re.compile(rf"key: ?{_QUOTED}(?: +range_end: ?{_QUOTED})?( +limit:)?")
 _ESCAPE = re.compile(rb"\\(?:([0-3][0-7]{2})|x([0-9a-f]{2})|(.))")
 _METHOD = re.compile(r"\b(put|txn|delete_range):")
 _METHODS = {"put": "Put", "txn": "Txn", "delete_range": "DeleteRange", "range": "Range"}
+_RPCS = {f"/etcdserverpb.KV/{method}": method for method in _METHODS.values()}
 _RESPONSE = re.compile(r"(?:range_response_count:(\d+) )?size:(\d+)")
 _VALUE_SIZE = re.compile(r"value_size: ?(\d+)")
 _DURATION = re.compile(r"([\d.]+)([^\d.]+)")
@@ -36,7 +39,7 @@ _Key = tuple[str, str, str, str, bool, bool]
 
 
 class Requests:
-    """The groups of one log. Past 4,000 groups, the smaller half is forgotten."""
+    """The groups of one log. Past 20,000 groups, the smaller half is forgotten."""
 
     def __init__(self) -> None:
         self._groups: dict[_Key, RequestGroup] = {}
@@ -60,15 +63,15 @@ class Requests:
     def add_stats(self, record: Mapping[str, Any], time_s: float | None) -> None:
         """Add a `request stats` line."""
         get = record.get
-        method = get("response type", "").rpartition("/")[2]
-        method = method if method in _METHODS.values() else "other"
-        client = get("remote", "").rpartition(":")[0].strip("[]")[:64]
+        method = _RPCS.get(get("response type", ""), "other")
+        client = _host(get("remote", ""))
+        sent, size = int(get("request size", 0)), int(get("response size", 0))
         self._add(
             ("request stats", method, client, *_scope(get("request content", ""))),
             time_s,
             _seconds(get("time spent", "")),
-            request_bytes=max(int(get("request size", 0)), 0),
-            size=max(int(get("response size", 0)), 0),
+            request_bytes=sent if sent > 0 else 0,  # -1 means unknown
+            size=size if size > 0 else 0,
             count=int(get("response count", 0)),
         )
 
@@ -106,10 +109,13 @@ class Requests:
         group.count += 1
         group.request_bytes += request_bytes
         group.response_bytes += size
-        group.response_bytes_max = max(group.response_bytes_max, size)
-        group.response_count_max = max(group.response_count_max, count)
+        if size > group.response_bytes_max:  # several times faster than max()
+            group.response_bytes_max = size
+        if count > group.response_count_max:
+            group.response_count_max = count
         group.duration_s += duration_s
-        group.duration_s_max = max(group.duration_s_max, duration_s)
+        if duration_s > group.duration_s_max:
+            group.duration_s_max = duration_s
         group.last_s = time_s
         if size > group.concurrent_bytes_max:
             group.concurrent_bytes_max, group.peak_s = size, time_s
@@ -117,7 +123,11 @@ class Requests:
             return
         # A line is written when its request ends, so this request was in progress at
         # every earlier end that lies within its duration.
-        ends = self._ends.setdefault(key, deque(maxlen=_CONCURRENT_MAX))
+        ends = self._ends.get(key)
+        if ends is None:
+            if len(self._ends) >= _OVERLAPS_MAX:
+                self._ends.clear()
+            ends = self._ends[key] = deque(maxlen=_CONCURRENT_MAX)
         for end in ends:
             if abs(time_s - end[0]) >= duration_s:
                 break
@@ -178,12 +188,19 @@ def _key(of: RequestGroup) -> _Key:
     return of.message, of.method, of.client, of.prefix, of.has_range_end, of.has_limit
 
 
+def _host(address: str) -> str:
+    return address.rpartition(":")[0].strip("[]")[:64]
+
+
 def _scope(request: str) -> tuple[str, bool, bool]:
     """Return a request's prefix, and whether it has a range end and a limit."""
     found = _RANGE.search(request, 0, 2048)
     if found is None:
         return "", False, False
-    return _prefix(found[1], found[2] or ""), bool(found[2]), bool(found[3])
+    key, end, limit = found.groups("")
+    if not end:  # only the directories matter, and they repeat
+        key = key[: key.rfind("/", 1) + 1] or key
+    return _prefix(key, end), bool(end), bool(limit)
 
 
 @lru_cache(maxsize=4096)
@@ -214,6 +231,8 @@ def _seconds(duration: str | float) -> float:
     """Read a Go duration. Any other unit is µs, which re-encoding often garbles."""
     if not isinstance(duration, str):
         return float(duration)
+    if duration.endswith("ms"):  # Go combines this unit with no other
+        return float(duration[:-2]) / 1000
     total = 0.0
     for number, unit in _DURATION.findall(duration, 0, 40):
         total += float(number) * _UNITS_S.get(unit, 1e-6)

@@ -89,7 +89,7 @@ def read_log(lines: Iterable[str], name: str) -> list[Evidence]:
     for line in lines:
         if "\x1b" in line:
             line = COLOUR.sub("", line)
-        found = _STREAM.match(line)
+        found = None if line.startswith("{") else _STREAM.match(line)
         label = (found[1] or found[2]) if found else ""
         stream = streams.get(label) or _Stream(name, label)
         try:
@@ -141,8 +141,13 @@ class _Stream:
 
     def add(self, line: str) -> None:
         """Read a line in any of the formats."""
+        if self.line_count and '"msg":"trace[' in line:
+            self.line_count += 1  # long, frequent, and repeats a slow request's line
+            return
         start = line.find('{"')
-        if found := _TEXT_LEVEL.search(line, 0, 400 if start < 0 else start):
+        if start and (
+            found := _TEXT_LEVEL.search(line, 0, 400 if start < 0 else start)
+        ):
             self._text(line[: found.start()], line[found.end() :])
         elif "\t" in line and (found := _CONSOLE.search(line)):
             head = {"ts": line[: found.start()], "caller": found[1], "msg": found[2]}

@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Protocol
 
 from miniet.client import ClientError
+from miniet.client.endpoint import has_scheme
 from miniet.cluster.cluster import Cluster
 from miniet.compiled import INTERPRETED_VARIABLE
 from miniet.deprecated import moved_attribute, renamed_arguments
@@ -262,7 +263,7 @@ def target_of(text: str, pid: int | None = None) -> Target:
     Raises:
         LabError: there is no such program, or `pid` is given without an endpoint.
     """
-    if text == "embedded" or os.sep in text.replace("://", "").rstrip("/"):
+    if text == "embedded" or (os.sep in text.rstrip("/") and not has_scheme(text)):
         if pid is not None:
             raise LabError(
                 "--pid requires --target to be the endpoint of a running server"
