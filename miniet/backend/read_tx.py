@@ -115,6 +115,30 @@ class Reader:
         except lmdb.Error as error:
             raise self._on_error(error) from error
 
+    def batch(
+        self, bucket: bytes, start: bytes, end: bytes, limit: int, bytes_max: int
+    ) -> tuple[list[tuple[memoryview, memoryview]], int]:
+        """Return the first pairs of `range`, and the total size of their values.
+
+        It stops after `limit` pairs, or after the value that reaches `bytes_max`. It is
+        faster than `range`, because it compares only the last keys with `end`.
+        """
+        pairs: list[tuple[memoryview, memoryview]] = []
+        size_bytes = 0
+        try:
+            cursor = self._cursor_at(bucket, start) if start < end else None
+            for pair in islice(cursor.iternext(), limit) if cursor else ():
+                pairs.append(pair)
+                size_bytes += len(pair[1])
+                if size_bytes >= bytes_max:
+                    break
+        except lmdb.Error as error:
+            raise self._on_error(error) from error
+        while pairs and end <= pairs[-1][0].tobytes():
+            size_bytes -= len(pairs.pop()[1])
+        self.read_bytes += size_bytes
+        return pairs, size_bytes
+
     def keys(
         self, bucket: bytes, start: bytes, end: bytes | None = None, limit: int = 0
     ) -> Iterator[memoryview]:

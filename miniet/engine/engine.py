@@ -112,6 +112,7 @@ class Engine:
         self._build_consensus(rng, compactor)
         # Entries, a snapshot or maintenance that the state machine has not finished.
         self._work: Work[None] | None = None
+        self._applying_id: int | None = None
         # The backend had the changes of all entries up to this index before the start.
         self._replayed_index = 0
         self._applied_index = 0
@@ -465,12 +466,14 @@ class Engine:
     def _apply_request(self, entry: Entry) -> Steps[None]:
         request_id, request, identity = self._proposals.decode(entry)
         outcome: ApplyResult | RequestError
+        self._applying_id = request_id
         try:
             outcome = yield from self._applier.apply_steps(request, identity)
         except RequestError as error:
             if self.store.is_poisoned:
                 raise InvariantError("request refused after its first write") from error
             outcome = error
+        self._applying_id = None
         if isinstance(outcome, NoSpaceError):
             self._space.answer(request_id, outcome)
         elif isinstance(outcome, CompactionResult) and outcome.is_physical:
@@ -498,7 +501,7 @@ class Engine:
     def tick(self) -> None:
         """Advance raft's clock by one heartbeat interval; answer timed-out requests."""
         self._raft.tick()
-        self._proposals.expire()
+        self._proposals.expire(self._applying_id)
         self._read_points.tick(self._clock.monotonic_s())
 
     def step_leases(self) -> None:

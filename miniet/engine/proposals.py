@@ -236,9 +236,9 @@ class Proposals:
         """Return the callback of an applied request; its timeout no longer applies."""
         return self._waiters.take(request_id)
 
-    def expire(self) -> None:
-        """Answer the requests that have timed out."""
-        expired = self._waiters.expire(self._clock.monotonic_s())
+    def expire(self, applying_id: int | None = None) -> None:
+        """Answer the requests that have timed out, except the one being applied."""
+        expired = self._waiters.expire(self._clock.monotonic_s(), applying_id)
         self.failed_total += expired
         if expired and not self._raft.leader_id:
             waiters = self._waiters

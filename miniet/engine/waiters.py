@@ -60,10 +60,13 @@ class Waiters:
         """
         return self._answers.pop(request_id, ignore)
 
-    def expire(self, now_s: float) -> int:
+    def expire(self, now_s: float, applying_id: int | None = None) -> int:
         """Answer all requests that have timed out; return their number.
 
         Such a request may still be applied later.
+
+        Args:
+            applying_id: the request being applied; it gets more time.
         """
         expired = 0
         deadlines = self._deadlines
@@ -71,6 +74,9 @@ class Waiters:
             deadlines[0][0] <= now_s or deadlines[0][1] not in self._answers
         ):
             deadline_s, request_id = deadlines.popleft()
+            if request_id == applying_id and request_id in self._answers:
+                deadlines.append((now_s + self._timeout_s, request_id))
+                continue
             answer = self._answers.pop(request_id, None)
             if answer is not None:
                 expired += 1

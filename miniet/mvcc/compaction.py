@@ -14,14 +14,18 @@ Source: etcd v3.4.9 mvcc/kvstore_compaction.go.
 
 from typing import Final
 
-from miniet.mvcc.hash import EMPTY_HASH, add_record
+from miniet.mvcc.hash import EMPTY_HASH, add_records
 from miniet.mvcc.ports import BatchTx
+from miniet.mvcc.records import Record
 from miniet.mvcc.revision import is_deletion_at, parse_revision_key, revision_key
 from miniet.mvcc.tree_index import TreeIndex
 from miniet.schema import KEY_BUCKET, META_BUCKET
 
-INDEX_STEP_KEYS: Final = 5_000
-"""Index keys visited per step. A key takes about 1 us, so a step takes about 5 ms."""
+INDEX_STEP_KEYS: Final = 2_000
+"""Index keys visited per step. A key takes 1 to 5 microseconds."""
+
+_HASHED_BYTES_MAX: Final = 8 << 20
+"""A batch that reads the values to hash them ends early at this size."""
 
 
 def write_mark(tx: BatchTx, mark: bytes, revision: int) -> None:
@@ -101,34 +105,35 @@ class CompactionJob:
         Returns:
             False if there are no more records to visit.
         """
-        doomed: list[bytes] = []
-        visited, last = 0, b""
         end = revision_key(self.revision + 1, 0)
-        if self.hash is not None:
-            self.hash = self._hash_records(tx, self.hash, end, limit)
-        for view in tx.keys(KEY_BUCKET, self._start, end, limit):
-            visited += 1
-            last = bytes(view)
-            if last not in self._keep:
-                doomed.append(last)
+        if self.hash is None:
+            views = tx.keys(KEY_BUCKET, self._start, end, limit)
+            keys = [view.tobytes() for view in views]
+        else:
+            records, size = tx.batch(
+                KEY_BUCKET, self._start, end, limit, _HASHED_BYTES_MAX
+            )
+            if size >= _HASHED_BYTES_MAX:
+                limit = len(records)
+            keys = [record[0].tobytes() for record in records]
+            self.hash = add_records(self.hash, self._hashed(keys, records))
+        doomed = [key for key in keys if key not in self._keep]
         for key in doomed:
             tx.delete(KEY_BUCKET, key)
         self.deleted_count += len(doomed)
-        if visited < limit:
+        if len(keys) < limit:
             return False
-        main, sub, _ = parse_revision_key(last)
+        main, sub, _ = parse_revision_key(keys[-1])
         self._start = revision_key(main, sub + 1)
         return True
 
-    def _hash_records(self, tx: BatchTx, crc: int, end: bytes, limit: int) -> int:
-        """Add the next `limit` records to the hash, by the rules of HashKV."""
+    def _hashed(self, keys: list[bytes], records: list[Record]) -> list[Record]:
+        """Return the records that count for the hash, by the rules of HashKV."""
         keep, before = self._keep, self.hashed_from
         compacted_end = revision_key(before + 1, 0)
-        for view, value in tx.range(KEY_BUCKET, self._start, end, limit):
-            key = bytes(view)
-            is_lost = key < compacted_end and (
-                is_deletion_at(before, key) or (bool(keep) and key not in keep)
-            )
-            if not is_lost:
-                crc = add_record(crc, key, value)
-        return crc
+        return [
+            record
+            for key, record in zip(keys, records, strict=True)
+            if key >= compacted_end
+            or (not is_deletion_at(before, key) and (not keep or key in keep))
+        ]

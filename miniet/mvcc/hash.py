@@ -25,13 +25,8 @@ EMPTY_HASH: Final = crc32c(KEY_BUCKET)
 """Hash of a history without records."""
 
 
-def add_record(crc: int, key: bytes | memoryview, value: bytes | memoryview) -> int:
-    """Return the hash `crc` with one more record."""
-    return crc32c(value, crc32c(key, crc))
-
-
-def _add_records(crc: int, records: list[Record]) -> int:
-    # Copying small records takes less time than two calls for each.
+def add_records(crc: int, records: list[Record]) -> int:
+    """Return the hash `crc` with more records; this copies them once."""
     return crc32c(b"".join(chain.from_iterable(records)), crc)
 
 
@@ -105,10 +100,10 @@ class HashJob:
         end = revision_key(max(self.revision + 1, 0), 0)
         sieved_end = min(end, revision_key(self.compact_revision + 1, 0))
         for records, items in scan_records(tx, start, sieved_end):
-            crc = _add_records(crc, self._kept(records))
+            crc = add_records(crc, self._kept(records))
             yield items
         for records, items in scan_records(tx, sieved_end, end):
-            crc = _add_records(crc, records)
+            crc = add_records(crc, records)
             yield items
         return crc
 

@@ -19,10 +19,10 @@ revision itself stays until the next compaction, for watchers that start there:
     compact(8)    8.0t | 10.0 12.1 15.0t |          keeps 8.0t
     compact(15)   15.0t |                           keeps 15.0t
 
-The `KeyIndex` itself holds the newest generation; older ones are `Generation` records,
-which most keys never have. The revisions of a generation are one byte string, so the
-garbage collector visits only one object per key that was never deleted. Each revision
-is stored as its 17-byte backend key, so that a range can slice the key out.
+The `KeyIndex` itself holds the newest generation. The revisions of a generation are one
+byte string, and so is a single closed generation. The garbage collector therefore
+visits one object per key, unless the key was deleted repeatedly. Each revision is
+stored as its 17-byte backend key, so that a range can slice the key out.
 
 Source: etcd v3.4.9 mvcc/key_index.go. Left out: `since`, which the server never calls.
 """
@@ -42,6 +42,9 @@ NEWEST: Final = -REVISION_BYTES
 """Position of the newest revision in `Revisions`, counted from the end."""
 
 _unpack_from = _FORMAT.unpack_from
+
+_CLOSED: Final = struct.Struct(">QQ")
+"""Creation revision and version; in a packed generation, its revisions follow."""
 
 COPIED_BYTES_MAX: Final = 512
 """Up to this size (30 revisions), revisions are `bytes`, which each put copies: they
@@ -107,23 +110,21 @@ class KeyIndex:
     key: the index's own copy of the key; events share it.
     created_main, version, revisions: the newest generation, see `Generation`; 0, 0 and
         empty if the key is deleted.
-    closed: older generations, which end in a deletion, oldest first; None if there are
-        none.
 
     Invariant: revisions ascend within and across generations.
     """
 
-    __slots__ = ("closed", "created_main", "key", "revisions", "version")
+    __slots__ = ("_closed", "created_main", "key", "revisions", "version")
 
     def __init__(
-        self, key: bytes, main: int, sub: int, *, created_main: int, version: int
+        self, key: bytes, main: int, sub: int, created_main: int, version: int
     ) -> None:
         """Create the history with its first put, or at start-up the oldest stored."""
         self.key = key
         self.created_main = created_main
         self.version = version
         self.revisions: Revisions = revision_key(main, sub)
-        self.closed: list[Generation] | None = None
+        self._closed: list[Generation] | bytes | None = None
 
     def __repr__(self) -> str:
         return (
@@ -132,9 +133,33 @@ class KeyIndex:
         )
 
     @property
+    def closed(self) -> list[Generation] | None:
+        """Generations that end in a deletion, oldest first; None if there are none."""
+        closed = self._closed
+        if not isinstance(closed, bytes):
+            return closed
+        created_main, version = _CLOSED.unpack_from(closed)
+        return [Generation(created_main, version, closed[_CLOSED.size :])]
+
+    @closed.setter
+    def closed(self, generations: list[Generation] | None) -> None:
+        if generations and len(generations) == 1:
+            only = generations[0]
+            self._closed = (
+                _CLOSED.pack(only.created_main, only.version) + only.revisions
+            )
+        else:
+            self._closed = generations or None
+
+    def _last_deletion(self) -> Revisions:
+        """Return the revision of the newest deletion; empty if there is none."""
+        closed = self._closed or b""
+        return (closed if isinstance(closed, bytes) else closed[-1].revisions)[NEWEST:]
+
+    @property
     def is_empty(self) -> bool:
         """Whether no revision is left; the tree must then remove this entry."""
-        return not self.revisions and not self.closed
+        return not self.revisions and not self._closed
 
     @property
     def generation_count(self) -> int:
@@ -173,14 +198,14 @@ class KeyIndex:
             revisions += packed
             self.revisions = revisions
         else:
-            if self.closed and self.closed[-1].revisions[NEWEST:] >= packed:
-                raise _not_above(self.closed[-1].revisions, main, sub)
+            if self._last_deletion() >= packed:
+                raise _not_above(self._last_deletion(), main, sub)
             self.created_main = main
             self.revisions = packed
         self.version += 1
 
-    def tombstone(self, main: int, sub: int) -> None:
-        """Append a deletion and close the generation.
+    def tombstone(self, main: int, sub: int) -> bytes:
+        """Append a deletion and close the generation; return its `revision_key`.
 
         Raises:
             InvariantError: the key is deleted already, or the revision is not above the
@@ -188,16 +213,25 @@ class KeyIndex:
         """
         if not self.revisions:
             raise InvariantError(f"deletion at {main}.{sub} of a deleted key")
-        self.put(main, sub)
+        packed = revision_key(main, sub)
+        if self.revisions[NEWEST:] >= packed:
+            raise _not_above(self.revisions, main, sub)
+        self.revisions += packed
+        self.version += 1
         self.close()
+        return packed
 
     def close(self) -> None:
         """End the newest generation; its last revision is a deletion."""
-        ended = Generation(self.created_main, self.version, bytes(self.revisions))
-        if self.closed is None:
-            self.closed = [ended]
+        if self._closed is None:
+            self._closed = (
+                _CLOSED.pack(self.created_main, self.version) + self.revisions
+            )
         else:
-            self.closed.append(ended)
+            closed = self._closed = self.closed or []
+            closed.append(
+                Generation(self.created_main, self.version, bytes(self.revisions))
+            )
         self.created_main = self.version = 0
         self.revisions = b""
 
@@ -212,7 +246,7 @@ class KeyIndex:
             main, sub = _unpack_from(self.revisions, NEWEST)
             if main <= at:
                 return main, sub, self.created_main, self.version
-        elif self.closed and _unpack_from(self.closed[-1].revisions, NEWEST)[0] <= at:
+        elif self._closed and _unpack_from(self._last_deletion())[0] <= at:
             return None
         return self._get_older(at)
 
@@ -252,17 +286,15 @@ class KeyIndex:
         Memory: is freed at once; in Go, the array keeps its size.
         """
         dropped_revisions = dropped_generations = 0
-        closed = self.closed
+        closed = self.closed if self._closed else None
         if closed:
             while (
                 closed and (ended := _unpack_from(closed[0].revisions, NEWEST)[0]) <= at
             ):
-                if keeps_deletes and ended == at and not self._is_put_again(at):
+                if keeps_deletes and ended == at and not self._is_put_again(closed, at):
                     break
                 dropped_revisions += len(closed.pop(0).revisions) // REVISION_BYTES
                 dropped_generations += 1
-            if not closed:
-                self.closed = None
         target: Generation | KeyIndex = closed[0] if closed else self
         revisions = target.revisions
         if revisions and _unpack_from(revisions)[0] <= at:
@@ -279,16 +311,17 @@ class KeyIndex:
                 keep.add(bytes(oldest) + TOMBSTONE_MARK)
             else:
                 keep.add(bytes(oldest))
+        if closed is not None:
+            self.closed = closed
         return dropped_generations, dropped_revisions
 
-    def _is_put_again(self, at: int) -> bool:
+    def _is_put_again(self, closed: list[Generation], at: int) -> bool:
         """Say whether the second oldest generation exists at main revision `at`.
 
         It does if a txn deletes the key and puts it again. (etcd 3.6 then loses the
         put when it compacts at this revision.)
         """
-        assert self.closed
-        following = self.closed[1] if len(self.closed) > 1 else self
+        following = closed[1] if len(closed) > 1 else self
         return bool(following.revisions) and _unpack_from(following.revisions)[0] <= at
 
     def _check(self) -> None:

@@ -35,6 +35,14 @@ class KeyLog:
             if len(self._keys) > _LENGTH_MAX:
                 self.forget(self._revisions[_LENGTH_MAX // 2])
 
+    def add_all(self, keys: list[bytes], main: int) -> None:
+        """Append several keys with the same revision."""
+        if main > self.complete_after:
+            self._keys += keys
+            self._revisions.extend([main] * len(keys))
+            if len(self._keys) > _LENGTH_MAX:
+                self.forget(self._revisions[_LENGTH_MAX // 2])
+
     def forget(self, main: int) -> None:
         """Drop the elements up to and including a revision."""
         if main > self.complete_after:

@@ -1,6 +1,6 @@
 """`KeySpace`: the part of the store that transactions read and change."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 
 from miniet.errors import InvariantError
 from miniet.mvcc.errors import StorePoisonedError
@@ -10,7 +10,7 @@ from miniet.mvcc.tree_index import TreeIndex
 from miniet.releases import Release
 from miniet.steps import Steps
 
-PrepareChanges = Callable[[int, list[Event]], Steps[Callable[[], None]]]
+PrepareChanges = Callable[[int, Iterable[Event]], Steps[Callable[[], None]]]
 
 
 class KeySpace:
@@ -24,7 +24,7 @@ class KeySpace:
         main revision and its events. The function may keep the events, but not change
         them.
     prepare_changes: replaces `on_changes` for a transaction with more events than one
-        step can handle. It consumes the events before their revision is published, and
+        step can handle. It receives the events before their revision is published, and
         returns a function to call right afterwards.
     is_loading: `Store.restore_steps` is running; nothing can be read or written.
     keeps_deletes: deletions at `compact_revision` are still there for watchers.

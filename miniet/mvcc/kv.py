@@ -185,17 +185,12 @@ def encode_tombstone(key: bytes) -> bytes:
 
 def encode_deleted(key: bytes, mod_revision: int) -> bytes:
     """Return the pair of a DELETE event: the key and the revision of the deletion."""
-    return encode_tombstone(key) + encode_mod_revision(mod_revision)
-
-
-def encode_mod_revision(mod_revision: int) -> bytes:
-    """Return the field that turns a stored tombstone into the pair of its event."""
-    return _MOD_REVISION + varint(mod_revision)
+    return b"".join((_KEY, varint(len(key)), key, _MOD_REVISION, varint(mod_revision)))
 
 
 def without_value(buffer: bytes | memoryview) -> bytes:
     """Return a copy of an encoded pair without its value (for `keys_only`)."""
-    data = bytes(buffer)
+    data = buffer if isinstance(buffer, bytes) else buffer.tobytes()
     position, end = 0, len(data)
     while position < end:
         tag = data[position]

@@ -40,6 +40,15 @@ class ReadTx(Protocol):
         """
         ...
 
+    def batch(
+        self, bucket: bytes, start: bytes, end: bytes, limit: int, bytes_max: int
+    ) -> tuple[list[tuple[memoryview, memoryview]], int]:
+        """Return the first pairs of `range`, and the total size of their values.
+
+        It stops after `limit` pairs, or after the value that reaches `bytes_max`.
+        """
+        ...
+
     def keys(
         self, bucket: bytes, start: bytes, end: bytes | None = None, limit: int = 0
     ) -> Iterator[memoryview]:

@@ -14,33 +14,20 @@ Record = tuple[memoryview, memoryview]
 
 
 def scan_records(
-    tx: ReadTx, start: bytes, end: bytes | None = None
+    tx: ReadTx, start: bytes, end: bytes
 ) -> Iterator[tuple[list[Record], int]]:
     """Yield the records of [start, end) in batches, each with its cost in items.
 
     No cursor stays open between batches, so writes, commits and defragmentation may
     happen there.
     """
-    position: bytes | None = start
-    while position is not None:
-        records, size_bytes, position = _read_batch(tx, position, end)
+    is_full = True
+    while is_full:
+        records, size = tx.batch(KEY_BUCKET, start, end, step_items(), step_bytes())
+        is_full = len(records) == step_items() or size >= step_bytes()
         if records:
-            yield records, cost(len(records), size_bytes)
-
-
-def _read_batch(
-    tx: ReadTx, start: bytes, end: bytes | None
-) -> tuple[list[Record], int, bytes | None]:
-    """Return records, the size of their values, and where to continue, if at all."""
-    records: list[Record] = []
-    size_bytes, bytes_max, limit = 0, step_bytes(), step_items()
-    for record in tx.range(KEY_BUCKET, start, end, limit):
-        records.append(record)
-        size_bytes += len(record[1])
-        if size_bytes >= bytes_max:
-            break
-    is_full = len(records) == limit or size_bytes >= bytes_max
-    return records, size_bytes, bytes(records[-1][0]) + b"\x00" if is_full else None
+            start = records[-1][0].tobytes() + b"\x00"
+            yield records, cost(len(records), size)
 
 
 def read_pairs(

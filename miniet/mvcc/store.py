@@ -324,19 +324,25 @@ class Store(KeySpace):
             StoreDamagedError: the backend has a record that this store cannot have
                 written; the store is empty now.
         """
-        finish(self.restore_steps())
+        finish(self.restore_steps(bulk=True))
 
-    def restore_steps(self) -> Steps[None]:
+    def restore_steps(self, *, bulk: bool = False) -> Steps[None]:
         """Run `restore` in steps; the store `is_loading` meanwhile.
 
         Response headers keep the previous current revision until the last step.
+
+        Args:
+            bulk: sort all keys at the end, which is faster but makes one long step.
         """
         previous, revision = self.index, self.current_revision
         self.reset()
         self.current_revision, self.is_loading = revision, True
         try:
             yield from previous.free_steps()
+            if bulk:
+                self.index.begin_bulk_load()
             yield from self._load_steps()
+            self.index.end_bulk_load()
         except StoreDamagedError:
             self._clear()
             raise

@@ -26,7 +26,7 @@ from miniet.mvcc.key_index import (
     Revisions,
 )
 from miniet.mvcc.key_log import KeyLog
-from miniet.mvcc.revision import revision_key
+from miniet.mvcc.revision import TOMBSTONE_MARK, revision_key
 from miniet.steps import Steps, finish, step_items
 
 _LOGGED_PER_ITEM: Final = 16
@@ -60,6 +60,7 @@ class TreeIndex:
         "_deletions",
         "_entries",
         "_keys",
+        "_unsorted",
         "compacted_revision_count",
         "cut_revision_count",
         "generation_count",
@@ -76,6 +77,7 @@ class TreeIndex:
         # All keys of `_entries`, and those of them that are deleted now.
         self._keys: SortedList[bytes] = SortedList()
         self._deleted_keys: SortedList[bytes] = SortedList()
+        self._unsorted: list[bytes] | None = None  # new keys of a bulk load
         self._creations = KeyLog()
         self._deletions = KeyLog()
         self.live_count = 0
@@ -143,6 +145,17 @@ class TreeIndex:
         else:
             self._insert(key, main, sub, created_main, version)
 
+    def begin_bulk_load(self) -> None:
+        """Stop sorting new keys; ranges do not work until `end_bulk_load`."""
+        self._unsorted = []
+
+    def end_bulk_load(self) -> None:
+        """Sort all new keys in one call, which cannot be interrupted."""
+        self._keys.update(self._unsorted or ())
+        self._unsorted = None
+        self._creations.forget(self.newest_main)
+        self._deletions.forget(self.newest_main)
+
     def _insert(
         self,
         key: bytes,
@@ -151,10 +164,13 @@ class TreeIndex:
         created_main: int,
         version: int,
     ) -> KeyIndex:
-        entry = KeyIndex(key, main, sub, created_main=created_main, version=version)
+        entry = KeyIndex(key, main, sub, created_main, version)
         self._entries[key] = entry
-        self._keys.add(key)
-        self._creations.add(key, main)
+        if self._unsorted is None:
+            self._keys.add(key)
+            self._creations.add(key, main)
+        else:
+            self._unsorted.append(key)
         self.key_bytes += len(key)
         self.live_count += 1
         self.generation_count += 1
@@ -176,6 +192,23 @@ class TreeIndex:
         self._note_deleted(entry.key, main)
         self.revision_count += 1
         return entry
+
+    def tombstone_all(
+        self, entries: list[KeyIndex], main: int, sub: int
+    ) -> list[bytes]:
+        """Delete live keys, numbered from `sub`; return the backend key of each."""
+        backend_keys = [
+            entry.tombstone(main, number) + TOMBSTONE_MARK
+            for number, entry in enumerate(entries, sub)
+        ]
+        keys = [entry.key for entry in entries]
+        self._deleted_keys.update(keys)
+        self._deletions.add_all(keys, main)
+        self.newest_main = main
+        self.live_count -= len(keys)
+        self.generation_count += len(keys)
+        self.revision_count += len(keys)
+        return backend_keys
 
     def restore_tombstone(self, key: bytes, main: int, sub: int) -> None:
         """Record a deletion whose puts are compacted; it was read at start-up."""
@@ -322,7 +355,8 @@ class TreeIndex:
         """Run `keep` in steps."""
         keep: set[bytes] = set()
         for entries in self.scan(b"", b"\x00"):
-            keep.update(map(bytes, self.backend_keys(entries, at)))
+            keys = self.backend_keys(entries, at)
+            keep.update([key if type(key) is bytes else bytes(key) for key in keys])
             yield len(entries)
         return keep
 

@@ -5,23 +5,23 @@ Source: etcd v3.4.9 mvcc/kvstore_txn.go.
 
 from collections.abc import Callable
 from types import TracebackType
-from typing import Final
+from typing import Final, cast
 
 from miniet.errors import InvariantError
 from miniet.mvcc.errors import CompactedError, FutureRevisionError
-from miniet.mvcc.key_index import Found
+from miniet.mvcc.key_index import Found, KeyIndex
 from miniet.mvcc.key_space import KeySpace
 from miniet.mvcc.kv import (
     Event,
     EventType,
     KeyValue,
+    encode_deleted,
     encode_key_value,
-    encode_mod_revision,
     encode_tombstone,
 )
 from miniet.mvcc.range_query import RangeQuery, RangeReader, RangeResult
 from miniet.mvcc.records import read_pairs
-from miniet.mvcc.revision import revision_key, tombstone_key
+from miniet.mvcc.revision import revision_key
 from miniet.schema import KEY_BUCKET
 from miniet.steps import Steps, finish, step_items
 
@@ -182,17 +182,31 @@ class WriteTxn(ReadTxn):
     without another commit and start again from the log.
 
     revision: current revision before this transaction.
-    changes: one event for each change so far; its position is the sub revision.
     """
 
-    __slots__ = ("_deliver", "_is_dirty", "_is_open", "changes")
+    __slots__ = ("_changes", "_deliver", "_has_deletions", "_is_dirty", "_is_open")
 
     def __init__(self, store: KeySpace) -> None:
         super().__init__(store)
-        self.changes: list[Event] = []
+        # For a deletion, only the key: most events of a large delete are never needed.
+        self._changes: list[Event | bytes] = []
+        self._has_deletions = False
         self._is_open = True
         self._is_dirty = False  # True once a change has begun
         self._deliver: Callable[[], None] | None = None  # see `prepare_end_steps`
+
+    @property
+    def changes(self) -> list[Event]:
+        """One event for each change so far; its position is the sub revision."""
+        if self._has_deletions:
+            return [self._event_of(change) for change in self._changes]
+        return cast("list[Event]", self._changes)
+
+    def _event_of(self, change: Event | bytes) -> Event:
+        if isinstance(change, Event):
+            return change
+        main = self.revision + 1
+        return Event(_DELETE, change, main, 0, encode_deleted(change, main))
 
     def __enter__(self) -> "WriteTxn":
         return self
@@ -211,7 +225,7 @@ class WriteTxn(ReadTxn):
 
     def _seen_revision(self) -> int:
         # Reads see the earlier changes of this transaction at its own revision.
-        return self.revision + 1 if self.changes else self.revision
+        return self.revision + 1 if self._changes else self.revision
 
     def put(
         self, key: bytes | memoryview, value: bytes | memoryview, lease: int = 0
@@ -242,7 +256,7 @@ class WriteTxn(ReadTxn):
             else:
                 store.lessor.detach(held_by, key)
         self._is_dirty = True
-        changes = self.changes
+        changes = self._changes
         sub = len(changes)
         entry = store.index.put(key, main, sub)
         key, created = entry.key, entry.created_main
@@ -268,25 +282,25 @@ class WriteTxn(ReadTxn):
         self, key: bytes, range_end: bytes = b""
     ) -> Steps[tuple[int, int]]:
         """Run `delete_range` in steps; other readers see no change before `end`."""
-        before = len(self.changes)
+        before = len(self._changes)
         if range_end:
             self._begin_delete()
             for entries in self._store.index.scan(key, range_end):
-                self._delete([entry.key for entry in entries if entry.revisions])
+                self._delete([entry for entry in entries if entry.revisions])
                 yield len(entries)
         else:
             self.delete_keys([key])
-        return len(self.changes) - before, self._seen_revision()
+        return len(self._changes) - before, self._seen_revision()
 
     def delete_keys(self, keys: list[bytes]) -> None:
         """Delete single keys in the given order; skip those that do not exist."""
         index = self._store.index
-        live: dict[bytes, None] = {}
+        live: dict[KeyIndex, None] = {}
         for key in keys:
             self._begin_delete()
             entry = index.entry(key)
             if entry is not None and entry.revisions:
-                live[entry.key] = None
+                live[entry] = None
         self._delete(list(live))
 
     def _begin_delete(self) -> None:
@@ -294,30 +308,31 @@ class WriteTxn(ReadTxn):
         self._count_operation()
         self._store.delete_total += 1
 
-    def _delete(self, keys: list[bytes]) -> None:
-        """Delete live keys; they are the index's own objects, which events share."""
-        if not keys:
+    def _delete(self, entries: list[KeyIndex]) -> None:
+        if not entries:
             return
-        self._is_dirty = True
-        store, changes, main = self._store, self.changes, self.revision + 1
-        index, lessor = store.index, store.lessor
-        mod_revision = encode_mod_revision(main)
-        records: list[tuple[bytes, bytes]] = []
-        for sub, key in enumerate(keys, len(changes)):
-            index.tombstone(key, main, sub)
-            stored = encode_tombstone(key)
-            records.append((tombstone_key(main, sub), stored))
-            changes.append(Event(_DELETE, key, main, 0, stored + mod_revision))
+        self._is_dirty = self._has_deletions = True
+        store, lessor = self._store, self._store.lessor
+        keys = [entry.key for entry in entries]
+        backend_keys = store.index.tombstone_all(
+            entries, self.revision + 1, len(self._changes)
+        )
+        values = [encode_tombstone(key) for key in keys]
+        store.batch_tx.append_all(
+            KEY_BUCKET, list(zip(backend_keys, values, strict=True))
+        )
+        self._changes += keys
+        for key in keys:
             held_by = lessor.lease_of(key)
             if held_by:
                 lessor.detach(held_by, key)
-        store.batch_tx.append_all(KEY_BUCKET, records)
 
     def prepare_end_steps(self) -> Steps[None]:
         """Hand over many events in steps, so that `end` is quick; call this last."""
         prepare = self._store.prepare_changes
-        if prepare is not None and len(self.changes) > step_items():
-            self._deliver = yield from prepare(self.revision + 1, self.changes)
+        if prepare is not None and len(self._changes) > step_items():
+            events = map(self._event_of, self._changes)
+            self._deliver = yield from prepare(self.revision + 1, events)
 
     def end(self) -> None:
         """Make the changes visible, then pass them to `Store.on_changes`.

@@ -13,7 +13,7 @@ from miniet.clock import Clock
 from miniet.errors import InvariantError
 from miniet.mvcc import CompactedError, Event, FutureRevisionError, RangeQuery, Store
 from miniet.releases import BASE_RELEASE, Release
-from miniet.steps import Steps, drain, finish
+from miniet.steps import Steps, finish
 from miniet.watch.catch_up import CatchUp
 from miniet.watch.event_batch import WATCHERS_PER_ITEM, EventBatch, WatchEvent
 from miniet.watch.outbox import Outbox, QueuedResponses
@@ -207,16 +207,13 @@ class WatchableStore:
                 self._make_victim(watcher, revision, batch)
 
     def _prepare_steps(
-        self, revision: int, events: list[Event]
+        self, revision: int, events: Iterable[Event]
     ) -> Steps[Callable[[], None]]:
         """Do the work of `notify` in steps; see `Store.prepare_changes`."""
         batches: dict[Watcher, EventBatch] = {}
         self._latecomers = []
-        for some in drain(events):
-            if not self._places.synced:
-                yield len(some)
-                continue
-            for event in some:
+        if self._places.synced:
+            for event in events:
                 yield 1 + self._add_to_batches(event, batches) // WATCHERS_PER_ITEM
         return partial(self._deliver, revision, batches)
 

@@ -58,6 +58,11 @@ class _Read:
         finally:
             self._walks -= 1
 
+    def batch(self, bucket, start, end, limit, bytes_max):
+        keys = list(self.keys(bucket, start, end, limit))
+        values = self.get_all(bucket, keys, bytes_max)
+        return list(zip(keys, values, strict=False)), sum(map(len, values))
+
     def keys(
         self, bucket: bytes, start: bytes, end: bytes | None = None, limit: int = 0
     ) -> Iterator[memoryview]:

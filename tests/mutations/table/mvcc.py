@@ -104,8 +104,8 @@ MUTATIONS = (
     _key_index(
         name="mvcc/generation-not-closed",
         breaks="a second deletion forgets the life before",
-        old="            self.closed.append(ended)",
-        new="            self.closed = [ended]",
+        old="self._closed = self.closed or []",
+        new="self._closed = []",
     ),
     _key_index(
         name="mvcc/get-at-deletion",
@@ -160,6 +160,20 @@ MUTATIONS = (
         breaks="a deleted key that is put again is not counted as live",
         old="                self.live_count += 1\n",
         new="",
+    ),
+    _tree_index(
+        name="mvcc/count-ignores-creations",
+        breaks="a count at an earlier revision includes keys created later",
+        old="            count -= created.count_after(at, key, end)\n",
+        new="",
+        tests=("tests/property/test_steps.py",),
+    ),
+    _store(
+        name="mvcc/compaction-ignores-pins",
+        breaks="a compaction deletes revisions that a running read needs",
+        old="bool(self._pins) and min",
+        new="False and min",
+        tests=("tests/property/test_steps.py",),
     ),
     _compaction(
         name="mvcc/compact-records-end",
@@ -245,8 +259,8 @@ MUTATIONS = (
     _txn(
         name="mvcc/sub-revision-of-delete",
         breaks="deletions of one transaction count their subs from 1",
-        old="enumerate(keys, len(changes))",
-        new="enumerate(keys, len(changes) + 1)",
+        old="self.revision + 1, len(self._changes)",
+        new="self.revision + 1, len(self._changes) + 1",
     ),
     _txn(
         name="mvcc/delete-order",
@@ -270,7 +284,7 @@ MUTATIONS = (
     _txn(
         name="mvcc/txn-sees-old-revision",
         breaks="a range does not see what its transaction wrote before",
-        old="return self.revision + 1 if self.changes else self.revision",
+        old="return self.revision + 1 if self._changes else self.revision",
         new="return self.revision",
     ),
     _txn(

@@ -35,8 +35,8 @@ MUTATIONS = (
     _store(
         name="watch/order",
         breaks="changes of one revision come in the wrong order",
-        old="        for event in events:\n",
-        new="        for event in reversed(events):\n",
+        old="in events:\n            self._add",
+        new="in reversed(events):\n            self._add",
     ),
     _store(
         name="watch/victim-dropped",

@@ -8,6 +8,7 @@ from miniet import AsyncServer
 from miniet.engine.errors import TooManyOperationsError
 from miniet.pb import rpc_pb2
 from miniet.server.services.kv import KvService
+from tests.support.small_steps import small_steps
 
 
 def test_others_are_served_while_a_large_txn_is_read() -> None:
@@ -27,3 +28,64 @@ def test_others_are_served_while_a_large_txn_is_read() -> None:
             return count
 
     assert asyncio.run(rounds()) > 10
+
+
+EVERYTHING = {"key": b"\0", "range_end": b"\0"}
+
+
+async def filled(server):
+    """Return the server's KV service, after putting 100 keys."""
+    service = KvService(server._driver, txn_ops_max=128)
+    puts = [{"request_put": {"key": b"%d" % number}} for number in range(100)]
+    await service.txn(None, rpc_pb2.TxnRequest(success=puts))
+    return service
+
+
+async def begin_range(service):
+    request = rpc_pb2.RangeRequest(serializable=True, **EVERYTHING)
+    reading = asyncio.create_task(service.range(None, request))
+    await asyncio.sleep(0)
+    assert not reading.done()
+    return reading
+
+
+def test_a_cancelled_range_stops_and_releases_its_revision():
+    async def main():
+        async with AsyncServer() as server:
+            reading = await begin_range(await filled(server))
+            store = server._driver.engine.store
+            assert store._pins
+            reading.cancel()
+            await asyncio.wait([reading])
+            assert (store._pins, store.backend.statistics().read_bytes_total) == ([], 0)
+
+    with small_steps(2):
+        asyncio.run(main())
+
+
+def test_a_range_starts_over_if_the_store_is_replaced():
+    async def main():
+        async with AsyncServer() as server:
+            reading = await begin_range(await filled(server))
+            await server.reset()
+            result = await reading
+            assert (result.kvs, result.revision) == ([], 1)
+
+    with small_steps(2):
+        asyncio.run(main())
+
+
+def test_a_stop_completes_a_running_delete(tmp_path):
+    async def main():
+        async with AsyncServer(tmp_path) as server:
+            service = await filled(server)
+            request = rpc_pb2.DeleteRangeRequest(**EVERYTHING)
+            deleting = asyncio.create_task(service.delete_range(None, request))
+            while not server._driver.engine.is_applying:  # noqa: ASYNC110
+                await asyncio.sleep(0)
+        assert (await deleting).deleted == 100
+        async with server:
+            assert server.statistics().store.key_count == 0
+
+    with small_steps(2):
+        asyncio.run(main())

@@ -1,0 +1,106 @@
+"""What the engine does between the steps of a large delete or lease revocation."""
+
+import pytest
+
+from miniet.engine.requests import RequestKind
+from miniet.errors import InvariantError
+from miniet.pb import rpc_pb2
+from miniet.steps import Work, finish
+from miniet.watch import WatchCreate
+from tests.support.engine_rig import EngineRig
+from tests.support.small_steps import small_steps
+from tests.support.stores import pairs
+from tests.support.watch_rig import decode
+
+KEYS = [b"k%02d" % number for number in range(40)]
+REQUESTS = {
+    RequestKind.DELETE_RANGE: rpc_pb2.DeleteRangeRequest(key=b"k", range_end=b"l"),
+    RequestKind.LEASE_REVOKE: rpc_pb2.LeaseRevokeRequest(ID=1),
+}
+
+
+def turns(rig):
+    while (ready := rig.engine.ready()) is not None:
+        rig.log.write(ready)
+        rig.engine.begin_apply(ready)
+        rig.engine.persisted(ready)
+
+
+@pytest.fixture(params=REQUESTS)
+def rig(request):
+    """A member that has deleted its first keys; `answers` will get the result."""
+    rig = EngineRig().started()
+    rig.grant(1, 600)
+    rig.grant(2, 2)
+    for key in KEYS:
+        rig.ask(RequestKind.PUT, rpc_pb2.PutRequest(key=key, value=b"v", lease=1))
+    rig.run()
+    with small_steps(2):
+        rig.answers = rig.ask(request.param, REQUESTS[request.param])
+        turns(rig)
+        while rig.engine.store.index.live_count == len(KEYS):
+            rig.engine.step_apply()
+        yield rig
+
+
+def test_the_change_is_invisible_and_uncommitted_until_the_last_step(rig):
+    commits = rig.backend.commit_count
+    while rig.engine.is_applying:
+        assert list(pairs(rig.engine.store)) == KEYS
+        assert (rig.answers, rig.backend.commit_count) == ([], commits)
+        with pytest.raises(InvariantError, match="applied in part"):
+            rig.backend.commit()
+        rig.clock.advance(1)
+        rig.engine.step_apply()
+    assert pairs(rig.engine.store) == {}
+    rig.check()
+
+
+def test_a_crash_between_steps_replays_the_whole_entry(rig):
+    restarted = rig.restarted().started()
+    rig.engine.finish_apply()
+    assert restarted.state() == rig.state()
+
+
+def test_later_entries_are_committed_meanwhile_and_applied_afterwards(rig):
+    applied = rig.engine.applied_index
+    put, read = rig.ask(RequestKind.PUT, rpc_pb2.PutRequest(key=b"k00")), rig.read()
+    turns(rig)
+    assert (put, read) == ([], [])
+    assert rig.engine.committed_index == applied + 2
+    assert rig.engine.statistics().raft.applied == applied
+    rig.engine.finish_apply()
+    rig.run()
+    assert (put[0].revision, read) == (rig.answers[0].revision + 1, [None])
+
+
+def test_leases_are_renewed_and_the_request_does_not_time_out(rig):
+    for _ in range(20):
+        rig.clock.advance(1)
+        rig.engine.tick()
+        assert rig.renew(2) == [2]
+    rig.engine.finish_apply()
+    assert rig.answers[0].revision == len(KEYS) + 2
+
+
+def test_a_watcher_created_at_any_step_gets_all_events_in_one_response(rig):
+    watch, streams = rig.engine.watch, []
+    while rig.engine.is_applying:
+        streams.append(watch.new_stream(lambda: None))
+        streams[-1].create(WatchCreate(b"k", b"l", prev_kv=True))
+        rig.engine.step_apply()
+    catching_up = Work(watch.unsynced_steps())
+    assert not catching_up.step()
+    streams.pop().close()
+    while not catching_up.step():
+        pass
+    for stream in streams:
+        assert [each.created for each in stream.take(10, events_max=2)] == [True]
+        [response] = finish(stream.take_steps())
+        changes = [decode(event) for event in response.events]
+        assert [(c.key, c.previous) for c in changes] == [(k, b"v") for k in KEYS]
+        assert not stream.has_output
+    while watch.has_backlog:
+        watch.step_backlog()
+    assert watch.statistics().held_event_count == 0
+    rig.check()
