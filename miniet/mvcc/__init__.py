@@ -31,7 +31,7 @@ Memory
     A 16-byte key takes about 264 bytes: the key, a `KeyIndex`, its packed revisions,
     and slots in a dict and a sorted list. Each further revision takes 17 bytes, or 18
     from the 31st on. A deleted key stays in memory until its tombstone is compacted.
-    The logs for counting take 16 bytes per recent creation or deletion, 2 MiB at most.
+    The logs for counting take up to 8 bytes per key, and 2 MiB at most.
     During a compaction or hash, the keep set takes about 100 bytes per key.
 
 The package uses no I/O, threads or clock. It reaches the backend and the lessor through

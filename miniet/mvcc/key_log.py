@@ -6,23 +6,30 @@ it subtracts the keys created since then and adds the keys deleted since then.
 
 from array import array
 from bisect import bisect_right
+from collections.abc import Sized
 from typing import Final
 
+_LENGTH_MIN: Final = 1024
 _LENGTH_MAX: Final = 65_536
-"""A longer log drops its older half. Searching a full log takes about one step."""
+"""Searching a log of this length takes about one step."""
 
 
 class KeyLog:
     """Keys with the main revision at which they were logged, oldest first.
+
+    A full log drops its older half. Its capacity is a quarter of the size of the index,
+    within the bounds above, because a small index is quick to scan.
 
     Memory: 16 bytes per element, at most 1 MiB; the keys belong to the index.
 
     complete_after: the log has all elements with a higher revision.
     """
 
-    __slots__ = ("_keys", "_revisions", "complete_after")
+    __slots__ = ("_capacity", "_index", "_keys", "_revisions", "complete_after")
 
-    def __init__(self) -> None:
+    def __init__(self, index: Sized) -> None:
+        self._index = index
+        self._capacity = _LENGTH_MIN
         self._keys: list[bytes] = []
         self._revisions = array("q")
         self.complete_after = 0
@@ -32,16 +39,21 @@ class KeyLog:
         if main > self.complete_after:
             self._keys.append(key)
             self._revisions.append(main)
-            if len(self._keys) > _LENGTH_MAX:
-                self.forget(self._revisions[_LENGTH_MAX // 2])
+            if len(self._keys) > self._capacity:
+                self._make_room()
 
     def add_all(self, keys: list[bytes], main: int) -> None:
         """Append several keys with the same revision."""
         if main > self.complete_after:
             self._keys += keys
             self._revisions.extend([main] * len(keys))
-            if len(self._keys) > _LENGTH_MAX:
-                self.forget(self._revisions[_LENGTH_MAX // 2])
+            if len(self._keys) > self._capacity:
+                self._make_room()
+
+    def _make_room(self) -> None:
+        self._capacity = max(_LENGTH_MIN, min(len(self._index) // 4, _LENGTH_MAX))
+        if len(self._keys) > self._capacity:
+            self.forget(self._revisions[-self._capacity // 2])
 
     def forget(self, main: int) -> None:
         """Drop the elements up to and including a revision."""

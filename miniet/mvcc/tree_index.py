@@ -78,8 +78,8 @@ class TreeIndex:
         self._keys: SortedList[bytes] = SortedList()
         self._deleted_keys: SortedList[bytes] = SortedList()
         self._unsorted: list[bytes] | None = None  # new keys of a bulk load
-        self._creations = KeyLog()
-        self._deletions = KeyLog()
+        self._creations = KeyLog(self._entries)
+        self._deletions = KeyLog(self._entries)
         self.live_count = 0
         self.generation_count = 0
         self.revision_count = 0

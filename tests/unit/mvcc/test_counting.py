@@ -38,7 +38,7 @@ def test_a_revision_from_before_a_restart_is_counted_by_scanning(store):
 
 
 def test_a_full_log_drops_whole_revisions():
-    log = KeyLog()
+    log = KeyLog(range(500_000))
     log.add_all([b"a"] * 40_000, 2)
     log.add_all([b"b"] * 30_000, 3)
     assert (log.complete_after, log.length_after(0)) == (2, 30_000)
