@@ -18,12 +18,15 @@ from miniet.cli.types import Duration
 from miniet.client import ClientError, Credentials, EtcdClient
 from miniet.commands import Etcdctl, Placeholder, ShellCommand
 from miniet.datadir import read
+from miniet.doctor.ledger import Ledger, ledger_of
 from miniet.errors import MinietError
+from miniet.evidence import collect
 from miniet.memory.capture import Capture
 from miniet.memory.prefix_table import PrefixTable, table_of
 from miniet.memory.prefixes import PrefixTally
 from miniet.memory.records import to_json
 from miniet.observer import Observer, Plan, plan_of
+from miniet.observer.counts import with_learner_counts
 from miniet.observer.entry import parent_directory
 from miniet.observer.observer import NAME
 from miniet.predict.prediction import Prediction
@@ -34,6 +37,8 @@ from miniet.report.observed import observed_page
 from miniet.units import counted, size
 
 _PERIOD_S = 2.0
+_LEDGER_PERIOD_S = 15.0
+"""Longer than `_PERIOD_S`, because each ledger costs the member a scrape."""
 _KEYS_SHARE = 0.05
 """Share of the time in which the files are read to count keys by prefix."""
 
@@ -121,7 +126,7 @@ def command(
         if not yes:
             click.confirm("Join?", abort=True, err=True)
         with exit_on_signals(), _joined(observer, plan, etcdctl, force):
-            _show(_Readings(observer, plan, endpoint), for_s, as_json)
+            _show(_Readings(observer, plan, endpoint, credentials), for_s, as_json)
     except KeyboardInterrupt:
         pass  # the normal end
     except (MinietError, OSError) as error:
@@ -218,22 +223,32 @@ def _joined(
 
 
 class _Readings:
-    """Reads the learner again and again, and makes pages or lines of JSON."""
+    """Reads the learner and the member repeatedly, and returns pages or JSON lines."""
 
-    def __init__(self, observer: Observer, plan: Plan, endpoint: str) -> None:
+    def __init__(
+        self, observer: Observer, plan: Plan, endpoint: str, credentials: Credentials
+    ) -> None:
+        self._credentials = credentials
         self._observer = observer
         self._endpoint = endpoint
         self._forecast = Forecast(peer_count=len(plan.members))
         self._first: Capture | None = None
         self._keys: PrefixTable | None = None
         self._keys_due_s = 0.0
+        self._ledger: Ledger | None = None
+        self._ledger_due_s = 0.0
 
     def text(self) -> str:
         """Return the next page."""
         capture, prediction = self._read()
         first = self._first = self._first or capture
         page = observed_page(
-            first, capture, prediction, self._keys, where=self._endpoint
+            first,
+            capture,
+            prediction,
+            self._keys,
+            where=self._endpoint,
+            ledger=self._ledger,
         )
         return text.write(page)
 
@@ -241,10 +256,14 @@ class _Readings:
         """Return the next line."""
         capture, prediction = self._read()
         document = {**capture.to_json(), "prediction": to_json(prediction)}
-        return json.dumps(document | {"keys": to_json(self._keys)}) + "\n"
+        document |= {"keys": to_json(self._keys), "ledger": to_json(self._ledger)}
+        return json.dumps(document) + "\n"
 
     def _read(self) -> tuple[Capture, Prediction]:
         capture = self._observer.capture()
+        if time.monotonic() >= self._ledger_due_s:
+            self._ledger = self._read_ledger(capture)
+            self._ledger_due_s = time.monotonic() + _LEDGER_PERIOD_S
         begun_s = time.monotonic()
         if begun_s >= self._keys_due_s:
             tally = PrefixTally()
@@ -253,6 +272,16 @@ class _Readings:
             ended_s = time.monotonic()
             self._keys_due_s = ended_s + (ended_s - begun_s) / _KEYS_SHARE
         return capture, self._forecast.step(capture)
+
+    def _read_ledger(self, learner: Capture) -> Ledger | None:
+        url = self._credentials.endpoint(self._endpoint).url
+        try:
+            member = collect(
+                url, credentials=self._credentials, keys=False, interval_s=0
+            )
+        except ClientError:  # the learner continues while this member restarts
+            return None
+        return ledger_of(with_learner_counts(member, learner.counts))
 
 
 def _show(readings: _Readings, for_s: float | None, as_json: bool) -> None:

@@ -1,16 +1,17 @@
-"""Write what a cluster's traffic makes a member hold, seen by a learner of it."""
+"""The page of `miniet observe`: a member's ledger, then what the learner counted."""
 
 from dataclasses import replace
 
+from miniet.doctor.ledger import Ledger
+from miniet.doctor.parts import Part
 from miniet.memory.capture import Capture
 from miniet.memory.prefix_table import PrefixTable
 from miniet.predict.prediction import Prediction
-from miniet.report.costs import component_sheet, process_of_go_sheet
-from miniet.report.doctor_page import most_held
+from miniet.report.doctor_page import ledger_chart
 from miniet.report.document import Block, Document, Heading, Paragraph
 from miniet.report.held import held_sheet
 from miniet.report.prefixes import keys_page
-from miniet.units import counted, duration, number, size
+from miniet.units import duration, number, size
 
 
 def observed_page(
@@ -20,42 +21,53 @@ def observed_page(
     keys: PrefixTable | None = None,
     *,
     where: str,
+    ledger: Ledger | None = None,
 ) -> Document:
-    """Return a page on the member that a cluster's traffic makes.
+    """Return the page for one reading.
 
     Args:
-        first: the capture when the learner had caught up; traffic is counted from then.
-        keys: what fills the member, by prefix; None: not counted yet.
+        first: the learner's first capture; write rates are averaged since then.
+        capture: the learner's current capture.
+        prediction: ignored; the ledger has replaced it.
+        keys: usage by key prefix; None if not counted yet.
         where: the endpoint, as the user gave it.
+        ledger: of the member at `where`; None if it could not be read. The learner
+            cannot stand in for it: it has neither clients nor the older raft entries.
     """
-    # The process is miniet's, but the question is about a Go etcd with its contents.
-    contents = replace(capture, process=None, product=f"etcd {capture.profile}")
-    blocks: list[Block] = [
-        Paragraph(most_held(contents, prediction)),
-        Paragraph(_traffic(first, capture)),
-        held_sheet(contents),
-        component_sheet(contents, prediction),
-    ]
+    blocks: list[Block] = [Paragraph(_headline(ledger))]
+    if ledger is not None and ledger.entries:
+        blocks.append(ledger_chart(ledger))
+    if capture.time_s > first.time_s:
+        blocks.append(Paragraph(_write_rate(first, capture)))
     if keys is not None:
         page = keys_page(keys, title="", profile=capture.profile)
-        blocks += [Heading("Which keys it is"), *page.blocks]
-    blocks.append(process_of_go_sheet(contents, prediction))
-    return Document(f"A member of {where}, etcd {capture.profile}", blocks)
+        blocks += [Heading("Usage by key prefix"), *page.blocks]
+    blocks += [
+        Heading("The learner's copy"),
+        held_sheet(replace(capture, process=None)),
+        Paragraph(
+            "The learner has no clients, and its raft log may lack entries from before "
+            "it joined."
+        ),
+    ]
+    return Document(f"Memory of {where}, etcd {capture.profile}", blocks)
 
 
-def _traffic(first: Capture, capture: Capture) -> str:
-    """Say how much came since `first`, and what the raft log does not have."""
+def _headline(ledger: Ledger | None) -> str:
+    for entry in ledger.entries if ledger else ():
+        if entry.part is Part.UNEXPLAINED:
+            return f"{size(entry.size_bytes)} is unexplained; run miniet doctor."
+        if entry.part.is_live:
+            label = entry.part.label
+            return f"Largest live component: {label}, {size(entry.size_bytes)}."
+    return "The member's memory usage could not be read; miniet doctor shows why."
+
+
+def _write_rate(first: Capture, capture: Capture) -> str:
     seconds = capture.time_s - first.time_s
     entries = capture.counts.raft_last_index - first.counts.raft_last_index
     put_bytes = capture.counts.put_bytes_total - first.counts.put_bytes_total
-    came = (
-        f"In {duration(seconds)} came {counted(entries, 'log entry', 'log entries')} "
-        f"with {size(put_bytes)} of keys and values: "
-        f"{number(round(entries / seconds))} and {size(put_bytes / seconds)} a second. "
-        if seconds > 0
-        else ""
-    )
     return (
-        f"{came}The raft log has only what came since the learner joined; the other "
-        "members also keep older entries."
+        f"Write throughput over {duration(seconds)}: {number(entries / seconds)} raft "
+        f"entries/s, {size(put_bytes / seconds)}/s of keys and values."
     )

@@ -141,6 +141,21 @@ def test_a_page_says_what_a_member_of_the_cluster_holds(etcd: EtcdClient) -> Non
 
 
 @pytest.mark.etcd
+@pytest.mark.skipif(ETCD is None, reason="there is no etcd 3.6 here")
+def test_the_headline_names_a_raft_log_that_the_learner_lacks(tmp_path):
+    flags = "--snapshot-catchup-entries=100", "--unsafe-no-fsync"
+    with (
+        RealEtcd(tmp_path / "etcd", *flags, binary=ETCD) as server,
+        EtcdClient(server.client_url) as client,
+    ):
+        client.compact(client.put_all([(b"/hot", bytes(200_000))] * 290, in_flight=4))
+        client.defragment()
+        _, headline, chart, *_ = observe(client, "--yes").stdout.split("\n\n")
+    assert headline.startswith("Largest live component: raft log")
+    assert chart.startswith("RSS ")
+
+
+@pytest.mark.etcd
 def test_without_consent_nothing_changes(etcd: EtcdClient) -> None:
     before = etcd.status().raftIndex
     assert observe(etcd, answer="n\n").exit_code == 1
