@@ -114,7 +114,8 @@ hostile: $(INSTALLED)
 advice: $(INSTALLED)
 	@tests/conformance/api/install_etcd
 	@$(BIN)/python -m pytest -m 'slow or not slow' tests/advice \
-		tests/conformance/commands/test_no_harm.py $(ARGS)
+		tests/conformance/commands/test_no_harm.py \
+		tests/embedded/test_lab_command.py $(ARGS)
 
 incidents: $(INSTALLED)
 	@tests/conformance/api/install_etcd

@@ -86,6 +86,7 @@ def test_scenario_that_disturbs_nothing_asks_nothing(
     assert "deletes its keys at the end" in result.stderr
 
 
+@pytest.mark.slow
 @pytest.mark.etcd
 @pytest.mark.parametrize("release", ["3.3", "3.4.9"])
 def test_case_study_runs_on_releases_without_the_optional_flags(directory, release):

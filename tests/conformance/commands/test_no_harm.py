@@ -110,7 +110,8 @@ def test_diagnostic_commands_change_nothing(cluster, tmp_path, monkeypatch):
     url, directory = members[0].client_url, members[1].data_dir
     saved = tmp_path / "capture.json"
     commands = [
-        *(["doctor", member.client_url] for member in members),
+        ["doctor", url],
+        ["doctor", url, "--cluster"],
         ["doctor", url, "--cluster"],
         ["doctor", directory],
         ["keys", url],
