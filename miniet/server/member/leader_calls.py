@@ -87,7 +87,7 @@ class LeaderCalls:
         Raises:
             NotPrimaryError: this member does not lead, or not any more.
         """
-        if self._engine.lessor.lookup(lease_id) is None:
+        if self.network is not None and self._engine.lessor.lookup(lease_id) is None:
             # Its grant may be queued. A known lease must not wait, or it could expire.
             await self._driver.wait_applied()
         ttl_s: int = await self._driver.call(partial(self._engine.renew, lease_id))

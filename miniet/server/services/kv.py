@@ -13,7 +13,7 @@ from miniet.engine.request_codec import (
 )
 from miniet.engine.requests import PutRequest, RequestKind
 from miniet.engine.results import DeleteRangeResult, OpResult, PutResult, TxnResult
-from miniet.mvcc import RangeResult
+from miniet.mvcc import RangeResult, ReadTxn
 from miniet.pb import rpc_pb2
 from miniet.server.member.driver import Driver
 from miniet.server.rpc.method import Call, Method, Unchecked, unary
@@ -98,7 +98,7 @@ class KvService(Service):
         store = self._engine.store
         if not query.range_end and not store.is_loading:
             return store.read().range(query)
-        result = await self._driver.read(lambda view: view.range_steps(query))
+        result = await self._driver.read(partial(ReadTxn.range_steps, query=query))
         return await self._encode_large(result) if is_large(result) else result
 
     async def put(self, call: Call, request: tuple[bytes, PutRequest]) -> PutResult:
