@@ -111,8 +111,8 @@ class MemoryLimit:
     """Additional page cache that would keep the backend's whole file in memory."""
     longest_log: Need | None
     """The need under load once the raft log has its full length, if later entries have
-    the size of the present ones. `limit_bytes` does not include it. None if the log has
-    had its full length already."""
+    the size of the present ones. `limit_bytes` includes it only if it is based on
+    measurements. None if the log has had its full length already."""
     paging_saved_bytes: int
     """How much lower the limit is if clients read their lists in pages, not at once."""
     compacting_saved_bytes: int
@@ -255,7 +255,8 @@ class _Member:
             None if the log has had its full length already, or has too few entries to
             know their size.
         """
-        if self._has_cycled or self.counts.raft_entry_count < LEARNT_ENTRIES:
+        has_cycled = self.counts.raft_last_index > self._rule.longest
+        if has_cycled or self.counts.raft_entry_count < LEARNT_ENTRIES:
             return None
         live = self._live(self._rule.longest)
         return Need(situation=Situation.LOAD, live_bytes=live)

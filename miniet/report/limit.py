@@ -126,7 +126,7 @@ def _remarks(limit: MemoryLimit) -> Iterator[str]:
         "cache, startup, defragmentation and large reads are slower; add the file "
         "size to the limit to avoid that."
     )
-    if limit.longest_log is not None:
+    if limit.longest_log is not None and limit.longest_log not in limit.needs:
         yield (
             "The raft log is still growing. At the current entry size, live memory "
             f"will reach {size(limit.longest_log.live_bytes)}; recalculate the limit "
