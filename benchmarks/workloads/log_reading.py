@@ -2,6 +2,7 @@
 
 The log is that of an overloaded member: two of three lines are slow requests, from 50
 clients in 200 namespaces, and the third is the trace that etcd writes with them.
+Every tenth request is a large list; the others are small reads, which are sampled.
 """
 
 import json

@@ -28,6 +28,10 @@ from miniet.evidence.text import COLOUR
 
 EVENTS_MAX = 500
 """Events kept of each kind."""
+DETAILED_LINES_MAX = 500_000
+"""After this many lines, most reads under 10 kB are only counted. They are the bulk of
+an overloaded member's log, and do not explain memory usage."""
+_SMALL_READS_SAMPLED = 25
 _STREAMS_MAX = 32
 
 _TIME = r"\d{4}-\d\d-\d\d[T ]\d\d:\d\d:\d\d(?:\.\d+)?(?:Z|[-+]\d\d:?\d\d)?"
@@ -38,6 +42,8 @@ _JOURNAL = re.compile(r"(?<=\w) etcd(?:\[\d+\])?: ")
 _CLOCK = re.compile(r"\d\d:\d\d:\d\d")
 _STREAM = re.compile(r"\[pod/([^/\]]+)|(?:\d\d:\d\d:\d\d +)?([\w.-]+) +\| ")
 """The label that `kubectl logs --prefix`, Compose or goreman puts before a line."""
+_SMALL_READ = re.compile(r'range_response_count:\d+ size:\d{1,4}"')
+_SMALL_READ_STATS = re.compile(r'KV/Range",[^/]{0,99}"response size": ?\d{1,4},')
 _OOM = re.compile(r"Killed process \d+ \((?:etcd|k3s)[^)]*\)(?:.*anon-rss:(\d+)kB)?")
 _CALLERS = (
     "etcdserver/", "etcdmain/", "embed/", "mvcc/", "v3rpc/", "txn/", "traceutil/",
@@ -121,6 +127,7 @@ class _Stream:
     def __init__(self, name: str, label: str) -> None:
         self.line_count = 0
         self.invalid_count = 0
+        self._small_read_count = 0
         self._name = name
         self._identity = Identity(instance=label)
         self._member_ids: list[str] = []
@@ -141,8 +148,8 @@ class _Stream:
 
     def add(self, line: str) -> None:
         """Read a line in any of the formats."""
-        if self.line_count and '"msg":"trace[' in line:
-            self.line_count += 1  # long, frequent, and repeats a slow request's line
+        if self.line_count and self._is_skipped(line):
+            self.line_count += 1
             return
         start = line.find('{"')
         if start and (
@@ -165,6 +172,16 @@ class _Stream:
             self._event("oom", int(found[1]) << 10 if found[1] else None)
         elif " INFO: raft.node: " in line:  # 3.4's raft has a format of its own
             self._text(self._now, line.partition(" INFO: ")[2])
+
+    def _is_skipped(self, line: str) -> bool:
+        if '"msg":"trace[' in line:  # repeats a slow request's line
+            return True
+        if self.line_count < DETAILED_LINES_MAX or not (
+            _SMALL_READ.search(line) or _SMALL_READ_STATS.search(line)
+        ):
+            return False
+        self._small_read_count += 1
+        return self._small_read_count % _SMALL_READS_SAMPLED != 0
 
     def _line(self, stamp: str | float) -> None:
         self.line_count += 1
@@ -284,6 +301,11 @@ class _Stream:
             forms={**dict.fromkeys(self._reported, Form.REPORTED), **self._given.forms},
         )
         notes = []
+        if self._small_read_count:
+            notes.append(
+                f"{self._name}: after {DETAILED_LINES_MAX:,} lines, only 1 in "
+                f"{_SMALL_READS_SAMPLED} slow reads under 10 kB was included."
+            )
         if self.invalid_count:
             notes.append(
                 f"{self._name}: skipped truncated or invalid lines "

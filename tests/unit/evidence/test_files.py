@@ -17,6 +17,7 @@ from miniet.evidence import (
     collect,
     collect_members,
     documents,
+    logs,
     streams,
 )
 from tests.unit.evidence import texts
@@ -193,6 +194,15 @@ def test_rotated_logs_and_the_kernel_log_add_up():
     log = read(texts.listing(50), oom, LOG).log
     assert log.requests[0].count == 4
     assert [event.value for event in log.events if event.kind == "oom"] == [2 << 20]
+
+
+def test_long_log_samples_only_small_reads(monkeypatch):
+    monkeypatch.setattr(logs, "DETAILED_LINES_MAX", 1)
+    evidence = read(
+        LOG + texts.listing(40, size=9999) * 50 + texts.listing(41, size=10**4)
+    )
+    assert evidence.log.requests[0].response_bytes == 3 * 10**7 + 2 * 9999 + 10**4
+    assert "1 in 25 slow reads" in evidence.notes[0]
 
 
 def test_only_logs_may_exceed_the_document_limit(monkeypatch):
