@@ -48,11 +48,14 @@ def split_heap(facts: Facts) -> Heap:
     if facts.is_miniet:
         return Heap(list((claims | _traced(facts, claims)).values()))
     if facts.profiled:
-        return Heap(_profiled(facts, claims))
+        entries = _profiled(facts, claims)
+        # A profile that misses most of the heap was taken at another time.
+        if facts.live_heap_bytes <= 2 * total(entries) + _NOISE_BYTES:
+            return Heap(entries)
     go = facts.capture.go
     if go is None:
         return Heap(list(claims.values()))
-    live = max(0, go.live_bytes(round(100 * (facts.heap_factor - 1))))
+    live = facts.live_heap_bytes
     rest = live - total(claims.values())
     if rest <= 0:
         # Counted parts and a log that was never truncated may have grown since the
@@ -198,6 +201,8 @@ def _upper_bounds(facts: Facts) -> Iterator[tuple[Part, float]]:
         yield Part.RAFT_LOG, most if is_replayed else min(most, written)
     if not facts.has_large_reads:
         yield Part.RANGES, max(0, facts.range_bytes - facts.replayed_bytes)
+    if facts.may_have_v2_data and not facts.v2_write_count:
+        yield Part.V2_STORE, _UNBOUNDED
 
 
 def _profiled(facts: Facts, claims: dict[Part, Entry]) -> list[Entry]:

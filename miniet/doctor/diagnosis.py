@@ -23,7 +23,6 @@ from miniet.memory.capture import Capture, Source
 from miniet.memory.records import to_json
 from miniet.predict import MemoryLimit
 from miniet.predict.prediction import Prediction
-from miniet.units import size
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,6 +72,7 @@ RULES = (
     Rule("freed heap", process.freed_heap, _RUNNING),
     Rule("tracing", process.tracing, _RUNNING),
     Rule("memory usage", process.no_evidence, _RUNNING),
+    Rule("the WAL", process.no_wal, (Source.DIRECTORY,)),
 )
 
 
@@ -146,7 +146,7 @@ def diagnose(
         limits=limits,
         limit_after_remedies=reduced,
         listing_clients=listing_clients,
-        notes=[*_context(case), *evidence.notes],
+        notes=[*_context(case, findings), *evidence.notes],
         product=case.capture.product,
         source=case.capture.source,
         time_s=case.capture.time_s,
@@ -190,7 +190,7 @@ def _without_repeats(findings: Sequence[Finding]) -> Iterator[Finding]:
             yield finding
 
 
-def _context(case: Case) -> Iterator[str]:
+def _context(case: Case, findings: Sequence[Finding]) -> Iterator[str]:
     context = case.evidence.context
     files = case.capture.files
     if files and files.has_checksum is False and not files.damages:
@@ -202,7 +202,8 @@ def _context(case: Case) -> Iterator[str]:
             f"etcd is embedded in {context.embedded_in}. RSS and the limit cover "
             "the whole program, and etcd's flags are set through its configuration."
         )
-    large = [k for k in case.facts.largest_keys[:3] if k.value_bytes >= _LARGE_VALUE]
-    if large:
-        names = ", ".join(f"{key.key} ({size(key.value_bytes)})" for key in large)
-        yield f"Largest keys: {names}."
+    is_full = any(finding.kind == "no-space" for finding in findings)
+    if is_full and (hottest := storage.hottest_keys(case)):
+        yield hottest
+    if any(key.value_bytes >= _LARGE_VALUE for key in case.facts.largest_keys):
+        yield storage.largest_keys(case)

@@ -5,13 +5,14 @@ from collections.abc import Sequence
 from dataclasses import replace
 from functools import cached_property
 
-from miniet.doctor.heap_owners import PART_OF, attribute
+from miniet.doctor.heap_owners import PART_OF, Attribution, attribute
 from miniet.doctor.parts import Part
 from miniet.evidence.etcd_payload import DELETE_TOTAL
 from miniet.evidence.model import Evidence, KeySize, RequestGroup
 from miniet.memory.counts import Counts
 from miniet.memory.go_numbers import go_integer
 from miniet.predict import profile_of
+from miniet.predict.go_model import parse_go_limit
 from miniet.releases import CATCHUP_ENTRIES
 from miniet.units import MIB
 
@@ -21,6 +22,7 @@ _BACKLOG_EVENTS = 100
 """A stream's channel holds 128 responses; a client that is only busy leaves a few."""
 _LARGE_MEAN_BYTES = 64 << 10
 """Most Range calls read one key, so a mean this high implies some large lists."""
+_NEAR_GO_LIMIT = 0.85
 _RECENT_ENTRIES = 500
 _TYPICAL_KEY_BYTES = 48
 _RECORD_BYTES = 50
@@ -90,6 +92,21 @@ class Facts:
         return 1 + (gogc if gogc and 0 < gogc < 1 << 31 else 100) / 100
 
     @cached_property
+    def live_heap_bytes(self) -> int:
+        """The live heap at the last collection, from the goal of the next; 0: unknown.
+
+        Near GOMEMLIMIT the goal follows the limit instead, and little heap is garbage.
+        """
+        go = self.capture.go
+        if go is None:
+            return 0
+        limit = self.total("go_gc_gomemlimit_bytes")
+        limit = limit or parse_go_limit(self.setting("GOMEMLIMIT")) or 0
+        if 0 < _NEAR_GO_LIMIT * limit < go.next_gc_bytes + go.stack_in_use_bytes:
+            return go.heap_alloc_bytes
+        return max(0, go.live_bytes(round(100 * (self.heap_factor - 1))))
+
+    @cached_property
     def keeps_released_heap(self) -> bool:
         """Whether heap that Go returned to the OS still counts as RSS (MADV_FREE)."""
         debug = self.setting("GODEBUG")
@@ -118,7 +135,7 @@ class Facts:
         return is_logged or self.evidence.configuration.was_oom_killed
 
     @cached_property
-    def _profiled(self) -> tuple[Counter[Part], Counter[Part]]:
+    def _profiled(self) -> Attribution:
         if heap := self.evidence.heap:
             return attribute(
                 heap,
@@ -129,17 +146,17 @@ class Facts:
         if self.capture.go and (sizes := self.capture.go.bytes_by_component):
             for component, part in PART_OF.items():
                 in_use[part] += sizes.get(component, 0)
-        return in_use, Counter()
+        return Attribution(in_use)
 
     @property
     def profiled(self) -> Counter[Part]:
         """Live bytes at the last collection; empty without a heap profile."""
-        return +self._profiled[0]
+        return +self._profiled.in_use
 
     @property
     def allocated(self) -> Counter[Part]:
         """Bytes ever allocated; empty without a heap profile."""
-        return +self._profiled[1]
+        return +self._profiled.allocated
 
     # Writes and the raft log
 
@@ -330,7 +347,9 @@ class Facts:
 
     @property
     def has_large_reads(self) -> bool:
-        """Whether the log or the mean response size shows large ranges."""
+        """Whether the log, the profile or the mean response shows large ranges."""
+        if self._profiled.response_bytes_max >= LARGE_RESPONSE_BYTES:
+            return True
         usual = max(_LARGE_MEAN_BYTES * self.calls("Range"), self.replayed_bytes)
         return bool(self.logged_ranges) or self.range_bytes > usual
 
@@ -389,3 +408,10 @@ class Facts:
         """Writes of clients to the v2 store."""
         count = self.total("etcd_debugging_store_writes_total")
         return count if count > _V2_OWN_WRITES and self.release.writes_v2_facts else 0
+
+    @property
+    def may_have_v2_data(self) -> bool:
+        """Whether startup may have loaded v2 keys, which no metric counts."""
+        evidence = self.evidence
+        is_ruled_out = evidence.wal is not None or bool(evidence.context.kubernetes)
+        return self.release.writes_v2_facts and self.is_restarted and not is_ruled_out

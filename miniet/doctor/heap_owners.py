@@ -7,6 +7,7 @@ loop. The rules here recognise such objects by their callers and sizes.
 
 import re
 from collections import Counter
+from dataclasses import dataclass, field
 
 from miniet.doctor.parts import Part
 from miniet.evidence.go_profile import component_of
@@ -53,22 +54,35 @@ PART_OF = {
 """The part for each component of the memory model."""
 
 
+@dataclass(slots=True)
+class Attribution:
+    """A heap profile by part."""
+
+    in_use: Counter[Part] = field(default_factory=Counter)
+    allocated: Counter[Part] = field(default_factory=Counter)
+    """Since startup, including what was freed."""
+    response_bytes_max: int = 0
+    """The largest buffer that was allocated for a range response."""
+
+
 def attribute(
     profile: HeapProfile, *, has_backlog: bool, is_embedded: bool
-) -> tuple[Counter[Part], Counter[Part]]:
-    """Return the bytes in use, and the bytes allocated since startup, by part.
+) -> Attribution:
+    """Add up a profile's stacks by part.
 
     Args:
         has_backlog: whether watch events may be waiting for slow clients.
         is_embedded: whether etcd shares its process with another program.
     """
-    in_use: Counter[Part] = Counter()
-    allocated: Counter[Part] = Counter()
+    sums = Attribution()
     for stack in profile.stacks:
         part = _owner(stack, has_backlog, is_embedded and profile.has_callers)
-        in_use[part] += stack.in_use_bytes
-        allocated[part] += stack.allocated_bytes
-    return in_use, allocated
+        sums.in_use[part] += stack.in_use_bytes
+        sums.allocated[part] += stack.allocated_bytes
+        if part is Part.RANGES and stack.allocated_count:
+            each = stack.allocated_bytes // stack.allocated_count
+            sums.response_bytes_max = max(sums.response_bytes_max, each)
+    return sums
 
 
 def _owner(stack: HeapStack, has_backlog: bool, is_embedded: bool) -> Part:

@@ -11,6 +11,7 @@ UNEXPLAINED_BYTES_MIN = 40 * MIB
 UNEXPLAINED_SHARE = 0.2
 IDLE_SHARE = 0.25
 """Shares of RSS from which unexplained memory and freed heap are reported."""
+PAST_SPIKE_BYTES_MIN = 256 * MIB
 LIMIT_SHARE = 0.85
 _SPIKE_CAUSES = {
     Part.RAFT_LOG: "a burst of writes that has since left the raft log",
@@ -63,6 +64,19 @@ def no_evidence(case: Case) -> Finding | None:
     )
 
 
+def no_wal(case: Case) -> Finding | None:
+    """Report a data directory whose WAL, and so its raft log, is somewhere else."""
+    if case.knows("raft_entry_count") or case.files.damages:
+        return None
+    return Finding(
+        kind="no-evidence",
+        title="The data directory has no WAL, so the raft log is unknown",
+        evidence=("The raft log is the most common cause of high memory usage.",),
+        steps=[by_hand("Run this command again with the member's --wal-dir.")],
+        price="",
+    )
+
+
 def unexplained(case: Case) -> Finding | None:
     """Report much memory that the ledger cannot attribute, and how to settle it."""
     ledger = case.ledger
@@ -72,8 +86,8 @@ def unexplained(case: Case) -> Finding | None:
         return None
     evidence = "No component that the sources show accounts for it."
     if ledger.suspects:
-        names = ", ".join(suspect.part.label for suspect in ledger.suspects)
-        evidence = f"The sources cannot decide. Candidates: {names}."
+        names = " or ".join(suspect.part.label for suspect in ledger.suspects)
+        evidence = f"The traffic would fit {names}, but the sources do not prove it."
     return Finding(
         kind="unexplained",
         title=f"{size(rest)} of {size(ledger.total_bytes)} are unexplained",
@@ -85,7 +99,7 @@ def unexplained(case: Case) -> Finding | None:
 
 
 def freed_heap(case: Case) -> Finding | None:
-    """Find heap left over from a spike that no other finding explains."""
+    """Find a spike of the heap that no other finding explains."""
     ledger, facts, spike = case.ledger, case.facts, case.ledger.spike
     if spike is None:
         return None
@@ -93,7 +107,10 @@ def freed_heap(case: Case) -> Finding | None:
     idle = ledger.size(Part.FREED_HEAP) + ledger.size(Part.GARBAGE)
     idle = min(idle, spike.size_bytes)
     is_much = is_large(case, idle) and idle >= IDLE_SHARE * ledger.total_bytes
-    if not is_much or any(spike_bytes(case, each.part) for each in spike.suspects):
+    # A spike that Go has returned to the OS still shows the risk of an OOM kill.
+    was_high = spike.size_bytes >= max(PAST_SPIKE_BYTES_MIN, ledger.total_bytes)
+    is_explained = any(spike_bytes(case, each.part) for each in spike.suspects)
+    if is_explained or not (is_much or was_high):
         return None
     steps = [by_hand("Size the memory limit for the peak.")]
     if len(spike.suspects) != 1:
@@ -105,7 +122,9 @@ def freed_heap(case: Case) -> Finding | None:
     return Finding(
         kind="freed-heap",
         severity=Severity.COSTS if facts.keeps_released_heap else Severity.PASSES,
-        title=f"{size(idle)} of RSS are left over from a memory spike",
+        title=f"{size(idle)} of RSS are left over from a memory spike"
+        if is_much
+        else f"Memory spiked by {size(spike.size_bytes)} earlier",
         evidence=(
             f"The heap once exceeded its contents by {size(spike.size_bytes)}.",
             f"The traffic points to {causes}." if causes else "The cause is unknown.",

@@ -51,7 +51,7 @@ def history(case: Case) -> Finding | None:
             f"It keeps {counted(old, 'old revision')} of "
             f"{counted(case.counts.key_count, 'key')} in {size(in_use)}.",
             _last_compaction(case),
-            _hottest(case),
+            hottest_keys(case),
         ),
         steps=steps,
         price=_prevention(case),
@@ -91,7 +91,7 @@ def quota(case: Case) -> Finding | None:
         f"The file has {size(counts.backend_size_bytes)}, the quota is {size(limit)}, "
         f"and live keys need about {size(case.live_data_bytes)}.",
         "At the quota, etcd raises NOSPACE and rejects all writes.",
-        _largest(case) if larger else _hottest(case),
+        largest_keys(case) if larger else hottest_keys(case),
     )
     return Finding(
         kind="quota",
@@ -247,7 +247,8 @@ def _last_compaction(case: Case) -> str:
     return f"The last compaction is {behind} revisions back."
 
 
-def _hottest(case: Case) -> str:
+def hottest_keys(case: Case) -> str:
+    """Name the keys that hold much of the history; empty if there are none."""
     least = case.facts.history_bytes // 10
     names = [
         f"{key.key} ({counted(key.old_revision_count, 'old revision')}, "
@@ -258,7 +259,8 @@ def _hottest(case: Case) -> str:
     return f"Hottest keys: {', '.join(names)}." if names else ""
 
 
-def _largest(case: Case) -> str:
+def largest_keys(case: Case) -> str:
+    """Name the keys with the largest values; empty if they are unknown."""
     names = [f"{k.key} ({size(k.value_bytes)})" for k in case.facts.largest_keys[:3]]
     return f"Largest keys: {', '.join(names)}." if names else ""
 

@@ -97,7 +97,7 @@ class GoModel:
             madvdontneed=go_integer(debug.get("madvdontneed", "")),
             peer_count=peer_count,
             snapshot_count=go_integer(flags.get("snapshot-count", "")) or None,
-            go_limit_bytes=_go_limit(flags.get("GOMEMLIMIT", "")),
+            go_limit_bytes=parse_go_limit(flags.get("GOMEMLIMIT", "")),
         )
 
     def restart(self) -> None:
@@ -192,7 +192,7 @@ class GoModel:
             yield self._profile.note
 
 
-def _go_limit(text: str) -> int | None:
+def parse_go_limit(text: str) -> int | None:
     """Read GOMEMLIMIT: `800MiB`, `1073741824`; None for `off` and for invalid texts."""
     found = re.fullmatch(r"(\d+)(?:B|([KMGT])iB)?", text, re.ASCII)
     return None if found is None else int(found[1]) << _POWERS[found[2]]

@@ -39,6 +39,8 @@ STEP_BYTES = 16 << 20
 """Limits are rounded up to a multiple of this."""
 LEARNT_ENTRIES = 100
 """Entries a log needs before their mean size says something about later entries."""
+LEARNT_BYTES = 32 << 20
+"""A log of this size predicts later entries, however few it has."""
 FEW_CATCH_UP = 1_000
 """Catch-up entries to advise: enough for a follower that was restarted."""
 FEW_SNAPSHOTS = 5_000
@@ -216,7 +218,8 @@ class _Member:
         self._gogc = go_integer(flags.get("GOGC", "")) or 100
         self._rule = _LogRule.of(profile.release, flags)
         self._last_index = counts.raft_last_index
-        if observed and counts.raft_entry_count >= LEARNT_ENTRIES:
+        is_large = counts.raft_payload_bytes >= LEARNT_BYTES
+        if observed and (is_large or counts.raft_entry_count >= LEARNT_ENTRIES):
             self._last_index += self._rule.longest + self._rule.replayed
         self._has_cycled = self._last_index > self._rule.longest
         entries = min(counts.raft_entry_count, self._rule.longest)
@@ -266,7 +269,9 @@ class _Member:
         if not self.profile.go.has_memory_limit:
             return self.limit_without_go_limit(peak_bytes), None
         go_limit = _rounded(MARGIN * peak_bytes)
-        return self._container_limit(go_limit), go_limit
+        limit = self._container_limit(go_limit)
+        # If the observed peak raises the limit, Go may use that room too.
+        return limit, limit - _rounded(self.profile.release.program_bytes + CACHE_BYTES)
 
     def limit_without_go_limit(self, peak_bytes: int) -> int:
         """Return the container's limit if garbage may grow as far as GOGC allows."""

@@ -18,6 +18,10 @@ WHOLE_COUNT = 3
 """Findings that the page shows in full; the others get one line each."""
 _SMALL_SHARE = 0.01
 """Smaller parts of the ledger share one bar."""
+_MOSTLY_MAPPED = (
+    "Most of RSS is the database file in the page cache. The kernel reclaims that "
+    "under pressure, so it does not cause an OOM kill."
+)
 _VERDICTS = {
     Confidence.CERTAIN: "{}.",
     Confidence.LIKELY: "{} (likely).",
@@ -41,8 +45,11 @@ def doctor_page(
         needs: blocks to show instead of those about the memory limit.
     """
     blocks: list[Block] = [Paragraph(verdict(capture, diagnosis.findings))]
-    if diagnosis.ledger.entries:
-        blocks.append(ledger_chart(diagnosis.ledger))
+    ledger = diagnosis.ledger
+    if ledger.entries:
+        blocks.append(ledger_chart(ledger))
+    if 2 * ledger.size(Part.MAPPED_FILE) > ledger.total_bytes:
+        blocks.append(Paragraph(_MOSTLY_MAPPED))
     others = []
     for number, finding in enumerate(diagnosis.findings, 1):
         title = f"{number}. {finding.title}"
@@ -125,7 +132,10 @@ def limit_blocks(capture: Capture, diagnosis: Diagnosis) -> list[Block]:
     if not diagnosis.limits:
         return []
     if capture.source is not Source.SERVER:
-        return [releases_sheet(diagnosis.limits)]
+        blocks: list[Block] = [releases_sheet(diagnosis.limits)]
+        if "raft_entry_count" in capture.unseen:
+            blocks.append(Paragraph("These are lower bounds: they omit the raft log."))
+        return blocks
     limit = diagnosis.limits[0]
     text = limit_verdict(limit, listing_clients=diagnosis.listing_clients)
     if any(finding.kind == "raft-log" for finding in diagnosis.findings):
@@ -136,9 +146,12 @@ def limit_blocks(capture: Capture, diagnosis: Diagnosis) -> list[Block]:
             for number, finding in enumerate(diagnosis.findings, 1)
             if finding.kind in reduced.depends_on
         ]
+        fixes = f"the fix for finding {numbers[0]} has"
+        if len(numbers) > 1:
+            fixes = f"the fixes for findings {' and '.join(numbers)} have"
         go = reduced.go_limit_bytes
         text += (
-            f" Once the fix for finding {' and '.join(numbers)} has taken effect, and "
+            f" Once {fixes} taken effect, and "
             f"not before, {reduced.limit_bytes // MIB} MiB are enough"
             + (f", with GOMEMLIMIT={go // MIB}MiB." if go else ".")
         )

@@ -1,6 +1,7 @@
 """The ledger adds up, and attributes only what the evidence supports."""
 
 import json
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -100,3 +101,27 @@ def test_heap_profile_settles_the_cause(kind, frames):
 def test_diagnose_rejects_what_is_no_source(sources):
     with pytest.raises(TypeError):
         miniet.diagnose(*sources)
+
+
+def test_profile_from_another_time_does_not_turn_live_heap_into_garbage():
+    evidence = profiled(scraped(live=500), 3, f"{ETCD}mvcc.(*keyIndex).put")
+    assert causes(evidence) == [("unexplained", "certain")]
+
+
+def test_heap_at_gomemlimit_is_not_taken_for_garbage():
+    evidence = scraped(live=500)
+    capture = replace(evidence.capture, flags={"GOMEMLIMIT": "1050MiB"})
+    assert ledger_of(evidence).size(Part.GARBAGE) == 250 * MIB
+    assert ledger_of(replace(evidence, capture=capture)).size(Part.GARBAGE) == 0
+
+
+def test_spike_that_was_returned_to_the_os_is_still_reported():
+    assert first(scraped(released=900)).title.startswith("Memory spiked by")
+
+
+def test_data_directory_without_its_wal_asks_for_it(tmp_path):
+    with miniet.Server(data_dir=tmp_path / "data"):
+        pass
+    wal = (tmp_path / "data/member/wal").rename(tmp_path / "wal")
+    assert "--wal-dir" in first(tmp_path / "data").steps[0].text
+    assert not miniet.diagnose(tmp_path / "data", wal_dir=wal).findings
