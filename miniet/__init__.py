@@ -19,12 +19,12 @@ from miniet.version import MINIET_VERSION
 if TYPE_CHECKING:
     from miniet.cluster.cluster import Cluster
     from miniet.doctor.api import diagnose
+    from miniet.embedded.async_server import AsyncServer
+    from miniet.embedded.server import Server
     from miniet.errors import DataError, InvariantError, MinietError, RequestError
     from miniet.memory.capture import Capture
-    from miniet.server.async_server import AsyncServer
     from miniet.server.errors import ConfigError, NotRunningError, StartError
     from miniet.server.rpc.statistics import ServerStatistics
-    from miniet.server.server import Server
     from miniet.server.settings.config import Config
 
 heed_environment()
@@ -57,8 +57,8 @@ _MODULES = {
     "miniet.memory.capture": ("Capture",),
     "miniet.server.settings.config": ("Config",),
     "miniet.server.errors": ("ConfigError", "NotRunningError", "StartError"),
-    "miniet.server.async_server": ("AsyncServer",),
-    "miniet.server.server": ("Server",),
+    "miniet.embedded.async_server": ("AsyncServer",),
+    "miniet.embedded.server": ("Server",),
     "miniet.server.rpc.statistics": ("ServerStatistics",),
 }
 _MODULE_OF = {name: module for module, names in _MODULES.items() for name in names}

@@ -26,6 +26,11 @@ MOVED_MODULES: dict[str, list[str]] = {
     "miniet.lab.child": ["miniet.cluster.member", "miniet.cluster.ports"],
     "miniet.raft.membership": ["miniet.raft.configuration"],
     "miniet.report.findings": ["miniet.doctor.diagnosis"],
+    "miniet.server.async_server": [
+        "miniet.embedded.async_server",
+        "miniet.server.node",
+    ],
+    "miniet.server.server": ["miniet.embedded.server"],
     "miniet.server.bootstrap": ["miniet.server.member.bootstrap"],
     "miniet.server.calls": ["miniet.server.rpc.calls"],
     "miniet.server.clients": ["miniet.server.transport.clients"],

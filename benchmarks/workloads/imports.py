@@ -16,7 +16,7 @@ _PROGRAMS = {
     "serve": """
 import gc
 gc.disable()
-import miniet.cli.group, miniet.cli.serve, miniet.server.async_server
+import miniet.cli.group, miniet.cli.serve, miniet.server.node
 gc.freeze()
 """,
     "libraries": "import asyncio, ssl, google.protobuf.descriptor_pb2",

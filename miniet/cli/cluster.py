@@ -1,4 +1,4 @@
-"""`miniet cluster`: start a cluster on this machine, and tell what happens to it."""
+"""`miniet cluster`: runs a local cluster and reports its events."""
 
 import queue
 import sys
@@ -29,8 +29,8 @@ _ACTIONS = {
 
 @click.command(
     context_settings={"ignore_unknown_options": True},
-    short_help="Run several members on this machine.",
-    options_metavar="[OPTIONS] [FLAGS OF ETCD]",
+    short_help="Run a local multi-member cluster.",
+    options_metavar="[OPTIONS] [ETCD FLAGS]",
 )
 @click.option(
     "--members",
@@ -42,24 +42,24 @@ _ACTIONS = {
 @click.option(
     "--data-dir",
     type=click.Path(file_okay=False),
-    help="Directory of all data. [default: a temporary one]",
+    help="Directory for the members' data and logs. [default: temporary]",
 )
 @click.option(
     "--program",
     type=click.Path(exists=True, dir_okay=False),
-    help="Program of a real etcd to run instead of miniet.",
+    help="Path of an etcd binary to run instead of miniet.",
 )
 @click.argument("flags", nargs=-1, type=click.UNPROCESSED, metavar="")
 def command(
     members: int, data_dir: str | None, program: str | None, flags: Sequence[str]
 ) -> None:
-    """Start a cluster, and print a line for each thing that happens to it.
+    """Run a local cluster, and report elections, crashes and replication lag.
 
-    Every other flag goes to all members: `--snapshot-count=100`. Names and client ports
-    are those of etcd's own example: infra1 at 2379, infra2 at 22379, infra3 at 32379.
+    Other flags, such as `--snapshot-count=100`, are passed to every member. Client
+    ports follow etcd's Procfile: infra1 on 2379, infra2 on 22379, infra3 on 32379.
 
     While it runs, type `stop infra1`, `start infra1`, `kill infra1`, `pause infra1` or
-    `resume infra1`. Ctrl-C ends all members.
+    `resume infra1`. Ctrl-C stops all members.
     """
     try:
         cluster = Cluster(
@@ -77,7 +77,7 @@ def command(
             click.echo(join(["export", f"ETCDCTL_ENDPOINTS={endpoints}"]))
             _follow(cluster)
     except KeyboardInterrupt:
-        _tell(["all members have ended"])
+        _tell(["all members stopped"])
     except (MinietError, OSError) as error:
         click.echo(escape_lines(f"miniet: {error}"), err=True)
         raise SystemExit(1) from None
@@ -125,7 +125,9 @@ def _act(cluster: Cluster, line: str) -> None:
             _ACTIONS[action](members[name])
         case [_, *_]:
             actions, names = ", ".join(_ACTIONS), ", ".join(members)
-            _tell([f"type one of {actions}, and one of {names}"])
+            _tell(
+                [f"unknown command; type an action ({actions}) and a member ({names})"]
+            )
 
 
 def _tell(lines: Iterable[str]) -> None:

@@ -7,7 +7,7 @@ Memory: one connection per client, and the response of the current call.
 """
 
 from miniet.client.credentials import NO_CREDENTIALS, Credentials
-from miniet.client.errors import ClientError
+from miniet.client.errors import ClientError, CompactedError
 from miniet.client.etcd import EtcdClient
 from miniet.client.watch import WatchStream, watcher_of
 from miniet.deprecated import keep_old_names
@@ -15,6 +15,7 @@ from miniet.deprecated import keep_old_names
 __all__ = [
     "NO_CREDENTIALS",
     "ClientError",
+    "CompactedError",
     "Credentials",
     "EtcdClient",
     "WatchStream",

@@ -14,3 +14,14 @@ class ClientError(MinietError):
     def __init__(self, message: str, code: str = "") -> None:
         super().__init__(message)
         self.code = code
+
+
+class CompactedError(ClientError):
+    """A watch needs compacted history; read the keys again and watch from there."""
+
+    def __init__(self, compact_revision: int) -> None:
+        super().__init__(
+            f"the history before revision {compact_revision} has been compacted",
+            "OUT_OF_RANGE",
+        )
+        self.compact_revision = compact_revision

@@ -1,8 +1,9 @@
 """`EtcdClient`: etcd's API as plain blocking calls on one connection."""
 
 import re
+import threading
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from operator import methodcaller
 from types import TracebackType
 from typing import Any, Self
@@ -13,16 +14,19 @@ from google.protobuf.message import Message
 from miniet.client.channel import open_channel, why_unreachable
 from miniet.client.credentials import NO_CREDENTIALS, Credentials
 from miniet.client.errors import ClientError
-from miniet.client.watch import WatchStream
+from miniet.client.watch import WatchStream, watcher_of
+from miniet.keys import prefix_range, to_bytes
 from miniet.pb import rpc_pb2
 
 TIMEOUT_S = 30.0
-"""Longest wait for an answer."""
+"""Default timeout of a call."""
 LONG_TIMEOUT_S = 600.0
-"""Longest wait for a compaction or defragmentation: their time grows with the file."""
+"""Timeout of compaction and defragmentation, which take longer on a large database."""
 CALLS_IN_FLIGHT = 32
-"""Highest number of unanswered calls while loading. More calls are not faster, because
+"""Maximum number of concurrent calls in bulk methods. More are not faster, because
 grpcio's client is the bottleneck."""
+
+Values = Mapping[Any, str | bytes | None]
 
 _STALE_TOKEN = ("invalid auth token", "revision of auth store is old")
 _ATTEMPTS = re.compile(r"failed to connect to all addresses; last error: \w+: \S+: ")
@@ -30,10 +34,14 @@ _ATTEMPTS = re.compile(r"failed to connect to all addresses; last error: \w+: \S
 
 
 class EtcdClient:
-    """One connection to an etcd v3 server.
+    """A blocking client for any etcd v3 server.
 
-    `with EtcdClient("localhost:2379") as client: client.put(b"key", b"value")`.
-    Every call raises `ClientError` if it fails or is refused.
+        with EtcdClient("localhost:2379") as client:
+            client.put("key", "value")
+            assert client.get("key") == b"value"
+
+    Text is encoded as UTF-8, and results are bytes. A failed call raises `ClientError`
+    and is not retried.
     """
 
     def __init__(
@@ -51,7 +59,8 @@ class EtcdClient:
         self.credentials = credentials
         self.endpoint = credentials.endpoint(endpoint)
         self._timeout_s = timeout_s
-        self._channel = open_channel(self.endpoint, credentials)
+        self._opened: grpc.Channel | None = open_channel(self.endpoint, credentials)
+        self._lock = threading.Lock()
         self._metadata: tuple[tuple[str, str], ...] = ()  # the user's token
 
     def __enter__(self) -> Self:
@@ -69,6 +78,13 @@ class EtcdClient:
         """Close the connection and every stream on it."""
         self._channel.close()
 
+    @property
+    def _channel(self) -> grpc.Channel:
+        with self._lock:
+            if self._opened is None:
+                self._opened = open_channel(self.endpoint, self.credentials)
+            return self._opened
+
     def sibling(self, url: str, *, timeout_s: float = TIMEOUT_S) -> "EtcdClient":
         """Return a client for a URL that this server advertised.
 
@@ -78,9 +94,16 @@ class EtcdClient:
         credentials = self.credentials.for_advertised(url, self.endpoint)
         return EtcdClient(url, credentials=credentials, timeout_s=timeout_s)
 
-    def put(self, key: bytes, value: bytes = b"", *, lease: int = 0) -> int:
-        """Write a key and return the revision."""
-        request = rpc_pb2.PutRequest(key=key, value=value, lease=lease)
+    def get(self, key: str | bytes, *, revision: int = 0) -> bytes | None:
+        """Return a key's value, now or at `revision`; None if it does not exist."""
+        found = self.range(key, revision=revision).kvs
+        return found[0].value if found else None
+
+    def put(self, key: str | bytes, value: str | bytes = b"", *, lease: int = 0) -> int:
+        """Write a key and return the new revision."""
+        request = rpc_pb2.PutRequest(
+            key=to_bytes(key), value=to_bytes(value), lease=lease
+        )
         answer = self.call("KV/Put", request, rpc_pb2.PutResponse)
         return int(answer.header.revision)
 
@@ -92,12 +115,12 @@ class EtcdClient:
         in_flight: int = CALLS_IN_FLIGHT,
         on_put: Callable[[], None] = lambda: None,
     ) -> int:
-        """Write each pair with its own put, several puts at the same time.
+        """Write each key with its own put, concurrently.
 
         Args:
             pairs: (key, value); read one by one, so a generator needs little memory.
-            in_flight: highest number of unanswered puts.
-            on_put: called after each answer.
+            in_flight: maximum number of concurrent puts.
+            on_put: called after each response.
         Returns:
             the highest revision; 0 without pairs.
         """
@@ -115,7 +138,7 @@ class EtcdClient:
     def put_together(
         self, pairs: Iterable[tuple[bytes, bytes]], *, lease: int = 0
     ) -> int:
-        """Write pairs in one txn and return its revision.
+        """Write keys in one transaction and return its revision.
 
         At most --max-txn-ops pairs (128 by default) fit into a txn, and no key may come
         twice.
@@ -125,7 +148,7 @@ class EtcdClient:
     def attach_all(
         self, items: Iterable[tuple[int, Iterable[tuple[bytes, bytes]]]]
     ) -> None:
-        """Write pairs with leases: a txn per lease, several txns at the same time.
+        """Write keys with leases concurrently, in one transaction per lease.
 
         Args:
             items: (lease id, pairs to attach to it); read one by one.
@@ -134,12 +157,20 @@ class EtcdClient:
         for _ in self._pipeline("KV/Txn", requests, rpc_pb2.TxnResponse):
             pass
 
-    def range(self, key: bytes, range_end: bytes = b"", **options: Any) -> Any:
-        """Read keys and return the RangeResponse.
+    def range(
+        self,
+        key: str | bytes,
+        range_end: str | bytes = b"",
+        *,
+        prefix: bool = False,
+        **options: Any,
+    ) -> Any:
+        """Read a key, a range or a prefix, and return the RangeResponse.
 
         Args:
-            options: further fields of the RangeRequest.
+            options: other fields of the RangeRequest, such as `limit`.
         """
+        key, range_end = _interval(key, range_end, prefix)
         request = rpc_pb2.RangeRequest(key=key, range_end=range_end, **options)
         return self.call("KV/Range", request, rpc_pb2.RangeResponse)
 
@@ -153,14 +184,41 @@ class EtcdClient:
         """Wait for a future of `begin_range` and return the RangeResponse."""
         return self._answer("KV/Range", future.result)
 
-    def delete(self, key: bytes, range_end: bytes = b"") -> int:
-        """Delete keys and return the number of deleted keys."""
+    def delete(
+        self, key: str | bytes, range_end: str | bytes = b"", *, prefix: bool = False
+    ) -> int:
+        """Delete a key, a range or a prefix, and return the number of deleted keys."""
+        key, range_end = _interval(key, range_end, prefix)
         request = rpc_pb2.DeleteRangeRequest(key=key, range_end=range_end)
         answer = self.call("KV/DeleteRange", request, rpc_pb2.DeleteRangeResponse)
         return int(answer.deleted)
 
-    def txn(self, request: rpc_pb2.TxnRequest) -> Any:
-        """Run a txn and return the TxnResponse."""
+    def txn(
+        self,
+        request: rpc_pb2.TxnRequest | None = None,
+        *,
+        compare: Values | None = None,
+        success: Values | None = None,
+        failure: Values | None = None,
+    ) -> Any:
+        """Run a transaction and return the TxnResponse.
+
+            client.txn(compare={"owner": None}, success={"owner": "me"}).succeeded
+
+        Args:
+            request: a complete request, instead of the other arguments.
+            compare: expected values by key; None expects that the key does not exist.
+            success: values to write if all comparisons hold; None deletes the key.
+            failure: values to write otherwise.
+        """
+        if request is None:
+            request = rpc_pb2.TxnRequest(
+                compare=[_comparison(*each) for each in (compare or {}).items()],
+                success=[_operation(*each) for each in (success or {}).items()],
+                failure=[_operation(*each) for each in (failure or {}).items()],
+            )
+        elif compare or success or failure:
+            raise TypeError("pass either a request, or compare, success and failure")
         return self.call("KV/Txn", request, rpc_pb2.TxnResponse)
 
     def compact(self, revision: int, *, physical: bool = True) -> None:
@@ -183,6 +241,23 @@ class EtcdClient:
             timeout_s=LONG_TIMEOUT_S,
         )
 
+    def lease(self, ttl_s: int) -> int:
+        """Create a lease and return its ID, for `put(key, value, lease=ID)`."""
+        return self.grant(ttl_s)
+
+    def ttl(self, lease: int) -> int:
+        """Return a lease's remaining whole seconds; -1 if it does not exist."""
+        request = rpc_pb2.LeaseTimeToLiveRequest(ID=lease)
+        response_type = rpc_pb2.LeaseTimeToLiveResponse
+        return int(self.call("Lease/LeaseTimeToLive", request, response_type).TTL)
+
+    def keep_alive(self, lease: int) -> int:
+        """Renew a lease once and return its TTL; 0 if it has expired."""
+        request = rpc_pb2.LeaseKeepAliveRequest(ID=lease)
+        response_type = rpc_pb2.LeaseKeepAliveResponse
+        # On the wire, a stream with one message each way is a unary call.
+        return int(self.call("Lease/LeaseKeepAlive", request, response_type).TTL)
+
     def grant(self, ttl_s: int, *, lease: int = 0) -> int:
         """Create a lease and return its id; if `lease` is 0, the server chooses it."""
         request = rpc_pb2.LeaseGrantRequest(ID=lease, TTL=ttl_s)
@@ -196,7 +271,7 @@ class EtcdClient:
         self.call("Lease/LeaseRevoke", request, rpc_pb2.LeaseRevokeResponse)
 
     def grant_all(self, ttl_s: int, leases: Iterable[int]) -> list[int]:
-        """Create leases, several at the same time, and return their ids.
+        """Create leases concurrently, and return their ids.
 
         Args:
             leases: ids, read one by one; for an id of 0 the server chooses an id.
@@ -207,7 +282,7 @@ class EtcdClient:
         return [int(answer.ID) for answer in answers]
 
     def revoke_all(self, leases: Iterable[int]) -> None:
-        """Revoke leases, several at the same time, which deletes their keys."""
+        """Revoke leases concurrently, which deletes their keys."""
         requests = (rpc_pb2.LeaseRevokeRequest(ID=lease) for lease in leases)
         revoked = rpc_pb2.LeaseRevokeResponse
         for _ in self._pipeline("Lease/LeaseRevoke", requests, revoked):
@@ -232,7 +307,7 @@ class EtcdClient:
         return list(answer.members)
 
     def add_learner(self, peer_url: str) -> Sequence[Any]:
-        """Add a member without a vote; return all members, with the new one."""
+        """Add a non-voting member; return all members, with the new one."""
         request = rpc_pb2.MemberAddRequest(peerURLs=[peer_url], isLearner=True)
         answer = self.call("Cluster/MemberAdd", request, rpc_pb2.MemberAddResponse)
         return list(answer.members)
@@ -242,9 +317,38 @@ class EtcdClient:
         request = rpc_pb2.MemberRemoveRequest(ID=member_id)
         self.call("Cluster/MemberRemove", request, rpc_pb2.MemberRemoveResponse)
 
-    def watch(self, creates: Iterable[rpc_pb2.WatchCreateRequest]) -> WatchStream:
-        """Open a watch stream with a watcher for each of `creates`."""
-        return WatchStream(self._channel, creates, self._error, self._metadata)
+    def watch(
+        self,
+        creates: str | bytes | Iterable[rpc_pb2.WatchCreateRequest],
+        *,
+        prefix: bool = False,
+        start_revision: int = 0,
+    ) -> WatchStream:
+        """Watch a key or a prefix, and return once the watcher is registered.
+
+            with client.watch("/jobs/", prefix=True) as events:
+                event = next(events)
+
+        Args:
+            creates: the key. To open several watchers on one stream, pass their
+                requests instead; that does not wait.
+            start_revision: the first revision to report; by default, the next.
+        """
+        if not isinstance(creates, str | bytes):
+            return self._open_watch(creates)
+        if self.credentials.user:
+            self._log_in()  # a stream cannot be retried if its token has expired
+        interval = _interval(creates, b"", prefix)
+        stream = self._open_watch(
+            [watcher_of(*interval, start_revision=start_revision)]
+        )
+        stream.wait_created()
+        return stream
+
+    def _open_watch(self, creates: Iterable[rpc_pb2.WatchCreateRequest]) -> WatchStream:
+        return WatchStream(
+            self._channel, creates, self._error, self._metadata, self._timeout_s
+        )
 
     def call(
         self,
@@ -276,7 +380,7 @@ class EtcdClient:
     def snapshot(self) -> Iterator[Any]:
         """Yield the backend's file as SnapshotResponses.
 
-        Each response also tells how many bytes are left. All blobs together are the
+        Each response also reports how many bytes are left. All blobs together are the
         file that `etcdctl snapshot save` writes.
         """
         if self.credentials.user and not self._metadata:
@@ -357,7 +461,7 @@ class EtcdClient:
         name = method.rpartition("/")[2]
         if "Failed parsing HTTP/2" in details:
             message = f"{self.endpoint.address} is not an etcd client port (no gRPC)"
-        elif code == "UNAVAILABLE":
+        elif code == "UNAVAILABLE" and not details.startswith("etcdserver:"):
             reason = _ATTEMPTS.sub("", details)
             message = f"cannot reach {self.endpoint.address}: {reason}"
             message = why_unreachable(self.endpoint, self.credentials) or message
@@ -366,6 +470,50 @@ class EtcdClient:
         else:
             message = f"{self.endpoint.address} refused {name}: {details}"
         return ClientError(message, code)
+
+
+class SharedClient(EtcdClient):
+    """The client that a `Server` or `Cluster` hands out; it reconnects after `close`.
+
+    Its owner closes it around outages, which skips gRPC's reconnect backoff.
+    """
+
+    def close(self) -> None:
+        """Close the connection and every stream on it; the next call reconnects."""
+        with self._lock:
+            channel, self._opened, self._metadata = self._opened, None, ()
+        if channel is not None:
+            channel.close()
+
+    def _error(self, method: str, error: grpc.RpcError) -> ClientError:
+        if error.details() == "Channel closed!":
+            message = f"the connection to {self.endpoint.address} was closed"
+            return ClientError(message, "UNAVAILABLE")
+        return super()._error(method, error)
+
+
+def _interval(
+    key: str | bytes, range_end: str | bytes, prefix: bool
+) -> tuple[bytes, bytes]:
+    if prefix and range_end:
+        raise TypeError("pass either range_end or prefix=True")
+    if prefix:
+        return prefix_range(to_bytes(key))
+    return to_bytes(key), to_bytes(range_end or b"")
+
+
+def _comparison(key: str | bytes, value: str | bytes | None) -> rpc_pb2.Compare:
+    if value is None:
+        return rpc_pb2.Compare(key=to_bytes(key), target="VERSION", version=0)
+    return rpc_pb2.Compare(key=to_bytes(key), target="VALUE", value=to_bytes(value))
+
+
+def _operation(key: str | bytes, value: str | bytes | None) -> rpc_pb2.RequestOp:
+    if value is None:
+        return rpc_pb2.RequestOp(request_delete_range={"key": to_bytes(key)})
+    return rpc_pb2.RequestOp(
+        request_put={"key": to_bytes(key), "value": to_bytes(value)}
+    )
 
 
 def _puts(pairs: Iterable[tuple[bytes, bytes]], lease: int) -> rpc_pb2.TxnRequest:

@@ -1,11 +1,13 @@
 """`WatchStream`: a watch call with any number of watchers."""
 
+import threading
+from collections import deque
 from collections.abc import Callable, Iterable
-from typing import Any
+from typing import Any, NamedTuple, Self
 
 import grpc
 
-from miniet.client.errors import ClientError
+from miniet.client.errors import ClientError, CompactedError
 from miniet.pb import rpc_pb2
 
 
@@ -22,8 +24,19 @@ def watcher_of(
     )
 
 
+class Event(NamedTuple):
+    """A change of one key; `type` is `"PUT"` or `"DELETE"`."""
+
+    type: str
+    key: bytes
+    value: bytes
+    revision: int
+
+
 class WatchStream:
-    """A watch stream, open until it is cancelled; only `receive` reads responses.
+    """A watch stream, open until it is cancelled or its `with` block ends.
+
+    Iterate over it for `Event`s, or call `receive` for raw responses.
 
     Unread responses fill gRPC's window (64 KiB), then wait in the server. So a stream
     that is never read becomes a slow watcher.
@@ -35,10 +48,13 @@ class WatchStream:
         creates: Iterable[rpc_pb2.WatchCreateRequest],
         error_of: Callable[[str, grpc.RpcError], ClientError],
         metadata: tuple[tuple[str, str], ...] = (),
+        timeout_s: float = 30.0,
     ) -> None:
         """Open the stream and request its watchers. Callers use `EtcdClient.watch`."""
         requests = [rpc_pb2.WatchRequest(create_request=create) for create in creates]
         self._error_of = error_of
+        self._timeout_s = timeout_s
+        self._events: deque[Event] = deque()
         self.watcher_count = len(requests)
         # grpcio sends the requests on a thread of its own, which ends after the last
         # request; the watch stream continues. So 1,000 streams do not need 1,000
@@ -48,6 +64,55 @@ class WatchStream:
             request_serializer=rpc_pb2.WatchRequest.SerializeToString,
             response_deserializer=rpc_pb2.WatchResponse.FromString,
         )(iter(requests), metadata=metadata)
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *error: object) -> None:
+        self.cancel()
+
+    def __iter__(self) -> Self:
+        return self
+
+    def __next__(self) -> Event:
+        """Wait for the next event.
+
+        Raises:
+            CompactedError: the next revision has been compacted.
+            ClientError: the stream has ended, or was cancelled because nothing arrived
+                within the client's timeout.
+        """
+        while not self._events:
+            response = self._receive_in_time()
+            if response.compact_revision:
+                raise CompactedError(response.compact_revision)
+            if response.canceled:
+                raise ClientError(f"the watch was cancelled: {response.cancel_reason}")
+            for each in response.events:
+                kind, kv = "DELETE" if each.type else "PUT", each.kv
+                self._events.append(Event(kind, kv.key, kv.value, kv.mod_revision))
+        return self._events.popleft()
+
+    def _receive_in_time(self) -> Any:
+        # gRPC has deadlines only for whole calls.
+        timed_out = threading.Event()
+
+        def give_up() -> None:
+            timed_out.set()
+            self.cancel()
+
+        timer = threading.Timer(self._timeout_s, give_up)
+        timer.start()
+        try:
+            return self.receive()
+        except ClientError:
+            if not timed_out.is_set():
+                raise
+            message = f"no watch event arrived within {self._timeout_s:g} s"
+            raise ClientError(message, "DEADLINE_EXCEEDED") from None
+        finally:
+            timer.cancel()
+            timer.join()
 
     def wait_created(self) -> None:
         """Read responses until the server has created every watcher.

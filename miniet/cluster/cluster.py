@@ -1,4 +1,4 @@
-"""`Cluster`: the members of a cluster as processes of this machine."""
+"""`Cluster`: a local cluster with one process per member."""
 
 import atexit
 import json
@@ -7,19 +7,24 @@ import subprocess
 import sys
 import time
 from collections import Counter
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack
+from contextlib import ExitStack, contextmanager
 from dataclasses import asdict, dataclass
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import Self
+from typing import TYPE_CHECKING, Any, Self
 
 from miniet.cluster.gate import UNNAMED, PeerGate
 from miniet.cluster.member import Member
 from miniet.cluster.ports import free_ports
-from miniet.cluster.status import read_status, remove_all
+from miniet.cluster.status import has_leader, read_status
+from miniet.errors import MinietError
 from miniet.server.errors import ConfigError, NotRunningError, StartError
+from miniet.server.settings.keywords import as_flags
+
+if TYPE_CHECKING:
+    from miniet.client import EtcdClient
 
 MINIET = (sys.executable, "-m", "miniet", "serve")
 ELECTION_S_MAX = 20.0
@@ -46,7 +51,7 @@ _OWN_FLAGS = {
 
 @dataclass(frozen=True, slots=True)
 class Address:
-    """Where a member is found. Its log has the peer port, so both stay the same."""
+    """A member's name and ports; they must not change between restarts."""
 
     name: str
     client_port: int
@@ -54,30 +59,29 @@ class Address:
 
 
 class Cluster:
-    """Several members on this machine, for tests and development.
+    """A cluster on this machine, for tests and development.
 
         with miniet.Cluster(3) as cluster:
-            ...  # connect any client to one or all of cluster.endpoints
-            cluster.leader.stop()
-            ...  # the others elect a new leader
+            ...  # connect any client to cluster.endpoints
+            cluster.leader.kill()
+            ...  # the other members elect a new leader
 
-    Each member is a process. They are killed when the program ends without `stop`,
-    however it ends.
+    Each member is a process. None outlives this program, even if it is killed.
 
     Args:
-        size: number of members.
-        data_dir: directory of all data. None: all data is gone when the cluster stops,
-            and the members do not wait for the disk.
-        emulate: the release of etcd to answer as: `3.5`.
-        flags: further flags of `miniet serve` for all members.
-        command: program to run instead of miniet, for example `["/usr/bin/etcd"]`.
-        addresses: names and ports of the members in a new `data_dir`; free ports if
-            there are none.
-        environment: variables to set for the members.
-        has_gates: whether `partition` is possible. It costs some speed, because all
-            that members say to each other passes through this process.
+        size: the number of members.
+        data_dir: where to keep the data. By default it is written without fsync and
+            discarded on `stop`.
+        emulate: the etcd release to behave as, such as `"3.5"`.
+        flags: extra command-line flags for every member.
+        command: a program to run instead of miniet, such as `["/usr/bin/etcd"]`.
+        addresses: names and ports for a new cluster; by default, free ports.
+        environment: environment variables for the members.
+        has_gates: proxy peer traffic through this process. This is slower, but
+            `partition` and `without_quorum` need it.
+        **settings: any field of `Config`, such as `snapshot_count=500`.
     Raises:
-        ConfigError: the cluster itself sets one of `flags`.
+        ConfigError: a setting is unknown, invalid, or managed by the cluster.
     """
 
     def __init__(
@@ -91,116 +95,155 @@ class Cluster:
         addresses: Sequence[Address] = (),
         environment: Mapping[str, str] | None = None,
         has_gates: bool = True,
+        **settings: Any,
     ) -> None:
-        for flag in flags:
+        if size < 1:
+            raise ConfigError(f"a cluster needs at least 1 member, not {size}")
+        if emulate:
+            settings["emulate"] = emulate
+        self.flags = (*flags, *as_flags(settings))
+        for flag in self.flags:
             name = flag.lstrip("-").partition("=")[0]
             if name in _OWN_FLAGS:
-                raise ConfigError(f"the cluster sets --{name} for each member itself")
+                raise ConfigError(
+                    f"the cluster sets --{name} for each member; remove it"
+                )
         self.data_dir = data_dir
         self.members: tuple[Member, ...] = ()
-        """The members by number, from the first start on."""
-        self.flags = (*flags, f"--emulate={emulate}") if emulate else tuple(flags)
+        """The members; empty before the first startup."""
         self._size = size
         self._command = command
         self._addresses = addresses
         self._environment = environment or {}
         self._has_gates = has_gates
         self._gates: dict[Member, PeerGate] = {}
-        self._cut_off: frozenset[Member] = frozenset()
+        # Members can talk to each other if they are on the same side.
+        self._sides: Sequence[frozenset[Member]] = ()
+        self._is_started = False
         self._to_stop = ExitStack()
 
     @property
     def endpoints(self) -> tuple[str, ...]:
-        """`host:port` for clients of every member, whether it runs or not."""
+        """The client `host:port` of every member, running or not."""
         return tuple(member.endpoint for member in self.members)
 
     @property
     def leader(self) -> Member:
-        """The member that a majority follows; reading it waits for an election.
+        """The current leader; waits for an election in progress.
 
         Raises:
-            NotRunningError: less than a majority of the members runs, or they elect
-                nobody in time.
+            NotRunningError: there is no quorum, or the election timed out.
         """
         deadline = time.monotonic() + ELECTION_S_MAX
         while time.monotonic() < deadline:
             majority = self._majority()
             if not majority:
-                raise NotRunningError("no leader: less than a majority is running")
+                raise NotRunningError("no leader: a majority is down or partitioned")
             if found := self._leader_of(majority):
                 return found
             time.sleep(_POLL_S)
-        raise NotRunningError("the members do not elect a leader")
+        raise NotRunningError(f"no leader was elected within {ELECTION_S_MAX:g} s")
+
+    def client(self) -> "EtcdClient":
+        """Return the leader's client or, without a quorum, a running member's.
+
+        The client does not fail over; call this again after a leader change.
+        """
+        if self._majority():
+            return self.leader.client()
+        for member in self.members:
+            if member.state == "running":
+                return member.client()
+        raise NotRunningError("no member is running; call start() or reset()")
 
     def start(self) -> None:
         """Start all members, and wait until each of them serves clients.
 
         Raises:
-            StartError: a member does not start, the cluster is running already, or the
-                data is that of a cluster of another size. All processes have ended.
+            StartError: a member failed to start, the cluster is already running, or
+                `data_dir` holds a cluster of another size.
         """
         if self._gates or any(member.is_running for member in self.members):
-            raise StartError("the cluster is running already")
+            raise StartError("the cluster is already running")
         try:
             self._prepare()
             self._start_members()
+            self._is_started = True
         except BaseException:  # KeyboardInterrupt, too, must end the processes
             self.stop()
             raise
 
     def stop(self) -> None:
         """Stop all members; do nothing if none is running."""
+        self._is_started = False
         self._to_stop.close()
 
     def restart(self) -> None:
-        """Stop all members, and start them again on their data.
+        """Restart all members with their data.
 
         Raises:
-            StartError: a member does not start; the others run.
+            StartError: a member failed to start; the others keep running.
         """
         self._end_members(Member.stop)
         self._start_members()
 
     def reset(self) -> None:
-        """Let all members run and hear each other, and remove all keys and leases.
+        """Return to a healthy cluster without keys, leases, users or alarms.
 
-        The revision is not reset: it goes on rising.
+        Usually the cluster is emptied in place, and its revision keeps rising. After
+        authentication, an alarm or a membership change, a new cluster replaces it on
+        the same ports. A cluster with a `data_dir` is never replaced.
 
         Raises:
-            StartError: a member does not start.
+            StartError: the cluster could not be reset.
         """
-        self.heal()
-        for member in self.members:
-            if member.is_running:
-                member.resume()
-            else:
-                member.spawn()
-        for member in self.members:
-            member.wait_serving()
-        remove_all(self.members[0].endpoint)
+        if not self._is_started:
+            self.start()
+        try:
+            self._reset_in_place()
+        except MinietError as error:
+            if self.data_dir is not None:
+                raise StartError(
+                    f"cannot reset the cluster in {self.data_dir}: {error}; "
+                    "use a new data_dir"
+                ) from error
+            self.stop()
+            self.start()
 
     def partition(self, *members: Member) -> None:
-        """Cut `members` off from all others; on each side all hear each other.
+        """Partition `members` from the others, replacing any earlier partition.
 
-        The sides refuse each other's connections. Clients reach all members. A second
-        partition replaces the first.
+        Clients can still reach every member.
         """
-        if not self._gates:
-            raise NotRunningError("the cluster is not running, or has no gates")
-        self._cut_off = frozenset(members)
-        for member, gate in self._gates.items():
-            shut_out = {
-                other_gate.url
-                for other, other_gate in self._gates.items()
-                if (other in self._cut_off) != (member in self._cut_off)
-            }
-            if len(shut_out) == len(self._gates) - 1 > 0:
-                shut_out.add(UNNAMED)
-            gate.shut_out(shut_out)
+        self._split([frozenset(members), frozenset(self.members) - {*members}])
 
     def heal(self) -> None:
-        """Let all members hear each other again."""
+        """Remove the partition."""
         self.partition()
+
+    @contextmanager
+    def without_quorum(self) -> Iterator[None]:
+        """Partition every member from all others for the duration of a block.
+
+        The block starts once no member has a leader. Serializable reads still work;
+        writes and linearizable reads time out. On exit, the cluster serves again.
+        """
+        if self._size == 1:
+            raise ConfigError("a single member cannot lose quorum; use Cluster(3)")
+        members, sides = self.members, self._sides
+        self._split([frozenset([member]) for member in members])
+        try:
+            deadline = time.monotonic() + ELECTION_S_MAX
+            while any(map(_may_have_leader, members)):
+                if time.monotonic() > deadline:
+                    raise TimeoutError(f"still a leader after {ELECTION_S_MAX:g} s")
+                time.sleep(_POLL_S)
+            yield
+        finally:
+            if self._is_started and self.members is members:
+                self._split(sides)
+                for member in self._majority():
+                    member.wait_serving()
 
     def __enter__(self) -> Self:
         self.start()
@@ -208,6 +251,50 @@ class Cluster:
 
     def __exit__(self, *error: object) -> None:
         self.stop()
+
+    def _split(self, sides: Sequence[frozenset[Member]]) -> None:
+        if not self._gates:
+            raise NotRunningError(
+                "partitions need a running cluster with has_gates=True"
+            )
+        self._sides = sides
+        for side in sides:
+            others = {
+                gate.url for each, gate in self._gates.items() if each not in side
+            }
+            if others and len(side) == 1:
+                others.add(UNNAMED)
+            for member in side:
+                self._gates[member].shut_out(others)
+
+    def _reset_in_place(self) -> None:
+        from miniet.cluster import cleanup  # imports grpcio
+
+        if self._gates:
+            self.heal()
+        for member in self.members:
+            member.resume()
+            member.client().close()
+        # Check first what could keep the members from ever serving again.
+        running = [member.client() for member in self.members if member.is_running]
+        peer_urls = [f"http://127.0.0.1:{each.peer_port}" for each in self._addresses]
+        for client in running:
+            cleanup.check_members(client, peer_urls)
+        if self.data_dir is None and (
+            not running or any(map(cleanup.has_alarm, running))
+        ):
+            raise StartError("the database may be full or corrupt")
+        for member in self.members:
+            if not member.is_running:
+                member.spawn()
+        for member in self.members:
+            member.wait_serving()
+        cleanup.empty(self.client())
+        for member in self.members:
+            member.client().get(b"\0")  # waits until it has applied the deletions
+            if {"--memory-trace", "--memory-trace=true"}.isdisjoint(self.flags):
+                cleanup.stop_tracing(member.client())
+            member.client().close()
 
     def _prepare(self) -> None:
         """Make directory, gates and members, and note how to release them."""
@@ -221,7 +308,6 @@ class Cluster:
         peers = ",".join(
             f"{each.name}=http://127.0.0.1:{each.peer_port}" for each in addresses
         )
-        self._cut_off = frozenset()
         self._to_stop.callback(self._gates.clear)
         killer = subprocess.Popen(
             _KILL_GROUP,
@@ -235,6 +321,7 @@ class Cluster:
             self._member(each, peers, directory, killer.pid) for each in addresses
         ]
         self.members = tuple(members)
+        self._sides = [frozenset(members)]
         atexit.register(self._kill_members, os.getpid())
         self._to_stop.callback(atexit.unregister, self._kill_members)
         # Killing takes no time, and temporary data needs no better end.
@@ -249,7 +336,7 @@ class Cluster:
             if len(found) != self._size:
                 raise StartError(
                     f"{directory} has the data of {len(found)} members, "
-                    f"not of {self._size}"
+                    f"not of {self._size}; change the size or the directory"
                 )
             return found
         addresses = self._addresses or _free_addresses(self._size)
@@ -311,7 +398,7 @@ class Cluster:
 
     def _majority(self) -> Sequence[Member]:
         """Return the members that can elect a leader together; empty if too few run."""
-        for side in (self._cut_off, set(self.members) - self._cut_off):
+        for side in self._sides:
             alive = [each for each in side if each.is_running and not each.is_paused]
             if len(alive) > len(self.members) // 2:
                 return alive
@@ -326,6 +413,12 @@ class Cluster:
             if named[status.member_id] > len(self.members) // 2:
                 return member
         return None
+
+
+def _may_have_leader(member: Member) -> bool:
+    if member.state != "running":
+        return False
+    return has_leader(member.endpoint) is not False
 
 
 def _free_addresses(size: int) -> Sequence[Address]:

@@ -1,4 +1,4 @@
-"""Say in a line each what has changed in a cluster since the last look."""
+"""Reports state changes, elections and replication lag, one line each."""
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
@@ -18,11 +18,11 @@ class Sight:
     state: str
     """As `Member.state`."""
     status: MemberStatus | None = None
-    """None if it does not answer."""
+    """None if it does not respond."""
 
 
 def look(members: Sequence[Member]) -> Sequence[Sight]:
-    """Look at every member, and ask those that can answer."""
+    """Return the state of every member, and the status of running ones."""
     return [
         Sight(
             name=member.name,
@@ -34,7 +34,7 @@ def look(members: Sequence[Member]) -> Sequence[Sight]:
 
 
 class Events:
-    """Compares each look at a cluster with the one before."""
+    """Compares each poll of a cluster with the previous one."""
 
     def __init__(self) -> None:
         self._states: dict[str, str] = {}
@@ -48,7 +48,8 @@ class Events:
         """Yield a line for each event: `infra2 leads in term 3`."""
         for sight in sights:
             if self._states.get(sight.name, sight.state) != sight.state:
-                yield f"{sight.name} is {sight.state}"
+                verb = "has" if sight.state.startswith("ended") else "is"
+                yield f"{sight.name} {verb} {sight.state}"
             self._states[sight.name] = sight.state
         yield from self._elections(sights)
         yield from self._lags(sights)

@@ -1,4 +1,4 @@
-"""`PeerGate`: a proxy in front of a member's peer port, which can shut out others."""
+"""`PeerGate`: a proxy in front of a member's peer port, for partitions."""
 
 import re
 import socket
@@ -15,10 +15,10 @@ _CHUNK_BYTES = 1 << 18
 
 
 class PeerGate:
-    """Forwards connections of other members to one member, except of those shut out.
+    """Forwards peer connections to one member, unless their sender is blocked.
 
-    In each request about raft, a member names its own peer URLs. To cut a member off,
-    shut out all others at its gate, and shut it out at the gates of all others.
+    Each raft request names its sender's peer URLs. To isolate a member, block all
+    others at its gate, and block it at theirs.
 
     url: peer URL that the member behind the gate advertises.
     """
@@ -51,7 +51,7 @@ class PeerGate:
         ).start()
 
     def shut_out(self, senders: Iterable[str]) -> None:
-        """Let nothing through from these members, and everything from all others.
+        """Block these senders, and unblock all others.
 
         Args:
             senders: peer URLs as the members advertise them, or `UNNAMED`.
@@ -63,7 +63,7 @@ class PeerGate:
                     connection.shutdown(socket.SHUT_RDWR)
 
     def close(self) -> None:
-        """Stop listening, and cut all connections."""
+        """Stop listening, and drop all connections."""
         self.shut_out({UNNAMED, *self._open.values()})
         self._proxy.shutdown()
         self._proxy.server_close()

@@ -13,10 +13,11 @@ from miniet.cluster.status import is_serving
 from miniet.server.errors import StartError
 
 if TYPE_CHECKING:
+    from miniet.client import EtcdClient
     from miniet.memory.capture import Capture
 
 START_S_MAX = 60.0
-"""Longest start. A restart reads the log back: some seconds for 1 GiB."""
+"""Startup timeout. A restart replays the WAL, which takes seconds per GiB."""
 STOP_S_MAX = 30.0
 _POLL_S = 0.02
 _REASON_CHARACTERS_MAX = 300
@@ -24,12 +25,12 @@ _COMPLAINT = re.compile(r"error|not defined|refused|in use|invalid", re.IGNORECA
 
 
 class Member:
-    """One member of a `Cluster`, which makes it; a stop keeps its ports and its data.
+    """One member of a `Cluster`. It keeps its ports and data across restarts.
 
     name: `infra1`, as in etcd's own example of a cluster.
     endpoint: `host:port` for clients.
     data_dir: directory of its data.
-    log_path: file with everything that it has printed.
+    log_path: its output since the last startup.
     """
 
     def __init__(
@@ -50,7 +51,7 @@ class Member:
             environment: variables to set for the process.
             process_group: group of the process. It is not that of this process, because
                 Ctrl-C in the terminal is for this process alone, which stops all.
-            can_serve: says whether a majority of the members can hear this one.
+            can_serve: returns whether this member is part of a quorum.
         """
         self.name = name
         self.endpoint = endpoint
@@ -61,6 +62,7 @@ class Member:
         self._process_group = process_group
         self._can_serve = can_serve
         self._process: subprocess.Popen[bytes] | None = None
+        self._client: EtcdClient | None = None
         self._is_paused = False
 
     def __repr__(self) -> str:
@@ -68,12 +70,12 @@ class Member:
 
     @property
     def pid(self) -> int | None:
-        """Process id; None if the process does not run."""
+        """The process ID, or None if the member is not running."""
         return self._process.pid if self._process and self.is_running else None
 
     @property
     def is_running(self) -> bool:
-        """Whether the process exists, be it paused or not."""
+        """Whether the process exists, even if it is paused."""
         return self._process is not None and self._process.poll() is None
 
     @property
@@ -83,7 +85,7 @@ class Member:
 
     @property
     def state(self) -> str:
-        """`running`, `paused`, `stopped`, or how the process has ended by itself."""
+        """`running`, `paused`, `stopped`, or why the process exited."""
         if self._process is None:
             return "stopped"
         code = self._process.poll()
@@ -93,26 +95,32 @@ class Member:
             return f"ended by {signal.Signals(-code).name}: {self.last_words()}"
         return f"ended with exit code {code}: {self.last_words()}"
 
-    def start(self) -> None:
-        """Start the process on its data, and wait until it serves clients.
+    def client(self) -> "EtcdClient":
+        """Return this member's client; it is closed when the member stops."""
+        from miniet.client.etcd import SharedClient
 
-        Without a majority no member serves clients. Then return at once.
+        if self._client is None:
+            self._client = SharedClient(self.endpoint)
+        return self._client
+
+    def start(self) -> None:
+        """Start the member and, if there is a quorum, wait until it serves clients.
 
         Raises:
-            StartError: the member runs already, ends, or does not answer in time.
+            StartError: the member is already running, exited, or timed out.
         """
         self.spawn()
         if self._can_serve(self):
             self.wait_serving()
 
     def spawn(self) -> None:
-        """Start the process, and wait for nothing.
+        """Start the process without waiting for it.
 
         Raises:
-            StartError: the member runs already, or there is no such program.
+            StartError: the member is already running, or the program is missing.
         """
         if self.is_running:
-            raise StartError(f"{self.name} is running already")
+            raise StartError(f"{self.name} is already running")
         # ETCD_ variables of the user are meant for another server.
         inherited = {
             name: value
@@ -134,35 +142,36 @@ class Member:
         self._is_paused = False
 
     def wait_serving(self) -> None:
-        """Wait until the member answers clients; stop it if it does not.
+        """Wait until the member serves clients; kill it after a timeout.
 
         Raises:
-            StartError: it has ended, or does not answer in time.
+            StartError: it exited or timed out.
         """
         deadline = time.monotonic() + START_S_MAX
         while not is_serving(self.endpoint):
             if not self.is_running:
-                raise StartError(f"{self.name} has ended: {self.last_words()}")
+                raise StartError(f"{self.name} exited: {self.last_words()}")
             if time.monotonic() > deadline:
                 self.kill()
-                raise StartError(f"{self.name} does not answer: {self.last_words()}")
+                raise StartError(f"{self.name} is not serving: {self.last_words()}")
             time.sleep(_POLL_S)
+        self._close_client()
 
     def stop(self) -> None:
-        """End the process in good order (SIGTERM); do nothing if it does not run."""
+        """Shut the member down gracefully (SIGTERM), if it is running."""
         self._end(signal.SIGTERM)
 
     def kill(self) -> None:
-        """End the process as a crash does (SIGKILL); do nothing if it does not run."""
+        """Crash the member (SIGKILL), if it is running."""
         self._end(signal.SIGKILL)
 
     def pause(self) -> None:
-        """Halt the process (SIGSTOP): connections stay open, and nobody answers."""
+        """Freeze the member (SIGSTOP): connections stay open but get no response."""
         self._send(signal.SIGSTOP)
         self._is_paused = True
 
     def resume(self) -> None:
-        """Let a paused process go on."""
+        """Resume a paused member."""
         self._send(signal.SIGCONT)
         self._is_paused = False
 
@@ -170,9 +179,9 @@ class Member:
         """Read the member's counts and the memory of its process.
 
         Args:
-            label: what was done before the capture; kept with the figures.
+            label: a description that is stored in the capture.
         Raises:
-            ClientError: the member does not answer.
+            ClientError: the member does not respond.
         """
         # Imported here because it brings grpcio along.
         from miniet.evidence import read_capture
@@ -180,7 +189,7 @@ class Member:
         return read_capture(self.endpoint, pid=self.pid, label=label)
 
     def has_crashed(self, wait_s: float) -> bool:
-        """Say whether the process has ended by itself, or does so within `wait_s`."""
+        """Return whether the process exits by itself within `wait_s`."""
         if self._process is None:
             return False
         try:
@@ -192,12 +201,17 @@ class Member:
     def last_words(self) -> str:
         """Return the first error in the member's log, or else the last line."""
         lines = self.log_path.read_text(errors="replace").splitlines()
-        said = [line.strip() for line in lines if line.strip()] or ["it said nothing"]
+        said = [line.strip() for line in lines if line.strip()] or ["no output"]
         # etcd writes its whole usage below "flag provided but not defined".
         complaints = (line for line in said if _COMPLAINT.search(line))
         return next(complaints, said[-1])[:_REASON_CHARACTERS_MAX]
 
+    def _close_client(self) -> None:
+        if self._client is not None:
+            self._client.close()
+
     def _end(self, number: signal.Signals) -> None:
+        self._close_client()
         process = self._process
         if process is None:
             return

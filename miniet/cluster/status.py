@@ -1,9 +1,10 @@
-"""What a cluster asks its members, over HTTP: miniet and etcd 3.3 to 3.7 answer alike.
+"""Queries a member's status over HTTP; works with miniet and etcd 3.3 to 3.7.
 
 gRPC has the same calls, but importing grpcio would take longer than all of them.
 """
 
 import json
+from contextlib import closing, suppress
 from dataclasses import dataclass
 from http import HTTPStatus
 from http.client import HTTPConnection, HTTPException
@@ -14,7 +15,7 @@ _TIMEOUT_S = 1.0
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MemberStatus:
-    """What a member says about itself and its leader."""
+    """A member's view of itself and its leader."""
 
     member_id: int
     leader_id: int
@@ -24,7 +25,7 @@ class MemberStatus:
 
 
 def read_status(endpoint: str) -> MemberStatus | None:
-    """Ask a member for its status; return None if it does not answer."""
+    """Return a member's status, or None if it does not respond."""
     answer = _ask(endpoint, "POST", "/v3/maintenance/status", "{}")
     if answer is None or "header" not in answer:
         return None
@@ -38,18 +39,23 @@ def read_status(endpoint: str) -> MemberStatus | None:
 
 
 def is_serving(endpoint: str) -> bool:
-    """Say whether a member answers linearizable reads, which needs a majority."""
-    answer = _ask(endpoint, "GET", "/health")
+    """Return whether a member serves linearizable reads, which needs a quorum."""
+    answer = _ask(endpoint, "GET", "/health?exclude=NOSPACE")
     return answer is not None and answer.get("health") == "true"
 
 
-def remove_all(endpoint: str) -> None:
-    """Remove all keys and leases of the member's cluster."""
-    every_key = '{"key": "AA==", "range_end": "AA=="}'
-    _ask(endpoint, "POST", "/v3/kv/deleterange", every_key)
-    found = _ask(endpoint, "POST", "/v3/lease/leases", "{}") or {}
-    for lease in found.get("leases", ()):
-        _ask(endpoint, "POST", "/v3/lease/revoke", json.dumps({"ID": lease["ID"]}))
+def has_leader(endpoint: str) -> bool | None:
+    """Return whether a member knows a leader, or None if it does not respond.
+
+    Unlike the status, the metrics are available without a login.
+    """
+    with (
+        closing(HTTPConnection(endpoint, timeout=_TIMEOUT_S)) as connection,
+        suppress(OSError, HTTPException),
+    ):
+        connection.request("GET", "/metrics")
+        return b"\netcd_server_has_leader 1" in connection.getresponse().read()
+    return None
 
 
 def _ask(endpoint: str, method: str, path: str, body: str | None = None) -> Any:

@@ -134,7 +134,7 @@ class LogCounter:
             is_applied = entry.index <= self._applied_index
             if is_applied and self._tally is None:
                 continue
-            writes = [*_writes(entry.data)]
+            writes = [*writes_of(entry.data)]
             counts.unapplied_count += not is_applied and bool(writes)
             if self._tally is not None:
                 for key, size in writes:
@@ -154,7 +154,7 @@ def _member_id(contents: WalContents) -> int | None:
     return found if isinstance(found, int) else None
 
 
-def _writes(data: bytes) -> Iterator[tuple[bytes, int]]:
+def writes_of(data: bytes) -> Iterator[tuple[bytes, int]]:
     """Yield each key that an entry puts or deletes, and its size in the entry."""
     try:
         _, request, _ = decode(data)

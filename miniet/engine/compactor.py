@@ -27,6 +27,14 @@ class Compactor(Protocol):
         """Note that the compaction was accepted, or had been done already."""
         ...
 
+    def record(self, current_revision: int) -> None:
+        """Note the current revision; call this before the clock jumps."""
+        ...
+
+    def reset(self) -> None:
+        """Start over, because the store was emptied."""
+        ...
+
 
 class PeriodicCompactor:
     """Keeps the revisions of the last `period_s` seconds.
@@ -40,11 +48,23 @@ class PeriodicCompactor:
         self._clock = clock
         self._interval_s = min(period_s, _HOUR_S)
         self._pause_s = self._interval_s / _SAMPLES_PER_INTERVAL
-        samples = int(period_s / self._pause_s) + 1
-        # Recorded revisions. Invariant: oldest first; they cover one period at most.
-        self._revisions: deque[int] = deque(maxlen=samples)
-        self._last_s = clock.monotonic_s()
-        self._wait_s = period_s
+        self._period_s = period_s
+        # (expiry time, revision), oldest first. Only the first may have expired.
+        self._revisions: deque[tuple[float, int]] = deque()
+        self._last_s = self._wait_s = self._next_sample_s = 0.0
+        self.reset()
+
+    def record(self, current_revision: int) -> None:
+        now_s = self._clock.monotonic_s()
+        self._revisions.append((now_s + self._period_s, current_revision))
+        while len(self._revisions) > 1 and self._revisions[1][0] <= now_s:
+            self._revisions.popleft()
+        self._next_sample_s = now_s
+
+    def reset(self) -> None:
+        self._revisions.clear()
+        self._last_s = self._clock.monotonic_s()
+        self._wait_s = self._period_s
         self._next_sample_s = self._last_s
 
     def step(self, current_revision: int, *, is_leader: bool) -> int | None:
@@ -52,11 +72,11 @@ class PeriodicCompactor:
         if now_s < self._next_sample_s:
             return None
         # Also record revisions if not leader, so that a new leader has them already.
-        self._revisions.append(current_revision)
+        self.record(current_revision)
         self._next_sample_s = now_s + self._pause_s
         if not is_leader or now_s - self._last_s < self._wait_s:
             return None
-        return self._revisions[0]
+        return self._revisions[0][1]
 
     def succeeded(self, revision: int) -> None:
         self._last_s = self._clock.monotonic_s()
@@ -84,3 +104,10 @@ class RevisionCompactor:
 
     def succeeded(self, revision: int) -> None:
         self._compacted = revision
+
+    def record(self, current_revision: int) -> None:
+        """Do nothing: retention does not depend on time."""
+
+    def reset(self) -> None:
+        self._compacted = 0
+        self._next_s = self._clock.monotonic_s() + _REVISION_CHECK_INTERVAL_S

@@ -30,6 +30,11 @@ class LeaseExpiry:
         """Whether expired leases wait for a proposal."""
         return bool(self._waiting)
 
+    @property
+    def is_busy(self) -> bool:
+        """Whether expired leases wait for a proposal or for its result."""
+        return bool(self._waiting or self._in_flight)
+
     def step(self) -> None:
         """Note which leases have expired; call this every 500 ms."""
         self._waiting.extend(self._lessor.take_expired())

@@ -36,10 +36,11 @@ class State:
         backend: EngineBackend,
         rng: Random,
         tokens: Tokens | None,
+        timer_clock: Clock,
     ) -> None:
         self.backend = backend
         self.lessor = Lessor(
-            clock,
+            timer_clock,
             BackendLeaseStore(backend),
             min_ttl_s=config.lease_ttl_min_s,
             checkpoints=config.lease_checkpoints,
@@ -50,7 +51,7 @@ class State:
         self.lessor.range_deleter = self.store
         self.watch = WatchableStore(
             self.store,
-            clock,
+            timer_clock,
             rng,
             config.release,
             fragment_bytes=config.watch_fragment_bytes,

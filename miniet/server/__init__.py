@@ -1,4 +1,4 @@
-"""An etcd member that serves clients; the only package with asyncio and sockets.
+"""An etcd member that serves clients, on asyncio.
 
     client ──► WireServer ──► services (kv, watch, lease, cluster, maintenance, memory)
        ▲           │             │  validate, convert            ▲
@@ -19,7 +19,7 @@ imports only lower ones.
     transport    sockets, TLS, gRPC and HTTP/1.1
     peers        connections to the other members of the cluster
 
-`async_server` builds a member from these parts, and `server` runs it on a thread.
+`node` builds a member from these parts; `miniet.embedded` runs one inside a program.
 `cluster` finds the other members and opens the peer port. `web` has what HTTP/1.1
 clients can ask for, `serve` runs a server as a process, `log_lines` formats its log.
 

@@ -23,7 +23,7 @@ from miniet.server.transport.listening import Listening, listen
 from miniet.terminal import get_logger
 
 if TYPE_CHECKING:
-    from miniet.server.async_server import AsyncServer
+    from miniet.server.node import Node
 
 logger = get_logger(__name__)
 
@@ -62,10 +62,10 @@ def run(config: Config) -> int:
     descriptors.raise_limit()
     listening = listen(config.listen_client_urls)
     # Imported after the port is open, so that early clients wait instead of failing.
-    from miniet.server.async_server import NEW_EVENT_LOOP, AsyncServer
+    from miniet.server.node import NEW_EVENT_LOOP, Node
 
     data_dir = None if config.memory_only else config.data_path
-    server = AsyncServer(data_dir, config=config)
+    server = Node(data_dir, config=config)
     with asyncio.Runner(loop_factory=NEW_EVENT_LOOP) as runner:
         return runner.run(_serve(server, listening))
 
@@ -95,7 +95,7 @@ def _begin_log(config: Config) -> None:
     logging.getLogger("hpack").setLevel(logging.WARNING)
 
 
-async def _serve(server: "AsyncServer", listening: Sequence[Listening]) -> int:
+async def _serve(server: "Node", listening: Sequence[Listening]) -> int:
     stop = asyncio.Event()
     loop = asyncio.get_running_loop()
     for number in (signal.SIGTERM, signal.SIGINT):

@@ -1,6 +1,6 @@
 """`Web`: what HTTP/1.1 clients can ask for, which is status pages and the JSON gateway.
 
-Most servers never have such a client, so `AsyncServer` imports this module only when
+Most servers never have such a client, so `Node` imports this module only when
 the first one connects.
 """
 

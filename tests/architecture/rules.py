@@ -13,7 +13,7 @@ from tests.architecture.sources import ROOT, Import, Module
 Modules = Mapping[str, Module]
 
 LEAVES = {
-    "quantities",
+    "keys", "quantities",
     "steps",
     "errors", "clock", "releases", "version", "protowire", "compiled", "schema",
     "checksum", "deprecated", "commands", "terminal", "units",
@@ -48,12 +48,23 @@ MAY_IMPORT: dict[str, set[str]] = {
     | {"backend", "client", "datadir", "memory", "pb", "predict", "wal"},
     "datadir": LEAVES | {"backend", "engine", "memory", "mvcc", "raft", "wal"},
     # Its users catch the errors of a start, wherever the member runs.
-    "cluster": LEAVES | {"client", "evidence", "memory.capture", "server.errors"},
+    "cluster": LEAVES
+    | {
+        "client",
+        "evidence",
+        "memory.capture",
+        "pb",
+        "server.errors",
+        "server.settings",
+    },
     "lab": LEAVES
     | {"client", "cluster", "evidence", "memory", "predict", "report", "server.errors"},
     # A client that asks to be added, and then a server.
     "observer": LEAVES
-    | {"client", "cluster.ports", "evidence", "memory", "pb", "server"},
+    | {"client", "cluster.ports", "embedded", "evidence", "memory", "pb", "server"},
+    "embedded": LEAVES
+    | COMPONENTS
+    | {"client", "datadir", "memory", "pb", "predict", "server"},
     "wire": LEAVES,
     "server": LEAVES | COMPONENTS | {"directories", "memory", "pb", "wire"},
 }
@@ -74,13 +85,14 @@ ALSO_MAY_IMPORT = {"engine.request_codec": {"pb"}}
 
 # Rule 3, and who may use which library at all. A dotted name is one module.
 ONLY_IN: dict[str, set[str]] = {
-    "asyncio": {"server"} | COMMANDS,
+    "asyncio": {"server", "embedded"} | COMMANDS,
     "grpc": {"client"} | COMMANDS,
     "uvloop": {"server"} | COMMANDS,
     "hpack": {"wire"},
     "httptools": {"server"},
     "prometheus_client": {"server", "evidence"},
-    "google": {"pb", "server", "client", "evidence"},
+    "trustme": {"embedded.security"},
+    "google": {"pb", "embedded", "server", "client", "evidence"},
     "lmdb": {"backend"},
     "crc32c": {"checksum"},
     "sortedcontainers": COMPONENTS,

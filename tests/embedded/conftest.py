@@ -2,7 +2,7 @@
 
 import pytest
 
-from miniet.server import async_server
+from miniet.server import node
 
 
 @pytest.fixture
@@ -12,5 +12,5 @@ def long_grace_s(monkeypatch: pytest.MonkeyPatch) -> float:
     So a test can tell a stop that waited from a stop on a busy machine.
     """
     grace_s = 30.0
-    monkeypatch.setattr(async_server, "_STOP_GRACE_S", grace_s)
+    monkeypatch.setattr(node, "_STOP_GRACE_S", grace_s)
     return grace_s

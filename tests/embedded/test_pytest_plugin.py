@@ -82,7 +82,7 @@ def test_fixtures_are_listed_with_what_they_are_for(
             "etcd_server [[]session scope[]]*",
             "etcd -- *",
             "etcd_cluster -- *",
-            "*emptied before this test*",
+            "*reset before this test*",
         ]
     )
 

@@ -15,7 +15,7 @@ from urllib.parse import urlsplit
 import pytest
 
 import miniet
-from miniet.server.async_server import NEW_EVENT_LOOP
+from miniet.server.node import NEW_EVENT_LOOP
 from tests.support.api_client import ApiClient, Refusal
 from tests.support.binaries import find_binary
 from tests.support.http2 import PREFACE, SETTINGS, frame

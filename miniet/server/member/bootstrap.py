@@ -122,6 +122,9 @@ def build_member(
     call_metrics: CallMetrics | None = None,
     joined: etcdserver_pb2.Metadata | None = None,
     check_peer_port: Callable[[], None] = lambda: None,
+    *,
+    timer_clock: Clock | None = None,
+    seed: Callable[[Path], None] | None = None,
 ) -> BuiltMember:
     """Open or create the data of a member and restore its state.
 
@@ -131,6 +134,9 @@ def build_member(
         call_metrics: counts of client calls; None: the member serves no clients.
         joined: ids of a new member that joins a cluster, and gets its log from there.
         check_peer_port: see `take_over`.
+        timer_clock: replaces `clock` for leases, tokens, automatic compaction and watch
+            progress.
+        seed: writes the initial database of a memory-only member to the given path.
     Raises:
         ConfigError: a new member cannot start with this initial cluster, or the options
             of `--auth-token` are invalid.
@@ -138,7 +144,8 @@ def build_member(
             what to do.
         OSError: a file or directory cannot be used.
     """
-    tokens = tokens_of(config, clock)
+    timer_clock = timer_clock or clock
+    tokens = tokens_of(config, timer_clock)
     temporary = TemporaryDirectory() if data_dir is None else None
     root = Path(temporary.name if temporary else data_dir or "") / "member"
     storage = MemoryStorage()
@@ -154,6 +161,8 @@ def build_member(
             take_over(root / "snap" / "db", storage, config, check_peer_port)
         else:
             identity = joined or _new_identity(config)
+            if seed is not None:
+                seed(root / "snap" / "db")
         backend = _backend(config, root, durations, is_durable=is_durable)
         backend.open()
     except BaseException:
@@ -161,7 +170,7 @@ def build_member(
         if temporary is not None:
             temporary.cleanup()
         raise
-    parts = (clock, storage, backend, rng, tokens)
+    parts = (clock, storage, backend, rng, tokens, timer_clock)
     new_engine = partial(_engine, config, identity, client_urls, durations, *parts)
     metrics = call_metrics or CallMetrics()
     member = BuiltMember(new_engine(), backend, log, temporary, metrics)
@@ -268,6 +277,7 @@ def _engine(
     backend: Backend,
     rng: random.Random,
     tokens: Tokens,
+    timer_clock: Clock,
 ) -> Engine:
     return Engine(
         EngineConfig(
@@ -307,8 +317,9 @@ def _engine(
         storage,
         backend,
         rng,
-        _compactor(config, clock),
+        _compactor(config, timer_clock),
         tokens,
+        timer_clock,
     )
 
 

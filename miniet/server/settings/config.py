@@ -1,6 +1,7 @@
 """`Config`: the checked settings of a server, and values derived from them."""
 
 import os
+from contextlib import suppress
 from dataclasses import dataclass, fields
 
 from miniet.deprecated import moved_attribute, warn
@@ -9,7 +10,7 @@ from miniet.server.errors import ConfigError
 from miniet.server.settings import identity
 from miniet.server.settings.by_release import feature_gates
 from miniet.server.settings.durations import NS_PER_S, parse_retention
-from miniet.server.settings.flag import Flag, Implied
+from miniet.server.settings.flag import ORIGINS, TEXT, URLS, Flag, Implied, Kind
 from miniet.server.settings.flags import Settings
 from miniet.server.settings.tls_options import check_versions, openssl_suites
 from miniet.server.settings.urls import (
@@ -36,9 +37,9 @@ class Config(Settings):
         --snapshot-count=500            snapshot_count=500
         --election-timeout=2000         election_timeout_ms=2000
         --backend-batch-interval=50ms   backend_batch_interval_s=0.05
-        --listen-client-urls=A,B        listen_client_urls=("A", "B")
+        --listen-client-urls=A,B        listen_client_urls=["A", "B"]
 
-    Use `dataclasses.replace` to derive a modified copy.
+    Paths may be `pathlib.Path`. Use `dataclasses.replace` to derive a modified copy.
 
     Raises:
         ConfigError: a value is invalid, or two values conflict.
@@ -50,7 +51,10 @@ class Config(Settings):
             if value is None and spec.default is None:
                 continue
             try:
-                spec.metadata["flag"].kind.check(value)
+                kind = spec.metadata["flag"].kind
+                value = _normalized(kind, value)
+                object.__setattr__(self, spec.name, value)
+                kind.check(value)
                 _check_encoding(spec.name, value)
             except ValueError as error:
                 raise ConfigError(f"{spec.name}: {error}") from None
@@ -398,6 +402,19 @@ _ZERO_IS_DEFAULT = frozenset(
         "max_concurrent_streams",
     )
 )
+
+
+def _normalized(kind: Kind, value: object) -> object:
+    """Convert paths, lists and single URLs to the type that the field stores."""
+    if isinstance(value, os.PathLike):
+        return os.fspath(value)
+    if kind is URLS or kind is ORIGINS:
+        value = value.split(",") if isinstance(value, str) else value
+        return tuple(value) if isinstance(value, list) else value
+    if kind is TEXT and isinstance(value, list | tuple):
+        with suppress(TypeError):  # the caller's check reports it
+            return ",".join(map(os.fspath, value))
+    return value
 
 
 def _check_encoding(name: str, value: object) -> None:

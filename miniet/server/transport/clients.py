@@ -48,6 +48,8 @@ class Clients:
     """
 
     def __init__(self, count_max: int) -> None:
+        self.is_refusing = False
+        """Whether `admit` refuses every connection."""
         self._count_max = count_max
         self._open: set[Client] = set()
         # While a stop waits, this event is set at each change; else None.
@@ -55,7 +57,7 @@ class Clients:
 
     def admit(self, client: Client) -> bool:
         """Add a client; False: there are too many, and the caller must close it."""
-        if len(self._open) >= self._count_max:
+        if self.is_refusing or len(self._open) >= self._count_max:
             return False
         self._open.add(client)
         return True
@@ -74,6 +76,13 @@ class Clients:
         """End all open streaming calls; clients may begin new ones."""
         for client in list(self._open):
             client.end_streams()
+
+    async def drop(self) -> None:
+        """Abort all connections."""
+        for client in list(self._open):
+            client.abort()
+        # Transports close their sockets in the next round of the event loop.
+        await asyncio.sleep(0)
 
     async def leave(self, grace_s: float) -> None:
         """Close all connections.

@@ -50,6 +50,7 @@ class WireServer:
         keepalive_timeout_s: float,
     ) -> None:
         self._port = Port(tls)
+        self.clients = self._port.clients
         self._context = ServerContext(
             call_metrics=call_metrics,
             clients=self._port.clients,

@@ -250,8 +250,8 @@ MUTATIONS = (
     _compactor(
         name="engine/compact-newest",
         breaks="periodic compaction takes what is to be kept for the period",
-        old="        return self._revisions[0]\n",
-        new="        return self._revisions[-1]\n",
+        old="        return self._revisions[0][1]\n",
+        new="        return self._revisions[-1][1]\n",
     ),
     _compactor(
         name="engine/compact-retention",

@@ -1,18 +1,17 @@
-"""`AsyncServer`: a member on an event loop of this process."""
+"""`Node`: assembles a member, its services and its ports on an event loop."""
 
 import asyncio
 import os
 import random
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import AsyncExitStack
-from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import TYPE_CHECKING, Self
 from urllib.parse import urlsplit
 
-from miniet.clock import SystemClock
+from miniet.clock import Clock, SystemClock
 from miniet.compiled import CompiledError
 from miniet.pb import etcdserver_pb2
 from miniet.server.errors import ConfigError, NotRunningError, StartError
@@ -64,31 +63,26 @@ _STOP_GRACE_S = 1.0
 DataDir = str | os.PathLike[str]
 
 
-class AsyncServer:
-    """A member on the running event loop.
-
-        async with miniet.AsyncServer() as etcd:
-            ...  # connect any client to etcd.endpoint
-
-    Stop the server before its event loop ends: its sockets and threads need the loop.
+class Node:
+    """A complete server; `miniet serve` runs one, and `AsyncServer` extends it.
 
     Args:
         data_dir: the data directory; overrides `config.data_dir`. If neither is set,
             the data is discarded when the server stops.
-        emulate: the release of etcd to answer as, if not that of `config`: `3.5`.
-        config: all other settings. By default the server listens on a free port of
-            127.0.0.1.
+        timer_clock, seed: see `build_member`.
     """
 
     def __init__(
         self,
-        data_dir: DataDir | None = None,
+        data_dir: DataDir | None,
         *,
-        emulate: str | None = None,
-        config: Config | None = None,
+        config: Config,
+        timer_clock: Clock | None = None,
+        seed: Callable[[Path], None] | None = None,
     ) -> None:
-        config = config or Config(listen_client_urls=("http://127.0.0.1:0",))
-        self.config = replace(config, emulate=emulate) if emulate else config
+        self.config = config
+        self._timer_clock = timer_clock
+        self._seed = seed
         self.data_dir = _data_dir_of(data_dir, config)
         self.client_urls: tuple[str, ...] = ()
         """URLs for clients, with the real ports; empty while the server is stopped."""
@@ -99,6 +93,17 @@ class AsyncServer:
         self._listen_metrics_urls = self.config.listen_metrics_urls
         self._is_started = self._is_serving = False
         self._to_stop = AsyncExitStack()
+
+    @property
+    def is_running(self) -> bool:
+        """Whether the server has started and not stopped."""
+        return self._is_serving
+
+    @property
+    def host(self) -> str:
+        """The host of the first client URL."""
+        self._check_running()
+        return urlsplit(self.client_urls[0]).hostname or ""
 
     @property
     def endpoint(self) -> str:
@@ -171,15 +176,15 @@ class AsyncServer:
     async def capture(self, label: str = "") -> "Capture":
         """Read the server's counts, its traced memory and the memory of the process.
 
-        While tracing is on, a forked process books the traced blocks to components.
-        This takes seconds for millions of blocks, and the server goes on answering. If
+        While tracing is on, a forked process attributes allocations to components.
+        That takes seconds for millions of them, and the server keeps responding. If
         the program imported grpcio before miniet, there is no fork and requests wait.
 
         Args:
-            label: what was done before the capture; kept with the figures.
+            label: a description that is stored in the capture.
         Raises:
             NotRunningError: the server is not running.
-            RequestError: the process that books the blocks failed.
+            RequestError: the process that reads the traces failed.
         """
         self._check_running()
         return await self._memory_reader().capture(label)
@@ -196,23 +201,6 @@ class AsyncServer:
         self._check_running()
         await self._memory_reader().set_tracing(on)
 
-    async def reset(self) -> None:
-        """Remove all keys and leases within milliseconds; the revision is 1 again.
-
-        All open streams end, watches included.
-
-        Raises:
-            NotRunningError: the server is not running.
-            StartError: the data is on disk, and its log would bring all keys back.
-        """
-        self._check_running()
-        if self._member.temporary_directory is None:
-            raise StartError("only a memory-only server can be reset")
-        await self._grpc.end_streams()
-        await self._driver.wait_idle()
-        self._member.engine.reset()
-        self._driver.wake()
-
     async def __aenter__(self) -> Self:
         await self.start()
         return self
@@ -222,7 +210,7 @@ class AsyncServer:
 
     def _check_running(self) -> None:
         if not self._is_serving:
-            raise NotRunningError("the server is not running")
+            raise NotRunningError("the server is not running; call start() first")
 
     async def _start(self, listening: Sequence[Listening] | None) -> None:
         """Open addresses and data in turn, and note for each how to release it."""
@@ -268,7 +256,7 @@ class AsyncServer:
         # Registered twice: a stop must end the calls while the member can still answer.
         self._to_stop.push_async_callback(self._grpc.stop, _STOP_GRACE_S)
         self._to_stop.push_async_callback(metrics.stop, _STOP_GRACE_S)
-        await self._driver.wait_serving()
+        await self._wait_serving()
         bytes_max = self.config.receive_bytes_max
         self._calls = calls_by_path(
             self._methods(), self._call_metrics, bytes_max, self.config.release
@@ -285,6 +273,13 @@ class AsyncServer:
         self.client_urls = self._listen_client_urls
         self.metrics_urls = self._listen_metrics_urls
         self._is_serving = True
+
+    async def _wait_serving(self) -> None:
+        await self._driver.wait_serving()
+        if self._seed is not None:
+            # The log lacks the seeded data, so new members must get a snapshot.
+            await self._driver.wait_idle()
+            self._member.engine.truncate_log()
 
     def _wire_server(self, tls: Tls | None) -> WireServer:
         config = self.config
@@ -312,6 +307,8 @@ class AsyncServer:
             self._call_metrics,
             joined,
             self._check_peer_port,
+            timer_clock=self._timer_clock,
+            seed=self._seed,
         )
         self._member.backend.commit_in_background()
         self._driver = Driver(

@@ -1,0 +1,59 @@
+"""Empties a running cluster through its API, which is faster than a new cluster."""
+
+from collections.abc import Collection
+
+from miniet.client import ClientError, EtcdClient
+from miniet.pb import memory_pb2, rpc_pb2
+from miniet.server.errors import StartError
+
+
+def check_members(client: EtcdClient, peer_urls: Collection[str]) -> None:
+    """Raise `StartError` if the membership has changed; this needs no quorum."""
+    found = [url for member in client.members() for url in member.peerURLs]
+    if sorted(found) != sorted(peer_urls):
+        raise StartError("its membership has changed")
+
+
+def empty(client: EtcdClient) -> None:
+    """Remove all alarms, users, roles, keys and leases.
+
+    Raises:
+        ClientError: authentication is enabled, or the cluster is unavailable.
+    """
+    disarm = rpc_pb2.AlarmRequest(action="DEACTIVATE")
+    listed = client.call(
+        "Maintenance/Alarm", rpc_pb2.AlarmRequest(), rpc_pb2.AlarmResponse
+    )
+    for alarm in listed.alarms:
+        disarm.memberID, disarm.alarm = alarm.memberID, alarm.alarm
+        client.call("Maintenance/Alarm", disarm, rpc_pb2.AlarmResponse)
+    users = rpc_pb2.AuthUserListRequest()
+    for name in client.call("Auth/UserList", users, rpc_pb2.AuthUserListResponse).users:
+        user = rpc_pb2.AuthUserDeleteRequest(name=name)
+        client.call("Auth/UserDelete", user, rpc_pb2.AuthUserDeleteResponse)
+    roles = rpc_pb2.AuthRoleListRequest()
+    for name in client.call("Auth/RoleList", roles, rpc_pb2.AuthRoleListResponse).roles:
+        role = rpc_pb2.AuthRoleDeleteRequest(role=name)
+        client.call("Auth/RoleDelete", role, rpc_pb2.AuthRoleDeleteResponse)
+    client.delete("", prefix=True)
+    for lease in client.leases():
+        try:
+            client.revoke(lease)
+        except ClientError as error:
+            if error.code != "NOT_FOUND":  # it has just expired
+                raise
+
+
+def has_alarm(client: EtcdClient) -> bool:
+    """Return whether the member knows of an alarm; this needs no quorum."""
+    return any("alarm:" in error for error in client.status().errors)
+
+
+def stop_tracing(client: EtcdClient) -> None:
+    """Turn off memory tracing; a real etcd has none."""
+    request = memory_pb2.SetTracingRequest(on=False)
+    try:
+        client.call("/miniet.Memory/SetTracing", request, memory_pb2.SetTracingResponse)
+    except ClientError as error:
+        if error.code != "UNIMPLEMENTED":
+            raise

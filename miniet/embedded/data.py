@@ -1,0 +1,125 @@
+"""Moves data into and out of an embedded server without a connection."""
+
+import asyncio
+import os
+import shutil
+from collections.abc import Iterable, Mapping
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from types import MappingProxyType
+from typing import Any, AnyStr
+
+from google.protobuf.message import Message
+
+from miniet import schema
+from miniet.backend import import_bolt_file, is_bolt_file, open_tree_file
+from miniet.errors import DataError
+from miniet.keys import prefix_range, to_bytes
+from miniet.pb import rpc_pb2
+from miniet.server.rpc.local_calls import LocalClient
+from miniet.server.rpc.method import Method
+
+_PUTS_IN_FLIGHT = 500
+_CLUSTER_BUCKETS = (
+    schema.ALARM_BUCKET,
+    schema.CLUSTER_BUCKET,
+    schema.MEMBERS_BUCKET,
+    schema.MEMBERS_REMOVED_BUCKET,
+)
+
+
+class _RootCall:
+    peer = ""
+    metadata: Mapping[str, str] = MappingProxyType({})
+    certificate_name = "root"
+    deadline_s = None
+
+
+class RootClient:
+    """Calls the server's handlers as root, bypassing the network and its faults."""
+
+    def __init__(self, methods: Iterable[Method]) -> None:
+        self._local = LocalClient(methods)
+
+    async def call(self, method: str, request: Message) -> Any:
+        """Call a unary method, such as `KV/Put`."""
+        return await self._local.call(_RootCall(), f"/etcdserverpb.{method}", request)
+
+    async def load(self, data: Mapping[Any, str | bytes], lease: int) -> None:
+        """Put each key in order. Types are checked before the first write."""
+        puts = [
+            rpc_pb2.PutRequest(key=to_bytes(key), value=to_bytes(value), lease=lease)
+            for key, value in data.items()
+        ]
+        for start in range(0, len(puts), _PUTS_IN_FLIGHT):
+            batch = puts[start : start + _PUTS_IN_FLIGHT]
+            calls = (self.call("KV/Put", put) for put in batch)
+            results = await asyncio.gather(*calls, return_exceptions=True)
+            for put, result in zip(batch, results, strict=True):
+                if isinstance(result, BaseException):
+                    result.add_note(f"while loading the key {put.key[:200]!r}")
+                    raise result
+
+    async def dump(self, prefix: AnyStr) -> dict[AnyStr, AnyStr]:
+        """Return the keys under a prefix, as strings of the prefix's type."""
+        key, range_end = prefix_range(to_bytes(prefix))
+        request = rpc_pb2.RangeRequest(key=key, range_end=range_end)
+        found = (await self.call("KV/Range", request)).kvs
+        if isinstance(prefix, bytes):
+            return {kv.key: kv.value for kv in found}
+        return {_text(kv.key): _text(kv.value) for kv in found}
+
+    async def save(self, path: Path) -> None:
+        """Write a snapshot; an existing file is replaced only by a complete one."""
+        method = "/etcdserverpb.Maintenance/Snapshot"
+        parts = self._local.stream(_RootCall(), method, rpc_pb2.SnapshotRequest())
+        try:
+            with TemporaryDirectory(dir=path.parent) as directory:
+                partial = Path(directory, "snapshot")
+                with await asyncio.to_thread(partial.open, "wb") as file:
+                    os.fchmod(file.fileno(), 0o600)
+                    async for part in parts:
+                        file.write(part.blob)
+                    file.flush()
+                    await asyncio.to_thread(os.fsync, file.fileno())
+                os.replace(partial, path)
+        except OSError as error:
+            raise OSError(error.errno, error.strerror, str(path)) from None
+        finally:
+            await parts.aclose()
+
+
+def restore(snapshot: Path, database: Path) -> None:
+    """Create a new member's database from a snapshot file, which is only read.
+
+    Keys, history, leases and users are kept. Members, alarms and the raft position
+    belong to the old cluster and are dropped.
+
+    Raises:
+        DataError: the file is damaged or is not a snapshot.
+        OSError: the file cannot be read.
+    """
+    from miniet.datadir.snapshot_checksum import verify_checksum
+
+    shutil.copyfile(snapshot, database)
+    try:
+        if not is_bolt_file(database):
+            raise DataError("not an etcd snapshot, or a truncated one")
+        for damage in verify_checksum(database, lambda _: None):
+            raise DataError(damage.message)
+        file = open_tree_file(database)
+        try:
+            kept = (schema.SCHEDULED_COMPACT_KEY, schema.FINISHED_COMPACT_KEY)
+            meta = {k: v for k, v in file.pairs(schema.META_BUCKET) if k in kept}
+        finally:
+            file.close()
+        changed = {schema.META_BUCKET: meta} | {name: {} for name in _CLUSTER_BUCKETS}
+        import_bolt_file(database, changed, sync=False).unlink()
+    except DataError as error:
+        error.path = str(snapshot)
+        error.remedy = "create one with `etcdctl snapshot save` or Server.save()"
+        raise
+
+
+def _text(data: bytes) -> str:
+    return data.decode(errors="surrogateescape")

@@ -1,0 +1,73 @@
+"""Moves a server's clock, and runs the periodic work that becomes due."""
+
+import asyncio
+import time
+from math import ceil, inf
+
+from miniet.engine.requests import RequestKind
+from miniet.server.errors import ConfigError
+from miniet.server.member.driver import Driver
+
+_POLL_S = 0.001
+
+
+class MovableClock:
+    """The clock of leases, automatic compaction, auth tokens and watch progress.
+
+    Raft, request timeouts and database commits use the system clock. So a jump fails no
+    request, and a frozen server still commits.
+    """
+
+    def __init__(self, *, is_frozen: bool) -> None:
+        self._is_frozen = is_frozen
+        self._offset_s = 0.0
+        self.reset()
+
+    def reset(self) -> None:
+        """Return to the system's date. Monotonic time never goes back."""
+        # Sums of whole seconds are exact, so a frozen lease expires right at its TTL.
+        self._offset_s = ceil(self._offset_s)
+        self._epoch_s = time.time() - self.monotonic_s()
+
+    def advance(self, seconds: float) -> None:
+        self._offset_s += seconds
+
+    def monotonic_s(self) -> float:
+        return self._offset_s + (0 if self._is_frozen else time.monotonic())
+
+    def unix_s(self) -> float:
+        return self._epoch_s + self.monotonic_s()
+
+
+async def advance(driver: Driver, clock: MovableClock, seconds: float) -> None:
+    """Move the clock, and return when all effects are visible to clients."""
+    if not 0 <= seconds < inf:
+        raise ValueError(f"seconds must be finite and at least 0, not {seconds}")
+    engine = driver.engine
+    if not engine.is_leader:
+        raise ConfigError("only the leader expires leases; call advance() on it")
+    if engine.compactor is not None:
+        engine.compactor.record(engine.store.current_revision)
+    clock.advance(seconds)
+    engine.auth.tokens.expire()
+    engine.step_leases()
+    while engine.is_expiring_leases:
+        await driver.read_point()
+        engine.step_leases()
+    if engine.compactor is not None:
+        engine.step_auto_compaction()
+        await settle(driver)
+    engine.watch.step_progress()
+    driver.kick_watchers()
+
+
+async def settle(driver: Driver) -> None:
+    """Wait until all proposals so far are applied and no compaction is running."""
+    engine = driver.engine
+    if engine.statistics().proposals_pending:
+        # Listing alarms changes nothing, but queues behind the others in the log.
+        await driver.propose(RequestKind.ALARM, b"")
+    while engine.store.compaction_pending:
+        await driver.read_point()  # raises if the server stops
+        await asyncio.sleep(_POLL_S)
+    await driver.wait_idle()

@@ -1,0 +1,50 @@
+"""Settings as keyword arguments of `Server` and `Cluster`."""
+
+from collections.abc import Iterator, Mapping
+from dataclasses import fields, replace
+from difflib import get_close_matches
+from typing import Any
+
+from miniet.server.errors import ConfigError
+from miniet.server.settings.config import FIELD_OF_FLAG, Config
+from miniet.server.settings.flag import DURATION
+
+_DEFAULTS = {spec.name: spec.default for spec in fields(Config)}
+
+
+def with_settings(config: Config, settings: Mapping[str, Any]) -> Config:
+    """Return a copy of `config` with some settings changed.
+
+    Raises:
+        ConfigError: a name is unknown, or a value is invalid.
+    """
+    known = [spec.name for spec in fields(config)]
+    for name in settings:
+        if name not in known:
+            similar = get_close_matches(name, known, 1)
+            hint = f"did you mean {similar[0]}?" if similar else "see miniet.Config"
+            raise ConfigError(f"unknown setting {name!r}; {hint}")
+    return replace(config, **settings) if settings else config
+
+
+def has_default_address(config: Config) -> bool:
+    """Return whether no client URL was set; an explicit port 2379 counts as set."""
+    is_default = config.listen_client_urls is _DEFAULTS["listen_client_urls"]
+    return is_default and config.advertise_client_urls is None
+
+
+def as_flags(settings: Mapping[str, Any]) -> Iterator[str]:
+    """Validate settings, and yield their flags as the emulated release names them."""
+    config = with_settings(Config(), settings)
+    for flag, field in FIELD_OF_FLAG.items():
+        value = getattr(config, field)
+        if field not in settings or value is None:
+            continue
+        if flag.kind is DURATION:
+            value = f"{value:.9f}".rstrip("0").rstrip(".") + "s"
+        elif isinstance(value, bool):
+            value = str(value).lower()
+        elif isinstance(value, tuple):
+            value = ",".join(value)
+        name = next(filter(config.release.has_flag, flag.names), flag.name)
+        yield f"--{name}={value}"
