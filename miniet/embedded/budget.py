@@ -80,7 +80,7 @@ class Budget:
                 for key, written in writes_of(entry.data):
                     tally.row(key).log_bytes += written
         start = revision_key(self._before.current_revision + 1, 0)
-        for records, _ in scan_records(self._member.backend.batch_tx, start):
+        for records, _ in scan_records(self._member.backend.batch_tx, start, b"\xff"):
             for _, record in records:
                 tally.row(decode_key_value(bytes(record))[0]).value_bytes += len(record)
         return tally

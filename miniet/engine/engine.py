@@ -80,6 +80,7 @@ class Engine:
         backend: must be open; has the state up to its consistent index.
         rng: for the election timeout and the watch progress interval.
         tokens: the tokens of users; by default etcd's simple tokens.
+        timer_clock: replaces `clock` for leases and watch progress.
     """
 
     def __init__(
@@ -91,12 +92,15 @@ class Engine:
         rng: Random,
         compactor: Compactor | None = None,
         tokens: Tokens | None = None,
+        timer_clock: Clock | None = None,
     ) -> None:
         self.config = config
         self._clock = clock
         self.backend = backend
         self._raft_storage = raft_storage
-        state = self._state = State(config, clock, backend, rng, tokens)
+        self.compactor = compactor
+        timer_clock = timer_clock or clock
+        state = self._state = State(config, clock, backend, rng, tokens, timer_clock)
         self.lessor = state.lessor
         self.store = state.store
         self.watch = state.watch
@@ -234,9 +238,19 @@ class Engine:
         return self._work is not None
 
     @property
+    def is_expiring_leases(self) -> bool:
+        """Whether leases that `step_leases` found expired are yet to be revoked."""
+        return self._lease_expiry.is_busy
+
+    @property
     def applied_index(self) -> int:
         """Index of the last applied entry."""
         return self._applied_index
+
+    @property
+    def raft_storage(self) -> MemoryStorage:
+        """The raft log in memory."""
+        return self._raft_storage
 
     @property
     def term(self) -> int:
@@ -589,6 +603,12 @@ class Engine:
         self._renewals.reset()
         if is_primary:
             self.lessor.promote(0)
+        if self.compactor is not None:
+            self.compactor.reset()
+        self.truncate_log()
+
+    def truncate_log(self) -> None:
+        """Drop all applied entries; use this only without a log on disk."""
         if self._applied_index > self._snapshots.disk_index:
             self.make_snapshot()
             if self._applied_index >= self._raft_storage.first_index():

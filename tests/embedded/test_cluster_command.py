@@ -63,11 +63,11 @@ def test_it_tells_each_event_in_a_line_and_ends_all_by_ctrl_c(tmp_path: Path) ->
         read_until(process, "one is stopped")
         read_until(process, "there is no leader")
         process.stdin.write("halt\n")
-        read_until(process, "type one of stop, start, .* and one of one")
+        read_until(process, "type an action .stop, start, .* and a member .one")
         process.stdin.write("start one\n")
         read_until(process, "one is running")
         process.send_signal(signal.SIGINT)
-        read_until(process, "all members have ended")
+        read_until(process, "all members stopped")
         assert process.wait(20) == 0
         assert not Path(f"/proc/{pid}").exists()
 
@@ -76,7 +76,7 @@ def test_flag_that_differs_between_members_is_refused() -> None:
     result = CliRunner().invoke(main, ["cluster", "--listen-client-urls=http://x"])
     assert result.exit_code == 1
     assert result.stderr == (
-        "miniet: the cluster sets --listen-client-urls for each member itself\n"
+        "miniet: the cluster sets --listen-client-urls for each member; remove it\n"
     )
 
 

@@ -205,7 +205,7 @@ class Question:
 
 
 def test_server_that_does_not_start_ends_the_run_in_a_line() -> None:
-    with pytest.raises(miniet.StartError, match="has ended") as refusal:
+    with pytest.raises(miniet.StartError, match="exited") as refusal:
         run(Question(Setup("plain")), "/bin/false", 1.0)
     assert "\n" not in str(refusal.value)
 

@@ -174,6 +174,18 @@ def build_member(
     new_engine = partial(_engine, config, identity, client_urls, durations, *parts)
     metrics = call_metrics or CallMetrics()
     member = BuiltMember(new_engine(), backend, log, temporary, metrics)
+    _restore(member, config, identity, new_engine)
+    return member
+
+
+def _restore(
+    member: BuiltMember,
+    config: Config,
+    identity: etcdserver_pb2.Metadata,
+    new_engine: Callable[[], Engine],
+) -> None:
+    """Load a member's state, or bootstrap a new one; close the member on failure."""
+    storage, log, backend = member.engine.raft_storage, member.log, member.backend
     try:
         member.engine.restore()
         _check_membership(member.engine, storage, backend)
@@ -186,13 +198,12 @@ def build_member(
         member.close(commit=False)
         if isinstance(error, DataError) and error.path is None:
             # The engine does not know the path of the backend.
-            error.path = os.fspath(root / "snap" / "db")
+            error.path = os.fspath(backend.path)
             error.remedy = error.remedy or _RESTORE
         raise
     backend.forget_reads()
     if storage.last_index() == 0 and _founds(config, identity):
         member.engine.bootstrap()
-    return member
 
 
 def _make_directories(root: Path, *, is_durable: bool) -> None:

@@ -45,7 +45,7 @@ class TracingSwitch:
             baseline = read_memory(path)
             tracing.start(frame_count or tracing.FRAME_COUNT)
             self.baseline = baseline
-            logger.warning("memory tracing enabled; requests are several times slower")
+            logger.info("memory tracing enabled; requests are several times slower")
         else:
             tracing.stop()
             self.baseline = None

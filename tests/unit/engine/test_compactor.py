@@ -75,13 +75,21 @@ def test_asking_between_two_samples_changes_nothing() -> None:
 
 @pytest.mark.parametrize("period_s", [1, 7, 59, 100, HOUR_S, 5400, 86400, 7 * 86400])
 def test_no_more_samples_are_kept_than_cover_a_period(period_s: float) -> None:
-    compactor = PeriodicCompactor(ManualClock(), period_s)
     samples = round(period_s / (min(period_s, HOUR_S) / 10)) + 1
-    assert compactor._revisions.maxlen == samples
+    assert samples_kept(period_s) == samples
 
 
 def test_a_day_is_241_samples() -> None:
-    assert PeriodicCompactor(ManualClock(), 86400)._revisions.maxlen == 241
+    assert samples_kept(86400) == 241
+
+
+def samples_kept(period_s: float) -> int:
+    clock = ManualClock()
+    compactor = PeriodicCompactor(clock, period_s)
+    for revision in range(4000):
+        compactor.step(revision, is_leader=True)
+        clock.advance(min(period_s, 3600) / 10 + 1e-6)
+    return len(compactor._revisions)
 
 
 # ---- by revision

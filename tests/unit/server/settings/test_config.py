@@ -345,7 +345,7 @@ def test_setting_that_cannot_be_is_refused(settings: dict[str, Any], text: str) 
         ("backend_batch_interval_s", True),
         ("unsafe_no_fsync", 1),
         ("unsafe_no_fsync", "false"),
-        ("listen_client_urls", "http://127.0.0.1:1"),
+        ("listen_client_urls", 2379),
         ("listen_client_urls", (1,)),
         ("listen_client_urls", ("http://127.0.0.1",)),
         ("listen_client_urls", None),
