@@ -12,6 +12,8 @@ from miniet.cli.reading import Reader, credentials_options, give_up, wal_dir_opt
 from miniet.cli.target import read_files
 from miniet.cli.types import Count
 from miniet.client import Credentials
+from miniet.doctor.case import Case
+from miniet.doctor.limit import limits_of
 from miniet.errors import MinietError
 from miniet.evidence.documents import load_json
 from miniet.memory.capture import FORMAT, Capture
@@ -337,6 +339,9 @@ class _Captured:
         )
 
     def limit(self, listing_clients: int) -> MemoryLimit:
+        if self.capture.go is not None:  # a measured etcd: cover its observed peak
+            for limit in limits_of(Case(capture=self.capture), listing_clients):
+                return limit
         return limit_of(
             self.capture, listing_clients=listing_clients, peer_count=self.peer_count
         )

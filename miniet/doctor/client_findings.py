@@ -194,9 +194,8 @@ def _range_evidence(case: Case) -> list[str]:
             for group in groups[:3]
             if group.message == groups[0].message
         ]
-    if largest := facts.counts.range_response_bytes_max:
-        at_once = size(facts.concurrent_range_bytes)
-        return [f"Responses had up to {size(largest)}, and {at_once} concurrently."]
+    if largest := facts.concurrent_range_bytes:
+        return [f"At least {size(largest)} of responses were in memory at one time."]
     sent = (
         f"{counted(facts.calls('Range'), 'Range call')} returned about "
         f"{size(facts.range_bytes)} since startup."

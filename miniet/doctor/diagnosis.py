@@ -174,6 +174,8 @@ def _run_rules(case: Case) -> tuple[list[Finding], list[tuple[str, str]]]:
 
 def _rank(finding: Finding) -> tuple[Severity, float]:
     weight = _POSSIBLE_WEIGHT if finding.confidence is Confidence.POSSIBLE else 1
+    if finding.kind == "freed-heap":  # a symptom ranks below every cause
+        weight = 0
     return finding.severity, -weight * finding.resident_bytes
 
 

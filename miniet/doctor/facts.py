@@ -23,6 +23,8 @@ _BACKLOG_EVENTS = 100
 _LARGE_MEAN_BYTES = 64 << 10
 """Most Range calls read one key, so a mean this high implies some large lists."""
 _NEAR_GO_LIMIT = 0.85
+_BATCHED_SHARE = 0.1
+"""Transactions and expiring leases also put some events into shared responses."""
 _RECENT_ENTRIES = 500
 _TYPICAL_KEY_BYTES = 48
 _RECORD_BYTES = 50
@@ -336,9 +338,12 @@ class Facts:
             self.total(f"grpc_server_msg_{way}_total", grpc_method="Watch")
             for way in ("sent", "received")
         )
-        batched = self.total("etcd_debugging_mvcc_events_total") - (sent - received)
-        size = max(0, batched) * max(self.mean_put_bytes, self.mean_record_bytes)
-        return min(size, self.sent_bytes) if sent else 0
+        events = self.total("etcd_debugging_mvcc_events_total")
+        batched = events - (sent - received)
+        if not sent or batched < _BATCHED_SHARE * events:
+            return 0
+        each = max(self.mean_put_bytes, self.mean_record_bytes)
+        return min(batched * each, self.sent_bytes)
 
     @property
     def sent_bytes(self) -> int:
@@ -380,6 +385,7 @@ class Facts:
         return max(
             self.counts.response_in_flight_bytes_max,
             self.counts.range_response_bytes_max,
+            self._profiled.response_bytes_max,
             *(group.concurrent_bytes_max for group in self.logged_ranges),
             *(group.response_bytes_max for group in self.logged_ranges),
         )

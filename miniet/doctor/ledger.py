@@ -59,7 +59,11 @@ class Ledger:
 def ledger_of(evidence: Evidence | Facts) -> Ledger:
     """Account for a member's memory."""
     facts = evidence if isinstance(evidence, Facts) else Facts(evidence)
-    heap, process = split_heap(facts), facts.capture.process
+    capture = facts.capture
+    is_observed = capture.process or capture.go or facts.profiled
+    if not is_observed and not facts.knows("key_count"):
+        return Ledger(limit_bytes=facts.limit_bytes)
+    heap, process = split_heap(facts), capture.process
     entries = _with_stacks(facts, heap.entries)
     peak = None
     if process is not None:

@@ -74,8 +74,8 @@ def entry_bytes(case: Case) -> int:
     """Return the size to expect of future entries: the mean, or that of the newest."""
     facts, ledger = case.facts, case.ledger
     held = ledger.size(Part.RAFT_LOG)
-    held += sum(s.size_bytes for s in ledger.suspects[:1] if s.part is Part.RAFT_LOG)
-    mean = held // (facts.log_count or facts.full_log_count)
+    held += sum(s.size_bytes for s in ledger.suspects if s.part is Part.RAFT_LOG)
+    mean = held // (facts.log_count or facts.catch_up_count)
     return max(1, mean, facts.recent_entry_bytes)
 
 

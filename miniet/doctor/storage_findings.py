@@ -51,6 +51,7 @@ def history(case: Case) -> Finding | None:
             f"It keeps {counted(old, 'old revision')} of "
             f"{counted(case.counts.key_count, 'key')} in {size(in_use)}.",
             _last_compaction(case),
+            _resident_part(case, held),
             hottest_keys(case),
         ),
         steps=steps,
@@ -64,7 +65,6 @@ def free_pages(case: Case) -> Finding | None:
     free = file - in_use
     if not _is_waste(free, file):
         return None
-    mapped = case.ledger.size(Part.MAPPED_FILE)
     return Usage(
         free, _mapped(case, free), Confidence.CERTAIN, "database pages"
     ).finding(
@@ -72,7 +72,7 @@ def free_pages(case: Case) -> Finding | None:
         f"The database is fragmented: {size(free)} are free pages",
         evidence=(
             f"The file has {size(file)}, of which {size(in_use)} are in use.",
-            f"{size(mapped)} of it count as RSS." if mapped else "",
+            _resident_part(case, free),
         ),
         steps=defragment(case),
     )
@@ -117,8 +117,9 @@ def many_keys(case: Case) -> Finding | None:
     resident = round(facts.heap_factor * held)
     if not is_large(case, resident):
         return None
-    resident += _mapped(case, facts.live_data_bytes)
-    return Usage(held, resident, usage.confidence, usage.basis).finding(
+    mapped = _mapped(case, facts.live_data_bytes)
+    basis = "index and mapped pages, if all keys were deleted"
+    return Usage(held + mapped, resident + mapped, usage.confidence, basis).finding(
         "keys",
         f"The index of all keys takes {size(held)}",
         evidence=(count, "etcd keeps every key name in memory.", _most_keys(case)),
@@ -206,6 +207,13 @@ def _mapped(case: Case, file_bytes: int) -> int:
         return file_bytes  # startup maps the whole file
     whole = max(1, case.facts.counts.backend_size_bytes)
     return file_bytes * min(whole, case.ledger.size(Part.MAPPED_FILE)) // whole
+
+
+def _resident_part(case: Case, file_bytes: int) -> str:
+    mapped = _mapped(case, file_bytes)
+    if mapped > 0.9 * file_bytes:
+        return ""
+    return f"About {size(mapped)} of these pages are in RSS now; a restart maps all."
 
 
 def _live_index_bytes(case: Case) -> int:

@@ -4,6 +4,7 @@
 """
 
 from dataclasses import dataclass, replace
+from functools import lru_cache
 
 from miniet.deprecated import keep_old_names, moved_attribute
 from miniet.predict.go_sizes import Go, go_of
@@ -46,6 +47,7 @@ class Profile:
     )
 
 
+@lru_cache
 def profile_of(version: str, *, go: str = "") -> Profile:
     """Find the profile of a version: `3.4.9`, `3.5`, `etcd 3.5.1`.
 

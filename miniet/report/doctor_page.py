@@ -123,6 +123,8 @@ def finding_blocks(finding: Finding) -> Iterator[Block]:
         text.append(f"Reclaimable: {size(finding.at_stake_bytes)} ({finding.basis}).")
     if finding.estimated:
         text.append(f"Estimated from {'; '.join(finding.estimated)}.")
+    if finding.confidence is Confidence.POSSIBLE:
+        text.append("Confirm this before you change anything.")
     yield Paragraph(" ".join(text))
     yield from step_blocks(finding.steps, finding.price)
 

@@ -1,14 +1,17 @@
 """The ledger adds up, and attributes only what the evidence supports."""
 
 import json
+import re
 from dataclasses import replace
 from pathlib import Path
 
 import pytest
+from click.testing import CliRunner
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
 import miniet
+from miniet.cli.group import main
 from miniet.doctor.ledger import ledger_of
 from miniet.doctor.parts import Part
 from miniet.report import text
@@ -79,6 +82,7 @@ def test_settings_alone_are_never_healthy():
     diagnosis = miniet.diagnose(read("name: a\ndata-dir: /a\nsnapshot-count: 10000\n"))
     assert [finding.kind for finding in diagnosis.findings] == ["no-evidence"]
     assert not diagnosis.limits
+    assert not diagnosis.ledger.entries
 
 
 @pytest.mark.parametrize(
@@ -125,3 +129,14 @@ def test_data_directory_without_its_wal_asks_for_it(tmp_path):
     wal = (tmp_path / "data/member/wal").rename(tmp_path / "wal")
     assert "--wal-dir" in first(tmp_path / "data").steps[0].text
     assert not miniet.diagnose(tmp_path / "data", wal_dir=wal).findings
+
+
+def test_few_batched_events_on_a_busy_member_are_no_backlog():
+    busy = {"events": 10**8, "responses": 99 * 10**6, "sent": 1 << 36}
+    assert causes(scraped(live=500, **busy)) == [("unexplained", "certain")]
+
+
+def test_predict_gives_no_limit_below_the_observed_peak(tmp_path):
+    scraped(freed=900).capture.save(file := tmp_path / "capture.json")
+    page = CliRunner().invoke(main, ["predict", f"--counts={file}", "--limit"]).output
+    assert int(re.search(r"memory: (\d+)Mi", page)[1]) > 950
