@@ -23,6 +23,15 @@ def size(count: float) -> str:
     return f"{count:.1f} {_UNITS[unit]}"
 
 
+def rough_size(count: float) -> str:
+    """Return an estimate with two significant digits: `290 MiB`, `2.1 GiB`."""
+    unit = 0
+    while abs(count) >= 995 and unit < len(_UNITS) - 1:
+        count /= 1024
+        unit += 1
+    return f"{float(f'{count:.2g}'):g} {_UNITS[unit]}"
+
+
 def signed_size(count: float) -> str:
     """Return a difference: `+1.0 MiB`, `-3 B`, `0 B`."""
     return f"{'+' if count > 0 else ''}{size(count)}"

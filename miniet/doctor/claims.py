@@ -2,7 +2,7 @@
 
 Each part makes a claim: its likely size, and the most that the evidence allows.
 Measurements replace the claims. Heap that nothing claims goes to a part only if no
-other part could hold it and the part's traffic is of about that size. Otherwise it
+other part could hold it and the part's own traffic points to it. Otherwise it
 stays unexplained, with a list of suspects.
 """
 
@@ -69,7 +69,7 @@ def split_heap(facts: Facts) -> Heap:
     if rest > max(_NOISE_BYTES, _NOISE_SHARE * live):
         rooms = [room for room in _rooms(facts, claims) if 2 * room.size_bytes >= rest]
     suspects = tuple(Suspect(room.part, min(rest, room.size_bytes)) for room in rooms)
-    if len(rooms) == 1 and rooms[0].size_bytes <= _CLOSE_FACTOR * rest:
+    if len(rooms) == 1 and _is_convincing(facts, rooms[0], rest):
         part, more = suspects[0].part, suspects[0].size_bytes
         size = more + (claims[part].size_bytes if part in claims else 0)
         basis = "heap size and traffic"
@@ -165,6 +165,12 @@ def _v2_store(facts: Facts) -> Entry:
     saved = (wal.snapshot_file_bytes or 0) if wal else 0
     size = _V2_COPIES * saved if saved > MIB else 0
     return Entry(Part.V2_STORE, size, Method.ESTIMATED, "size of the .snap file")
+
+
+def _is_convincing(facts: Facts, room: Suspect, rest: int) -> bool:
+    """Return whether more speaks for a part than that nothing else fits."""
+    shown = {Part.WATCH_BACKLOG: facts.has_backlog, Part.RANGES: facts.has_large_reads}
+    return shown.get(room.part, False) or room.size_bytes <= _CLOSE_FACTOR * rest
 
 
 def _rooms(facts: Facts, claims: dict[Part, Entry]) -> Iterator[Suspect]:

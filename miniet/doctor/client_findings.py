@@ -10,7 +10,7 @@ from miniet.doctor.remedies import change_settings
 from miniet.doctor.usage import Usage, is_large, spike_bytes, usage_of
 from miniet.memory.go_numbers import go_integer
 from miniet.predict.calibration import READ_COPIES
-from miniet.units import counted, number, size
+from miniet.units import counted, number, rough_size, size
 
 _TOKEN_TTL_S = 300
 
@@ -21,7 +21,7 @@ def large_ranges(case: Case) -> Finding | None:
     seen = round(READ_COPIES * facts.concurrent_range_bytes)
     if is_large(case, seen):
         usage = usage or Usage(seen, seen, Confidence.CERTAIN, "twice the responses")
-        usage = replace(usage, confidence=Confidence.CERTAIN)
+        usage = replace(usage, confidence=Confidence.CERTAIN, candidate=None)
     if usage is None:
         if case.is_running and not case.evidence.metrics:
             case.require("range_response_bytes_max")
@@ -36,7 +36,7 @@ def large_ranges(case: Case) -> Finding | None:
         )
     return replace(usage, size_bytes=peak, basis="peak memory").finding(
         "large-ranges",
-        f"Large range requests add up to {size(peak)} at their peak",
+        f"Large range requests add about {rough_size(peak)} at their peak",
         evidence=(
             *_range_evidence(case),
             "A response needs twice its size while it is built, and the freed heap "
@@ -57,7 +57,7 @@ def slow_watchers(case: Case) -> Finding | None:
         if not is_stalled or held < FLOOR_BYTES:
             return None
         usage = Usage(held, held, Confidence.LIKELY, "events that wait")
-    replayed = size(case.facts.replayed_bytes)
+    replayed = rough_size(case.facts.replayed_bytes)
     waiting = (
         f"Pending: {counted(counts.pending_event_count, 'event')}. Marked as slow: "
         f"{number(counts.slow_watcher_count)} of "
@@ -65,7 +65,7 @@ def slow_watchers(case: Case) -> Finding | None:
     )
     return usage.finding(
         "slow-watchers",
-        f"A backlog of watch events takes {size(usage.size_bytes)}",
+        f"A backlog of watch events takes {usage.amount}",
         evidence=(
             waiting if case.facts.has_backlog else "",
             f"Watchers that were behind were sent about {replayed} of events."
@@ -96,7 +96,7 @@ def watchers(case: Case) -> Finding | None:
     )
     return usage.finding(
         "watchers",
-        f"Open watches take {size(usage.size_bytes)}",
+        f"Open watches take {usage.amount}",
         evidence=(opened if case.knows("watcher_count") else "", _client_hosts(case)),
         steps=[
             *_list_clients(case),
@@ -116,7 +116,7 @@ def connections(case: Case) -> Finding | None:
         return None
     return usage.finding(
         "connections",
-        f"Client connections take {size(usage.size_bytes)}",
+        f"Client connections take {usage.amount}",
         evidence=(
             f"Open: {counted(count, 'connection')}." if count else "",
             _client_hosts(case),
@@ -146,7 +146,7 @@ def leases(case: Case) -> Finding | None:
     )
     return usage.finding(
         "leases-without-keys" if is_idle else "leases",
-        f"Leases{' without keys' if is_idle else ''} take {size(usage.size_bytes)}",
+        f"Leases{' without keys' if is_idle else ''} take {usage.amount}",
         evidence=(
             f"The member holds {counted(count, 'lease')}." if count else "",
             f"{number(idle)} of them have no key." if idle else "",
@@ -173,7 +173,7 @@ def auth_tokens(case: Case) -> Finding | None:
         steps += change_settings(case, {"auth-token-ttl": _TOKEN_TTL_S})
     return usage.finding(
         "auth-tokens",
-        f"Auth tokens take {size(usage.size_bytes)}",
+        f"Auth tokens take {usage.amount}",
         evidence=(
             f"Clients logged in {counted(logins, 'time')}." if logins else "",
             "Every member keeps each token until it has been unused for "
@@ -198,7 +198,7 @@ def _range_evidence(case: Case) -> list[str]:
         return [f"At least {size(largest)} of responses were in memory at one time."]
     sent = (
         f"{counted(facts.calls('Range'), 'Range call')} returned about "
-        f"{size(facts.range_bytes)} since startup."
+        f"{rough_size(facts.range_bytes)} since startup."
     )
     hint = "Add etcd's log to see the client and prefix of slow reads."
     return [sent if facts.range_bytes else "", "" if case.evidence.log else hint]

@@ -18,6 +18,7 @@ from miniet.doctor.ledger import Ledger
 from miniet.doctor.limit import ReducedLimit, limits_of, reduced_limit
 from miniet.doctor.raft_findings import raft_log
 from miniet.doctor.release_findings import release_leak
+from miniet.doctor.timeline import Point, Timeline
 from miniet.evidence.model import Evidence
 from miniet.memory.capture import Capture, Source
 from miniet.memory.records import to_json
@@ -95,6 +96,7 @@ class Diagnosis:
     product: str = ""
     source: Source = Source.SERVER
     time_s: float = 0.0
+    timeline: Timeline = field(default_factory=Timeline)
 
     def to_json(self) -> dict[str, Any]:
         """Return the document that `miniet doctor --json` prints."""
@@ -108,6 +110,7 @@ class Diagnosis:
             "memory_limits": to_json(self.limits),
             "memory_limit_after_remedies": to_json(self.limit_after_remedies),
             "notes": list(self.notes),
+            "timeline": to_json(self.timeline),
         }
 
 
@@ -150,6 +153,7 @@ def diagnose(
         product=case.capture.product,
         source=case.capture.source,
         time_s=case.capture.time_s,
+        timeline=Timeline(points=[Point(case.capture.time_s, case.ledger)]),
     )
 
 
@@ -187,7 +191,10 @@ def _without_repeats(findings: Sequence[Finding]) -> Iterator[Finding]:
         if finding.severity is Severity.PASSES and finding.resident_bytes < largest:
             continue
         steps = set(finding.steps)
-        if not any(steps <= before for before in advised):
+        is_open = finding.confidence is Confidence.POSSIBLE
+        if is_open or finding.kind == "unexplained":
+            yield finding
+        elif not any(steps <= before for before in advised):
             advised.append(steps)
             yield finding
 

@@ -350,7 +350,7 @@ class Facts:
         """Size of all responses to clients."""
         return self.total("etcd_network_client_grpc_sent_bytes_total")
 
-    @property
+    @cached_property
     def has_large_reads(self) -> bool:
         """Whether the log, the profile or the mean response shows large ranges."""
         if self._profiled.response_bytes_max >= LARGE_RESPONSE_BYTES:

@@ -1,11 +1,11 @@
 """Rules about the whole process: its limit, its peak, and what is not explained."""
 
 from miniet.doctor.case import Case
-from miniet.doctor.finding import Confidence, Finding, Severity, Step, by_hand, run
+from miniet.doctor.finding import Confidence, Finding, Severity, by_hand, run
 from miniet.doctor.parts import Part
 from miniet.doctor.remedies import change_settings
-from miniet.doctor.usage import is_large, spike_bytes, usage_of
-from miniet.units import MIB, duration, size
+from miniet.doctor.usage import is_large, settle, spike_bytes, usage_of
+from miniet.units import MIB, duration, rough_size, size
 
 UNEXPLAINED_BYTES_MIN = 40 * MIB
 UNEXPLAINED_SHARE = 0.2
@@ -14,7 +14,7 @@ IDLE_SHARE = 0.25
 PAST_SPIKE_BYTES_MIN = 256 * MIB
 LIMIT_SHARE = 0.85
 _SPIKE_CAUSES = {
-    Part.RAFT_LOG: "a burst of writes that has since left the raft log",
+    Part.RAFT_LOG: "a burst of writes",
     Part.RANGES: "large range requests",
     Part.WATCH_BACKLOG: "watchers that caught up",
     Part.V2_STORE: "a raft snapshot of the v2 store",
@@ -86,13 +86,13 @@ def unexplained(case: Case) -> Finding | None:
         return None
     evidence = "No component that the sources show accounts for it."
     if ledger.suspects:
-        names = " or ".join(suspect.part.label for suspect in ledger.suspects)
-        evidence = f"The traffic would fit {names}, but the sources do not prove it."
+        names = ", ".join(suspect.part.label for suspect in ledger.suspects)
+        evidence = f"The sources cannot decide. It may be, likeliest first: {names}."
     return Finding(
         kind="unexplained",
-        title=f"{size(rest)} of {size(ledger.total_bytes)} are unexplained",
+        title=f"About {rough_size(rest)} of {size(ledger.total_bytes)} are unexplained",
         evidence=(evidence,),
-        steps=_settle(case),
+        steps=settle(case),
         price="",
         resident_bytes=rest,
     )
@@ -103,7 +103,7 @@ def freed_heap(case: Case) -> Finding | None:
     ledger, facts, spike = case.ledger, case.facts, case.ledger.spike
     if spike is None:
         return None
-    causes = " or ".join(_SPIKE_CAUSES[each.part] for each in spike.suspects)
+    causes = "; ".join(_SPIKE_CAUSES[each.part] for each in spike.suspects)
     idle = ledger.size(Part.FREED_HEAP) + ledger.size(Part.GARBAGE)
     idle = min(idle, spike.size_bytes)
     is_much = is_large(case, idle) and idle >= IDLE_SHARE * ledger.total_bytes
@@ -113,8 +113,8 @@ def freed_heap(case: Case) -> Finding | None:
     if is_explained or not (is_much or was_high):
         return None
     steps = [by_hand("Size the memory limit for the peak.")]
-    if len(spike.suspects) != 1:
-        steps = _settle(case)
+    if len(spike.suspects) != 1 and case.evidence.log is None:
+        steps.append(by_hand("Add etcd's log to this command to see its large reads."))
     price = "Go returns freed heap to the OS within about five minutes."
     if facts.keeps_released_heap:
         steps += change_settings(case, {"GODEBUG": "madvdontneed=1"})
@@ -122,12 +122,12 @@ def freed_heap(case: Case) -> Finding | None:
     return Finding(
         kind="freed-heap",
         severity=Severity.COSTS if facts.keeps_released_heap else Severity.PASSES,
-        title=f"{size(idle)} of RSS are left over from a memory spike"
+        title=f"About {rough_size(idle)} of RSS are left over from a memory spike"
         if is_much
-        else f"Memory spiked by {size(spike.size_bytes)} earlier",
+        else f"Memory spiked by {rough_size(spike.size_bytes)} earlier",
         evidence=(
-            f"The heap once exceeded its contents by {size(spike.size_bytes)}.",
-            f"The traffic points to {causes}." if causes else "The cause is unknown.",
+            f"The heap once exceeded its contents by {rough_size(spike.size_bytes)}.",
+            f"It may have been: {causes}." if causes else "The cause is unknown.",
         ),
         at_stake_bytes=idle,
         basis="freed heap and garbage",
@@ -146,7 +146,7 @@ def embedded(case: Case) -> Finding | None:
     program = case.evidence.context.embedded_in
     return usage.finding(
         "embedded",
-        f"{size(usage.size_bytes)} belong to {program}, not to etcd",
+        f"{program}, not etcd, holds {usage.amount}",
         evidence=("etcd shares its process and heap with that program.",),
         steps=[by_hand(f"Profile {program}: etcd's settings do not affect this part.")],
         remaining_bytes=usage.size_bytes,
@@ -160,7 +160,7 @@ def distributed_tracing(case: Case) -> Finding | None:
         return None
     return usage.finding(
         "distributed-tracing",
-        f"Distributed tracing holds {size(usage.size_bytes)}",
+        f"Distributed tracing holds {usage.amount}",
         evidence=("The OpenTelemetry SDK allocated this memory.",),
         steps=[by_hand("Disable distributed tracing, or lower its sampling rate.")],
     )
@@ -181,20 +181,3 @@ def tracing(case: Case) -> Finding | None:
         steps=[run(case.ctl.miniet("memory", "--trace", "off"))],
         price="Memory is then no longer measured by component.",
     )
-
-
-def _settle(case: Case) -> list[Step]:
-    """Return the step that shows what the present sources do not."""
-    if case.is_miniet:
-        effect = "Tracing attributes new allocations, and slows puts 8 to 10 times."
-        return [run(case.ctl.miniet("memory", "--trace", "on"), side_effect=effect)]
-    fetch = case.ctl.curl("/debug/pprof/heap?gc=1", "heap.pb.gz")
-    if case.facts.profiled:
-        return [
-            run(fetch, precondition="Take a fresh heap profile while memory is high."),
-            by_hand("Add it to this command, or inspect it with go tool pprof."),
-        ]
-    return [
-        run(fetch, precondition="Take a heap profile; this needs --enable-pprof."),
-        by_hand("Add heap.pb.gz and etcd's log to this command."),
-    ]

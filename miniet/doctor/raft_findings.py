@@ -58,7 +58,7 @@ def raft_log(case: Case) -> Finding | None:
         )
     return usage.finding(
         "raft-log",
-        f"The raft log holds {size(usage.size_bytes)} of recent writes",
+        f"The raft log holds {usage.amount} of recent writes",
         evidence=(
             _growth(case, each),
             _writer(case),
@@ -86,10 +86,10 @@ def shorter_log(case: Case) -> ShorterLog:
     catch_up, least = facts.catch_up_count, SNAPSHOT_COUNT_MIN
     if flag := _catch_up_flag(case):
         wanted = affordable - every if every else affordable // 2
-        catch_up = min(catch_up, max(wanted, floor(case, flag)))
+        catch_up = min(catch_up, max(_round_down(wanted), floor(case, flag)))
         least = floor(case, "snapshot-count")
     # Where snapshots do not truncate the log, they still bound what a restart reads.
-    count = max(least, affordable if every else affordable - catch_up)
+    count = max(least, _round_down(affordable if every else affordable - catch_up))
     count = min(count, facts.snapshot_count)
     settings = {}
     if count < facts.snapshot_count:
@@ -97,6 +97,12 @@ def shorter_log(case: Case) -> ShorterLog:
     if catch_up < facts.catch_up_count:
         settings[flag] = catch_up
     return ShorterLog(settings, catch_up, catch_up + (every or count))
+
+
+def _round_down(count: int) -> int:
+    """Keep the first digit: 1,857 becomes 1,000."""
+    digits = str(max(0, count))
+    return int(digits[0].ljust(len(digits), "0"))
 
 
 def _catch_up_flag(case: Case) -> str:

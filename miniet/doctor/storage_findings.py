@@ -43,10 +43,11 @@ def history(case: Case) -> Finding | None:
         steps = [
             run(case.ctl.miniet("keys"), side_effect="It shows history by prefix.")
         ]
-    verb = "may take up to" if confidence is Confidence.POSSIBLE else "takes"
-    return Usage(held, _mapped(case, held) + index, confidence, basis).finding(
+    verb = "may take" if confidence is Confidence.POSSIBLE else "takes"
+    usage = Usage(held, _mapped(case, held) + index, confidence, basis)
+    return usage.finding(
         "history",
-        f"Uncompacted history {verb} {size(held)} of the database",
+        f"Uncompacted history {verb} {usage.amount} of the database",
         evidence=(
             f"It keeps {counted(old, 'old revision')} of "
             f"{counted(case.counts.key_count, 'key')} in {size(in_use)}.",
@@ -172,7 +173,7 @@ def v2_store(case: Case) -> Finding | None:
         return None
     return usage.finding(
         "v2-store",
-        f"The v2 store holds {size(usage.size_bytes)}",
+        f"The v2 store holds {usage.amount}",
         evidence=(
             f"It received {counted(writes, 'write')} since startup." if writes else "",
             "It lives in memory, is copied for each raft snapshot, and does not count "

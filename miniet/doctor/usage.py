@@ -4,9 +4,9 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from miniet.doctor.case import Case
-from miniet.doctor.finding import Confidence, Finding, Step
+from miniet.doctor.finding import Confidence, Finding, Step, by_hand, run
 from miniet.doctor.parts import Method, Part
-from miniet.units import MIB
+from miniet.units import MIB, rough_size, size
 
 LIVE_BYTES_MIN = 28 * MIB
 """The RSS of an empty etcd. A smaller part is never a finding."""
@@ -23,6 +23,16 @@ class Usage:
     """Its effect on RSS: with the garbage that Go allows for it, and with its spike."""
     confidence: Confidence
     basis: str
+    candidate: tuple[Part, list[Step]] | None = None
+    """For a part that is only suspected: the part, and the steps that would decide."""
+
+    @property
+    def amount(self) -> str:
+        """The size as text, as precise as it is known."""
+        if self.confidence is Confidence.CERTAIN:
+            return size(self.size_bytes)
+        word = "about" if self.confidence is Confidence.LIKELY else "up to"
+        return f"{word} {rough_size(self.size_bytes)}"
 
     def finding(
         self,
@@ -36,8 +46,12 @@ class Usage:
     ) -> Finding:
         """Return a finding whose steps free all but `remaining_bytes`.
 
-        Empty sentences of `evidence` are dropped.
+        Empty sentences of `evidence` are dropped. A suspicion never advises a change.
         """
+        if self.candidate:
+            part, steps = self.candidate
+            title = f"The {part.label} may hold {self.amount}"
+            price, remaining_bytes = "", self.size_bytes
         return Finding(
             kind=kind,
             title=title,
@@ -61,26 +75,30 @@ def usage_of(case: Case, part: Part) -> Usage | None:
     """Return what a part holds, or is suspected of; None if that is small."""
     ledger, factor = case.ledger, case.facts.heap_factor
     entry = ledger.entry(part)
-    size, basis = entry.size_bytes, f"live memory; source: {entry.basis}"
+    held, basis = entry.size_bytes, f"live memory; source: {entry.basis}"
     is_estimated = entry.method is Method.ESTIMATED
     confidence = Confidence.LIKELY if is_estimated else Confidence.CERTAIN
-    resident = factor * size
+    resident = factor * held
     if not is_large(case, resident):
         confidence = Confidence.POSSIBLE
     for rank, suspect in enumerate(ledger.suspects, 1):
         if suspect.part is part:
             resident += factor * suspect.size_bytes / rank
             if confidence is Confidence.POSSIBLE:
-                size += suspect.size_bytes
+                held += suspect.size_bytes
                 basis = "at most, if it holds the unexplained memory"
     spike = spike_bytes(case, part)
     if confidence is Confidence.POSSIBLE and spike > resident:
-        size, confidence, basis = spike, Confidence.LIKELY, "peak of Go's heap"
+        held, confidence, basis = spike, Confidence.LIKELY, "peak of Go's heap"
     # The spike includes responses that are still in flight.
     resident = max(resident, spike) if part is Part.RANGES else resident + spike
     if not is_large(case, resident):
         return None
-    return Usage(size, round(resident), confidence, basis)
+    is_suspect = any(suspect.part is part for suspect in ledger.suspects)
+    if confidence is Confidence.POSSIBLE and not is_suspect:
+        confidence = Confidence.LIKELY  # large only together with its spike
+    candidate = (part, settle(case)) if confidence is Confidence.POSSIBLE else None
+    return Usage(held, round(resident), confidence, basis, candidate)
 
 
 def spike_bytes(case: Case, part: Part) -> int:
@@ -92,3 +110,20 @@ def spike_bytes(case: Case, part: Part) -> int:
     is_shown = part is Part.RANGES and case.facts.has_large_reads
     is_shown |= part in (Part.WATCH_BACKLOG, Part.V2_STORE)
     return spike.suspects[0].size_bytes if is_shown else 0
+
+
+def settle(case: Case) -> list[Step]:
+    """Return the step that shows what the present sources do not."""
+    if case.is_miniet:
+        effect = "Tracing attributes new allocations, and slows puts 8 to 10 times."
+        return [run(case.ctl.miniet("memory", "--trace", "on"), side_effect=effect)]
+    fetch = case.ctl.curl("/debug/pprof/heap?gc=1", "heap.pb.gz")
+    if case.facts.profiled:
+        return [
+            run(fetch, precondition="Take a fresh heap profile while memory is high."),
+            by_hand("Add it to this command, or inspect it with go tool pprof."),
+        ]
+    return [
+        run(fetch, precondition="Take a heap profile; this needs --enable-pprof."),
+        by_hand("Add heap.pb.gz and etcd's log to this command."),
+    ]

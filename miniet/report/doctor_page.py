@@ -12,7 +12,7 @@ from miniet.predict.prediction import Prediction
 from miniet.report.document import Bar, BarChart, Block, Document, Heading, Paragraph
 from miniet.report.limit import limit_verdict, releases_sheet
 from miniet.report.steps import step_blocks
-from miniet.units import MIB, size
+from miniet.units import MIB, rough_size, size
 
 WHOLE_COUNT = 3
 """Findings that the page shows in full; the others get one line each."""
@@ -25,7 +25,7 @@ _MOSTLY_MAPPED = (
 _VERDICTS = {
     Confidence.CERTAIN: "{}.",
     Confidence.LIKELY: "{} (likely).",
-    Confidence.POSSIBLE: "The evidence cannot decide. One possibility: {}.",
+    Confidence.POSSIBLE: "{}; the sources cannot decide.",
 }
 
 
@@ -51,7 +51,7 @@ def doctor_page(
     if 2 * ledger.size(Part.MAPPED_FILE) > ledger.total_bytes:
         blocks.append(Paragraph(_MOSTLY_MAPPED))
     others = []
-    for number, finding in enumerate(diagnosis.findings, 1):
+    for number, finding in enumerate(folded(diagnosis.findings), 1):
         title = f"{number}. {finding.title}"
         if finding.confidence is not Confidence.CERTAIN:
             title += f" ({finding.confidence})"
@@ -75,10 +75,22 @@ def verdict(
     capture: Capture, findings: Sequence[Finding], prediction: Prediction | None = None
 ) -> str:
     """Return the result in one sentence. `prediction` is ignored."""
-    if findings:
+    if findings := folded(findings):
         return _VERDICTS[findings[0].confidence].format(findings[0].title)
     scope = "" if capture.source is Source.SERVER else " in the stored data"
     return f"No problem was found{scope}."
+
+
+def folded(findings: Sequence[Finding]) -> list[Finding]:
+    """Fold the candidates for unexplained memory into that finding, at their rank."""
+    rest = next((each for each in findings if each.kind == "unexplained"), None)
+    if rest is None:
+        return list(findings)
+    group = [each for each in findings if each.steps == rest.steps]
+    group = [f for f in group if f is rest or f.confidence is Confidence.POSSIBLE]
+    return [
+        rest if each is group[0] else each for each in findings if each not in group[1:]
+    ]
 
 
 def most_held(capture: Capture, prediction: Prediction | None = None) -> str:
@@ -96,8 +108,10 @@ def ledger_chart(ledger: Ledger) -> BarChart:
     if ledger.resident_bytes is not None:
         title = f"RSS {size(ledger.resident_bytes)}"
     if ledger.peak_bytes:
-        about = "" if ledger.is_peak_measured else "about "
-        title += f", peak {about}{size(ledger.peak_bytes)}"
+        peak = f"about {rough_size(ledger.peak_bytes)}"
+        title += (
+            f", peak {size(ledger.peak_bytes) if ledger.is_peak_measured else peak}"
+        )
     if ledger.limit_bytes:
         title += f", limit {size(ledger.limit_bytes)}"
     bars, small = [], 0
@@ -120,11 +134,10 @@ def finding_blocks(finding: Finding) -> Iterator[Block]:
     """Yield a finding's evidence, fix and side effects."""
     text = list(finding.evidence)
     if finding.at_stake_bytes and finding.severity >= Severity.COSTS:
-        text.append(f"Reclaimable: {size(finding.at_stake_bytes)} ({finding.basis}).")
+        amount = rough_size(finding.at_stake_bytes)
+        text.append(f"Reclaimable: about {amount} ({finding.basis}).")
     if finding.estimated:
         text.append(f"Estimated from {'; '.join(finding.estimated)}.")
-    if finding.confidence is Confidence.POSSIBLE:
-        text.append("Confirm this before you change anything.")
     yield Paragraph(" ".join(text))
     yield from step_blocks(finding.steps, finding.price)
 
@@ -145,7 +158,7 @@ def limit_blocks(capture: Capture, diagnosis: Diagnosis) -> list[Block]:
     if reduced := diagnosis.limit_after_remedies:
         numbers = [
             str(number)
-            for number, finding in enumerate(diagnosis.findings, 1)
+            for number, finding in enumerate(folded(diagnosis.findings), 1)
             if finding.kind in reduced.depends_on
         ]
         fixes = f"the fix for finding {numbers[0]} has"

@@ -64,6 +64,12 @@ def test_several_candidates_leave_the_heap_unexplained():
         "raft-log": "possible",
         "unexplained": "certain",
     }
+    diagnosis = miniet.diagnose(evidence)
+    assert all(f.command.startswith("curl ") for f in diagnosis.findings)
+    page = text.write(doctor_page(evidence.capture, diagnosis))
+    [title] = re.findall(r"^\d\. (.*)\n-", page, re.M)
+    assert title.endswith("are unexplained")
+    assert page.count("curl ") == 1
 
 
 def test_stalled_watchers_share_their_events():
