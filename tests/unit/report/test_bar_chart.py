@@ -8,9 +8,10 @@ PAGE = Document("etcd", [BarChart("RSS", BARS)])
 
 
 def test_text_bars_are_proportional_and_mark_estimates():
-    assert text.write(PAGE).splitlines()[-2:] == [
+    assert text.write(PAGE).splitlines()[-3:] == [
         "  raft log    3.0 MiB  75% ##################",
         "  <rest>      1.0 MiB  25% ~~~~~~                   estimated",
+        "  (# measured or counted, ~ estimated)",
     ]
 
 
