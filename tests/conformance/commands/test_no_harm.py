@@ -60,7 +60,7 @@ def cluster(request, tmp_path):
                 "--client-cert-auth",
                 "--peer-client-cert-auth",
                 "--enable-pprof",
-                f"--{experimental}corrupt-check-time=200ms",  # also asks the observer
+                f"--{experimental}corrupt-check-time=1s",  # also asks the observer
                 "--strict-reconfig-check=false",  # else a learner has to wait for 5 s
             ]
             member.spawn()
@@ -101,6 +101,7 @@ def state(client):
     }
 
 
+@pytest.mark.timeout(300)
 def test_diagnostic_commands_change_nothing(cluster, tmp_path, monkeypatch):
     members, clients, files = cluster
     monkeypatch.setenv("TMPDIR", str(tmp_path))
@@ -123,7 +124,7 @@ def test_diagnostic_commands_change_nothing(cluster, tmp_path, monkeypatch):
         ["memory", "diff", saved, saved],
         ["predict", "--server", url, "--limit"],
         ["predict", "--data", directory],
-        ["observe", url, "--yes", "--for=0.5", *tls_flags(files, "peer-")],
+        ["observe", url, "--yes", "--for=1", *tls_flags(files, "peer-")],
     ]
     existing = set(main.list_commands(click.Context(main)))
     assert {name for name, *_ in commands} == existing - NOT_DIAGNOSTIC
