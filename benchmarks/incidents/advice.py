@@ -5,7 +5,7 @@ import re
 import subprocess
 import sys
 import time
-from collections.abc import Collection
+from collections.abc import Mapping
 from dataclasses import asdict, replace
 from pathlib import Path
 
@@ -45,7 +45,7 @@ def follow_advice(seed: int, folder: Path) -> str:
         for finding in diagnosis.findings[1:]:
             operator.follow(finding)
         incident.stop()
-        limits = [(limit, set()) for limit in diagnosis.limits[:1]]
+        limits = [(limit, {}) for limit in diagnosis.limits[:1]]
         if reduced := diagnosis.limit_after_remedies:
             # If a client had to change, the higher limit must hold without that change.
             limits = [(reduced, operator.fixed), *(limits if operator.fixed else [])]
@@ -63,7 +63,8 @@ class _Operator:
 
     def __init__(self, incident: Incident) -> None:
         self._incident = incident
-        self.fixed: set[Planted] = set()
+        self.fixed: dict[Planted, str] = {}
+        """The clients that were changed, each with the sentence that advised it."""
 
     def measure(self, finding: Finding, result: Followed) -> Followed:
         """Follow a finding and measure what that frees, on the basis of its promise."""
@@ -74,7 +75,7 @@ class _Operator:
         if cause == "large-ranges":
             incident.restart()  # resets the peak
         if planted in self.fixed:
-            run_fixed_client(incident, planted)
+            run_fixed_client(incident, planted, self.fixed[planted])
         elif cause == "raft-log":
             incident.run_load(planted)
         incident.background.run(500)
@@ -109,7 +110,7 @@ class _Operator:
                 incident.restart()
             elif planted and planted not in self.fixed:
                 fix_client(incident, planted)
-                self.fixed.add(planted)
+                self.fixed[planted] = step.text
 
     def _subject(self, finding: Finding) -> Planted | None:
         planted = self._incident.plan.planted
@@ -149,7 +150,7 @@ class _Operator:
 
 
 def _try_limit(
-    incident: Incident, limit: int, go_limit: int | None, fixed: Collection[Planted]
+    incident: Incident, limit: int, go_limit: int | None, fixed: Mapping[Planted, str]
 ) -> Trial:
     """Start the stopped member under a limit, and run all of its load again."""
     incident.member.environment["GOMEMLIMIT"] = str(go_limit or "off")
@@ -160,7 +161,7 @@ def _try_limit(
             for planted in incident.plan.planted:
                 stage = planted.cause
                 if planted in fixed:
-                    run_fixed_client(incident, planted)
+                    run_fixed_client(incident, planted, fixed[planted])
                 else:
                     incident.run_load(planted)
             stage = "background"

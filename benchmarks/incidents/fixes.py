@@ -1,5 +1,6 @@
 """What an operator does for a step that is a sentence, such as "fix the client"."""
 
+import re
 import urllib.request
 
 from miniet.pb import rpc_pb2 as pb
@@ -37,7 +38,7 @@ def fix_client(incident: Incident, planted: Planted) -> None:
         client.send([("Maintenance/Defragment", b"")])
 
 
-def run_fixed_client(incident: Incident, planted: Planted) -> None:
+def run_fixed_client(incident: Incident, planted: Planted, advice: str) -> None:
     """Do the client's work in the advised way. A fixed leak adds no load."""
     client = incident.client
     if planted.cause == "raft-log":  # small values, until they have replaced the log
@@ -46,7 +47,9 @@ def run_fixed_client(incident: Incident, planted: Planted) -> None:
     elif planted.cause == "large-ranges":
         _, clients = list_shape(incident.load_of(planted))
         first, *others = [client.connect("pages") for _ in range(clients)]
-        method, encoded = get(incident.prefix_of(planted), _PAGE_KEYS)
+        advised = re.search(r"limit=(\d+)", advice)
+        page_keys = int(advised[1]) if advised else _PAGE_KEYS
+        method, encoded = get(incident.prefix_of(planted), page_keys)
         request = pb.RangeRequest.FromString(encoded)
         while True:
             encoded = request.SerializeToString()
