@@ -1,0 +1,24 @@
+"""The HTML report of `miniet doctor --html`, `miniet lab run` and `miniet view`.
+
+    diagnosis, lab ──► Page ──► writer ──► one file: HTML, JSON, styles and scripts
+
+Python writes all prose and computes all sizes. The scripts in `assets` draw the ledger
+and the timeline from the JSON; they contain no model. Plotly draws the timeline. It
+interprets markup in labels, so it is never given a key or a name.
+"""
+
+from miniet.report.document import Document
+from miniet.report.html.lab import lab_page
+from miniet.report.html.page import Page
+from miniet.report.html.writer import write_page
+from miniet.report.run import Run
+
+
+def render(run: Run) -> str:
+    """Return a lab run's report as a self-contained HTML file."""
+    return write_page(lab_page(run))
+
+
+def write(document: Document) -> str:
+    """Return a document as a self-contained HTML file."""
+    return write_page(Page(headline=document.title, details=document.blocks))

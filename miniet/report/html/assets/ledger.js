@@ -1,0 +1,111 @@
+// Draws one ledger: its totals, its bar and its table.
+"use strict";
+
+const VISIBLE_SHARE = 0.005;
+
+const bytesOf = (ledger, part) => ledger.parts[part.id]?.[0] ?? 0;
+const methodOf = (ledger, part) =>
+  part.id === "unexplained" ? "unexplained" : (ledger.parts[part.id]?.[1] ?? "");
+const totalLabel = (ledger) => (ledger.isResident ? "RSS" : "Live heap");
+const cell = (className, ...children) => element("td", { className }, ...children);
+
+/** Return the parts that are large enough to see in at least one of the ledgers. */
+function visibleParts(ledgers) {
+  return report.parts.filter((part) =>
+    ledgers.some((ledger) => bytesOf(ledger, part) > VISIBLE_SHARE * ledger.total),
+  );
+}
+
+/** Return a part's coloured area, as wide as its share of `scale` bytes. */
+function segment(ledger, part, scale) {
+  const bytes = bytesOf(ledger, part);
+  return element("div", {
+    className: `fill ${methodOf(ledger, part)}`,
+    style: `--colour: ${part.colour}; width: ${(100 * bytes) / scale}%`,
+    title: `${part.label}: ${size(bytes)}`,
+  });
+}
+
+function nameCell(ledger, part) {
+  const method = methodOf(ledger, part);
+  const swatch = element("i", {
+    className: `swatch fill ${method}`,
+    style: `--colour: ${part.colour}`,
+    role: "img",
+    ariaLabel: method || "none",
+  });
+  return cell("text", swatch, part.label);
+}
+
+function ledgerBar(ledger, scale) {
+  const against = ledger.limit ? ` of a limit of ${size(ledger.limit)}` : "";
+  const bar = element(
+    "div",
+    { className: "bar", role: "img", ariaLabel: size(ledger.total) + against },
+    ...report.parts.filter((part) => bytesOf(ledger, part)).map((part) => segment(ledger, part, scale)),
+  );
+  if (ledger.limit) {
+    const share = ledger.limit / scale;
+    const line = { className: share > 0.5 ? "limit far" : "limit", style: `left: ${100 * share}%` };
+    bar.append(element("div", line, element("span", {}, "limit")));
+  }
+  return bar;
+}
+
+function fillTable(table, columns, rows) {
+  const heads = columns.map(([text, className = ""]) => element("th", { className }, text));
+  table.replaceChildren(
+    element("thead", {}, element("tr", {}, ...heads)),
+    element("tbody", {}, ...rows),
+  );
+}
+
+function showTotals(track, point) {
+  const when = track.points.length > 1 ? ` at ${timeLabel(track, point.time)}` : "";
+  const totals = [[totalLabel(point) + when, size(point.total)]];
+  if (point.peak) {
+    totals.push([point.isPeakMeasured ? "Peak since startup" : "Estimated peak", size(point.peak)]);
+  }
+  if (point.limit) {
+    const used = point.isResident ? `, ${Math.round((100 * point.total) / point.limit)}% used` : "";
+    totals.push([`Memory limit${used}`, size(point.limit)]);
+  }
+  byId("totals").replaceChildren(
+    ...totals.map(([label, value]) =>
+      element("div", {}, element("small", {}, label), element("strong", {}, value)),
+    ),
+  );
+}
+
+/** Show a point. Scale and rows depend on the whole track, so they do not jump. */
+function showLedger(track, point) {
+  const scale = Math.max(1, point.limit ?? 0, ...track.points.map(({ total }) => total));
+  const parts = visibleParts(track.points);
+  const largest = Math.max(1, ...parts.map((part) => bytesOf(point, part)));
+  const amounts = (bytes) => [
+    cell("size", bytes ? size(bytes) : "–"),
+    cell("percent", bytes ? `${Math.round((100 * bytes) / point.total)}%` : ""),
+  ];
+  const rows = parts.map((part) => {
+    const source = point.parts[part.id]?.slice(1).filter(Boolean).join(": ") ?? "";
+    const startsOverhead = part === parts.find(({ isLive }) => !isLive);
+    return element(
+      "tr",
+      { className: startsOverhead ? "overhead" : "", title: source },
+      nameCell(point, part),
+      ...amounts(bytesOf(point, part)),
+      cell("share", segment(point, part, largest)),
+      cell("text source", source),
+    );
+  });
+  const rest = parts.reduce((left, part) => left - bytesOf(point, part), point.total);
+  if (rest) {
+    const name = cell("text", element("i", { className: "swatch" }), "smaller parts");
+    rows.push(element("tr", {}, name, ...amounts(rest), cell("share"), cell("source")));
+  }
+  const columns = [["Component", "text"], ["Size"], ["Share"], ["", "share"], ["Source", "text source"]];
+  fillTable(byId("ledger"), columns, rows);
+  showTotals(track, point);
+  byId("bar").replaceChildren(ledgerBar(point, scale));
+  byId("mapped").hidden = 2 * bytesOf(point, { id: "mapped-file" }) <= point.total;
+}

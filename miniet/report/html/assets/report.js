@@ -1,0 +1,97 @@
+// Holds the selected track and moment, and keeps the page in step with them.
+"use strict";
+
+// Without a point, the selection follows the latest one.
+const selection = { track: report.firstTrack, point: null };
+
+const selectedTrack = () => report.tracks[selection.track];
+const peakOf = (points) => points.reduce((a, b) => (b.total > a.total ? b : a));
+
+function nearest(points, time) {
+  return points.reduce((a, b) => (Math.abs(b.time - time) < Math.abs(a.time - time) ? b : a));
+}
+
+function selectedPoint() {
+  const { points } = selectedTrack();
+  if (!selection.point) return points.at(-1);
+  return points.includes(selection.point) ? selection.point : nearest(points, selection.point.time);
+}
+
+function selectPoint(point) {
+  const track = selectedTrack();
+  selection.point = point === track.points.at(-1) ? null : point;
+  showMoment();
+  moveCursor(track, point);
+}
+
+function selectTrack(index) {
+  selection.track = index;
+  if (selectedTrack().isRelative) selection.point = null;
+  showReport();
+  document.dispatchEvent(new Event("trackchange"));
+}
+
+/** Return the buttons below the chart. Each steps through its points in turn. */
+function jumps({ points, events, isRelative }, selected) {
+  const stages = points.filter(({ milestone }) => milestone);
+  const targets = stages.map((point, index) => [`${index + 1} ${point.milestone.name}`, [point]]);
+  for (const [kind, { glyph, label }] of Object.entries(EVENTS)) {
+    const found = events.filter((event) => event.kind === kind).map(({ point }) => point);
+    const count = found.length > 1 ? ` ×${found.length}` : "";
+    if (found.length) targets.push([`${glyph} ${label}${count}`, found]);
+  }
+  targets.push(["Peak", [peakOf(points)]]);
+  if (!isRelative) targets.push(["Latest", [points.at(-1)]]);
+  return targets.map(([label, found]) => ({
+    label,
+    isPressed: found.length === 1 && found[0] === selected,
+    choose: () => selectPoint(found.find(({ time }) => time > selected.time) ?? found[0]),
+  }));
+}
+
+function describeMoment(track, point) {
+  if (point.milestone?.predicted) {
+    const { low, likely, high } = point.milestone.predicted;
+    return `Predicted RSS of etcd at this stage: ${size(likely)} (${size(low)} to ${size(high)}).`;
+  }
+  return track.events
+    .filter((event) => event.point === point)
+    .map(({ time, text }) => `${utc(time).slice(11, 19)} ${text}`)
+    .join(" · ");
+}
+
+function showMoment() {
+  const [track, point] = [selectedTrack(), selectedPoint()];
+  showLedger(track, point);
+  showChoices(byId("jumps"), jumps(track, point));
+  byId("happened").textContent = describeMoment(track, point);
+  Object.assign(byId("moment"), {
+    max: track.points.length - 1,
+    value: track.points.indexOf(point),
+    ariaValueText: `${timeLabel(track, point.time)}, ${size(point.total)}`,
+  });
+}
+
+function showReport() {
+  const track = selectedTrack();
+  if (!track) return;
+  const tabs = report.tracks.map(({ name }, index) => ({
+    label: name,
+    isPressed: index === selection.track,
+    choose: () => selectTrack(index),
+  }));
+  showChoices(byId("tracks"), tabs.length > 1 ? tabs : []);
+  for (const event of track.events) event.point ??= nearest(track.points, event.time);
+  byId("memory").hidden = !peakOf(track.points).total;
+  byId("timeline").hidden = byId("memory").hidden || track.points.length < 2;
+  byId("shape").textContent = track.summary;
+  showMoment();
+  if (!byId("timeline").hidden) showTimeline(track, selectedPoint(), selectPoint);
+}
+
+byId("moment").oninput = ({ target }) => selectPoint(selectedTrack().points[target.value]);
+matchMedia("(prefers-color-scheme: dark)").addEventListener("change", showReport);
+if (selectedTrack()?.opensAtPeak && !report.refreshSeconds) {
+  selection.point = peakOf(selectedTrack().points);
+}
+showReport();

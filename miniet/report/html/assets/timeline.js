@@ -1,0 +1,126 @@
+// Draws a track as a stacked area chart with Plotly.
+"use strict";
+
+const EVENTS = {
+  "oom-kill": { label: "OOM kill", glyph: "✕", isCritical: true },
+  alarm: { label: "Alarm", glyph: "!", isCritical: true },
+  spike: { label: "Spike", glyph: "▲" },
+  restart: { label: "Restart", glyph: "↻" },
+  defragmentation: { label: "Defragmentation", glyph: "◆" },
+  compaction: { label: "Compaction", glyph: "▾", isRoutine: true },
+  "raft-snapshot": { label: "Raft snapshot", glyph: "◦", isRoutine: true },
+  gap: { label: "No data", glyph: "░", isRoutine: true },
+};
+// A limit further above the peak would flatten the chart; the bar still shows it.
+const LIMIT_RATIO_MAX = 3;
+
+const themed = (name) => getComputedStyle(document.body).getPropertyValue(`--${name}`);
+const xOf = (track, seconds) => (track.isRelative ? seconds : utc(seconds));
+
+/** Return the points, with the stack dropping to zero across each gap. */
+function withGaps({ points, events }) {
+  const middles = events.filter(({ kind }) => kind === "gap").map(({ time, end }) => (time + end) / 2);
+  return points.flatMap((point, index) => {
+    const next = points[index + 1];
+    if (!next || !middles.some((time) => point.time < time && time < next.time)) return [point];
+    return [point, { time: point.time + 0.002, parts: {} }, { time: next.time - 0.002, parts: {} }];
+  });
+}
+
+function areaTraces(track, unit) {
+  const points = withGaps(track);
+  const x = points.map(({ time }) => xOf(track, time));
+  const present = report.parts.filter((part) => points.some((point) => bytesOf(point, part)));
+  return present.map((part) => {
+    let fillpattern = {};
+    if (part.id === "unexplained") {
+      fillpattern = { shape: ".", size: 4, solidity: 0.15, bgcolor: themed("card"), fgcolor: themed("quiet") };
+    } else if (points.some((point) => methodOf(point, part) === "estimated")) {
+      fillpattern = { shape: "/", size: 6, solidity: 0.25, bgcolor: part.colour, fgcolor: themed("card"), fgopacity: 0.4 };
+    }
+    const y = points.map((point) => bytesOf(point, part) / unit);
+    return { x, y, name: part.label, stackgroup: "memory", mode: "none", fillcolor: part.colour, fillpattern, hoverinfo: "skip" };
+  });
+}
+
+/** Return an invisible line along the top of the stack, for hovering and clicking. */
+function totalTrace(track, unit) {
+  return {
+    x: track.points.map(({ time }) => xOf(track, time)),
+    y: track.points.map(({ total }) => total / unit),
+    text: track.points.map(({ total }) => size(total)),
+    mode: "lines",
+    line: { width: 0 },
+    hovertemplate: "%{text}<extra></extra>",
+  };
+}
+
+function limitTrace(track, unit, peak) {
+  return {
+    x: track.points.map(({ time }) => xOf(track, time)),
+    y: track.points.map(({ limit }) => (limit && limit <= LIMIT_RATIO_MAX * peak ? limit / unit : null)),
+    mode: "lines",
+    line: { color: themed("critical"), width: 1.5, dash: "4px,4px", shape: "hv" },
+    hoverinfo: "skip",
+  };
+}
+
+/** Return the marks above the chart, in three rows so that related events stay apart. */
+function markTrace(track) {
+  const stages = track.points.filter(({ milestone }) => milestone);
+  const marks = [
+    ...track.events.map(({ kind, time }) => ({ time, ...EVENTS[kind] })),
+    ...stages.map(({ time }, index) => ({ time, glyph: `${index + 1}`, row: index % 3 })),
+  ];
+  return {
+    x: marks.map(({ time }) => xOf(track, time)),
+    y: marks.map(({ row, isCritical, isRoutine }) => row ?? (isCritical ? 2 : isRoutine ? 0 : 1)),
+    text: marks.map(({ glyph }) => glyph),
+    textfont: { size: 12, color: marks.map(({ isCritical }) => themed(isCritical ? "critical" : "quiet")) },
+    yaxis: "y2",
+    mode: "text",
+    cliponaxis: false,
+    hoverinfo: "skip",
+  };
+}
+
+function cursor(track, point) {
+  const x = xOf(track, point.time);
+  return { type: "line", x0: x, x1: x, yref: "y domain", y0: 0, y1: 1, line: { color: themed("ink"), width: 1.5 } };
+}
+
+function moveCursor(track, point) {
+  if (byId("chart").data) Plotly.relayout("chart", { shapes: [cursor(track, point)] });
+}
+
+/** Draw the chart; a click calls `select` with the nearest point. */
+function showTimeline(track, point, select) {
+  if (!window.Plotly) return;
+  const chart = byId("chart");
+  const peak = Math.max(...track.points.map(({ total }) => total));
+  const [unit, ticksuffix] = peak >= 2 ** 32 ? [2 ** 30, " GiB"] : [2 ** 20, " MiB"];
+  const marks = markTrace(track);
+  const range = [track.points[0], track.points.at(-1)].map(({ time }) => xOf(track, time));
+  const layout = {
+    height: 272,
+    margin: { l: 0, r: 8, t: 4, b: 0 },
+    paper_bgcolor: themed("card"),
+    plot_bgcolor: themed("card"),
+    font: { family: getComputedStyle(chart).fontFamily, size: 11, color: themed("quiet") },
+    showlegend: false,
+    hovermode: "x",
+    hoverdistance: -1,
+    hoverlabel: { bgcolor: themed("ink"), font: { color: themed("card") } },
+    dragmode: matchMedia("(pointer: coarse)").matches ? false : "zoom",
+    uirevision: track.name,
+    xaxis: { range, automargin: true, showgrid: false, zeroline: false, nticks: 6, tickangle: 0, ticks: "outside", tickcolor: themed("line"), ticksuffix: track.isRelative ? " s" : "" },
+    yaxis: { ticksuffix, domain: [0, marks.x.length ? 0.85 : 1], automargin: true, fixedrange: true, rangemode: "tozero", zeroline: false, nticks: 6, ticklabelstandoff: 6, gridcolor: themed("line") },
+    yaxis2: { domain: [0.85, 1], range: [-0.5, 2.5], fixedrange: true, visible: false },
+    shapes: [cursor(track, point)],
+  };
+  const traces = [...areaTraces(track, unit), totalTrace(track, unit), limitTrace(track, unit, peak)];
+  if (marks.x.length) traces.push(marks);
+  Plotly.react(chart, traces, layout, { displayModeBar: false, responsive: true, showTips: false, doubleClick: "autosize" });
+  chart.removeAllListeners("plotly_click");
+  chart.on("plotly_click", ({ points }) => select(track.points[points[0].pointIndex]));
+}

@@ -1,0 +1,46 @@
+"""The JSON from which the page's scripts draw ledgers and timelines."""
+
+from typing import Any
+
+from miniet.doctor.ledger import Ledger
+from miniet.doctor.timeline import EventKind
+from miniet.memory.records import to_json
+from miniet.report.html.page import Track
+from miniet.terminal import escape
+
+_INCIDENTS = (EventKind.OOM_KILL, EventKind.SPIKE)
+
+
+def ledger_json(ledger: Ledger) -> dict[str, Any]:
+    """Return a ledger; each part has its bytes, its method and its basis."""
+    return {
+        "parts": {e.part: (e.size_bytes, e.method, e.basis) for e in ledger.entries},
+        "total": ledger.total_bytes,
+        "isResident": ledger.resident_bytes is not None,
+        "peak": ledger.peak_bytes,
+        "isPeakMeasured": ledger.is_peak_measured,
+        "limit": ledger.limit_bytes,
+    }
+
+
+def track_json(track: Track) -> dict[str, Any]:
+    """Return a track's points and events."""
+    timeline = track.timeline
+    return {
+        "name": escape(track.name),
+        "summary": timeline.summary,
+        "isRelative": bool(track.milestones),
+        "opensAtPeak": any(event.kind in _INCIDENTS for event in timeline.events),
+        "points": [
+            {
+                "time": point.time_s,
+                "milestone": to_json(track.milestones.get(index)),
+                **ledger_json(point.ledger),
+            }
+            for index, point in enumerate(timeline.points)
+        ],
+        "events": [
+            {"kind": e.kind, "time": e.time_s, "end": e.end_s, "text": escape(e.text)}
+            for e in timeline.events
+        ],
+    }

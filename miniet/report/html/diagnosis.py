@@ -1,0 +1,83 @@
+"""Build the page of a diagnosis of one or several members."""
+
+from collections.abc import Iterator, Sequence
+
+from miniet.doctor.finding import Confidence, Finding, Severity
+from miniet.doctor.timeline import Point, Timeline
+from miniet.report import cluster_page as cluster
+from miniet.report.cluster_page import FindingGroup, MemberReport
+from miniet.report.doctor_page import finding_blocks, limit_blocks, verdict
+from miniet.report.document import Block, Heading, Paragraph
+from miniet.report.html.page import Badge, Card, Page, Track
+from miniet.report.pages import moment
+from miniet.report.prefixes import keys_page
+from miniet.units import counted
+
+_SEVERITIES = {
+    Severity.STOPPED: Badge("Outage", "critical"),
+    Severity.SOON: Badge("At risk", "critical"),
+    Severity.COSTS: Badge("Warning", "warning"),
+    Severity.PASSES: Badge("Transient"),
+}
+
+
+def diagnosis_page(members: Sequence[MemberReport]) -> Page:
+    """Return the page, with one track for each member in the given order."""
+    groups = cluster.group_findings(members)
+    worst = [group[0][1] for group in groups]
+    main = groups[0][0][0] if groups else members[0]
+    capture, is_cluster = main.evidence.capture, len(members) > 1
+    return Page(
+        headline=verdict(capture, worst),
+        status=_status(worst),
+        about=(
+            ", ".join(dict.fromkeys(m.evidence.capture.product for m in members)),
+            counted(len(members), "member") if is_cluster else main.where,
+            moment(capture.time_s) if capture.time_s else "",
+        ),
+        summary=[*map(Paragraph, cluster.differences(members))],
+        tracks=[Track(member.name, _timeline(member)) for member in members],
+        first_track=members.index(main),
+        findings=[_card(group, is_cluster=is_cluster) for group in groups],
+        details=list(_details(members)),
+    )
+
+
+def _status(findings: Sequence[Finding]) -> Badge:
+    if not findings:
+        return Badge("No findings", "good")
+    tone = _SEVERITIES[findings[0].severity].tone
+    return Badge(counted(len(findings), "finding"), tone)
+
+
+def _timeline(member: MemberReport) -> Timeline:
+    diagnosis = member.diagnosis
+    if diagnosis.timeline.points:
+        return diagnosis.timeline
+    return Timeline(points=[Point(diagnosis.time_s, diagnosis.ledger)])
+
+
+def _card(group: FindingGroup, *, is_cluster: bool) -> Card:
+    _, finding = group[0]
+    badges = [_SEVERITIES[finding.severity]]
+    if finding.confidence is not Confidence.CERTAIN:
+        badges.append(Badge(finding.confidence.capitalize()))
+    where = [cluster.found_on(group)] if is_cluster else []
+    return Card(finding.title, badges, [*where, *finding_blocks(finding)])
+
+
+def _details(members: Sequence[MemberReport]) -> Iterator[Block]:
+    if len(members) > 1:
+        yield from (Heading("Members"), cluster.members_sheet(members))
+        yield from cluster.shared_limit(members)
+    else:
+        yield from limit_blocks(members[0].evidence.capture, members[0].diagnosis)
+    for member in members:
+        if keys := member.evidence.keys:
+            title = "Largest prefixes" + (f" on {member.name}" if members[1:] else "")
+            profile = member.evidence.capture.profile
+            page = keys_page(keys.prefixes, title=title, profile=profile, keys=keys)
+            yield from (Heading(title), *page.blocks)
+            break  # all members of a cluster store the same keys
+    if notes := list(cluster.member_notes(members)):
+        yield from (Heading("Notes"), *map(Paragraph, notes))

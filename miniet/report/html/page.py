@@ -1,0 +1,61 @@
+"""`Page`: the contents of the HTML report, from top to bottom."""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Literal
+
+from miniet.doctor.timeline import Timeline
+from miniet.predict import Band
+from miniet.report.document import Block
+
+
+@dataclass(frozen=True, slots=True)
+class Badge:
+    """A short label; its tone selects the colour."""
+
+    text: str
+    tone: Literal["neutral", "good", "warning", "critical"] = "neutral"
+
+
+@dataclass(frozen=True, slots=True)
+class Milestone:
+    """The end of a lab stage."""
+
+    name: str
+    predicted: Band | None = None
+    """The RSS that the model predicts for etcd."""
+
+
+@dataclass(frozen=True, slots=True)
+class Track:
+    """The memory of one member, or of one variant of a lab run."""
+
+    name: str
+    timeline: Timeline
+    milestones: Mapping[int, Milestone] = field(default_factory=dict)
+    """By index of the timeline's point. With them, times count from the first point."""
+
+
+@dataclass(frozen=True, slots=True)
+class Card:
+    """A finding."""
+
+    title: str
+    badges: Sequence[Badge]
+    blocks: Sequence[Block]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Page:
+    """Everything that the report shows."""
+
+    headline: str
+    status: Badge | None = None
+    about: Sequence[str] = ()
+    """The product, the source and the time."""
+    summary: Sequence[Block] = ()
+    tracks: Sequence[Track] = ()
+    first_track: int = 0
+    """The track that is shown when the page opens."""
+    findings: Sequence[Card] = ()
+    details: Sequence[Block] = ()

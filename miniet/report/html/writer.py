@@ -1,0 +1,119 @@
+"""Write a `Page` as one HTML file that loads nothing from the network."""
+
+import json
+from base64 import b64encode
+from hashlib import sha256
+from importlib.resources import files
+from string import Template
+from typing import Any
+
+from miniet.report.doctor_page import ledger_chart
+from miniet.report.html.blocks import escape, write_blocks
+from miniet.report.html.chart_data import track_json
+from miniet.report.html.page import Badge, Card, Page
+from miniet.report.palette import COLOURS
+from miniet.version import __version__
+
+_NO_PLOTLY = (
+    "The timeline chart needs Plotly, which is part of miniet's `plots` extra. "
+    "Install it with `pip install plotly`, then run the command again."
+)
+
+
+def write_page(page: Page, *, is_served: bool = False, refresh_s: float = 0) -> str:
+    """Return the HTML file.
+
+    Args:
+        is_served: add the what-if form, which calls the server of `miniet view`.
+        refresh_s: how often a served page fetches `page_update`; 0 for never.
+    """
+    names = ["common.js", "ledger.js", "timeline.js", "report.js"]
+    if is_served:
+        names += ["what_if.js", "live.js"]
+    scripts = [_asset(name) for name in names]
+    if _has_chart(page, bool(refresh_s)) and (plotly := _plotly()):
+        scripts.insert(0, plotly)
+    data = {
+        "parts": [
+            {"id": part, "label": part.label, "colour": colour, "isLive": part.is_live}
+            for part, colour in COLOURS.items()
+        ],
+        "tracks": [track_json(track) for track in page.tracks],
+        "firstTrack": page.first_track,
+        "refreshSeconds": refresh_s,
+    }
+    latest = [track.timeline.points[-1].ledger for track in page.tracks]
+    return Template(_asset("report.html")).substitute(
+        _regions(page),
+        title=escape(page.headline),
+        policy=_policy(scripts, is_served=is_served),
+        style=_asset("report.css"),
+        static_ledgers=write_blocks(ledger_chart(e) for e in latest if e.entries),
+        chart_warning=escape(chart_warning(page, is_live=bool(refresh_s))),
+        version=__version__,
+        data=json.dumps(data, separators=(",", ":")).replace("<", "\\u003c"),
+        scripts="\n".join(f"<script>{script}</script>" for script in scripts),
+    )
+
+
+def page_update(page: Page) -> dict[str, Any]:
+    """Return the parts of a served page that change from one reading to the next."""
+    return {"regions": _regions(page), "tracks": [*map(track_json, page.tracks)]}
+
+
+def chart_warning(page: Page, *, is_live: bool = False) -> str:
+    """Return how to install Plotly if the page needs and lacks it, else ""."""
+    return _NO_PLOTLY if _has_chart(page, is_live) and not _plotly() else ""
+
+
+def _has_chart(page: Page, is_live: bool) -> bool:
+    return is_live or any(len(track.timeline.points) > 1 for track in page.tracks)
+
+
+def _plotly() -> str:
+    """Return the source of plotly.js; empty if Plotly is not installed."""
+    try:
+        from plotly.offline import get_plotlyjs
+    except ImportError:
+        return ""
+    return str(get_plotlyjs())
+
+
+def _asset(name: str) -> str:
+    return (files(__package__) / "assets" / name).read_text("utf-8")
+
+
+def _policy(scripts: list[str], *, is_served: bool) -> str:
+    """Return a Content Security Policy that allows these scripts and no other host."""
+    digests = (b64encode(sha256(each.encode()).digest()).decode() for each in scripts)
+    allowed = " ".join(f"'sha256-{digest}'" for digest in digests)
+    return (
+        f"default-src 'none'; script-src {allowed}; style-src 'unsafe-inline'; "
+        "img-src data:; base-uri 'none'; form-action 'none'"
+        + ("; connect-src 'self'" if is_served else "")
+    )
+
+
+def _regions(page: Page) -> dict[str, str]:
+    """Return the HTML of the page's text, by element ID."""
+    status = _badge(page.status) if page.status else ""
+    about = "".join(f"<span>{escape(text)}</span>" for text in page.about if text)
+    cards = [_card(number, card) for number, card in enumerate(page.findings, 1)]
+    return {
+        "verdict": f'<div class="about">{status}{about}</div>'
+        f"<h1>{escape(page.headline)}</h1>{write_blocks(page.summary)}",
+        "findings": "\n".join(["<h2>Findings</h2>", *cards]) if cards else "",
+        "details": write_blocks(page.details),
+    }
+
+
+def _badge(badge: Badge) -> str:
+    return f'<span class="badge {badge.tone}">{escape(badge.text)}</span>'
+
+
+def _card(number: int, card: Card) -> str:
+    return (
+        f'<article class="card"><header><h3>{number}. {escape(card.title)}</h3>'
+        f"{''.join(map(_badge, card.badges))}</header>{write_blocks(card.blocks)}"
+        "</article>"
+    )

@@ -1,0 +1,25 @@
+"""The colour of each part of the ledger, in the HTML report and in PNG plots."""
+
+from miniet.doctor.parts import Part
+
+COLOURS = {
+    Part.RAFT_LOG: "#D55E00",
+    Part.INDEX: "#009E73",
+    Part.LEASES: "#F0E442",
+    Part.WATCHERS: "#56B4E9",
+    Part.WATCH_BACKLOG: "#CC79A7",
+    Part.CONNECTIONS: "#0072B2",
+    Part.RANGES: "#E69F00",
+    Part.AUTH_TOKENS: "#AA4499",
+    Part.V2_STORE: "#999933",
+    Part.TRACING: "#882255",
+    Part.HOST_PROGRAM: "#117733",
+    Part.BUFFERS: "#6A5ACD",
+    Part.GARBAGE: "#8A94A3",
+    Part.FREED_HEAP: "#C3C9D2",
+    Part.RUNTIME: "#5C6675",
+    Part.MAPPED_FILE: "#A9C7E3",
+    Part.UNEXPLAINED: "#8C8C8C",
+}
+"""In stacking order. The seven most common live parts have the colour-blind-safe
+palette of Okabe and Ito; overhead has muted tones that differ in lightness."""
