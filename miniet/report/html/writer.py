@@ -12,7 +12,7 @@ from miniet.report.html.blocks import escape, write_blocks
 from miniet.report.html.chart_data import track_json
 from miniet.report.html.page import Badge, Card, Page
 from miniet.report.palette import COLOURS
-from miniet.version import __version__
+from miniet.version import MINIET_VERSION
 
 _NO_PLOTLY = (
     "The timeline chart needs Plotly, which is part of miniet's `plots` extra. "
@@ -50,7 +50,7 @@ def write_page(page: Page, *, is_served: bool = False, refresh_s: float = 0) -> 
         style=_asset("report.css"),
         static_ledgers=write_blocks(ledger_chart(e) for e in latest if e.entries),
         chart_warning=escape(chart_warning(page, is_live=bool(refresh_s))),
-        version=__version__,
+        version=MINIET_VERSION,
         data=json.dumps(data, separators=(",", ":")).replace("<", "\\u003c"),
         scripts="\n".join(f"<script>{script}</script>" for script in scripts),
     )
