@@ -132,6 +132,9 @@ MOVED_NAMES: dict[str, str] = {
     "miniet.raft:UnsupportedConfigurationError": (
         "miniet.retired:UnsupportedConfigurationError"
     ),
+    "miniet.report.plot:figures": "miniet.retired:figures",
+    "miniet.report.series:PartOf": "miniet.retired:PartOf",
+    "miniet.report.series:split": "miniet.retired:split",
     "miniet.server.settings:Settings": "miniet.server.settings.flags:Settings",
     "miniet.wal.segment:make_directory": "miniet.directories:make_directory",
     "miniet.wal.segment:sync_directory": "miniet.directories:sync_directory",

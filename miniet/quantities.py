@@ -58,6 +58,13 @@ def parse_seconds(text: str, unit_s: float = 1) -> float:
     raise ValueError(f"{text!r} is not a duration; use 30s, 5m or 1h30m")
 
 
+def format_seconds(seconds: float) -> str:
+    """Return whole seconds as a duration that Go accepts: `90s`, `5m`, `48h`."""
+    whole = round(seconds)
+    unit = next(unit for unit in "hms" if whole % _SECONDS[unit] == 0)
+    return f"{whole // _SECONDS[unit]}{unit}"
+
+
 def _scaled(number: str, unit: str | None, base: int) -> Decimal | None:
     """Apply a unit; None for `1.000`, which is a thousand in many countries."""
     if "." in number and "e" not in number and not unit:

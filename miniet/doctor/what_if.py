@@ -267,7 +267,9 @@ def _steps(case: Case, scenario: Scenario) -> Iterator[Step]:
     release = release_of(scenario.release)
     settings: dict[str, int | str] = dict(_raft_settings(case, present, scenario))
     if release != case.facts.release:
-        yield by_hand(f"First move to etcd {release.name}, one minor release at a time.")
+        yield by_hand(
+            f"First move to etcd {release.name}, one minor release at a time."
+        )
         for name in sorted(_written_settings(case)):
             if name.endswith(_CATCH_UP) and name != release.catch_up_flag:
                 yield by_hand(f"Remove --{name} when you do.")
@@ -282,7 +284,9 @@ def _steps(case: Case, scenario: Scenario) -> Iterator[Step]:
         else:
             settings["auto-compaction-mode"] = "periodic"
             settings["auto-compaction-retention"] = retention
-        yield by_hand(f"Revisions older than {retention} can no longer be read or watched.")
+        yield by_hand(
+            f"Revisions older than {retention} can no longer be read or watched."
+        )
     if settings:
         yield from change_settings(case, settings)
 
@@ -298,7 +302,9 @@ def _raft_settings(
         if new == old:
             continue
         if not name:
-            raise ValueError(f"etcd {scenario.release} has no flag for catch-up entries")
+            raise ValueError(
+                f"etcd {scenario.release} has no flag for catch-up entries"
+            )
         if new < (least := floor(case, name)):
             raise ValueError(f"--{name}={new} is unsafe; use at least {least}")
         yield name, new

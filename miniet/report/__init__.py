@@ -1,8 +1,8 @@
 """Present captures, predictions, diagnoses and lab runs as text, HTML or plots.
 
     records ──► page builders ──► Document ──► text   80 columns
-       │                              └──────► html   one self-contained file
-       ├──► plot   SVG and PNG
+       │                              └──────► html   one interactive, self-contained page
+       ├──► plot   PNG files
        └──► data   a lab run as JSON
 
 A `Document` is a title and a list of blocks; a table is a `Sheet` of formatted cells.

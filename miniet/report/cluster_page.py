@@ -34,6 +34,16 @@ class MemberReport:
         return next((origin.name for origin in self.evidence.origins), "unnamed")
 
     @property
+    def where(self) -> str:
+        """The member's endpoint, or else the sources that describe it."""
+        evidence = self.evidence
+        if evidence.endpoint:
+            return evidence.endpoint.removeprefix("http://")
+        names = [evidence.status.endpoint] if evidence.status else []
+        names += [origin.name for origin in evidence.origins]
+        return ", ".join(dict.fromkeys(filter(None, names)))
+
+    @property
     def role(self) -> str:
         """`leader`, `follower`, `learner` or `unknown`."""
         evidence = self.evidence
@@ -49,25 +59,25 @@ class MemberReport:
         return "leader" if leads else "learner" if learns else "follower"
 
 
-_Group = list[tuple[MemberReport, Finding]]
+FindingGroup = list[tuple[MemberReport, Finding]]
 
 
 def cluster_page(members: Sequence[MemberReport]) -> Document:
     """Return a table with a column for each member, then each finding once."""
     members = sorted(members, key=lambda member: member.name)
-    groups = _by_kind(members)
+    groups = group_findings(members)
     worst = [group[0][1] for group in groups]
-    summary = [verdict(members[0].evidence.capture, worst), *_differences(members)]
-    blocks: list[Block] = [Paragraph(" ".join(summary)), _sheet(members)]
+    summary = [verdict(members[0].evidence.capture, worst), *differences(members)]
+    blocks: list[Block] = [Paragraph(" ".join(summary)), members_sheet(members)]
     for number, group in enumerate(groups, 1):
         blocks += _finding(number, group)
-    blocks += _limit(members)
-    if notes := list(_notes(members)):
+    blocks += shared_limit(members)
+    if notes := list(member_notes(members)):
         blocks += [Heading("Notes"), *map(Paragraph, notes)]
     return Document(f"Comparison of {counted(len(members), 'member')}", blocks)
 
 
-def _by_kind(members: Sequence[MemberReport]) -> list[_Group]:
+def group_findings(members: Sequence[MemberReport]) -> list[FindingGroup]:
     """Group the findings by kind; the most serious group and member come first."""
 
     def rank(pair: tuple[MemberReport, Finding]) -> tuple[int, int, int]:
@@ -76,24 +86,31 @@ def _by_kind(members: Sequence[MemberReport]) -> list[_Group]:
         return finding.severity, position, -finding.resident_bytes
 
     pairs = [(m, finding) for m in members for finding in m.diagnosis.findings]
-    groups: dict[str, _Group] = {}
+    groups: dict[str, FindingGroup] = {}
     for member, finding in sorted(pairs, key=rank):
         groups.setdefault(finding.kind, []).append((member, finding))
     return list(groups.values())
 
 
-def _finding(number: int, group: _Group) -> Iterator[Block]:
-    member, finding = group[0]
+def _finding(number: int, group: FindingGroup) -> Iterator[Block]:
+    _, finding = group[0]
     is_certain = finding.confidence is Confidence.CERTAIN
     doubt = "" if is_certain else f" ({finding.confidence})"
     yield Heading(f"{number}. {finding.title}{doubt}")
-    names = ", ".join(sorted(each.name for each, _ in group))
-    details = f" The details are those of {member.name}." if len(group) > 1 else ""
-    yield Paragraph(f"Found on {names}.{details}")
+    yield found_on(group)
     yield from finding_blocks(finding)
 
 
-def _differences(members: Sequence[MemberReport]) -> Iterator[str]:
+def found_on(group: FindingGroup) -> Paragraph:
+    """Name the members that have a finding."""
+    member, _ = group[0]
+    names = ", ".join(sorted(each.name for each, _ in group))
+    details = f" The details are those of {member.name}." if len(group) > 1 else ""
+    return Paragraph(f"Found on {names}.{details}")
+
+
+def differences(members: Sequence[MemberReport]) -> Iterator[str]:
+    """Yield sentences on large differences between the members."""
     if len({m.evidence.identity.cluster_id for m in members} - {None}) > 1:
         yield "These members belong to different clusters."
     measured = [member for member in members if member.diagnosis.ledger.resident_bytes]
@@ -113,7 +130,8 @@ def _differences(members: Sequence[MemberReport]) -> Iterator[str]:
         )
 
 
-def _sheet(members: Sequence[MemberReport]) -> Sheet:
+def members_sheet(members: Sequence[MemberReport]) -> Sheet:
+    """Return a table with a column for each member."""
     ledgers = [member.diagnosis.ledger for member in members]
     captures = [member.evidence.capture for member in members]
     sizes: dict[str, Sequence[int | None]] = {
@@ -160,7 +178,8 @@ def _sheet(members: Sequence[MemberReport]) -> Sheet:
     )
 
 
-def _limit(members: Sequence[MemberReport]) -> Iterator[Block]:
+def shared_limit(members: Sequence[MemberReport]) -> Iterator[Block]:
+    """Yield the section on the memory limit that suits all members."""
     limited = [member.diagnosis for member in members if member.diagnosis.limits]
     if limited:
         most = max(limited, key=lambda diagnosis: diagnosis.limits[0].limit_bytes)
@@ -171,7 +190,7 @@ def _limit(members: Sequence[MemberReport]) -> Iterator[Block]:
         )
 
 
-def _notes(members: Sequence[MemberReport]) -> Iterator[str]:
+def member_notes(members: Sequence[MemberReport]) -> Iterator[str]:
     """Yield each note once, with member names unless it applies to all."""
     names: dict[str, list[str]] = {}
     for member in members:

@@ -91,6 +91,11 @@ def _run(run: Run, figures: Sequence[Figure]) -> Iterator[Block]:
         yield Heading("Verdict")
         yield from map(Paragraph, run.verdict)
     yield from figures
+    yield from run_details(run)
+
+
+def run_details(run: Run) -> Iterator[Block]:
+    """Yield a run's tables, what it omits, and the command that repeats it."""
     for variant in run.variants:
         yield Heading(variant.name)
         yield from stage_sheets(variant)

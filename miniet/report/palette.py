@@ -19,7 +19,7 @@ COLOURS = {
     Part.FREED_HEAP: "#C3C9D2",
     Part.RUNTIME: "#5C6675",
     Part.MAPPED_FILE: "#A9C7E3",
-    Part.UNEXPLAINED: "#8C8C8C",
+    Part.UNEXPLAINED: "#E6E0D4",
 }
 """In stacking order. The seven most common live parts have the colour-blind-safe
 palette of Okabe and Ito; overhead has muted tones that differ in lightness."""

@@ -1,45 +1,31 @@
-"""Plot a run: resident memory over time, predicted and measured memory, growth.
+"""PNG plots of a run: RSS over time, predicted and measured memory, growth.
 
-matplotlib is an optional extra and is imported when a plot is made. Plots in HTML are
-SVG, with lines and text in the colour of the page's text. Plots in files are PNG.
+matplotlib is an optional extra and is imported when a plot is made.
 """
 
 from __future__ import annotations
 
 import os
-import re
 from collections.abc import Iterator, Sequence
-from io import StringIO
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from miniet.deprecated import keep_old_names
+from miniet.doctor.parts import Part
 from miniet.errors import MinietError
 from miniet.memory.components import Component
 from miniet.predict.prediction import Band
-from miniet.report.document import Figure
+from miniet.report.palette import COLOURS
 from miniet.report.run import Run, Variant
-from miniet.report.series import Moment, PartOf, component_growth, moments, split
+from miniet.report.series import Moment, component_growth, moments
 from miniet.units import MIB, size
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes
     from matplotlib.figure import Figure as Canvas
 
-# Colours of Okabe and Ito, which colour-blind people can tell apart.
-_COLOURS = {
-    PartOf.LOG: "#D55E00",
-    PartOf.INDEX: "#009E73",
-    PartOf.BUFFERS: "#CC79A7",
-    PartOf.CLIENTS: "#F0E442",
-    PartOf.MAPPED: "#56B4E9",
-    PartOf.BASELINE: "#999999",
-    PartOf.FREED: "#E69F00",
-    PartOf.REST: "#CCCCCC",
-}
 _BAND, _LIKELY, _MEASURED = "#56B4E9", "#0072B2", "#D55E00"
 _LESS = "#009E73"
-_INK = "#010203"
-"""Colour of text and axes; in SVG the colour of the page's text replaces it."""
 _WIDTH_IN = 8.0
 _DPI = 150  # 1,200 pixels: sharp where a page shows it at 800
 _VISIBLE = 0.005
@@ -55,10 +41,6 @@ _STYLE: Any = {
     "legend.frameon": False,
     "legend.fontsize": 9,
     "svg.fonttype": "none",
-    **dict.fromkeys(
-        ("text.color", "axes.edgecolor", "axes.labelcolor", "xtick.color"), _INK
-    ),
-    "ytick.color": _INK,
 }
 
 
@@ -69,15 +51,6 @@ class PlotsMissingError(MinietError):
         super().__init__("plots need matplotlib: pip install matplotlib")
 
 
-def figures(run: Run) -> list[Figure]:
-    """Return a run's plots for a page; a plot without data is left out.
-
-    Raises:
-        PlotsMissingError: matplotlib is not installed.
-    """
-    return [Figure(_svg(canvas, name), caption) for name, caption, canvas in _all(run)]
-
-
 def save(run: Run, directory: str | os.PathLike[str]) -> list[Path]:
     """Write a run's plots as PNG files with a white background.
 
@@ -86,15 +59,15 @@ def save(run: Run, directory: str | os.PathLike[str]) -> list[Path]:
         OSError: the files cannot be written.
     """
     paths = []
-    for name, _, canvas in _all(run):
+    for name, canvas in drawings(run):
         path = Path(directory) / f"{name}.png"
         canvas.savefig(path, dpi=_DPI, facecolor="white", metadata={"Software": None})
         paths.append(path)
     return paths
 
 
-def _all(run: Run) -> Iterator[tuple[str, str, Canvas]]:
-    """Yield each plot: its name, its caption, and the drawing."""
+def drawings(run: Run) -> Iterator[tuple[str, Canvas]]:
+    """Yield the name and the drawing of each plot that has data."""
     try:
         from matplotlib import rc_context
     except ImportError as error:
@@ -104,44 +77,33 @@ def _all(run: Run) -> Iterator[tuple[str, str, Canvas]]:
     grown = [variant for variant in run.variants if component_growth(variant)]
     with rc_context(_STYLE):
         if seen:
-            yield "resident", _RESIDENT, _resident(seen)
+            yield "resident", _resident(seen)
         if predicted:
-            yield "prediction", _PREDICTION, _prediction(predicted)
+            yield "prediction", _prediction(predicted)
         if grown:
-            yield "growth", _GROWTH, _growth(grown)
-
-
-_RESIDENT = (
-    "What the process had resident, by what is known to be in it. Payload is what "
-    "clients sent; what is not named is garbage, freed heap and overhead."
-)
-_PREDICTION = (
-    "What a Go etcd is predicted to have resident, from low to high, beside what "
-    "this process had."
-)
-_GROWTH = "Payload that each component held more at the last stage than at the first."
+            yield "growth", _growth(grown)
 
 
 def _resident(variants: Sequence[Variant]) -> Canvas:
     """Draw the parts of RSS over time as a stack, with a panel per variant."""
     height_in = 2.6 if len(variants) <= 2 else 1.9
     canvas, panels = _panels([height_in] * len(variants), sharey=True)
-    used: set[PartOf] = set()
+    used: set[Part] = set()
     for panel, variant in zip(panels, variants, strict=True):
         points = moments(variant)
-        parts = [split(point.capture) for point in points]
+        ledgers = [point.ledger() for point in points]
         times = [point.time_s for point in points]
-        visible = _VISIBLE * max(sum(found.values()) for found in parts)
+        visible = _VISIBLE * max(found.total_bytes for found in ledgers)
         shown = [
             part
-            for part in PartOf
-            if max(found.get(part, 0) for found in parts) > visible
+            for part in COLOURS
+            if max(found.size(part) for found in ledgers) > visible
         ]
         used.update(shown)
         panel.stackplot(
             times,
-            *([found.get(part, 0) / MIB for found in parts] for part in shown),
-            colors=[_COLOURS[part] for part in shown],
+            *([found.size(part) / MIB for found in ledgers] for part in shown),
+            colors=[COLOURS[part] for part in shown],
             linewidth=0,
         )
         panel.set_xlim(times[0], times[-1] or 1)
@@ -152,7 +114,7 @@ def _resident(variants: Sequence[Variant]) -> Canvas:
     # Only now: setting a limit fixes the top too, and all panels share it.
     panels[-1].set_ylim(bottom=0)
     panels[-1].set_xlabel("time, s")
-    _legend(canvas, [(_COLOURS[part], part.value) for part in PartOf if part in used])
+    _legend(canvas, [(COLOURS[part], part.label) for part in COLOURS if part in used])
     return canvas
 
 
@@ -171,7 +133,7 @@ def _mark_stages(panel: Axes, points: Sequence[Moment]) -> int:
         left = place - width if is_left else place
         level = next((n for n, to in enumerate(taken) if to < left), len(taken))
         taken[level : level + 1] = [left + width]
-        line = panel.axvline(point.time_s, color=_INK, linewidth=0.7, linestyle=":")
+        line = panel.axvline(point.time_s, color="black", linewidth=0.7, linestyle=":")
         line.set_clip_on(False)
         panel.annotate(
             point.stage,
@@ -247,7 +209,7 @@ def _growth(variants: Sequence[Variant]) -> Canvas:
             )
         panel.set_yticks(range(len(shown)), [part.label for part in shown])
         panel.invert_yaxis()
-        panel.axvline(0, color=_INK, linewidth=0.7)
+        panel.axvline(0, color="black", linewidth=0.7)
         panel.margins(x=0.15)
         panel.set_title(variant.name)
     panels[-1].xaxis.set_major_formatter(_thousands)
@@ -289,18 +251,4 @@ def _legend(canvas: Canvas, entries: Sequence[tuple[str, str]]) -> None:
     canvas.legend(handles=patches, loc="outside lower center", ncols=4)
 
 
-def _svg(canvas: Canvas, name: str) -> str:
-    """Return a plot as an SVG element in the page's text colour.
-
-    The same plot always gives the same text.
-    """
-    from matplotlib import rc_context
-
-    target = StringIO()
-    with rc_context({"svg.hashsalt": name}):
-        canvas.savefig(target, format="svg", transparent=True, metadata={"Date": None})
-    svg = target.getvalue()
-    svg = svg[svg.index("<svg") :].replace(_INK, "currentColor")
-    # Ids must be unique on a page with several plots.
-    svg = re.sub(r'( id="|url\(#|href="#)', rf"\g<1>{name}-", svg)
-    return re.sub(r'(width|height)="[\d.]+pt" ', "", svg, count=2)
+keep_old_names(globals())

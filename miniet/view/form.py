@@ -37,7 +37,9 @@ class _Control:
         except ValueError as error:
             raise ValueError(f"{self.label}: {error}") from None
         if not self.parse(least) <= value <= self.parse(most):
-            raise ValueError(f"{self.label}: {text!r} is not between {least} and {most}")
+            raise ValueError(
+                f"{self.label}: {text!r} is not between {least} and {most}"
+            )
         return value
 
     def to_json(self, value: float | None) -> dict[str, Any]:

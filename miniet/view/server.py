@@ -75,7 +75,9 @@ class _Handler(BaseHTTPRequestHandler):
         if not _LOOPBACK.fullmatch(self.headers.get("Host", "")):
             self.send_error(HTTPStatus.FORBIDDEN, "Use 127.0.0.1 or localhost")
         elif not is_own or route not in ("", "update", "what-if"):
-            self.send_error(HTTPStatus.NOT_FOUND, "Open the URL that miniet view printed")
+            self.send_error(
+                HTTPStatus.NOT_FOUND, "Open the URL that miniet view printed"
+            )
         elif route == "what-if":
             self._send("application/json", json.dumps(_what_if(reading, query)))
         elif route == "update":

@@ -1,9 +1,8 @@
-import re
-import sys
 from html.parser import HTMLParser
 
 import pytest
 
+from miniet.doctor.parts import Part
 from miniet.report import html
 from miniet.report.document import (
     Block,
@@ -13,10 +12,11 @@ from miniet.report.document import (
     Heading,
     Paragraph,
 )
+from miniet.report.palette import COLOURS
 from miniet.report.sheet import Column, Sheet
 from tests.unit.report.records import real_run, run
 
-VOID = {"meta"}
+VOID = {"meta", "link", "input"}
 
 
 class Strict(HTMLParser):
@@ -60,31 +60,7 @@ def page() -> str:
 
 
 def test_page_is_well_formed(page: str) -> None:
-    assert {"h1", "table", "svg", "pre"} <= set(parse(page).tags)
-
-
-def test_page_refers_to_nothing_outside_of_it(page: str) -> None:
-    targets = [
-        value or ""
-        for name, value in parse(page).attributes
-        if name in ("src", "href", "xlink:href", "srcset", "action")
-    ]
-    assert [target for target in targets if not target.startswith("#")] == []
-    assert "@import" not in page
-    assert re.findall(r"url\((?!#)", page) == []
-    assert {"script", "link", "iframe", "img", "object"}.isdisjoint(parse(page).tags)
-
-
-def test_references_within_the_page_lead_to_one_element(page: str) -> None:
-    ids = [value for name, value in parse(page).attributes if name == "id"]
-    wanted = re.findall(r'url\(#([^)]+)\)|href="#([^"]+)"', page)
-    assert len(ids) == len(set(ids))
-    assert {one or other for one, other in wanted} <= set(ids)
-
-
-def test_plots_take_on_the_colour_of_the_page(page: str) -> None:
-    assert "currentColor" in page
-    assert "#010203" not in page
+    assert {"h1", "table", "pre"} <= set(parse(page).tags)
 
 
 def test_same_run_makes_the_same_page(page: str) -> None:
@@ -95,13 +71,18 @@ def test_run_of_a_real_etcd_has_its_page() -> None:
     assert "etcd 3.4.23" in parse(html.render(real_run())).text
 
 
-def test_without_matplotlib_the_page_says_how_to_get_it(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    monkeypatch.setitem(sys.modules, "matplotlib", None)
-    parsed = parse(html.render(run()))
-    assert "plots need matplotlib: pip install matplotlib" in parsed.text
-    assert "svg" not in parsed.tags
+def test_page_refers_to_nothing_outside_of_it(page):
+    links = {value for name, value in parse(page).attributes if name in ("src", "href")}
+    assert links == {"data:,"}
+    assert "default-src 'none'" in page
+
+
+def test_page_without_a_timeline_omits_the_charting_library():
+    assert len(html.write(Document("etcd", []))) < 50_000
+
+
+def test_every_part_has_its_own_colour():
+    assert len({COLOURS[part] for part in Part}) == len(Part)
 
 
 def test_every_text_is_escaped() -> None:

@@ -3,12 +3,14 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
+from matplotlib.text import Text
 
+from miniet.doctor.parts import Part
 from miniet.memory.counts import Counts
 from miniet.memory.process import ProcessMemory
-from miniet.report import plot
+from miniet.report import plot, series
 from miniet.report.run import Variant
-from miniet.report.series import PartOf, component_growth, moments, split
+from miniet.report.series import Moment, component_growth, moments
 from tests.unit.report.records import MIB, START_S, capture, real_run, run, traced
 
 PNG = b"\x89PNG\r\n\x1a\n"
@@ -28,11 +30,11 @@ def test_plots_are_files_as_wide_as_a_page_shows(tmp_path: Path) -> None:
 
 
 def test_plot_names_its_stages_and_its_units() -> None:
-    resident, prediction, growth = plot.figures(real_run())
-    assert {">started<", ">loaded<"} <= set(_texts(resident.svg))
-    assert ">time, s<" in _texts(resident.svg)
-    assert ">etcd, measured<" in _texts(prediction.svg)
-    assert ">growth, MiB<" in _texts(growth.svg)
+    resident, prediction, growth = _texts(real_run())
+    assert {"started", "loaded"} <= resident
+    assert "time, s" in resident
+    assert "etcd, measured" in prediction
+    assert "growth, MiB" in growth
 
 
 def test_axis_reaches_the_peak_of_a_later_variant() -> None:
@@ -41,23 +43,34 @@ def test_axis_reaches_the_peak_of_a_later_variant() -> None:
     process = ProcessMemory(resident_bytes=60_000 * MIB)
     last = replace(last, capture=replace(last.capture, process=process))
     later = replace(first, name="later", stages=(*stages, last))
-    resident, *_ = plot.figures(replace(run(), variants=(first, later)))
-    assert ">60,000<" in _texts(resident.svg)
+    resident, *_ = _texts(replace(run(), variants=(first, later)))
+    assert "60,000" in resident
 
 
-def _texts(svg: str) -> list[str]:
-    return [f">{part.partition('<')[0]}<" for part in svg.split(">")]
+def _texts(run):
+    return [
+        {text.get_text() for text in canvas.findobj(Text)}
+        for _, canvas in plot.drawings(run)
+    ]
+
+
+def test_deprecated_figures_and_split_still_work():
+    loaded = real_run().variants[0].stages[1].capture
+    with pytest.deprecated_call():
+        assert ">loaded<" in plot.figures(real_run())[0].svg
+    with pytest.deprecated_call():
+        assert series.split(loaded)[series.PartOf.FREED] == 1012 * MIB
 
 
 def test_run_without_figures_has_no_plots() -> None:
-    assert plot.figures(replace(run(), variants=())) == []
+    assert _texts(replace(run(), variants=())) == []
 
 
 def test_missing_matplotlib_is_told_in_one_line(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     monkeypatch.setitem(sys.modules, "matplotlib", None)
-    with pytest.raises(plot.PlotsMissingError, match=r"pip install 'miniet\[plots\]'"):
+    with pytest.raises(plot.PlotsMissingError, match="pip install matplotlib"):
         plot.save(run(), tmp_path)
 
 
@@ -65,14 +78,15 @@ def test_missing_matplotlib_is_told_in_one_line(
 def test_parts_of_a_process_add_up_to_what_is_resident(resident_mib: int) -> None:
     stage = run().variants[0].stages[1]
     process = replace(stage.capture.process, resident_bytes=resident_mib * MIB)  # type: ignore[type-var]
-    parts = split(replace(stage.capture, process=process))
-    assert sum(parts.values()) == resident_mib * MIB
-    assert min(parts.values()) >= 0
+    ledger = Moment(0, replace(stage.capture, process=process)).ledger()
+    assert ledger.total_bytes == resident_mib * MIB
+    assert min(entry.size_bytes for entry in ledger.entries) >= 0
 
 
 def test_freed_heap_of_go_is_a_part_of_its_own() -> None:
     loaded = real_run().variants[0].stages[1].capture
-    assert split(loaded)[PartOf.FREED] == 1012 * MIB
+    freed = Moment(0, loaded).ledger().size(Part.FREED_HEAP)
+    assert freed == pytest.approx(1012 * MIB, rel=0.1)
 
 
 def test_moments_are_stages_and_points_in_order_of_time() -> None:

@@ -1,0 +1,99 @@
+"""`Monitor`: read members repeatedly, and keep their recent history."""
+
+import time
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, replace
+
+from miniet.doctor.diagnosis import Diagnosis
+from miniet.doctor.timeline import Point
+from miniet.errors import MinietError
+from miniet.evidence import Evidence
+from miniet.report.cluster_page import MemberReport
+
+POINTS_MAX = 360
+_RESCAN_S = 600
+_EARLY_RESCAN_S = 60
+_DRIFT_SHARE = 0.2
+"""A key scan no longer describes a database whose size has changed by this much."""
+
+
+@dataclass(frozen=True, slots=True)
+class Reading:
+    """The last known state of every member."""
+
+    members: Sequence[MemberReport]
+    problem: str = ""
+    """Why some of it is out of date."""
+
+
+class Monitor:
+    """Keeps `latest` up to date. Any thread may read it while one calls `refresh`.
+
+    Args:
+        members: the first evidence, with a key scan.
+        collect: reads the members again; its argument is whether to scan their keys.
+    """
+
+    def __init__(
+        self,
+        members: Sequence[Evidence],
+        collect: Callable[[bool], Sequence[Evidence]],
+        diagnose: Callable[[Evidence], Diagnosis],
+        clock: Callable[[], float] = time.monotonic,
+    ) -> None:
+        self._collect, self._diagnose, self._clock = collect, diagnose, clock
+        self._members = {_key(e): MemberReport(e, diagnose(e)) for e in members}
+        self._scans = {_key(each): each for each in members}
+        self._scanned_s = clock()
+        self._has_drifted = False
+        self.latest = Reading(list(self._members.values()))
+
+    def refresh(self) -> None:
+        """Read again. A member that does not respond keeps its last diagnosis."""
+        wait_s = _EARLY_RESCAN_S if self._has_drifted else _RESCAN_S
+        scans = self._clock() - self._scanned_s >= wait_s
+        try:
+            found = {_key(each): each for each in self._collect(scans)}
+        except (MinietError, OSError) as error:
+            problem = f"Showing the last reading, and retrying: {error}"
+            self.latest = replace(self.latest, problem=problem)
+            return
+        if scans:
+            self._scans, self._scanned_s = found, self._clock()
+            self._has_drifted = False
+        for key, evidence in found.items():
+            self._members[key] = self._continued(self._with_keys(evidence))
+        away = ", ".join(m.name for key, m in self._members.items() if key not in found)
+        problem = f"No response from {away}; showing the last reading." if away else ""
+        self.latest = Reading(list(self._members.values()), problem)
+
+    def _with_keys(self, evidence: Evidence) -> Evidence:
+        """Reuse the last key scan, which is too expensive to repeat at each reading."""
+        scan = self._scans.get(_key(evidence), evidence)
+        old, new = (e.capture.counts.backend_in_use_bytes for e in (scan, evidence))
+        if abs(new - old) <= _DRIFT_SHARE * old:
+            return replace(evidence, keys=scan.keys)
+        self._has_drifted = True
+        return evidence
+
+    def _continued(self, evidence: Evidence) -> MemberReport:
+        """Diagnose new evidence together with the member's history."""
+        before = self._members.get(_key(evidence))
+        if before is None or before.diagnosis.time_s >= evidence.capture.time_s:
+            return before or MemberReport(evidence, self._diagnose(evidence))
+        samples = (*before.evidence.metrics, *evidence.metrics[-1:])
+        evidence = replace(evidence, metrics=samples[-POINTS_MAX:])
+        diagnosis = self._diagnose(evidence)
+        # Earlier ledgers had heap profiles, so they beat those derived from metrics.
+        points = [
+            *before.diagnosis.timeline.points,
+            Point(diagnosis.time_s, diagnosis.ledger),
+        ]
+        timeline = replace(diagnosis.timeline, points=points[-POINTS_MAX:])
+        return MemberReport(evidence, replace(diagnosis, timeline=timeline))
+
+
+def _key(evidence: Evidence) -> int | str:
+    identity = evidence.identity
+    sources = " ".join(origin.name for origin in evidence.origins)
+    return identity.member_id or identity.instance or identity.name or sources
