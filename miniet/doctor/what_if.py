@@ -229,7 +229,7 @@ class _Projection:
             yield "The measurement is of miniet; the prediction is for etcd."
         yield self.profile.note
         if scenario.writes_per_s is None or not scenario.retention_s:
-            yield "Set both write rate and retention to predict the size of the history."
+            yield "Set both write rate and retention to predict the history size."
         quota = go_integer(facts.setting("quota-backend-bytes")) or QUOTA_BYTES
         stored = self.counts.backend_size_bytes
         growth = (scenario.writes_per_s or 0) * pair_bytes(self.put_bytes)

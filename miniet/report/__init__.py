@@ -1,7 +1,7 @@
 """Present captures, predictions, diagnoses and lab runs as text, HTML or plots.
 
     records ──► page builders ──► Document ──► text   80 columns
-       │                              └──────► html   one interactive, self-contained page
+       │                              └──────► html   one self-contained page
        ├──► plot   PNG files
        └──► data   a lab run as JSON
 

@@ -43,8 +43,8 @@ def test_axis_reaches_the_peak_of_a_later_variant() -> None:
     process = ProcessMemory(resident_bytes=60_000 * MIB)
     last = replace(last, capture=replace(last.capture, process=process))
     later = replace(first, name="later", stages=(*stages, last))
-    resident, *_ = _texts(replace(run(), variants=(first, later)))
-    assert "60,000" in resident
+    resident = dict(plot.drawings(replace(run(), variants=(first, later))))["resident"]
+    assert resident.axes[0].get_ylim()[1] >= 60_000
 
 
 def _texts(run):
