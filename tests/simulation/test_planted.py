@@ -13,7 +13,7 @@ FOUND_BY = {
     "consistent index is saved a commit late": 3,
     "lease keeps a key that left it": 0,
     "lease ends a second early": 5,
-    "snapshot is taken without a commit": 22,
+    "snapshot is taken without a commit": 31,
     "compaction takes what is still seen": 1,
     "watcher that resumes misses a revision": 22,
 }

@@ -13,7 +13,7 @@ FOUND_BY = {
     "votes of learners count": 15,
     "follower answers before its sync": 7,
     "leader reads without asking a quorum": 56,
-    "follower reads before it has applied": 29,
+    "follower reads before it has applied": 2,
     "new leader ends leases early": 32,
     "snapshot is applied before it is in the log": 50,
 }
