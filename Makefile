@@ -21,6 +21,8 @@
 #   make cluster  10 minutes of miniets and real etcds in one cluster, under faults
 #   make large    500,000 keys: no request causes an election or expires a lease
 #   make crash    200 kills under load, and every bit of the files' headers
+#   make embedded the fixtures: faults beside a real etcd, 1,000 shuffled tests
+#   make installs miniet beside each Python client, and at its lowest dependencies
 #   make clients  other people's clients, by their own tests, on etcd and on miniet
 
 PYTHON ?= $(shell for python in python3 python3.13 python3.12 python3.11; do \
@@ -48,7 +50,7 @@ COMPILED_SOURCE := .venv-compiled/source
 # As in `make oracle ARGS="--seconds 60 --seed 7"`; each target's command says --help.
 ARGS ?=
 
-.PHONY: demo test test-compiled compiler lint bench bench-large wheel large protos clean oracle mutants soak simulate hostile advice incidents crash cluster clients
+.PHONY: demo test test-compiled compiler lint bench bench-large wheel large protos clean oracle mutants soak simulate hostile advice incidents crash cluster installs embedded clients
 
 demo: $(INSTALLED)
 	@$(BIN)/miniet lab run case-study --out demo $(ARGS)
@@ -128,7 +130,14 @@ cluster: $(INSTALLED)
 crash: $(INSTALLED)
 	@$(BIN)/python -m pytest -m slow tests/conformance/crash $(ARGS)
 
+installs: $(INSTALLED)
+	@$(BIN)/python -m tests.clients.install $(ARGS)
+
+embedded: $(INSTALLED)
+	@$(BIN)/python -m pytest -m 'slow or not slow' tests/embedded $(ARGS)
+
 clients: $(INSTALLED)
+	@$(BIN)/python -m tests.clients.install
 	@tests/conformance/api/install_etcd
 	@$(BIN)/python -m tests.clients $(ARGS)
 

@@ -5,6 +5,8 @@ import os
 from pathlib import Path
 from typing import Final
 
+from miniet.system import sync_file
+
 DIRECTORY_MODE: Final = 0o700
 
 
@@ -12,7 +14,7 @@ def sync_directory(directory: Path) -> None:
     """Wait until the directory's names are on the disk."""
     fd = os.open(directory, os.O_RDONLY | os.O_CLOEXEC)
     try:
-        os.fsync(fd)
+        sync_file(fd)
     finally:
         os.close(fd)
 

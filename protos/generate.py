@@ -6,9 +6,13 @@ Some lines of protoc's output are changed: they put the types into miniet's own
 descriptor pool instead of the one that all generated code of a process shares.
 There, the types of an etcd client loaded in the same process would clash with
 ours, because they have the same names. `miniet/pb/__init__.py` says more.
+
+The runtime version check is removed too. What remains is a serialized descriptor, which
+every protobuf from 3.20 on can load; etcd clients pin versions that old.
 """
 
 import argparse
+import re
 from pathlib import Path
 
 from grpc_tools import protoc
@@ -23,9 +27,11 @@ OWN_POOL = (
     ),
     ("_descriptor_pool.Default()", "_pool.POOL"),
     ("from google.protobuf import symbol_database as _symbol_database\n", ""),
+    ("from google.protobuf import runtime_version as _runtime_version\n", ""),
     ("_sym_db = _symbol_database.Default()\n", ""),
     ("_builder.BuildTopDescriptorsAndMessages(", "_pool.build("),
 )
+VERSION_CHECK = re.compile(r"_runtime_version\.Validate\w+\([^)]*\)\n")
 
 
 def generate(into: Path) -> list[Path]:
@@ -49,7 +55,7 @@ def in_own_pool(source: str) -> str:
         if source.count(theirs) != 1:
             raise SystemExit(f"protoc's output has changed, no single {theirs!r}")
         source = source.replace(theirs, ours)
-    return source
+    return VERSION_CHECK.sub("", source)
 
 
 def main() -> None:

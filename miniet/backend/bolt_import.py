@@ -31,6 +31,7 @@ from miniet.backend.long_names import NAME_BUCKETS
 from miniet.backend.node import FileState, Node, Pair
 from miniet.directories import sync_directory
 from miniet.schema import BUCKETS, KEY_BYTES_MAX, name_key
+from miniet.system import sync_file
 
 _MAP_SPARE_BYTES: Final = 1 << 30
 
@@ -108,7 +109,7 @@ def import_bolt_file(
 def _sync_file(path: Path) -> None:
     fd = os.open(path, os.O_RDWR | os.O_CLOEXEC)
     try:
-        os.fsync(fd)
+        sync_file(fd)
     finally:
         os.close(fd)
 

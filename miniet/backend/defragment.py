@@ -11,6 +11,7 @@ from miniet.backend.errors import DefragmentError
 from miniet.backend.files import copy_beside, lock, write_trouble
 from miniet.schema import BUCKETS
 from miniet.steps import Steps, finish, step_bytes, step_items
+from miniet.system import sync_file
 
 _BATCHES_PER_SYNC: Final = 16
 """A single sync at the end would block the server for a long time."""
@@ -41,7 +42,7 @@ def replace_file_steps(
                 # Lock before the rename: the file at `path` is always locked.
                 lock(fd, copy)
                 if sync:
-                    os.fsync(fd)
+                    sync_file(fd)
                 copy.rename(path)
             except BaseException:
                 os.close(fd)

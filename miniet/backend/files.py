@@ -1,7 +1,6 @@
 """The store's file, its lock, and the other files beside it."""
 
 import errno
-import fcntl
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -11,6 +10,7 @@ from typing import Final
 import lmdb
 
 from miniet.backend.errors import BackendFailedError, BackendLockedError
+from miniet.system import lock_file, reserve_space, unlock_file
 
 # LMDB writes up to 64 pages at once, so a disk with less free space counts as full.
 _FULL_BYTES: Final = 1 << 18
@@ -55,14 +55,14 @@ def open_locked(path: Path, flags: int = 0) -> int:
 def lock(fd: int, path: Path) -> None:
     """Take the same exclusive lock as etcd; `path` is for the error text."""
     try:
-        fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        lock_file(fd)
     except BlockingIOError as error:
         raise BackendLockedError(str(path)) from error
 
 
 def close_locked(fd: int) -> None:
     """Close the file and drop its lock, even if a forked child has a copy of `fd`."""
-    fcntl.flock(fd, fcntl.LOCK_UN)
+    unlock_file(fd)
     os.close(fd)
 
 
@@ -84,11 +84,9 @@ def reserve_reader_table(path: Path) -> None:
     table = reader_table(path)
     fd = os.open(table, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
     try:
-        if hasattr(os, "posix_fallocate"):
-            os.posix_fallocate(fd, 0, _READER_TABLE_BYTES)
+        reserve_space(fd, _READER_TABLE_BYTES)
     except OSError as error:
-        if error.errno != errno.EOPNOTSUPP:
-            raise BackendFailedError(str(table), write_trouble(error, table)) from error
+        raise BackendFailedError(str(table), write_trouble(error, table)) from error
     finally:
         os.close(fd)
 

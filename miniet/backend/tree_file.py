@@ -27,6 +27,7 @@ from miniet.backend.lmdb_pages import LmdbFormat
 from miniet.backend.node import CutOffError, FileState, Node, Pair
 from miniet.backend.pages import MAGIC, PAGE
 from miniet.errors import DataError
+from miniet.system import read_ahead
 
 DAMAGES_MAX: Final = 10
 """Damages reported one by one; a file that lost a part of its disk has thousands."""
@@ -342,7 +343,7 @@ class TreeFile:
 
         The system reads ahead by itself only if a file is read forwards.
         """
-        if not pages or not hasattr(os, "posix_fadvise"):
+        if not pages:
             return
         size = self.state.page_size_bytes
         pages.sort()
@@ -350,7 +351,7 @@ class TreeFile:
         for page in [*pages[1:], -1]:
             if not 0 <= page - last <= _GAP_PAGES:
                 length = (last + 1 - start) * size
-                os.posix_fadvise(self._fd, start * size, length, os.POSIX_FADV_WILLNEED)
+                read_ahead(self._fd, start * size, length)
                 start = page
             last = page
 

@@ -34,6 +34,7 @@ from miniet.report import text
 from miniet.report.document import Block, Command, Document, Facts, Paragraph
 from miniet.report.live import view
 from miniet.report.observed import observed_page
+from miniet.system import unsupported
 from miniet.units import counted, size
 
 _PERIOD_S = 2.0
@@ -108,6 +109,8 @@ def command(
 
     Exit status: 0 on success, 2 on error.
     """
+    if reason := unsupported("miniet observe"):
+        raise click.UsageError(reason)
     # On a terminal, the log would run into the page.
     log = logging.getLogger("miniet")
     click.get_current_context().call_on_close(partial(log.setLevel, log.level))

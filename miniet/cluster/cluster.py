@@ -22,6 +22,7 @@ from miniet.cluster.status import has_leader, read_status
 from miniet.errors import MinietError
 from miniet.server.errors import ConfigError, NotRunningError, StartError
 from miniet.server.settings.keywords import as_flags
+from miniet.system import unsupported
 
 if TYPE_CHECKING:
     from miniet.client import EtcdClient
@@ -97,6 +98,8 @@ class Cluster:
         has_gates: bool = True,
         **settings: Any,
     ) -> None:
+        if reason := unsupported("a cluster"):
+            raise StartError(reason)
         if size < 1:
             raise ConfigError(f"a cluster needs at least 1 member, not {size}")
         if emulate:

@@ -5,19 +5,16 @@
 <data-dir>/member/wal/*.wal     log; in another directory with --wal-dir
 """
 
-import fcntl
 import os
 import stat
-import struct
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
 from miniet.datadir.errors import NoDataError
+from miniet.system import is_wal_locked, unsupported
 
-_FLOCK: Final = struct.Struct("hhqqi4x")
-"""Linux's `struct flock`."""
 _REMEDY: Final = "pass etcd's --data-dir or a snapshot file"
 
 
@@ -46,15 +43,13 @@ class Place:
         This only queries the lock: taking it could make a starting member fail.
         """
         newest = max(self.log.glob("*.wal"), default=None) if self.log else None
-        if newest is None or not hasattr(fcntl, "F_OFD_GETLK"):
+        if newest is None:
             return None
-        query = _FLOCK.pack(fcntl.F_WRLCK, os.SEEK_SET, 0, 0, 0)
         try:
             with newest.open("rb") as file:
-                holder = fcntl.fcntl(file, fcntl.F_OFD_GETLK, query)
+                return is_wal_locked(file.fileno())
         except OSError:
             return None
-        return bool(_FLOCK.unpack(holder)[0] != fcntl.F_UNLCK)
 
     def log_bytes(self) -> int:
         """Return the total size of the log's segments."""
@@ -89,6 +84,8 @@ def find_place(
         NoDataError: there are no such files, or they cannot be read.
     """
     named = Path(path)
+    if reason := unsupported("reading etcd's data files"):
+        raise NoDataError(reason, path=str(named))
     try:
         mode = os.stat(named).st_mode
         if wal_dir and not any(name.endswith(".wal") for name in os.listdir(wal_dir)):

@@ -18,6 +18,7 @@ from miniet.keys import prefix_range, to_bytes
 from miniet.pb import rpc_pb2
 from miniet.server.rpc.local_calls import LocalClient
 from miniet.server.rpc.method import Method
+from miniet.system import sync_file
 
 _PUTS_IN_FLIGHT = 500
 _CLUSTER_BUCKETS = (
@@ -81,7 +82,7 @@ class RootClient:
                     async for part in parts:
                         file.write(part.blob)
                     file.flush()
-                    await asyncio.to_thread(os.fsync, file.fileno())
+                    await asyncio.to_thread(sync_file, file.fileno())
                 os.replace(partial, path)
         except OSError as error:
             raise OSError(error.errno, error.strerror, str(path)) from None

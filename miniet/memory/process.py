@@ -9,15 +9,11 @@ Source: Linux v6.1 Documentation/filesystems/proc.rst, net/ipv4/tcp_ipv4.c.
 import os
 import re
 import subprocess
-import sys
 from collections.abc import Collection, Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
-try:
-    import resource
-except ImportError:  # not on Windows
-    resource = None  # type: ignore[assignment]
+from miniet.system import peak_resident_bytes
 
 _PROC = Path("/proc")
 _ESTABLISHED = "01"  # TCP_ESTABLISHED of Linux's include/net/tcp_states.h, in hex
@@ -175,8 +171,5 @@ def _read_elsewhere(pid: int | None) -> ProcessMemory:
     answer = subprocess.run(command, capture_output=True, text=True, check=False).stdout
     if not answer.strip():
         raise ProcessLookupError(f"there is no process {pid}")
-    peak = None
-    if pid is None and resource is not None:
-        unit = 1 if sys.platform == "darwin" else 1024
-        peak = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * unit
+    peak = peak_resident_bytes() if pid is None else None
     return ProcessMemory(resident_bytes=int(answer) * 1024, peak_resident_bytes=peak)

@@ -1,6 +1,5 @@
 """`Entry`: the file that lets the next observer remove an abandoned learner."""
 
-import fcntl
 import json
 import os
 import shutil
@@ -8,6 +7,8 @@ from collections.abc import Iterator
 from pathlib import Path
 from tempfile import mkdtemp
 from typing import IO, Self
+
+from miniet.system import lock_file, sync_file, wait_for_lock
 
 _PREFIX = "miniet-observe-"
 _FILE = "entry.json"
@@ -35,10 +36,10 @@ class Entry:
         """
         path = Path(mkdtemp(prefix=_PREFIX, dir=parent_directory())) / _FILE
         file = path.open("w+")
-        fcntl.flock(file, fcntl.LOCK_EX)
+        wait_for_lock(file.fileno())
         json.dump({"cluster_id": f"{cluster_id:x}", "peer_url": peer_url}, file)
         file.flush()
-        os.fsync(file.fileno())
+        sync_file(file.fileno())
         return cls(file, cluster_id, peer_url)
 
     @property
@@ -67,7 +68,7 @@ def entries_left(cluster_id: int) -> Iterator[Entry]:
         except OSError:  # removed in this moment
             continue
         try:
-            fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            lock_file(file.fileno())
             document = json.load(file)
             found = int(document["cluster_id"], 16), str(document["peer_url"])
         except (OSError, ValueError, KeyError, TypeError):

@@ -6,16 +6,7 @@
 """Generated protocol buffer code."""
 from google.protobuf import descriptor as _descriptor
 from miniet.pb import _pool
-from google.protobuf import runtime_version as _runtime_version
 from google.protobuf.internal import builder as _builder
-_runtime_version.ValidateProtobufRuntimeVersion(
-    _runtime_version.Domain.PUBLIC,
-    6,
-    31,
-    1,
-    '',
-    'miniet/pb/record.proto'
-)
 # @@protoc_insertion_point(imports)
 
 

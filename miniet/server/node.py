@@ -43,6 +43,7 @@ from miniet.server.transport.own_certificate import with_own_certificate
 from miniet.server.transport.port import Port
 from miniet.server.transport.tls import Tls, tls_of
 from miniet.server.transport.wire_server import WireServer
+from miniet.system import unsupported
 
 try:
     import uvloop
@@ -80,6 +81,8 @@ class Node:
         timer_clock: Clock | None = None,
         seed: Callable[[Path], None] | None = None,
     ) -> None:
+        if reason := unsupported("the server"):
+            raise StartError(reason)
         self.config = config
         self._timer_clock = timer_clock
         self._seed = seed
@@ -374,6 +377,7 @@ class Node:
         if self._memory is None:
             from miniet.server.member.memory import MemoryReader
 
+            assert self._baseline is not None
             self._memory = MemoryReader(
                 self.config,
                 self._member,

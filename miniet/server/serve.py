@@ -18,8 +18,8 @@ from miniet.server.errors import RemovedError, StartError
 from miniet.server.log_lines import JsonLines, TextLines
 from miniet.server.member.allocator import keep_freed_memory
 from miniet.server.settings.config import Config
-from miniet.server.transport import descriptors
 from miniet.server.transport.listening import Listening, listen
+from miniet.system import raise_open_files_limit, unsupported
 from miniet.terminal import get_logger
 
 if TYPE_CHECKING:
@@ -57,9 +57,11 @@ def run(config: Config) -> int:
     Raises:
         DataError, StartError: the server did not start.
     """
+    if reason := unsupported("the server"):
+        raise StartError(reason)
     _begin_log(config)
     gc.set_threshold(*GC_THRESHOLDS)
-    descriptors.raise_limit()
+    raise_open_files_limit()
     listening = listen(config.listen_client_urls)
     # Imported after the port is open, so that early clients wait instead of failing.
     from miniet.server.node import NEW_EVENT_LOOP, Node

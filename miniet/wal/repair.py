@@ -9,12 +9,12 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from miniet.directories import sync_directory
+from miniet.system import sync_data, sync_file
 from miniet.wal.errors import TornWriteError
 from miniet.wal.reader import RecordReader
 from miniet.wal.segment import (
     SegmentFile,
     list_segments,
-    sync_data,
 )
 
 
@@ -63,5 +63,5 @@ def _cut(segment: SegmentFile, kept_bytes: int) -> RepairReport:
     sync_directory(segment.path.parent)
     size_bytes = os.fstat(segment.fd).st_size
     os.ftruncate(segment.fd, kept_bytes)
-    os.fsync(segment.fd)
+    sync_file(segment.fd)
     return RepairReport(segment.path, broken_path, kept_bytes, size_bytes - kept_bytes)

@@ -6,10 +6,8 @@ Source: etcd v3.4.9 wal/util.go, wal/file_pipeline.go, pkg/fileutil.
 """
 
 import errno
-import fcntl
 import os
 import re
-import struct
 from collections.abc import Sequence
 from dataclasses import dataclass
 from itertools import pairwise
@@ -17,6 +15,7 @@ from pathlib import Path
 from typing import Final
 
 from miniet.deprecated import keep_old_names
+from miniet.system import lock_wal, reserve_space, unlock_wal
 from miniet.terminal import get_logger
 from miniet.wal.errors import REPLACE_MEMBER, WalLockedError, WalMissingError
 
@@ -28,10 +27,6 @@ FILE_MODE: Final = 0o600
 _NAME: Final = re.compile(r"([0-9a-f]{16})-([0-9a-f]{16})\.wal")
 _CHUNKS_MAX: Final = 1024  # of one write: IOV_MAX on Linux and macOS
 _SCAN_BYTES: Final = 1 << 20
-
-# struct flock: take and release a write lock on the whole file; l_pid must be 0.
-_LOCK: Final = struct.pack("hhqqi4x", fcntl.F_WRLCK, os.SEEK_SET, 0, 0, 0)
-_UNLOCK: Final = struct.pack("hhqqi4x", fcntl.F_UNLCK, os.SEEK_SET, 0, 0, 0)
 
 _log = get_logger(__name__)
 
@@ -144,7 +139,7 @@ class SegmentFile:
         if self.fd >= 0:
             # A forked child has copies of all descriptors: without the explicit unlock,
             # the file would stay locked until the child ends.
-            _unlock(self.fd)
+            unlock_wal(self.fd)
             os.close(self.fd)
             self.fd = -1
 
@@ -162,10 +157,7 @@ def open_locked(path: Path, flags: int = 0) -> int:
     """
     fd = os.open(path, os.O_RDWR | os.O_CLOEXEC | flags, FILE_MODE)
     try:
-        if hasattr(fcntl, "F_OFD_SETLK"):
-            fcntl.fcntl(fd, fcntl.F_OFD_SETLK, _LOCK)
-        else:
-            fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        lock_wal(fd)
     except OSError as error:
         os.close(fd)
         if error.errno in (errno.EACCES, errno.EAGAIN):
@@ -178,30 +170,13 @@ def open_locked(path: Path, flags: int = 0) -> int:
     return fd
 
 
-def _unlock(fd: int) -> None:
-    if hasattr(fcntl, "F_OFD_SETLK"):
-        fcntl.fcntl(fd, fcntl.F_OFD_SETLK, _UNLOCK)
-    else:
-        fcntl.flock(fd, fcntl.LOCK_UN)
-
-
 def preallocate(fd: int, size_bytes: int) -> None:
     """Reserve `size_bytes` of zeros, so that later writes need no new disk space.
 
     If the file system cannot reserve space, only set the size of the file.
     """
-    try:
-        os.posix_fallocate(fd, 0, size_bytes)
-    except (AttributeError, OSError) as error:
-        unsupported = (errno.EINVAL, errno.EOPNOTSUPP, errno.ENOSYS)
-        if isinstance(error, OSError) and error.errno not in unsupported:
-            raise
+    if not reserve_space(fd, size_bytes):
         os.ftruncate(fd, size_bytes)
-
-
-def sync_data(fd: int) -> None:
-    """Wait until the file's data and size are on the disk."""
-    getattr(os, "fdatasync", os.fsync)(fd)
 
 
 def first_data_after(fd: int, offset: int) -> int | None:

@@ -17,10 +17,10 @@ from miniet.directories import DIRECTORY_MODE, sync_directory
 from miniet.protowire import fields, varint
 from miniet.raft.codec import decode_snapshot, encode_snapshot
 from miniet.raft.messages import Snapshot
+from miniet.system import sync_data
 from miniet.terminal import get_logger
 from miniet.wal.contents import WalSnapshot
 from miniet.wal.errors import SnapshotDamagedError
-from miniet.wal.segment import sync_data
 
 _NAME: Final = re.compile(r"[0-9a-f]{16}-[0-9a-f]{16}\.snap")
 

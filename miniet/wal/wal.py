@@ -20,6 +20,7 @@ from miniet.raft.codec import (
     encode_hard_state,
 )
 from miniet.raft.messages import ConfState, Entry, HardState
+from miniet.system import sync_data
 from miniet.wal.contents import (
     WalContents,
     WalSnapshot,
@@ -43,7 +44,6 @@ from miniet.wal.segment import (
     open_locked,
     preallocate,
     segments_from,
-    sync_data,
 )
 
 _NEXT_SEGMENT: Final = "0.tmp"

@@ -13,7 +13,7 @@ from tests.architecture.sources import ROOT, Import, Module
 Modules = Mapping[str, Module]
 
 LEAVES = {
-    "keys", "quantities",
+    "keys", "quantities", "system",
     "steps",
     "errors", "clock", "releases", "version", "protowire", "compiled", "schema",
     "checksum", "deprecated", "commands", "terminal", "units",
@@ -26,7 +26,7 @@ COMMANDS = {"__init__", "__main__", "cli", "pytest_plugin"}
 # allows one module. A package that is not here may import nothing.
 MAY_IMPORT: dict[str, set[str]] = {
     **{leaf: set() for leaf in LEAVES},
-    "directories": set(),
+    "directories": {"system"},
     "retired": LEAVES | {"predict", "raft"},
     "pb": set(),
     "raft": LEAVES,
@@ -88,6 +88,7 @@ ONLY_IN: dict[str, set[str]] = {
     "asyncio": {"server", "embedded"} | COMMANDS,
     "grpc": {"client"} | COMMANDS,
     "uvloop": {"server"} | COMMANDS,
+    **{name: {"system"} for name in ("ctypes", "fcntl", "resource")},
     "hpack": {"wire"},
     "httptools": {"server"},
     "prometheus_client": {"server", "evidence"},

@@ -2,6 +2,7 @@
 
 import pytest
 
+import miniet
 from miniet.server import node
 
 
@@ -14,3 +15,16 @@ def long_grace_s(monkeypatch: pytest.MonkeyPatch) -> float:
     grace_s = 30.0
     monkeypatch.setattr(node, "_STOP_GRACE_S", grace_s)
     return grace_s
+
+
+@pytest.fixture(scope="module")
+def _frozen():
+    with miniet.Server(clock="frozen", auto_compaction_retention="1h") as server:
+        yield server
+
+
+@pytest.fixture
+def frozen(_frozen):
+    """An empty server with a frozen clock that keeps an hour of history."""
+    _frozen.reset()
+    return _frozen

@@ -182,9 +182,10 @@ def test_follower_that_missed_too_much_gets_the_database_and_metrics_tell(
     with EtcdClient(leader.endpoint) as client:
         client.put_all((b"key", b"") for _ in range(CATCH_UP + 300))
     follower.start()
-    sent, received = (metrics(member) for member in (leader, follower))
     # The parser adds `_total` to the names of counters.
-    assert sent.get("etcd_network_snapshot_send_success_total") == 1
+    sent = "etcd_network_snapshot_send_success_total"
+    wait_until(lambda: metrics(leader).get(sent) == 1, "the leader counts the snapshot")
+    received = metrics(follower)
     assert received.get("etcd_network_snapshot_receive_success_total") == 1
     bytes_received = received.get("etcd_network_peer_received_bytes_total") or 0
     assert bytes_received > 20_000  # more than the last entries: an empty file's pages

@@ -15,6 +15,8 @@ from google.protobuf.descriptor import Descriptor, FieldDescriptor
 from google.protobuf.json_format import ParseDict, ParseError
 from google.protobuf.message import Message
 
+from miniet.pb._pool import is_repeated
+
 _SPACES: Final = " \t\r\n"
 _NO_SPACE: Final = re.compile(rf"[^{_SPACES}]")
 _BASE64_DIGITS: Final = (
@@ -83,7 +85,7 @@ def _bytes_fields(descriptor: Any) -> list[str]:
         field.name
         for field in descriptor.fields
         if field.type == FieldDescriptor.TYPE_BYTES
-        and not (field.is_repeated or field.containing_oneof)
+        and not (is_repeated(field) or field.containing_oneof)
     ]
 
 

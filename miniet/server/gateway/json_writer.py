@@ -16,8 +16,8 @@ from typing import Any, Final
 
 from google.protobuf.descriptor import FieldDescriptor
 from google.protobuf.message import Message
-from google.protobuf.message_factory import GetMessageClass
 
+from miniet.pb._pool import class_of, is_repeated
 from miniet.protowire import fields as wire_fields
 from miniet.protowire import varint
 from miniet.steps import Steps, step_items
@@ -53,8 +53,8 @@ def _write_steps(out: BytesIO, message_type: Any, encoded: memoryview) -> Steps[
     separator = "{"
     for number, group in groupby(wire_fields(encoded), itemgetter(0)):
         field = message_type.DESCRIPTOR.fields_by_number[number]
-        nested = field.message_type and GetMessageClass(field.message_type)
-        out.write(f'{separator}"{field.name}":{"[" * field.is_repeated}'.encode())
+        nested = field.message_type and class_of(field.message_type)
+        out.write(f'{separator}"{field.name}":{"[" * is_repeated(field)}'.encode())
         separator = ","
         for position, (_, value) in enumerate(group):
             if position:
@@ -66,7 +66,7 @@ def _write_steps(out: BytesIO, message_type: Any, encoded: memoryview) -> Steps[
             yield (
                 1 if isinstance(value, int) else 1 + len(value) // (8 * _BYTES_PER_ITEM)
             )
-        out.write(b"]" * field.is_repeated)
+        out.write(b"]" * is_repeated(field))
     out.write(b"}")
 
 
@@ -77,7 +77,7 @@ def _scalar(message_type: Any, field: Any, value: int | memoryview) -> str:
     else:
         encoded = varint(field.number << 3 | 2) + varint(len(value)) + value
     parsed = getattr(message_type.FromString(encoded), field.name)
-    return ",".join(map(_writer(field), parsed if field.is_repeated else [parsed]))
+    return ",".join(map(_writer(field), parsed if is_repeated(field) else [parsed]))
 
 
 to_string: Final = JSONEncoder(ensure_ascii=False, separators=(",", ":")).encode
@@ -108,7 +108,7 @@ def _fields(message_type: type[Message]) -> dict[int, Callable[[Any], str]]:
 def _field(field: Any) -> Callable[[Any], str]:
     name = f'"{field.name}":'
     write = _writer(field)
-    if field.is_repeated:
+    if is_repeated(field):
         return lambda values: f"{name}[{','.join(map(write, values))}]"
     return lambda value: name + write(value)
 

@@ -1,10 +1,10 @@
 """When glibc's allocator gives freed memory back; other allocators are left alone."""
 
 import asyncio
-import ctypes
 
-_LIBC = ctypes.CDLL(None)
-_IS_GLIBC = hasattr(_LIBC, "malloc_trim")
+from miniet.system import glibc
+
+_LIBC = glibc()
 
 _M_TRIM_THRESHOLD, _M_MMAP_THRESHOLD = -1, -3
 _MALLOC_OPTIONS = {_M_TRIM_THRESHOLD: 16 << 20, _M_MMAP_THRESHOLD: 2 << 20}
@@ -16,7 +16,7 @@ _TRIM_PERIOD_S = 1.0
 
 async def keep_freed_memory() -> None:
     """Let the allocator keep freed memory for reuse; give it back every second."""
-    if not _IS_GLIBC:
+    if _LIBC is None:
         return
     for option, size_bytes in _MALLOC_OPTIONS.items():
         _LIBC.mallopt(option, size_bytes)
@@ -27,5 +27,5 @@ async def keep_freed_memory() -> None:
 
 def trim() -> None:
     """Give freed memory back to the kernel; this can be slow, so use a thread."""
-    if _IS_GLIBC:
+    if _LIBC is not None:
         _LIBC.malloc_trim(0)

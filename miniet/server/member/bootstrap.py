@@ -48,6 +48,7 @@ from miniet.server.member.tokens import tokens_of
 from miniet.server.rpc.recorders import CallMetrics, Durations
 from miniet.server.rpc.statistics import NetworkStatistics, ServerStatistics
 from miniet.server.settings.config import Config
+from miniet.system import memory_directory
 from miniet.terminal import get_logger
 from miniet.wal import (
     SnapshotFiles,
@@ -146,7 +147,7 @@ def build_member(
     """
     timer_clock = timer_clock or clock
     tokens = tokens_of(config, timer_clock)
-    temporary = TemporaryDirectory() if data_dir is None else None
+    temporary = TemporaryDirectory(config.quota_bytes) if data_dir is None else None
     root = Path(temporary.name if temporary else data_dir or "") / "member"
     storage = MemoryStorage()
     log: LogStore = MemoryLog()
@@ -459,17 +460,18 @@ def _read_log(
 
 
 class TemporaryDirectory:
-    """The directory of a memory-only member, in `/dev/shm` if that is writable.
+    """The directory of a memory-only member, in `/dev/shm` if `size_bytes` fit there.
 
     It is removed by `cleanup`, or when this process ends. `tempfile.TemporaryDirectory`
     does not fit: a forked child that ends would remove the directory of its parent.
 
+    Docker's `/dev/shm` has only 64 MB. A size of None is unlimited, and never fits.
+
     name: the path.
     """
 
-    def __init__(self) -> None:
-        shared_memory = "/dev/shm"
-        parent = shared_memory if os.access(shared_memory, os.W_OK) else None
+    def __init__(self, size_bytes: int | None = None) -> None:
+        parent = None if size_bytes is None else memory_directory(size_bytes)
         self.name = mkdtemp(prefix="miniet-", dir=parent)
         self.cleanup = finalize(self, _remove_directory, self.name, os.getpid())
 

@@ -18,9 +18,8 @@ from typing import Any, ClassVar, Generic, Protocol, TypeVar
 
 from google.protobuf.descriptor import MethodDescriptor
 from google.protobuf.message import Message
-from google.protobuf.message_factory import GetMessageClass
 
-from miniet.pb._pool import POOL
+from miniet.pb._pool import POOL, class_of
 
 Request = TypeVar("Request")
 Result = TypeVar("Result")
@@ -215,6 +214,6 @@ def _defined(path: str) -> tuple[MethodDescriptor, type[Message], type[Message]]
     found = POOL.FindMethodByName(path.removeprefix("/").replace("/", "."))
     return (
         found,
-        GetMessageClass(found.input_type),
-        GetMessageClass(found.output_type),
+        class_of(found.input_type),
+        class_of(found.output_type),
     )

@@ -1,8 +1,7 @@
 """File descriptors: how many connections the limit of open files allows."""
 
-import resource
-
 from miniet.server.errors import StartError
+from miniet.system import open_files_limit
 
 _INT32_MAX = 2**31 - 1
 
@@ -11,20 +10,14 @@ _INT32_MAX = 2**31 - 1
 _RESERVED = 150
 
 
-def raise_limit() -> None:
-    """Raise the limit of open files to its maximum, as Go does at each start."""
-    _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
-
-
 def connections_max() -> int:
     """Return how many connections may be open, with descriptors left for files.
 
     Raises:
         StartError: the limit of open files is too low for any connection.
     """
-    limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
-    if limit == resource.RLIM_INFINITY:
+    limit = open_files_limit()
+    if limit is None:
         return _INT32_MAX
     if limit <= _RESERVED:
         raise StartError(

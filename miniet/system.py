@@ -1,0 +1,215 @@
+"""The calls that differ between Linux, macOS and Windows.
+
+This module imports everywhere. Windows runs only the commands that neither serve nor
+read etcd's data files; the others check `unsupported` first.
+"""
+
+import errno
+import os
+import shutil
+import socket
+import struct
+import sys
+from contextlib import suppress
+from functools import cache
+from typing import Any
+
+try:
+    import fcntl
+    import resource
+except ImportError:
+    IS_UNIX = False
+else:
+    IS_UNIX = True
+
+_LINUX_FLOCK = struct.Struct("hhqqi4x")
+_MACOS_OPEN_MAX = 10_240
+_SHARED_MEMORY = "/dev/shm"
+_NOT_SUPPORTED = (
+    errno.EINVAL,
+    errno.ENOSYS,
+    errno.ENOTSUP,
+    errno.ENOTTY,
+    errno.EOPNOTSUPP,
+)
+
+
+def unsupported(feature: str) -> str | None:
+    """Return why a Unix-only feature cannot run here, or None if it can."""
+    if IS_UNIX:
+        return None
+    return (
+        f"{feature} requires Linux or macOS; on Windows, run miniet in WSL "
+        "(`wsl --install`)"
+    )
+
+
+def _is_linux() -> bool:
+    return sys.platform == "linux"
+
+
+# ---- locks
+
+
+def lock_file(fd: int) -> None:
+    """Take an exclusive `flock`, as bbolt does; raise `BlockingIOError` if held."""
+    fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
+
+
+def wait_for_lock(fd: int) -> None:
+    """Take an exclusive `flock`, waiting for its holder."""
+    fcntl.flock(fd, fcntl.LOCK_EX)
+
+
+def unlock_file(fd: int) -> None:
+    """Release a `flock`, even if a forked child shares the descriptor."""
+    fcntl.flock(fd, fcntl.LOCK_UN)
+
+
+def lock_wal(fd: int) -> None:
+    """Lock a WAL file as etcd does: an OFD lock on Linux, `flock` elsewhere."""
+    if _has_ofd_locks():
+        _ofd(fd, fcntl.F_OFD_SETLK, fcntl.F_WRLCK)
+    else:
+        lock_file(fd)
+
+
+def unlock_wal(fd: int) -> None:
+    """Release the lock of `lock_wal`."""
+    if _has_ofd_locks():
+        _ofd(fd, fcntl.F_OFD_SETLK, fcntl.F_UNLCK)
+    else:
+        unlock_file(fd)
+
+
+def is_wal_locked(fd: int) -> bool | None:
+    """Query a WAL lock without taking it; None if this system cannot."""
+    if not _has_ofd_locks():
+        return None
+    return _ofd(fd, fcntl.F_OFD_GETLK, fcntl.F_WRLCK) != fcntl.F_UNLCK
+
+
+def _has_ofd_locks() -> bool:
+    # macOS defines the constants too, but with another `struct flock`.
+    return IS_UNIX and _is_linux() and hasattr(fcntl, "F_OFD_SETLK")
+
+
+def _ofd(fd: int, command: int, kind: int) -> int:
+    whole_file = _LINUX_FLOCK.pack(kind, os.SEEK_SET, 0, 0, 0)
+    return int(_LINUX_FLOCK.unpack(fcntl.fcntl(fd, command, whole_file))[0])
+
+
+# ---- files
+
+
+def sync_file(fd: int) -> None:
+    """Wait until a file or directory would survive a power failure."""
+    if not _full_sync(fd):
+        os.fsync(fd)
+
+
+def sync_data(fd: int) -> None:
+    """Like `sync_file`, but timestamps may be lost."""
+    if not _full_sync(fd):
+        getattr(os, "fdatasync", os.fsync)(fd)
+
+
+def _full_sync(fd: int) -> bool:
+    """Flush the drive's cache, which `fsync` skips on macOS; False if unsupported."""
+    command = getattr(fcntl, "F_FULLFSYNC", None)
+    if command is None:
+        return False
+    try:
+        fcntl.fcntl(fd, command)
+    except OSError as error:
+        if error.errno not in _NOT_SUPPORTED:
+            raise
+        return False
+    return True
+
+
+def reserve_space(fd: int, size_bytes: int) -> bool:
+    """Allocate disk blocks for a file; False if unsupported."""
+    if not hasattr(os, "posix_fallocate"):
+        return False
+    try:
+        os.posix_fallocate(fd, 0, size_bytes)
+    except OSError as error:
+        if error.errno not in _NOT_SUPPORTED:
+            raise
+        return False
+    return True
+
+
+def read_ahead(fd: int, offset: int, size_bytes: int) -> None:
+    """Hint that part of a file will be read soon."""
+    if hasattr(os, "posix_fadvise"):
+        os.posix_fadvise(fd, offset, size_bytes, os.POSIX_FADV_WILLNEED)
+
+
+def memory_directory(size_bytes: int) -> str | None:
+    """Return a RAM-backed directory with this much free space, if there is one."""
+    if not os.access(_SHARED_MEMORY, os.W_OK):
+        return None
+    has_space = shutil.disk_usage(_SHARED_MEMORY).free >= size_bytes
+    return _SHARED_MEMORY if has_space else None
+
+
+# ---- process
+
+
+def open_files_limit() -> int | None:
+    """Return the limit on open files, or None if there is none."""
+    limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
+    return None if limit == resource.RLIM_INFINITY else limit
+
+
+def raise_open_files_limit() -> None:
+    """Raise the limit on open files as far as allowed, as Go programs do."""
+    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    # macOS reports an unlimited hard limit, but may reject it as the soft limit.
+    for limit in (hard, max(soft, _MACOS_OPEN_MAX)):
+        with suppress(ValueError, OSError):
+            resource.setrlimit(resource.RLIMIT_NOFILE, (limit, hard))
+            return
+
+
+def peak_resident_bytes() -> int | None:
+    """Return the peak RSS of this process, or None if it is unavailable."""
+    if not IS_UNIX:
+        return None
+    unit = 1 if sys.platform == "darwin" else 1024
+    return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * unit
+
+
+@cache
+def glibc() -> Any:
+    """Return the C library if it has glibc's allocator controls, or else None."""
+    import ctypes
+
+    library = ctypes.CDLL(None) if _is_linux() else None
+    return library if hasattr(library, "malloc_trim") else None
+
+
+def reserve_port(port: int) -> socket.socket:
+    """Reserve a loopback port for a server, until the returned socket is closed.
+
+    A server can listen on the port meanwhile, but nobody can reserve it again.
+
+    Raises:
+        OSError: the port is in use or reserved.
+    """
+    # Linux lets a server share the port with a bound socket that does not listen.
+    # macOS does not, so there the UDP port of the same number is the reservation.
+    held = socket.socket(type=socket.SOCK_STREAM if _is_linux() else socket.SOCK_DGRAM)
+    try:
+        held.bind(("127.0.0.1", port))
+        if _is_linux():
+            held.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        else:
+            with socket.socket() as probe:
+                probe.bind(("127.0.0.1", port))
+    except OSError:
+        held.close()
+        raise
+    return held

@@ -1,0 +1,117 @@
+"""Nothing that a test does survives `reset`."""
+
+import os
+import shutil
+import subprocess
+import sys
+import tracemalloc
+from pathlib import Path
+
+import pytest
+
+import miniet
+from tests.support.api_client import ApiClient
+
+NOBODY = ["http://127.0.0.1:0"]
+
+
+def add_root(client):
+    client.call("UserAdd", name="root", password="x")
+    client.call("UserGrantRole", user="root", role="root")
+
+
+def enable_auth(client):
+    add_root(client)
+    client.call("AuthEnable")
+
+
+def raise_alarm(client):
+    client.call("Alarm", action="ACTIVATE", alarm="CORRUPT", memberID=1)
+
+
+def add_voter(client):
+    client.call("MemberAdd", peerURLs=NOBODY)
+
+
+def move_member(client):
+    member = client.call("MemberList").members[0]
+    client.call("MemberUpdate", ID=member.ID, peerURLs=NOBODY)
+
+
+def downgrade(client):
+    client.call("Downgrade", action="ENABLE", version="3.5")
+
+
+def state(endpoint):
+    with ApiClient(endpoint) as client:
+        status = client.call("Status")
+        return (
+            sorted(each.peerURLs[0] for each in client.call("MemberList").members),
+            [*client.call("UserList").users, *client.call("Alarm").alarms],
+            (status.storageVersion, status.downgradeInfo.enabled),
+            client.range(b"\0", b"\0").count,
+        )
+
+
+def check_reset(server, endpoint, change):
+    before = state(endpoint)
+    with ApiClient(endpoint) as client:
+        client.put(b"left")
+        change(client)
+    server.reset()
+    assert state(endpoint) == before
+
+
+CHANGES = [add_root, enable_auth, raise_alarm, add_voter, move_member, downgrade]
+
+
+@pytest.mark.parametrize("change", CHANGES)
+def test_server_reset(etcd_factory, change):
+    etcd = etcd_factory(bcrypt_cost=4)
+    check_reset(etcd, etcd.endpoint, change)
+    assert etcd.client().put("a") == 2
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(600)
+def test_cluster_reset():
+    with miniet.Cluster(strict_reconfig_check=False) as cluster:
+        for change in [*CHANGES, lambda _: cluster.stop()]:
+            check_reset(cluster, cluster.endpoints[0], change)
+
+
+def test_cluster_with_a_data_dir_is_never_replaced(tmp_path):
+    with miniet.Cluster(1, tmp_path) as cluster:
+        with ApiClient(cluster.endpoints[0]) as client:
+            enable_auth(client)
+        with pytest.raises(miniet.StartError, match="cannot reset"):
+            cluster.reset()
+
+
+def test_reset_during_a_snapshot_download(frozen):
+    frozen.load({str(n): bytes(1 << 20) for n in range(20)})
+    parts = frozen.client().snapshot()
+    next(parts)
+    frozen.reset()
+    assert frozen.client().put("a") == 2
+
+
+@pytest.mark.traced
+def test_reset_stops_tracing(frozen):
+    frozen.set_tracing(True)
+    frozen.reset()
+    assert not tracemalloc.is_tracing()
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(900)
+@pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")
+def test_1000_shuffled_tests_leave_nothing_behind(tmp_path):
+    shutil.copy(Path(__file__).with_name("shuffled.py"), tmp_path / "test_shuffled.py")
+    command = [sys.executable, "-m", "pytest", "-q", "-n2", "-Werror", "--tb=short"]
+    environment = os.environ | {"TMPDIR": str(tmp_path)}
+    done = subprocess.run(
+        command, cwd=tmp_path, env=environment, capture_output=True, text=True
+    )
+    assert done.returncode == 0, done.stdout
+    assert "1000 passed" in done.stdout

@@ -1,0 +1,82 @@
+"""`trace_memory`, `memory_budget` and the `etcd_memory` marker."""
+
+import tracemalloc
+
+import pytest
+
+import miniet
+
+pytest_plugins = ["pytester"]
+
+
+def test_trace_attributes_growth_to_the_server_only(frozen):
+    client = frozen.client()
+    with frozen.trace_memory() as trace:
+        kept = [bytes(100_000) for _ in range(20)]
+        for value in kept:
+            client.put("a", value)
+    assert not tracemalloc.is_tracing()
+    assert 2_000_000 < trace["raft"] <= trace.total_bytes < 2_400_000
+    assert str(trace).splitlines()[1].startswith("raft log")
+    assert "+1 key, +20 revisions" in str(trace)
+
+
+def test_tracing_stops_when_the_block_fails(frozen):
+    with pytest.raises(KeyError), frozen.trace_memory():
+        raise KeyError
+    assert not tracemalloc.is_tracing()
+
+
+def test_budget_names_the_prefix_of_compacted_writes(frozen):
+    def write():
+        frozen.load({f"/jobs/{n}": bytes(100_000) for n in range(20)})
+        frozen.client().delete("/jobs/", prefix=True)
+        frozen.client().compact(frozen.client().put("/small/a"))
+
+    frozen.load({f"/seed/{n}": bytes(100_000) for n in range(50)})
+    with frozen.memory_budget("8 MiB"):
+        write()
+    with (
+        pytest.raises(AssertionError, match="raft log, prefix /jobs/"),
+        frozen.memory_budget("2 MiB"),
+    ):
+        write()
+
+
+def test_interrupted_budget_does_not_pass(etcd_factory):
+    etcd = etcd_factory()
+    with pytest.raises(RuntimeError, match="reset"), etcd.memory_budget(1):
+        etcd.reset()
+    with pytest.raises(miniet.NotRunningError), etcd.memory_budget(1):
+        etcd.stop()
+
+
+def test_marker(pytester):
+    pytester.makepyfile(
+        """
+        import pytest
+        pytestmark = pytest.mark.etcd_memory("1 MiB")
+        DATA = {f"/jobs/{n}": bytes(100_000) for n in range(20)}
+
+        @pytest.fixture
+        def seeded(etcd): etcd.load(DATA)
+        def test_seed_is_free(seeded): pass
+        def test_over(etcd): etcd.load(DATA)
+        def test_factory(etcd_factory): etcd_factory(emulate="3.4").load(DATA)
+        def test_own_error(etcd): etcd.load(DATA); raise KeyError("mine")
+        def test_no_server(): pass
+        @pytest.mark.etcd_memory("much")
+        def test_typo(etcd): pass
+        """
+    )
+    result = pytester.runpytest_subprocess("--strict-markers", "-Werror")
+    result.assert_outcomes(passed=1, failed=5)
+    result.stdout.fnmatch_lines(
+        [
+            "*etcd 3.6 would grow*budget of 1.0 MiB*raft log, prefix /jobs/*",
+            "*etcd 3.4 would grow*",
+            "*KeyError: 'mine'",
+            "*has no server*",
+            "*'much' is not a size*",
+        ]
+    )

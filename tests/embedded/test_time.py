@@ -1,0 +1,89 @@
+"""`advance` and the frozen clock."""
+
+import asyncio
+from concurrent.futures import ThreadPoolExecutor
+from datetime import timedelta
+
+import pytest
+
+import miniet
+from miniet.client import ClientError
+from miniet.pb import rpc_pb2
+
+
+def test_frozen_lease_expires_exactly_at_its_ttl(frozen):
+    client = frozen.client()
+    lease = client.lease(60)
+    client.put("a", lease=lease)
+    frozen.advance(59)
+    assert client.ttl(lease) == 1
+    assert client.keep_alive(lease) == 60
+    frozen.advance(59.5)
+    assert client.get("a") == b""
+    frozen.advance(timedelta(milliseconds=500))
+    assert (client.get("a"), client.ttl(lease)) == (None, -1)
+
+
+def test_advance_is_not_limited_by_the_revoke_rate(etcd_factory, tmp_path):
+    etcd = etcd_factory(tmp_path)
+    etcd.client().grant_all(600, range(1, 701))
+    etcd.advance(600)
+    assert etcd.statistics().lease.lease_count == 0
+
+
+def test_periodic_compaction_keeps_its_retention(frozen):
+    client = frozen.client()
+    client.put("a", "1")
+    old = client.put("a", "2")
+    frozen.advance(1800)
+    new = client.put("a", "3")
+    frozen.advance(1800)
+    assert frozen.statistics().store.compact_revision == old
+    frozen.advance(10**9)
+    assert frozen.statistics().store.index_revision_count == 1
+    with pytest.raises(ClientError, match="compacted"):
+        client.get("a", revision=new - 1)
+
+
+def test_reset_restarts_the_retention_period(frozen):
+    frozen.load({"a": "", "b": ""})
+    frozen.advance(3599)
+    frozen.reset()
+    frozen.load({"a": "", "b": "", "c": ""})
+    frozen.advance(3599)
+    assert frozen.client().get("a", revision=2) == b""
+
+
+def test_advance_sends_watch_progress(frozen):
+    request = rpc_pb2.WatchCreateRequest(key=b"a", progress_notify=True)
+    with frozen.client().watch([request]) as stream:
+        stream.wait_created()
+        frozen.advance(700)
+        assert stream.receive().header.revision == 1
+
+
+def test_advance_does_not_time_out_requests(frozen):
+    with ThreadPoolExecutor() as threads:
+        writing = threads.submit(frozen.client().put_all, [(b"a", b"")] * 300)
+        while not writing.done():
+            frozen.advance(100)
+    assert writing.result() == 301
+
+
+@pytest.mark.parametrize("seconds", [-1, float("nan"), float("inf")])
+def test_invalid_durations(frozen, seconds):
+    with pytest.raises(ValueError, match="at least 0"):
+        frozen.advance(seconds)
+
+
+def test_async_server_compacts_by_revision():
+    async def main():
+        async with miniet.AsyncServer(
+            auto_compaction_mode="revision", auto_compaction_retention="1"
+        ) as etcd:
+            await etcd.load({"a": "", "b": "", "c": ""})
+            async with etcd.no_space():
+                await etcd.advance(300)
+            assert etcd.statistics().store.compact_revision == 3
+
+    asyncio.run(main())
