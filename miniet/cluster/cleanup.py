@@ -44,9 +44,10 @@ def empty(client: EtcdClient) -> None:
                 raise
 
 
-def has_alarm(client: EtcdClient) -> bool:
-    """Return whether the member knows of an alarm; this needs no quorum."""
-    return any("alarm:" in error for error in client.status().errors)
+def is_degraded(client: EtcdClient) -> bool:
+    """Return whether an alarm or a downgrade is active; this needs no quorum."""
+    status = client.status()
+    return status.downgradeInfo.enabled or any("alarm:" in e for e in status.errors)
 
 
 def stop_tracing(client: EtcdClient) -> None:

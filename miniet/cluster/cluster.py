@@ -284,9 +284,9 @@ class Cluster:
         for client in running:
             cleanup.check_members(client, peer_urls)
         if self.data_dir is None and (
-            not running or any(map(cleanup.has_alarm, running))
+            not running or any(map(cleanup.is_degraded, running))
         ):
-            raise StartError("the database may be full or corrupt")
+            raise StartError("it is down, or has an alarm or a downgrade")
         for member in self.members:
             if not member.is_running:
                 member.spawn()

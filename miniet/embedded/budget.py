@@ -51,20 +51,24 @@ class Budget:
                 lines.append(f"  {name:<14}{signed_size(grown):>11}")
         for row in prefixes.rows[:_PREFIXES_SHOWN]:
             share = row.counts.payload_bytes / prefixes.total.payload_bytes
-            lines.append(f"  {share:.0%} of the data is under {row.prefix}")
+            if share >= 0.01:
+                lines.append(f"  {share:.0%} of the data is under {row.prefix}")
         return "\n".join(lines)
 
     def growth(self) -> dict[str, int]:
         """Return the estimated growth of RSS in bytes, by component."""
         model = GoModel.of_flags(profile_of(self._release), {})
-        before, after = model.step(self._before), model.step(self._counts())
+        counts = self._counts()
+        before, after = model.step(self._before), model.step(counts)
         # With the default GOGC=100, the Go heap grows to twice its live objects.
         growth = {
             name.label: 2
             * (after.components[name].likely - before.components[name].likely)
             for name in _RETAINED
         }
-        return growth | {"database file": after.mapped.likely - before.mapped.likely}
+        # The file is memory-mapped: its pages join RSS as soon as they are read.
+        database = counts.backend_size_bytes - self._before.backend_size_bytes
+        return growth | {"database file": database}
 
     def _counts(self) -> Counts:
         self._member.backend.commit()

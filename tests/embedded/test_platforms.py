@@ -89,6 +89,13 @@ for module, names in {
     for name in names.split():
         vars(module).pop(name, None)
 
+def hide_proc(event, arguments):
+    if event in ("open", "os.listdir", "os.scandir"):
+        if str(arguments[0]).startswith("/proc"):
+            raise FileNotFoundError(2, "No such file or directory")
+
+sys.addaudithook(hide_proc)
+
 import miniet
 from miniet.cli.group import main
 
