@@ -486,7 +486,7 @@ class SharedClient(EtcdClient):
             channel.close()
 
     def _error(self, method: str, error: grpc.RpcError) -> ClientError:
-        if error.details() in ("Channel closed!", "CANCELLED"):
+        if "Channel closed!" in (error.details() or ""):
             message = f"the connection to {self.endpoint.address} was closed"
             return ClientError(message, "UNAVAILABLE")
         return super()._error(method, error)

@@ -103,10 +103,11 @@ def run(*words):
     return CliRunner().invoke(main, words, catch_exceptions=False).output
 
 endpoint, metrics, snapshot = sys.argv[1:]
+url = "http://127.0.0.1:0"
 for words in (["predict", "--puts=10"], ["doctor", endpoint], ["doctor", metrics]):
     assert "MiB" in run(*words), run(*words)
 for words in (
-    ["serve", "--listen-client-urls=http://127.0.0.1:0"],
+    ["serve", f"--listen-client-urls={url}", f"--advertise-client-urls={url}"],
     ["doctor", snapshot],
     ["observe", endpoint],
 ):

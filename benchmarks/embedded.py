@@ -1,0 +1,96 @@
+"""Measures what a test pays for the embedded server.
+
+python benchmarks/embedded.py               # latencies
+python benchmarks/embedded.py --etcd PATH   # memory budgets against a real etcd
+"""
+
+import argparse
+import random
+import re
+import statistics
+import time
+from collections.abc import Callable
+from pathlib import Path
+
+import miniet
+from miniet.client import EtcdClient
+from miniet.memory.process import read_process
+from miniet.quantities import parse_size
+from miniet.units import size
+
+ROUNDS = 200
+WORKLOADS = {
+    "one hot key, 500 x 100 kB": (500, 1, [100_000]),
+    "4,000 keys of 10 kB": (4000, 4000, [10_000]),
+    "8,000 puts to 1,000 keys, mixed sizes": (8000, 1000, [200, 500, 2000, 20_000]),
+    "200 keys of 10 kB": (200, 200, [10_000]),
+}
+"""Puts, distinct keys and value sizes."""
+
+
+def expire_lease(etcd: miniet.Server) -> None:
+    client = etcd.client()
+    client.put("leader", "me", lease=client.lease(60))
+    with client.watch("leader") as events:
+        etcd.advance(60)
+        assert next(events).type == "DELETE"
+    assert client.get("leader") is None
+
+
+def start_and_stop(_: miniet.Server) -> None:
+    with miniet.Server():
+        pass
+
+
+def measure(name: str, action: Callable[[miniet.Server], None]) -> None:
+    """Time an action, each time on a server with 1,000 leased keys of 1 kB."""
+    times_ms = []
+    data = {f"/app/{n}": bytes(1000) for n in range(1000)}
+    with miniet.Server() as etcd:
+        for _ in range(ROUNDS):
+            etcd.reset()
+            etcd.load(data, lease=etcd.client().lease(3600))
+            begun_s = time.perf_counter()
+            action(etcd)
+            times_ms.append((time.perf_counter() - begun_s) * 1000)
+    p99 = statistics.quantiles(times_ms, n=100, method="inclusive")[-1]
+    print(f"| {name} | {statistics.median(times_ms):.1f} ms | {p99:.1f} ms |")
+
+
+def write(client: EtcdClient, puts: int, keys: int, sizes: list[int]) -> None:
+    rng = random.Random(1)
+    pairs = ((b"/app/%d" % (n % keys), bytes(rng.choice(sizes))) for n in range(puts))
+    client.put_all(pairs, in_flight=4)
+
+
+def compare_budget(name: str, binary: Path) -> None:
+    with miniet.Cluster(1, command=[str(binary)]) as real:
+        client, pid = real.client(), real.leader.pid
+        release = client.status().version
+        before = read_process(pid, None).resident_bytes
+        write(client, *WORKLOADS[name])
+        grown = read_process(pid, None).resident_bytes - before
+    try:
+        with miniet.Server(emulate=release) as etcd, etcd.memory_budget(0):
+            write(etcd.client(), *WORKLOADS[name])
+    except AssertionError as report:
+        estimate = parse_size(re.findall("about (.*?),", str(report))[0])
+        print(f"| {name} | {size(estimate)} | {size(grown)} | {estimate / grown:.2f} |")
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0])
+    parser.add_argument("--etcd", type=Path, help="an etcd binary to compare with")
+    if binary := parser.parse_args().etcd:
+        print("| Workload | Estimate | RSS growth of etcd | Ratio |\n|---|---|---|---|")
+        for name in WORKLOADS:
+            compare_budget(name, binary)
+        return
+    print("| Operation | Median | p99 |\n|---|---|---|")
+    measure("Test a 60 s lease: grant, put, watch, advance, get", expire_lease)
+    measure("Reset a server with 1,000 keys", miniet.Server.reset)
+    measure("Start and stop a server", start_and_stop)
+
+
+if __name__ == "__main__":
+    main()
