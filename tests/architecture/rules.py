@@ -27,7 +27,7 @@ COMMANDS = {"__init__", "__main__", "cli", "pytest_plugin"}
 MAY_IMPORT: dict[str, set[str]] = {
     **{leaf: set() for leaf in LEAVES},
     "directories": {"system"},
-    "retired": LEAVES | {"predict", "raft"},
+    "retired": LEAVES | {"memory", "predict", "raft", "report"},
     "pb": set(),
     "raft": LEAVES,
     "mvcc": LEAVES,
@@ -43,6 +43,7 @@ MAY_IMPORT: dict[str, set[str]] = {
     | {"memory.capture", "memory.components", "memory.counts", "memory.go_numbers"},
     "doctor": LEAVES | {"client.credentials", "evidence", "memory", "predict"},
     "report": LEAVES | {"doctor", "evidence", "memory", "predict"},
+    "view": LEAVES | {"doctor", "evidence", "report"},
     "client": LEAVES | {"pb"},
     "evidence": LEAVES
     | {"backend", "client", "datadir", "memory", "pb", "predict", "wal"},
@@ -99,6 +100,7 @@ ONLY_IN: dict[str, set[str]] = {
     "sortedcontainers": COMPONENTS,
     "click": COMMANDS,
     "rich": {"report", "lab"} | COMMANDS,
+    "plotly": {"report.html.writer"},
     "matplotlib": {"report.plot"},
     "pytest": {"pytest_plugin"},
     "bcrypt": {"server.services.passwords", "server.member.logged_passwords"},
