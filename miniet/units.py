@@ -1,5 +1,7 @@
 """Write bytes, counts and times as text, the same way in all reports."""
 
+import time
+
 KIB = 1 << 10
 MIB = 1 << 20
 
@@ -61,3 +63,8 @@ def duration(seconds: float) -> str:
     if seconds < 7200:
         return f"{seconds / 60:.0f} min"
     return f"{seconds / 3600:.1f} h"
+
+
+def utc(time_s: float) -> str:
+    """Return seconds since 1970 as `2025-03-01 04:00:00 UTC`."""
+    return time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(time_s))

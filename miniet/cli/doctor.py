@@ -4,6 +4,7 @@ import json
 
 import click
 
+from miniet.cli.prometheus import prometheus_options
 from miniet.cli.reading import (
     credentials_options,
     pid_option,
@@ -11,7 +12,7 @@ from miniet.cli.reading import (
     sources_argument,
     wal_dir_option,
 )
-from miniet.cli.types import Count
+from miniet.cli.types import Count, Size
 from miniet.client import Credentials
 from miniet.doctor.api import diagnose
 from miniet.evidence import Evidence
@@ -19,10 +20,17 @@ from miniet.report import text
 from miniet.report.cluster_page import MemberReport, cluster_page
 from miniet.report.doctor_page import doctor_page
 from miniet.report.document import Document
+from miniet.units import MIB
 
 
 @click.command("doctor", short_help="Explain an etcd's memory usage, and what to fix.")
+@prometheus_options
 @sources_argument
+@click.option(
+    "--memory-limit",
+    type=Size(MIB),
+    help="The members' memory limit, if the sources do not show it.",
+)
 @click.option(
     "--cluster",
     is_flag=True,
@@ -42,6 +50,7 @@ from miniet.report.document import Document
 def command(
     sources: tuple[str, ...],
     *,
+    memory_limit: int | None,
     cluster: bool,
     pid: int | None,
     wal_dir: str | None,
@@ -57,6 +66,8 @@ def command(
     miniet doctor backup.db           a file from etcdctl snapshot save
     miniet doctor metrics.txt heap.pb.gz etcd.log etcd.yaml
                                       any of these, a folder, or - for stdin
+    miniet doctor etcd.rec            a file from miniet record
+    miniet doctor --prometheus http://prometheus:9090 --since 24h
 
     Sources of the same member are combined; different members are compared side by
     side. The command only reads.
@@ -67,7 +78,12 @@ def command(
                  2  a source could not be read
     """
     members = read_members(
-        sources, cluster=cluster, credentials=credentials, pid=pid, wal_dir=wal_dir
+        sources,
+        cluster=cluster,
+        credentials=credentials,
+        pid=pid,
+        wal_dir=wal_dir,
+        memory_limit_bytes=memory_limit,
     )
     reports = [
         MemberReport(

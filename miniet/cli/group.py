@@ -13,6 +13,7 @@ COMMANDS = {
     "memory": "Show, trace and compare memory usage by component.",
     "predict": "Estimate etcd's memory usage for a workload.",
     "doctor": "Diagnose high memory usage, OOM kills and outages.",
+    "record": "Record memory over time, to diagnose a spike or leak later.",
     "keys": "Show disk and memory usage by key prefix.",
     "lab": "Run an experiment on etcd's memory and report what it shows.",
     "observe": "Join a cluster as a learner; show what its traffic costs.",

@@ -5,7 +5,8 @@ from typing import Any
 
 import click
 
-from miniet.quantities import parse_count, parse_seconds
+from miniet.quantities import parse_count, parse_seconds, parse_size
+from miniet.units import size
 
 
 class Count(click.IntRange):
@@ -42,3 +43,25 @@ class Duration(click.FloatRange):
             return parse_seconds(str(value), self._unit_s) / self._unit_s
         except ValueError as error:
             self.fail(f"{error}.", param, ctx)
+
+
+class Size(click.ParamType):
+    """A number of bytes in a range, such as `512MiB` or `2Gi`."""
+
+    name = "size"
+
+    def __init__(self, least: int, most: int = 1 << 50) -> None:
+        self._least, self._most = least, most
+
+    def convert(
+        self, value: Any, param: click.Parameter | None, ctx: click.Context | None
+    ) -> Any:
+        try:
+            count = parse_size(str(value))
+        except ValueError as error:
+            self.fail(f"{error}.", param, ctx)
+        if count < self._least:
+            self.fail(f"{value!r} is less than {size(self._least)}.", param, ctx)
+        if count > self._most:
+            self.fail(f"{value!r} is more than {size(self._most)}.", param, ctx)
+        return count

@@ -8,6 +8,7 @@
     claims, peak  the live heap by part; past spikes and their suspects
     ledger        RSS split into `parts` that add up to it
     usage         when a part is large enough for a finding, and how certain
+    period        the same over time: `moments`, `trends`, `causes`, `episodes`
     *_findings    the rules, which read a `Case`; `diagnosis` runs and ranks them
 
 Only `api` performs I/O, through `miniet.evidence`. `miniet.report` presents the result.

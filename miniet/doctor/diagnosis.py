@@ -16,9 +16,11 @@ from miniet.doctor.case import Case, NotKnownError
 from miniet.doctor.finding import Confidence, Finding, Severity, Step
 from miniet.doctor.ledger import Ledger
 from miniet.doctor.limit import ReducedLimit, limits_of, reduced_limit
+from miniet.doctor.period import Period
+from miniet.doctor.period_findings import over_time
 from miniet.doctor.raft_findings import raft_log
 from miniet.doctor.release_findings import release_leak
-from miniet.doctor.timeline import Point, Timeline
+from miniet.doctor.timeline import Timeline
 from miniet.evidence.model import Evidence
 from miniet.memory.capture import Capture, Source
 from miniet.memory.records import to_json
@@ -138,10 +140,17 @@ def diagnose(
         endpoint=endpoint or evidence.endpoint,
         access=access,
     )
+    period = Period(case)
+    case = period.present
     findings, not_judged = _run_rules(case)
-    limits, reduced = limits_of(case, listing_clients), None
+    findings = list(_without_repeats(sorted(over_time(period, findings), key=_rank)))
+    peak, limits = max(
+        ((each, limits_of(each, listing_clients)) for each in period.peaks),
+        key=lambda pair: [limit.limit_bytes for limit in pair[1]],
+    )
+    reduced = None
     if limits:
-        reduced = reduced_limit(case, findings, limits[0], listing_clients)
+        reduced = reduced_limit(peak, findings, limits[0], listing_clients)
     return Diagnosis(
         findings=findings,
         not_judged=not_judged,
@@ -149,11 +158,11 @@ def diagnose(
         limits=limits,
         limit_after_remedies=reduced,
         listing_clients=listing_clients,
-        notes=[*_context(case, findings), *evidence.notes],
+        notes=[*_context(case, findings), *period.notes(), *evidence.notes],
         product=case.capture.product,
         source=case.capture.source,
         time_s=case.capture.time_s,
-        timeline=Timeline(points=[Point(case.capture.time_s, case.ledger)]),
+        timeline=period.timeline(),
     )
 
 
@@ -172,8 +181,7 @@ def _run_rules(case: Case) -> tuple[list[Finding], list[tuple[str, str]]]:
         if finding is not None:
             bases = {case.capture.estimated[name] for name in case.asked}
             findings.append(replace(finding, estimated=sorted(bases)))
-    findings.sort(key=_rank)
-    return list(_without_repeats(findings)), list(dict.fromkeys(not_judged))
+    return findings, list(dict.fromkeys(not_judged))
 
 
 def _rank(finding: Finding) -> tuple[Severity, float]:

@@ -10,6 +10,7 @@ belong together, `merge` combines them, and `derived` fills in the `Capture`.
     files   folders, archives and stdin; kinds are detected by content
               stored      data directories and snapshots
               documents   scrapes, heap_profiles, logs, manifests, status
+    series  metrics over time: prometheus, query_range, recorder, recording
 
 A real etcd does not count its own structures. `etcd_counts` derives the counts, exactly
 where it can; `Capture.estimated` and `Capture.unseen` name the rest.
@@ -21,11 +22,13 @@ credentials. Only databases and WALs need Unix-only modules, which are imported 
 from miniet.evidence.capture import read_capture, set_tracing
 from miniet.evidence.errors import EvidenceError
 from miniet.evidence.model import Evidence
+from miniet.evidence.prometheus import Prometheus
 from miniet.evidence.sources import collect, collect_members
 
 __all__ = [
     "Evidence",
     "EvidenceError",
+    "Prometheus",
     "collect",
     "collect_members",
     "read_capture",

@@ -16,6 +16,7 @@ from miniet.evidence.go_heap import go_memory
 from miniet.evidence.health import parse_alarms
 from miniet.evidence.metrics import Metrics
 from miniet.evidence.model import Evidence, MemberStatus
+from miniet.evidence.series import ALARM
 from miniet.memory.capture import Capture, Source
 from miniet.memory.health import Health
 from miniet.memory.process import ProcessMemory
@@ -171,6 +172,8 @@ def _health(evidence: Evidence) -> Health | None:
     if evidence.status is None and has_leader is None:
         return None
     errors = " ".join(evidence.status.errors) if evidence.status else ""
+    for sample in evidence.metrics[-1:]:
+        errors += " ".join(sample.by_label(ALARM, "alarm"))
     return Health(
         alarms=tuple(parse_alarms([errors])),
         member_id=evidence.identity.member_id,

@@ -8,7 +8,7 @@ from itertools import chain
 from pathlib import Path
 from typing import Any, TextIO
 
-from miniet.evidence import heap_profiles, manifests, status
+from miniet.evidence import heap_profiles, manifests, query_range, recording, status
 from miniet.evidence.logs import read_log
 from miniet.evidence.model import FORMAT, Evidence, HeapProfile, Identity, Kind, Origin
 from miniet.evidence.scrapes import parse_scrapes
@@ -29,7 +29,13 @@ def read_text(file: TextIO, name: str) -> list[Evidence]:
     Raises:
         ValueError: the kind is known, but the text is invalid or too large.
     """
-    text = ""
+    text = file.readline(LINE_BYTES_MAX)
+    if recording.is_recording(text):
+        # Twice the size leaves room for converted line ends.
+        text = file.read(2 * recording.BYTES_MAX)
+        if file.read(1):
+            raise ValueError("larger than `miniet record` writes; pass single files")
+        return recording.parse_recording(text.splitlines(), name)
     for size in (_PROBE_BYTES, DOCUMENT_BYTES_MAX):
         text += file.read(size - len(text))
         if len(text) < size:
@@ -81,12 +87,17 @@ def _lines(file: TextIO) -> Iterator[str]:
 def _parse(raw: str, name: str) -> list[Evidence]:
     text = clean(raw)
     parts: list[Evidence] = []
-    invalid = None
+    invalid, responses = None, []
     try:
         for document in json_documents(text):
-            parts += _parse_json(document, name)
+            if isinstance(document, dict) and query_range.is_response(document):
+                responses.append(document)
+            else:
+                parts += _parse_json(document, name)
     except json.JSONDecodeError as error:
         invalid = f"invalid JSON at line {error.lineno}: {error.msg}"
+    if responses:
+        parts += query_range.parse_responses(responses, name)
     if parts:
         note = f"{name}: skipped the rest after {invalid}."
         return [part.with_notes(note) if invalid else part for part in parts]

@@ -33,7 +33,8 @@ NESTING_MAX = 4
 SUPPORTED = (
     "supported are /metrics scrapes, heap profiles (binary, debug=1, pprof top), etcd "
     "logs, manifests and config files, `etcdctl endpoint status` output, miniet "
-    "captures, snapshots and data directories; files may be in gzip, zip or tar"
+    "captures and recordings, Prometheus query_range results, "
+    "snapshots and data directories; files may be in gzip, zip or tar"
 )
 _MAGICS = (0xED0CDAED, 0xBEEFC0DE)
 """Of bbolt and LMDB, 16 bytes into each of the first two pages."""

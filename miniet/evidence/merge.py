@@ -15,11 +15,14 @@ from miniet.evidence.model import (
     Context,
     Evidence,
     Form,
+    Gap,
     HeapProfile,
+    History,
     Kind,
     LogDigest,
     Setting,
 )
+from miniet.evidence.series import join, time_of
 from miniet.memory.prefix_table import KUBERNETES
 
 _Record = TypeVar("_Record")
@@ -47,7 +50,8 @@ def merge(parts: Sequence[Evidence]) -> Evidence:
         _overlay(ranked),
         origins=tuple(dict.fromkeys(each for part in ranked for each in part.origins)),
         identity=_overlay([part.identity for part in ranked]),
-        metrics=_in_order([each for part in parts for each in part.metrics]),
+        metrics=_samples(parts),
+        history=_history(parts),
         heap=_heap([part.heap for part in ranked if part.heap], notes),
         log=_log([part.log for part in parts if part.log], notes),
         configuration=_configuration(ranked, notes),
@@ -91,6 +95,32 @@ def _overlay(records: Sequence[_Record]) -> _Record:
     }
     result: _Record = replace(first, **values)
     return result
+
+
+def _samples(parts: Sequence[Evidence]) -> tuple[MetricSample, ...]:
+    timed = join([part.metrics for part in parts if part.history])
+    single = [each for part in parts if not part.history for each in part.metrics]
+    if not timed:
+        return _in_order(single)
+    # Go collects at least every two minutes, which dates a saved scrape.
+    collected = "go_memstats_last_gc_time_seconds"
+    timed += (replace(s, time_s=s.time_s or s.get(collected)) for s in single)
+    return tuple(sorted(timed, key=time_of))
+
+
+def _history(parts: Sequence[Evidence]) -> History | None:
+    found = [part.history for part in parts if part.history]
+    if len(found) <= 1:
+        return next(iter(found), None)
+    gaps: list[Gap] = []
+    for gap in sorted((g for h in found for g in h.gaps), key=lambda g: g.start_s):
+        if not gaps or gap.start_s >= gaps[-1].end_s:
+            gaps.append(gap)
+    return History(
+        gaps=gaps,
+        details=sorted((d for h in found for d in h.details), key=lambda d: d.time_s),
+        down_s=max(filter(None, (each.down_s for each in found)), default=None),
+    )
 
 
 def _in_order(samples: list[MetricSample]) -> tuple[MetricSample, ...]:

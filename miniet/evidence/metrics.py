@@ -5,7 +5,7 @@ import math
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass
-from functools import cached_property
+from functools import cached_property, lru_cache
 
 from prometheus_client.parser import text_string_to_metric_families
 
@@ -59,8 +59,7 @@ class MetricSample:
     def _by_name(self) -> dict[str, list[tuple[dict[str, str], float]]]:
         index: dict[str, list[tuple[dict[str, str], float]]] = {}
         for series, value in self.series.items():
-            name, _, rest = series.partition("{")
-            labels = {key: json.loads(text) for key, text in _LABEL.findall(rest)}
+            name, labels = split_series(series)
             index.setdefault(name, []).append((labels, value))
         return index
 
@@ -69,6 +68,13 @@ def series_name(name: str, labels: Mapping[str, str]) -> str:
     """Return `name{label="value",...}` with sorted labels, or `name` without any."""
     pairs = ",".join(f"{key}={json.dumps(labels[key])}" for key in sorted(labels))
     return f"{name}{{{pairs}}}" if pairs else name
+
+
+@lru_cache(maxsize=1024)
+def split_series(series: str) -> tuple[str, dict[str, str]]:
+    """Undo `series_name`. The labels are shared: do not change them."""
+    name, _, rest = series.partition("{")
+    return name, {key: json.loads(text) for key, text in _LABEL.findall(rest)}
 
 
 def parse_series(text: str) -> dict[str, float]:

@@ -334,6 +334,35 @@ class Context:
     in_pod: bool = False
 
 
+@dataclass(frozen=True, slots=True)
+class Gap:
+    """A period without samples."""
+
+    start_s: float
+    end_s: float
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Detail:
+    """What a recorder read along with a sample: after a startup or a jump in RSS."""
+
+    time_s: float
+    configuration: Configuration = field(default_factory=Configuration)
+    context: Context = Context()
+    process: ProcessFacts | None = None
+    heap: HeapProfile | None = None
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class History:
+    """What a time series shows besides its samples, which may be thinned."""
+
+    gaps: Sequence[Gap] = ()
+    details: Sequence[Detail] = ()
+    down_s: float | None = None
+    """A time after the last sample at which the member did not respond."""
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Evidence:
     """Everything that was read about one member."""
@@ -346,6 +375,8 @@ class Evidence:
     identity: Identity = Identity()
     metrics: Sequence[MetricSample] = ()
     """Oldest first."""
+    history: History | None = None
+    """Set if `metrics` come from Prometheus or a recording."""
     heap: HeapProfile | None = None
     log: LogDigest | None = None
     configuration: Configuration = field(default_factory=Configuration)

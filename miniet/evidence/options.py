@@ -31,5 +31,7 @@ class Options:
     """With `keys=False`: receives the keys of a data directory or snapshot."""
     interval_s: float = 1.0
     """Time between the two scrapes that give rates; 0: scrape once."""
+    memory_limit_bytes: int | None = None
+    """The members' memory limit, if no cgroup shows it."""
     on_progress: Callable[[int, int], None] = no_progress
     """Called with the work done and the total work of the current source."""

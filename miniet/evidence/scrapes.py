@@ -4,7 +4,8 @@ import re
 from dataclasses import replace
 
 from miniet.evidence.metrics import MetricSample, parse_series
-from miniet.evidence.model import Evidence, Identity, Kind
+from miniet.evidence.model import Evidence, Kind
+from miniet.evidence.series import identity_of
 
 _SERIES = re.compile(
     r"([a-z]+_[\w:]+(?:\{.*\})?)\s+([-+]?(?:[\d.]+(?:[eE][-+]?\d+)?|Inf)|NaN)"
@@ -71,11 +72,5 @@ def _part(rows: list[re.Match[str]], name: str, instance: str) -> Evidence:
         time_s=int(rows[0][3]) / 1000 if rows[0][3] else None,
         origin=name,
     )
-    member = sample.label("etcd_server_id", "server_id")
-    identity = Identity(
-        member_id=int(member, 16) if re.fullmatch("[0-9a-f]{1,16}", member) else None,
-        version=sample.label("etcd_server_version", "server_version"),
-        instance=instance,
-    )
     part = Evidence.part(Kind.METRICS, name, sample.time_s)
-    return replace(part, identity=identity, metrics=(sample,))
+    return replace(part, identity=identity_of(sample, instance), metrics=(sample,))

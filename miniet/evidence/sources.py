@@ -2,7 +2,7 @@
 
 import os
 import re
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from typing import Any
 
@@ -15,8 +15,9 @@ from miniet.evidence.members import describe, group_by_member
 from miniet.evidence.merge import merge
 from miniet.evidence.model import Evidence
 from miniet.evidence.options import Options
+from miniet.evidence.prometheus import Prometheus, read_prometheus
 
-Source = str | os.PathLike[str]
+Source = str | os.PathLike[str] | Prometheus
 
 _URL = re.compile(r"\s*(?:\w\w+://|unixs?:)")
 _HOST_AND_PORT = re.compile(r"\s*(?:\w[\w.-]*|\[[\w:.%]+\]):\d+\s*(?:$|[/,])")
@@ -41,8 +42,8 @@ def collect(*sources: Source, **options: Any) -> Evidence:
         ClientError: an endpoint does not respond, or rejects the credentials.
         DataError: a database is damaged beyond reading.
     """
-    parts = _read(sources, Options(**options), is_one_enough=True)
-    first, *others = map(merge, group_by_member(parts))
+    settings = Options(**options)
+    first, *others = _members(_read(sources, settings, is_one_enough=True), settings)
     if others:
         members = ", ".join(map(describe, (first, *others)))
         raise EvidenceError(
@@ -64,7 +65,7 @@ def collect_members(
     settings = Options(**options)
     parts = _read(sources, settings, is_one_enough=False)
     notes = _add_peers(parts, replace(settings, pid=None)) if cluster else []
-    first, *others = map(merge, group_by_member(parts))
+    first, *others = _members(parts, settings)
     return [first.with_notes(*notes), *others]
 
 
@@ -73,6 +74,8 @@ def is_path(source: Source) -> bool:
 
     A name that looks like a file's needs a port or a scheme to be taken as a host.
     """
+    if isinstance(source, Prometheus):
+        return False
     if not isinstance(source, str) or source == "-":
         return True
     if _URL.match(source):
@@ -80,6 +83,13 @@ def is_path(source: Source) -> bool:
     if os.path.lexists(source):
         return True
     return not _HOST_AND_PORT.match(source) and bool(_FILE_NAME.search(source))
+
+
+def _members(parts: Sequence[Evidence], options: Options) -> Iterator[Evidence]:
+    for member in map(merge, group_by_member(parts)):
+        limit = options.memory_limit_bytes or member.configuration.memory_limit_bytes
+        configuration = replace(member.configuration, memory_limit_bytes=limit)
+        yield replace(member, configuration=configuration)
 
 
 def _read(
@@ -90,7 +100,9 @@ def _read(
     parts = []
     # Files go first, so that a mistyped name fails before a server does any work.
     for source in sorted(dict.fromkeys(sources), key=is_path, reverse=True):
-        if is_path(source):
+        if isinstance(source, Prometheus):
+            parts += read_prometheus(source, options.on_progress)
+        elif is_path(source):
             parts += read_path(os.fspath(source), options)
         else:
             parts += _read_endpoints(str(source), options, is_one_enough=is_one_enough)

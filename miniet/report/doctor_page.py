@@ -45,6 +45,8 @@ def doctor_page(
         needs: blocks to show instead of those about the memory limit.
     """
     blocks: list[Block] = [Paragraph(verdict(capture, diagnosis.findings))]
+    if diagnosis.timeline.summary:
+        blocks.append(Paragraph(diagnosis.timeline.summary))
     ledger = diagnosis.ledger
     if ledger.entries:
         blocks.append(ledger_chart(ledger))

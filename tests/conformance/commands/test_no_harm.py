@@ -115,6 +115,8 @@ def test_diagnostic_commands_change_nothing(cluster, tmp_path, monkeypatch):
         ["doctor", url, "--cluster"],
         ["doctor", url, "--cluster"],
         ["doctor", directory],
+        ["record", url, "-o", tmp_path / "etcd.rec", "--for=0.3", "--interval=0.1"],
+        ["doctor", tmp_path / "etcd.rec"],
         ["keys", url],
         ["keys", url, "--exact"],
         ["keys", directory],

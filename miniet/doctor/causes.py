@@ -1,0 +1,131 @@
+"""Name the part that made memory rise between two moments of one process.
+
+A single scrape has only totals since startup, in which one bad minute disappears. The
+difference between two scrapes shows the traffic of exactly that minute.
+"""
+
+from dataclasses import dataclass
+
+from miniet.doctor.case import Case
+from miniet.doctor.facts import Facts
+from miniet.doctor.parts import Method, Part
+from miniet.predict.calibration import READ_COPIES
+from miniet.units import counted, number, size
+
+_SHARE = 0.35
+"""The share of a rise that a cause must explain."""
+_UNUSUAL = 3
+"""Reads count only beyond this multiple of their earlier rate."""
+_STUCK_RANGES = 4
+_COUNTS = {
+    Part.WATCHERS: ("Watchers", "watcher_count"),
+    Part.CONNECTIONS: ("Connections", "connection_count"),
+    Part.LEASES: ("Leases", "lease_count"),
+    Part.INDEX: ("Stored revisions", "index_revision_count"),
+}
+
+
+@dataclass(frozen=True, slots=True)
+class Cause:
+    """The part behind a rise. `BUFFERS` stands for a defragmentation."""
+
+    part: Part
+    evidence: str
+    full_log_bytes: int = 0
+    """For the raft log: its size when it is full of such writes."""
+
+
+def cause_of(before: Case, after: Case, rise_bytes: float) -> Cause | None:
+    """Return the best-supported cause that is large enough; None if there is none."""
+    old, new = before.facts, after.facts
+    least = _SHARE * rise_bytes / new.heap_factor
+    return (
+        _counted(before, after, least)
+        or _backlog(old, new, least)
+        or _writes(old, new, 2 * least)
+        or _ranges(old, new, least)
+        or _writes(old, new, least)
+        or _defragmentation(old, new)
+    )
+
+
+def _counted(before: Case, after: Case, least: float) -> Cause | None:
+    grown = {
+        entry.part: entry.size_bytes - before.ledger.size(entry.part)
+        for entry in after.ledger.entries
+        if entry.part.is_live and entry.method is not Method.ESTIMATED
+    }
+    part = max(grown, key=grown.__getitem__, default=None)
+    if part is None or part in (Part.RAFT_LOG, Part.BUFFERS) or grown[part] < least:
+        return None
+    if part not in _COUNTS:
+        return Cause(part, f"A heap profile shows {size(grown[part])} more of it.")
+    noun, name = _COUNTS[part]
+    old, new = (number(getattr(each.facts.counts, name)) for each in (before, after))
+    return Cause(part, f"{noun} went from {old} to {new}.")
+
+
+def _backlog(old: Facts, new: Facts, least: float) -> Cause | None:
+    was, now = old.counts, new.counts
+    if new.has_backlog and now.slow_watcher_count > was.slow_watcher_count:
+        events = counted(now.pending_event_count, "event")
+        return Cause(
+            Part.WATCH_BACKLOG, f"Watchers fell behind, with {events} pending."
+        )
+    replayed = new.replayed_bytes - old.replayed_bytes
+    if replayed - _usual(old, new, old.replayed_bytes) >= least:
+        return Cause(Part.WATCH_BACKLOG, f"Watchers caught up on {size(replayed)}.")
+    return None
+
+
+def _writes(old: Facts, new: Facts, least: float) -> Cause | None:
+    count = new.counts.raft_last_index - old.counts.raft_last_index
+    if count <= 0:
+        return None
+    each = (new.written_bytes - old.written_bytes) // count
+    added, displaced = min(count, new.full_log_count), 0
+    if new.release.memory_snapshot_count or new.raft_snapshots > old.raft_snapshots + 1:
+        displaced = max(0, old.log_count + added - new.full_log_count)
+    earlier = old.written_bytes // max(1, old.applied_count)
+    if added * each - displaced * earlier < least:
+        return None
+    text = f"The member applied {counted(count, 'write')} of {size(each)} on average."
+    logged = new.evidence.log.requests if new.evidence.log else ()
+    writers = [g for g in logged if g.client and g.method in ("Put", "Txn")]
+    for group in sorted(writers, key=lambda group: group.request_bytes)[-1:]:
+        if 2 * group.request_bytes >= each * group.count:
+            text += f" The log shows slow writes to {group.prefix} by {group.client}."
+    return Cause(Part.RAFT_LOG, text, each * new.full_log_count)
+
+
+def _ranges(old: Facts, new: Facts, least: float) -> Cause | None:
+    read, running = new.range_bytes - old.range_bytes, _running_ranges(new)
+    calls = new.calls("Range") - old.calls("Range")
+    unusual = read - _usual(old, new, old.range_bytes)
+    # A response is counted only when it is complete, which an OOM kill prevents.
+    is_stuck = running >= _UNUSUAL * _running_ranges(old) + _STUCK_RANGES
+    is_stuck &= running * new.counts.backend_in_use_bytes >= least
+    if READ_COPIES * unusual < least and not is_stuck:
+        return None
+    text = f"{counted(calls, 'Range call')} returned {size(max(0, read))}"
+    return Cause(
+        Part.RANGES, text + (f", with {running} unfinished." if running else ".")
+    )
+
+
+def _defragmentation(old: Facts, new: Facts) -> Cause | None:
+    if new.defragment_count > old.defragment_count:
+        return Cause(Part.BUFFERS, "The database was defragmented.")
+    return None
+
+
+def _running_ranges(facts: Facts) -> int:
+    done = facts.evidence.metric("grpc_server_handled_total", grpc_method="Range")
+    return 0 if done is None else max(0, facts.calls("Range") - int(done))
+
+
+def _usual(old: Facts, new: Facts, total: int) -> float:
+    """Return the growth of a total that its rate since startup would still explain."""
+    uptime_s = old.capture.time_s - old.total("process_start_time_seconds")
+    elapsed_s = new.capture.time_s - old.capture.time_s
+    return _UNUSUAL * total * elapsed_s / max(1, uptime_s)

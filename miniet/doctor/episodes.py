@@ -1,0 +1,196 @@
+"""Find the rises of a process's memory, and whether the last ended in an OOM kill."""
+
+from bisect import bisect_left
+from collections.abc import Iterator
+from dataclasses import dataclass, replace
+from enum import Enum, auto
+
+from miniet.doctor import trends
+from miniet.doctor.case import Case
+from miniet.doctor.causes import Cause, cause_of
+from miniet.doctor.finding import Confidence
+from miniet.doctor.moments import Run, explained
+from miniet.doctor.parts import Part
+from miniet.doctor.process_findings import LIMIT_SHARE
+from miniet.evidence.series import AFTER_OOM_KILL, OOM_KILLS
+from miniet.predict.calibration import READ_COPIES
+from miniet.units import MIB, size
+
+HEALTHY_LOG_BYTES = 256 * MIB
+"""A raft log that cycles below this is normal: 100,000 entries of 2.5 KiB."""
+SUDDEN_S = 900
+"""A rise within this time is a spike."""
+_PEAKS_MAX = 8
+_TEETH_MIN = 2
+_LOG_SLACK_S = 1
+"""Some logs round their times to seconds."""
+
+
+class Shape(Enum):
+    """How memory rose."""
+
+    SPIKE = auto()
+    GROWTH = auto()
+    """Steadily, until the last sample of the process."""
+    SAWTOOTH = auto()
+    """As it does before every truncation of the raft log."""
+
+
+@dataclass(frozen=True, slots=True)
+class Episode:
+    """A rise of memory from sample `start` to sample `peak` of a run."""
+
+    run: Run
+    start: int
+    peak: int
+    shape: Shape
+    cause: Cause | None
+    before: Case
+    at_peak: Case
+    bytes_per_s: float = 0.0
+
+    @property
+    def rise_bytes(self) -> int:
+        """The rise, without the page cache."""
+        return round(self.run.used[self.peak] - self.run.used[self.start])
+
+    @property
+    def duration_s(self) -> float:
+        """How long the rise took."""
+        return self.run.times[self.peak] - self.run.times[self.start]
+
+    @property
+    def is_near_limit(self) -> bool:
+        """Whether the peak came close to a known memory limit."""
+        ledger = self.at_peak.ledger
+        used = ledger.total_bytes - ledger.size(Part.MAPPED_FILE)
+        return bool(ledger.limit_bytes and used >= LIMIT_SHARE * ledger.limit_bytes)
+
+    @property
+    def is_healthy(self) -> bool:
+        """Whether this is only a raft log of normal size filling up."""
+        full = self.cause.full_log_bytes if self.cause else 0
+        return 0 < full <= HEALTHY_LOG_BYTES and not self.is_near_limit
+
+
+@dataclass(frozen=True, slots=True)
+class Kill:
+    """An OOM kill between two times, and the rise before it."""
+
+    episode: Episode
+    after_s: float
+    before_s: float
+    confidence: Confidence
+    evidence: str
+
+
+def episodes_of(run: Run) -> Iterator[Episode]:
+    """Yield the lasting growth and the highest peaks of a run."""
+    used = run.used
+    growing = _growth(run, run.times[-1])
+    if growing:
+        yield growing
+    peaks = trends.peaks_of(used)
+    for peak in peaks[:_PEAKS_MAX]:
+        start = trends.onset_of(used, peak)
+        if not trends.is_rise(used[start], used[peak]):
+            continue
+        episode = _episode(run, start, peak, run.times[min(peak + 1, len(used) - 1)])
+        part = _part(episode)
+        if growing and peak >= growing.start and part in (None, _part(growing)):
+            continue
+        alike = sum(trends.PEAK_RATIO * used[other] > used[peak] for other in peaks)
+        if part is Part.RAFT_LOG and alike >= _TEETH_MIN:
+            yield replace(episode, shape=Shape.SAWTOOTH)
+        # Without a cause, a peak must stand out from garbage and from a sawtooth.
+        elif part or (
+            trends.is_rise(used[start], used[peak], 2)
+            and trends.is_rise(trends.quantile(used[: start + 1], 0.95), used[peak])
+            and (alike == 1 or trends.is_rise(trends.quantile(used, 0.8), used[peak]))
+        ):
+            yield episode
+
+
+def kill_of(run: Run, following: Run | None, end_s: float) -> Kill | None:
+    """Judge a process that ended before `end_s`; None without a sign of an OOM kill."""
+    last, last_s = len(run.used) - 1, run.times[-1]
+    episode = _episode(run, trends.onset_of(run.used, last), last, end_s)
+    is_sudden = episode.duration_s <= SUDDEN_S
+    has_risen = trends.is_rise(run.used[episode.start], run.used[last])
+    if not (is_sudden and has_risen) and (growing := _growth(run, end_s)):
+        episode, has_risen, is_sudden = growing, True, False
+    is_suspect = has_risen and not episode.is_healthy
+    if episode.is_healthy:  # the raft log is not to blame
+        episode = _episode(run, last, last, end_s)
+    log = run.log_between(last_s - _LOG_SLACK_S, end_s + _LOG_SLACK_S)
+    logged = {event.kind: event.time_s for event in (log.events if log else ())}
+    if at_s := logged.get("oom"):
+        return Kill(
+            episode, at_s, at_s, Confidence.CERTAIN, "The log reports the kill."
+        )
+    if proof := following and _proof(run, following):
+        return Kill(episode, last_s, end_s, Confidence.CERTAIN, proof)
+    limit = episode.at_peak.ledger.limit_bytes
+    # A level that the process survived before is no reason to suspect a kill.
+    is_suspect &= run.used[last] > 1.1 * max(run.used[: episode.start + 1])
+    is_suspect &= not limit or (is_sudden and 4 * run.used[last] > limit)
+    if "stop" in logged or not (episode.is_near_limit or is_suspect):
+        return None
+    is_likely = following and (episode.is_near_limit or is_sudden)
+    return Kill(
+        episode,
+        last_s,
+        end_s,
+        Confidence.LIKELY if is_likely else Confidence.POSSIBLE,
+        f"It {'restarted' if following else 'stopped responding'} at the top of its "
+        "memory usage. Only the kernel log or the pod status can confirm a kill.",
+    )
+
+
+def _proof(run: Run, following: Run) -> str:
+    kills = run.samples[-1].series.get(OOM_KILLS)
+    if kills is not None and following.samples[0].series.get(OOM_KILLS, 0) > kills:
+        return "Its cgroup counted the kill."
+    # The pod status lags, but then lasts until the next termination.
+    if following.samples[len(following.samples) // 2].series.get(AFTER_OOM_KILL):
+        return "Kubernetes reports the container as OOMKilled."
+    return ""
+
+
+def _part(episode: Episode) -> Part | None:
+    return episode.cause.part if episode.cause else None
+
+
+def _growth(run: Run, end_s: float) -> Episode | None:
+    growth = trends.growth_of(run.times, run.used)
+    if growth is None:
+        return None
+    episode = _episode(run, growth.start, len(run.used) - 1, end_s)
+    if _part(episode) is Part.RANGES and episode.duration_s <= SUDDEN_S:
+        return None  # a burst that is still building up
+    return replace(episode, shape=Shape.GROWTH, bytes_per_s=growth.bytes_per_s)
+
+
+def _episode(run: Run, start: int, peak: int, end_s: float) -> Episode:
+    log = run.log_between(run.times[start] - _LOG_SLACK_S, end_s + _LOG_SLACK_S)
+    before, after = run.case(start), run.case(peak, log)
+    rise, cause = run.used[peak] - run.used[start], None
+    if rise >= trends.RISE_BYTES_MIN:
+        cause = cause_of(before, after, rise) or _profiled(run, start, peak, before)
+    logged = after.facts.concurrent_range_bytes
+    if not cause and READ_COPIES * logged >= max(trends.RISE_BYTES_MIN, rise / 4):
+        text = f"The log shows {size(logged)} of concurrent responses."
+        cause = Cause(Part.RANGES, text)
+    if cause:
+        after = explained(after, cause.part, before.ledger)
+    return Episode(run, start, peak, Shape.SPIKE, cause, before, after)
+
+
+def _profiled(run: Run, start: int, peak: int, before: Case) -> Cause | None:
+    """Ask the last heap profile of a rise, for causes that no metric shows."""
+    for detail in reversed(run.details):
+        index = bisect_left(run.times, detail.time_s)
+        if detail.heap and start < index <= peak:
+            rise = max(trends.RISE_BYTES_MIN, run.used[index] - run.used[start])
+            return cause_of(before, run.case(index, profile=True), rise)
+    return None

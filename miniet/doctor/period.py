@@ -1,0 +1,254 @@
+"""`Period`: what a member's samples show over time, and its `Timeline`."""
+
+from collections.abc import Iterator, Sequence
+from functools import cached_property
+from itertools import pairwise
+
+from miniet.doctor import trends
+from miniet.doctor.case import Case
+from miniet.doctor.episodes import Episode, Kill, Shape, episodes_of, kill_of
+from miniet.doctor.finding import Confidence
+from miniet.doctor.moments import Run, explained, runs_of
+from miniet.doctor.parts import Part
+from miniet.doctor.timeline import Event, EventKind, Forecast, Point, Timeline
+from miniet.evidence import series
+from miniet.evidence.health import parse_alarms
+from miniet.evidence.metrics import MetricSample
+from miniet.evidence.model import History
+from miniet.units import counted, duration, size, utc
+
+POINTS = 400
+_RUNS_MAX = 20
+"""Of a crash loop, only the first and the latest processes are examined."""
+_SNAPSHOTS = "etcd_debugging_snap_save_total_duration_seconds_count"
+_COUNTED_EVENTS = {
+    "etcd_debugging_mvcc_compact_revision": EventKind.COMPACTION,
+    "etcd_disk_backend_defrag_duration_seconds_count": EventKind.DEFRAGMENTATION,
+    _SNAPSHOTS: EventKind.RAFT_SNAPSHOT,
+}
+_NEEDED = {
+    "process_start_time_seconds": "restart times",
+    "go_memstats_next_gc_bytes": "the live heap",
+    "etcd_server_proposals_applied_total": "the raft log",
+    "etcd_debugging_mvcc_watcher_total": "watch leaks",
+    "etcd_network_client_grpc_sent_bytes_total": "large ranges",
+    "grpc_server_started_total": "large ranges",
+}
+
+
+class Period:
+    """The runs, rises and OOM kills up to the `present`; a single moment has none."""
+
+    def __init__(self, present: Case) -> None:
+        self.runs = runs = runs_of(present)
+        self.history = present.evidence.history or History()
+        self.kills: list[Kill] = []
+        self.episodes: list[Episode] = []
+        pairs = list(zip(runs, [*runs[1:], None], strict=False))
+        for run, following in pairs[:1] + pairs[1:][-_RUNS_MAX:]:
+            episodes = list(episodes_of(run))
+            end_s = _restart_s(run, following) if following else self.down_s
+            if end_s and (kill := kill_of(run, following, end_s)):
+                self.kills.append(kill)
+                episodes = [e for e in episodes if e.peak <= kill.episode.start]
+                episodes.append(kill.episode)
+            self.episodes += episodes
+        self.present = present
+        if runs:
+            self.present = self._explained(present, runs[-1], len(runs[-1].times) - 1)
+
+    @property
+    def down_s(self) -> float | None:
+        """When the member failed to respond, if no sample is newer."""
+        down_s = self.history.down_s
+        return down_s if down_s and self.runs and down_s > self._end_s else None
+
+    @property
+    def peaks(self) -> list[Case]:
+        """The moments that a memory limit must cover."""
+        cases = [self.present, *(episode.at_peak for episode in self.episodes)]
+        if run := max(self.runs, key=lambda run: max(run.resident), default=None):
+            cases.append(self._case(run, run.resident.index(max(run.resident))))
+        return cases
+
+    @cached_property
+    def is_sawtooth(self) -> bool:
+        """Whether the raft log explains the rises, and repeatedly shrank again."""
+        shapes = {episode.shape for episode in self.episodes if not episode.is_healthy}
+        has_teeth = any(episode.shape is Shape.SAWTOOTH for episode in self.episodes)
+        return has_teeth and shapes <= {Shape.SAWTOOTH}
+
+    @cached_property
+    def growing(self) -> Episode | None:
+        """The growth of memory that continues at the present."""
+        for episode in self.episodes:
+            is_current = episode.run is self.runs[-1] and not self.down_s
+            if is_current and episode.shape is Shape.GROWTH and not episode.is_healthy:
+                return episode
+        return None
+
+    @cached_property
+    def memory_forecast(self) -> Forecast | None:
+        """When memory that cannot be reclaimed reaches the limit."""
+        if self.growing is None:
+            return None
+        ledger, cause = self.present.ledger, self.growing.cause
+        rate, limit, reached_s = self.growing.bytes_per_s, ledger.limit_bytes, None
+        if limit:
+            room = max(0, limit - ledger.total_bytes + ledger.size(Part.MAPPED_FILE))
+            reached_s = self._end_s + room / rate
+            if cause and cause.full_log_bytes:  # a raft log stops growing when full
+                more = cause.full_log_bytes - ledger.size(Part.RAFT_LOG)
+                if self.present.facts.heap_factor * more < room:
+                    reached_s = None
+        return Forecast("memory", rate, limit, reached_s)
+
+    @cached_property
+    def database_forecast(self) -> Forecast | None:
+        """When the database file reaches the quota."""
+        sizes = {
+            series.time_of(sample): found
+            for run in self.runs
+            for sample in run.samples
+            if (found := _database_bytes(sample))
+        }
+        growth = trends.growth_of([*sizes], [*sizes.values()]) if sizes else None
+        if growth is None:
+            return None
+        quota = self.present.facts.total("etcd_server_quota_backend_bytes")
+        if quota <= 0:
+            return Forecast("database", growth.bytes_per_s, None, None)
+        left_s = max(0, quota - sizes[max(sizes)]) / growth.bytes_per_s
+        return Forecast("database", growth.bytes_per_s, quota, self._end_s + left_s)
+
+    @property
+    def duration_s(self) -> float:
+        """The time from the first sample to the last."""
+        return self._end_s - self.runs[0].times[0]
+
+    def notes(self) -> Iterator[str]:
+        """Yield what the samples cannot show."""
+        if not self.runs or self.present.is_miniet:
+            return
+        metric = self.present.evidence.metric
+        missing = [f"{n} ({use})" for n, use in _NEEDED.items() if metric(n) is None]
+        if missing:
+            yield f"The time series lacks {', '.join(missing)}."
+        killed = {kill.episode.run for kill in self.kills}
+        others = [_restart_s(a, b) for a, b in pairwise(self.runs) if a not in killed]
+        if others:
+            yield (
+                f"No cause is visible for {counted(len(others), 'restart')}, last "
+                f"at {utc(others[-1])}. A spike can fit between two samples: if a "
+                "restart was not planned, add etcd's log and the kernel log."
+            )
+
+    def timeline(self) -> Timeline:
+        """Compute the ledger at each step."""
+        present = self.present
+        database = present.capture.counts.backend_size_bytes or None
+        if not self.runs:
+            point = Point(present.capture.time_s, present.ledger, database)
+            return Timeline(points=[point])
+        steps = self._steps()
+        points = [
+            Point(
+                run.times[n], self._case(run, n).ledger, _database_bytes(run.samples[n])
+            )
+            for run, n in steps[:-1]
+        ]
+        events = [*self._events(), *_changes([run.samples[n] for run, n in steps])]
+        forecasts = (self.memory_forecast, self.database_forecast)
+        return Timeline(
+            points=[*points, Point(self._end_s, present.ledger, database)],
+            events=sorted(events, key=lambda event: event.time_s),
+            forecasts=list(filter(None, forecasts)),
+            summary=self._summary(),
+        )
+
+    @property
+    def _end_s(self) -> float:
+        return self.runs[-1].times[-1]
+
+    def _case(self, run: Run, index: int) -> Case:
+        return self._explained(run.case(index, profile=True), run, index)
+
+    def _explained(self, case: Case, run: Run, index: int) -> Case:
+        """Apply the cause of the latest rise that has not receded by then."""
+        begun = (e for e in self.episodes if e.run is run and e.start < index)
+        for episode in sorted(begun, key=lambda episode: -episode.start):
+            half = run.used[episode.start] + episode.rise_bytes / 2
+            is_high = all(run.used[n] >= half for n in range(episode.peak, index + 1))
+            if episode.cause and is_high:
+                return explained(case, episode.cause.part, episode.before.ledger)
+        return case
+
+    def _steps(self) -> list[tuple[Run, int]]:
+        steps = [(run, n) for run in self.runs for n in range(len(run.times))]
+        times = [run.times[n] for run, n in steps]
+        kept = series.thin(times, [run.resident[n] for run, n in steps], POINTS)
+        marks = {e.run.times[n] for e in self.episodes for n in (e.start, e.peak)}
+        marks |= {run.times[n] for run in self.runs[-_RUNS_MAX:] for n in (0, -1)}
+        return [step for n, step in enumerate(steps) if n in kept or times[n] in marks]
+
+    def _events(self) -> Iterator[Event]:
+        for run, following in pairwise(self.runs):
+            yield Event(EventKind.RESTART, _restart_s(run, following), "restart")
+        for kill in self.kills:
+            doubt = f" ({kill.confidence})" * (
+                kill.confidence is not Confidence.CERTAIN
+            )
+            yield Event(EventKind.OOM_KILL, kill.after_s, f"OOM kill{doubt}")
+        for episode in self.episodes:
+            is_spike = episode.shape is Shape.SPIKE and not episode.is_healthy
+            if is_spike and episode.rise_bytes >= trends.RISE_BYTES_MIN:
+                text = f"RSS peaks at {size(episode.run.resident[episode.peak])}"
+                yield Event(EventKind.SPIKE, episode.run.times[episode.peak], text)
+        for gap in self.history.gaps:
+            yield Event(EventKind.GAP, gap.start_s, "no samples", gap.end_s)
+        if self.down_s:
+            yield Event(EventKind.GAP, self._end_s, "no response", self.down_s)
+        yield from self._alarms()
+
+    def _alarms(self) -> Iterator[Event]:
+        active: list[str] = []
+        for sample in (sample for run in self.runs for sample in run.samples):
+            found = [name for name in sample.series if name.startswith(series.ALARM)]
+            for alarm in parse_alarms([name for name in found if name not in active]):
+                yield Event(
+                    EventKind.ALARM, series.time_of(sample), f"{alarm.kind} alarm"
+                )
+            active = found
+
+    def _summary(self) -> str:
+        sizes = [each for run in self.runs for each in run.resident]
+        text = (
+            f"In the {duration(self.duration_s)} until {utc(self._end_s)}, RSS was "
+            f"between {size(min(sizes))} and {size(max(sizes))}"
+        )
+        if restarts := len(self.runs) - 1:
+            text += f", with {counted(restarts, 'restart')}"
+        if missing_s := sum(gap.end_s - gap.start_s for gap in self.history.gaps):
+            text += f" (no samples for {duration(missing_s)})"
+        if self.is_sawtooth:
+            text += "; its sawtooth is the raft log's cycle, not a leak"
+        return f"{text}."
+
+
+def _restart_s(run: Run, following: Run) -> float:
+    """Return the start time, within what the samples allow: clocks differ."""
+    return min(max(following.started_s, run.times[-1]), following.times[0])
+
+
+def _database_bytes(sample: MetricSample) -> int | None:
+    return int(max(sample.series.get(name, 0) for name in series.DATABASE)) or None
+
+
+def _changes(samples: Sequence[MetricSample]) -> Iterator[Event]:
+    """Yield at most one event of a kind for each step."""
+    for old, new in pairwise(samples):
+        for name, kind in _COUNTED_EVENTS.items():
+            if name in old.series and new.series.get(name, -1) > max(
+                0, old.series[name]
+            ):
+                yield Event(kind, series.time_of(new), kind.replace("-", " "))

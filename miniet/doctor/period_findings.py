@@ -1,0 +1,228 @@
+"""Findings that need time: OOM kills, spikes, leaks, and a quota that comes closer.
+
+The remedy for a past rise comes from the usual rule, applied to the moment of its peak.
+"""
+
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
+from dataclasses import replace
+
+from miniet.doctor import client_findings as clients
+from miniet.doctor import process_findings as process
+from miniet.doctor import storage_findings as storage
+from miniet.doctor.case import Case, NotKnownError
+from miniet.doctor.episodes import Episode, Shape
+from miniet.doctor.finding import Confidence, Finding, Severity, by_hand, run
+from miniet.doctor.parts import Part
+from miniet.doctor.period import Period
+from miniet.doctor.raft_findings import raft_log
+from miniet.doctor.trends import RISE_BYTES_MIN
+from miniet.units import counted, duration, size, utc
+
+SOON_S = 7 * 86400
+_EXTRAPOLATION_MAX = 20
+"""A forecast is urgent only within this multiple of the observed period."""
+_CAUSES: dict[Part, tuple[str, str, Callable[[Case], Finding | None]]] = {
+    Part.RANGES: ("large-ranges", "large range requests", clients.large_ranges),
+    Part.RAFT_LOG: ("raft-log", "writes in the raft log", raft_log),
+    Part.WATCHERS: ("watchers", "open watches", clients.watchers),
+    Part.WATCH_BACKLOG: ("slow-watchers", "slow watchers", clients.slow_watchers),
+    Part.CONNECTIONS: ("connections", "client connections", clients.connections),
+    Part.LEASES: ("leases", "leases", clients.leases),
+    Part.INDEX: ("keys", "new keys and revisions", storage.many_keys),
+    Part.AUTH_TOKENS: ("auth-tokens", "auth tokens", clients.auth_tokens),
+    Part.V2_STORE: ("v2-store", "the v2 store", storage.v2_store),
+    Part.TRACING: ("distributed-tracing", "tracing", process.distributed_tracing),
+    Part.HOST_PROGRAM: ("embedded", "the embedding program", process.embedded),
+    Part.BUFFERS: ("spike", "a defragmentation", lambda _: None),
+}
+"""For each cause: the kind of its finding, its name, and the rule with its remedy."""
+_RECORD = (
+    "Add etcd's log to this command. To catch the next rise with a heap profile, start "
+    "etcd with --enable-pprof and run miniet record on its host."
+)
+
+
+def over_time(period: Period, present: Sequence[Finding]) -> list[Finding]:
+    """Add the period's findings to those of the `present`, or replace them."""
+    by_kind: dict[str, list[Episode]] = {}
+    for episode in period.episodes:
+        is_visible = episode.cause or episode.rise_bytes >= RISE_BYTES_MIN
+        if is_visible and not episode.is_healthy:
+            by_kind.setdefault(_kind(episode), []).append(episode)
+    found = [_rise(period, episodes, present) for episodes in by_kind.values()]
+    found += [*_kill(period), *_down(period), *_quota(period, present)]
+    replaced = {finding.kind for finding in found}
+    if period.kills:
+        replaced.add("memory-limit")
+    if period.is_sawtooth:
+        replaced.add("raft-log")
+    if any(episode.run is period.runs[-1] for episode in period.episodes):
+        replaced.add("freed-heap")
+    return found + [finding for finding in present if finding.kind not in replaced]
+
+
+def _kind(episode: Episode) -> str:
+    if episode.cause:
+        return _CAUSES[episode.cause.part][0]
+    return "growth" if episode.shape is Shape.GROWTH else "spike"
+
+
+def _because(episode: Episode) -> str:
+    if episode.cause:
+        return f"because of {_CAUSES[episode.cause.part][1]}"
+    return "for an unknown reason"
+
+
+def _kill(period: Period) -> Iterator[Finding]:
+    if not period.kills:
+        return
+    # In a crash loop, the first kill usually shows the cause best.
+    kill = min(
+        period.kills,
+        key=lambda each: (not each.episode.cause, [*Confidence].index(each.confidence)),
+    )
+    ledger = kill.episode.at_peak.ledger
+    limit = (
+        f", with a limit of {size(ledger.limit_bytes)}" if ledger.limit_bytes else ""
+    )
+    evidence = [kill.evidence, f"Its last RSS was {size(ledger.total_bytes)}{limit}."]
+    if (unsure_s := kill.before_s - kill.after_s) >= 1:
+        evidence.append(f"The kill may have been up to {duration(unsure_s)} later.")
+    if len(period.kills) > 1:
+        evidence.append(
+            f"At least {len(period.kills)} processes ended like this, the last at "
+            f"{utc(period.kills[-1].after_s)}."
+        )
+    steps = [by_hand("Raise the memory limit until the cause is fixed.")]
+    yield Finding(
+        kind="oom-kill",
+        severity=Severity.SOON,
+        title=f"The member was OOM-killed at {utc(kill.after_s)} "
+        f"{_because(kill.episode)}",
+        evidence=evidence,
+        steps=steps if kill.episode.cause else [*steps, by_hand(_RECORD)],
+        price="The kill cut the rise short: this load may exceed the advised limit.",
+        confidence=kill.confidence,
+        resident_bytes=ledger.total_bytes,
+    )
+
+
+def _down(period: Period) -> Iterator[Finding]:
+    if period.down_s and all(
+        k.episode.run is not period.runs[-1] for k in period.kills
+    ):
+        yield Finding(
+            kind="no-response",
+            severity=Severity.SOON,
+            title=f"The member has not responded since "
+            f"{utc(period.runs[-1].times[-1])}",
+            evidence=("This report describes its last sample.",),
+            steps=[
+                by_hand("Unless it was stopped on purpose, check its log and host.")
+            ],
+            price="",
+        )
+
+
+def _rise(
+    period: Period, episodes: Sequence[Episode], present: Sequence[Finding]
+) -> Finding:
+    """Describe the rise that continues, or else the largest, of those of one cause."""
+    episode = max(episodes, key=lambda e: (e is period.growing, e.rise_bytes))
+    finding, own = _remedy(episode, present), episode.run
+    low, high = size(own.resident[episode.start]), size(own.resident[episode.peak])
+    title = f"RSS rose to {high} at {utc(own.times[episode.peak])}"
+    evidence = [
+        f"From {utc(own.times[episode.start])}, RSS went from {low} to {high} in "
+        f"{duration(episode.duration_s)}."
+    ]
+    if episode.rise_bytes < RISE_BYTES_MIN:
+        title, evidence = "Memory spiked between two samples", []
+    evidence += [episode.cause.evidence] if episode.cause else []
+    severity = Severity.COSTS
+    if episode.shape is Shape.SAWTOOTH:
+        title = f"RSS cycles between {low} and {high}"
+    elif episode is period.growing and (forecast := period.memory_forecast):
+        title = f"Memory grows by {_rate(forecast.bytes_per_s)}"
+        if forecast.limit_bytes is None:
+            evidence.append("Pass --memory-limit to see when the limit is reached.")
+        elif forecast.reached_s:
+            evidence.append(_reaches(period, forecast.limit_bytes, forecast.reached_s))
+            severity = (
+                Severity.SOON if _is_soon(period, forecast.reached_s) else severity
+            )
+    elif len(episodes) > 1:
+        evidence.append(f"This happened at least {counted(len(episodes), 'time')}.")
+    return replace(
+        finding,
+        title=f"{title} {_because(episode)}",
+        evidence=(*evidence, *finding.evidence),
+        severity=severity,
+        confidence=min(finding.confidence, Confidence.LIKELY, key=[*Confidence].index),
+        resident_bytes=max(finding.resident_bytes, episode.rise_bytes),
+    )
+
+
+def _remedy(episode: Episode, present: Sequence[Finding]) -> Finding:
+    kind, advice = _kind(episode), _RECORD
+    if episode.cause:
+        _, name, rule = _CAUSES[episode.cause.part]
+        advice = f"If this load is expected, size the memory limit for {name}."
+        # The present may have more sources, such as the WAL with its hottest keys.
+        for finding in present:
+            is_sure = finding.confidence is Confidence.CERTAIN
+            if finding.kind == kind and is_sure and kind != "large-ranges":
+                return finding
+        with suppress(NotKnownError):
+            if found := rule(episode.at_peak):
+                return found
+    return Finding(
+        kind=kind,
+        title="",
+        evidence=(),
+        steps=[by_hand(advice)],
+        price="",
+        confidence=Confidence.LIKELY if episode.cause else Confidence.CERTAIN,
+    )
+
+
+def _quota(period: Period, present: Sequence[Finding]) -> Iterator[Finding]:
+    forecast = period.database_forecast
+    if not (forecast and forecast.limit_bytes and forecast.reached_s):
+        return
+    is_full = any(finding.kind == "no-space" for finding in present)
+    if is_full or not _is_soon(period, forecast.reached_s):
+        return
+    yield Finding(
+        kind="quota-forecast",
+        severity=Severity.SOON,
+        title=f"The database grows towards its quota by {_rate(forecast.bytes_per_s)}",
+        evidence=(
+            _reaches(period, forecast.limit_bytes, forecast.reached_s),
+            "At the quota, etcd raises NOSPACE and rejects all writes.",
+        ),
+        steps=[
+            run(period.present.ctl.miniet("keys")),
+            by_hand("Compact if history grows; fix the client if live keys do."),
+        ],
+        price="",
+        confidence=Confidence.LIKELY,
+    )
+
+
+def _is_soon(period: Period, reached_s: float) -> bool:
+    left_s = reached_s - period.runs[-1].times[-1]
+    return left_s <= min(SOON_S, _EXTRAPOLATION_MAX * period.duration_s)
+
+
+def _reaches(period: Period, limit: int, reached_s: float) -> str:
+    left = duration(reached_s - period.runs[-1].times[-1])
+    return f"At this rate it reaches {size(limit)} about {left} after the last sample."
+
+
+def _rate(bytes_per_s: float) -> str:
+    for unit, seconds in (("minute", 60), ("hour", 3600)):
+        if bytes_per_s * seconds >= RISE_BYTES_MIN / 4:
+            return f"{size(bytes_per_s * seconds)} per {unit}"
+    return f"{size(bytes_per_s * 86400)} per day"

@@ -1,0 +1,197 @@
+"""Metrics over time: which ones are kept, restarts, gaps, thinning and joining."""
+
+import re
+from bisect import bisect_left
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from itertools import pairwise
+from statistics import median_low
+
+from miniet.evidence.metrics import STARTED, MetricSample, series_name
+from miniet.evidence.model import Evidence, Gap, History, Identity, Kind
+
+RESIDENT = "process_resident_memory_bytes"
+DATABASE = {
+    "etcd_mvcc_db_total_size_in_bytes",
+    "etcd_debugging_mvcc_db_total_size_in_bytes",
+}
+TIME_S_MAX = 1e10
+# etcd does not export these four. They come from its container or its Status.
+LIMIT = "miniet_memory_limit_bytes"
+OOM_KILLS = "miniet_oom_kills_total"
+AFTER_OOM_KILL = "miniet_after_oom_kill"
+ALARM = "miniet_alarm"
+
+
+def _family(prefix: str, names: str) -> list[str]:
+    return [f"{prefix}_{name}" for name in names.split()]
+
+
+METRICS = (
+    RESIDENT,
+    STARTED,
+    *_family("process", "open_fds cpu_seconds_total"),
+    *_family("go", "info goroutines gc_gogc_percent gc_gomemlimit_bytes"),
+    *_family(
+        "go_memstats",
+        "heap_alloc_bytes heap_inuse_bytes heap_idle_bytes heap_released_bytes "
+        "stack_inuse_bytes next_gc_bytes last_gc_time_seconds alloc_bytes_total "
+        "gc_sys_bytes mspan_sys_bytes buck_hash_sys_bytes other_sys_bytes",
+    ),
+    *_family(
+        "etcd_server",
+        "id version has_leader is_leader is_learner quota_backend_bytes "
+        "proposals_applied_total proposals_committed_total "
+        "apply_duration_seconds_count",
+    ),
+    *_family(
+        "etcd_mvcc",
+        "put_total delete_total db_total_size_in_bytes db_total_size_in_use_in_bytes",
+    ),
+    *_family(
+        "etcd_debugging_mvcc",
+        "put_total delete_total db_total_size_in_bytes total_put_size_in_bytes "
+        "keys_total current_revision compact_revision db_compaction_keys_total "
+        "watcher_total watch_stream_total slow_watcher_total events_total "
+        "pending_events_total index_compaction_pause_duration_milliseconds_count",
+    ),
+    *_family(
+        "etcd_debugging",
+        "lease_granted_total lease_revoked_total store_writes_total "
+        "snap_save_total_duration_seconds_count",
+    ),
+    *_family(
+        "etcd_disk",
+        "wal_write_bytes_total backend_commit_duration_seconds_count "
+        "backend_defrag_duration_seconds_count",
+    ),
+    *_family(
+        "etcd_network",
+        "client_grpc_received_bytes_total client_grpc_sent_bytes_total active_peers "
+        "peer_received_bytes_total peer_sent_bytes_total",
+    ),
+    "kubernetes_build_info",
+)
+"""The metrics that the doctor reads, besides `CALL_METRICS` for `METHODS`."""
+CALL_METRICS = _family(
+    "grpc_server", "started_total handled_total msg_sent_total msg_received_total"
+)
+METHODS = (
+    "Range", "RangeStream", "Put", "Txn", "Watch", "Snapshot", "Authenticate",
+    "LeaseKeepAlive",
+)  # fmt: skip
+KEPT = frozenset((*METRICS, *CALL_METRICS))
+_KEPT_LABELS = {"grpc_method", "server_id", "server_version", "op", "To"}
+_COUNTERS = (
+    "process_cpu_seconds_total",
+    "go_memstats_alloc_bytes_total",
+    "etcd_mvcc_put_total",
+    "etcd_network_client_grpc_sent_bytes_total",
+)
+_START_JITTER_S = 1.5
+GAP_STEPS = 2.5
+"""Samples that are more steps apart have a gap between them."""
+
+
+def kept_name(name: str, labels: Mapping[str, str]) -> str | None:
+    """Return the series that a value is added to; None if it is not needed."""
+    if name not in KEPT or labels.get("grpc_method", METHODS[0]) not in METHODS:
+        return None
+    kept = {"version"} if name == "go_info" else _KEPT_LABELS
+    return series_name(name, {key: labels[key] for key in kept & labels.keys()})
+
+
+def time_of(sample: MetricSample) -> float:
+    """Return the time of a sample in a series."""
+    return sample.time_s or 0.0
+
+
+def has_restarted(old: MetricSample, new: MetricSample) -> bool:
+    """Detect a restart by the start time or, without it, by a counter reset."""
+    a, b = old.series, new.series
+    if STARTED in a and STARTED in b:
+        # A clock adjustment moves the start time too, but not past the older sample.
+        has_moved = b[STARTED] - a[STARTED] > _START_JITTER_S
+        if has_moved and b[STARTED] > time_of(old) - _START_JITTER_S:
+            return True
+    return any(b[name] < a[name] for name in _COUNTERS if name in a and name in b)
+
+
+def step_of(samples: Sequence[MetricSample]) -> float:
+    """Return the usual time between samples; 0 for a single one."""
+    return median_low([b - a for a, b in pairwise(map(time_of, samples))] or [0])
+
+
+def gaps_in(samples: Sequence[MetricSample], most_s: float = 0) -> list[Gap]:
+    """Find gaps longer than `most_s`; by default, judge by the usual step."""
+    most_s = most_s or GAP_STEPS * step_of(samples)
+    return [Gap(a, b) for a, b in pairwise(map(time_of, samples)) if b - a > most_s]
+
+
+def thin(times: Sequence[float], sizes: Sequence[float], count: int) -> set[int]:
+    """Choose at most `count` indexes: both ends, and each period's low and high."""
+    if len(times) <= count:
+        return set(range(len(times)))
+    chosen, periods = {0, len(times) - 1}, max(1, count // 2 - 1)
+    width = (times[-1] - times[0]) / periods
+    starts = [bisect_left(times, times[0] + n * width) for n in range(periods)]
+    for start, end in pairwise([*starts, len(times)]):
+        if inside := range(start, end):
+            chosen |= {pick(inside, key=sizes.__getitem__) for pick in (min, max)}
+    return chosen
+
+
+def join(exports: Sequence[Sequence[MetricSample]]) -> list[MetricSample]:
+    """Join series of one member: of different periods, or of different metrics."""
+    ranked = sorted(exports, key=lambda samples: RESIDENT not in samples[-1].series)
+    joined: list[MetricSample] = []
+    for samples in ranked:
+        if not joined or RESIDENT in samples[-1].series:
+            by_time = {time_of(each): each for each in (*samples, *joined)}
+            joined = sorted(by_time.values(), key=time_of)
+        if len(ranked) > 1:
+            step_s = step_of(samples)
+            joined = [_filled(each, samples, step_s) for each in joined]
+    return joined
+
+
+def _filled(
+    sample: MetricSample, others: Sequence[MetricSample], step_s: float
+) -> MetricSample:
+    """Add the metrics that only the nearest of `others` has."""
+    now = time_of(sample)
+    index = bisect_left(others, now - step_s / 2, key=time_of)
+    for near in others[index : index + 1]:
+        is_near = time_of(near) <= now + step_s / 2
+        if near is not sample and is_near:
+            return replace(sample, series={**near.series, **sample.series})
+    return sample
+
+
+def identity_of(sample: MetricSample, instance: str = "") -> Identity:
+    """Return the member that a sample describes."""
+    member = sample.label("etcd_server_id", "server_id")
+    return Identity(
+        member_id=int(member, 16) if re.fullmatch("[0-9a-f]{1,16}", member) else None,
+        version=sample.label("etcd_server_version", "server_version"),
+        instance=instance,
+    )
+
+
+def series_part(
+    name: str, samples: Sequence[MetricSample], history: History, instance: str = ""
+) -> Evidence:
+    """Return the evidence of one member's samples, of which there is at least one."""
+    part = Evidence.part(Kind.METRICS, name, samples[-1].time_s)
+    limit = int(samples[-1].series.get(LIMIT, 0)) or None
+    configuration = part.configuration
+    for detail in history.details[-1:]:
+        part = replace(part, context=detail.context)
+        configuration = detail.configuration
+    return replace(
+        part,
+        identity=identity_of(samples[-1], instance),
+        metrics=tuple(samples),
+        history=history,
+        configuration=replace(configuration, memory_limit_bytes=limit),
+    )
