@@ -22,7 +22,7 @@ from .plan import IN_BACKEND, MIB, Planted, plan_incident
 from .score import KINDS, Followed, Trial
 from .servers import ServerError
 from .truth import Reading, read
-from .views import collect_live
+from .views import collect_live, credentials_for
 
 ADVICE_FILE = "advice.json"
 _RESTART = re.compile(r"Restart (the server|one member)")
@@ -35,7 +35,7 @@ def follow_advice(seed: int, folder: Path) -> str:
     with run_incident(plan) as incident:
         evidence = collect_live(incident, "host")
         evidence.save(folder / "before-advice.json")
-        diagnosis = miniet.diagnose(evidence)
+        diagnosis = miniet.diagnose(evidence, credentials=credentials_for(incident))
         # From here on, stored data grows gradually instead of by a bulk load.
         incident.plan = replace(plan, is_restarted=False)
         operator = _Operator(incident)

@@ -21,11 +21,17 @@ _LIVE_VIEWS = {
 VIEWS = ("host", "files", "remote", "scrape", "host-no-pprof")
 
 
+def credentials_for(incident: Incident) -> Credentials:
+    """Return the operator's login."""
+    if incident.plan.has_auth:
+        return Credentials(user=USER, password=PASSWORD)
+    return Credentials()
+
+
 def collect_live(incident: Incident, view: str) -> Evidence:
     """Collect as `miniet doctor ENDPOINT` does, with no hint about the incident."""
-    login = {"user": USER, "password": PASSWORD} if incident.plan.has_auth else {}
     return collect(
-        incident.member.url, credentials=Credentials(**login), **_LIVE_VIEWS[view]
+        incident.member.url, credentials=credentials_for(incident), **_LIVE_VIEWS[view]
     )
 
 
