@@ -1,5 +1,6 @@
 """`free_ports`: ports for servers that are started soon."""
 
+import atexit
 import random
 import socket
 from collections import deque
@@ -22,9 +23,14 @@ def free_ports(count: int) -> list[int]:
         with suppress(OSError):
             _held.append(reserve_port(port))
             ports.append(port)
-    while len(_held) > _HELD_MAX:
-        _held.popleft().close()
+    _release(_HELD_MAX)
     return ports
+
+
+@atexit.register
+def _release(kept: int = 0) -> None:
+    while len(_held) > kept:
+        _held.popleft().close()
 
 
 # Without `maxlen`, which would drop sockets without closing them.
