@@ -4,6 +4,8 @@ import re
 from pathlib import Path
 from typing import NamedTuple
 
+ROOT = Path(__file__).parents[2]
+
 _BLOCK = re.compile(r"^```(\w*)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 
 
@@ -24,7 +26,7 @@ class Command(NamedTuple):
 
 def blocks(page: Path) -> list[Block]:
     """Return the page's fenced blocks, each with the plain one right after it."""
-    text = page.read_text()
+    text = page.read_text("utf-8")
     found = list(_BLOCK.finditer(text))
     result = []
     for match, after in zip(found, [*found[1:], None], strict=True):

@@ -1,0 +1,118 @@
+"""The examples in the README and the manual print what the pages show."""
+
+import os
+import re
+import shlex
+import shutil
+import subprocess
+import sys
+
+import pytest
+
+import miniet
+from miniet.client import EtcdClient
+from tests.docs.examples import ROOT, blocks, commands
+from tests.support.binaries import find_binary
+from tests.support.real_etcd import RealEtcd
+
+SCRIPTS = {
+    f"{page}-{number}": block
+    for page in ("README.md", "docs/api.md", "docs/tracing.md")
+    for number, block in enumerate(blocks(ROOT / page))
+    if block.language == "python"
+}
+
+
+def session(page):
+    """Return the commands in a page's console blocks."""
+    consoles = (each for each in blocks(ROOT / page) if each.language == "console")
+    return [command for block in consoles for command in commands(block)]
+
+
+DEMO, DOCTOR = session("README.md")
+
+
+def run(arguments, directory, exit_code=0):
+    if arguments[0] == "miniet":
+        arguments = [sys.executable, "-m", *arguments]
+    clean = {k: v for k, v in os.environ.items() if not k.startswith("ETCD")}
+    done = subprocess.run(
+        arguments,
+        cwd=directory,
+        env=clean | {"PYTHONPATH": str(ROOT), "MYPYPATH": str(ROOT), "no_proxy": "*"},
+        capture_output=True,
+        text=True,
+        timeout=240,
+    )
+    assert done.returncode == exit_code, done.stdout + done.stderr
+    return done.stdout
+
+
+def at(endpoint, command):
+    """Return a command's arguments, with the test's server in place of port 2379."""
+    return shlex.split(command.line.replace("localhost:2379", endpoint))
+
+
+def words(text):
+    """Drop numbers, units and layout, which vary between runs."""
+    return " ".join(re.sub(r"[-+]?\d[\d,.:]*( [KMG]?i?B\b|%)?", "#", text).split())
+
+
+def assert_shows(printed, shown):
+    for excerpt in shown.split("[...]\n"):
+        assert words(excerpt) in words(printed)
+
+
+@pytest.mark.parametrize("name", SCRIPTS)
+def test_script_output(name, tmp_path):
+    script = SCRIPTS[name]
+    printed = run([sys.executable, "-W", "error", "-c", script.text], tmp_path)
+    if "print(trace)" in script.text:
+        # Sizes, and so the order of the small rows, depend on the Python version.
+        found, shown = (map(words, t.splitlines()) for t in (printed, script.output))
+        assert sorted(found) == sorted(shown)
+    else:
+        assert printed == script.output != ""
+
+
+def test_scripts_pass_a_strict_type_check(tmp_path):
+    for number, script in enumerate(SCRIPTS.values()):
+        (tmp_path / f"script_{number}.py").write_text(script.text)
+    line = [sys.executable, "-m", "mypy", "--strict", str(tmp_path)]
+    line += ["--config-file=", f"--cache-dir={ROOT}/.mypy_cache"]
+    assert "Success" in run(line, ROOT)
+
+
+@pytest.mark.timeout(300)
+def test_demo_at_a_small_scale(tmp_path):
+    line = "miniet lab run case-study --out demo"
+    assert line in (ROOT / "Makefile").read_text()
+    assert_shows(run([*line.split(), "--scale=0.05"], tmp_path), DEMO.output)
+    assert (tmp_path / "demo" / "report.html").exists()
+
+
+@pytest.mark.etcd
+@pytest.mark.skipif(find_binary("etcd", "3.6") is None, reason="no etcd 3.6")
+def test_doctor(tmp_path):
+    binary = find_binary("etcd", "3.6")
+    with RealEtcd(tmp_path / "data", "--unsafe-no-fsync", binary=binary) as etcd:
+        endpoint = etcd.client_url.removeprefix("http://")
+        with EtcdClient(endpoint) as client:
+            client.put_all((b"/orders/%d" % n, bytes(100 << 10)) for n in range(3_000))
+        printed = run(at(endpoint, DOCTOR), tmp_path, exit_code=1)
+    # The ledger's rows after the first depend on when Go last collected garbage.
+    rows = re.compile(r"(?<=%) #+ +measured\n(  .*\n)+")
+    assert_shows(rows.sub("", printed), rows.sub("", DOCTOR.output))
+
+
+@pytest.mark.skipif(shutil.which("curl") is None, reason="no curl")
+def test_tracing_a_running_server(tmp_path):
+    with miniet.Cluster(1) as served:  # runs `miniet serve`
+        for command in session("docs/tracing.md"):
+            printed = run(at(served.endpoints[0], command), tmp_path)
+            assert_shows(printed, command.output)
+
+
+def test_prediction(tmp_path):
+    (command,) = session("docs/sizing.md")
+    assert_shows(run(shlex.split(command.line), tmp_path), command.output)
