@@ -1,29 +1,30 @@
-# Everything runs in .venv, made on first use from any Python >= 3.11.
+# Everything runs in .venv, created on first use with any Python >= 3.11.
 #
 #   make demo     why etcd uses 2 GB for one key; ARGS=--verbose prints the tables
-#   make test     style, types and tests
-#   make lint     style and types only
+#   make test     lint, type checks and tests
+#   make lint     lint and type checks only
 #   make test-compiled   the same tests on the core compiled to C
 #   make bench    the benchmarks, compiled; ARGS="puts --rounds 1" for some of them
 #   make bench-large     expensive requests on 50,000 and 500,000 keys, against etcd
 #   make wheel    a compiled wheel in dist/; installing it needs no compiler
+#   make docs     generate docs/cli.md and docs/supported.md
 #   make protos   generate miniet/pb from protos/
 #
-# What takes longer; tests/README.md has the last results:
+# Longer checks, described in docs/contributing.md:
 #
-#   make oracle   10 minutes of random commands to miniet and to real etcds alike
-#   make mutants  break the core on purpose: does a test notice each time?
-#   make soak     20 minutes of mixed load: does anything grow, or get lost?
-#   make simulate 10 minutes of whole servers under seeded faults and time
-#   make hostile  every attack on the port at full size, beside a real etcd
-#   make advice   do what the doctor says, on miniet and etcd 3.4 to 3.6: does it help?
+#   make oracle   compare miniet with etcd on random commands for 10 minutes
+#   make mutants  mutation testing of the core
+#   make soak     check for leaks and lost events under 20 minutes of mixed load
+#   make simulate 10 minutes of deterministic simulation with injected faults
+#   make hostile  malformed input, floods and slow clients, compared with etcd
+#   make advice   follow the doctor's advice on miniet and etcd, and check the result
 #   make incidents   score the doctor on 100 generated incidents on real etcds
 #   make cluster  10 minutes of miniets and real etcds in one cluster, under faults
 #   make large    500,000 keys: no request causes an election or expires a lease
-#   make crash    200 kills under load, and every bit of the files' headers
+#   make crash    200 kills under load, and bit flips in the file headers
 #   make embedded the fixtures: faults beside a real etcd, 1,000 shuffled tests
 #   make installs miniet beside each Python client, and at its lowest dependencies
-#   make clients  other people's clients, by their own tests, on etcd and on miniet
+#   make clients  third-party clients' test suites, on etcd and on miniet
 
 PYTHON ?= $(shell for python in python3 python3.13 python3.12 python3.11; do \
 	"$$python" -c 'import sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null \
@@ -36,26 +37,26 @@ unexport PYTHONDONTWRITEBYTECODE
 BIN := .venv/bin
 INSTALLED := .venv/.installed
 
-# What takes a C compiler, and minutes after each change; less with OPTIMIZE=0, which is
-# enough for tests.
+# The compiled build needs a C compiler and takes minutes. OPTIMIZE=0 builds faster and
+# is enough for tests.
 OPTIMIZE ?= 3
 COMPILED := .venv-compiled/.installed-$(OPTIMIZE)
 WHEELS := .venv-compiled/wheel-$(OPTIMIZE)
 COMPILED_PIP := .venv-compiled/bin/python -m pip --quiet --disable-pip-version-check
 COMPILED_TREE := .venv-compiled/tree
-# Compiled away from here: setuptools leaves its own files beside the sources, and .venv
+# Compile a copy: setuptools leaves its own files beside the sources, and .venv
 # may be installed from them at the same time.
 COMPILED_SOURCE := .venv-compiled/source
 
-# As in `make oracle ARGS="--seconds 60 --seed 7"`; each target's command says --help.
+# Options for a target, as in `make oracle ARGS="--seconds 60"`; try ARGS=--help.
 ARGS ?=
 
-.PHONY: demo test test-compiled compiler lint bench bench-large wheel large protos clean oracle mutants soak simulate hostile advice incidents crash cluster installs embedded clients
+.PHONY: docs demo test test-compiled compiler lint bench bench-large wheel large protos clean oracle mutants soak simulate hostile advice incidents crash cluster installs embedded clients
 
 demo: $(INSTALLED)
 	@$(BIN)/miniet lab run case-study --out demo $(ARGS)
 
-# Every check runs, whatever the one before it said, and pytest has the last word.
+# Run every check even if one fails, and end with pytest's summary.
 test: $(INSTALLED)
 	@status=0; \
 	$(BIN)/ruff check . || status=1; \
@@ -64,12 +65,12 @@ test: $(INSTALLED)
 	$(BIN)/python -m pytest -n auto --dist worksteal $(PYTEST_ARGS) || status=1; \
 	exit $$status
 
-# Beside copies of what the tests need lies the compiled miniet in place of the sources:
-# they and the processes that they start find it where they look for it anyway.
+# Copy the tests into a tree that has the compiled package in place of the sources, so
+# that their subprocesses import it too.
 test-compiled: $(COMPILED)
 	@rm -rf $(COMPILED_TREE)
 	@mkdir $(COMPILED_TREE)
-	@cp -Rp tests benchmarks protos \
+	@cp -Rp tests benchmarks docs protos \
 		Makefile README.md pyproject.toml setup.py $(COMPILED_TREE)
 	@cd $(COMPILED_TREE) && ln -s ../lib/python*/site-packages/miniet . && \
 		../bin/python -m pytest --compiled -n auto --dist worksteal $(PYTEST_ARGS)
@@ -93,6 +94,9 @@ wheel: $(WHEELS)/built
 
 large: $(INSTALLED)
 	@$(BIN)/python -m pytest -m slow tests/conformance/cluster/test_large_store.py $(ARGS)
+
+docs: $(INSTALLED)
+	$(BIN)/python -m tests.docs.generate
 
 protos: $(INSTALLED)
 	$(BIN)/python protos/generate.py
@@ -149,13 +153,13 @@ $(INSTALLED): pyproject.toml
 		--editable '.[dev]'
 	@touch $@
 
-# Says what is missing to compile, if anything is.
+# Checks the prerequisites of the compiled build.
 compiler:
 	@test -n "$(PYTHON)" || { echo "miniet needs Python 3.11 or later" >&2; exit 1; }
-	@command -v cc >/dev/null || { echo "there is no C compiler (cc)" >&2; exit 1; }
+	@command -v cc >/dev/null || { echo "no C compiler (cc) found" >&2; exit 1; }
 	@"$(PYTHON)" -c 'import pathlib, sys, sysconfig; \
 		header = pathlib.Path(sysconfig.get_path("include"), "Python.h"); \
-		sys.exit(None if header.exists() else f"there is no {header}")'
+		sys.exit(None if header.exists() else f"{header} not found; install the Python headers")'
 
 $(WHEELS)/built: setup.py pyproject.toml $(shell find miniet -type f ! -name '*.pyc') | compiler
 	@echo "compiling with $(PYTHON); this takes several minutes"

@@ -1,12 +1,12 @@
-"""Everything about the package is in pyproject.toml but this: it can be compiled.
+"""The optional compiled build; all other packaging is in pyproject.toml.
 
     MINIET_COMPILE=1 pip install .
 
 makes C extensions of the modules below with mypyc, which needs a C compiler and
 Python's headers. The modules themselves stay beside them, and `MINIET_INTERPRETED=1`
 runs those: tracemalloc does not see which compiled line allocates. With
-`MINIET_OPTIMIZE=0` the C compiler takes a fraction of the time, and so does what it
-makes in speed: enough for tests.
+`MINIET_OPTIMIZE=0` the build is much faster and its result slower, which is enough
+for tests.
 """
 
 import os

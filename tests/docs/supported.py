@@ -63,7 +63,7 @@ def _mark(name: str) -> str:
     other = OTHER_FLAGS.get(name)
     if other is None:
         return "yes"
-    return "ignored" if other.nothing is None else "off only"
+    return "ignored" if other.nothing is None or other.is_diagnostic else "off only"
 
 
 def _rows(title: str, marks: Mapping[str, Iterable[str]]) -> Iterator[str]:
