@@ -40,7 +40,8 @@ def page() -> str:
     for path, command in all_commands():
         context = click.Context(command, help_option_names=[])
         parts.append(f"{'#' * len(path.split())} {path}\n")
-        parts.append(f"`{' '.join([path, *command.collect_usage_pieces(context)])}`\n")
+        usage = " ".join([path, *command.collect_usage_pieces(context)])
+        parts.append(f"`{usage.strip()}`\n")
         parts += _paragraphs(command.help)
         parts += _server_flags() if path == "miniet serve" else _options(context)
     return "\n".join(parts)
@@ -55,7 +56,8 @@ def _paragraphs(text):
 
 
 def _options(context):
-    records = (param.get_help_record(context) for param in context.command.params)
+    options = (p for p in context.command.params if isinstance(p, click.Option))
+    records = (option.get_help_record(context) for option in options)
     if rows := [(f"`{names}`", text) for names, text in filter(None, records)]:
         yield _table(("Option", "Description"), rows)
 

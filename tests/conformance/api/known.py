@@ -66,7 +66,7 @@ class Known:
                 self.alarms.discard(alarm)
 
     def loses_data(self, request: Any) -> bool:
-        """Say whether this compaction makes etcd lose a pair; see README.md."""
+        """Whether this compaction makes etcd lose a key; see docs/compatibility.md."""
         is_compaction = isinstance(request, rpc_pb2.CompactionRequest)
         return is_compaction and request.revision in self.put_again
 

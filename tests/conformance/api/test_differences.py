@@ -1,4 +1,4 @@
-"""Where miniet deliberately does not do what etcd 3.4 does; the table is in README.md.
+"""Intended differences from etcd 3.4, as listed in docs/compatibility.md.
 
 These run on miniet alone: most of the calls end a real etcd's process.
 """

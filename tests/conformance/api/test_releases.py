@@ -1,7 +1,7 @@
 """Where miniet and the etcd that it answers as still differ, one by one.
 
 A comparison of random commands (`lockstep.py`) steers around each of these, or knows
-it by a field of `Release`; the tables are in README.md.
+it by a field of `Release`; see docs/compatibility.md.
 """
 
 from collections.abc import Iterator
