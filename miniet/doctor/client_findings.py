@@ -10,7 +10,7 @@ from miniet.doctor.remedies import change_settings
 from miniet.doctor.usage import Usage, is_large, spike_bytes, usage_of
 from miniet.memory.go_numbers import go_integer
 from miniet.predict.calibration import READ_COPIES
-from miniet.units import counted, number, rough_size, size
+from miniet.units import MIB, counted, number, rough_size, size
 
 _TOKEN_TTL_S = 300
 
@@ -28,11 +28,12 @@ def large_ranges(case: Case) -> Finding | None:
         return None
     peak = max(usage.size_bytes, spike_bytes(case, Part.RANGES))
     peak = min(peak, case.ledger.peak_bytes or peak)
-    advice = "Make the client read in pages of a few hundred keys (a range limit)."
+    limit = _page_key_count(case)
+    advice = f"Make the client read in pages (limit={limit})."
     if case.evidence.context.kubernetes:
         advice = (
             "Find the client in kube-apiserver's audit log (verb list), and make it "
-            "paginate (limit=500) or use an informer."
+            f"paginate (limit={limit}) or use an informer."
         )
     return replace(usage, size_bytes=peak, basis="peak memory").finding(
         "large-ranges",
@@ -182,6 +183,20 @@ def auth_tokens(case: Case) -> Finding | None:
         steps=steps,
         price="A client whose token has expired must log in again.",
     )
+
+
+def _page_key_count(case: Case) -> int:
+    """Return how many of the listed keys fit into a page of about 1 MiB."""
+    each, keys = case.facts.mean_record_bytes, case.evidence.keys
+    if keys is not None and keys.prefixes.rows:
+        most = max(
+            (row.counts for row in keys.prefixes.rows), key=lambda c: c.value_bytes
+        )
+        each = most.value_bytes // max(1, most.key_count)
+    for group in case.facts.logged_ranges[:1]:
+        if group.response_count_max:
+            each = group.response_bytes_max // group.response_count_max
+    return next((count for count in (500, 200, 100, 50, 20) if count * each <= MIB), 10)
 
 
 def _range_evidence(case: Case) -> list[str]:

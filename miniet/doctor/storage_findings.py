@@ -185,6 +185,10 @@ def v2_store(case: Case) -> Finding | None:
                 "delete the v2 keys. A v3 snapshot does not contain them."
             )
         ],
+        price=(
+            "Part of the memory stays until the next raft snapshot, and the values of "
+            "the last 1,000 v2 changes stay in the event history."
+        ),
     )
 
 

@@ -7,7 +7,7 @@ from miniet.doctor.diagnosis import Diagnosis
 from miniet.doctor.finding import Confidence, Finding
 from miniet.doctor.parts import Part
 from miniet.evidence.model import Evidence
-from miniet.report.doctor_page import finding_blocks, verdict
+from miniet.report.doctor_page import finding_blocks, folded, verdict
 from miniet.report.document import Block, Document, Heading, Paragraph
 from miniet.report.limit import limit_verdict
 from miniet.report.sheet import Column, Sheet
@@ -82,10 +82,10 @@ def group_findings(members: Sequence[MemberReport]) -> list[FindingGroup]:
 
     def rank(pair: tuple[MemberReport, Finding]) -> tuple[int, int, int]:
         member, finding = pair
-        position = member.diagnosis.findings.index(finding)
+        position = folded(member.diagnosis.findings).index(finding)
         return finding.severity, position, -finding.resident_bytes
 
-    pairs = [(m, finding) for m in members for finding in m.diagnosis.findings]
+    pairs = [(m, finding) for m in members for finding in folded(m.diagnosis.findings)]
     groups: dict[str, FindingGroup] = {}
     for member, finding in sorted(pairs, key=rank):
         groups.setdefault(finding.kind, []).append((member, finding))

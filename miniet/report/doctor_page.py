@@ -8,6 +8,7 @@ from miniet.doctor.ledger import Ledger, ledger_of
 from miniet.doctor.parts import Method, Part
 from miniet.evidence.model import Evidence
 from miniet.memory.capture import Capture, Source
+from miniet.predict.limit import Situation
 from miniet.predict.prediction import Prediction
 from miniet.report.document import Bar, BarChart, Block, Document, Heading, Paragraph
 from miniet.report.limit import limit_verdict, releases_sheet
@@ -155,8 +156,13 @@ def limit_blocks(capture: Capture, diagnosis: Diagnosis) -> list[Block]:
         return blocks
     limit = diagnosis.limits[0]
     text = limit_verdict(limit, listing_clients=diagnosis.listing_clients)
-    if any(finding.kind == "raft-log" for finding in diagnosis.findings):
+    steady = (Situation.LOAD, Situation.RESTART)
+    full = max(need.live_bytes for need in limit.needs if need.situation in steady)
+    is_reported = any(finding.kind == "raft-log" for finding in diagnosis.findings)
+    if is_reported or full > 2 * diagnosis.ledger.total_bytes:
         text += " This assumes that writes like the recent ones fill the raft log."
+        if not is_reported:
+            text += " Lower snapshot and catch-up counts keep the log shorter."
     if reduced := diagnosis.limit_after_remedies:
         numbers = [
             str(number)

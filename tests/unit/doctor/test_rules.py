@@ -84,12 +84,14 @@ def test_log_names_the_client_and_prefix_of_large_ranges():
         client="10.0.0.7",
         prefix="/registry/pods/",
         count=8,
+        response_count_max=5000,
         response_bytes_max=100 * MIB,
     )
     assert causes(scraped(**LISTED)) == [("large-ranges", "likely")]
     finding = first(replace(scraped(**LISTED), log=LogDigest(requests=[group])))
     assert finding.confidence == "certain"
     assert "/registry/pods/ by 10.0.0.7" in finding.evidence[0]
+    assert "limit=50)" in finding.steps[0].text
 
 
 def with_keys(evidence, live_mib, history_mib):
