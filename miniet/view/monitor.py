@@ -7,7 +7,9 @@ from dataclasses import dataclass, replace
 from miniet.doctor.diagnosis import Diagnosis
 from miniet.doctor.timeline import Point
 from miniet.errors import MinietError
-from miniet.evidence import Evidence
+from miniet.evidence import Evidence, series
+from miniet.evidence.metrics import MetricSample, split_series
+from miniet.evidence.model import History
 from miniet.report.cluster_page import MemberReport
 
 POINTS_MAX = 360
@@ -81,8 +83,12 @@ class Monitor:
         before = self._members.get(_key(evidence))
         if before is None or before.diagnosis.time_s >= evidence.capture.time_s:
             return before or MemberReport(evidence, self._diagnose(evidence))
-        samples = (*before.evidence.metrics, *evidence.metrics[-1:])
-        evidence = replace(evidence, metrics=samples[-POINTS_MAX:])
+        if evidence.metrics:
+            old = before.evidence.metrics
+            samples = [*old[:-1], *map(_reduced, old[-1:]), evidence.metrics[-1]]
+            del samples[:-POINTS_MAX]
+            history = History(gaps=series.gaps_in(samples))
+            evidence = replace(evidence, metrics=samples, history=history)
         diagnosis = self._diagnose(evidence)
         # Earlier ledgers had heap profiles, so they beat those derived from metrics.
         points = [
@@ -91,6 +97,15 @@ class Monitor:
         ]
         timeline = replace(diagnosis.timeline, points=points[-POINTS_MAX:])
         return MemberReport(evidence, replace(diagnosis, timeline=timeline))
+
+
+def _reduced(sample: MetricSample) -> MetricSample:
+    """Keep only the series that the timeline reads."""
+    values: dict[str, float] = {}
+    for key, value in sample.series.items():
+        if name := series.kept_name(*split_series(key)):
+            values[name] = values.get(name, 0.0) + value
+    return replace(sample, series=values)
 
 
 def _key(evidence: Evidence) -> int | str:

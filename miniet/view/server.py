@@ -8,12 +8,13 @@ users of the machine.
 import json
 import re
 import secrets
+import threading
 from collections.abc import Callable
 from contextlib import suppress
 from http import HTTPStatus
 from http.server import BaseHTTPRequestHandler
 from socketserver import ThreadingTCPServer
-from typing import Any
+from typing import Any, Self
 from urllib.parse import parse_qsl
 
 from miniet.report.html.diagnosis import diagnosis_page
@@ -54,6 +55,15 @@ class ViewServer(ThreadingTCPServer):
         self.refresh_s = refresh_s
         self.root = f"/{secrets.token_hex(16)}"
         self.url = f"http://127.0.0.1:{self.server_address[1]}{self.root}/"
+
+    def __enter__(self) -> Self:
+        """Serve in a thread until the block ends."""
+        threading.Thread(target=self.serve_forever, args=[0.1], daemon=True).start()
+        return self
+
+    def __exit__(self, *exception: object) -> None:
+        self.shutdown()
+        self.server_close()
 
 
 class _Handler(BaseHTTPRequestHandler):

@@ -1,0 +1,81 @@
+"""The history that `miniet view` keeps between readings."""
+
+from dataclasses import replace
+
+import miniet
+from miniet.client import ClientError
+from miniet.doctor.timeline import EventKind
+from miniet.evidence.model import Identity, KeyFacts
+from miniet.units import MIB
+from miniet.view import monitor
+from tests.unit.doctor.members import scraped
+from tests.unit.report.records import prefix_table
+
+KEYS = KeyFacts(
+    live_bytes=MIB,
+    history_bytes=0,
+    is_exact=True,
+    is_complete=True,
+    prefixes=prefix_table(),
+)
+
+
+class Watched:
+    """Members whose scrapes and clock the test sets."""
+
+    def __init__(self, **members):
+        self.members, self.now_s, self.scans = members, 1000, []
+        self.monitor = monitor.Monitor(
+            self.collect(True), self.collect, miniet.diagnose, lambda: self.now_s
+        )
+
+    def collect(self, keys):
+        if not self.members:
+            raise ClientError("connection refused")
+        self.scans += [self.now_s] * keys
+        return [
+            replace(
+                each,
+                identity=Identity(name=name),
+                capture=replace(each.capture, time_s=self.now_s),
+                metrics=[replace(each.metrics[0], time_s=self.now_s)],
+                keys=KEYS if keys else None,
+            )
+            for name, each in self.members.items()
+        ]
+
+    def read(self, after_s=10, **members):
+        self.members, self.now_s = members, self.now_s + after_s
+        self.monitor.refresh()
+        return self.monitor.latest
+
+
+def test_history_is_bounded(monkeypatch):
+    monkeypatch.setattr(monitor, "POINTS_MAX", 3)
+    watched = Watched(a=scraped())
+    for rss in range(50, 55):
+        (member,) = watched.read(a=scraped(rss=rss)).members
+    points = member.diagnosis.timeline.points
+    assert [point.ledger.resident_bytes / MIB for point in points] == [52, 53, 54]
+    assert len(member.evidence.metrics) == 3
+
+
+def test_outage_keeps_the_last_reading_and_shows_as_gap_and_restart():
+    watched = Watched(a=scraped(), b=scraped())
+    for _ in range(3):
+        watched.read(a=scraped(), b=scraped())
+    assert "No response from a" in watched.read(b=scraped()).problem
+    assert "connection refused" in watched.read().problem
+    reading = watched.read(b=scraped(), a=scraped(puts=10))
+    assert (reading.problem, [m.name for m in reading.members]) == ("", ["a", "b"])
+    events = reading.members[0].diagnosis.timeline.events
+    assert {event.kind for event in events} == {EventKind.GAP, EventKind.RESTART}
+
+
+def test_key_scans_are_rare_and_outdated_ones_are_dropped():
+    watched = Watched(a=scraped(db=2))
+    assert watched.read(a=scraped(db=2)).members[0].evidence.keys is KEYS
+    assert watched.read(a=scraped(db=9)).members[0].evidence.keys is None
+    for _ in range(11):
+        watched.read(60, a=scraped(db=9))
+    assert watched.scans == [1000, 1080, 1680]
