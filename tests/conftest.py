@@ -31,6 +31,7 @@ NOT_COMPILED = {
     **dict.fromkeys(
         (
             "tests/advice/",
+            "tests/browser/",
             "tests/conformance/client/",
             "tests/conformance/commands/test_no_harm.py",
             "tests/docs/",
@@ -44,6 +45,7 @@ NOT_COMPILED = {
             "tests/unit/pb/",
             "tests/unit/predict/",
             "tests/unit/report/",
+            "tests/unit/view/",
             "tests/unit/server/gateway/",
             "tests/unit/server/http/",
             "tests/unit/server/peers/",

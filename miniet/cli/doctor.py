@@ -1,9 +1,11 @@
 """`miniet doctor`: explain a member's memory, find problems and print their fixes."""
 
 import json
+from pathlib import Path
 
 import click
 
+from miniet.cli.html_report import html_option, save_report
 from miniet.cli.prometheus import prometheus_options
 from miniet.cli.reading import (
     credentials_options,
@@ -15,11 +17,11 @@ from miniet.cli.reading import (
 from miniet.cli.types import Count, Size
 from miniet.client import Credentials
 from miniet.doctor.api import diagnose
-from miniet.evidence import Evidence
 from miniet.report import text
 from miniet.report.cluster_page import MemberReport, cluster_page
 from miniet.report.doctor_page import doctor_page
 from miniet.report.document import Document
+from miniet.report.html.diagnosis import diagnosis_page
 from miniet.units import MIB
 
 
@@ -47,6 +49,7 @@ from miniet.units import MIB
     help="Concurrent listings of all keys that the memory limit must cover [1].",
 )
 @click.option("--json", "as_json", is_flag=True, help="Print JSON.")
+@html_option
 def command(
     sources: tuple[str, ...],
     *,
@@ -57,6 +60,7 @@ def command(
     credentials: Credentials,
     listing_clients: int,
     as_json: bool,
+    html_path: Path | None,
 ) -> None:
     """Explain an etcd member's memory usage, find problems and print their fixes.
 
@@ -98,12 +102,14 @@ def command(
         click.echo(json.dumps(documents[0] | several, indent=1))
     else:
         click.echo(text.write(_page(reports)), nl=False)
+    if html_path:
+        save_report(diagnosis_page(reports), html_path)
     raise SystemExit(1 if any(report.diagnosis.findings for report in reports) else 0)
 
 
 def _document(report: MemberReport) -> dict[str, object]:
     about = {
-        "member": _where(report.evidence),
+        "member": report.where,
         "name": report.name,
         "role": report.role,
     }
@@ -114,13 +120,4 @@ def _page(reports: list[MemberReport]) -> Document:
     if len(reports) > 1:
         return cluster_page(reports)
     member = reports[0].evidence
-    return doctor_page(member.capture, reports[0].diagnosis, where=_where(member))
-
-
-def _where(member: Evidence) -> str:
-    """Name a member by its endpoint, or by the sources that describe it."""
-    if member.endpoint:
-        return member.endpoint.removeprefix("http://")
-    names = [member.status.endpoint] if member.status else []
-    names += [origin.name for origin in member.origins]
-    return ", ".join(dict.fromkeys(filter(None, names)))
+    return doctor_page(member.capture, reports[0].diagnosis, where=reports[0].where)

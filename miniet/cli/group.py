@@ -14,6 +14,7 @@ COMMANDS = {
     "predict": "Estimate etcd's memory usage for a workload.",
     "doctor": "Diagnose high memory usage, OOM kills and outages.",
     "record": "Record memory over time, to diagnose a spike or leak later.",
+    "view": "Show the diagnosis live in a browser, and try other settings.",
     "keys": "Show disk and memory usage by key prefix.",
     "lab": "Run an experiment on etcd's memory and report what it shows.",
     "observe": "Join a cluster as a learner; show what its traffic costs.",

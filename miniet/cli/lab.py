@@ -11,6 +11,7 @@ from rich.console import Console
 from rich.progress import BarColumn, MofNCompleteColumn, TextColumn
 from rich.progress import Progress as Bars
 
+from miniet.cli.html_report import save_report
 from miniet.cli.reading import give_up
 from miniet.cli.signals import exit_on_signals
 from miniet.cli.target import choose_endpoint
@@ -24,7 +25,8 @@ from miniet.lab.subject import Progress
 from miniet.lab.summary import summary_page
 from miniet.lab.target import Embedded
 from miniet.releases import ARTICLE_RELEASE, CURRENT
-from miniet.report import data, html, plot, text
+from miniet.report import data, plot, text
+from miniet.report.html.lab import lab_page
 from miniet.report.run import Run
 from miniet.terminal import escape
 
@@ -200,13 +202,11 @@ def _directory(path: Path) -> Iterator[None]:
 def _write_report(run: Run, directory: Path) -> None:
     """Write the files of the report, and print where they are."""
     data.save(run, directory / "run.json")
-    page = directory / "report.html"
-    page.write_text(html.render(run), encoding="utf-8")
     try:
         plot.save(run, directory)
     except plot.PlotsMissingError as error:
         click.echo(f"\nPlots were skipped: {error}.", err=True, nl=False)
-    click.echo(f"\nFull report: {escape(str(page))}", err=True)
+    save_report(lab_page(run), directory / "report.html")
 
 
 def _ask(scenario: Scenario, endpoint: str) -> None:

@@ -5,10 +5,11 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 
 from miniet.doctor.diagnosis import Diagnosis
+from miniet.doctor.facts import Facts
 from miniet.doctor.timeline import Point
 from miniet.errors import MinietError
 from miniet.evidence import Evidence, series
-from miniet.evidence.metrics import MetricSample, split_series
+from miniet.evidence.metrics import MetricSample, series_name, split_series
 from miniet.evidence.model import History
 from miniet.report.cluster_page import MemberReport
 
@@ -85,7 +86,7 @@ class Monitor:
             return before or MemberReport(evidence, self._diagnose(evidence))
         if evidence.metrics:
             old = before.evidence.metrics
-            samples = [*old[:-1], *map(_reduced, old[-1:]), evidence.metrics[-1]]
+            samples = [*old[:-1], *map(_reduced, old[-1:]), _with_state(evidence)]
             del samples[:-POINTS_MAX]
             history = History(gaps=series.gaps_in(samples))
             evidence = replace(evidence, metrics=samples, history=history)
@@ -99,11 +100,25 @@ class Monitor:
         return MemberReport(evidence, replace(diagnosis, timeline=timeline))
 
 
+def _with_state(evidence: Evidence) -> MetricSample:
+    """Return the latest sample with alarms and limit, which etcd does not export."""
+    sample, health = evidence.metrics[-1], evidence.capture.health
+    values = dict(sample.series)
+    for alarm in health.alarms if health else ():
+        labels = {"alarm": f"memberID:{alarm.member_id} alarm:{alarm.kind}"}
+        values[series_name(series.ALARM, labels)] = 1
+    if limit := Facts(evidence).limit_bytes:
+        values[series.LIMIT] = limit
+    return replace(sample, series=values)
+
+
 def _reduced(sample: MetricSample) -> MetricSample:
     """Keep only the series that the timeline reads."""
     values: dict[str, float] = {}
     for key, value in sample.series.items():
-        if name := series.kept_name(*split_series(key)):
+        if key.startswith((series.ALARM, series.LIMIT)):
+            values[key] = value
+        elif name := series.kept_name(*split_series(key)):
             values[name] = values.get(name, 0.0) + value
     return replace(sample, series=values)
 

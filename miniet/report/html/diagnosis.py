@@ -3,7 +3,6 @@
 from collections.abc import Iterator, Sequence
 
 from miniet.doctor.finding import Confidence, Finding, Severity
-from miniet.doctor.timeline import Point, Timeline
 from miniet.report import cluster_page as cluster
 from miniet.report.cluster_page import FindingGroup, MemberReport
 from miniet.report.doctor_page import finding_blocks, limit_blocks, verdict
@@ -36,7 +35,7 @@ def diagnosis_page(members: Sequence[MemberReport]) -> Page:
             moment(capture.time_s) if capture.time_s else "",
         ),
         summary=[*map(Paragraph, cluster.differences(members))],
-        tracks=[Track(member.name, _timeline(member)) for member in members],
+        tracks=[Track(member.name, member.diagnosis.timeline) for member in members],
         first_track=members.index(main),
         findings=[_card(group, is_cluster=is_cluster) for group in groups],
         details=list(_details(members)),
@@ -48,13 +47,6 @@ def _status(findings: Sequence[Finding]) -> Badge:
         return Badge("No findings", "good")
     tone = _SEVERITIES[findings[0].severity].tone
     return Badge(counted(len(findings), "finding"), tone)
-
-
-def _timeline(member: MemberReport) -> Timeline:
-    diagnosis = member.diagnosis
-    if diagnosis.timeline.points:
-        return diagnosis.timeline
-    return Timeline(points=[Point(diagnosis.time_s, diagnosis.ledger)])
 
 
 def _card(group: FindingGroup, *, is_cluster: bool) -> Card:

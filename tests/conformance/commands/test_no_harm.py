@@ -14,6 +14,7 @@ from tests.support.binaries import find_binary
 from tests.support.real_etcd import RealEtcd
 from tests.support.served import wait_until
 from tests.support.tls_files import Files
+from tests.support.view import get_json, viewing
 
 pytestmark = pytest.mark.etcd
 
@@ -102,6 +103,25 @@ def state(client):
 
 
 @pytest.mark.timeout(300)
+def run(words):
+    result = CliRunner().invoke(main, [*map(str, words)], catch_exceptions=False)
+    has_findings = words[0] == "doctor" and result.exit_code == 1
+    assert result.exit_code == 0 or has_findings, (words, result.output)
+
+
+def browse(words):
+    """Wait for a second reading of every member, then request a prediction."""
+
+    def has_refreshed():
+        tracks = get_json(f"{url}update")["tracks"]
+        return sum(len(track["points"]) > 1 for track in tracks) == 3
+
+    with viewing(*words[1:]) as url:
+        wait_until(has_refreshed, "view reads again")
+        advice = get_json(f"{url}what-if?member=2&retention_s=1m")["advice"]
+        assert "--auto-compaction-retention=1m" in advice
+
+
 def test_diagnostic_commands_change_nothing(cluster, tmp_path, monkeypatch):
     members, clients, files = cluster
     monkeypatch.setenv("TMPDIR", str(tmp_path))
@@ -112,9 +132,9 @@ def test_diagnostic_commands_change_nothing(cluster, tmp_path, monkeypatch):
     saved = tmp_path / "capture.json"
     commands = [
         ["doctor", url],
-        ["doctor", url, "--cluster"],
-        ["doctor", url, "--cluster"],
+        ["doctor", url, "--cluster", "--html", tmp_path / "report.html"],
         ["doctor", directory],
+        ["view", url, "--cluster", "--interval=1"],
         ["record", url, "-o", tmp_path / "etcd.rec", "--for=0.3", "--interval=0.1"],
         ["doctor", tmp_path / "etcd.rec"],
         ["keys", url],
@@ -135,8 +155,6 @@ def test_diagnostic_commands_change_nothing(cluster, tmp_path, monkeypatch):
     before = state(clients[0])
     assert (before["revision"], before["alarms"]) == (302, [])
     for words in commands:
-        result = CliRunner().invoke(main, [*map(str, words)], catch_exceptions=False)
-        has_findings = words[0] == "doctor" and result.exit_code == 1
-        assert result.exit_code == 0 or has_findings, (words, result.output)
+        (browse if words[0] == "view" else run)(words)
         assert [state(client) for client in clients] == [before] * 3, words
     assert clients[0].put(b"still writable") == 303

@@ -6,6 +6,7 @@ import miniet
 from miniet.client import ClientError
 from miniet.doctor.timeline import EventKind
 from miniet.evidence.model import Identity, KeyFacts
+from miniet.memory.health import Alarm, Health
 from miniet.units import MIB
 from miniet.view import monitor
 from tests.unit.doctor.members import scraped
@@ -70,6 +71,18 @@ def test_outage_keeps_the_last_reading_and_shows_as_gap_and_restart():
     assert (reading.problem, [m.name for m in reading.members]) == ("", ["a", "b"])
     events = reading.members[0].diagnosis.timeline.events
     assert {event.kind for event in events} == {EventKind.GAP, EventKind.RESTART}
+
+
+def test_lasting_alarm_is_one_event():
+    member = scraped()
+    health = Health(
+        member_id=1, leader_id=1, alarms=(Alarm(kind="NOSPACE", member_id=1),)
+    )
+    full = replace(member, capture=replace(member.capture, health=health))
+    watched = Watched(a=member)
+    for _ in range(3):
+        events = watched.read(a=full).members[0].diagnosis.timeline.events
+    assert [(e.kind, e.time_s) for e in events] == [(EventKind.ALARM, 1010)]
 
 
 def test_key_scans_are_rare_and_outdated_ones_are_dropped():

@@ -6,6 +6,7 @@ const VISIBLE_SHARE = 0.005;
 const bytesOf = (ledger, part) => ledger.parts[part.id]?.[0] ?? 0;
 const methodOf = (ledger, part) =>
   part.id === "unexplained" ? "unexplained" : (ledger.parts[part.id]?.[1] ?? "");
+const peakOf = (points) => points.reduce((a, b) => (b.total > a.total ? b : a));
 const totalLabel = (ledger) => (ledger.isResident ? "RSS" : "Live heap");
 const cell = (className, ...children) => element("td", { className }, ...children);
 
@@ -63,7 +64,7 @@ function fillTable(table, columns, rows) {
 function showTotals(track, point) {
   const when = track.points.length > 1 ? ` at ${timeLabel(track, point.time)}` : "";
   const totals = [[totalLabel(point) + when, size(point.total)]];
-  if (point.peak) {
+  if (point.peak && !track.isRelative) {
     totals.push([point.isPeakMeasured ? "Peak since startup" : "Estimated peak", size(point.peak)]);
   }
   if (point.limit) {
@@ -77,9 +78,9 @@ function showTotals(track, point) {
   );
 }
 
-/** Show a point. Scale and rows depend on the whole track, so they do not jump. */
+/** Show a point. All tracks share a scale, and all points of a track share their rows. */
 function showLedger(track, point) {
-  const scale = Math.max(1, point.limit ?? 0, ...track.points.map(({ total }) => total));
+  const scale = Math.max(1, point.limit ?? 0, ...report.tracks.map(({ points }) => peakOf(points).total));
   const parts = visibleParts(track.points);
   const largest = Math.max(1, ...parts.map((part) => bytesOf(point, part)));
   const amounts = (bytes) => [

@@ -5,7 +5,6 @@
 const selection = { track: report.firstTrack, point: null };
 
 const selectedTrack = () => report.tracks[selection.track];
-const peakOf = (points) => points.reduce((a, b) => (b.total > a.total ? b : a));
 
 function nearest(points, time) {
   return points.reduce((a, b) => (Math.abs(b.time - time) < Math.abs(a.time - time) ? b : a));

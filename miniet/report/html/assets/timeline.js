@@ -68,9 +68,12 @@ function limitTrace(track, unit, peak) {
 /** Return the marks above the chart, in three rows so that related events stay apart. */
 function markTrace(track) {
   const stages = track.points.filter(({ milestone }) => milestone);
+  const crowded = track.points.at(-1).time / 25;
+  const rowOf = (index) =>
+    index && stages[index].time - stages[index - 1].time < crowded ? (rowOf(index - 1) + 1) % 3 : 0;
   const marks = [
     ...track.events.map(({ kind, time }) => ({ time, ...EVENTS[kind] })),
-    ...stages.map(({ time }, index) => ({ time, glyph: `${index + 1}`, row: index % 3 })),
+    ...stages.map(({ time }, index) => ({ time, glyph: `${index + 1}`, row: rowOf(index) })),
   ];
   return {
     x: marks.map(({ time }) => xOf(track, time)),

@@ -1,0 +1,46 @@
+"""Save the HTML report of `miniet doctor` and `miniet lab run`."""
+
+from pathlib import Path
+
+import click
+
+from miniet.cli.reading import give_up
+from miniet.report.html.page import Page
+from miniet.report.html.writer import chart_warning, write_page
+from miniet.terminal import escape
+
+_DOCTYPE = b"<!DOCTYPE html>"
+
+
+def _protect_other_files(
+    context: click.Context, option: click.Parameter, path: Path | None
+) -> Path | None:
+    """Keep `doctor --html backup.db etcd.log` from overwriting the backup."""
+    if path and path.is_file() and path.suffix.lower() not in (".html", ".htm"):
+        with path.open("rb") as file:
+            if file.read(len(_DOCTYPE)) not in (b"", _DOCTYPE):
+                raise click.BadParameter(
+                    f"{escape(str(path))} exists and is not HTML; name the report's "
+                    "file, as in --html report.html."
+                )
+    return path
+
+
+html_option = click.option(
+    "--html",
+    "html_path",
+    type=click.Path(dir_okay=False, writable=True, path_type=Path),
+    callback=_protect_other_files,
+    help="Also write a self-contained HTML report.",
+)
+
+
+def save_report(page: Page, path: Path) -> None:
+    """Write the page and print its path; on an error, exit with status 2."""
+    try:
+        path.write_text(write_page(page), "utf-8")
+    except OSError as error:
+        give_up(error)
+    if warning := chart_warning(page):
+        click.echo(f"\n{warning}", err=True, nl=False)
+    click.echo(f"\nFull report: {escape(str(path))}", err=True)
