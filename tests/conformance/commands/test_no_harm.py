@@ -117,7 +117,7 @@ def browse(words):
         return sum(len(track["points"]) > 1 for track in tracks) == 3
 
     with viewing(*words[1:]) as url:
-        wait_until(has_refreshed, "view reads again")
+        wait_until(has_refreshed, "view reads again", 90, pause_s=0.3)
         advice = get_json(f"{url}what-if?member=2&retention_s=1m")["advice"]
         assert "--auto-compaction-retention=1m" in advice
 

@@ -76,7 +76,7 @@ def test_outage_keeps_the_last_reading_and_shows_as_gap_and_restart():
 def test_lasting_alarm_is_one_event():
     member = scraped()
     health = Health(
-        member_id=1, leader_id=1, alarms=(Alarm(kind="NOSPACE", member_id=1),)
+        member_id=1, has_leader=True, alarms=(Alarm(kind="NOSPACE", member_id=1),)
     )
     full = replace(member, capture=replace(member.capture, health=health))
     watched = Watched(a=member)
