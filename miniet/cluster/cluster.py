@@ -237,9 +237,13 @@ class Cluster:
         self._split([frozenset([member]) for member in members])
         try:
             deadline = time.monotonic() + ELECTION_S_MAX
-            while any(map(_may_have_leader, members)):
+            waiting = members
+            while waiting := tuple(filter(_may_have_leader, waiting)):
                 if time.monotonic() > deadline:
-                    raise TimeoutError(f"still a leader after {ELECTION_S_MAX:g} s")
+                    raise TimeoutError(
+                        f"{waiting[0].name} is unresponsive or still has a leader "
+                        f"after {ELECTION_S_MAX:g} s"
+                    )
                 time.sleep(_POLL_S)
             yield
         finally:

@@ -45,12 +45,12 @@ def is_serving(endpoint: str) -> bool:
 
 
 def has_leader(endpoint: str) -> bool | None:
-    """Return whether a member knows a leader, or None if it does not respond.
-
-    Unlike the status, the metrics are available without a login.
-    """
+    """Return whether a member knows a leader, or None if it does not respond."""
+    if status := read_status(endpoint):
+        return bool(status.leader_id)
+    # The metrics are slower, but need no login.
     with (
-        closing(HTTPConnection(endpoint, timeout=_TIMEOUT_S)) as connection,
+        closing(HTTPConnection(endpoint, timeout=5 * _TIMEOUT_S)) as connection,
         suppress(OSError, HTTPException),
     ):
         connection.request("GET", "/metrics")

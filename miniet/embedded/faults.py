@@ -150,8 +150,9 @@ class Faults:
             self._is_intercepting = True
             for path, calls in self._calls.items():
                 name = path.rpartition("/")[2]
-                handler = partial(self._handle, name, calls.method.handler)
-                calls.method = replace(calls.method, handler=handler)
+                method: Any = calls.method
+                handler = partial(self._handle, name, method.handler)
+                calls.method = replace(method, handler=handler)
 
     async def _handle(
         self, method: str, handler: Callable[..., Awaitable[Any]], *arguments: Any
