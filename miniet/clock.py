@@ -33,7 +33,7 @@ class ManualClock:
     def advance(self, seconds: float) -> None:
         """Move the clock forward by `seconds` (0 or more)."""
         if seconds < 0:
-            raise ValueError(f"a clock does not go back: {seconds}")
+            raise ValueError(f"cannot move the clock backward: {seconds}")
         self._monotonic_s += seconds
         self._unix_s += seconds
 

@@ -18,10 +18,10 @@ class RequestError(MinietError):
 
 
 class DataError(MinietError):
-    """A file on disk is damaged or missing; the start or the write is refused.
+    """A file on disk is damaged or missing; the startup or write cannot proceed.
 
     Args:
-        message: what is wrong, in words.
+        message: a description of the problem.
         path: the damaged or missing file, if known.
         offset: byte offset in `path` where the damage was found.
         remedy: what the operator can do now.

@@ -477,7 +477,7 @@ def release_of(version: str) -> Release:
     """
     found = _VERSION.match(version)
     if found is None or int(found[1]) < min(_PATCHES):
-        raise ValueError(f"no etcd release is called {version!r}: use 3.3 to 3.7")
+        raise ValueError(f"unknown etcd release {version!r}; use 3.3 to 3.7")
     minor = int(found[1])
     patch = _PATCHES.get(minor, 0) if found[2] is None else int(found[2])
     fields: dict[str, Any] = {}

@@ -1,26 +1,26 @@
-"""auth: users, roles, and which keys a user may read and write.
+"""Authentication and role-based access to keys.
 
     token ──Tokens──► Identity(user, revision) ──Access──► allowed, or an error
                                                    ▲
     AuthStore: user ──► roles ──► permissions ──► KeyRanges to read, KeyRanges to write
 
-Definitions: a *permission* lets a role read or write one key, or a range of keys. The
+Terms: a *permission* lets a role read or write one key, or a range of keys. The
 *auth revision* counts the changes of users and roles; it has nothing to do with the
 revision of the keys. An *identity* is a user together with the auth revision at which
 the server last trusted its token. A write whose identity is older than the last change
-is refused when it is applied, so that all members decide alike. The role `root` may do
+is rejected when it is applied, so that all members decide alike. The role `root` may do
 everything.
 
-Invariants: users and roles change only when an entry of the log is applied. A refused
-change changes nothing. A range is allowed as a whole or not at all; results are never
+Invariants: users and roles change only when an entry of the log is applied. A rejected
+change has no effect. A range is allowed as a whole or not at all; results are never
 filtered.
 
-Kept in memory: the merged key ranges of each user who has made a call since the last
+Memory: the merged key ranges of each user who has made a call since the last
 change of users or roles, 56 bytes and the two keys per range; a record for each simple
 token until it expires. Users and roles themselves stay in the backend, in etcd's
-buckets and bytes, so snapshots carry them both ways.
+format, so etcd and miniet can restore them from each other's snapshots.
 
-Differences from etcd: an unknown simple token is refused at once; etcd first waits
+Differences from etcd: an unknown simple token fails immediately; etcd first waits
 until the member has applied the entry whose index is in the token.
 
 Source: etcd v3.6.14 server/auth/store.go, range_perm_cache.go, simple_token.go.

@@ -112,7 +112,7 @@ def _decode_permission(
 
 def _bytes(value: int | bytes | memoryview) -> bytes:
     if isinstance(value, int):
-        raise ValueError("a text is expected, not a number")
+        raise ValueError("expected a string, got a number")
     return bytes(value)
 
 

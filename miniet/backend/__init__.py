@@ -1,4 +1,4 @@
-"""The page store: etcd's ten buckets in one LMDB file; etcd keeps them in bbolt.
+"""The database: etcd's ten buckets in one LMDB file; etcd keeps them in bbolt.
 
     mvcc, lease, ... ──put, append, delete──► BatchTx ──┐ one write transaction,
                      ◄──get, range─────────── BatchTx ◄─┤ open all the time
@@ -7,9 +7,9 @@
                                                         ▼         meta page, sync
     hash, snapshot ◄──get, range── ReadTx ◄──────── member/snap/db
 
-Definitions. *Bucket*: a named tree of pairs in key order; `miniet.schema` lists the
+Terms. *Bucket*: a named, ordered tree of key-value pairs; `miniet.schema` lists the
 buckets. *Uncommitted*: written into the open transaction, but not yet to the file. A
-crash loses uncommitted writes; the next start repeats them from the log (`wal`), from
+crash loses uncommitted writes; the next startup replays them from the WAL, from
 the consistent index on. `before_commit` writes that index into the same transaction
 as the changes. *Allocated*: all pages that the file ever had. *In use*: the pages that
 can be reached from the newest meta page.
@@ -21,14 +21,14 @@ Invariants.
   made before it was opened.
 - Only one `Backend` on the machine has the file open. It takes an exclusive lock on
   the file before it reads anything; `defragment` also locks the new file.
-- After a failed write or commit every call is refused until the store is opened
+- After a failed write or commit every call is rejected until the store is opened
   again. The writes of the open transaction are lost then.
 - Damaged trees are never served: `open` first checks all page and node headers of the
-  file (`pages`), because LMDB itself would end the process or miss keys. The bytes of
+  file (`pages`), because LMDB itself would crash or miss keys. The bytes of
   a value have no checksum, neither here nor in bbolt.
 
 Memory. Python's heap holds one `ReadTx` per open read and, while a commit runs, the
-pairs that were appended meanwhile, 16 MiB and the last of them at most. Uncommitted
+records appended in the meantime, up to 16 MiB plus one record. Uncommitted
 pages are on LMDB's native heap, which tracemalloc does not see: 4 KiB or more for each
 changed leaf and for the branches above it; `uncommitted_bytes` counts the keys and
 values written to them. Committed pages are in the page cache. A page that was read is
@@ -43,11 +43,11 @@ Differences from etcd.
   The sizes have the same meaning as bbolt's, but not the same values.
 - Keys are limited to 511 bytes (bbolt: 32,768). Only names of users and roles can be
   longer; they get a hashed key, and snapshots restore the name (`long_names`).
-- A second server on the same file is refused at once; etcd waits until the first stops.
+- A second server on the same file fails immediately; etcd waits until the first stops.
 - Pages hold more: appended pairs fill pages completely, bbolt leaves a tenth free.
 
 `BoltSnapshot` writes a state in bbolt's format, for `etcdctl snapshot restore`.
-`import_bolt_file` replaces the file of a real etcd by a file of this store.
+`import_bolt_file` converts a real etcd's database to LMDB.
 `open_tree_file` reads files of both formats, etcd's own too, without opening the store.
 
 Source: etcd v3.4.9 mvcc/backend/backend.go, batch_tx.go, read_tx.go.

@@ -152,7 +152,7 @@ class Backend:
         """
         if self._env is None:
             return
-        self._require_no_read_tx("the store cannot be closed")
+        self._require_no_read_tx("cannot close the database")
         try:
             if commit and self._failure is None:
                 self.commit()
@@ -192,7 +192,8 @@ class Backend:
             if names and not names.issuperset(BUCKETS):
                 missing = ", ".join(b.decode() for b in BUCKETS if b not in names)
                 raise BackendDamagedError(
-                    f"not a backend's file, it lacks {missing}", path=str(self._path)
+                    f"not a miniet database; missing buckets: {missing}",
+                    path=str(self._path),
                 )
             return {bucket: env.open_db(bucket, txn=txn) for bucket in BUCKETS}
 
@@ -237,7 +238,7 @@ class Backend:
             txn = env.begin(buffers=True)
         except lmdb.ReadersFullError as error:
             raise BackendBusyError(
-                "no further read is possible", len(self._open_read_txs)
+                "too many concurrent database reads", len(self._open_read_txs)
             ) from error
         tx = ReadTx(txn, self._databases, self._translate, self._open_read_txs.discard)
         self._open_read_txs.add(tx)
@@ -396,7 +397,7 @@ class Backend:
     def defragment_steps(self) -> Steps[None]:
         """Run `defragment` in steps; between them, only read, and by `batch_tx`."""
         self._require_usable()
-        self._require_no_read_tx("the store cannot be defragmented")
+        self._require_no_read_tx("cannot defragment the database")
         self.commit()
         assert self._env is not None
         fd = yield from replace_file_steps(
@@ -413,7 +414,7 @@ class Backend:
             OSError: the file cannot be opened; nothing was changed.
         """
         self._require_usable()
-        self._require_no_read_tx("the store cannot be replaced")
+        self._require_no_read_tx("cannot replace the database")
         fd = open_locked(path)
         path.rename(self._path)
         self._switch_to(fd)
@@ -441,7 +442,7 @@ class Backend:
             BackendBusyError: a read transaction is open; nothing was changed.
         """
         self._require_usable()
-        self._require_no_read_tx("the store cannot be reset")
+        self._require_no_read_tx("cannot reset the database")
         assert self._fd is not None
         try:
             self._close_environment()

@@ -197,7 +197,9 @@ class _BoltReader:
             if any(key >= following for key, following in pairwise(keys)):
                 raise self._damage(number, f"page {number} has keys out of order")
             if read_count > self.state.page_count:
-                raise self._damage(number, f"page {number} leads back to itself")
+                raise self._damage(
+                    number, f"page {number} is part of a reference cycle"
+                )
             last = keys[-1]
             yield node
             pages += [page for _, page in reversed(node.children)]

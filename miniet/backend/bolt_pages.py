@@ -88,7 +88,7 @@ class BoltFormat:
             ValueError: `value` is not the record of a bucket.
         """
         if len(value) < BUCKET.size:
-            raise ValueError("the record of a bucket is cut off")
+            raise ValueError("a bucket header is truncated")
         root = int(BUCKET.unpack_from(value)[0])
         return root or _parse(value[BUCKET.size :])
 
@@ -146,7 +146,7 @@ def _parse(image: bytes) -> Node:
         ValueError: the elements are not packed end to end, as bbolt packs them.
     """
     if len(image) < PAGE.size:
-        raise ValueError("a page is cut off")
+        raise ValueError("a page is truncated")
     _, flags, count, _ = PAGE.unpack_from(image)
     if flags == BRANCH:
         return Node([], _children(image, count))
@@ -154,7 +154,7 @@ def _parse(image: bytes) -> Node:
         raise ValueError("the page is neither branch nor leaf")
     expected = PAGE.size + LEAF_ELEMENT.size * count
     if expected > len(image):
-        raise ValueError("the page has no room for its elements")
+        raise ValueError("the page is too small for its element count")
     elements = struct.unpack_from(f"<{4 * count}I", image, PAGE.size)
     pairs = []
     start = PAGE.size
@@ -170,7 +170,7 @@ def _parse(image: bytes) -> Node:
         pairs.append((image[key:value], image[value:expected]))
         start += LEAF_ELEMENT.size
     if expected > len(image):
-        raise ValueError("the last value reaches beyond its page")
+        raise ValueError("the last value extends past the end of its page")
     return Node(pairs, [])
 
 
@@ -178,11 +178,11 @@ def _children(image: bytes, count: int) -> list[tuple[bytes, int]]:
     children = []
     end = PAGE.size + BRANCH_ELEMENT.size * count
     if not count or end > len(image):
-        raise ValueError("the branch page has an impossible number of children")
+        raise ValueError("the branch page has an invalid number of children")
     for start in range(PAGE.size, end, BRANCH_ELEMENT.size):
         position, key_bytes, child = BRANCH_ELEMENT.unpack_from(image, start)
         key = start + position
         if key + key_bytes > len(image):
-            raise ValueError("a key of the branch page reaches beyond it")
+            raise ValueError("a key extends past the end of its branch page")
         children.append((image[key : key + key_bytes], child))
     return children

@@ -11,8 +11,8 @@ class KeySizeError(RequestError):
 
     def __init__(self, bucket: bytes, key_bytes: int, key_bytes_max: int) -> None:
         super().__init__(
-            f"key of {key_bytes} bytes in bucket {bucket.decode()}: "
-            f"1 to {key_bytes_max} are possible"
+            f"key of {key_bytes} bytes in bucket {bucket.decode()}: the length must be "
+            f"1 to {key_bytes_max}"
         )
         self.bucket = bucket
         self.key_bytes = key_bytes
@@ -98,7 +98,7 @@ class BackendFailedError(DataError):
 
     def __init__(self, path: str, reason: str) -> None:
         super().__init__(
-            f"the store failed: {reason}",
+            f"database operation failed: {reason}",
             path=path,
             remedy="free disk space or repair the disk, then restart",
         )

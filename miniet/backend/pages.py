@@ -147,7 +147,7 @@ def _parse_meta(page: bytes, offset: int, path: str) -> Meta:
     )
     if page_size_bytes < 256 or page_size_bytes & (page_size_bytes - 1):
         raise BackendDamagedError(
-            f"impossible page size {page_size_bytes}", path=path, offset=offset
+            f"invalid page size {page_size_bytes}", path=path, offset=offset
         )
     return Meta(
         page_size_bytes=page_size_bytes,
@@ -220,16 +220,20 @@ class _Walk:
             OVERFLOW: tree.overflow_page_count,
         }
         if found.pages != recorded:
-            raise self._damage("pages of a tree are missing or too many", listed_in)
+            raise self._damage(
+                "a B-tree's page count does not match its header", listed_in
+            )
         if found.entry_count != tree.entry_count or height != tree.depth:
-            raise self._damage("entries of a tree are missing or too many", listed_in)
+            raise self._damage(
+                "a B-tree's entry count does not match its header", listed_in
+            )
         if role is _Role.FREE_LIST:
             # The free list's record also holds flags of the file, and the page size.
             is_known = tree.flags & _TREE_FLAGS == _INTEGER_KEY
         else:
             is_known = not tree.flags and not tree.pad
         if not is_known:
-            raise self._damage("a tree of an unknown kind", listed_in)
+            raise self._damage("unknown B-tree type", listed_in)
 
     def check_free_pages(self, last_page: int) -> None:
         """Check the pages in the free list; call this after all trees are checked."""
@@ -237,9 +241,11 @@ class _Walk:
             try:
                 pages = struct.unpack_from(f"<{size // 8}Q", self._view, offset)
             except struct.error as error:
-                raise self._damage("a node reaches beyond the file", number) from error
+                raise self._damage(
+                    "a node extends past the end of the file", number
+                ) from error
             if not pages or pages[0] != len(pages) - 1:
-                raise self._damage("a list of free pages of another length", number)
+                raise self._damage("a freelist record has the wrong length", number)
             for page in pages[1:]:
                 self._check_free(page, last_page, number)
 
@@ -249,7 +255,7 @@ class _Walk:
         if page >= len(self._met):
             return  # the page was freed before it was ever written
         if self._met[page]:
-            raise self._damage(f"free page {page} is in use, or free twice", listed_in)
+            raise self._damage(f"free page {page} is in use or listed twice", listed_in)
         self._met[page] = 2
 
     def _visit(self, number: int, height: int, found: _Found) -> tuple[bytes, bytes]:
@@ -273,7 +279,7 @@ class _Walk:
                 end = place + NODE.size + key_bytes + (low | high << 16)
             end += end & 1
             if end > self._page_size:
-                raise self._damage(f"page {number} has a node out of place", number)
+                raise self._damage(f"page {number} has an invalid node offset", number)
             filled += end - place
             if flags or found.role is not _Role.BUCKET:
                 self._visit_value(number, base + place, found)
@@ -316,14 +322,14 @@ class _Walk:
         value_bytes = low | high << 16
         if flags == SUB_TREE and found.role is _Role.MAIN:
             if value_bytes != TREE.size:
-                raise self._damage("a tree's record of another length", number)
+                raise self._damage("a B-tree header has the wrong length", number)
             self.check_tree(parse_tree(self._view, data), _Role.BUCKET, number)
         elif flags == BIG_DATA:
             (first,) = PAGE_NUMBER.unpack_from(self._view, data)
             found.pages[OVERFLOW] += self._check_overflow(first, value_bytes)
             data = first * self._page_size + PAGE.size
         elif flags or found.role is _Role.MAIN:
-            raise self._damage(f"page {number} has a node of an unknown kind", number)
+            raise self._damage(f"page {number} has an unknown node type", number)
         if found.role is _Role.FREE_LIST:
             self._free_lists.append((number, data, value_bytes))
 
@@ -333,7 +339,7 @@ class _Walk:
         base = number * self._page_size
         places = struct.unpack_from(f"<{count}H", self._view, base + PAGE.size)
         if count and max(places) > self._page_size - NODE.size:
-            raise self._damage(f"page {number} has a node out of place", number)
+            raise self._damage(f"page {number} has an invalid node offset", number)
         return places
 
     def _check_filled(
@@ -341,7 +347,7 @@ class _Walk:
     ) -> None:
         """Check that nodes of `filled` bytes fill the page from `upper` to its end."""
         if filled != self._page_size - upper or (places and min(places) != upper):
-            raise self._damage(f"page {number} is not filled by its nodes", number)
+            raise self._damage(f"page {number} has inconsistent node sizes", number)
 
     def _key(self, node: int) -> bytes:
         start = node + NODE.size
@@ -355,9 +361,9 @@ class _Walk:
         base = number * self._page_size
         own, _, flags, lower, upper = PAGE.unpack_from(self._view, base)
         if own != number or flags != kind:
-            raise self._damage(f"page {number} is not what its tree expects", number)
+            raise self._damage(f"page {number} has the wrong number or type", number)
         if lower & 1 or not PAGE.size <= lower <= upper <= self._page_size:
-            raise self._damage(f"page {number} has an impossible header", number)
+            raise self._damage(f"page {number} has an invalid header", number)
         return lower, upper
 
     def _check_overflow(self, number: int, value_bytes: int) -> int:
@@ -366,7 +372,7 @@ class _Walk:
         base = number * self._page_size
         own, _, flags, page_count = OVERFLOW_PAGE.unpack_from(self._view, base)
         if own != number or flags != OVERFLOW:
-            raise self._damage(f"page {number} is not what its tree expects", number)
+            raise self._damage(f"page {number} has the wrong number or type", number)
         if page_count * self._page_size < PAGE.size + value_bytes:
             raise self._damage(f"page {number} is too small for its value", number)
         self._meet(number + 1, page_count - 1)
@@ -375,7 +381,7 @@ class _Walk:
     def _meet(self, number: int, page_count: int) -> None:
         end = number + page_count
         if end > len(self._met):
-            raise self._damage(f"page {number} in use lies beyond the end", number)
+            raise self._damage(f"page {number} is referenced but out of range", number)
         if 1 in self._met[number:end]:
             raise self._damage(f"page {number} is used twice", number)
         self._met[number:end] = b"\x01" * page_count

@@ -225,7 +225,7 @@ class TreeFile:
         self._retries += 1
         if self._retries > _RETRIES_MAX:
             raise DataError(
-                "a server writes faster than the file can be read",
+                "the server changes the file faster than it can be read",
                 path=str(self._path),
                 remedy="read a snapshot of it instead",
             )
@@ -305,7 +305,7 @@ class TreeFile:
             return None
         count = self.state.page_count
         if any(page >= count for _, page in node.children):
-            self._damage(number, f"page {number} leads to pages that do not exist")
+            self._damage(number, f"page {number} refers to pages that do not exist")
             node.children = [each for each in node.children if each[1] < count]
         if self._on_read is not None:
             self._on_read(node.page_count * self.state.page_size_bytes)

@@ -36,7 +36,7 @@ class Alarms:
                 for key, _ in self._backend.batch_tx.range(ALARM_BUCKET, b"")
             }
         except ValueError as error:
-            raise DataError(f"bucket of alarms: {error}") from error
+            raise DataError(f"cannot read the stored alarms: {error}") from error
         self._kinds = frozenset(kind for _, kind in self._active)
 
     def apply(self, request: AlarmRequest) -> list[tuple[int, int]]:
@@ -97,6 +97,6 @@ def decode_alarm(key: bytes | memoryview) -> tuple[int, int]:
     values = dict(fields(key))
     member_id, kind = values.get(1, 0), values.get(2, 0)
     if not isinstance(member_id, int) or not isinstance(kind, int):
-        raise ValueError(f"not an alarm: {bytes(key)!r}")
+        raise ValueError(f"invalid alarm record: {bytes(key)!r}")
     # Enums are signed in protobuf, and unknown numbers are kept.
     return member_id, signed64(kind)

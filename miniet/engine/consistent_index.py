@@ -45,7 +45,9 @@ class ConsistentIndex:
         """
         stored = self._backend.batch_tx.get(META_BUCKET, CONSISTENT_INDEX_KEY)
         if stored is not None and len(stored) != 8:
-            raise DataError(f"consistent index of {len(stored)} bytes in the backend")
+            raise DataError(
+                f"the stored consistent index has invalid length: {len(stored)} bytes"
+            )
         self.value = 0 if stored is None else int.from_bytes(stored, "big")
         self._saved = self.value
 
@@ -113,4 +115,4 @@ class ConsistentIndex:
 
 
 def _refuse_commit() -> None:
-    raise InvariantError("an entry was applied in part; nothing may be committed")
+    raise InvariantError("cannot commit a partially applied entry")

@@ -37,7 +37,10 @@ class TooManyOperationsError(RequestError):
     """The transaction has too many operations. Split it, or raise `--max-txn-ops`."""
 
     def __init__(self, operation_count: int, operation_count_max: int) -> None:
-        super().__init__(f"{operation_count} operations, max {operation_count_max}")
+        super().__init__(
+            f"the transaction has {operation_count} operations; "
+            f"the limit is {operation_count_max}"
+        )
         self.operation_count = operation_count
         self.operation_count_max = operation_count_max
 
@@ -63,7 +66,9 @@ class RequestTooLargeError(RequestError):
     """The raft entry would be too large. Send less, or raise `--max-request-bytes`."""
 
     def __init__(self, request_bytes: int, request_bytes_max: int) -> None:
-        super().__init__(f"{request_bytes} bytes, max {request_bytes_max}")
+        super().__init__(
+            f"the request has {request_bytes} bytes; the limit is {request_bytes_max}"
+        )
         self.request_bytes = request_bytes
         self.request_bytes_max = request_bytes_max
 
@@ -87,7 +92,10 @@ class TooManyRequestsError(RequestError):
     """Too many committed entries are not yet applied. Retry later, with a back-off."""
 
     def __init__(self, backlog_count: int, backlog_count_max: int) -> None:
-        super().__init__(f"{backlog_count} entries to apply, max {backlog_count_max}")
+        super().__init__(
+            f"{backlog_count} entries are waiting to be applied; "
+            f"the limit is {backlog_count_max}"
+        )
         self.backlog_count = backlog_count
         self.backlog_count_max = backlog_count_max
 
@@ -135,7 +143,7 @@ class VersionFormatError(RequestError):
     """The target of the downgrade is no version. Send one as `3.5`."""
 
     def __init__(self, version: str) -> None:
-        super().__init__(f"{version!r} is no version")
+        super().__init__(f"{version!r} is not a valid version")
         self.version = version
 
 
@@ -143,7 +151,7 @@ class InvalidDowngradeTargetError(RequestError):
     """The cluster can be downgraded only to the minor release before its own."""
 
     def __init__(self, version: str) -> None:
-        super().__init__(f"no downgrade leads to {version}")
+        super().__init__(f"cannot downgrade to {version}")
         self.version = version
 
 
@@ -162,7 +170,7 @@ class MemberNotFoundError(RequestError):
     """The member does not exist, or was removed. List the members."""
 
     def __init__(self, member_id: int) -> None:
-        super().__init__(f"no member {member_id:x}")
+        super().__init__(f"member {member_id:x} not found")
         self.member_id = member_id
 
 
@@ -173,7 +181,7 @@ class MemberExistsError(RequestError):
     """
 
     def __init__(self, member_id: int) -> None:
-        super().__init__(f"member {member_id:x} exists")
+        super().__init__(f"member {member_id:x} already exists")
         self.member_id = member_id
 
 
@@ -197,7 +205,7 @@ class MemberNotLearnerError(RequestError):
     """The member is a voting member already, so it cannot be promoted."""
 
     def __init__(self, member_id: int) -> None:
-        super().__init__(f"member {member_id:x} is no learner")
+        super().__init__(f"member {member_id:x} is not a learner")
         self.member_id = member_id
 
 
@@ -221,5 +229,5 @@ class BadLeaderTransfereeError(RequestError):
     """The member cannot lead: it is unknown, or a learner. Choose a voting member."""
 
     def __init__(self, member_id: int) -> None:
-        super().__init__(f"member {member_id:x} cannot lead")
+        super().__init__(f"member {member_id:x} cannot become leader")
         self.member_id = member_id

@@ -35,7 +35,7 @@ class BackendLeaseStore:
                 numbers = dict(fields(value))
                 lease_id, ttl_s, left_s = (_int(numbers.get(n, 0)) for n in (1, 2, 3))
                 if _key(lease_id) != key:
-                    raise ValueError(f"its record is that of lease {lease_id:x}")
+                    raise ValueError(f"the record belongs to lease {lease_id:x}")
                 yield lease_id, ttl_s, left_s
             except (ValueError, TypeError) as error:
                 raise DataError(
@@ -49,5 +49,5 @@ def _key(lease_id: int) -> bytes:
 
 def _int(value: int | memoryview) -> int:
     if not isinstance(value, int):
-        raise TypeError("a number is expected")
+        raise TypeError("expected a number")
     return signed64(value)

@@ -57,7 +57,7 @@ class Member:
         """
         document = json.loads(text)
         if not isinstance(document, dict) or not isinstance(document.get("id"), int):
-            raise ValueError(f"not a member: {text!r}")
+            raise ValueError(f"invalid member record: {text!r}")
         return cls(
             member_id=document["id"],
             peer_urls=tuple(document.get("peerURLs") or ()),
@@ -110,12 +110,14 @@ class Membership:
             removed = batch_tx.keys(MEMBERS_REMOVED_BUCKET, b"")
             self.removed = {int(bytes(key), 16) for key in removed}
         except ValueError as error:
-            raise DataError(f"removed members: {error}") from error
+            raise DataError(
+                f"cannot read the list of removed members: {error}"
+            ) from error
         version = batch_tx.get(CLUSTER_BUCKET, CLUSTER_VERSION_KEY)
         try:
             self.cluster_version = "" if version is None else bytes(version).decode()
         except ValueError as error:
-            raise DataError(f"cluster version: {error}") from error
+            raise DataError(f"invalid stored cluster version: {error}") from error
 
     @property
     def members(self) -> list[Member]:

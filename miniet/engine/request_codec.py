@@ -116,7 +116,7 @@ def decode(data: bytes) -> tuple[int, Request, Identity | None]:
                 return _decode_unusual_txn(data)
             header = message.header
             return header.ID, request, _identity(header)
-    raise ValueError("entry data holds no request that miniet knows")
+    raise ValueError("the entry has an unknown request type")
 
 
 def _identity(header: raft_internal_pb2.RequestHeader) -> Identity | None:

@@ -94,4 +94,4 @@ def _attributes_request(member_id: int, text: str) -> MemberAttributesSetRequest
         urls = tuple(attributes.get("clientURLs") or ())
         return MemberAttributesSetRequest(member_id, attributes.get("name", ""), urls)
     except (ValueError, AttributeError, TypeError) as error:
-        raise ValueError(f"not the attributes of a member: {text!r}") from error
+        raise ValueError(f"invalid member attributes: {text!r}") from error

@@ -71,12 +71,13 @@ def check_cluster_version(known: str, release: Release) -> None:
         is_known = known not in ("", UNKNOWN_VERSION)
         newer = release_of(known) if is_known else release
     except ValueError as error:
-        raise DataError(f"cluster version: {error}") from error
+        raise DataError(f"invalid stored cluster version: {error}") from error
     if newer.minor > release.minor:
         raise DataError(
             f"cluster cannot be downgraded (current version: {release.name} "
             f"is lower than determined cluster version: {newer.line})",
-            remedy=f"start with --emulate={newer.line}, or enable a downgrade there",
+            remedy=f"start with --emulate={newer.line}; "
+            "a downgrade needs `etcdctl downgrade enable` there first",
         )
 
 

@@ -59,7 +59,7 @@ _UNSEEN = ("deleted_key_count", "deleted_key_bytes", "log_entry_count", "log_byt
 """Fields of `PrefixCounts` that cannot be found out from the keys."""
 _HISTORY = ("old_revision_count", "old_revision_bytes")
 _SAMPLED = f"the values of one key in {SAMPLE_KEYS}"
-_VERSIONS = "the versions of the keys that exist"
+_VERSIONS = "the version counts of live keys"
 
 
 @dataclass(slots=True)

@@ -8,11 +8,11 @@ renew ──────────►    │   ──► LeaseExpiredNotifier:
                      └─────► checkpoint heap ──► take_checkpoints()
 ```
 
-**The life of a lease.** A lease stores only its expiry time. Its state follows from
+**Lifecycle.** A lease stores only its expiry time. Its state follows from
 that time, the clock, and whether this member is primary.
 
 ```
-        grant             time is over
+        grant             TTL elapses
 absent ───────► running ────────────────► expired
                  ▲   │ demote                │
          promote │   ▼                       │ demote
@@ -21,10 +21,10 @@ absent ───────► running ─────────────�
 
 From running, expired and stopped, `revoke` leads to absent, and `promote` to running.
 
-**Definitions.** *Primary*: the lessor of the raft leader; only its leases can expire.
-*Expired*: the TTL is over, but the lease still exists. *Revoked*: the lease and its
+**Terms.** *Primary*: the lessor of the raft leader; only its leases can expire.
+*Expired*: the TTL has elapsed, but the lease still exists. *Revoked*: the lease and its
 keys are deleted on every member, because a revoke was applied from the log. So an
-expired lease is not deleted at once: `take_expired` returns its id, and the caller
+expired lease is not deleted directly: `take_expired` returns its id, and the caller
 proposes to revoke it. If it is not revoked within the retry interval, `take_expired`
 returns it again. *Checkpoint*: the remaining TTL of a long lease, written to the log
 every five minutes, so that the lease does not get its full TTL again when the leader
@@ -38,7 +38,7 @@ changes.
   empty and no lease has an expiry time.
 - No lease has a TTL below the minimum.
 
-**What is kept in memory**, all of it allocated here: per lease a `Lease`, its id and
+**Memory**, all of it allocated here: per lease a `Lease`, its id and
 time, an entry in the map by id, and on the primary a heap element with its slot and its
 map entry; per lease with keys a set; per key one copy of the key, a slot in that set
 and an entry in the map by key. The heap element of a revoked lease stays until it is

@@ -2,24 +2,24 @@
 
 The innermost frame inside the package of a component decides. All other frames are
 skipped: the standard library, libraries, `pb`, `memory`, `client`, `lab`, `cli`,
-tests, and the modules at miniet's root. So the nodes of a `SortedDict` are booked to
-the component that fills it. A block without a component's frame is booked to none.
+tests, and the modules at miniet's root. So the nodes of a `SortedDict` count for
+the component that fills it. A block without such a frame is unattributed.
 
-This books a block to the package that allocated it. The same package also keeps the
+A block thus counts for the package that allocated it. That package also keeps the
 block, because components follow two rules: copy incoming data that another component
 made, and let no other component append to your containers.
 `tests/memory/test_boundaries.py` checks every component. These are all exceptions:
 
-Shared payload is booked once, to the component that made it. `SHARED` names the
+Shared payload is attributed once, to the component that made it. `SHARED` names the
 component that keeps it, and the count that shows it:
 
-- mvcc makes the pairs of a txn's answer, and previous pairs; the server holds them
+- mvcc makes a txn's results and previous key-value pairs; the server holds them
   until it has put them into a response.
 - watch makes the events of the last response taken from a watch stream; the server
   holds them until the client has read them.
 - mvcc makes the two revision numbers of a waiting event; watch keeps them. They take
   64 bytes, which matters only if keys and values are as small.
-- The server makes the note whom to answer when an entry is applied; engine keeps it.
+- The server makes the callback that responds once an entry is applied; engine keeps it.
 - raft makes the messages to other members; the server queues them. Their entries are
   the log's own.
 

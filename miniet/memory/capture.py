@@ -19,7 +19,7 @@ from miniet.releases import ARTICLE_RELEASE
 
 FORMAT = "miniet capture"
 VERSION = 1
-"""Version of the JSON format; a reader refuses a version that it does not know."""
+"""Version of the JSON format; readers reject unknown versions."""
 
 
 class Source(StrEnum):
@@ -28,16 +28,16 @@ class Source(StrEnum):
     SERVER = "server"
     DIRECTORY = "directory"
     """A data directory, whether a server runs on it or not. Its counts are those that
-    a server would have right after a start on it."""
+    a server would have right after startup."""
     SNAPSHOT = "snapshot"
     """Only the backend's file, without a raft log."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Capture:
-    """One reading of a member, running or not: miniet's or a real etcd's.
+    """The memory of a miniet or etcd member at one moment, running or not.
 
-    Every figure is known, estimated or unknown. `estimated` and `unseen` name the
+    Every value is known, estimated or unknown. `estimated` and `unseen` name the
     counts that are not known; `flags` has known flags only; other fields are None if
     they are unknown.
     """
@@ -45,7 +45,7 @@ class Capture:
     label: str
     """What happened right before the capture: `loaded`, `compacted`."""
     time_s: float
-    """Seconds since 1970."""
+    """Unix time of the capture."""
     product: str
     """`miniet 0.1.0`, `etcd 3.4.23`: the server, or the writer of a data directory."""
     source: Source = Source.SERVER
@@ -68,9 +68,9 @@ class Capture:
     traced: Traced | None = None
     """None while tracing is off, and for a real etcd."""
     go: GoMemory | None = None
-    """Go's own figures; None unless the member is a real etcd."""
+    """Go's memory statistics; None unless the member is a real etcd."""
     health: Health | None = None
-    """None for a snapshot file, which does not tell it."""
+    """None for a snapshot file, which does not record it."""
     files: Files | None = None
     """None for a running server."""
 
@@ -89,15 +89,15 @@ class Capture:
         """Make a capture from what `to_json` returned.
 
         Raises:
-            ValueError: the document is no capture, has another version or is damaged;
-                one line that names the field.
+            ValueError: the document is not a capture, has an unsupported version, or
+                has an invalid field, which the message names.
         """
         if not isinstance(document, dict) or document.get("format") != FORMAT:
             raise ValueError("this is not a capture")
         version = document.get("version")
         if version != VERSION:
             raise ValueError(
-                f"version: this is a capture of version {version}, not {VERSION}"
+                f"unsupported capture version {version}; expected version {VERSION}"
             )
         head = {"format", "version"}
         return records.from_json(
@@ -117,7 +117,7 @@ class Capture:
         """Read a file that `save` wrote.
 
         Raises:
-            ValueError: the file is no capture, or is damaged; one line.
+            ValueError: the file is not a valid capture.
             OSError: the file cannot be read.
         """
         try:

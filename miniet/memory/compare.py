@@ -10,7 +10,7 @@ from miniet.memory.traced import Line, Traced
 
 @dataclass(frozen=True, slots=True)
 class Change:
-    """A figure that has changed."""
+    """A value that has changed."""
 
     name: str
     """Field of `Counts` or `ProcessMemory`; its unit is in the name."""
@@ -19,13 +19,13 @@ class Change:
 
     @property
     def growth(self) -> int:
-        """The difference; negative if the figure has become smaller."""
+        """The difference; negative if the value has become smaller."""
         return self.after - self.before
 
 
 @dataclass(frozen=True, slots=True)
 class ComponentGrowth:
-    """Growth of the Python memory that is booked to a component."""
+    """Growth of the Python memory that is attributed to a component."""
 
     component: Component
     before_bytes: int
@@ -42,7 +42,7 @@ class ComponentGrowth:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Growth:
-    """The figures that have changed from one capture to another."""
+    """The values that have changed from one capture to another."""
 
     seconds: float
     """Time between the two captures."""
@@ -51,26 +51,29 @@ class Growth:
     components: tuple[ComponentGrowth, ...]
     """The largest change in bytes comes first."""
     other_growth_bytes: int
-    """Traced growth that is booked to no component."""
+    """Traced growth that is attributed to no component."""
     notes: tuple[str, ...] = ()
-    """Reasons why some figures of the two captures cannot be compared."""
+    """Reasons why some values of the two captures cannot be compared."""
 
 
 def compare(a: Capture, b: Capture) -> Growth:
     """Return what has changed from `a` to `b`."""
     notes = []
     if a.product != b.product:
-        notes.append(f"different products: {a.product}, {b.product}")
+        notes.append(f"the server versions differ: {a.product}, {b.product}")
     before = a.traced
     if b.traced is None:
         if b.go is None:  # nobody traces a real etcd
             notes.append(
-                "tracing was off in the second capture: no growth by component"
+                "tracing was off in the second capture, "
+                "so growth by component is unavailable"
             )
     elif before is None or before.since_s != b.traced.since_s:
         # Tracing was restarted: the first capture's bytes belong to other blocks.
         before = None
-        notes.append("tracing began after the first capture: growth since then")
+        notes.append(
+            "tracing began after the first capture, so only later growth is shown"
+        )
     components, other_growth_bytes = _traced_growth(before, b.traced)
     return Growth(
         seconds=b.time_s - a.time_s,

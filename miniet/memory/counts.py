@@ -30,7 +30,7 @@ class Counts:
     raft_last_index: int = _count("raft.storage.last_index")
     """Index of the last entry in the array."""
     raft_snapshot_index: int = _count("raft.storage.snapshot_index")
-    """Index of the last raft snapshot, 0 for none. The array was cut at that time."""
+    """Index of the last raft snapshot, 0 for none."""
     raft_unstable_count: int = _count("raft.unstable_entry_count")
     """Entries not yet confirmed as durable."""
     raft_unstable_payload_bytes: int = _count("raft.unstable_payload_bytes")
@@ -42,7 +42,7 @@ class Counts:
     take memory of their own only after the log has dropped them."""
 
     key_count: int = _count("store.key_count")
-    """Keys that exist."""
+    """Live keys."""
     index_key_count: int = _count("store.index_key_count")
     """Keys in the index: those that exist, and deleted keys not yet compacted."""
     index_key_bytes: int = _count("store.key_bytes")
@@ -57,15 +57,15 @@ class Counts:
     index_compacted_revision_count: int = _count("store.index_compacted_revision_count")
     """Revisions that the last compaction left in the index, 0 before the first."""
     compaction_keep_count: int = _count("store.compaction_keep_count")
-    """Revisions that the running compaction must spare."""
+    """Revisions that the running compaction must retain."""
     current_revision: int = _count("store.current_revision")
     """Revision of the last change."""
     compact_revision: int = _count("store.compact_revision")
     """Oldest readable revision, -1 before the first compaction."""
     put_total: int = _count("store.put_total")
-    """Puts since the start."""
+    """Puts since startup."""
     put_bytes_total: int = _count("store.put_size_bytes_total")
-    """Lengths of all keys and values put since the start."""
+    """Lengths of all keys and values put since startup."""
 
     backend_size_bytes: int = _count("backend.size_bytes")
     """Pages of the backend ever allocated: etcd's DbSize."""
@@ -89,13 +89,13 @@ class Counts:
     lease_count: int = _count("lease.lease_count")
     """Leases granted and not revoked."""
     lease_count_max: int = _count("lease.lease_count_max")
-    """Most leases at once since the start: Go's maps never shrink."""
+    """Peak number of leases since startup: Go's maps never shrink."""
     keyed_lease_count: int = _count("lease.keyed_lease_count")
     """Leases with at least one key."""
     attached_key_count: int = _count("lease.attached_key_count")
     """Keys attached to leases."""
     attached_key_count_max: int = _count("lease.attached_key_count_max")
-    """Most attached keys at once since the start."""
+    """Peak number of attached keys since startup."""
     attached_key_bytes: int = _count("lease.attached_key_bytes")
     """Sum of the lengths of the attached keys."""
     lease_heap_element_count: int = _count("lease.heap_element_count")
@@ -128,18 +128,18 @@ class Counts:
     calls_in_flight: int = _count("requests.calls_in_flight")
     """gRPC calls that have begun and not ended, streams among them."""
     response_in_flight_bytes: int = _count("requests.response_in_flight_bytes")
-    """Size of the range responses that clients have not yet taken."""
+    """Size of the range responses that clients have not yet read."""
     response_in_flight_bytes_max: int = _count("requests.response_in_flight_bytes_max")
-    """Highest `response_in_flight_bytes` since the start."""
+    """Highest `response_in_flight_bytes` since startup."""
     range_response_bytes_max: int = _count("requests.range_response_bytes_max")
-    """Size of the largest range response since the start."""
+    """Size of the largest range response since startup."""
 
     peer_queued_count: int = _count("network.queued_count")
     """Messages that wait to be sent to other members."""
     peer_snapshot_count: int = _count("network.snapshots_sending_count")
-    """Databases on their way to other members. Meanwhile the raft log is not cut."""
+    """Snapshots being sent to peers, during which the raft log is not truncated."""
     peer_received_bytes_total: int = _count("network.received_bytes_total")
-    """Bytes that other members have sent since the start, databases included."""
+    """Bytes that other members have sent since startup, databases included."""
 
     wal_pending_bytes: int = _count("wal.pending_bytes")
     """Bytes of records encoded and not yet written."""
@@ -160,15 +160,15 @@ class Counts:
             ValueError: a field is unknown, or its value is no count.
         """
         if not isinstance(document, Mapping):
-            raise ValueError("counts are an object with a number for each name")
+            raise ValueError("counts must be a JSON object that maps names to numbers")
         unknown = document.keys() - {spec.name for spec in fields(cls)}
         if unknown:
-            raise ValueError(f"no such counts: {', '.join(sorted(unknown))}")
+            raise ValueError(f"unknown counts: {', '.join(sorted(unknown))}")
         for name, value in document.items():
             if type(value) is not int:
                 raise ValueError(f"{name} is not a whole number: {value!r}")
             if value < -(name == "compact_revision"):
-                raise ValueError(f"{name} is below 0: {value}")
+                raise ValueError(f"{name} must not be negative: {value}")
         return cls(**document)
 
     def payload_bytes(self, component: Component) -> int:

@@ -81,7 +81,7 @@ def _read_record(record: Any, value: Any, where: str) -> Any:
     for spec in fields(record):
         has_default = (spec.default, spec.default_factory) != (MISSING, MISSING)
         if spec.name not in value and not has_default:
-            raise ValueError(f"{_below(where, spec.name)}: it is missing")
+            raise ValueError(f"{_below(where, spec.name)}: required field is missing")
     return record(
         **{
             name: _read(hints[name], part, _below(where, name))
@@ -100,7 +100,7 @@ def _expect(holds: bool, where: str, expected: str, value: Any) -> None:
     if not holds:
         found = repr(value)
         found = found if len(found) <= 40 else f"{found[:37]}..."
-        raise ValueError(f"{where or 'document'}: {expected} is expected, not {found}")
+        raise ValueError(f"{where or 'document'}: expected {expected}, got {found}")
 
 
 def _below(where: str, name: Any) -> str:
@@ -114,6 +114,6 @@ def _is_number(value: Any) -> bool:
 _SCALARS: dict[Any, tuple[str, Callable[[Any], bool]]] = {
     int: ("a whole number", lambda value: _is_number(value) and type(value) is int),
     float: ("a number", _is_number),
-    str: ("a text", lambda value: isinstance(value, str)),
+    str: ("a string", lambda value: isinstance(value, str)),
     bool: ("true or false", lambda value: isinstance(value, bool)),
 }

@@ -19,22 +19,22 @@ class Line:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Traced:
-    """One reading of tracemalloc: blocks allocated since tracing was switched on."""
+    """A tracemalloc snapshot: blocks allocated since tracing was switched on."""
 
     since_s: float
     """When tracing began, in seconds since 1970."""
     frame_count: int
     """Frames kept per block."""
     bytes_by_component: Mapping[Component, int]
-    """Booked bytes; 0 for a component without any."""
+    """Attributed bytes; 0 for a component without any."""
     blocks_by_component: Mapping[Component, int]
     other_bytes: int
-    """Bytes booked to no component: libraries and the interpreter itself."""
+    """Bytes attributed to no component: libraries and the interpreter itself."""
     other_blocks: int
     peak_bytes: int
     """Highest sum of traced bytes since tracing began."""
     tracer_bytes: int
-    """Size of tracemalloc's own tables; no other figure includes them."""
+    """Size of tracemalloc's own tables; no other value includes them."""
     lines: Mapping[Component, tuple[Line, ...]]
     """Lines of each component, most bytes first."""
 

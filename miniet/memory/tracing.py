@@ -2,14 +2,9 @@
 
 Tracing belongs to the whole process: two servers in one process share it.
 
-This is how long requests wait, with 1,000,000 traced blocks on two cores of an x86-64
-server with CPython 3.11 (`benchmarks/run.py tracing` measures it):
-
-    start                 2 ms; blocks that exist already are not traced
-    while it is on        a put takes 8 to 10 times as long
-    read_traced           0.7 s at a time, and ten seconds in all
-    read_traced_apart     17 ms, for the fork; the rest is done in another process
-    stop                  0.1 s: it frees its tables at once
+Blocks that exist before `start` are not traced. `read_traced` holds the GIL for a time
+proportional to the number of blocks; `read_traced_apart` pauses only for a fork and
+does the rest in the child. `benchmarks/run.py tracing` measures the pauses.
 
 Tracing takes about 50 bytes per block, `Traced.tracer_bytes`.
 """
@@ -68,8 +63,8 @@ def start(frame_count: int = FRAME_COUNT) -> None:
     if not tracemalloc.is_tracing():
         if is_compiled():
             raise CompiledError(
-                "miniet runs compiled, and tracemalloc cannot see which compiled line "
-                f"allocates: start it with {INTERPRETED_VARIABLE}=1 to trace memory"
+                "memory tracing does not work in compiled code; restart miniet with "
+                f"{INTERPRETED_VARIABLE}=1"
             )
         tracemalloc.start(frame_count)
         _since_s = time.time()
@@ -253,7 +248,9 @@ def _read_child(pid: int, receiver: int, deadline_s: float) -> bytes:
         exit_code = 0 if chunks else 1
     if exit_code != 0:
         reason = f"signal {-exit_code}" if exit_code < 0 else f"exit code {exit_code}"
-        raise TracingError(f"the process that reads the traces ended with {reason}")
+        raise TracingError(
+            f"the subprocess that reads the memory traces failed: {reason}"
+        )
     return b"".join(chunks)
 
 

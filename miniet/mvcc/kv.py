@@ -144,9 +144,9 @@ def decode_key_value(data: bytes) -> tuple[bytes, int, int, int, bytes, int]:
             else:
                 raise ValueError(f"unknown field, tag {tag}")
     except IndexError:
-        raise ValueError("the pair ends inside a field") from None
+        raise ValueError("the key-value record is truncated") from None
     if position > end:
-        raise ValueError("the pair ends inside a field")
+        raise ValueError("the key-value record is truncated")
     return key, created, modified, version, value, lease
 
 

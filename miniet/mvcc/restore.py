@@ -114,11 +114,11 @@ def _restore_record(
         if index.entry(key) is not None:
             index.tombstone(key, main, sub)
         elif main > compact_revision:
-            raise ValueError("a key is deleted that was never put")
+            raise ValueError("tombstone for a key that was never created")
         elif index.keeps_deletes:
             index.restore_tombstone(key, main, sub)
     elif modified != main or version < 1 or created > main:
-        raise ValueError("the pair belongs to another revision")
+        raise ValueError("the record is stored under the wrong revision")
     else:
         index.restore(key, main, sub, created_main=created, version=version)
     if lease and not is_tombstone:

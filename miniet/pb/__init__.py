@@ -1,4 +1,4 @@
-"""etcd's messages: code generated from `protos/` by `make protos`, never edited.
+"""etcd's messages, generated from `protos/` by `make protos`. Do not edit them.
 
 One module per `.proto` file, named as etcd names its files:
 
@@ -14,16 +14,16 @@ One module per `.proto` file, named as etcd names its files:
 | `health_pb2` | grpc.health.v1 | gRPC's health check |
 
 **The types live in a descriptor pool of their own** (`_pool.POOL`). Protobuf keeps
-one pool per process for all generated code, and refuses two definitions of one
+one pool per process for all generated code, and rejects two definitions of one
 name there. Every Python client of etcd brings its own `etcdserverpb.PutRequest`;
-a test that talks to miniet through such a client has both in one process. The
-price: a message of theirs is not a message of ours, only its bytes are.
+a test that talks to miniet through such a client has both in one process. As a
+result, their message objects and miniet's are compatible only in serialized form.
 
 The four proto2 files (`raft`, `record`, `snap`, `etcdserver`) write a field that was
 set, zero or not, as etcd does; so set every scalar where bytes must be etcd's.
 The proto3 files leave zeros out.
 
 Messages live in native memory that tracemalloc cannot see, so none is kept: each
-dies in the function that made it (the server's handlers, the decoding of an
+is freed in the function that made it (the server's handlers, the decoding of an
 entry). What is kept is built with `miniet.protowire` and slotted classes.
 """

@@ -1,39 +1,35 @@
-"""What etcd members say to each other, without a socket: encodings and checks.
+"""Sans-I/O encoding and validation for etcd's peer protocol.
 
-    writer = AppendWriter()                      # one per connection, as the reader
+    writer = AppendWriter()                      # one per connection, like the reader
     data = writer.encode(message)                # -> the body of a stream
     for message in reader.receive(data): ...     # <- the body of a stream
 
-Members speak HTTP/1.1. The member that *receives* messages dials: it keeps two GET
-requests open at every other member, and the endless bodies of the answers carry the
-messages. `miniet.server.peers` has the sockets.
+The protocol is HTTP/1.1. The *receiver* of messages connects: it keeps two GET requests
+open to every peer, whose response bodies carry the messages. The sockets are in
+`miniet.server.peers`.
 
-    GET  /raft/stream/msgapp/<id>     `append_stream`: APP messages, briefly
+    GET  /raft/stream/msgapp/<id>     `append_stream`: APP messages, compactly encoded
     GET  /raft/stream/message/<id>    `message_stream`: all other messages
-    POST /raft                        `messages`: one message, if no stream stands
+    POST /raft                        `messages`: one message, if no stream is open
     POST /raft/snapshot               `snapshot_body`: a SNAP message and a database
 
-`requests` has the headers of these requests, and the checks with their refusals;
-`parts` cuts bytes that arrive in pieces.
+`requests` builds and validates the headers; `parts` reassembles partial reads.
 
-Definitions
-    *link heartbeat*: a message of the connection, not of raft. It shows that the other
-    end still lives, and raft never sees it.
-    *frame*: the bytes of one message on a stream. Chunks of HTTP mean nothing: a frame
-    may be spread over several, and a chunk may have several frames.
+Terms
+    A *link heartbeat* keeps a stream alive; raft never sees it. A *frame* is one
+    encoded message on a stream. Frames are independent of HTTP chunk boundaries.
 
-All releases read each other's messages: an absent field is 0, an unknown field is
-skipped. This package writes what members of 3.4 to 3.7 were seen to take: scalars even
-if they are 0, `snapshot` and `context` only if they are set.
+All releases read each other's messages: an absent field is 0, and an unknown field is
+skipped. This package writes what 3.4 to 3.7 accept: scalars even if they are 0, and
+`snapshot` and `context` only if they are set.
 
-Limits. A frame has at most 512 MiB, as in etcd; a SNAP message 64 MiB, as in etcd
-3.6.14. Nothing is allocated for a length that is only claimed.
+Limits: 512 MiB per frame, as in etcd, and 64 MiB per SNAP message, as in etcd 3.6.14.
+Memory is allocated as data arrives, never from a declared length.
 
-Memory: per reader, the pieces of the unfinished frame. The entries of a message are
-made by `miniet.raft`, which keeps them.
+Memory: each reader's incomplete frame. `miniet.raft` allocates and keeps the entries.
 
-Source: etcd v3.5.33 server/etcdserver/api/rafthttp, and requests of etcd 3.4.23,
-3.5.33, 3.6.14 and 3.7.1 recorded on the wire.
+Source: etcd v3.5.33 server/etcdserver/api/rafthttp, and recorded traffic of etcd
+3.4.23, 3.5.33, 3.6.14 and 3.7.1.
 """
 
 from miniet.peer.append_stream import AppendReader, AppendWriter

@@ -137,7 +137,9 @@ class AppendReader:
         else:
             self._entry_bytes += number
             if self._entry_bytes > MESSAGE_BYTES_MAX:
-                raise ValueError(f"a message of {self._entry_bytes} bytes or more")
+                raise ValueError(
+                    f"message too large: at least {self._entry_bytes} bytes"
+                )
             self._expect(_ENTRY if expected == _ENTRY_LENGTH else _MESSAGE, number)
         return None
 
@@ -157,14 +159,14 @@ class AppendReader:
         elif kind == _FULL:
             self._expect(_MESSAGE_LENGTH, 8)
         elif kind != _LINK_HEARTBEAT:
-            raise ValueError(f"unknown kind of message {kind}")
+            raise ValueError(f"unknown message type {kind}")
 
     def _add_entry(self, part: memoryview) -> None:
         entry = decode_entry(part)
         # Checked at once: a stream of empty entries would take much more memory than
         # bytes.
         if entry.index != self._index + len(self._entries) + 1:
-            raise ValueError(f"entry {entry.index} is not the next one")
+            raise ValueError(f"entry {entry.index} is out of sequence")
         self._entries.append(entry)
         self._missing_count -= 1
         self._expect_entry()

@@ -82,7 +82,7 @@ def decode_message(buffer: bytes | memoryview) -> Message:
     for number, value in fields(buffer):
         if isinstance(value, int):
             if number in (_ENTRIES, _SNAPSHOT, _CONTEXT):
-                raise ValueError("a number where bytes belong")
+                raise ValueError("expected bytes, got a number")
             if number < len(numbers):
                 numbers[number] = value
         elif number == _ENTRIES:
@@ -92,7 +92,7 @@ def decode_message(buffer: bytes | memoryview) -> Message:
         elif number == _SNAPSHOT:
             snapshot = decode_snapshot(value)
         elif number <= _REJECT_HINT:
-            raise ValueError("bytes where a number belongs")
+            raise ValueError("expected a number, got bytes")
     kind = numbers[_TYPE]
     if kind >= len(_TYPES):
         raise ValueError(f"unknown message type {kind}")

@@ -133,7 +133,7 @@ class Workload:
                 raise ValueError(f"{name} must be at most {COUNT_MAX}")
         if self.puts_per_txn * (self.key_size + self.value_size) > REQUEST_BYTES_MAX:
             raise ValueError(
-                "gRPC has no messages above 2 GiB: lower value_size or puts_per_txn"
+                "gRPC messages are limited to 2 GiB; lower value_size or puts_per_txn"
             )
 
     def stages(self, profile: Profile) -> Iterator[PlannedStage]:

@@ -14,20 +14,20 @@ waits, does no I/O and reads no clock; random numbers come from the application.
                  ├── committed ──Ready.committed_entries──┴──► applied
                  └── Progress of each follower ──Ready.messages──► other nodes
 
-Where to look
-    `steps`: which function handles a message. `elections`: who leads. `proposals`: what
+Modules
+    `steps`: which function handles a message. `elections`: voting. `proposals`: what
     enters the log. `replication` and `responses`: what a leader sends, and learns from
-    the answers. `following`: what a follower does. `reads`: read points.
+    the responses. `following`: what a follower does. `reads`: read indexes.
     `storage_messages`: what is durable and applied. `raft`: the state of a node, which
-    all of these change. `progress`, `quorum`, `configuration` and `read_only` know
-    nothing of it.
+    all of these change. `progress`, `quorum`, `configuration` and `read_only` do not
+    depend on it.
 
-Definitions
+Terms
     *stable*: durable in the files, and in the storage. *committed*: will be in the
     log of every future leader. *applied*: `advance` has confirmed that the entry is
     applied. *compacted*: dropped from the storage because a snapshot replaces it.
     *quorum*: a majority of the voters; of both sets during a joint change.
-    *learner*: gets the log, but does not count. *promise*: an answer that others rely
+    *learner*: gets the log, but does not vote. *promise*: a response that others rely
     on: a vote, or the acknowledgement of entries.
     *encoded size* of an entry: `len(encode_entry(entry))`; *payload*: its data alone.
 
@@ -35,7 +35,7 @@ What a driver does with a Ready
     In this order; `Ready` gives the reasons. Then `advance`.
 
     ====================== =========================================================
-    `soft_state`           Note who leads. Tell what depends on it, as leases do.
+    `soft_state`           Record the leader, and notify the lessor and others.
     `messages` of a leader Send them now.
     `snapshot`             Save it, and make it durable.
     `entries`,             Write them after the snapshot. If `must_sync`, make them
@@ -48,10 +48,10 @@ What a driver does with a Ready
     `read_states`          Serve the reads when their index is applied.
     ====================== =========================================================
 
-    A `SNAP` message only says that a follower needs a snapshot. Send one of the state
+    A `SNAP` message only means that a follower needs a snapshot. Send one of the state
     applied by now, and call `report_snapshot`. A new member ignores a snapshot from
-    before it was added, and the leader would send the same one for ever. Do not compact
-    the log meanwhile, or the follower needs the next snapshot at once.
+    before it was added, and the leader would send the same one forever. Do not compact
+    the log meanwhile, or the follower needs the next snapshot immediately.
     `step` trusts members. Before it, drop messages that are not from the connection's
     member, and `APP` messages whose `LogSlice` is not valid.
 
@@ -64,16 +64,16 @@ Invariants
     term. Membership changes take effect when they are applied, one at a time.
     A term has one leader at most, because a node votes once in a term.
 
-What it keeps
+Memory
     Per entry, from `propose` or `step` until `MemoryStorage.compact`: an `Entry`, its
     data and a list slot. From then to `advance` another list slot, in `Unstable`.
-    Per other node: a `Progress`, and a tuple per message on the way to it. Per waiting
-    read: its context. Nothing per entry for nodes that do not exist.
+    Per other node: a `Progress`, and a tuple per message in flight to it. Per waiting
+    read: its context.
     Only compaction frees entries, and only the application starts a compaction.
 
 Differences from etcd's library (v3.7.0)
-    A single voter answers a read only after the first commit of its term. etcd's
-    library answers at once, although after a restart its commit index may be lower
+    A single voter serves a read only after the first commit of its term. etcd's
+    library does not wait, although after a restart its commit index may be lower
     than the last write it acknowledged.
     A membership change that is applied after a newer snapshot has arrived does not
     change the node's membership, which is the snapshot's. etcd's library changes it,

@@ -83,7 +83,7 @@ def decode_entry(buffer: bytes | memoryview) -> Entry:
         value, position = read_varint(buffer, position + 1)
         if tag == _DATA_TAG:
             if position + value > end:
-                raise ValueError("buffer ends inside the data of an entry")
+                raise ValueError("the entry data is truncated")
             data = bytes(buffer[position : position + value])
             position += value
         elif tag == _TYPE_TAG:
@@ -299,13 +299,13 @@ def decode_change(entry: Entry) -> ConfChangeV2:
 
 def _number(value: int | memoryview) -> int:
     if not isinstance(value, int):
-        raise ValueError("bytes where a number belongs")
+        raise ValueError("expected a number, got bytes")
     return value
 
 
 def _view(value: int | memoryview) -> memoryview:
     if isinstance(value, int):
-        raise ValueError("a number where bytes belong")
+        raise ValueError("expected bytes, got a number")
     return value
 
 

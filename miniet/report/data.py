@@ -29,11 +29,11 @@ def from_json(document: Any) -> Run:
         ValueError: the document is no run, has another version or is damaged; one line.
     """
     if not isinstance(document, dict) or document.get("format") != FORMAT:
-        raise ValueError("this is not a run of miniet's lab")
+        raise ValueError("this is not a run.json file from `miniet lab run`")
     if document.get("version") != VERSION:
         raise ValueError(
-            f"version: this is a run of version {document.get('version')}, "
-            f"not {VERSION}"
+            f"unsupported run version {document.get('version')}; expected "
+            f"version {VERSION}"
         )
     fields = {k: part for k, part in document.items() if k not in ("format", "version")}
     return records.from_json(Run, fields)

@@ -7,8 +7,7 @@
                                  ├────► LogStore on a thread: write, fsync
                                  └────► PeerNetwork ◄──► other members, if there are any
 
-Subpackages, the lowest first. Each `__init__.py` says what belongs in it; a subpackage
-imports only lower ones.
+Subpackages, lowest layer first; each imports only lower ones.
 
     settings     flags, variables and files -> `Config`
     rpc          the table of gRPC methods, error codes, call counters
@@ -20,11 +19,11 @@ imports only lower ones.
     peers        connections to the other members of the cluster
 
 `node` builds a member from these parts; `miniet.embedded` runs one inside a program.
-`cluster` finds the other members and opens the peer port. `web` has what HTTP/1.1
-clients can ask for, `serve` runs a server as a process, `log_lines` formats its log.
+`cluster` finds the other members and opens the peer port. `web` assembles the HTTP
+routes, `serve` runs a server as a process, `log_lines` formats its log.
 
-Copies of a large value. Two of them are there because each component allocates what it
-keeps, so that traced memory can be told apart.
+Copies of a large value. Two of them exist because each component allocates what it
+keeps, so that traced memory can be attributed.
 
     put      socket -> chunk -> frames -> request -> log entry (raft keeps it) -> pair
              (watchers keep it) -> page; the log file is written from the log entry
@@ -35,27 +34,13 @@ handler gets the call and the request and returns a result; the transport encode
 result with the row's encoder. For HTTP/1.1, the handler of a route gets a request and
 returns a response.
 
-Differences from the etcd that miniet answers as (`--emulate`, by default 3.6):
-- The backend is an LMDB file, not bbolt: sizes have the same meaning but other values.
-  `etcdctl snapshot save` writes a bbolt file that `etcdctl snapshot restore` reads. The
-  first start on the directory of an etcd converts its bbolt file.
-- A single member opens its peer port only when it gets a second member.
-- One thread changes the state, so there are no locks, and no buffers between the store
-  and the pages.
-- HTTP/2 and gRPC are miniet's own, so that tracemalloc sees what each connection costs.
-- With authentication on, miniet is as strict as etcd 3.6: 3.4 lets everybody call
-  Status, Compact and others, and does not look into nested txns.
-- miniet has `/debug/memory`, except while authentication is on, and does not have
-  `/debug/vars`.
-- With `--auto-tls`, a trusted CA still holds; etcd then forgets it.
-- A TLS client that offers both HTTP/1.1 and h2 gets HTTP/1.1; gRPC clients offer only
-  h2.
+docs/compatibility.md lists the differences from etcd.
 
-Invariants: only the thread of the event loop touches the engine; a write is answered
-after its log entry is durable; no protobuf object outlives its call; a refused request
+Invariants: only the event loop thread touches the engine; a write is acknowledged
+after its log entry is durable; no protobuf object outlives its call; a rejected request
 gets etcd's code and text from `rpc_errors`.
 
-Kept in memory: a `ClientProtocol` for each gRPC connection; an `OpenCall` and its
+Memory: a `ClientProtocol` for each gRPC connection; an `OpenCall` and its
 running handler for each open call; the unfinished request and the unsent response for
 each HTTP/1.1 connection; the last reading while memory is traced. The components keep
 everything else.

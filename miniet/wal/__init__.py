@@ -1,4 +1,4 @@
-"""The write-ahead log and the snapshot files: what survives a crash.
+"""The write-ahead log and the snapshot files, which make writes durable.
 
     engine --append--> pending (memory) --flush--> 0000..01-0000..9c.wal   the last
                                                    0000..00-0000..00.wal   older
@@ -18,14 +18,14 @@ A server that starts opens its log in this order::
         repair(wal_directory)
         wal, contents = Wal.open(wal_directory, at)
 
-Words. *segment*: one file of the log, cut at 64,000,000 bytes. *record*: one framed
-message in it: metadata, entry, state, snapshot, or CRC. *torn*: cut off by a crash
+Terms. *segment*: one file of the log, rotated at 64,000,000 bytes. *record*: one framed
+message in it: metadata, entry, state, snapshot, or CRC. *torn*: truncated by a crash
 while it was written, so never acknowledged. *damaged*: changed after it was written.
 
 Invariants. A segment file gets its name only after its first records are on the disk.
 Segment numbers have no gaps. One running CRC covers the data of all segments; each
 segment begins with the value that the CRC has reached. The last record of the last
-segment is followed by zeros only. `Wal.open` refuses a damaged log, and a torn log
+segment is followed by zeros only. `Wal.open` rejects a damaged log, and a torn log
 until it is repaired.
 
 Threads. The engine's thread calls `append`. Another thread may run `flush` and
@@ -33,13 +33,13 @@ Threads. The engine's thread calls `append`. Another thread may run `flush` and
 
 Memory. For each record not yet flushed: its framed bytes (payload + about 60 bytes).
 For each open segment: a name and a file descriptor. Entries read from the log are
-handed to the caller and not kept; raft's codec copies their data, so it is booked to
-raft.
+handed to the caller and not kept; raft's codec copies their data, so it is
+attributed to raft.
 
 Differences from etcd. The next segment is preallocated when it is needed, not ahead
 (`Wal._cut`). No write buffer holds records back: `flush` writes all of them. A
 snapshot file is written under a temporary name and renamed, then the directory is
-synced. `reader` and `contents` also check what the CRC does not cover, so they refuse
+synced. `reader` and `contents` also check what the CRC does not cover, so they reject
 some damage that etcd ignores or repairs as a torn write. An entry that changes
 membership must have data.
 """

@@ -142,7 +142,7 @@ def gather(
                 seen |= _matches(reader, _decode_snapshot(reader, data), at)
             elif kind == RecordType.METADATA:
                 if metadata not in (None, data):
-                    raise reader.damaged("metadata differs from the record before")
+                    raise reader.damaged("conflicting WAL metadata records")
                 metadata = contents.metadata = bytes(data)
     except TornWriteError as torn:
         contents.torn = torn
@@ -150,14 +150,14 @@ def gather(
         commit = commit_beyond(reader.path, reader.offset)
         if commit > last_index and not reader.has_grown():
             raise reader.damaged(
-                f"no torn write: entry {last_index + 1} was committed, as a record "
-                "behind it says"
+                f"not a torn write: a later record shows that entry {last_index + 1} "
+                "was committed"
             ) from torn
     finally:
         records.close()
     if not seen:
         raise SnapshotNotFoundError(
-            f"no record of snapshot index {at.index} term {at.term}",
+            f"no WAL record for snapshot index {at.index} term {at.term}",
             path=str(reader.path.parent),
             remedy=REPLACE_MEMBER,
         )
@@ -213,7 +213,7 @@ def _place(
     """
     position = entry.index - start - 1
     if position > len(entries):
-        raise reader.damaged(f"entry {entry.index} leaves a hole")
+        raise reader.damaged(f"entries are missing before entry {entry.index}")
     if position < len(entries):
         del entries[max(position, 0) :]
     if position >= 0:
@@ -224,7 +224,7 @@ def _decode_entry(reader: RecordReader, data: memoryview) -> Entry:
     try:
         entry = decode_entry(data)
     except ValueError as error:
-        raise reader.damaged(f"entry record: {error}") from error
+        raise reader.damaged(f"invalid entry record: {error}") from error
     if not entry.data and (reason := check_entry_form(entry)):
         raise reader.damaged(reason)
     return entry
@@ -236,9 +236,9 @@ def _decode_state(
     try:
         state = decode_hard_state(data)
     except ValueError as error:
-        raise reader.damaged(f"state record: {error}") from error
+        raise reader.damaged(f"invalid state record: {error}") from error
     if encode_hard_state(state) != data or state.term < max(before.term, 1):
-        raise reader.damaged("state record that is none")
+        raise reader.damaged("invalid state record")
     return state
 
 
@@ -246,7 +246,7 @@ def _decode_snapshot(reader: RecordReader, data: memoryview) -> WalSnapshot:
     try:
         return decode_wal_snapshot(data)
     except ValueError as error:
-        raise reader.damaged(f"snapshot record: {error}") from error
+        raise reader.damaged(f"invalid snapshot record: {error}") from error
 
 
 def _matches(reader: RecordReader, found: WalSnapshot, at: WalSnapshot) -> bool:

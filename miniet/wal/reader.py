@@ -95,11 +95,11 @@ class RecordReader:
         for expected in _FIRST_RECORDS:
             record = self._next(file, at_start=True)
             if record is None or record[0] != expected:
-                raise self.damaged("segment without its first records")
+                raise self.damaged("the segment's header records are missing")
             yield record
         while (record := self._next(file)) is not None:
             if record[0] == RecordType.CRC:
-                raise self.damaged("CRC record inside a segment")
+                raise self.damaged("unexpected CRC record inside a segment")
             yield record
 
     def _next(
@@ -122,7 +122,7 @@ class RecordReader:
         body = file.read(min(size + padding, room))
         try:
             if len(body) < size + padding:
-                raise ValueError("record cut off by the end of the file")
+                raise ValueError("the last record is truncated")
             kind, crc, data = parse(body, size)
             self._chain(kind, crc, data)
         except ValueError as error:
@@ -143,7 +143,7 @@ class RecordReader:
         if data is None:
             # Reading may begin at any segment, so the first CRC record is trusted.
             if self.crc not in (0, crc):
-                raise ValueError("CRC does not continue the segment before")
+                raise ValueError("CRC does not match the previous segment")
             self.crc = crc
             return
         running = crc32c(data, self.crc)
@@ -157,7 +157,9 @@ class RecordReader:
         rest = self._segment_bytes - start
         found = intact_size(os.pread(fd, rest, start), self.crc)
         if found not in (None, size):
-            raise self.damaged(f"length field says {size}, the record has {found}")
+            raise self.damaged(
+                f"the length field is {size}, but the record has {found} bytes"
+            )
 
     def _check_end(self, fd: int, at_start: bool) -> None:
         """Refuse a length field of 0 that is not the end of the log."""
@@ -166,10 +168,12 @@ class RecordReader:
         if any(sector[:LENGTH_BYTES]):
             return  # A running server has written the record since we read the field.
         if any(sector):
-            raise self.damaged("length field of 0 before more data in its sector")
+            raise self.damaged(
+                "a zero length field is followed by data in the same sector"
+            )
         beyond = first_data_after(fd, sector_end)
         if beyond is not None:
-            message = f"zeros, then more data at {beyond}"
+            message = f"unexpected data after zero padding, at offset {beyond}"
             raise self._unreadable(message, True, at_start)
 
     def _unreadable(
@@ -182,5 +186,5 @@ class RecordReader:
             f"torn write: {message}",
             path=str(self.path),
             offset=self.offset,
-            remedy="repair cuts the file there and keeps a copy",
+            remedy="repair truncates the file there and keeps a copy",
         )

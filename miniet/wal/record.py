@@ -93,7 +93,7 @@ def split_length(field: int) -> tuple[int, int]:
     size = field & _SIZE_MASK
     padding = -size & 7
     if field - size != _TOP_BYTES[padding]:
-        raise ValueError(f"impossible length field {field:#018x}")
+        raise ValueError(f"invalid length field {field:#018x}")
     return size, padding
 
 
@@ -111,9 +111,9 @@ def parse(body: bytes, size: int) -> tuple[int, int, memoryview | None]:
     kind, crc, start, data_size = _parse_head(body)
     end = start + (data_size or 0)
     if end != size:
-        raise ValueError(f"record of {end} bytes in a frame of {size}")
+        raise ValueError(f"record size {end} does not match frame size {size}")
     if body[size:] != _PADDING[len(body) - size]:
-        raise ValueError("padding that is not zero")
+        raise ValueError("nonzero record padding")
     return kind, crc, None if data_size is None else memoryview(body)[start:end]
 
 
@@ -166,7 +166,7 @@ def has_blank_sector(body: bytes, offset: int) -> bool:
 def _parse_head(record: bytes) -> tuple[int, int, int, int | None]:
     """Return (type, crc, start of the data, size of the data or None)."""
     if len(record) < 4 or record[0] != 0x08 or record[2] != 0x10:
-        raise ValueError("not a record")
+        raise ValueError("malformed WAL record")
     kind = record[1]
     crc, position = read_varint(record, 3)
     if kind == RecordType.CRC:

@@ -64,10 +64,10 @@ def list_segments(directory: Path) -> list[SegmentName]:
         if name is not None:
             found.append(name)
         elif not file_name.endswith((".tmp", ".broken")):
-            _log.warning("ignored file in log directory path=%s", file_name)
+            _log.warning("ignored file in WAL directory path=%s", file_name)
     if not found:
         raise WalMissingError(
-            "no log segments", path=str(directory), remedy=REPLACE_MEMBER
+            "no WAL segments found", path=str(directory), remedy=REPLACE_MEMBER
         )
     return sorted(found, key=str)
 

@@ -142,11 +142,13 @@ def read_snapshot(path: Path) -> Snapshot:
             elif number == 2 and isinstance(value, memoryview):
                 data = value
         if not crc or not data:
-            raise ValueError("no CRC or no data")
+            raise ValueError("the CRC or the data is missing")
         if crc32c(data) != crc:
             raise ValueError("CRC mismatch")
         return decode_snapshot(data)
     except ValueError as error:
         raise SnapshotDamagedError(
-            f"snapshot file: {error}", path=str(path), remedy="an older one may do"
+            f"snapshot file: {error}",
+            path=str(path),
+            remedy="an older snapshot may still be usable",
         ) from error

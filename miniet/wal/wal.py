@@ -363,7 +363,7 @@ class Wal:
         if self._failure is not None:
             raise self._failure
         if self._closed:
-            raise InvariantError("the log is closed")
+            raise InvariantError("the WAL is closed")
 
     def _check_order(
         self, hard_state: HardState | None, entries: Sequence[Entry]

@@ -1,4 +1,4 @@
-"""watch: send each change to its watchers, and count what slow clients cost.
+"""Delivers changes to watchers, and counts the backlog of slow clients.
 
 ::
 
@@ -20,7 +20,7 @@ of these states (`watcher.TRANSITIONS` has the rules):
 - *unsynced*: it needs older changes, which must be read from the store.
 - *victim*: the outbox was full when a batch came. The watcher keeps the batch and gets
   no other events before the batch is in the outbox.
-- *compacted*: changes that it needs are compacted. The client was told so; the watcher
+- *compacted*: changes that it needs are compacted. The client is notified; the watcher
   only keeps its id.
 
 Invariants
@@ -28,11 +28,11 @@ Invariants
   events of a revision are in one response, or in fragments of one response.
 - The revision of a response is not below that of its last event. A progress notice with
   revision r comes after all events up to r: progress ticks go to synced watchers only,
-  and a manual request is answered when all watchers of the stream are synced.
-- An outbox keeps the order: first the created answer of a watcher, then its events,
-  then its canceled answer. Control answers come in the order of their requests.
+  and a manual request is served when all watchers of the stream are synced.
+- An outbox keeps the order: first the created response of a watcher, then its events,
+  then its canceled response. Control responses come in the order of their requests.
 - A slow stream never delays a write. It costs memory instead, and this memory is
-  bounded: the outbox, one batch per victim, and the unread control answers, whose
+  bounded: the outbox, one batch per victim, and the unread control responses, whose
   number the server limits with `WatchStream.accepts_requests`.
 - `WatcherPlaces` keeps each watcher in the one place that belongs to its state.
 
@@ -40,22 +40,22 @@ Memory. Per watcher: a `Watcher`, its copies of key and range end, its place, an
 in the stream's map of ids. Per stream: a `WatchStream`, an `Outbox`, a place in the
 tick schedule. Per undelivered event: one `WatchEvent` with the encoded bytes, shared by
 all watchers that wait for it. Per queued batch: a `QueuedResponses` with 8 bytes per
-watcher, and 8 bytes per event. Events are encoded here, so that tracemalloc books
+watcher, and 8 bytes per event. Events are encoded here, so that tracemalloc attributes
 waiting events to this package; `Undelivered` counts them.
 
 Differences from etcd
 - An event is encoded when the first watcher wants it; only the encoded bytes are kept.
 - Each stream has one queue instead of two channels and parked responses, so no event of
-  a watcher can come after its canceled answer.
+  a watcher can come after its canceled response.
 - A catch-up pass reads a bounded window, which begins at the revision that the first
   unsynced watcher needs; etcd reads from the lowest revision to the end each time. As
   in etcd, a response has up to 1000 revisions of history; it has fewer if the pass
   reached one of its limits.
-- A manual progress answer never comes before the events, also as etcd 3.4.23.
+- A manual progress response never precedes the events, unlike in etcd 3.4.23.
 - If a compaction reaches exactly the next revision of an unsynced watcher, and the
   release drops deletions there, the watcher is canceled as compacted. etcd 3.4
   continues without the deletion.
-- Every negative start revision is answered as compacted. etcd 3.4 accepts -1 if the
+- Every negative start revision is treated as compacted. etcd 3.4 accepts -1 if the
   store was never compacted, and then skips history.
 - After a leader's snapshot, synced watchers continue after the last revision that they
   got; etcd 3.4.9 starts again at their start revision.

@@ -1,4 +1,4 @@
-"""HTTP/2 and gRPC for a server, without a socket: bytes in, events and bytes out.
+"""A sans-I/O HTTP/2 and gRPC server: bytes in, events and bytes out.
 
     connection = Connection(Limits())
     for event in connection.receive(data, now_s):    # requests of the client
@@ -8,14 +8,14 @@
 
 A `Connection` never waits, reads no clock, and raises no error for bytes that a client
 sends. A client that breaks the protocol loses only the stream (RST_STREAM) or its
-connection (GOAWAY, then `ConnectionEnded`), as RFC 9113 says.
+connection (GOAWAY, then `ConnectionEnded`), as in RFC 9113.
 
-The frames of a call, the events that they cause, and the methods that answer it:
+The frames of a call, the events that they cause, and the methods that respond:
 
     HEADERS                       CallStarted(stream_id, call)
     DATA, one message             MessageReceived(stream_id, message, is_last)
     END_STREAM on a frame alone   RequestEnded(stream_id)
-    RST_STREAM, or our refusal    CallAborted(stream_id)
+    RST_STREAM, or a rejection    CallAborted(stream_id)
 
     respond(stream_id, message)   headers, message and trailers of a unary call
     send(stream_id, message)      a message of a streaming call
@@ -25,13 +25,13 @@ Only complete frames are processed, so the events do not depend on how the netwo
 splits the bytes. The messages of a call come in order, and each message is complete.
 
 Flow control
-    To the client: a message is put into a frame at once if it fits into one frame and
+    To the client: a message is framed immediately if it fits into one frame and
     the windows, and little is queued. Every other message waits in its stream until
-    the windows have room and `take_output` is called. `pending_bytes(stream_id)` tells
-    how many bytes wait; `take_output` names the streams on which nothing waits any
-    more. Waiting messages are sent as views of the caller's bytes, without a copy.
+    the windows have room and `take_output` is called. `pending_bytes(stream_id)` is the
+    size of that queue; `take_output` also returns the streams that it has drained.
+    Waiting messages are sent as views of the caller's bytes, without a copy.
     From the client: the client may send more as soon as the bytes of an incomplete
-    message arrive, but for complete messages only after `taken` says that the handler
+    message arrive, but for complete messages only after `taken` shows that the handler
     has them. So a stream keeps at most two messages and a window, a connection at most
     `Limits.received_bytes_max` and the messages completed by the last frames.
 

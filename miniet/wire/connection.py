@@ -105,7 +105,7 @@ class Connection:
             length = high << 8 | low
             if length > RECEIVED_BYTES_MAX:
                 raise PeerError(
-                    ErrorCode.FRAME_SIZE_ERROR, f"a frame of {length} bytes"
+                    ErrorCode.FRAME_SIZE_ERROR, f"frame too large: {length} bytes"
                 )
             start = at + HEADER_BYTES
             stop = start + length

@@ -131,7 +131,7 @@ def _call(stream_id: int, pseudo: dict[bytes, bytes], rest: list[Header]) -> Cal
     if length is not None and not length.isdigit():
         raise StreamError(stream_id, ErrorCode.PROTOCOL_ERROR)
     if pseudo[b":method"] != b"POST":
-        raise HttpRefusalError(405, "gRPC calls are POST")
+        raise HttpRefusalError(405, "gRPC requires the POST method")
     content_type = single.get(b"content-type", b"")
     if not content_type.startswith(b"application/grpc"):
         raise HttpRefusalError(415, "not a gRPC call")

@@ -42,7 +42,7 @@ def take_frame(
     if session.block_stream_id and (
         kind != FrameType.CONTINUATION or stream_id != session.block_stream_id
     ):
-        raise _protocol_error("another frame inside a header block")
+        raise _protocol_error("expected a CONTINUATION frame")
     if not session.has_settings:
         if kind != FrameType.SETTINGS or flags & ACK:
             raise _protocol_error("the first frame is not SETTINGS")
@@ -65,12 +65,12 @@ def take_frame(
 
 def _on_headers(session: Session, flags: int, stream_id: int, payload: bytes) -> None:
     if stream_id % 2 == 0:
-        raise _protocol_error(f"a client's call on stream {stream_id}")
+        raise _protocol_error(f"invalid client stream ID {stream_id}")
     block = _unpadded(payload) if flags & PADDED else payload
     session.is_block_invalid = False
     if flags & HAS_PRIORITY:
         if len(block) < 5:
-            raise PeerError(ErrorCode.FRAME_SIZE_ERROR, "a short HEADERS frame")
+            raise PeerError(ErrorCode.FRAME_SIZE_ERROR, "HEADERS frame too short")
         session.is_block_invalid = _depends_on_itself(stream_id, block)
         block = block[5:]
     session.block_flags = flags
@@ -197,7 +197,7 @@ def _on_rst_stream(
     session: Session, flags: int, stream_id: int, payload: bytes
 ) -> None:
     if len(payload) != 4:
-        raise PeerError(ErrorCode.FRAME_SIZE_ERROR, "RST_STREAM of a wrong size")
+        raise PeerError(ErrorCode.FRAME_SIZE_ERROR, "invalid RST_STREAM length")
     if not stream_id:
         raise _protocol_error("RST_STREAM on stream 0")
     _check_not_idle(session, stream_id)
@@ -215,9 +215,9 @@ def _on_rst_stream(
 
 def _on_settings(session: Session, flags: int, stream_id: int, payload: bytes) -> None:
     if stream_id:
-        raise _protocol_error("SETTINGS on a stream")
+        raise _protocol_error("SETTINGS on a nonzero stream")
     if len(payload) % 6 or (flags & ACK and payload):
-        raise PeerError(ErrorCode.FRAME_SIZE_ERROR, "SETTINGS of a wrong size")
+        raise PeerError(ErrorCode.FRAME_SIZE_ERROR, "invalid SETTINGS length")
     if flags & ACK:
         return
     session.spend()
@@ -230,13 +230,13 @@ def _set(session: Session, name: int, value: int) -> None:
     if name == Setting.HEADER_TABLE_SIZE and value < _TABLE_BYTES_DEFAULT:
         session.sender.is_table_update_due = True
     if name == Setting.ENABLE_PUSH and value > 1:
-        raise _protocol_error(f"ENABLE_PUSH is {value}")
+        raise _protocol_error(f"invalid ENABLE_PUSH value {value}")
     if name == Setting.MAX_FRAME_SIZE and not 1 << 14 <= value < 1 << 24:
-        raise _protocol_error(f"MAX_FRAME_SIZE is {value}")
+        raise _protocol_error(f"invalid MAX_FRAME_SIZE {value}")
     if name == Setting.INITIAL_WINDOW_SIZE:
         if value > WINDOW_MAX:
             raise PeerError(
-                ErrorCode.FLOW_CONTROL_ERROR, f"INITIAL_WINDOW_SIZE is {value}"
+                ErrorCode.FLOW_CONTROL_ERROR, f"invalid INITIAL_WINDOW_SIZE {value}"
             )
         change = value - session.sender.initial_window
         session.sender.initial_window = value
@@ -252,7 +252,7 @@ def _on_window_update(
     session: Session, flags: int, stream_id: int, payload: bytes
 ) -> None:
     if len(payload) != 4:
-        raise PeerError(ErrorCode.FRAME_SIZE_ERROR, "WINDOW_UPDATE of a wrong size")
+        raise PeerError(ErrorCode.FRAME_SIZE_ERROR, "invalid WINDOW_UPDATE length")
     increment = frames.read_uint32(payload) & WINDOW_MAX
     if increment < _SMALL_INCREMENT_BYTES:
         session.spend()
@@ -269,9 +269,9 @@ def _on_window_update(
 
 def _on_ping(session: Session, flags: int, stream_id: int, payload: bytes) -> None:
     if stream_id:
-        raise _protocol_error("PING on a stream")
+        raise _protocol_error("PING on a nonzero stream")
     if len(payload) != 8:
-        raise PeerError(ErrorCode.FRAME_SIZE_ERROR, "PING of a wrong size")
+        raise PeerError(ErrorCode.FRAME_SIZE_ERROR, "invalid PING length")
     session.spend()
     if flags & ACK:
         if payload == DRAIN_PING:
@@ -288,9 +288,9 @@ def _on_ping(session: Session, flags: int, stream_id: int, payload: bytes) -> No
 
 def _on_goaway(session: Session, flags: int, stream_id: int, payload: bytes) -> None:
     if stream_id:
-        raise _protocol_error("GOAWAY on a stream")
+        raise _protocol_error("GOAWAY on a nonzero stream")
     if len(payload) < 8:
-        raise PeerError(ErrorCode.FRAME_SIZE_ERROR, "a short GOAWAY")
+        raise PeerError(ErrorCode.FRAME_SIZE_ERROR, "GOAWAY frame too short")
     # The client opens no more streams; open streams continue.
     session.spend()
 

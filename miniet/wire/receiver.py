@@ -55,7 +55,9 @@ class Receiver:
         """
         self._window -= size
         if self._window < 0:
-            raise PeerError(ErrorCode.FLOW_CONTROL_ERROR, "more DATA than room")
+            raise PeerError(
+                ErrorCode.FLOW_CONTROL_ERROR, "DATA exceeds the flow control window"
+            )
 
     def give_back(self, size: int) -> None:
         """Let the client send `size` more bytes, unless too many are already kept."""

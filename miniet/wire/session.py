@@ -94,7 +94,9 @@ class Session:
             self._idle_frames.earn(self._earned)
             self._earned = 0
         if not self._idle_frames.spend(self.now_s):
-            raise PeerError(ErrorCode.ENHANCE_YOUR_CALM, "too many idle frames")
+            raise PeerError(
+                ErrorCode.ENHANCE_YOUR_CALM, "too many frames that advance no request"
+            )
 
     def spend_reset(self) -> None:
         """Count a call that was reset by the client, or because of its errors.
@@ -103,7 +105,7 @@ class Session:
             PeerError: too many calls were reset.
         """
         if not self._resets.spend(self.now_s):
-            raise PeerError(ErrorCode.ENHANCE_YOUR_CALM, "too many streams are reset")
+            raise PeerError(ErrorCode.ENHANCE_YOUR_CALM, "too many stream resets")
 
     def end(self, stream: Stream, status: int, text: str) -> None:
         """End a call with a gRPC status, after all its waiting messages."""

@@ -3,7 +3,6 @@
 import os
 import re
 import shlex
-import shutil
 import subprocess
 import sys
 
@@ -33,13 +32,12 @@ DEMO, DOCTOR = session("README.md")
 
 
 def run(arguments, directory, exit_code=0):
-    if arguments[0] == "miniet":
-        arguments = [sys.executable, "-m", *arguments]
+    program = {"python": [], "miniet": ["-m", "miniet"]}[arguments[0]]
     clean = {k: v for k, v in os.environ.items() if not k.startswith("ETCD")}
     done = subprocess.run(
-        arguments,
+        [sys.executable, *program, *arguments[1:]],
         cwd=directory,
-        env=clean | {"PYTHONPATH": str(ROOT), "MYPYPATH": str(ROOT), "no_proxy": "*"},
+        env=clean | {"PYTHONPATH": str(ROOT), "MYPYPATH": str(ROOT)},
         capture_output=True,
         text=True,
         timeout=240,
@@ -66,7 +64,7 @@ def assert_shows(printed, shown):
 @pytest.mark.parametrize("name", SCRIPTS)
 def test_script_output(name, tmp_path):
     script = SCRIPTS[name]
-    printed = run([sys.executable, "-W", "error", "-c", script.text], tmp_path)
+    printed = run(["python", "-W", "error", "-c", script.text], tmp_path)
     if "print(trace)" in script.text:
         # Sizes, and so the order of the small rows, depend on the Python version.
         found, shown = (map(words, t.splitlines()) for t in (printed, script.output))
@@ -78,7 +76,7 @@ def test_script_output(name, tmp_path):
 def test_scripts_pass_a_strict_type_check(tmp_path):
     for number, script in enumerate(SCRIPTS.values()):
         (tmp_path / f"script_{number}.py").write_text(script.text)
-    line = [sys.executable, "-m", "mypy", "--strict", str(tmp_path)]
+    line = ["python", "-m", "mypy", "--strict", str(tmp_path)]
     line += ["--config-file=", f"--cache-dir={ROOT}/.mypy_cache"]
     assert "Success" in run(line, ROOT)
 
@@ -105,7 +103,6 @@ def test_doctor(tmp_path):
     assert_shows(rows.sub("", printed), rows.sub("", DOCTOR.output))
 
 
-@pytest.mark.skipif(shutil.which("curl") is None, reason="no curl")
 def test_tracing_a_running_server(tmp_path):
     with miniet.Cluster(1) as served:  # runs `miniet serve`
         for command in session("docs/tracing.md"):

@@ -53,7 +53,7 @@ def test_commands_and_flags_exist(page):
     known["miniet memory"] = known["miniet memory show"]
     text = read(page).replace("\\\n", "")
     shell = "\n".join(re.findall(r"(?ms)^```(?:sh|console)\n(.*?)^```$", text))
-    code = "\n".join([shell, *re.findall(r"`([^`]+)`", prose(page))])
+    code = "\n".join([shell, *re.findall(r"`([^`]*)`", prose(page))])
     for line in re.findall(r"(?m)^(?:\$ )?(miniet [a-z][^#|\n]*)", code):
         words = line.split()
         command = known.get(" ".join(words[:3])) or known.get(" ".join(words[:2]))

@@ -54,7 +54,7 @@ def test_member_on_a_full_disk_stops_and_keeps_what_it_acknowledged(
     count, _, rest = refusal.partition(" ")
     assert rest == read == "UNAVAILABLE etcdserver: server stopped"
     assert health == "503"
-    assert "the member failed and stops" in done.stderr
+    assert "stopping after a fatal error" in done.stderr
     assert 20 < int(count) < 200
     with miniet.Server(tmp_path) as etcd, ApiClient(etcd.endpoint) as client:
         found = client.range(b"k", b"l").count

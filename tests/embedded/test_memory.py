@@ -252,7 +252,7 @@ def test_switching_on_or_off_twice_changes_nothing(
 def test_too_many_frames_are_refused(client: ApiClient, frame_count: int) -> None:
     refusal = client.refusal("SetTracing", on=True, frame_count=frame_count)
     assert refusal.code == "INVALID_ARGUMENT"
-    assert "at most 100" in refusal.text
+    assert "the limit is 100" in refusal.text
     assert not tracing.is_tracing()
 
 

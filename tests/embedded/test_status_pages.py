@@ -189,8 +189,8 @@ def test_only_client_urls_ask_for_the_right_host() -> None:
 
 def test_missing_page_of_etcd_is_explained(etcd: Etcd) -> None:
     for path, words in (
-        ("/v2/keys/a", b"The v2 API is not there"),
-        ("/v3alpha/kv/put", b"below /v3/"),
+        ("/v2/keys/a", b"The v2 API is not supported"),
+        ("/v3alpha/kv/put", b"under /v3/"),
         ("/debug/pprof/heap", b"/debug/memory"),
         ("/", b"Pages are /health"),
     ):

@@ -17,7 +17,7 @@ def test_manual_clock_stands_still_until_moved() -> None:
 
 def test_manual_clock_refuses_to_go_back() -> None:
     clock = ManualClock()
-    with pytest.raises(ValueError, match="does not go back"):
+    with pytest.raises(ValueError, match="cannot move the clock backward"):
         clock.advance(-1)
     assert clock.monotonic_s() == 0.0
 

@@ -120,4 +120,4 @@ def test_capture_of_another_product_is_compared_with_a_note(tmp_path: Path) -> N
     result = invoke(
         "memory", "diff", str(tmp_path / "a.json"), str(tmp_path / "b.json")
     )
-    assert "different products" in result.stdout
+    assert "the server versions differ" in result.stdout

@@ -139,11 +139,11 @@ def test_typed_forms_equal_plain_numbers(tmp_path):
     ("words", "said"),
     [
         ([], "nothing to predict: pass --puts, --server or --data"),
-        (["--emulate=3.2", "--puts=1"], "no etcd release is called '3.2'"),
+        (["--emulate=3.2", "--puts=1"], "unknown etcd release '3.2'"),
         (["--puts=-1"], "puts must be 0 or more: -1"),
         (["--puts=1", "--keys=0"], "keys must be at least 1: 0"),
         (["--value-size=1MB5"], "is not a size; use 1024"),
-        (["--puts=1", "--value-size=10GB"], "gRPC has no messages above 2 GiB"),
+        (["--puts=1", "--value-size=10GB"], "gRPC messages are limited to 2 GiB"),
         (["--workload=nothing.toml"], "miniet: nothing.toml: No such file"),
         (["--counts=nothing.json"], "miniet: nothing.json: No such file"),
         (["--counts=x", "--puts=1"], "choose only one of --counts"),
@@ -160,8 +160,8 @@ def test_mistake_is_answered_with_a_line(words: list[str], said: str) -> None:
     ("text", "said"),
     [
         ("{", "this is not JSON"),
-        ("[]", "counts are an object with a number for each name"),
-        ('{"keys": 1}', "no such counts: keys"),
+        ("[]", "counts must be a JSON object"),
+        ('{"keys": 1}', "unknown counts: keys"),
         ('{"key_count": -1}', "key_count is below 0: -1"),
         ('{"key_count": "1"}', "key_count is not a whole number: '1'"),
         ('{"format": "miniet capture", "version": 9}', "version"),
@@ -205,7 +205,9 @@ def test_what_a_capture_does_not_know_is_said(tmp_path: Path) -> None:
         counts=Counts(connection_count=1),
         unseen=("raft_entry_count", "raft_payload_bytes"),
     ).save(file)
-    assert "Note: Not known: raft log. Live heap" in predict(f"--counts={file}").output
+    assert (
+        "Note: Unavailable: raft log. Live heap" in predict(f"--counts={file}").output
+    )
     limit = " ".join(predict(f"--counts={file}", "--limit").output.split())
     assert "a container memory limit of at least" in limit
     assert "Unavailable, and not included: raft log." in limit
@@ -253,7 +255,7 @@ def test_files_of_a_member_stand_for_a_load(tmp_path: Path) -> None:
     assert (result.exit_code, result.stderr) == (0, "")
     words = " ".join(result.output.split())
     assert f"A Go etcd 3.6.14 with the counts of {snapshot}" in words
-    assert "Not known: " in words
+    assert "Unavailable: " in words
     nothing = predict("--data=/nowhere/etcd")
     assert nothing.exit_code == 2
     assert nothing.stderr == "miniet: /nowhere/etcd: no such file or directory\n"

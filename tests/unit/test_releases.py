@@ -22,7 +22,7 @@ def test_version_is_read_as_etcd_writes_it(version: str, name: str) -> None:
 
 @pytest.mark.parametrize("version", ["main", "3", "2.3.8", "3.2.1", "", "3.5.1.7"])
 def test_what_is_no_release_is_refused(version: str) -> None:
-    with pytest.raises(ValueError, match="no etcd release is called"):
+    with pytest.raises(ValueError, match="unknown etcd release"):
         release_of(version)
 
 

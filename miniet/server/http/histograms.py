@@ -61,7 +61,7 @@ def duration_families(durations: Durations) -> Iterator[Metric]:
             yield family
     applies = HistogramMetricFamily(
         "etcd_server_apply_duration_seconds",
-        "Time to apply a request of the log.",
+        "Latency of applying a raft entry.",
         labels=("version", "op", "success"),
     )
     for (kind, is_done), histogram in durations.applies_s.items():
@@ -84,11 +84,13 @@ def _operation(kind: object) -> str:
 def request_families(call_metrics: CallMetrics) -> Iterator[Metric]:
     """Yield the durations of ranges, and of all requests in `_TYPES`."""
     ranges = HistogramMetricFamily(
-        "etcd_server_range_duration_seconds", "Time of a range.", labels=("success",)
+        "etcd_server_range_duration_seconds",
+        "Latency of range requests.",
+        labels=("success",),
     )
     requests = HistogramMetricFamily(
         "etcd_server_request_duration_seconds",
-        "Time of a request.",
+        "Latency of client requests.",
         labels=("type", "success"),
     )
     for method in call_metrics.methods:
@@ -104,7 +106,7 @@ def request_families(call_metrics: CallMetrics) -> Iterator[Metric]:
 def handling_family(call_metrics: CallMetrics, labels: tuple[str, ...]) -> Metric:
     """Return the durations of all calls; `labels` are type, service and method."""
     family = HistogramMetricFamily(
-        "grpc_server_handling_seconds", "Time of whole calls.", labels=labels
+        "grpc_server_handling_seconds", "Latency of gRPC calls.", labels=labels
     )
     for method in call_metrics.methods:
         values = (method.kind, method.service, method.method)

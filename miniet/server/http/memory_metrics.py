@@ -55,7 +55,7 @@ class MemoryCollector(Collector):
         counts = gauges.counts
         payload = GaugeMetricFamily(
             "miniet_memory_payload_bytes",
-            "Bytes from clients that a component keeps on the heap, no overhead.",
+            "Client data that a component holds on the heap, without overhead.",
             labels=("component",),
         )
         for component in Component:
@@ -63,7 +63,7 @@ class MemoryCollector(Collector):
         yield payload
         items = GaugeMetricFamily(
             "miniet_memory_items",
-            "Things that a component keeps, by kind.",
+            "Number of items that a component holds, by kind.",
             labels=("component", "kind"),
         )
         for component, kind, field in ITEMS:
@@ -72,12 +72,12 @@ class MemoryCollector(Collector):
         if gauges.mapped_bytes is not None:
             yield GaugeMetricFamily(
                 "miniet_memory_mapped_bytes",
-                "Resident pages of the backend's file, which the kernel may take back.",
+                "Resident pages of the database file, which the kernel can reclaim.",
                 value=gauges.mapped_bytes,
             )
         yield GaugeMetricFamily(
             "miniet_memory_tracing",
-            "1: tracemalloc is on, and requests take several times as long.",
+            "1 if tracemalloc is on, which makes requests several times slower.",
             value=gauges.is_tracing,
         )
         if gauges.traced is not None:
@@ -87,7 +87,7 @@ class MemoryCollector(Collector):
 def _booked(traced: Traced, time_s: float) -> Iterator[Metric]:
     booked = GaugeMetricFamily(
         "miniet_memory_booked_bytes",
-        "Heap of Python that tracemalloc books to a component, as of the last capture.",
+        "Python heap attributed to a component in the last traced capture.",
         labels=("component",),
     )
     for component, size in traced.bytes_by_component.items():
@@ -96,6 +96,6 @@ def _booked(traced: Traced, time_s: float) -> Iterator[Metric]:
     yield booked
     yield GaugeMetricFamily(
         "miniet_memory_booked_timestamp_seconds",
-        "When the last capture was taken while tracing is on, since 1970.",
+        "Unix time of the last traced capture.",
         value=time_s,
     )

@@ -22,7 +22,7 @@ class MemberStatistics:
     proposals_pending_count: int
     """Proposals that are not yet answered."""
     proposals_failed_total: int
-    """Proposals refused or not applied in time."""
+    "Proposals that were rejected or timed out."
     slow_applies_total: int
     """Entries that took longer to apply than the warning limit."""
     health_successes_total: int
@@ -32,7 +32,7 @@ class MemberStatistics:
     compacted_unix_s: float = 0.0
     """When the last compaction ended; 0: there was none since the start."""
     quota_bytes: int
-    """Space quota in force."""
+    "Database size quota in bytes."
     auth_revision: int = 1
     keeps_removed_metrics: bool = False
     """Whether to export the metrics of etcd 3.4 that `server_version` removed."""
@@ -71,44 +71,44 @@ COUNTER, GAUGE = "counter", "gauge"
 # (name without `etcd_`, kind, field of MetricSources, help). The kinds are those of
 # etcd, which declares some counters as gauges.
 ROWS: tuple[tuple[str, str, str, str], ...] = (
-    ("server_has_leader", GAUGE, "member.has_leader", "1: the member knows a leader."),
-    ("server_is_leader", GAUGE, "member.is_leader", "1: the member leads."),
-    ("server_is_learner", GAUGE, "member.is_learner", "1: the member does not vote."),
+    ("server_has_leader", GAUGE, "member.has_leader", "1 if this member has a leader."),
+    ("server_is_leader", GAUGE, "member.is_leader", "1 if this member is the leader."),
+    ("server_is_learner", GAUGE, "member.is_learner", "1 if this member is a learner."),
     (
         "server_leader_changes_seen_total",
         COUNTER,
         "member.leader_changes_total",
-        "Times that a leader was seen appearing.",
+        "Leader changes seen by this member.",
     ),
     (
         "server_proposals_committed_total",
         GAUGE,
         "raft.committed",
-        "Highest log index known as committed.",
+        "Highest committed raft index.",
     ),
     (
         "server_proposals_applied_total",
         GAUGE,
         "raft.applied",
-        "Highest log index applied.",
+        "Highest applied raft index.",
     ),
     (
         "server_proposals_pending",
         GAUGE,
         "member.proposals_pending_count",
-        "Proposals whose callers wait.",
+        "Proposals waiting to be applied.",
     ),
     (
         "server_proposals_failed_total",
         COUNTER,
         "member.proposals_failed_total",
-        "Proposals refused or not applied in time.",
+        "Proposals that were rejected or timed out.",
     ),
     (
         "server_slow_apply_total",
         COUNTER,
         "member.slow_applies_total",
-        "Entries that took long to apply.",
+        "Entries that took longer to apply than the warning threshold.",
     ),
     (
         "server_health_success",
@@ -126,19 +126,19 @@ ROWS: tuple[tuple[str, str, str, str], ...] = (
         "server_quota_backend_bytes",
         GAUGE,
         "member.quota_bytes",
-        "Space quota in force.",
+        "Database size quota in bytes.",
     ),
     (
         "debugging_server_lease_expired_total",
         COUNTER,
         "lease.expired_total",
-        "Leases that ran out.",
+        "Leases that expired.",
     ),
     (
         "debugging_auth_revision",
         GAUGE,
         "member.auth_revision",
-        "Revision of users and roles.",
+        "Current revision of the auth store.",
     ),
     (
         "mvcc_db_total_size_in_bytes",
@@ -162,9 +162,14 @@ ROWS: tuple[tuple[str, str, str, str], ...] = (
         "mvcc_db_open_read_transactions",
         GAUGE,
         "backend.open_read_tx_count",
-        "Read transactions of the backend that are open.",
+        "Open database read transactions.",
     ),
-    ("mvcc_put_total", COUNTER, "store.put_total", "Puts, those in txns included."),
+    (
+        "mvcc_put_total",
+        COUNTER,
+        "store.put_total",
+        "Puts, including those in transactions.",
+    ),
     (
         "debugging_mvcc_put_total",
         COUNTER,
@@ -175,7 +180,7 @@ ROWS: tuple[tuple[str, str, str, str], ...] = (
         "mvcc_delete_total",
         COUNTER,
         "store.delete_total",
-        "Deletes, those in txns included, whatever the number of keys.",
+        "Delete operations, including those in transactions.",
     ),
     (
         "debugging_mvcc_delete_total",
@@ -187,7 +192,7 @@ ROWS: tuple[tuple[str, str, str, str], ...] = (
         "mvcc_range_total",
         COUNTER,
         "store.range_total",
-        "Ranges, those in txns included.",
+        "Range reads, including those in transactions.",
     ),
     (
         "debugging_mvcc_range_total",
@@ -207,7 +212,7 @@ ROWS: tuple[tuple[str, str, str, str], ...] = (
         "store.txn_total",
         "Older name of etcd_mvcc_txn_total.",
     ),
-    ("debugging_mvcc_keys_total", GAUGE, "store.key_count", "Keys that exist."),
+    ("debugging_mvcc_keys_total", GAUGE, "store.key_count", "Number of live keys."),
     (
         "debugging_mvcc_current_revision",
         GAUGE,
@@ -230,13 +235,13 @@ ROWS: tuple[tuple[str, str, str, str], ...] = (
         "debugging_mvcc_db_compaction_keys_total",
         COUNTER,
         "store.compaction_deleted_total",
-        "Records that compactions removed.",
+        "Revisions removed by compactions.",
     ),
     (
         "debugging_mvcc_db_compaction_last",
         GAUGE,
         "member.compacted_unix_s",
-        "Unix time of the last compaction, 0 before the first since the start.",
+        "Unix time of the last compaction; 0 if none since startup.",
     ),
     (
         "debugging_mvcc_watch_stream_total",
@@ -249,7 +254,7 @@ ROWS: tuple[tuple[str, str, str, str], ...] = (
         "debugging_mvcc_slow_watcher_total",
         GAUGE,
         "watch.slow_watcher_count",
-        "Watchers that are not up to date.",
+        "Watchers that lag behind the current revision.",
     ),
     (
         "debugging_mvcc_events_total",
@@ -261,7 +266,7 @@ ROWS: tuple[tuple[str, str, str, str], ...] = (
         "debugging_mvcc_pending_events_total",
         GAUGE,
         "watch.victim_event_count",
-        "Events of watchers whose streams have no room.",
+        "Events waiting because a watch stream's queue is full.",
     ),
     (
         "disk_wal_write_bytes_total",
@@ -279,7 +284,7 @@ ROWS: tuple[tuple[str, str, str, str], ...] = (
         "debugging_lease_revoked_total",
         COUNTER,
         "lease.revoked_total",
-        "Leases revoked, those that ran out included.",
+        "Leases revoked, including expired ones.",
     ),
     (
         "debugging_lease_renewed_total",

@@ -91,16 +91,18 @@ class EtcdCollector(Collector):
     def _calls(self) -> Iterator[Metric]:
         labels = ("grpc_type", "grpc_service", "grpc_method")
         started = CounterMetricFamily(
-            "grpc_server_started", "Calls begun.", labels=labels
+            "grpc_server_started", "gRPC calls started.", labels=labels
         )
         received = CounterMetricFamily(
-            "grpc_server_msg_received", "Messages from clients.", labels=labels
+            "grpc_server_msg_received", "gRPC messages received.", labels=labels
         )
         sent = CounterMetricFamily(
-            "grpc_server_msg_sent", "Messages to clients.", labels=labels
+            "grpc_server_msg_sent", "gRPC messages sent.", labels=labels
         )
         handled = CounterMetricFamily(
-            "grpc_server_handled", "Calls ended.", labels=(*labels, "grpc_code")
+            "grpc_server_handled",
+            "gRPC calls completed, by status.",
+            labels=(*labels, "grpc_code"),
         )
         for method in self._call_metrics.methods:
             values = (method.kind, method.service, method.method)
@@ -119,18 +121,18 @@ class EtcdCollector(Collector):
         yield _scalar(
             "etcd_network_client_grpc_received_bytes_total",
             COUNTER,
-            "Bytes of the messages from clients.",
+            "Bytes received from gRPC clients.",
             call_metrics.received_bytes_total,
         )
         yield _scalar(
             "etcd_network_client_grpc_sent_bytes_total",
             COUNTER,
-            "Bytes of the messages to clients.",
+            "Bytes sent to gRPC clients.",
             call_metrics.sent_bytes_total,
         )
         requests = CounterMetricFamily(
             "etcd_server_client_requests",
-            "Calls by the version that the client speaks.",
+            "Client requests by API version.",
             labels=("type", "client_api_version"),
         )
         for values, count in call_metrics.requests.items():
@@ -171,15 +173,15 @@ def _identity(member: MemberStatistics) -> Iterator[Metric]:
             "etcd_server_version",
             "server_version",
             member.server_version,
-            "The version that runs.",
+            "The etcd version that this server emulates.",
         ),
         (
             "etcd_cluster_version",
             "cluster_version",
             member.cluster_version,
-            "The version that all members speak.",
+            "The current cluster version.",
         ),
-        ("etcd_server_id", "server_id", f"{member.member_id:x}", "The member's id."),
+        ("etcd_server_id", "server_id", f"{member.member_id:x}", "This member's ID."),
     ):
         family = GaugeMetricFamily(name, text, labels=(label,))
         family.add_metric((value,), 1)
@@ -190,34 +192,34 @@ def _newer(member: MemberStatistics, network: Any) -> Iterator[Metric]:
     """Yield metrics with labels that etcd 3.4 does not have."""
     own = f"{member.member_id:x}"
     peers = GaugeMetricFamily(
-        "etcd_network_known_peers", "Peers known.", labels=("Local", "Remote")
+        "etcd_network_known_peers", "Known cluster members.", labels=("Local", "Remote")
     )
     for known in (own, *(f"{peer.member_id:x}" for peer in network.peers)):
         peers.add_metric((own, known), 1)
     gates = GaugeMetricFamily(
         "etcd_server_feature_enabled",
-        "1: the feature gate is open.",
+        "1 if the feature gate is enabled.",
         labels=("name", "stage"),
     )
     for name, stage, is_open in member.feature_gates:
         gates.add_metric((name, stage), is_open)
     alarms = GaugeMetricFamily(
         "etcd_debugging_server_alarms",
-        "1: the alarm is active.",
+        "1 if the alarm is active.",
         labels=("server_id", "alarm_type"),
     )
     for alarm in member.alarms:
         alarms.add_metric(alarm, 1)
     last = GaugeMetricFamily(
         "etcd_server_healthcheck",
-        "1: the check succeeded the last time.",
+        "1 if the last run of the health check succeeded.",
         labels=("type", "name"),
     )
     for labels, is_well in member.probe_results.items():
         last.add_metric(labels, is_well)
     total = CounterMetricFamily(
         "etcd_server_healthchecks",
-        "Checks of the probes.",
+        "Health checks run for /livez and /readyz.",
         labels=("type", "name", "status"),
     )
     for each, count in member.probe_results_total.items():

@@ -9,19 +9,19 @@ from http import HTTPStatus
 from miniet.server.http.messages import Response, error_response
 
 _REASONS = {
-    "/v2/": "The v2 API is not there. Use v3: gRPC, or JSON below /v3/.",
-    "/v3/": "The JSON gateway is off, or on another port.",
-    "/v3beta/": "The JSON gateway is off, or on another port.",
-    "/v3alpha/": "The JSON gateway is below /v3/.",
-    "/debug/": "Of these pages, miniet has only /debug/memory.",
-    "/config/": "The log level is set at the start, by --log-level.",
+    "/v2/": "The v2 API is not supported. Use v3: gRPC, or JSON under /v3/.",
+    "/v3/": "The JSON gateway is disabled or served on another port.",
+    "/v3beta/": "The JSON gateway is disabled or served on another port.",
+    "/v3alpha/": "The JSON gateway is under /v3/.",
+    "/debug/": "The only debug endpoint is /debug/memory.",
+    "/config/": "Set the log level at startup with --log-level.",
     "/members/": "This path is served on the peer port (--listen-peer-urls).",
-    "/livez/": "The emulated release has no such check; /health is always there.",
-    "/readyz/": "The emulated release has no such check; /health is always there.",
+    "/livez/": "The emulated release does not have this check; use /health.",
+    "/readyz/": "The emulated release does not have this check; use /health.",
 }
 """By the first directory of the path."""
 
-_OTHERS = "Pages are /health, /metrics and /version; keys are below /v3/."
+_OTHERS = "Try /health, /metrics, /version, or the JSON API under /v3/."
 
 
 def not_found(path: str) -> Response:

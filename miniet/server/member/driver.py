@@ -187,7 +187,7 @@ class Driver:
         # For damaged data, the message says what to do; a traceback would hide it.
         is_bug = not isinstance(error, DataError)
         logger.critical(
-            "the member failed and stops error=%s",
+            "stopping after a fatal error error=%s",
             error,
             exc_info=error if is_bug else None,
         )

@@ -169,7 +169,7 @@ class MemoryReader:
         if frame_count > FRAME_COUNT_MAX:
             raise CallError(
                 Code.INVALID_ARGUMENT,
-                f"miniet: frame_count is {frame_count}, at most {FRAME_COUNT_MAX}",
+                f"miniet: frame_count is {frame_count}; the limit is {FRAME_COUNT_MAX}",
             )
         async with self._reading:
             work = partial(self._switch.set, on, frame_count, self._path)
@@ -210,7 +210,7 @@ class MemoryReader:
             traced = tracing.read_traced_apart() if tracing.is_tracing() else None
         except (TracingError, OSError) as error:
             raise CallError(
-                Code.INTERNAL, f"miniet: the traced blocks cannot be read: {error}"
+                Code.INTERNAL, f"miniet: cannot read the memory traces: {error}"
             ) from error
         if new_peak:
             reset_peak()

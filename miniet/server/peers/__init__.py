@@ -1,4 +1,4 @@
-"""The connections between this member and the others of its cluster.
+"""Connections to the other members of the cluster.
 
     Driver ──send──► PeerNetwork ──► Peer ──► OutgoingStream ══ GET of the other ══► it
        ▲                              │  └──► Posts ── POST /raft ─────────────────► it
@@ -6,39 +6,36 @@
        └──step── Arrivals ◄───────────────────┘
                     └◄── PeerPages: the peer port: POST /raft, snapshots, pages
 
-    network        `PeerNetwork`: the members, and which connection a message takes
-    peer           one other member: its connections, its queues, since when it answers
-    outgoing       a stream that another member has asked for
-    incoming       a stream that this member asks for, again after each failure
-    posts          messages one by one, while no stream stands
-    activity       since when a member is connected
-    pages          what other members may ask for at the peer port
-    snapshots      send a database to a member, and save one that arrives
-    client         an HTTP/1.1 request to another member
-    joining        what a starting member asks the others
+    network        `PeerNetwork`: routes each message to a peer's connection
+    peer           one peer's connections and queues
+    outgoing       a stream that a peer has opened, on which this member sends
+    incoming       a stream that this member opens, and reopens after a failure
+    posts          single messages, while no stream is open
+    activity       a peer's connection state
+    pages          the routes of the peer port
+    snapshots      send and receive databases
+    client         an HTTP/1.1 client for peers
+    joining        the requests of a member that is starting
+    tls            peer certificates
 
-Each pair of members has four connections, because the receiver of messages dials:
-everybody keeps a stream for APP messages and one for all others open at everybody.
-A new member does not know the others yet, and its streams do not stand at once: then
-a message travels alone, as `POST /raft`.
+Two members share four connections: in each direction, one stream for APP messages and
+one for all others. Until they are open, each message is sent as `POST /raft`.
 
-Nothing here waits for a member. A queue that is full drops the message, and raft is
-told that the member is unreachable; so are the messages in the queue of a stream that
-breaks. Raft sends again what matters.
+Sending never blocks. If a queue is full or its stream breaks, the messages are dropped
+and the peer is reported to raft as unreachable. Raft then resends what is needed.
 
-Bytes that are no request, or no message, end their own connection. They reach raft only
-as valid messages of the member that the connection belongs to.
+Malformed input closes only its own connection. Raft receives only valid messages from
+the member that owns the connection.
 
-Kept in memory, per other member: two streams with at most 4,096 waiting messages each,
-of which 512 have entries, the log's own until it is cut; 64 waiting posts; per stream,
-64 KiB of encoded messages that the other end has not read, and the unfinished frame
-that arrives. Per snapshot on its way: 1 MiB. Per unknown sender (32 at most): its URLs.
+Memory per peer: two streams of at most 4,096 queued messages, 512 of them with entries,
+which they share with the raft log; 64 queued posts; and per stream, 64 KiB of unsent
+data and one incomplete frame. A snapshot in transit takes 1 MiB. The URLs of up to 32
+unknown senders are kept.
 
-Differences from etcd: a post and other single requests have a connection each, and no
-connection is kept for the next. The link heartbeat is left out while messages flow.
-The database of a snapshot has its length in the head, and does not come in chunks.
-A member that stops while it gets one is given up after 30 s: until then the log is not
-cut. etcd waits without a limit.
+Differences from etcd: single requests do not reuse connections. Link heartbeats are
+omitted while messages flow. Snapshots have a Content-Length instead of chunks. A
+stalled snapshot transfer, which blocks log truncation, is aborted after 30 s; etcd
+waits indefinitely.
 
 Imports `settings`, `rpc`, `http`, `member` and `transport`.
 """

@@ -85,7 +85,9 @@ class Exchange(asyncio.Protocol):
         await self._can_write.wait()
         if self.done.done():
             self.done.result()
-            raise ConnectionResetError("answered before the end of the request")
+            raise ConnectionResetError(
+                "the peer responded before the request was complete"
+            )
         self._transport.write(data)
 
     def close(self) -> None:
@@ -99,7 +101,7 @@ class Exchange(asyncio.Protocol):
 
     def connection_lost(self, error: Exception | None) -> None:
         self._can_write.set()
-        self._fail(error or ConnectionResetError("the connection has ended"))
+        self._fail(error or ConnectionResetError("the connection was closed"))
         del self._parser, self._begin  # what they refer to refers to this object
 
     def pause_writing(self) -> None:
@@ -119,9 +121,9 @@ class Exchange(asyncio.Protocol):
                 raise
             self._fail(AnswerError(str(error.__context__)))
         except (httptools.HttpParserError, httptools.HttpParserUpgrade) as error:
-            self._fail(AnswerError(f"no HTTP answer: {error}"))
+            self._fail(AnswerError(f"invalid HTTP response: {error}"))
         if self._overhead_bytes > _OVERHEAD_BYTES_MAX:
-            self._fail(AnswerError("the headers of the answer do not end"))
+            self._fail(AnswerError("the response headers are too long"))
 
     def _fail(self, error: Exception) -> None:
         for future in (self.head, self.done):
@@ -170,9 +172,9 @@ async def connect(
         parts = urlsplit(url)
         host, port = parts.hostname, parts.port
         if parts.scheme not in ("http", "https") or not host or port is None:
-            raise ValueError("not a URL http://host:port")
+            raise ValueError("expected a URL of the form http://host:port")
         if parts.scheme == "https" and tls is None:
-            raise ValueError("no certificate for TLS between members")
+            raise ValueError("peer TLS is not configured; set --peer-cert-file")
         async with asyncio.timeout(DIAL_S_MAX):
             _, exchange = await asyncio.get_running_loop().create_connection(
                 lambda: Exchange(parts.netloc, begin),
@@ -195,7 +197,7 @@ class _Body:
     def take(self, data: bytes) -> None:
         self.data += data
         if len(self.data) > self._bytes_max:
-            raise ValueError(f"the answer has more than {self._bytes_max} bytes")
+            raise ValueError(f"the response exceeds {self._bytes_max} bytes")
 
 
 ANSWER_BYTES_MAX: Final = 64 * 1024 * 1024

@@ -69,7 +69,7 @@ class IncomingStream:
             begun_s, url = loop.time(), self._urls.current
             try:
                 await self._listen(url)
-                reason: object = "the stream has ended"
+                reason: object = "the stream was closed"
             except OSError as error:
                 self._urls.failed(url)
                 reason = error
@@ -124,7 +124,11 @@ class IncomingStream:
         problem = check_answer(head.headers, self._context.identity)
         if head.status == Refusal.CLUSTER.value[0] and problem is not None:
             return f"request sent was ignored by remote peer due to {problem}"
-        return f"refused with status {head.status}" if head.status != 200 else problem
+        return (
+            f"rejected with HTTP status {head.status}"
+            if head.status != 200
+            else problem
+        )
 
     def _begin(self, head: Head) -> TakeBody:
         if self._problem(head) is not None:

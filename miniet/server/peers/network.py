@@ -197,7 +197,7 @@ class PeerNetwork:
     ) -> Answer:
         """Send one request to a member; see `ports.Network`."""
         peer = self._peers.get(member_id)
-        failure = OSError(f"no peer URL of member {member_id:x}")
+        failure = OSError(f"member {member_id:x} has no peer URL")
         own = {"X-Etcd-Cluster-ID": f"{self._context.identity.cluster_id:x}"}
         for url in () if peer is None else peer.urls.all:
             try:

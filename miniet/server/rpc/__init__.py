@@ -3,7 +3,9 @@
     method       rows of the method table: path, types, parser, handler, encoder
     calls        the work around every handler: check size, parse, encode, count
     local_calls  call methods from inside the member
-    workers      long work on threads; for clients, little at a time
+    workers      run long work on threads, with limited concurrency for clients
+    pacer        interleave the steps of long requests with other work
+    admission    reject calls that this member cannot serve now
     rpc_errors   miniet's errors -> gRPC codes and etcd's exact texts
     recorders    counters and histograms that are updated with each call
     statistics   the counts of a whole member at one moment

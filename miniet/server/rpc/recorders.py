@@ -98,7 +98,7 @@ class Durations:
         default_factory=partial(
             Histogram,
             "etcd_disk_wal_fsync_duration_seconds",
-            "Time of one sync of the write-ahead log.",
+            "Latency of WAL fsync calls.",
             FILE_BOUNDS_S,
         )
     )
@@ -106,7 +106,7 @@ class Durations:
         default_factory=partial(
             Histogram,
             "etcd_disk_wal_write_duration_seconds",
-            "Time of one write to the write-ahead log, without its sync.",
+            "Latency of WAL writes, excluding fsync.",
             FILE_BOUNDS_S,
         )
     )
@@ -114,7 +114,7 @@ class Durations:
         default_factory=partial(
             Histogram,
             "etcd_disk_backend_commit_duration_seconds",
-            "Time of one commit of the backend.",
+            "Latency of database commits.",
             FILE_BOUNDS_S,
         )
     )
@@ -122,7 +122,7 @@ class Durations:
         default_factory=partial(
             Histogram,
             "etcd_disk_backend_defrag_duration_seconds",
-            "Time of one defragmentation of the backend.",
+            "Duration of defragmentations.",
             doubling(0.1, 13),
         )
     )
@@ -130,7 +130,7 @@ class Durations:
         default_factory=partial(
             Histogram,
             "etcd_disk_backend_snapshot_duration_seconds",
-            "Time of sending one copy of the backend.",
+            "Duration of database snapshot transfers.",
             doubling(0.01, 17),
         )
     )
@@ -138,7 +138,7 @@ class Durations:
         default_factory=partial(
             Histogram,
             "etcd_snap_fsync_duration_seconds",
-            "Time of one sync of a raft snapshot file.",
+            "Latency of fsync calls for raft snapshot files.",
             FILE_BOUNDS_S,
         )
     )
@@ -146,7 +146,7 @@ class Durations:
         default_factory=partial(
             Histogram,
             "etcd_debugging_snap_save_total_duration_seconds",
-            "Time of saving one raft snapshot file.",
+            "Latency of saving a raft snapshot file.",
             FILE_BOUNDS_S,
         )
     )
@@ -154,7 +154,7 @@ class Durations:
         default_factory=partial(
             Histogram,
             "etcd_mvcc_hash_duration_seconds",
-            "Time of one checksum of the backend.",
+            "Duration of hashing the database.",
             doubling(0.01, 15),
         )
     )
@@ -162,7 +162,7 @@ class Durations:
         default_factory=partial(
             Histogram,
             "etcd_mvcc_hash_rev_duration_seconds",
-            "Time of one checksum of the key space up to a revision.",
+            "Duration of hashing the keys up to a revision.",
             doubling(0.01, 15),
         )
     )
@@ -170,7 +170,7 @@ class Durations:
         default_factory=partial(
             Histogram,
             "etcd_debugging_mvcc_db_compaction_pause_duration_milliseconds",
-            "Time for which one batch of a compaction held everything else up.",
+            "Pause caused by one compaction batch.",
             doubling(1, 13),
         )
     )
@@ -178,7 +178,7 @@ class Durations:
         default_factory=partial(
             Histogram,
             "etcd_debugging_mvcc_db_compaction_total_duration_milliseconds",
-            "Time of one compaction from its first batch to its last.",
+            "Total duration of compactions.",
             doubling(100, 14),
         )
     )
@@ -186,7 +186,7 @@ class Durations:
         default_factory=partial(
             Histogram,
             "etcd_debugging_lease_ttl_total",
-            "Time to live of the leases granted.",
+            "TTLs of granted leases.",
             doubling(1, 24),
         )
     )
@@ -209,7 +209,7 @@ class Durations:
 
 
 def _handling() -> Histogram:
-    text = "Time from the start of a call to its end."
+    text = "Latency of gRPC calls."
     return Histogram("grpc_server_handling_seconds", text, _ALL_BOUNDS_S)
 
 

@@ -16,30 +16,29 @@ class RequestStatistics:
     """Open calls of clients, and the largest responses."""
 
     calls_in_flight: int
-    """gRPC calls that are not answered, streams included, plus calls whose large
+    """gRPC calls in progress, including streams, plus calls whose large
     response is not yet sent."""
     response_in_flight_bytes: int
     """Bytes of responses of 64 KiB and more that are not yet sent: a slow client keeps
     them in memory. Responses of streaming calls are not included."""
     response_in_flight_bytes_max: int
-    """The highest value of `response_in_flight_bytes` since the start."""
+    """The highest value of `response_in_flight_bytes` since startup."""
     range_response_bytes_max: int
-    """The largest response to a range since the start."""
+    """The largest response to a range since startup."""
 
 
 @dataclass(slots=True, frozen=True, kw_only=True)
 class PeerStatistics:
-    """One other member; totals are since this member knows it.
+    """One other member; totals are since it was added.
 
     active_since_s: monotonic time; None: not connected.
-    lost_total: how often it was lost.
+    lost_total: number of disconnections.
     queued_count: messages that wait to be sent.
     sent_bytes_total, received_bytes_total: messages, link heartbeats and databases.
     failures_total: messages that were not sent.
-    round_trip_s: of the last probe; None: not answered.
-    snapshots_sent_total, snapshots_failed_total: databases that the member has got, and
-        that it has not.
-    snapshots_received_total: databases that it has sent.
+    round_trip_s: of the last probe; None: no response.
+    snapshots_sent_total, snapshots_failed_total: successful and failed transfers to it.
+    snapshots_received_total: snapshots received from it.
     """
 
     member_id: int
@@ -59,8 +58,8 @@ class PeerStatistics:
 class NetworkStatistics:
     """All connections to other members; nothing for a single member.
 
-    snapshots_sending_count: databases on their way to other members. While there is
-        one, the raft log is not cut.
+    snapshots_sending_count: snapshots being sent to other members. While there is
+        one, the raft log is not truncated.
     """
 
     peers: Sequence[PeerStatistics] = ()
@@ -86,13 +85,13 @@ class ServerStatistics:
     store: StoreStatistics
     """The index of keys and revisions."""
     backend: BackendStatistics
-    """The page file."""
+    """The database file."""
     lease: LeaseStatistics
     """Leases and the keys attached to them."""
     watch: WatchStatistics
     """Watchers, and events not yet delivered."""
     wal: WalStatistics
-    """The log files; all zero for a memory-only server."""
+    """The WAL; all zero for a memory-only server."""
     requests: RequestStatistics
     """Open calls; all zero for a member that serves no clients."""
     network: NetworkStatistics = field(default_factory=NetworkStatistics)

@@ -2,12 +2,12 @@
 
     kv, watch, lease, cluster, maintenance, auth      etcd's own
     memory                                      miniet's: captures and tracing
-    lock, election, concurrency                 etcd's, made of calls to the others
-    contest                                     what these two have in common
+    lock, election, concurrency                 etcd's, built on the other services
+    contest                                     shared by locks and elections
     health                                      gRPC's
-    callers                                     who makes a call, and may that user
-    passwords                                   hashes of bcrypt
-    convert                                     results -> bytes of etcd's responses
+    callers                                     authentication and authorization
+    passwords                                   bcrypt hashing
+    convert, large_responses                    results -> bytes of etcd's responses
 
 A service validates a request, passes it to the engine and returns the result; the row
 of the method names the encoder. To add a method, add a row in `methods()` of its

@@ -59,7 +59,7 @@ class UnaryCall(OpenCall):
 
     def put_end(self) -> None:
         if self._change(CallEvent.NO_REQUEST):
-            self._tell(Code.INTERNAL, "grpc: a unary call has one request")
+            self._tell(Code.INTERNAL, "grpc: a unary call requires exactly one request")
             self._over()
 
     def _cancel_handler(self) -> None:

@@ -11,8 +11,8 @@ from tests.support.served import Served
 pytestmark = pytest.mark.compiled
 
 REASON = (
-    "miniet runs compiled, and tracemalloc cannot see which compiled line allocates: "
-    "start it with MINIET_INTERPRETED=1 to trace memory"
+    "memory tracing does not work in compiled code; "
+    "restart miniet with MINIET_INTERPRETED=1"
 )
 
 

@@ -62,7 +62,7 @@ MUTATIONS = (
     _backend(
         name="backend/defragment-under-reader",
         breaks="a defragmentation takes the map away under a reader",
-        old='        self._require_no_read_tx("the store cannot be defragmented")\n',
+        old='        self._require_no_read_tx("cannot defragment the database")\n',
         new="",
     ),
     _backend(

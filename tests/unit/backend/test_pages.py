@@ -183,11 +183,11 @@ def free_list(path: Path) -> tuple[bytearray, int]:
 @pytest.mark.parametrize(
     ("position", "value", "text"),
     [
-        (0, 1000, "a list of free pages of another length"),
+        (0, 1000, "a freelist record has the wrong length"),
         (1, 1, "free page 1 does not exist"),
         (1, 1 << 40, "does not exist"),
-        (1, None, "is in use, or free twice"),
-        (2, "first", "is in use, or free twice"),
+        (1, None, "is in use or listed twice"),
+        (2, "first", "is in use or listed twice"),
     ],
     ids=["count", "meta page", "beyond the end", "page in use", "twice"],
 )
@@ -244,7 +244,7 @@ def test_tree_with_another_number_of_pages_than_recorded_is_refused(
             content[node + 8 + key_bytes + 8 + 8 * field] ^= 1
             file.write_bytes(content)
             error = damage_of(file)
-            if error is not None and "missing or too many" in str(error):
+            if error is not None and "does not match its header" in str(error):
                 return
     pytest.fail("no record was held against its tree")
 
@@ -286,7 +286,7 @@ def test_impossible_page_size_is_refused(file: Path, page_size_bytes: int) -> No
     file.write_bytes(content)
     error = damage_of(file)
     assert error is not None
-    assert "impossible page size" in str(error)
+    assert "invalid page size" in str(error)
 
 
 @pytest.mark.parametrize("depth", [0, 1, 3, 60_000])
@@ -320,7 +320,7 @@ def test_truncated_file_is_refused_and_the_process_lives(file: Path) -> None:
     )
     command = [sys.executable, "-c", program, str(file)]
     run = subprocess.run(command, check=True, capture_output=True, text=True)
-    assert "lies beyond the end" in run.stdout
+    assert "referenced but out of range" in run.stdout
     assert "restore the data directory from a snapshot" in run.stdout
 
 

@@ -36,9 +36,9 @@ def test_half_an_entry_is_never_committed(writes_left: int) -> None:
     rig = broken_rig(writes_left)
     rig.backend.batch_tx.put(b"key", b"anything else", b"")
     rig.clock.advance(1.0)
-    with pytest.raises(InvariantError, match="applied in part"):
+    with pytest.raises(InvariantError, match="partially applied"):
         rig.engine.step_commit()
-    with pytest.raises(InvariantError, match="applied in part"):
+    with pytest.raises(InvariantError, match="partially applied"):
         rig.backend.commit()
 
 
@@ -57,7 +57,7 @@ def test_a_refusal_after_the_first_write_is_a_failure() -> None:
     rig.backend.batch_tx.failure = RequestError("too late")
     with pytest.raises(InvariantError, match="after its first write"):
         rig.propose(RequestKind.TXN, TWO_PUTS)
-    with pytest.raises(InvariantError, match="applied in part"):
+    with pytest.raises(InvariantError, match="partially applied"):
         rig.backend.commit()
 
 

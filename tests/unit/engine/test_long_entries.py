@@ -48,7 +48,7 @@ def test_the_change_is_invisible_and_uncommitted_until_the_last_step(rig):
     while rig.engine.is_applying:
         assert list(pairs(rig.engine.store)) == KEYS
         assert (rig.answers, rig.backend.commit_count) == ([], commits)
-        with pytest.raises(InvariantError, match="applied in part"):
+        with pytest.raises(InvariantError, match="partially applied"):
             rig.backend.commit()
         rig.clock.advance(1)
         rig.engine.step_apply()

@@ -198,7 +198,7 @@ def test_a_clients_bytes_pass_through() -> None:
     ],
 )
 def test_what_is_no_request_of_ours_is_a_value_error(data: bytes) -> None:
-    with pytest.raises(ValueError, match=r"entry data|internal request"):
+    with pytest.raises(ValueError, match=r"entry data|request type|internal request"):
         decode(data)
 
 

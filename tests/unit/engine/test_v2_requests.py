@@ -49,5 +49,5 @@ def test_only_facts_about_the_cluster_are_taken(
 def test_attributes_that_are_none_are_a_value_error(value: str) -> None:
     path = "/0/members/1/attributes"
     message = etcdserver_pb2.Request(ID=1, Method="PUT", Path=path, Val=value)
-    with pytest.raises(ValueError, match="not the attributes"):
+    with pytest.raises(ValueError, match="invalid member attributes"):
         decode(message.SerializeToString())

@@ -38,27 +38,30 @@ def test_components_are_keys_by_their_names() -> None:
 
 DAMAGES: dict[str, tuple[dict[str, Any], str]] = {
     "other file": ({"format": "run"}, "this is not a capture"),
-    "version": ({"version": 2}, "version: this is a capture of version 2, not 1"),
+    "version": ({"version": 2}, "unsupported capture version 2; expected version 1"),
     "text for number": (
         {"process": {"resident_bytes": "1"}},
-        "process.resident_bytes: a whole number is expected, not '1'",
+        "process.resident_bytes: expected a whole number, got '1'",
     ),
     "fraction": (
         {"process": {"resident_bytes": 1.5}},
-        "process.resident_bytes: a whole number is expected, not 1.5",
+        "process.resident_bytes: expected a whole number, got 1.5",
     ),
     "truth for number": (
         {"time_s": True},
-        "time_s: a number is expected, not True",
+        "time_s: expected a number, got True",
     ),
-    "missing field": ({"process": {}}, "process.resident_bytes: it is missing"),
-    "list for object": ({"counts": []}, "counts: an object is expected, not []"),
-    "object for list": ({"unseen": {}}, "unseen: a list is expected, not {}"),
-    "wrong item": ({"unseen": ["a", 2]}, "unseen[1]: a text is expected, not 2"),
-    "null": ({"label": None}, "label: a text is expected, not None"),
+    "missing field": (
+        {"process": {}},
+        "process.resident_bytes: required field is missing",
+    ),
+    "list for object": ({"counts": []}, "counts: expected an object, got []"),
+    "object for list": ({"unseen": {}}, "unseen: expected a list, got {}"),
+    "wrong item": ({"unseen": ["a", 2]}, "unseen[1]: expected a string, got 2"),
+    "null": ({"label": None}, "label: expected a string, got None"),
     "long value": (
         {"label": list(range(99))},
-        "label: a text is expected, not [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11...",
+        "label: expected a string, got [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11...",
     ),
 }
 
@@ -77,7 +80,7 @@ def test_damage_is_refused_in_one_line_with_the_field(
 def test_an_unknown_component_is_refused() -> None:
     document = capture(traced=traced()).to_json()
     document["traced"]["lines"] = {"rafts": []}
-    with pytest.raises(ValueError, match=r"^traced\.lines: a component is expected"):
+    with pytest.raises(ValueError, match=r"^traced\.lines: expected a component"):
         Capture.from_json(document)
 
 

@@ -74,7 +74,7 @@ def test_a_tracing_that_began_later_counts_from_its_beginning() -> None:
         found = compare(capture(traced=before), capture(traced=after))
         assert [each.growth_bytes for each in found.components] == [400]
         assert found.notes == (
-            "tracing began after the first capture: growth since then",
+            "tracing began after the first capture, so only later growth is shown",
         )
 
 
@@ -82,7 +82,7 @@ def test_without_tracing_there_is_no_growth_by_component_and_it_says_so() -> Non
     found = compare(capture(traced=traced(raft=400)), capture())
     assert found.components == ()
     assert found.notes == (
-        "tracing was off in the second capture: no growth by component",
+        "tracing was off in the second capture, so growth by component is unavailable",
     )
 
 
@@ -93,7 +93,7 @@ def test_nobody_misses_the_tracing_of_a_real_etcd() -> None:
 
 def test_different_products_are_compared_and_it_says_so() -> None:
     found = compare(capture(product="etcd 3.4.23"), capture())
-    assert "different products: etcd 3.4.23, miniet 0.1.0" in found.notes
+    assert "the server versions differ: etcd 3.4.23, miniet 0.1.0" in found.notes
 
 
 def test_processes_on_other_machines_are_left_out() -> None:

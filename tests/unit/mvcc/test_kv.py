@@ -96,7 +96,7 @@ def test_cut_pair_is_refused_or_loses_whole_fields(
     ],
 )
 def test_damaged_pair_is_refused(name: str, encoded: bytes) -> None:
-    with pytest.raises(ValueError, match=r"field|varint"):
+    with pytest.raises(ValueError, match=r"field|varint|truncated"):
         KeyValue.decode(encoded)
 
 

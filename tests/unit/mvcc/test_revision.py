@@ -45,5 +45,5 @@ def test_byte_order_is_revision_order(
     ],
 )
 def test_what_is_not_a_revision_is_refused(name: str, key: bytes) -> None:
-    with pytest.raises(ValueError, match="not a revision"):
+    with pytest.raises(ValueError, match="invalid revision"):
         parse_revision_key(key)

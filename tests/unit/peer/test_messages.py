@@ -95,8 +95,8 @@ def test_a_message_survives_its_encoding_which_protobuf_reads(message: Message) 
     [
         ("08", "ends inside"),
         ("0863", "unknown message type 99"),
-        ("0a00", "bytes where a number belongs"),
-        ("3801", "a number where bytes belong"),
+        ("0a00", "expected a number, got bytes"),
+        ("3801", "expected bytes, got a number"),
         ("3a0108", "ends inside"),
         ("0004", "field number 0"),
     ],

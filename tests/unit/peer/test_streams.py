@@ -150,21 +150,21 @@ def test_the_message_of_a_snapshot_ends_where_the_database_begins() -> None:
 
 HUGE = (1 << 62).to_bytes(8, "big")
 NONSENSE: dict[str, tuple[Callable[[bytes], object], bytes, str]] = {
-    "kind": (AppendReader(1, 2).receive, b"\x03", "unknown kind"),
-    "length": (AppendReader(1, 2).receive, b"\x02" + HUGE, "bytes or more"),
+    "kind": (AppendReader(1, 2).receive, b"\x03", "unknown message type"),
+    "length": (AppendReader(1, 2).receive, b"\x02" + HUGE, "too large: at least"),
     "entry length": (
         AppendReader(1, 2).receive,
         b"\x01" + HUGE + HUGE,
-        "bytes or more",
+        "too large: at least",
     ),
     "empty entries": (
         AppendReader(1, 2).receive,
         b"\x01" + HUGE + bytes(8),
-        "not the next one",
+        "out of sequence",
     ),
-    "message length": (MessageReader().receive, HUGE, "a message of"),
+    "message length": (MessageReader().receive, HUGE, "message too large"),
     "message": (MessageReader().receive, bytes(7) + b"\x01\xff", "ends inside"),
-    "snapshot length": (SnapshotHead().receive, HUGE, "a snapshot message of"),
+    "snapshot length": (SnapshotHead().receive, HUGE, "snapshot message too large"),
 }
 
 

@@ -23,12 +23,12 @@ def test_every_release_has_a_profile(version: str, name: str, go: str) -> None:
 
 def test_go_of_the_binary_stands_over_that_of_the_official_one() -> None:
     assert profile_of("3.4.23", go="go1.19.8").go.version == "1.19"
-    with pytest.raises(ValueError, match="is no release of Go"):
+    with pytest.raises(ValueError, match="is not a Go version"):
         profile_of("3.4.23", go="2.0")
 
 
 def test_unknown_version_is_refused_with_those_that_are_known() -> None:
-    with pytest.raises(ValueError, match="no etcd release is called"):
+    with pytest.raises(ValueError, match="unknown etcd release"):
         profile_of("3.2")
 
 

@@ -64,11 +64,13 @@ def test_snapshot_record_is_etcds(
     [
         pytest.param(
             (RecordType.METADATA, METADATA[:-1] + b"\x02"),
-            "metadata differs",
+            "conflicting WAL metadata",
             id="metadata",
         ),
         pytest.param(
-            (RecordType.ENTRY, encode_entry(Entry(2, 4))), "leaves a hole", id="hole"
+            (RecordType.ENTRY, encode_entry(Entry(2, 4))),
+            "entries are missing",
+            id="hole",
         ),
         pytest.param(
             (RecordType.ENTRY, b"\x08\x05\x10\x02\x18\x03"),
@@ -82,7 +84,7 @@ def test_snapshot_record_is_etcds(
         ),
         pytest.param(
             (RecordType.STATE, encode_entry(entries(3, 1)[0])),
-            "state record that is none",
+            "invalid state record",
             id="entry as state",
         ),
         pytest.param(
@@ -90,17 +92,17 @@ def test_snapshot_record_is_etcds(
                 RecordType.STATE,
                 encode_entry(Entry(5, 3, EntryType.CONF_CHANGE_V2, b"x")),
             ),
-            "state record that is none",
+            "invalid state record",
             id="conf change as state",
         ),
         pytest.param(
             (RecordType.STATE, encode_entry(Entry(2, 3))),
-            "state record that is none",
+            "invalid state record",
             id="no-op entry as state",
         ),
         pytest.param(
             (RecordType.STATE, encode_hard_state(HardState(1, NODE, 2))),
-            "state record that is none",
+            "invalid state record",
             id="term falls",
         ),
         pytest.param(

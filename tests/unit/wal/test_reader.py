@@ -144,7 +144,7 @@ def test_segments_in_the_wrong_order_are_refused(tmp_path: Path) -> None:
     shutil.copyfile(second, tmp_path / "spare")
     shutil.copyfile(third, second)
     shutil.copyfile(tmp_path / "spare", third)
-    with pytest.raises(WalDamagedError, match="does not continue"):
+    with pytest.raises(WalDamagedError, match="not match the previous segment"):
         read_log(directory, START)
 
 
@@ -178,7 +178,7 @@ def test_data_behind_the_end_is_not_passed_over(tmp_path: Path, distance: int) -
     assert end % SECTOR_BYTES < SECTOR_BYTES - 16
     overwrite(path, end + distance, b"x")
     if distance < SECTOR_BYTES:
-        with pytest.raises(WalDamagedError, match="more data in its sector"):
+        with pytest.raises(WalDamagedError, match="data in the same sector"):
             read_log(tmp_path / "wal", START)
     else:
         contents = read_log(tmp_path / "wal", START)

@@ -89,21 +89,21 @@ def test_record_comes_back_from_an_aligned_frame(
     ],
 )
 def test_impossible_length_field_is_refused(field: int) -> None:
-    with pytest.raises(ValueError, match="impossible length field"):
+    with pytest.raises(ValueError, match="invalid length field"):
         split_length(field)
 
 
 @pytest.mark.parametrize(
     ("body", "size", "reason"),
     [
-        pytest.param("0802", 2, "not a record", id="too short"),
-        pytest.param("18021000 00000000", 4, "not a record", id="other first field"),
-        pytest.param("08022000 00000000", 4, "not a record", id="other second field"),
+        pytest.param("0802", 2, "malformed", id="too short"),
+        pytest.param("18021000 00000000", 4, "malformed", id="other first field"),
+        pytest.param("08022000 00000000", 4, "malformed", id="other second field"),
         pytest.param("08061000 1a000000", 6, "unknown record type 6", id="type 6"),
         pytest.param("08001000 1a000000", 6, "unknown record type 0", id="type 0"),
         pytest.param("08021000 00000000", 4, "without data", id="entry without data"),
-        pytest.param("08041000 1a000000", 6, "record of 4 bytes", id="crc with data"),
-        pytest.param("08021000 1a020000", 6, "record of 8 bytes", id="data too long"),
+        pytest.param("08041000 1a000000", 6, "record size 4 ", id="crc with data"),
+        pytest.param("08021000 1a020000", 6, "record size 8 ", id="data too long"),
         pytest.param("08021000 1a000001", 6, "padding", id="padding not zero"),
         pytest.param("080210ff ffffffff", 8, "ends inside", id="crc not ended"),
     ],

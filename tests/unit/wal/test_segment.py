@@ -52,9 +52,9 @@ def test_listing_sorts_by_number_and_leaves_other_files_out(tmp_path: Path) -> N
 
 
 def test_listing_of_nothing_is_refused(tmp_path: Path) -> None:
-    with pytest.raises(WalMissingError, match="no log segments"):
+    with pytest.raises(WalMissingError, match="no WAL segments"):
         list_segments(tmp_path)
-    with pytest.raises(WalMissingError, match="no log segments"):
+    with pytest.raises(WalMissingError, match="no WAL segments"):
         list_segments(tmp_path / "absent")
 
 

@@ -265,7 +265,7 @@ def test_log_that_fails_stops_the_member(caplog: pytest.LogCaptureFixture) -> No
     with caplog.at_level(logging.CRITICAL):
         run(claim)
     (record,) = caplog.records
-    assert record.message.startswith("the member failed and stops")
+    assert record.message.startswith("stopping after a fatal error")
 
 
 def test_removed_member_whose_log_fails_tells_of_its_end_once(

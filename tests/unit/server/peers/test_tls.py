@@ -57,7 +57,7 @@ def test_members_show_each_other_their_certificates(
             one.network.send([HEARTBEAT])
             await wait_until(lambda: two.messages)
             stranger = ssl.create_default_context(cafile=files.ca)
-            with pytest.raises(OSError, match=r"(?i)certificate|ended|reset"):
+            with pytest.raises(OSError, match=r"(?i)certificate|closed|reset"):
                 await request(two.url, stranger, "GET", "/version", {})
 
     asyncio.run(main())

@@ -272,7 +272,7 @@ def test_a_call_without_a_request_is_refused() -> None:
         rig = Rig(handler)
         rig.take(http2.header_frames(1, http2.header_block(PATH), end_stream=True))
         await rounds()
-        assert b"grpc: a unary call has one request" in rig.line.written
+        assert b"grpc: a unary call requires exactly one request" in rig.line.written
         assert rig.codes == ["Internal"]
         assert rig.call_metrics.calls_in_flight == 0
 
