@@ -56,8 +56,8 @@ MUTATIONS = (
     _backend(
         name="backend/defragment-gives-up",
         breaks="a defragmentation loses what is not committed",
-        old='cannot be defragmented")\n        self.commit()\n',
-        new='cannot be defragmented")\n',
+        old='defragment the database")\n        self.commit()\n',
+        new='defragment the database")\n',
     ),
     _backend(
         name="backend/defragment-under-reader",
