@@ -19,6 +19,7 @@
 #   make hostile  malformed input, floods and slow clients, compared with etcd
 #   make advice   follow the doctor's advice on miniet and etcd, and check the result
 #   make incidents   score the doctor on 100 generated incidents on real etcds
+#   make incidents-over-time   OOM kills, seen by Prometheus and miniet record (root)
 #   make cluster  10 minutes of miniets and real etcds in one cluster, under faults
 #   make large    500,000 keys: no request causes an election or expires a lease
 #   make crash    200 kills under load, and bit flips in the file headers
@@ -51,7 +52,7 @@ COMPILED_SOURCE := .venv-compiled/source
 # Options for a target, as in `make oracle ARGS="--seconds 60"`; try ARGS=--help.
 ARGS ?=
 
-.PHONY: docs demo test test-compiled compiler lint bench bench-large wheel large protos clean oracle mutants soak simulate hostile advice incidents crash cluster installs embedded clients
+.PHONY: docs demo test test-compiled compiler lint bench bench-large wheel large protos clean oracle mutants soak simulate hostile advice incidents incidents-over-time crash cluster installs embedded clients
 
 demo: $(INSTALLED)
 	@$(BIN)/miniet lab run case-study --out demo $(ARGS)
@@ -126,6 +127,11 @@ advice: $(INSTALLED)
 incidents: $(INSTALLED)
 	@tests/conformance/api/install_etcd
 	@$(BIN)/python -m benchmarks.incidents $(ARGS)
+
+incidents-over-time: $(INSTALLED)
+	@tests/conformance/api/install_etcd
+	@tests/monitoring/install_prometheus
+	@$(BIN)/python -m benchmarks.incidents.over_time $(ARGS)
 
 cluster: $(INSTALLED)
 	@tests/conformance/api/install_etcd

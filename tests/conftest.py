@@ -35,6 +35,7 @@ NOT_COMPILED = {
             "tests/conformance/client/",
             "tests/conformance/commands/test_no_harm.py",
             "tests/docs/",
+            "tests/monitoring/",
             "tests/property/test_commands.py",
             "tests/unit/client/",
             "tests/unit/cluster/",

@@ -4,12 +4,12 @@ import os
 
 from miniet.client.credentials import NO_CREDENTIALS, Credentials
 from miniet.doctor import diagnosis
-from miniet.evidence import Evidence, collect
+from miniet.evidence import Evidence, Prometheus, collect
 from miniet.memory.capture import Capture
 
 
 def diagnose(
-    *sources: str | os.PathLike[str] | Evidence | Capture,
+    *sources: str | os.PathLike[str] | Prometheus | Evidence | Capture,
     credentials: Credentials = NO_CREDENTIALS,
     pid: int | None = None,
     wal_dir: str | os.PathLike[str] | None = None,
@@ -21,7 +21,7 @@ def diagnose(
             print(finding.kind, finding.confidence, finding.title)
 
     Args:
-        sources: endpoints and paths, or a single `Evidence` or `Capture`.
+        sources: endpoints, paths and `Prometheus`, or a single `Evidence` or `Capture`.
         credentials: TLS files and user for an endpoint.
         pid: the process of a local etcd, if it is not found automatically.
         wal_dir: the WAL of a data directory, if it is stored elsewhere.
@@ -30,7 +30,7 @@ def diagnose(
         MinietError: a source cannot be read.
         TypeError: there is no source, or a record is combined with other sources.
     """
-    names = [os.fspath(s) for s in sources if not isinstance(s, Evidence | Capture)]
+    names = [s for s in sources if not isinstance(s, Evidence | Capture)]
     if len(sources) == 1 and isinstance(sources[0], Evidence | Capture):
         evidence = sources[0]
     elif names and len(names) == len(sources):

@@ -21,7 +21,7 @@ HEALTHY_LOG_BYTES = 256 * MIB
 SUDDEN_S = 900
 """A rise within this time is a spike."""
 _PEAKS_MAX = 8
-_TEETH_MIN = 2
+TEETH_MIN = 2
 _LOG_SLACK_S = 1
 """Some logs round their times to seconds."""
 
@@ -60,17 +60,10 @@ class Episode:
         return self.run.times[self.peak] - self.run.times[self.start]
 
     @property
-    def is_near_limit(self) -> bool:
-        """Whether the peak came close to a known memory limit."""
-        ledger = self.at_peak.ledger
-        used = ledger.total_bytes - ledger.size(Part.MAPPED_FILE)
-        return bool(ledger.limit_bytes and used >= LIMIT_SHARE * ledger.limit_bytes)
-
-    @property
     def is_healthy(self) -> bool:
         """Whether this is only a raft log of normal size filling up."""
         full = self.cause.full_log_bytes if self.cause else 0
-        return 0 < full <= HEALTHY_LOG_BYTES and not self.is_near_limit
+        return 0 < full <= HEALTHY_LOG_BYTES and not is_near_limit(self.at_peak)
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,6 +75,13 @@ class Kill:
     before_s: float
     confidence: Confidence
     evidence: str
+
+
+def is_near_limit(case: Case) -> bool:
+    """Return whether memory that cannot be reclaimed is close to a known limit."""
+    ledger = case.ledger
+    used = ledger.total_bytes - ledger.size(Part.MAPPED_FILE)
+    return bool(ledger.limit_bytes and used >= LIMIT_SHARE * ledger.limit_bytes)
 
 
 def episodes_of(run: Run) -> Iterator[Episode]:
@@ -100,7 +100,7 @@ def episodes_of(run: Run) -> Iterator[Episode]:
         if growing and peak >= growing.start and part in (None, _part(growing)):
             continue
         alike = sum(trends.PEAK_RATIO * used[other] > used[peak] for other in peaks)
-        if part is Part.RAFT_LOG and alike >= _TEETH_MIN:
+        if part is Part.RAFT_LOG and alike >= TEETH_MIN:
             yield replace(episode, shape=Shape.SAWTOOTH)
         # Without a cause, a peak must stand out from garbage and from a sawtooth.
         elif part or (
@@ -134,9 +134,10 @@ def kill_of(run: Run, following: Run | None, end_s: float) -> Kill | None:
     # A level that the process survived before is no reason to suspect a kill.
     is_suspect &= run.used[last] > 1.1 * max(run.used[: episode.start + 1])
     is_suspect &= not limit or (is_sudden and 4 * run.used[last] > limit)
-    if "stop" in logged or not (episode.is_near_limit or is_suspect):
+    is_full = is_near_limit(episode.at_peak)
+    if "stop" in logged or not (is_full or is_suspect):
         return None
-    is_likely = following and (episode.is_near_limit or is_sudden)
+    is_likely = is_full or (following and is_sudden)
     return Kill(
         episode,
         last_s,

@@ -6,7 +6,16 @@ from itertools import pairwise
 
 from miniet.doctor import trends
 from miniet.doctor.case import Case
-from miniet.doctor.episodes import Episode, Kill, Shape, episodes_of, kill_of
+from miniet.doctor.episodes import (
+    HEALTHY_LOG_BYTES,
+    TEETH_MIN,
+    Episode,
+    Kill,
+    Shape,
+    episodes_of,
+    is_near_limit,
+    kill_of,
+)
 from miniet.doctor.finding import Confidence
 from miniet.doctor.moments import Run, explained, runs_of
 from miniet.doctor.parts import Part
@@ -72,11 +81,16 @@ class Period:
         return cases
 
     @cached_property
-    def is_sawtooth(self) -> bool:
-        """Whether the raft log explains the rises, and repeatedly shrank again."""
-        shapes = {episode.shape for episode in self.episodes if not episode.is_healthy}
-        has_teeth = any(episode.shape is Shape.SAWTOOTH for episode in self.episodes)
-        return has_teeth and shapes <= {Shape.SAWTOOTH}
+    def has_healthy_log(self) -> bool:
+        """Whether the raft log was seen to cycle, and is of normal size when full."""
+        facts = self.present.facts
+        if not self.runs or facts.release.memory_snapshot_count:
+            return False
+        ends = ((run.samples[0].series, run.samples[-1].series) for run in self.runs)
+        cycles = sum(b.get(_SNAPSHOTS, 0) - a.get(_SNAPSHOTS, 0) for a, b in ends)
+        each = self.present.ledger.size(Part.RAFT_LOG) / max(1, facts.log_count)
+        is_small = each * facts.full_log_count <= HEALTHY_LOG_BYTES
+        return cycles >= TEETH_MIN and is_small and not is_near_limit(self.present)
 
     @cached_property
     def growing(self) -> Episode | None:
@@ -198,7 +212,9 @@ class Period:
             doubt = f" ({kill.confidence})" * (
                 kill.confidence is not Confidence.CERTAIN
             )
-            yield Event(EventKind.OOM_KILL, kill.after_s, f"OOM kill{doubt}")
+            yield Event(
+                EventKind.OOM_KILL, kill.after_s, f"OOM kill{doubt}", kill.before_s
+            )
         for episode in self.episodes:
             is_spike = episode.shape is Shape.SPIKE and not episode.is_healthy
             if is_spike and episode.rise_bytes >= trends.RISE_BYTES_MIN:
@@ -230,8 +246,8 @@ class Period:
             text += f", with {counted(restarts, 'restart')}"
         if missing_s := sum(gap.end_s - gap.start_s for gap in self.history.gaps):
             text += f" (no samples for {duration(missing_s)})"
-        if self.is_sawtooth:
-            text += "; its sawtooth is the raft log's cycle, not a leak"
+        if any(episode.shape is Shape.SAWTOOTH for episode in self.episodes):
+            text += "; its sawtooth is the raft log's cycle"
         return f"{text}."
 
 

@@ -55,7 +55,7 @@ def over_time(period: Period, present: Sequence[Finding]) -> list[Finding]:
     replaced = {finding.kind for finding in found}
     if period.kills:
         replaced.add("memory-limit")
-    if period.is_sawtooth:
+    if period.has_healthy_log:
         replaced.add("raft-log")
     if any(episode.run is period.runs[-1] for episode in period.episodes):
         replaced.add("freed-heap")
@@ -176,7 +176,8 @@ def _remedy(episode: Episode, present: Sequence[Finding]) -> Finding:
                 return finding
         with suppress(NotKnownError):
             if found := rule(episode.at_peak):
-                return found
+                # The price of ranges describes a peak of the running process.
+                return replace(found, price="") if kind == "large-ranges" else found
     return Finding(
         kind=kind,
         title="",

@@ -226,7 +226,7 @@ class _TargetReader:
         for end_s in {*peaks, *ends, max(highs)}:
             query = _select([RESIDENT, STARTED], self._matchers)
             query += f"[{math.ceil(2000 * step_s) + 1}ms]"
-            raw = samples_of(self._api.rows("query", query=query, time=end_s))
+            raw = samples_of(self._rows("query", query=query, time=end_s))
             if len(raw) < 2:
                 continue  # the steps include every scrape
             found = [a for a, b in pairwise(raw) if series.has_restarted(a, b)]
@@ -248,7 +248,8 @@ class _TargetReader:
         methods = f'grpc_method=~"{"|".join(series.METHODS)}",{self._matchers}'
         queries = [
             _select(series.METRICS, self._matchers),
-            f"{_select(series.CALL_METRICS, methods)} > 0",
+            _select(sorted({*series.CALL_METRICS} - {series.HANDLED}), methods),
+            f"{series.HANDLED}{{{methods}}} > 0",
         ]
         if "pod" in self._labels:
             pod = {key: self._labels.get(key, "") for key in query_range.POD_LABELS}
@@ -263,10 +264,13 @@ class _TargetReader:
         return {at: value for row in rows for at, value in row.values.items()}
 
     def _range(self, query: str, grid: _Grid) -> list[Row]:
+        return self._rows("query_range", query=query, **grid.parameters)
+
+    def _rows(self, path: str, **parameters: str | float) -> list[Row]:
         # The matchers also select a target that has the same labels and more.
         return [
             row
-            for row in self._api.rows("query_range", query=query, **grid.parameters)
+            for row in self._api.rows(path, **parameters)
             if dict(query_range.target_of(row.labels)) == self._labels
             or row.name in (*query_range.CONTAINER_METRICS, "kubernetes_build_info")
         ]

@@ -1,13 +1,15 @@
 """`Recorder`: samples one member into a recording, through outages and restarts.
 
 It requests only /metrics, /debug/vars, Status and the heap profile. It reads no keys
-and forces no garbage collection.
+and forces no garbage collection. Status and the profile are fetched in the background:
+they are slow exactly when the samples matter most.
 """
 
 import json
 import mmap
 import time
 from collections.abc import Callable
+from concurrent.futures import Future, ThreadPoolExecutor, wait
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
@@ -92,7 +94,7 @@ class MemberProbe:
             line
             for line in text.splitlines()
             if line.startswith(_PREFIXES)
-            and not (line.startswith("grpc_") and line.endswith(" 0"))
+            and not (line.startswith(series.HANDLED) and line.endswith(" 0"))
         )
         with suppress(ValueError):
             for key, value in parse_series("\n".join(lines)).items():
@@ -101,19 +103,23 @@ class MemberProbe:
         is_etcd = RESIDENT in values and series.DATABASE & values.keys()
         return MetricSample(series=values, time_s=time_s) if is_etcd else None
 
-    def state(self) -> dict[str, float]:
-        """Return the series that etcd does not export: limit, OOM kills and alarms."""
+    def cgroup(self) -> dict[str, float]:
+        """Return the memory limit and the OOM kills of a local process, as series."""
         values: dict[str, int | None] = {}
         if self._pid and (cgroup := read_cgroup(self._pid)):
             values[series.LIMIT] = cgroup.limit_bytes
             if cgroup.process_count == 1:  # else another process may be the victim
                 values[series.OOM_KILLS] = cgroup.oom_kill_count
-        if self._server:
-            with suppress(ClientError):
-                for alarm in parse_alarms(self._server.client.status().errors):
-                    labels = {"alarm": f"memberID:{alarm.member_id} alarm:{alarm.kind}"}
-                    values[series_name(series.ALARM, labels)] = 1
         return {name: value for name, value in values.items() if value is not None}
+
+    def alarms(self) -> dict[str, float] | None:
+        """Return the active alarms as series; None if they are unknown."""
+        if server := self._server:
+            with suppress(ClientError):
+                found = parse_alarms(server.client.status().errors)
+                texts = (f"memberID:{a.member_id} alarm:{a.kind}" for a in found)
+                return {series_name(series.ALARM, {"alarm": t}): 1 for t in texts}
+        return None
 
     def resident_bytes(self) -> int:
         """Return the RSS of a local process without a request; else 0."""
@@ -171,6 +177,20 @@ class Recorder:
         self._report = report
         self._is_down = False
         self._level_bytes = self._profiled_s = 0.0
+        self._pool = ThreadPoolExecutor(2)
+        self._profile: Future[Detail] | None = None
+        self._status: Future[dict[str, float] | None] | None = None
+        self._alarms: dict[str, float] = {}
+
+    def flush(self) -> None:
+        """Wait for the requests in the background, and write the heap profile."""
+        self._save_profile(None)
+        self._update_alarms(None)
+
+    def close(self) -> None:
+        """Flush, and end the background threads."""
+        with self._pool:
+            self.flush()
 
     def run(self, duration_s: float) -> None:
         """Sample at the interval, and immediately when a local process's RSS jumps."""
@@ -182,6 +202,7 @@ class Recorder:
             due_s = min(end_s, time.monotonic() + self._interval_s)
             while (left_s := due_s - time.monotonic()) > 0:
                 time.sleep(min(left_s, _POLL_S))
+                self._save_profile(0)
                 if not self._is_down and self._is_jump(self._probe.resident_bytes()):
                     break
 
@@ -200,7 +221,10 @@ class Recorder:
             return
         is_new = self._follow(last, sample) if last else True
         now_s, resident = time_of(sample), sample.series[RESIDENT]
-        values = {**sample.series, **self._probe.state()}
+        self._status = self._status or self._pool.submit(self._probe.alarms)
+        self._update_alarms(_TIMEOUT_S if is_new else _POLL_S)
+        self._save_profile(0)
+        values = {**sample.series, **self._probe.cgroup(), **self._alarms}
         self._file.append(replace(sample, series=values))
         self.sample_count += 1
         self._is_down = False
@@ -209,14 +233,26 @@ class Recorder:
             self._file.append(self._probe.detail(now_s))
         elif self._is_jump(resident):
             self._level_bytes, self._profiled_s = resident, now_s
-            detail = self._probe.detail(now_s)
-            room = min(_PROFILE_BYTES_MAX, self._file.detail_bytes_max // 2)
-            heap = self._probe.profile(room)
-            self._file.append(replace(detail, heap=heap))
-            result = "saved a heap profile" if heap else "no heap profile is available"
-            self._report(f"RSS rose to {size(resident)}; {result}.")
+            self._profile = self._profile or self._pool.submit(self._inspect, now_s)
+            self._report(f"RSS rose to {size(resident)}.")
         elif now_s - self._profiled_s > _REARM_S:
             self._level_bytes = min(self._level_bytes, resident)
+
+    def _inspect(self, time_s: float) -> Detail:
+        room = min(_PROFILE_BYTES_MAX, self._file.detail_bytes_max // 2)
+        return replace(self._probe.detail(time_s), heap=self._probe.profile(room))
+
+    def _save_profile(self, wait_s: float | None) -> None:
+        if self._profile and wait([self._profile], wait_s).done:
+            detail, self._profile = self._profile.result(), None
+            self._file.append(detail)
+            if detail.heap:
+                self._report("Saved a heap profile.")
+
+    def _update_alarms(self, wait_s: float | None) -> None:
+        if self._status and wait([self._status], wait_s).done:
+            alarms, self._status = self._status.result(), None
+            self._alarms = self._alarms if alarms is None else alarms
 
     def _follow(self, last: MetricSample, sample: MetricSample) -> bool:
         """Handle what happened between samples; return whether the process is new."""
@@ -231,6 +267,7 @@ class Recorder:
             self._file.append(Gap(time_of(last), time_of(sample)))
         if series.has_restarted(last, sample):
             self._report("The member has restarted.")
+            self.flush()
             with suppress(ClientError):
                 self._probe.connect()
             return True

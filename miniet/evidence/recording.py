@@ -14,7 +14,6 @@ thinned copy of about half its size.
 import json
 import math
 import os
-import sys
 from array import array
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
@@ -27,6 +26,7 @@ from miniet.evidence.metrics import MetricSample
 from miniet.evidence.model import Detail, Evidence, Gap, History
 from miniet.evidence.series import RESIDENT, time_of
 from miniet.memory import records
+from miniet.system import IS_UNIX, lock_file
 
 FORMAT = "miniet recording"
 VERSION = 1
@@ -67,7 +67,9 @@ def parse_recording(lines: Iterable[str], name: str) -> list[Evidence]:
     failed = [r for r in found if isinstance(r, float) and r > time_of(samples[-1])]
     history = History(
         gaps=[record for record in found if isinstance(record, Gap)],
-        details=[record for record in found if isinstance(record, Detail)],
+        details=sorted(
+            (r for r in found if isinstance(r, Detail)), key=lambda r: r.time_s
+        ),
         down_s=max(failed, default=None),
     )
     part = series.series_part(name, samples, history)
@@ -242,11 +244,9 @@ def _starts_recording(path: Path) -> bool:
 
 def _open_locked(path: Path) -> TextIO:
     file = path.open("a", encoding="utf-8", newline="")
-    if sys.platform != "win32":
-        import fcntl
-
+    if IS_UNIX:
         try:
-            fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            lock_file(file.fileno())
         except BlockingIOError:
             file.close()
             raise EvidenceError(

@@ -15,6 +15,8 @@ DATABASE = {
     "etcd_mvcc_db_total_size_in_bytes",
     "etcd_debugging_mvcc_db_total_size_in_bytes",
 }
+HANDLED = "grpc_server_handled_total"
+"""Has a series for each method and error code, nearly all of them zero."""
 TIME_S_MAX = 1e10
 # etcd does not export these four. They come from its container or its Status.
 LIMIT = "miniet_memory_limit_bytes"

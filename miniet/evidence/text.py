@@ -59,6 +59,9 @@ def json_documents(text: str) -> Iterator[Any]:
     while start := _JSON_START.search(text, position):
         document, position = json.JSONDecoder().raw_decode(text, start.end())
         yield document
+        while text.startswith('{"', position):  # appended without a line break
+            document, position = json.JSONDecoder().raw_decode(text, position)
+            yield document
 
 
 def mappings(document: Any) -> Iterator[dict[str, Any]]:

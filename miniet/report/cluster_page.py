@@ -27,10 +27,10 @@ class MemberReport:
 
     @property
     def name(self) -> str:
-        """The member's name, or else its ID or source."""
+        """The member's name, or else its instance, ID or source."""
         identity = self.evidence.identity
-        if identity.name or identity.member_id:
-            return identity.name or f"{identity.member_id:x}"
+        if identity.name or identity.instance or identity.member_id:
+            return identity.name or identity.instance or f"{identity.member_id:x}"
         return next((origin.name for origin in self.evidence.origins), "unnamed")
 
     @property
@@ -194,7 +194,8 @@ def member_notes(members: Sequence[MemberReport]) -> Iterator[str]:
     """Yield each note once, with member names unless it applies to all."""
     names: dict[str, list[str]] = {}
     for member in members:
-        notes = list(member.diagnosis.notes)
+        summary = member.diagnosis.timeline.summary
+        notes = list(filter(None, (summary, *member.diagnosis.notes)))
         if subjects := ", ".join(dict(member.diagnosis.not_judged)):
             notes.append(f"Not checked, for lack of data: {subjects}.")
         for note in notes:

@@ -1,0 +1,1 @@
+"""Diagnosis over time: shapes, Prometheus and recordings."""
