@@ -36,7 +36,10 @@ def test_slow(etcd_factory):
         etcd3.client(etcd.host, etcd.port, timeout=0.2).get("key")
 
 
-def test_users(etcd_factory):
-    etcd = etcd_factory(users={"app": "secret"})
-    etcd3.client(etcd.host, etcd.port, user="app", password="secret").put("a", "1")
+def test_tls_and_users(etcd_factory):
+    etcd = etcd_factory(tls=True, users={"app": "secret"})
+    client = etcd3.client(
+        etcd.host, etcd.port, etcd.certificates.ca, user="app", password="secret"
+    )
+    client.put("a", "1")
     assert etcd.dump() == {"a": "1"}
