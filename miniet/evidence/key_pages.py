@@ -156,10 +156,14 @@ class KeyReader:
 
     def _keys(self, limit: int, range_end: bytes) -> Any:
         """Read a page of keys; None if the page must be requested again."""
-        options = {"limit": limit, "keys_only": True, "serializable": True}
         return self._ask(
             lambda revision: self._client.range(
-                self._walk.key, range_end, revision=revision, **options
+                self._walk.key,
+                range_end,
+                revision=revision,
+                limit=limit,
+                keys_only=True,
+                serializable=True,
             )
         )
 

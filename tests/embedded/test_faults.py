@@ -113,7 +113,13 @@ def test_without_quorum(kind):
                 assert status(member, "Range", stale) == "OK"
                 found = status(member, metadata=[("hasleader", "true")])
                 assert found == "UNAVAILABLE etcdserver: no leader"
-            assert status(member) == "UNAVAILABLE etcdserver: request timed out"
+            assert status(member, timeout=1).startswith("DEADLINE_EXCEEDED")
+            # A known difference, once the server's own request timeout has passed.
+            assert status(member) == (
+                "DEADLINE_EXCEEDED context deadline exceeded"
+                if kind == "etcd"
+                else "UNAVAILABLE etcdserver: request timed out"
+            )
         assert status(member) == "OK"
 
 
