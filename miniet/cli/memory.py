@@ -93,7 +93,7 @@ def command() -> None:
     type=click.Choice(["on", "off"]),
     help=(
         "Start or stop tracemalloc in a miniet server. Tracing attributes Python "
-        "memory to components, and makes puts 8 to 10 times slower."
+        "memory to components, and makes puts several times slower."
     ),
 )
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON line per report.")

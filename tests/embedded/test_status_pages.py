@@ -192,7 +192,7 @@ def test_missing_page_of_etcd_is_explained(etcd: Etcd) -> None:
         ("/v2/keys/a", b"The v2 API is not supported"),
         ("/v3alpha/kv/put", b"under /v3/"),
         ("/debug/pprof/heap", b"/debug/memory"),
-        ("/", b"Pages are /health"),
+        ("/", b"Try /health"),
     ):
         assert words in etcd.ask(path).body
 

@@ -162,7 +162,7 @@ def test_mistake_is_answered_with_a_line(words: list[str], said: str) -> None:
         ("{", "this is not JSON"),
         ("[]", "counts must be a JSON object"),
         ('{"keys": 1}', "unknown counts: keys"),
-        ('{"key_count": -1}', "key_count is below 0: -1"),
+        ('{"key_count": -1}', "key_count must not be negative: -1"),
         ('{"key_count": "1"}', "key_count is not a whole number: '1'"),
         ('{"format": "miniet capture", "version": 9}', "version"),
     ],

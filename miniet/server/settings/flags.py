@@ -516,5 +516,5 @@ class Settings:
         "memory-trace",
         BOOL,
         "false",
-        "Enable tracemalloc at startup; puts become 8 to 10 times slower.",
+        "Enable tracemalloc at startup; puts become several times slower.",
     )

@@ -89,7 +89,9 @@ def test_backend_that_cannot_commit_ends_the_server(tmp_path: Path) -> None:
             acknowledged, refused, code = fill_with_puts(calls, 20_000)
             assert code == "UNAVAILABLE"
             assert server.wait_end() == 1
-            assert f"{disk.path}/member/snap/db: the store failed" in server.log
+            assert (
+                f"{disk.path}/member/snap/db: database operation failed" in server.log
+            )
             assert "No space left on device" in server.log
             assert "restart" in server.log
             assert "Traceback" not in server.log

@@ -63,7 +63,7 @@ def test_log_that_nobody_counted_is_taken_from_the_heap_profile() -> None:
 def test_log_that_nothing_shows_is_said_to_be_unknown() -> None:
     prediction = predict_capture(RESTARTED)
     assert prediction.unknown == (GoComponent.RAFT,)
-    assert prediction.notes[0].startswith("Not known: raft log. Live heap and RSS are")
+    assert prediction.notes[0].startswith("Unavailable: raft log. Live heap and RSS")
 
 
 def test_component_that_the_profile_does_not_show_is_small_not_unknown() -> None:
