@@ -122,7 +122,9 @@ class Etcdctl:
         target: Argument = f"--endpoints={self.endpoint}"
         if not self.endpoint:
             target = Placeholder(ENDPOINT_VARIABLE, "--endpoints=")
-        words = [*self._access(), *arguments]
+        # etcdctl prefers ETCDCTL_DISCOVERY_SRV to --endpoints, and the command may be
+        # pasted into another shell. With this flag, it rejects or ignores the variable.
+        words = ["--discovery-srv=", *self._access(), *arguments]
         return command(*self._overrides(words), "etcdctl", target, *words)
 
     def miniet(self, subcommand: str, *arguments: Argument) -> ShellCommand:
@@ -159,10 +161,9 @@ class Etcdctl:
     def _overrides(self, words: Iterable[Argument]) -> list[str]:
         """Return the `env` prefix that hides conflicting variables, if there are any.
 
-        etcdctl exits if a flag is also set by its variable, and it prefers DNS
-        discovery to `--endpoints`.
+        etcdctl exits if a flag is also set by its variable.
         """
-        flags = ["--endpoints", "--discovery-srv", *map(str, words)]
+        flags = ["--endpoints", *map(str, words)]
         names = {flag_variable("ETCDCTL", flag) for flag in flags if flag[:2] == "--"}
         prefix = []
         for name in sorted(names & self.environment.keys()):

@@ -132,6 +132,7 @@ MOVED_NAMES: dict[str, str] = {
     "miniet.raft:UnsupportedConfigurationError": (
         "miniet.retired:UnsupportedConfigurationError"
     ),
+    "miniet.report.case:BUDGET_BYTES": "miniet.retired:BUDGET_BYTES",
     "miniet.report.plot:figures": "miniet.retired:figures",
     "miniet.report.series:PartOf": "miniet.retired:PartOf",
     "miniet.report.series:split": "miniet.retired:split",

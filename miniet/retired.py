@@ -16,6 +16,7 @@ from miniet.report.document import Figure
 from miniet.report.plot import drawings
 from miniet.report.run import Run
 
+BUDGET_BYTES = 64 << 20
 VERSION = BASE_RELEASE.name
 PROFILES = {name: profile_of(name) for name in ("3.4.9", "3.4", "3.5", "3.6")}
 

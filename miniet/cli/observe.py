@@ -13,7 +13,7 @@ import click
 from miniet import commands
 from miniet.cli.reading import Forecast, credentials_options, give_up
 from miniet.cli.signals import exit_on_signals, without_ctrl_c
-from miniet.cli.target import choose_endpoint, targets
+from miniet.cli.target import choose_endpoint, is_path, targets
 from miniet.cli.types import Duration
 from miniet.client import ClientError, Credentials, EtcdClient
 from miniet.commands import Etcdctl, Placeholder, ShellCommand
@@ -111,6 +111,10 @@ def command(
     """
     if reason := unsupported("miniet observe"):
         raise click.UsageError(reason)
+    if is_path(endpoint):
+        raise click.UsageError(
+            f"{endpoint!r} is a path. Pass HOST:PORT, or read it with `miniet doctor`."
+        )
     # On a terminal, the log would run into the page.
     log = logging.getLogger("miniet")
     click.get_current_context().call_on_close(partial(log.setLevel, log.level))

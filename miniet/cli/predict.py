@@ -8,7 +8,13 @@ from typing import Any, Self
 
 import click
 
-from miniet.cli.reading import Reader, credentials_options, give_up, wal_dir_option
+from miniet.cli.reading import (
+    Reader,
+    credentials_options,
+    give_up,
+    require_counts,
+    wal_dir_option,
+)
 from miniet.cli.target import read_files
 from miniet.cli.types import Count
 from miniet.client import Credentials
@@ -318,6 +324,7 @@ class _Captured:
         flags: Mapping[str, str],
         peer_count: int | None,
     ) -> Self:
+        require_counts(capture, source)
         if name is not None:
             capture = under_release(capture, name)
         capture = replace(capture, flags={**capture.flags, **flags})

@@ -10,9 +10,9 @@ from typing import Any, NoReturn
 import click
 
 from miniet.cli.target import choose_endpoint, is_path, print_notes, progress, targets
-from miniet.client import NO_CREDENTIALS, Credentials
+from miniet.client import NO_CREDENTIALS, ClientError, Credentials
 from miniet.errors import MinietError
-from miniet.evidence import Evidence, collect, collect_members
+from miniet.evidence import Evidence, EvidenceError, collect, collect_members
 from miniet.evidence.options import no_progress
 from miniet.memory.capture import Capture
 from miniet.predict import GoModel, Prediction, model_of, step_capture
@@ -34,6 +34,7 @@ wal_dir_option = click.option(
     metavar="DIR",
     help="The member's --wal-dir, when reading a data directory.",
 )
+_NEEDS_USER = ("etcdserver: permission denied", "etcdserver: user name is empty")
 _CREDENTIALS: dict[str, dict[str, Any]] = {
     "cacert": {"metavar": "FILE", "help": "CA certificate to verify the server."},
     "cert": {"metavar": "FILE", "help": "Client certificate for mutual TLS."},
@@ -158,6 +159,8 @@ class Reader:
             NoDataError, BackendDamagedError: the files are missing or cannot be read.
         """
         capture = self._capture(label)
+        if not (capture.go or capture.process):
+            require_counts(capture, self.target)
         return capture, self._forecast.step(capture)
 
     def _capture(self, label: str) -> Capture:
@@ -190,6 +193,15 @@ def read_members(
         give_up(error)
 
 
+def require_counts(capture: Capture, source: str) -> None:
+    """Reject a source from which the model would predict an empty server."""
+    if {"backend_size_bytes", "key_count"} <= set(capture.unseen):
+        raise EvidenceError(
+            f"{source}: does not show what the member stores; pass an endpoint, data "
+            "directory, snapshot or /metrics scrape, or read it with `miniet doctor`"
+        )
+
+
 def _is_another(capture: Capture, before: Capture) -> bool:
     """Tell whether the server was restarted or replaced, judging by its counts."""
     return (
@@ -203,5 +215,7 @@ def give_up(error: Exception) -> NoReturn:
     said = str(error)
     if isinstance(error, OSError) and error.filename:
         said = f"{error.filename}: {error.strerror}"
+    elif isinstance(error, ClientError) and said.endswith(_NEEDS_USER):
+        said += "; pass --user with a user that has the root role"
     click.echo(f"miniet: {escape(said)}", err=True)
     raise SystemExit(2)

@@ -48,6 +48,7 @@ _MEMBER = (Source.SERVER, Source.DIRECTORY)
 
 RULES = (
     Rule("damage", files.damage, _DEAD),
+    Rule("alarms", files.saved_alarm, (Source.SNAPSHOT,)),
     Rule("alarms", health.no_space, _MEMBER),
     Rule("alarms", health.corrupt, _MEMBER),
     Rule("the leader", health.no_leader, _RUNNING),

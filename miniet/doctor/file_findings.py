@@ -33,6 +33,31 @@ def damage(case: Case) -> Finding | None:
     )
 
 
+def saved_alarm(case: Case) -> Finding | None:
+    """Find an alarm in a snapshot: it survives a restore."""
+    kinds = {alarm.kind for alarm in case.health.alarms}
+    if not kinds or case.files.damages:
+        return None
+    if "CORRUPT" in kinds:
+        alarm, rejected = "CORRUPT", "reads and writes"
+        advice = "Prefer a backup from before the alarm: this data may be wrong."
+    else:
+        alarm, rejected = "NOSPACE", "writes"
+        advice = (
+            "After a restore, run the doctor on the new cluster. It prints the "
+            "commands that clear the alarm."
+        )
+    return Finding(
+        kind="saved-alarm",
+        severity=Severity.SOON,
+        title=f"The snapshot contains a {alarm} alarm",
+        evidence=(
+            f"A cluster restored from it rejects {rejected} until that is cleared.",
+        ),
+        steps=[by_hand(advice)],
+    )
+
+
 def _recover(case: Case) -> list[Step]:
     if case.capture.source is Source.SNAPSHOT:
         return [

@@ -29,6 +29,8 @@ def no_space(case: Case) -> Finding | None:
             f"The database file is {size(case.counts.backend_size_bytes)}, with "
             f"{size(case.counts.backend_in_use_bytes)} in use."
         )
+    if not remedies.knows_alarms(case):
+        evidence.append("The sources do not show that it was cleared.")
     steps, price = _free_space(case, raised)
     return Finding(
         kind="no-space",
@@ -201,15 +203,18 @@ def _free_space(case: Case, raised: Sequence[Alarm]) -> tuple[list[Step], str]:
     larger: list[Step] = []
     with suppress(NotKnownError):  # an alarm is reported however little is known
         larger = remedies.larger_quota(case) if case.is_running else []
+    clear = (
+        remedies.disarm if remedies.knows_alarms(case) else remedies.check_and_disarm
+    )
     if larger:
         why = "Compaction would not free enough. A larger database needs more memory."
-        return [*larger, *remedies.disarm(case, "Then clear the alarm:")], why
+        return [*larger, *clear(case, "Then clear the alarm:")], why
     steps = remedies.make_room(case)
     after = "When every member is defragmented:" if steps[-1].precondition else ""
     if not case.is_running:
         steps.insert(0, by_hand("Start the server, unless it is running."))
     why = "If the alarm returns, live keys fill the quota: raise --quota-backend-bytes."
-    return [*steps, *remedies.disarm(case, after)], why
+    return [*steps, *clear(case, after)], why
 
 
 def _agreeing_majority(case: Case, raised: Sequence[Alarm]) -> list[Member]:

@@ -159,6 +159,22 @@ def disarm(
     return [run(ctl("alarm", "disarm"), precondition=precondition)]
 
 
+def knows_alarms(case: Case) -> bool:
+    """Return whether a source lists all alarms. Scrapes and logs do not."""
+    evidence, health = case.evidence, case.capture.health
+    if evidence.status or case.capture.files or (health and health.members):
+        return True
+    return not (evidence.metrics or evidence.log)
+
+
+def check_and_disarm(case: Case, precondition: str) -> list[Step]:
+    """Clear a NOSPACE alarm when the current alarms are unknown."""
+    return [
+        run(case.ctl("alarm", "list"), precondition=precondition),
+        *disarm(case, "If that lists NOSPACE and no other alarm:"),
+    ]
+
+
 def endpoint_of(case: Case, member: Member) -> str:
     """Return an endpoint that is known to reach `member`; empty if there is none."""
     is_examined = member.member_id == case.health.member_id

@@ -5,7 +5,9 @@ from miniet.doctor.finding import Confidence, Finding, Severity, Step, by_hand, 
 from miniet.doctor.parts import Part
 from miniet.doctor.remedies import (
     QUOTA_SHARE,
+    check_and_disarm,
     defragment,
+    knows_alarms,
     larger_quota,
     make_room,
     restart,
@@ -94,6 +96,10 @@ def quota(case: Case) -> Finding | None:
         "At the quota, etcd raises NOSPACE and rejects all writes.",
         largest_keys(case) if larger else hottest_keys(case),
     )
+    steps = larger or [*_start(case), *make_room(case)]
+    if not knows_alarms(case):
+        check = "Then check whether the alarm was already raised:"
+        steps = [*steps, *check_and_disarm(case, check)]
     return Finding(
         kind="quota",
         severity=Severity.SOON,
@@ -101,7 +107,7 @@ def quota(case: Case) -> Finding | None:
         evidence=tuple(filter(None, evidence)),
         at_stake_bytes=counts.backend_size_bytes,
         basis="the whole database, which becomes read-only",
-        steps=larger or [*_start(case), *make_room(case)],
+        steps=steps,
         price="A larger database also maps more memory." if larger else "",
     )
 

@@ -4,7 +4,7 @@ It uses the same estimates as for a live server on another machine.
 """
 
 import time
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from typing import Any
 
@@ -14,11 +14,12 @@ from miniet.evidence.etcd_flags import Settings
 from miniet.evidence.etcd_server import EtcdView
 from miniet.evidence.go_heap import go_memory
 from miniet.evidence.health import parse_alarms
+from miniet.evidence.logs import ALARM_EVENTS
 from miniet.evidence.metrics import Metrics
 from miniet.evidence.model import Evidence, MemberStatus
 from miniet.evidence.series import ALARM
 from miniet.memory.capture import Capture, Source
-from miniet.memory.health import Health
+from miniet.memory.health import Alarm, Health
 from miniet.memory.process import ProcessMemory
 from miniet.pb import rpc_pb2
 from miniet.releases import DEFAULT_RELEASE, Release, release_of
@@ -169,15 +170,27 @@ def _status(metrics: Metrics, row: MemberStatus) -> Any:
 
 def _health(evidence: Evidence) -> Health | None:
     has_leader = evidence.metric("etcd_server_has_leader")
+    logged = () if evidence.status else tuple(_logged_alarms(evidence))
     if evidence.status is None and has_leader is None:
-        return None
+        member_id = evidence.identity.member_id
+        health = Health(alarms=logged, member_id=member_id, has_leader=None)
+        return health if logged else None
     errors = " ".join(evidence.status.errors) if evidence.status else ""
     for sample in evidence.metrics[-1:]:
         errors += " ".join(sample.by_label(ALARM, "alarm"))
     return Health(
-        alarms=tuple(parse_alarms([errors])),
+        alarms=tuple(parse_alarms([errors])) or logged,
         member_id=evidence.identity.member_id,
         has_leader="no leader" not in errors
         if has_leader is None
         else bool(has_leader),
     )
+
+
+def _logged_alarms(evidence: Evidence) -> Iterator[Alarm]:
+    """Yield the alarms that are still raised at the end of the log."""
+    events = evidence.log.events if evidence.log else ()
+    for alarm, kind in ALARM_EVENTS.items():
+        changes = [each for each in events if each.kind in (kind, f"{kind}_cleared")]
+        if changes and changes[-1].kind == kind:
+            yield Alarm(kind=alarm, member_id=changes[-1].value or 0)

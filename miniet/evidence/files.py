@@ -173,6 +173,11 @@ class _Reader:
                 self.parts.append(self._data(copy) if path else self._copy(copy, name))
         elif parts := _parse(file, head, name):
             self.parts += parts
+        elif head.startswith(b"404 page not found"):
+            raise UnsupportedError(
+                f"{name}: contains an HTTP 404 response; check the URL and download "
+                "it again. Heap profiles need etcd's --enable-pprof"
+            )
         else:
             problem = "unrecognized content" if head else "the file is empty"
             raise UnsupportedError(f"{name}: {problem}; {SUPPORTED}")

@@ -63,7 +63,7 @@ _EVENTS = {
     "deleted a simple token": ("token_deleted", ""),
 }
 """By zap message: the event's kind, and the field with its value."""
-_ALARMS = {"NOSPACE": "no_space", "CORRUPT": "corrupt"}
+ALARM_EVENTS = {"NOSPACE": "no_space", "CORRUPT": "corrupt"}
 _TEXT_EVENT = re.compile(
     r"finished scheduled compaction at (?P<compaction>\d+)"
     r"|finished defragmenting the storage(?P<defragment>)"
@@ -74,6 +74,7 @@ _TEXT_EVENT = re.compile(
     r"|failed to send watch response(?P<watch_send_failed>)"
     r"|deleting token (?P<token_deleted>)"
     r"|alarm NOSPACE raised(?P<no_space>)|alarm CORRUPT raised(?P<corrupt>)"
+    r"|alarm disarmed .*(?:NOSPACE(?P<no_space_cleared>)|CORRUPT(?P<corrupt_cleared>))"
     r"|raft\.node: \w+ (?:elected|changed) leader(?P<election>)"
 )
 _TEXT_STARTUP = re.compile(
@@ -205,8 +206,10 @@ class _Stream:
         elif message in _EVENTS:
             kind, field = _EVENTS[message]
             self._event(kind, int(get(field, 0)) or None)
-        elif message == "alarm raised" and get("alarm") in _ALARMS:
-            self._event(_ALARMS[record["alarm"]])
+        elif message == "alarm raised" and get("alarm") in ALARM_EVENTS:
+            self._event(ALARM_EVENTS[record["alarm"]], int(get("from", "0"), 16))
+        elif message == "alarm disarmed" and get("alarm") in ALARM_EVENTS:
+            self._event(f"{ALARM_EVENTS[record['alarm']]}_cleared")
         elif message == "Running: ":
             self._words = [str(word) for word in get("args", ())]
         elif message == "starting an etcd server":

@@ -140,12 +140,12 @@ class LogEvent:
 
     kind: str
     """`start`, `stop`, `oom`, `compaction`, `defragment`, `snapshot`,
-    `log_compaction`, `snapshot_sent`, `no_space`, `corrupt`, `election`,
-    `watch_send_failed` or `token_deleted`."""
+    `log_compaction`, `snapshot_sent`, `no_space`, `corrupt`, `no_space_cleared`,
+    `corrupt_cleared`, `election`, `watch_send_failed` or `token_deleted`."""
     time_s: float | None = None
     value: int | None = None
-    """Revision of a compaction, index of a snapshot or log compaction, or anonymous
-    RSS in bytes at an OOM kill."""
+    """Revision of a compaction, index of a snapshot or log compaction, member ID
+    of an alarm, or anonymous RSS in bytes at an OOM kill."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

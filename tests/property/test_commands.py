@@ -39,7 +39,13 @@ def test_shell_preserves_arguments(shell, endpoint, path, words, tmp_path_factor
     assert line.isprintable()
     echo = "etcdctl() { printf '%s\\0' \"$@\"; }"
     done = paste(f"{echo}\n{line}", shell, cwd=tmp_path_factory.getbasetemp())
-    expected = [f"--endpoints={endpoint}", f"--cacert={path}", *words, ""]
+    expected = [
+        f"--endpoints={endpoint}",
+        "--discovery-srv=",
+        f"--cacert={path}",
+        *words,
+        "",
+    ]
     assert done.stdout.split(b"\0") == list(map(os.fsencode, expected))
 
 
@@ -57,7 +63,7 @@ def test_command_without_an_endpoint_does_not_run():
     text = f'etcdctl() {{ echo "$@"; }}\n{Etcdctl(environment={})("defrag")}'
     assert paste(text, env={"ETCDCTL_ENDPOINTS": "other:1"}).stdout == b""
     done = paste(text, env={"EXAMINED_ENDPOINT": "db:1"})
-    assert done.stdout == b"--endpoints=db:1 defrag\n"
+    assert done.stdout == b"--endpoints=db:1 --discovery-srv= defrag\n"
 
 
 def test_script_stops_at_the_first_failure():
@@ -77,4 +83,4 @@ def test_conflicting_variable_is_hidden(name):
 
 def test_password_stays_in_its_variable():
     ctl = Etcdctl("db:1", ("--user=root",), {"ETCDCTL_USER": "root:secret"})
-    assert str(ctl("defrag")) == "etcdctl --endpoints=db:1 defrag"
+    assert str(ctl("defrag")) == "etcdctl --endpoints=db:1 --discovery-srv= defrag"

@@ -97,7 +97,7 @@ class Row:
         )
 
 
-CTL = "etcdctl --endpoints=db:2379"
+CTL = "etcdctl --endpoints=db:2379 --discovery-srv="
 BACKUP = f"{CTL} snapshot save etcd-backup-STAMP.db"
 COMPACT = f"{BACKUP}\n{CTL} compact --physical 1001"
 ONE = Member(member_id=1, name="one", applied_index=20_000)

@@ -101,7 +101,10 @@ def test_store_that_is_compacted_is_not_compacted_again() -> None:
 
 def test_command_without_a_known_endpoint_requires_one() -> None:
     [finding] = diagnose(capture(FREE_PAGES)).findings
-    assert steps_of(finding) == 'etcdctl --endpoints="${EXAMINED_ENDPOINT:?}" defrag'
+    assert (
+        steps_of(finding)
+        == 'etcdctl --endpoints="${EXAMINED_ENDPOINT:?}" --discovery-srv= defrag'
+    )
 
 
 @pytest.mark.parametrize(

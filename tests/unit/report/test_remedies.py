@@ -64,7 +64,7 @@ def test_corrupt_minority_is_replaced_from_the_majority(hashes, replaced, source
     found = [
         step for step in advice("corrupt", members(*hashes), CORRUPT) if step.arguments
     ]
-    assert [(step.arguments[3], step.member) for step in found] == [
+    assert [(step.arguments[4], step.member) for step in found] == [
         ("save", source),
         *(("remove", name) for name in replaced),
         *(("add", name) for name in replaced),
@@ -81,7 +81,7 @@ def test_corrupt_minority_is_replaced_from_the_majority(hashes, replaced, source
 )
 def test_corrupt_advice_only_reads_without_a_proven_majority(hashes):
     found = advice("corrupt", members(*hashes), CORRUPT)
-    assert {step.arguments[3] for step in found[:-1]} == {"save", "hashkv"}
+    assert {step.arguments[4] for step in found[:-1]} == {"save", "hashkv"}
 
 
 def test_member_name_stays_one_positional_argument():
@@ -99,13 +99,13 @@ def test_nospace_advice_does_not_disarm_a_corrupt_alarm():
 def test_alarm_of_a_removed_member_is_only_disarmed():
     alarm = replace(NOSPACE, member_id=9)
     [step] = advice("no-space", members(7, 7, 7), alarm, counts=HISTORY)
-    assert step.arguments[2:] == ("alarm", "disarm")
+    assert step.arguments[3:] == ("alarm", "disarm")
 
 
 def test_backup_comes_first_and_the_leader_is_defragmented_last():
     counts = replace(HISTORY, backend_size_bytes=8 * GIB)
     found = advice("no-space", members(7, 7, 7), NOSPACE, counts=counts)
-    assert [(step.arguments[2], step.member) for step in found] == [
+    assert [(step.arguments[3], step.member) for step in found] == [
         ("snapshot", ""),
         ("compact", ""),
         *(("defrag", name) for name in ("m2", "m3", "m1")),
@@ -126,7 +126,10 @@ def test_member_of_unknown_state_is_not_reported_as_down():
     assert "the status of m2" in [missing for _, missing in diagnosis.not_judged]
 
 
-ONLINE = 'etcdctl --endpoints="${EXAMINED_ENDPOINT:?}" defrag --command-timeout=8m'
+ONLINE = (
+    'etcdctl --endpoints="${EXAMINED_ENDPOINT:?}" --discovery-srv= '
+    "defrag --command-timeout=8m"
+)
 
 
 @pytest.mark.parametrize(

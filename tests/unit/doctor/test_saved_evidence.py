@@ -1,0 +1,98 @@
+"""Saved files lead to complete advice, or to an error instead of a guess."""
+
+import pytest
+from click.testing import CliRunner
+
+from miniet.cli.group import main
+from miniet.cli.reading import give_up
+from miniet.client import ClientError
+from miniet.doctor.diagnosis import diagnose
+from miniet.evidence import collect
+from miniet.memory.capture import Source
+from miniet.memory.files import Files
+from miniet.memory.health import Alarm
+from tests.unit.evidence.texts import line
+from tests.unit.report.ill_members import IDLE, capture, health
+
+FULL = """\
+etcd_server_version{server_version="3.5.33"} 1
+etcd_server_has_leader 1
+etcd_server_quota_backend_bytes 2.5e+07
+etcd_mvcc_db_total_size_in_bytes 2.6e+07
+etcd_mvcc_db_total_size_in_use_in_bytes 1e+06
+"""
+
+
+def zap(second, change, alarm):
+    return line(f"alarm {change}", second, alarm=alarm, **{"from": "d5"})
+
+
+def text(second, change, alarm):
+    message = {
+        "raised": f"alarm {alarm} raised by peer d5",
+        "disarmed": f"alarm disarmed action:DEACTIVATE memberID:213 alarm:{alarm} ",
+    }
+    return f"2024-01-01 00:00:0{second}.000000 W | etcdserver: {message[change]}\n"
+
+
+def findings(directory, *contents):
+    for number, content in enumerate(contents):
+        (directory / f"{number}.txt").write_text(content)
+    return {each.kind: each for each in diagnose(collect(directory)).findings}
+
+
+@pytest.mark.parametrize("write", [zap, text])
+@pytest.mark.parametrize(
+    ("alarm", "kind"), [("NOSPACE", "no-space"), ("CORRUPT", "corrupt")]
+)
+def test_logged_alarm_is_reported_until_it_is_disarmed(tmp_path, write, alarm, kind):
+    log = ""
+    for second, change in enumerate(["raised", "disarmed", "raised"]):
+        log += write(second, change, alarm) + "\n"
+        assert (kind in findings(tmp_path, log)) is (change == "raised")
+
+
+@pytest.mark.parametrize(
+    ("logs", "kind"), [([], "quota"), ([zap(1, "raised", "NOSPACE")], "no-space")]
+)
+def test_full_database_advice_checks_and_clears_the_alarm(tmp_path, logs, kind):
+    *_, check, disarm = findings(tmp_path, FULL, *logs)[kind].steps
+    assert check.text.endswith("alarm list")
+    assert disarm.text.endswith("alarm disarm")
+    assert "no other alarm" in disarm.precondition
+
+
+@pytest.mark.parametrize("alarm", ["NOSPACE", "CORRUPT"])
+def test_alarm_in_a_snapshot_is_reported(alarm):
+    saved = health(alarms=[Alarm(kind=alarm, member_id=1)])
+    backup = capture(
+        IDLE,
+        source=Source.SNAPSHOT,
+        files=Files(path="a.db", store="bbolt", disk_bytes=1),
+        health=saved,
+    )
+    [finding] = diagnose(backup).findings
+    assert finding.title == f"The snapshot contains a {alarm} alarm"
+
+
+@pytest.mark.parametrize(
+    ("words", "content", "error"),
+    [
+        ("predict --limit --data", "ETCD_SNAPSHOT_COUNT=500\n", "does not show what"),
+        ("memory", zap(1, "raised", "NOSPACE"), "does not show what"),
+        ("doctor", "404 page not found\n", "--enable-pprof"),
+        ("observe", FULL, "is a path"),
+    ],
+)
+def test_unsuitable_file_is_rejected(tmp_path, words, content, error):
+    path = tmp_path / "saved"
+    path.write_text(content)
+    result = CliRunner().invoke(main, [*words.split(), str(path)])
+    assert result.exit_code == 2
+    assert error in result.output
+
+
+def test_permission_error_names_the_next_step(capsys):
+    with pytest.raises(SystemExit):
+        give_up(ClientError("db:1 refused Range: etcdserver: permission denied"))
+    assert "pass --user" in capsys.readouterr().err
