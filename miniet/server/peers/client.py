@@ -92,7 +92,8 @@ class Exchange(asyncio.Protocol):
 
     def close(self) -> None:
         """End the connection now; do nothing if it has ended."""
-        self._transport.abort()
+        if hasattr(self, "_transport"):
+            self._transport.abort()
 
     # ---- called by the event loop
 
@@ -168,6 +169,12 @@ async def connect(
     Raises:
         OSError: the member cannot be reached within 2 s, or its certificate is wrong.
     """
+    created: list[Exchange] = []
+
+    def new_exchange() -> Exchange:
+        created.append(Exchange(parts.netloc, begin))
+        return created[0]
+
     try:
         parts = urlsplit(url)
         host, port = parts.hostname, parts.port
@@ -176,15 +183,21 @@ async def connect(
         if parts.scheme == "https" and tls is None:
             raise ValueError("peer TLS is not configured; set --peer-cert-file")
         async with asyncio.timeout(DIAL_S_MAX):
-            _, exchange = await asyncio.get_running_loop().create_connection(
-                lambda: Exchange(parts.netloc, begin),
+            await asyncio.get_running_loop().create_connection(
+                new_exchange,
                 host,
                 port,
                 ssl=tls if parts.scheme == "https" else None,
             )
     except ValueError as error:  # another member may claim to have any URL
         raise OSError(f"cannot dial {url}: {error}") from error
-    return exchange
+    except (asyncio.CancelledError, TimeoutError):
+        # uvloop closes only the socket. If the handshake has just finished, the TLS
+        # layer would write to it and log a traceback.
+        if created:
+            created[0].close()
+        raise
+    return created[0]
 
 
 class _Body:

@@ -2,8 +2,10 @@
 
 import asyncio
 import shutil
+import socket
 import ssl
 import subprocess
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -11,7 +13,8 @@ import pytest
 
 from miniet.raft import Message, MessageType
 from miniet.server.errors import ConfigError
-from miniet.server.peers.client import request
+from miniet.server.node import NEW_EVENT_LOOP
+from miniet.server.peers.client import connect, request
 from miniet.server.peers.tls import PeerTls, peer_tls_of
 from miniet.server.settings.config import Config
 from tests.support.raft_member import wait_until
@@ -147,3 +150,32 @@ def test_ca_without_key_usage_is_accepted(tmp_path, monkeypatch):
         peer_cert_file="cert", peer_key_file="key", peer_trusted_ca_file="ca"
     )
     assert asyncio.run(connects(tmp_path, peer_tls_of(config, tmp_path)))
+
+
+def test_dial_cancelled_as_its_handshake_ends_logs_nothing(files, caplog):
+    """The server responds in memory, which is how fast it seems to a starved member."""
+    server = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    server.load_cert_chain(*files.issue("server", "127.0.0.1"))
+
+    async def dial(port):
+        task, client = asyncio.current_task(), files.context()
+
+        def wrap_bio(incoming, outgoing, **options):
+            tls = ssl.SSLContext.wrap_bio(client, incoming, outgoing, **options)
+            for side in (tls, server.wrap_bio(outgoing, incoming, server_side=True)):
+                with suppress(ssl.SSLWantReadError):
+                    side.do_handshake()
+            task.cancel()
+            return tls
+
+        client.wrap_bio = wrap_bio
+        with pytest.raises(asyncio.CancelledError):
+            await connect(f"https://127.0.0.1:{port}", client, None)
+        await asyncio.sleep(0)
+
+    with (
+        socket.create_server(("127.0.0.1", 0)) as listener,
+        asyncio.Runner(loop_factory=NEW_EVENT_LOOP) as runner,
+    ):
+        runner.run(dial(listener.getsockname()[1]))
+    assert not caplog.messages
