@@ -11,6 +11,10 @@ has all of them, the total is the answer. If not, there are two estimates:
 The first estimate is used, but corrected if the second contradicts it. After a restart
 only the second is possible: the log then holds mostly entries from before the start,
 which the metric does not count.
+
+Unexplained heap is not assumed to be the log's. A profile overrules it. Without one,
+it raises the first estimate only if responses to clients cannot explain it, and only
+up to the bytes that were written.
 """
 
 from dataclasses import dataclass, replace
@@ -21,6 +25,7 @@ from miniet.memory.components import GoComponent
 from miniet.memory.counts import Counts
 from miniet.memory.go_memory import GoMemory
 from miniet.predict import Band, GoModel, Profile
+from miniet.predict.calibration import READ_COPIES
 
 PUT_TOTAL = ("etcd_mvcc_put_total", "etcd_debugging_mvcc_put_total")
 DELETE_TOTAL = ("etcd_mvcc_delete_total", "etcd_debugging_mvcc_delete_total")
@@ -34,6 +39,8 @@ _SAMPLED_BYTES = 512 << 10
 16 %."""
 _MUCH_BYTES = 32 << 20
 """Requests in flight and events for slow watchers usually take less than this."""
+_BACKLOG_EVENTS = 100
+"""Pending events that indicate a backlog; a watch stream buffers 128 responses."""
 _HEAP_SHARE = 0.05
 """Error of the live heap, as a share: memory freed or added since the collection."""
 
@@ -73,8 +80,11 @@ class LiveHeap:
         heap = max(live - others.likely, 0)
         error = (others.high - others.low) / 2 + _HEAP_SHARE * live
         if sizes := self.go.bytes_by_component:
-            # The two estimates have independent errors, so their mean is better.
             sampled = sizes[GoComponent.RAFT]
+            elsewhere = sum(sizes.values()) - sampled
+            if elsewhere > others.high + _MUCH_BYTES:  # memory that the model lacks
+                heap, error = sampled, 0
+            # The two estimates have independent errors, so their mean is better.
             heap = (heap + sampled) // 2
             error = (error + sqrt(sampled * _SAMPLED_BYTES)) / 4
         # Entries take more memory than their data: array slots, rounded block sizes.
@@ -109,8 +119,10 @@ def estimate_payload(
             payload = round(writes * mean + others * _OTHER_ENTRY_BYTES)
             if heap is None or not heap.has_more(counts, payload):
                 return payload, "all that was put"
-            # There was a restart after all: txns with many puts have hidden it.
-            return heap.payload_bytes(counts, payload)[0], heap.basis
+            # Either txns with many puts hide a restart, or other entries are large.
+            by_heap, _ = heap.payload_bytes(counts, payload)
+            found = _plausible(by_heap, payload, counts, metrics, heap)
+            return found, "all that was put" if found == payload else heap.basis
         share = min(writes / max(1, counts.raft_last_index), 1.0)
         mean = share * mean + (1 - share) * _OTHER_ENTRY_BYTES
     by_mean = round(counts.raft_entry_count * mean)
@@ -119,11 +131,41 @@ def estimate_payload(
         return (by_mean, "the mean size of puts") if is_typical or is_whole else None
     by_heap, error = heap.payload_bytes(counts, by_mean)
     if not is_typical and not is_whole:
+        if _may_be_responses(by_heap, metrics, heap):
+            return by_heap, f"{heap.basis} (an upper bound: it may include responses)"
         return by_heap, heap.basis
     payload = min(max(by_mean, by_heap - error), by_heap + error)
+    payload = _plausible(payload, by_mean, counts, metrics, heap)
     if payload == by_mean:
         return by_mean, "the mean size of puts"
     return max(payload, 0), f"the mean size of puts, corrected by {heap.basis}"
+
+
+def _plausible(
+    by_heap: int, by_mean: int, counts: Counts, metrics: Metrics, heap: LiveHeap
+) -> int:
+    """Limit how far the heap raises the estimate from the size of puts."""
+    writes, put_bytes, _ = _writes(metrics)
+    if by_heap <= by_mean or not put_bytes:
+        return by_heap
+    if _may_be_responses(by_heap - by_mean, metrics, heap):
+        return by_mean
+    operations = (metrics.get(*PUT_TOTAL) or 0) + (metrics.get(*DELETE_TOTAL) or 0)
+    revisions = (metrics.get("etcd_debugging_mvcc_current_revision") or 0) - 1
+    if operations > revisions or writes < min(revisions, counts.raft_entry_count):
+        return by_heap  # the log may have entries from before a restart
+    logged = metrics.get("etcd_disk_wal_write_bytes_total") or 0
+    return min(by_heap, max(by_mean, logged, put_bytes))
+
+
+def _may_be_responses(size: int, metrics: Metrics, heap: LiveHeap) -> bool:
+    """Return whether range responses or watch events could fill `size` of the heap."""
+    if heap.go.bytes_by_component or size < _MUCH_BYTES:
+        return False
+    sent = metrics.get("etcd_network_client_grpc_sent_bytes_total") or 0
+    pending = metrics.get("etcd_debugging_mvcc_pending_events_total") or 0
+    slow = metrics.get("etcd_debugging_mvcc_slow_watcher_total") or 0
+    return slow > 0 or pending >= _BACKLOG_EVENTS or READ_COPIES * sent >= size
 
 
 def _writes(metrics: Metrics) -> tuple[int, int, bool]:

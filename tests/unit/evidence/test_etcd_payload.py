@@ -15,11 +15,11 @@ MIB = 1 << 20
 KEPT = 5_000
 
 
-def metrics(puts: int, put_bytes: int, revision: int) -> Metrics:
+def metrics(puts: int, put_bytes: int, revision: int, more: str = "") -> Metrics:
     return Metrics(
         f"etcd_mvcc_put_total {puts}\n"
         f"etcd_debugging_mvcc_total_put_size_in_bytes {put_bytes}\n"
-        f"etcd_debugging_mvcc_current_revision {revision}\n"
+        f"etcd_debugging_mvcc_current_revision {revision}\n{more}\n"
     )
 
 
@@ -93,3 +93,26 @@ def test_restart_is_not_hidden_by_txns_of_many_puts() -> None:
     found = estimate_payload(counts, page, heap(1_020))
     assert found is not None
     assert found[0] == pytest.approx(1_010 * MIB, rel=0.1)
+
+
+@pytest.mark.parametrize("first", [1, 501])
+@pytest.mark.parametrize(
+    ("puts", "sign"),
+    [
+        (1_000, ""),
+        (4_000, "etcd_debugging_mvcc_slow_watcher_total 3"),
+        (4_000, "etcd_debugging_mvcc_pending_events_total 900"),
+        (4_000, "etcd_network_client_grpc_sent_bytes_total 1e9"),
+    ],
+)
+def test_unrelated_heap_is_not_attributed_to_the_log(puts, sign, first):
+    page = metrics(puts, 34 * MIB, 1_001, sign)
+    payload, _ = estimate_payload(log(first, 1_004), page, heap(450))
+    assert 16 * MIB < payload < 35 * MIB
+
+
+def test_profile_overrules_the_heap_of_a_restarted_server():
+    busy = heap(450, raft_mib=34)
+    busy.go.bytes_by_component[GoComponent.WATCH] = 410 * MIB
+    payload, _ = estimate_payload(log(1, 3_005), metrics(1, 2, 3_002), busy)
+    assert payload == pytest.approx(34 * MIB, rel=0.1)
