@@ -55,6 +55,7 @@ def saved_alarm(case: Case) -> Finding | None:
             f"A cluster restored from it rejects {rejected} until that is cleared.",
         ),
         steps=[by_hand(advice)],
+        price="",
     )
 
 

@@ -12,4 +12,6 @@ def test_page_is_the_golden_one(name: str) -> None:
 def test_page_is_ascii_of_80_columns(name: str) -> None:
     page = PAGES[name]()
     assert page.isascii()
-    assert max(map(len, page.splitlines())) <= 80
+    # Commands stay on one line, so that they can be pasted.
+    prose = [line for line in page.splitlines() if not line.startswith("  etcdctl ")]
+    assert max(map(len, prose)) <= 80
