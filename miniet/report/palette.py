@@ -18,8 +18,8 @@ COLOURS = {
     Part.GARBAGE: "#8A94A3",
     Part.FREED_HEAP: "#C3C9D2",
     Part.RUNTIME: "#5C6675",
-    Part.MAPPED_FILE: "#A9C7E3",
-    Part.UNEXPLAINED: "#E6E0D4",
+    Part.MAPPED_FILE: "#CDB994",
+    Part.UNEXPLAINED: "#E8E8E8",
 }
 """In stacking order. The seven most common live parts have the colour-blind-safe
 palette of Okabe and Ito; overhead has muted tones that differ in lightness."""

@@ -6,7 +6,6 @@ from dataclasses import dataclass, replace
 
 from miniet.doctor.diagnosis import Diagnosis
 from miniet.doctor.facts import Facts
-from miniet.doctor.timeline import Point
 from miniet.errors import MinietError
 from miniet.evidence import Evidence, series
 from miniet.evidence.metrics import MetricSample, series_name, split_series
@@ -92,10 +91,7 @@ class Monitor:
             evidence = replace(evidence, metrics=samples, history=history)
         diagnosis = self._diagnose(evidence)
         # Earlier ledgers had heap profiles, so they beat those derived from metrics.
-        points = [
-            *before.diagnosis.timeline.points,
-            Point(diagnosis.time_s, diagnosis.ledger),
-        ]
+        points = [*before.diagnosis.timeline.points, diagnosis.timeline.points[-1]]
         timeline = replace(diagnosis.timeline, points=points[-POINTS_MAX:])
         return MemberReport(evidence, replace(diagnosis, timeline=timeline))
 

@@ -32,7 +32,7 @@ def write_page(page: Page, *, is_served: bool = False, refresh_s: float = 0) -> 
         names += ["what_if.js", "live.js"]
     scripts = [_asset(name) for name in names]
     if _has_chart(page, bool(refresh_s)) and (plotly := _plotly()):
-        scripts.insert(0, plotly)
+        scripts.append(plotly)  # last, so that the ledger appears without delay
     data = {
         "parts": [
             {"id": part, "label": part.label, "colour": colour, "isLive": part.is_live}

@@ -94,3 +94,4 @@ if (selectedTrack()?.opensAtPeak && !report.refreshSeconds) {
   selection.point = peakOf(selectedTrack().points);
 }
 showReport();
+document.addEventListener("DOMContentLoaded", showReport); // Plotly has loaded by then

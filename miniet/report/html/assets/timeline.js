@@ -9,7 +9,7 @@ const EVENTS = {
   defragmentation: { label: "Defragmentation", glyph: "◆" },
   compaction: { label: "Compaction", glyph: "▾", isRoutine: true },
   "raft-snapshot": { label: "Raft snapshot", glyph: "◦", isRoutine: true },
-  gap: { label: "No data", glyph: "░", isRoutine: true },
+  gap: { label: "No data", glyph: "", isRoutine: true },
 };
 // A limit further above the peak would flatten the chart; the bar still shows it.
 const LIMIT_RATIO_MAX = 3;
