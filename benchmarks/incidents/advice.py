@@ -25,6 +25,7 @@ from .truth import Reading, read
 from .views import collect_live, credentials_for
 
 ADVICE_FILE = "advice.json"
+_ENDED_BY_RESTART = ("token-leak", "watch-leak", "connection-leak", "watch-backlog")
 _RESTART = re.compile(r"Restart (the server|one member)")
 
 
@@ -70,10 +71,15 @@ class _Operator:
         """Follow a finding and measure what that frees, on the basis of its promise."""
         incident, planted = self._incident, self._subject(finding)
         cause = planted.cause if planted else ""
-        before = read(incident.client)
+        before, process = read(incident.client), incident.member.process
         self.follow(finding)
         if cause == "large-ranges":
             incident.restart()  # resets the peak
+        if incident.member.process is not process:
+            # The other cause is not fixed yet, so its memory must not count as freed.
+            for other in incident.plan.planted:
+                if other != planted and other.cause in _ENDED_BY_RESTART:
+                    incident.run_load(other)
         if planted in self.fixed:
             run_fixed_client(incident, planted, self.fixed[planted])
         elif cause == "raft-log":
