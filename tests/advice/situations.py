@@ -342,7 +342,7 @@ SITUATIONS = (
     Situation(
         kind="connections",
         fall=many_connections,
-        servers=(MINIET, "3.4", "3.6"),
+        servers=("3.4", "3.6"),  # they cost miniet 17 MiB, too little for a finding
         is_clients_fault=True,
         is_slow=True,
     ),
