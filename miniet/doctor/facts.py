@@ -272,13 +272,15 @@ class Facts:
         in_use = counts.backend_in_use_bytes
         if not old:
             return 0
+        by_count = in_use * old // counts.index_revision_count
         if keys is not None and keys.is_complete:
             live = keys.live_bytes + _RECORD_BYTES * counts.key_count
             if not keys.is_exact or keys.history_bytes is None:
-                return max(0, round(in_use - _PAGE_FACTOR * live))
+                # A sample can miss large live values: rewrites must support the rest.
+                most = max(by_count, 2 * (keys.history_bytes or 0))
+                return max(0, min(most, round(in_use - _PAGE_FACTOR * live)))
             history = keys.history_bytes + _RECORD_BYTES * old
             return in_use * history // (history + live)
-        by_count = in_use * old // counts.index_revision_count
         if counts.put_total < old:
             return by_count
         record = _PAGE_FACTOR * (self.mean_put_bytes + _RECORD_BYTES)

@@ -33,11 +33,15 @@ def history(case: Case) -> Finding | None:
     case.require("index_revision_count", "key_count")
     facts, in_use = case.facts, case.counts.backend_in_use_bytes
     old, held = facts.old_revision_count, facts.history_bytes
-    confidence = Confidence.CERTAIN if facts.has_key_sizes else Confidence.LIKELY
+    is_exact = case.evidence.keys is not None and case.evidence.keys.is_exact
+    confidence = Confidence.CERTAIN if is_exact else Confidence.LIKELY
     basis = "database pages" if facts.has_key_sizes else "database pages, at mean sizes"
     steps = _drop_history(case)
     index = round(facts.heap_factor * _REVISION_BYTES * old)
-    if not _is_waste(held, in_use) and not is_large(case, index):
+    # Without compaction, history only grows, so it need not be half of the file yet.
+    is_growing = case.evidence.metrics and not facts.compacts_regularly
+    growing = _mapped(case, held) if is_growing else 0
+    if not _is_waste(held, in_use) and not is_large(case, index + growing):
         held = _hidden_history_bytes(case)
         if not held:
             return None

@@ -172,3 +172,12 @@ def test_limit_covers_a_full_log_of_the_newest_entries():
     assert diagnosis.limits[0].go_limit_bytes > 510 * MIB
     assert diagnosis.limit_after_remedies.limit_bytes < 256 * MIB
     assert "500 writes to /conf/7" in " ".join(diagnosis.findings[0].evidence)
+
+
+def test_history_that_nothing_compacts_is_reported_below_half_of_the_file():
+    assert first(with_keys(scraped(db=500, puts=1500), 300, 190)).kind == "history"
+
+
+def test_large_values_that_a_sample_missed_are_not_history():
+    evidence = with_keys(scraped(db=200, puts=1050), 20, 1)
+    assert not causes(replace(evidence, keys=replace(evidence.keys, is_exact=False)))
