@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any, Self
 
 from miniet.cluster.gate import UNNAMED, PeerGate
 from miniet.cluster.member import Member
-from miniet.cluster.ports import free_ports
+from miniet.cluster.ports import free_ports, release_ports
 from miniet.cluster.status import has_leader, read_status
 from miniet.errors import MinietError
 from miniet.server.errors import ConfigError, NotRunningError, StartError
@@ -357,6 +357,8 @@ class Cluster:
         listen_port = address.peer_port
         if self._has_gates:
             (listen_port,) = free_ports(1)
+        ports = address.client_port, address.peer_port, listen_port
+        self._to_stop.callback(release_ports, ports)
         flags = [
             # Two arguments: some clients' tests look for a process `--name pifpaf1`.
             *("--name", address.name),

@@ -3,12 +3,14 @@
 import atexit
 import random
 import socket
-from collections import deque
+from collections.abc import Iterable
 from contextlib import suppress
 
 from miniet.system import reserve_port
 
 _PORTS = (10_000, 32_768)
+_HELD_MAX = 64
+_held: dict[int, socket.socket] = {}  # oldest first
 
 
 def free_ports(count: int) -> list[int]:
@@ -21,18 +23,17 @@ def free_ports(count: int) -> list[int]:
     while len(ports) < count:
         port = random.randrange(*_PORTS)
         with suppress(OSError):
-            _held.append(reserve_port(port))
+            _held[port] = reserve_port(port)
             ports.append(port)
-    _release(_HELD_MAX)
+    release_ports([*_held][:-_HELD_MAX])
     return ports
 
 
-@atexit.register
-def _release(kept: int = 0) -> None:
-    while len(_held) > kept:
-        _held.popleft().close()
+def release_ports(ports: Iterable[int]) -> None:
+    """End the reservations of these ports, if they have any."""
+    for port in [*ports]:
+        if held := _held.pop(port, None):
+            held.close()
 
 
-# Without `maxlen`, which would drop sockets without closing them.
-_held: deque[socket.socket] = deque()
-_HELD_MAX = 64
+atexit.register(release_ports, _held)
