@@ -100,7 +100,7 @@ class BackendFailedError(DataError):
         super().__init__(
             f"database operation failed: {reason}",
             path=path,
-            remedy="free disk space or repair the disk, then restart",
+            remedy="free up space or repair the disk, then restart",
         )
         self.reason = reason
 

@@ -175,7 +175,7 @@ def tracing(case: Case) -> Finding | None:
     return Finding(
         kind="tracing",
         title="Memory tracing is on",
-        evidence=(f"For {duration(on_s)}, it has made puts 8 to 10 times slower.",),
+        evidence=(f"For {duration(on_s)}, it has made puts several times slower.",),
         at_stake_bytes=traced.tracer_bytes,
         basis="tables of tracemalloc",
         steps=[run(case.ctl.miniet("memory", "--trace", "off"))],

@@ -115,7 +115,7 @@ def spike_bytes(case: Case, part: Part) -> int:
 def settle(case: Case) -> list[Step]:
     """Return the step that shows what the present sources do not."""
     if case.is_miniet:
-        effect = "Tracing attributes new allocations, and slows puts 8 to 10 times."
+        effect = "Tracing attributes new allocations, and slows puts severalfold."
         return [run(case.ctl.miniet("memory", "--trace", "on"), side_effect=effect)]
     fetch = case.ctl.curl("/debug/pprof/heap?gc=1", "heap.pb.gz")
     if case.facts.profiled:

@@ -195,7 +195,7 @@ class Node:
     async def set_tracing(self, on: bool) -> None:
         """Switch tracemalloc on or off; do nothing if it is already so.
 
-        Tracing covers the whole process and makes puts 8 to 10 times slower. A server
+        Tracing covers the whole process and makes puts several times slower. A server
         that switched tracing on switches it off when it stops.
 
         Raises:

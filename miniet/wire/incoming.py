@@ -317,7 +317,7 @@ def _depends_on_itself(stream_id: int, priority: bytes) -> bool:
 
 def _check_not_idle(session: Session, stream_id: int) -> None:
     if stream_id > session.last_stream_id and not session.is_final:
-        raise _protocol_error(f"a frame on idle stream {stream_id}")
+        raise _protocol_error(f"unexpected frame on idle stream {stream_id}")
 
 
 def _tell_to_stop(session: Session, stream_id: int) -> None:

@@ -361,7 +361,7 @@ def _kept_by_allocator(capture: Capture, freed: int) -> str:
     if kept < max(KEPT_SHARE * freed, KEPT_BYTES_MIN):
         return ""
     return (
-        " Of what was freed, miniet's process still has up to "
+        " Of the freed memory, miniet's process still has up to "
         f"{size(min(kept, freed))} resident: Python's allocator keeps it for new "
         "values, as Go's does for a while."
     )

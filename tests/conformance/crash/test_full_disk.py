@@ -72,7 +72,7 @@ def test_log_that_cannot_begin_a_segment_ends_the_server(tmp_path: Path) -> None
             assert server.wait_end() == 1
             assert f"{disk.path}/wal/" in server.log
             assert "No space left on device" in server.log
-            assert "free disk space or repair the disk, then restart" in server.log
+            assert "free up space or repair the disk, then restart" in server.log
             assert "Traceback" not in server.log
         assert len(acknowledged) >= 42
         assert not list((disk.path / "wal").glob("*.tmp"))
