@@ -67,7 +67,9 @@ def _counted(before: Case, after: Case, least: float) -> Cause | None:
 
 def _backlog(old: Facts, new: Facts, least: float) -> Cause | None:
     was, now = old.counts, new.counts
-    if new.has_backlog and now.slow_watcher_count > was.slow_watcher_count:
+    is_worse = now.slow_watcher_count > was.slow_watcher_count
+    is_worse |= now.pending_event_count > 2 * was.pending_event_count
+    if new.has_backlog and is_worse:
         events = counted(now.pending_event_count, "event")
         return Cause(
             Part.WATCH_BACKLOG, f"Watchers fell behind, with {events} pending."

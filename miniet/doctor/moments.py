@@ -15,7 +15,7 @@ from miniet.evidence.metrics import STARTED, MetricSample
 from miniet.evidence.model import Evidence, History, Kind, LogDigest
 from miniet.evidence.series import RESIDENT, time_of
 
-_OPEN_ENDED = (Part.RAFT_LOG, Part.RANGES, Part.WATCH_BACKLOG)
+OPEN_ENDED = (Part.RAFT_LOG, Part.RANGES, Part.WATCH_BACKLOG, Part.UNEXPLAINED)
 """Parts whose size no metric shows."""
 _HEAP = [f"go_memstats_heap_{name}_bytes" for name in ("inuse", "idle", "released")]
 
@@ -35,13 +35,13 @@ class _Explained(Case):
             if entry.part is self.part:
                 continue
             kept = entry.size_bytes
-            if entry.part in (*_OPEN_ENDED, Part.UNEXPLAINED):
+            if entry.part in OPEN_ENDED:
                 kept = min(kept, self.before.size(entry.part))
             held += entry.size_bytes - kept
             entries.append(replace(entry, size_bytes=kept))
         entries.append(Entry(self.part, held, Method.ESTIMATED, "traffic over time"))
         entries.sort(key=lambda entry: -entry.size_bytes)
-        if spike := ledger.spike:
+        if (spike := ledger.spike) and self.part.is_live:
             spike = Spike(spike.size_bytes, [Suspect(self.part, spike.size_bytes)])
         entries = [entry for entry in entries if entry.size_bytes]
         return replace(ledger, entries=entries, suspects=(), spike=spike)
@@ -51,7 +51,7 @@ def explained(case: Case, part: Part, before: Ledger) -> Case:
     """Attribute the growth since `before` to `part`, unless the heap was measured."""
     facts = case.facts
     is_measured = facts.profiled or facts.is_log_read
-    if part not in _OPEN_ENDED or is_measured or case.capture.go is None:
+    if part not in OPEN_ENDED or is_measured or case.capture.go is None:
         return case
     return _Explained(
         capture=case.capture,

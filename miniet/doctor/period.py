@@ -17,7 +17,8 @@ from miniet.doctor.episodes import (
     kill_of,
 )
 from miniet.doctor.finding import Confidence
-from miniet.doctor.moments import Run, explained, runs_of
+from miniet.doctor.ledger import Ledger
+from miniet.doctor.moments import OPEN_ENDED, Run, explained, runs_of
 from miniet.doctor.parts import Part
 from miniet.doctor.timeline import Event, EventKind, Forecast, Point, Timeline
 from miniet.evidence import series
@@ -88,8 +89,7 @@ class Period:
             return False
         ends = ((run.samples[0].series, run.samples[-1].series) for run in self.runs)
         cycles = sum(b.get(_SNAPSHOTS, 0) - a.get(_SNAPSHOTS, 0) for a, b in ends)
-        each = self.present.ledger.size(Part.RAFT_LOG) / max(1, facts.log_count)
-        is_small = each * facts.full_log_count <= HEALTHY_LOG_BYTES
+        is_small = 0 < _full_log_bytes(self.present) <= HEALTHY_LOG_BYTES
         return cycles >= TEETH_MIN and is_small and not is_near_limit(self.present)
 
     @cached_property
@@ -193,9 +193,23 @@ class Period:
         for episode in sorted(begun, key=lambda episode: -episode.start):
             half = run.used[episode.start] + episode.rise_bytes / 2
             is_high = all(run.used[n] >= half for n in range(episode.peak, index + 1))
-            if episode.cause and is_high:
+            if episode.cause and is_high and not episode.is_healthy:
+                if episode.cause.part not in OPEN_ENDED:
+                    continue
                 return explained(case, episode.cause.part, episode.before.ledger)
-        return case
+            if not episode.cause and episode.shape is Shape.GROWTH:
+                # The traffic has ruled out what a single scrape would suspect.
+                return explained(case, Part.UNEXPLAINED, episode.before.ledger)
+        if not self.has_healthy_log:
+            return case
+        # No metric shows how far the raft log is into its cycle.
+        ledger = case.ledger
+        most = ledger.size(Part.RAFT_LOG) + ledger.size(Part.UNEXPLAINED)
+        if most > _full_log_bytes(case) + trends.RISE_BYTES_MIN:
+            return case
+        return explained(
+            case, Part.RAFT_LOG, Ledger(entries=[ledger.entry(Part.WATCH_BACKLOG)])
+        )
 
     def _steps(self) -> list[tuple[Run, int]]:
         steps = [(run, n) for run in self.runs for n in range(len(run.times))]
@@ -249,6 +263,12 @@ class Period:
         if any(episode.shape is Shape.SAWTOOTH for episode in self.episodes):
             text += "; its sawtooth is the raft log's cycle"
         return f"{text}."
+
+
+def _full_log_bytes(case: Case) -> int:
+    facts = case.facts
+    mean = facts.written_bytes // max(1, facts.applied_count)
+    return max(mean, facts.recent_entry_bytes) * facts.full_log_count
 
 
 def _restart_s(run: Run, following: Run) -> float:

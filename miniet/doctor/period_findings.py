@@ -11,7 +11,7 @@ from miniet.doctor import client_findings as clients
 from miniet.doctor import process_findings as process
 from miniet.doctor import storage_findings as storage
 from miniet.doctor.case import Case, NotKnownError
-from miniet.doctor.episodes import Episode, Shape
+from miniet.doctor.episodes import HEALTHY_LOG_BYTES, Episode, Shape
 from miniet.doctor.finding import Confidence, Finding, Severity, by_hand, run
 from miniet.doctor.parts import Part
 from miniet.doctor.period import Period
@@ -55,7 +55,8 @@ def over_time(period: Period, present: Sequence[Finding]) -> list[Finding]:
     replaced = {finding.kind for finding in found}
     if period.kills:
         replaced.add("memory-limit")
-    if period.has_healthy_log:
+    log_bytes = period.present.ledger.size(Part.RAFT_LOG)
+    if period.has_healthy_log and log_bytes <= HEALTHY_LOG_BYTES:
         replaced.add("raft-log")
     if any(episode.run is period.runs[-1] for episode in period.episodes):
         replaced.add("freed-heap")

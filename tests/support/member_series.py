@@ -10,6 +10,8 @@ START_S = 1_741_000_000
 HOUR, DAY = 3600, 86400
 WATCHER_BYTES = 500
 _SNAPSHOT_COUNT, _CATCH_UP = 100_000, 5000
+_DRIFT = 37_000
+"""On an old cluster, snapshots no longer fall on multiples of their count."""
 _RANGE = '{grpc_method="Range"}'
 
 
@@ -77,7 +79,7 @@ def simulate(duration_s, step_s, load_at=lambda _: Load(), member=1):
             'etcd_server_version{server_version="3.5.21"}': 1,
             "etcd_server_has_leader": 1,
             "etcd_server_quota_backend_bytes": 2048 * MIB,
-            "etcd_server_proposals_applied_total": index,
+            "etcd_server_proposals_applied_total": index + _DRIFT,
             "etcd_mvcc_put_total": puts,
             "etcd_mvcc_db_total_size_in_bytes": load.database_bytes,
             "etcd_mvcc_db_total_size_in_use_in_bytes": load.database_bytes - 9 * MIB,
