@@ -180,6 +180,9 @@ def _read_files(
     health = None
     if place.log is not None:
         health = read_health(file, None if log is None else log.member_id)
+    elif alarms := read_health(file, None).alarms:
+        # A restore replaces the members, but keeps the alarms.
+        health = Health(alarms=alarms, member_id=None, has_leader=None)
     for bucket in file.buckets - {KEY_BUCKET, LEASE_BUCKET}:
         for _ in file.pairs(bucket):
             pass  # read these small buckets only to count their pages

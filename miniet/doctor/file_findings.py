@@ -35,7 +35,8 @@ def damage(case: Case) -> Finding | None:
 
 def saved_alarm(case: Case) -> Finding | None:
     """Find an alarm in a snapshot: it survives a restore."""
-    kinds = {alarm.kind for alarm in case.health.alarms}
+    health = case.capture.health
+    kinds = {alarm.kind for alarm in (health.alarms if health else ())}
     if not kinds or case.files.damages:
         return None
     if "CORRUPT" in kinds:

@@ -162,7 +162,8 @@ def disarm(
 def knows_alarms(case: Case) -> bool:
     """Return whether a source lists all alarms. Scrapes and logs do not."""
     evidence, health = case.evidence, case.capture.health
-    if evidence.status or case.capture.files or (health and health.members):
+    files = case.capture.files
+    if evidence.status or (files and files.data_dir) or (health and health.members):
         return True
     return not (evidence.metrics or evidence.log)
 

@@ -69,6 +69,8 @@ def with_capture(evidence: Evidence, captures: Sequence[Capture]) -> Evidence:
         health=base.health or derived.health,
         files=stored.files if stored else None,
     )
+    if stored and stored.source is Source.SNAPSHOT:
+        stored = None  # a backup's alarms may have been cleared since
     if stored and stored.health and not live and not evidence.status:
         has_leader = derived.health.has_leader if derived.health else None
         health = replace(stored.health, has_leader=has_leader, members=())

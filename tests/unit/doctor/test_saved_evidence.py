@@ -3,16 +3,15 @@
 import pytest
 from click.testing import CliRunner
 
+import miniet
 from miniet.cli.group import main
 from miniet.cli.reading import give_up
-from miniet.client import ClientError
+from miniet.client import ClientError, EtcdClient
 from miniet.doctor.diagnosis import diagnose
 from miniet.evidence import collect
-from miniet.memory.capture import Source
-from miniet.memory.files import Files
-from miniet.memory.health import Alarm
+from miniet.pb import rpc_pb2
+from tests.unit.datadir.test_reader import snapshot_of
 from tests.unit.evidence.texts import line
-from tests.unit.report.ill_members import IDLE, capture, health
 
 FULL = """\
 etcd_server_version{server_version="3.5.33"} 1
@@ -63,15 +62,15 @@ def test_full_database_advice_checks_and_clears_the_alarm(tmp_path, logs, kind):
 
 
 @pytest.mark.parametrize("alarm", ["NOSPACE", "CORRUPT"])
-def test_alarm_in_a_snapshot_is_reported(alarm):
-    saved = health(alarms=[Alarm(kind=alarm, member_id=1)])
-    backup = capture(
-        IDLE,
-        source=Source.SNAPSHOT,
-        files=Files(path="a.db", store="bbolt", disk_bytes=1),
-        health=saved,
-    )
-    [finding] = diagnose(backup).findings
+def test_alarm_in_a_snapshot_is_reported(alarm, tmp_path):
+    request = rpc_pb2.AlarmRequest(action="ACTIVATE", memberID=1, alarm=alarm)
+    with (
+        miniet.Server(data_dir=tmp_path / "data") as server,
+        EtcdClient(server.endpoint) as client,
+    ):
+        client.call("Maintenance/Alarm", request, rpc_pb2.AlarmResponse)
+    backup = snapshot_of(tmp_path / "data", tmp_path / "backup.db")
+    [finding] = diagnose(collect(backup)).findings
     assert finding.title == f"The snapshot contains a {alarm} alarm"
 
 
