@@ -76,7 +76,7 @@ with miniet.Server() as etcd:
         sys.exit()
     wait(pid)
 """)
-    assert printed == "the server is not running\n200\n"
+    assert printed == "the server is not running; call start() first\n200\n"
 
 
 def test_server_starts_again_while_a_child_lives(tmp_path: Path) -> None:
