@@ -73,6 +73,7 @@ def latency() -> None:
                 args=["--disable-gpu", "--disable-quic", "--disable-sync"],
             )
             page = browser.new_page()
+            page.set_default_timeout(300_000)
             page.goto(view.stdout.readline().strip())
             page.wait_for_selector("#predicted")
             names = ["value_bytes", "writes_per_s", "retention_s", "list_count"]

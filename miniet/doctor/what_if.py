@@ -230,6 +230,8 @@ class _Projection:
         yield self.profile.note
         if scenario.writes_per_s is None or not scenario.retention_s:
             yield "Set both write rate and retention to predict the history size."
+        elif scenario.retention_s == _retention_s(self.case):
+            yield "Compaction is assumed to run with the retention shown."
         quota = go_integer(facts.setting("quota-backend-bytes")) or QUOTA_BYTES
         stored = self.counts.backend_size_bytes
         growth = (scenario.writes_per_s or 0) * pair_bytes(self.put_bytes)

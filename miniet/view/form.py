@@ -8,6 +8,7 @@ from miniet.doctor.case import Case
 from miniet.doctor.parts import Part
 from miniet.doctor.what_if import Outcome, Scenario, present_scenario, what_if
 from miniet.evidence import Evidence
+from miniet.evidence.series import RESIDENT
 from miniet.quantities import format_seconds, parse_count, parse_seconds, parse_size
 from miniet.releases import CURRENT, release_of
 from miniet.report.document import Block, Paragraph
@@ -166,7 +167,9 @@ def _advice(case: Case, scenario: Scenario, outcome: Outcome) -> Iterator[Block]
         )
     yield Paragraph(" ".join([*text, *outcome.notes]))
     text = [limit_verdict(outcome.limit, listing_clients=scenario.list_count)]
-    seen = case.ledger.peak_bytes or case.ledger.total_bytes
+    # A restart resets the peak, but earlier samples still show it.
+    sampled = (sample.series.get(RESIDENT, 0) for sample in case.evidence.metrics)
+    seen = max(case.ledger.peak_bytes or 0, case.ledger.total_bytes, *sampled)
     if seen > outcome.limit.limit_bytes:
         text.append(
             f"This holds only for the scenario: the member has already used "

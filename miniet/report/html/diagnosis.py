@@ -60,7 +60,8 @@ def _card(group: FindingGroup, *, is_cluster: bool) -> Card:
 
 def _details(members: Sequence[MemberReport]) -> Iterator[Block]:
     if len(members) > 1:
-        yield from (Heading("Members"), cluster.members_sheet(members))
+        yield Heading("Members")
+        yield cluster.members_sheet(members)
         yield from cluster.shared_limit(members)
     else:
         yield from limit_blocks(members[0].evidence.capture, members[0].diagnosis)
@@ -72,4 +73,5 @@ def _details(members: Sequence[MemberReport]) -> Iterator[Block]:
             yield from (Heading(title), *page.blocks)
             break  # all members of a cluster store the same keys
     if notes := list(cluster.member_notes(members)):
-        yield from (Heading("Notes"), *map(Paragraph, notes))
+        yield Heading("Notes")
+        yield from map(Paragraph, notes)

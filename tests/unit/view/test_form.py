@@ -58,6 +58,8 @@ def test_unexplained_memory_stays_in_the_prediction():
 def test_limit_below_the_observed_peak_has_a_warning():
     assert "Do not lower" in advice(scraped(freed=2000))
     assert "Do not lower" not in advice(scraped())
+    samples = [*scraped(rss=2000).metrics, *scraped().metrics]
+    assert "already used 2000.0 MiB" in advice(replace(scraped(), metrics=samples))
 
 
 def test_only_changed_settings_are_advised():
