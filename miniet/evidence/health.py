@@ -15,6 +15,8 @@ from miniet.pb import rpc_pb2
 
 MEMBER_TIMEOUT_S = 1.0
 """Timeout for another member's status. All members are queried concurrently."""
+_LOGIN_TIMEOUT_S = 5.0
+"""The same with a password, which costs the member a bcrypt hash and a raft entry."""
 _HASH_TIMEOUT_S = 120.0
 _MEMBERS_ASKED_MAX = 16
 # The text omits an ID of 0, which etcd uses when it cannot identify the member.
@@ -99,8 +101,9 @@ def _query(
     client: EtcdClient, url: str, member: Member, cluster_id: int
 ) -> Member | None:
     """Return `member` with its state; None if it does not respond at `url`."""
+    timeout_s = _LOGIN_TIMEOUT_S if client.credentials.user else MEMBER_TIMEOUT_S
     try:
-        with client.sibling(url, timeout_s=MEMBER_TIMEOUT_S) as other:
+        with client.sibling(url, timeout_s=timeout_s) as other:
             status = other.status()
             # From here, a URL such as http://localhost:2379 may be another server.
             header = status.header
