@@ -45,13 +45,17 @@ class Duration(click.FloatRange):
             self.fail(f"{error}.", param, ctx)
 
 
-class Size(click.ParamType):
+class Size(click.IntRange):
     """A number of bytes in a range, such as `512MiB` or `2Gi`."""
 
     name = "size"
 
     def __init__(self, least: int, most: int = 1 << 50) -> None:
+        super().__init__(least, most)
         self._least, self._most = least, most
+
+    def _describe_range(self) -> str:
+        return ""
 
     def convert(
         self, value: Any, param: click.Parameter | None, ctx: click.Context | None

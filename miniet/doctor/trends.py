@@ -46,6 +46,11 @@ def growth_of(times: Sequence[float], sizes: Sequence[float]) -> Growth | None:
         edges = [*(bisect_left(times, mark) for mark in marks), len(times)]
         if len(times) - edges[0] < 2 * _WINDOWS:
             break
+        if (
+            max(b - a for a, b in pairwise(times[edges[-2] - 1 :]))
+            > span_s / _WINDOWS / 2
+        ):
+            break  # the growth may have ended in this gap
         span_s *= 0.7
         windows = [range(a, b) for a, b in pairwise(edges) if a < b]
         lows = [min(window, key=sizes.__getitem__) for window in windows]

@@ -22,7 +22,7 @@ from miniet.evidence.model import (
     LogDigest,
     Setting,
 )
-from miniet.evidence.series import join, time_of
+from miniet.evidence.series import gaps_between, join, time_of
 from miniet.memory.prefix_table import KUBERNETES
 
 _Record = TypeVar("_Record")
@@ -110,10 +110,12 @@ def _samples(parts: Sequence[Evidence]) -> tuple[MetricSample, ...]:
 
 def _history(parts: Sequence[Evidence]) -> History | None:
     found = [part.history for part in parts if part.history]
-    if len(found) <= 1:
-        return next(iter(found), None)
+    if not found:
+        return None
+    listed = [gap for each in found for gap in each.gaps]
+    listed += gaps_between([part.metrics for part in parts if part.metrics])
     gaps: list[Gap] = []
-    for gap in sorted((g for h in found for g in h.gaps), key=lambda g: g.start_s):
+    for gap in sorted(listed, key=lambda g: g.start_s):
         if not gaps or gap.start_s >= gaps[-1].end_s:
             gaps.append(gap)
     return History(

@@ -130,6 +130,16 @@ def gaps_in(samples: Sequence[MetricSample], most_s: float = 0) -> list[Gap]:
     return [Gap(a, b) for a, b in pairwise(map(time_of, samples)) if b - a > most_s]
 
 
+def gaps_between(sources: Sequence[Sequence[MetricSample]]) -> list[Gap]:
+    """Find the periods between the end of one source and the start of the next."""
+    most_s, gaps, end_s = GAP_STEPS * max(map(step_of, sources), default=0), [], 0.0
+    for first_s, last_s in sorted((time_of(s[0]), time_of(s[-1])) for s in sources):
+        if end_s and first_s - end_s > most_s:
+            gaps.append(Gap(end_s, first_s))
+        end_s = max(end_s, last_s)
+    return gaps
+
+
 def thin(times: Sequence[float], sizes: Sequence[float], count: int) -> set[int]:
     """Choose at most `count` indexes: both ends, and each period's low and high."""
     if len(times) <= count:

@@ -160,3 +160,15 @@ def test_rss_alone_shows_a_spike_but_no_cause():
     assert (kinds(found)[0], times(found, "spike")) == ("spike", [AT])
     assert any("lacks process_start_time_seconds" in note for note in found.notes)
     assert kinds(diagnose(lambda _: Load(), keep=keep)) == ["unexplained"]
+
+
+def test_growth_is_not_extended_across_the_gap_to_a_later_source():
+    samples = list(
+        simulate(AT + 2 * HOUR, STEP, lambda s: Load(watchers=50 * min(s, AT)))
+    )
+    sources = samples[: AT // STEP + 1], samples[-2:]
+    found = miniet.diagnose(
+        merge([series.series_part("x", s, History()) for s in sources])
+    )
+    assert (times(found, "gap"), found.timeline.forecasts) == ([AT], [])
+    assert kinds(found)[0] == "watchers"
