@@ -178,7 +178,8 @@ def judge(sources: list[Path], truth: dict) -> str:
     # etcd logs only slow unary requests, so the log cannot name the other clients.
     if truth["cause"] == "large-ranges" and len(sources) > 1:
         text = " ".join(cause.evidence)
-        if truth["prefix"] not in text or "127.0.0.1" not in text:
+        is_logged = truth["release"] != "3.4"  # its log has no client addresses
+        if truth["prefix"] not in text or (is_logged and "127.0.0.1" not in text):
             return "MISS: no client and prefix"
     # A member at its limit may stop responding before the kill, so the time is a range.
     outside_s = max(event.time_s - truth["killed_s"], truth["killed_s"] - event.end_s)
