@@ -128,7 +128,12 @@ class State:
         return self._load_keys_steps()
 
     def _load_keys_steps(self) -> Steps[None]:
-        yield from self.store.restore_steps()
+        try:
+            yield from self.store.restore_steps()
+        except BaseException:
+            # Reads that waited for the load must not see an incomplete store.
+            self.store.is_poisoned = True
+            raise
         self.watch.reset()
 
     def reset(self) -> None:
