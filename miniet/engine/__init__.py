@@ -20,7 +20,7 @@ Modules by topic
     Applying        state, apply, txn, consistent_index
     Raft            peers, leadership, read_points, log_snapshots
     Membership      membership, conf_changes, quorum_checks, publication, versions
-    Leases          lease_store, lease_expiry, renewals
+    Leases          lease_store, lease_expiry, renewals, queued_revokes
     Compaction      compactions (runs them), compactor (auto-compaction)
     Quota           quota, space, alarms
     Authentication  auth_calls, authorization

@@ -40,6 +40,7 @@ from miniet.engine.peers import Peers
 from miniet.engine.ports import EngineBackend
 from miniet.engine.proposals import Proposals
 from miniet.engine.publication import Publication
+from miniet.engine.queued_revokes import QueuedRevokes
 from miniet.engine.quorum_checks import QuorumChecks
 from miniet.engine.read_points import ReadAnswer, ReadPoints
 from miniet.engine.renewals import Renewals, RenewAnswer
@@ -152,6 +153,7 @@ class Engine:
         )
         self._read_points = ReadPoints(config.request_timeout_s)
         self._renewals = Renewals(state.lessor, self._proposals)
+        self._queued_revokes = QueuedRevokes(storage)
         self._lease_expiry = LeaseExpiry(state.lessor, self._proposals)
         self._publication = Publication(
             config.member, membership, state.versions, self._proposals
@@ -312,6 +314,11 @@ class Engine:
         If the lease has expired, the answer comes after its keys are deleted.
         """
         self._renewals.renew(lease_id, answer)
+
+    def is_revoke_queued(self, lease_id: int) -> bool:
+        """Return whether a lease's revocation is committed, but not yet applied."""
+        applied, committed = self._applied_index, self.committed_index
+        return self._queued_revokes.has(lease_id, applied, committed)
 
     # ---- the driver's loop
 

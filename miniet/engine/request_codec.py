@@ -119,6 +119,14 @@ def decode(data: bytes) -> tuple[int, Request, Identity | None]:
     raise ValueError("the entry has an unknown request type")
 
 
+def revoked_lease(data: bytes) -> int | None:
+    """Return the ID of the lease that an entry revokes; decode no other entry."""
+    if not data.startswith(_TAGS[RequestKind.LEASE_REVOKE]):
+        return None
+    request = decode(data)[1]
+    return request.lease_id if isinstance(request, LeaseRevokeRequest) else None
+
+
 def _identity(header: raft_internal_pb2.RequestHeader) -> Identity | None:
     return Identity(header.username, header.auth_revision) if header.username else None
 

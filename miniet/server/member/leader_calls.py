@@ -87,8 +87,12 @@ class LeaderCalls:
         Raises:
             NotPrimaryError: this member does not lead, or not any more.
         """
-        if self.network is not None and self._engine.lessor.lookup(lease_id) is None:
-            # Its grant may be queued. A known lease must not wait, or it could expire.
+        if self.network is not None and (
+            self._engine.lessor.lookup(lease_id) is None
+            or self._engine.is_revoke_queued(lease_id)
+        ):
+            # A faster follower may have acknowledged the grant or the revocation.
+            # Other leases must not wait, or they could expire.
             await self._driver.wait_applied()
         ttl_s: int = await self._driver.call(partial(self._engine.renew, lease_id))
         return ttl_s

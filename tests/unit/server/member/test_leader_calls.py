@@ -1,0 +1,52 @@
+"""Lease renewals at a leader that is busy applying, while followers may be ahead."""
+
+import asyncio
+
+import pytest
+
+from miniet import AsyncServer
+from miniet.engine.requests import RequestKind
+from miniet.pb import rpc_pb2
+from miniet.server.member.leader_calls import LeaderCalls
+from miniet.steps import step_items
+
+
+@pytest.mark.parametrize("is_granted_again", [False, True])
+def test_only_the_renewal_of_a_revoked_lease_waits(is_granted_again):
+    async def main(driver, resume):
+        def grant(lease_id, ttl_s):
+            request = rpc_pb2.LeaseGrantRequest(ID=lease_id, TTL=ttl_s)
+            return driver.propose(RequestKind.LEASE_GRANT, request.SerializeToString())
+
+        def maintenance():
+            while not resume.is_set():
+                yield step_items()
+
+        calls = LeaderCalls(driver)
+        calls.network = object()
+        await asyncio.gather(grant(1, 600), grant(2, 600))
+        busy = asyncio.create_task(driver.run_exclusive(maintenance()))
+        await asyncio.sleep(0)
+        revoke = rpc_pb2.LeaseRevokeRequest(ID=1).SerializeToString()
+        queued = [driver.propose(RequestKind.LEASE_REVOKE, revoke)]
+        if is_granted_again:
+            queued.append(grant(1, 900))
+        index = driver.engine.applied_index + len(queued)
+        while driver.engine.committed_index < index:  # noqa: ASYNC110
+            await asyncio.sleep(0)
+        renewal = asyncio.create_task(calls.renew_here(1))
+        await asyncio.sleep(0)
+        assert await calls.renew_here(2) == 600
+        resume.set()
+        await asyncio.gather(busy, *queued)
+        assert await renewal == (900 if is_granted_again else 0)
+
+    async def serve():
+        resume = asyncio.Event()
+        async with AsyncServer() as server:
+            try:
+                await asyncio.wait_for(main(server._driver, resume), 30)
+            finally:
+                resume.set()
+
+    asyncio.run(serve())
