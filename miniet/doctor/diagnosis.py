@@ -213,6 +213,12 @@ def _context(case: Case, findings: Sequence[Finding]) -> Iterator[str]:
     files = case.capture.files
     if files and files.has_checksum is False and not files.damages:
         yield "This file has no checksum; restoring it requires --skip-hash-check."
+    users = {flag for flag in case.ctl.flags if flag.startswith("--user=")}
+    if users - {"--user=root"} and any("etcdctl " in f.command for f in findings):
+        yield (
+            "etcdctl's maintenance and membership commands need the root role. If "
+            "your etcd user lacks it, run them as a user that has it."
+        )
     if context.kubernetes:
         yield f"This etcd stores a Kubernetes cluster: {context.kubernetes}."
     if context.embedded_in:

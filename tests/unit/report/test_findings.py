@@ -164,3 +164,17 @@ def test_estimated_figure_says_what_it_rests_on() -> None:
     estimated = {"raft_entry_count": "the applied index", "lease_count": "a guess"}
     finding = only(LOG_OF_LARGE_VALUES, estimated=estimated)
     assert finding.estimated == ["the applied index"]
+
+
+@pytest.mark.parametrize(
+    ("counts", "access", "is_noted"),
+    [
+        (FREE_PAGES, "--user=reader", True),
+        (FREE_PAGES, "--user=root", False),
+        (FREE_PAGES, "", False),
+        (IDLE, "--user=reader", False),
+    ],
+)
+def test_advice_for_another_user_names_the_root_role(counts, access, is_noted):
+    notes = diagnose(capture(counts), endpoint="db:2379", access=access).notes
+    assert any("root role" in note for note in notes) == is_noted
