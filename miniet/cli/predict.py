@@ -15,7 +15,7 @@ from miniet.cli.reading import (
     require_counts,
     wal_dir_option,
 )
-from miniet.cli.target import read_files
+from miniet.cli.target import drop_userinfo, read_files
 from miniet.cli.types import Count
 from miniet.client import Credentials
 from miniet.doctor.case import Case
@@ -200,6 +200,7 @@ def command(
             )
         subject: _Load | _Captured
         if server:
+            server = drop_userinfo(server)
             capture, _ = Reader(server, credentials=credentials).try_read()
             subject = _Captured.of(capture, server, emulate, flags, peers)
         elif path:

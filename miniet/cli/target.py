@@ -14,7 +14,7 @@ from rich.console import Console
 from rich.progress import Progress
 
 from miniet.client import ClientError, Credentials, EtcdClient
-from miniet.client.endpoint import split_endpoints
+from miniet.client.endpoint import split_endpoints, without_userinfo
 from miniet.evidence import EvidenceError, collect
 from miniet.evidence.model import Kind
 from miniet.evidence.sources import is_path
@@ -24,6 +24,7 @@ from miniet.terminal import escape
 
 __all__ = [
     "choose_endpoint",
+    "drop_userinfo",
     "is_path",
     "print_notes",
     "progress",
@@ -58,6 +59,7 @@ def targets(
                 raise click.UsageError(f"Missing argument '{metavar}'.")
             if len(named) > 1 and not many:
                 raise click.UsageError(f"Expected one {metavar}, got {len(named)}.")
+            named = [drop_userinfo(each) for each in named]
             return command(
                 *args, **options | {name: tuple(named) if many else named[0]}
             )
@@ -71,6 +73,18 @@ def targets(
         return click.argument(name, nargs=-1, metavar=metavar)(option(run))
 
     return decorate
+
+
+def drop_userinfo(target: str) -> str:
+    """Remove credentials from endpoint URLs, with a warning, so no output has them."""
+    bare = target if is_path(target) else without_userinfo(target)
+    if bare != target:
+        click.echo(
+            "miniet: warning: ignoring the credentials in the endpoint URL; "
+            "pass --user or set ETCDCTL_USER instead",
+            err=True,
+        )
+    return bare
 
 
 def choose_endpoint(target: str, credentials: Credentials) -> str:

@@ -11,6 +11,7 @@ from miniet.client.errors import ClientError
 DEFAULT_PORT = 2379
 _SCHEMES = ("http", "https")
 _UNIX = re.compile(r"unix(s?):(?://)?(?!\d+$)(/?[^/].*)")
+_USERINFO = re.compile(r"(^|,)(?!\s*unixs?:)(\s*\w+://)?[^/?#,]*@")
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,7 +43,8 @@ class Endpoint:
         except ValueError:
             host, port, parts = None, None, urlsplit("")
         if parts.scheme not in _SCHEMES or not host or parts.path.strip("/"):
-            raise ClientError(f"{text!r} is not an endpoint such as localhost:2379")
+            shown = re.sub(r"(?s)^(\w+://)?.*@", r"\1***@", text)
+            raise ClientError(f"{shown!r} is not an endpoint such as localhost:2379")
         port = DEFAULT_PORT if port is None else port
         return cls(host, port, parts.scheme == "https")
 
@@ -84,6 +86,11 @@ def split_endpoints(text: str) -> list[str]:
     if any(word.lower().startswith("https://") for word in words):
         words = [word if has_scheme(word) else f"https://{word}" for word in words]
     return list(dict.fromkeys(words))
+
+
+def without_userinfo(text: str) -> str:
+    """Remove `user:password@` from each endpoint of a comma-separated list."""
+    return _USERINFO.sub(r"\1\2", text)
 
 
 def has_scheme(text: str) -> bool:

@@ -2,6 +2,7 @@
 
 import pytest
 
+from miniet.cli.target import drop_userinfo
 from miniet.client.endpoint import Endpoint
 from miniet.client.errors import ClientError
 
@@ -31,3 +32,27 @@ def test_what_is_no_endpoint_is_refused_by_its_text(text: str) -> None:
     with pytest.raises(ClientError, match="is not an endpoint") as refusal:
         Endpoint.parse(text)
     assert repr(text) in str(refusal.value)
+
+
+@pytest.mark.parametrize("text", ["http://me:SECRET@a:x", "https://me:SECRET/1@a:1"])
+def test_an_error_hides_the_password(text):
+    with pytest.raises(ClientError, match=r"://\*\*\*@a:") as refusal:
+        Endpoint.parse(text)
+    assert "SECRET" not in str(refusal.value)
+
+
+@pytest.mark.parametrize(
+    ("text", "bare"),
+    [
+        ("https://me:SECRET@a:1", "https://a:1"),
+        ("me:x@SECRET@[::1]:1", "[::1]:1"),
+        ("a:1, http://me:SECRET@b:2", "a:1, http://b:2"),
+        ("unix://@etcd", "unix://@etcd"),
+        ("etcd@1/member", "etcd@1/member"),
+    ],
+)
+def test_commands_drop_credentials_in_a_url_with_a_warning(text, bare, capsys):
+    assert drop_userinfo(text) == bare
+    warning = capsys.readouterr().err
+    assert ("--user" in warning) == (text != bare)
+    assert "SECRET" not in warning
