@@ -48,6 +48,11 @@ class RootClient:
 
     async def load(self, data: Mapping[Any, str | bytes], lease: int) -> None:
         """Put each key in order. Types are checked before the first write."""
+        if not hasattr(data, "items"):
+            raise TypeError(
+                f"load() takes a mapping of keys to values, not {type(data).__name__}; "
+                "to restore a saved file, use Server(snapshot=path)"
+            )
         puts = [
             rpc_pb2.PutRequest(key=to_bytes(key), value=to_bytes(value), lease=lease)
             for key, value in data.items()

@@ -6,9 +6,9 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass, replace
 from difflib import get_close_matches
 from functools import partial
-from math import inf
 from typing import Any
 
+from miniet.embedded.time_travel import check_seconds
 from miniet.engine.errors import StoppedError
 from miniet.engine.requests import AlarmAction, AlarmType, RequestKind
 from miniet.pb import rpc_pb2
@@ -28,6 +28,8 @@ _MESSAGES = {
     Code.NOT_FOUND: "etcdserver: requested lease not found",
     Code.DATA_LOSS: "etcdserver: corrupt cluster",
 }
+# Client libraries have their own names for these methods.
+_GRPC_NAMES = {"Get": "Range", "Delete": "DeleteRange", "Transaction": "Txn"}
 
 
 @dataclass(eq=False)
@@ -89,8 +91,7 @@ class Faults:
     @asynccontextmanager
     async def slow(self, seconds: float) -> AsyncIterator[None]:
         """Delay each new call."""
-        if not 0 <= seconds < inf:
-            raise ValueError(f"seconds must be finite and at least 0, not {seconds}")
+        check_seconds(seconds)
         self._intercept()
         lifted = asyncio.get_running_loop().create_future()
         self._delays[lifted] = seconds
@@ -107,7 +108,8 @@ class Faults:
         """Fail new calls of a method."""
         methods = {path.rpartition("/")[2] for path in self._calls}
         if method not in methods:
-            similar = get_close_matches(method.title(), methods) or sorted(methods)
+            name = _GRPC_NAMES.get(method.title(), method.title())
+            similar = get_close_matches(name, methods) or sorted(methods)
             raise ValueError(f"unknown method {method!r}; try {', '.join(similar)}")
         if times is not None and times < 0:
             raise ValueError(f"times must be at least 0, not {times}")

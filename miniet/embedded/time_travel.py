@@ -3,6 +3,7 @@
 import asyncio
 import time
 from math import ceil, inf
+from numbers import Real
 
 from miniet.engine.requests import RequestKind
 from miniet.server.errors import ConfigError
@@ -39,10 +40,17 @@ class MovableClock:
         return self._epoch_s + self.monotonic_s()
 
 
+def check_seconds(seconds: object) -> None:
+    """Reject anything but a finite, non-negative number."""
+    if not isinstance(seconds, Real):
+        raise TypeError(f"seconds must be a number, not {seconds!r}")
+    if not 0 <= float(seconds) < inf:
+        raise ValueError(f"seconds must be finite and at least 0, not {seconds}")
+
+
 async def advance(driver: Driver, clock: MovableClock, seconds: float) -> None:
     """Move the clock, and return when all effects are visible to clients."""
-    if not 0 <= seconds < inf:
-        raise ValueError(f"seconds must be finite and at least 0, not {seconds}")
+    check_seconds(seconds)
     engine = driver.engine
     if not engine.is_leader:
         raise ConfigError("only the leader expires leases; call advance() on it")

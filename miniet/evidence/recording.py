@@ -95,8 +95,8 @@ class RecordingFile:
         is_new = not path.exists() or (path.is_file() and not path.stat().st_size)
         if not is_new and not _starts_recording(path):
             raise EvidenceError(
-                f"{path}: exists, and is not a recording that this version can "
-                "continue; choose another file"
+                f"{path}: cannot append to this file because it is not a recording "
+                "in a supported format; choose another file"
             )
         self._file = _open_locked(self._path)
         for record, _ in self._read():

@@ -50,7 +50,7 @@ class Timeline:
         points_max: int = 512,
     ) -> None:
         if period_s <= 0 or points_max < 4:
-            raise ValueError("a timeline needs a period above 0, and 4 points or more")
+            raise ValueError("a timeline needs period_s > 0 and points_max >= 4")
         self._read = read
         self._clock = clock
         self._points_max = points_max

@@ -138,7 +138,13 @@ def test_failing_counts_calls_and_does_not_run_them(frozen):
 
 
 @pytest.mark.parametrize(
-    ("fault", "hint"), [(["put"], "try Put"), (["Put", "OK"], "UNAVAILABLE")]
+    ("fault", "hint"),
+    [
+        (["put"], "try Put"),
+        (["get"], "try Range"),
+        (["delete"], "try DeleteRange"),
+        (["Put", "OK"], "UNAVAILABLE"),
+    ],
 )
 def test_failing_rejects_unknown_names(frozen, fault, hint):
     with pytest.raises(ValueError, match=hint), frozen.failing(*fault):
@@ -194,3 +200,12 @@ def test_injected_alarm_is_not_left_on_disk(etcd_factory, tmp_path):
         etcd.stop()
     etcd.start()
     assert status(etcd) == "OK"
+
+
+def test_arguments_of_the_wrong_type_are_explained(etcd):
+    with pytest.raises(TypeError, match="must be a number, not '1s'"), etcd.slow("1s"):
+        pass
+    with pytest.raises(TypeError, match="must be a number, not '1h'"):
+        etcd.advance("1h")
+    with pytest.raises(TypeError, match=r"not str; .* Server\(snapshot=path\)"):
+        etcd.load("backup.db")

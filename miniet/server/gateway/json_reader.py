@@ -53,7 +53,7 @@ def read_all(body: bytes, message_type: type[Message]) -> Iterator[bytes]:
             begin = _NO_SPACE.search(text, end).start()  # type: ignore[union-attr]
             document, end = _DECODER.raw_decode(text, begin)
             if not isinstance(document, dict):
-                raise ParseError("a message is a JSON object")
+                raise ParseError("expected a JSON object")
             message = message_type(**_take_bytes(document, message_type.DESCRIPTOR))
             if document:
                 _check_bytes(document, cast(Descriptor, message.DESCRIPTOR))
