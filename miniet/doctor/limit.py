@@ -13,7 +13,7 @@ from miniet.doctor.claims import ALLOCATION_FACTOR, total
 from miniet.doctor.finding import Confidence, Finding
 from miniet.doctor.parts import Part
 from miniet.doctor.peak import heap_peak_bytes
-from miniet.doctor.raft_findings import entry_bytes, shorter_log
+from miniet.doctor.raft_findings import burst_bytes, entry_bytes, shorter_log
 from miniet.predict import MemoryLimit, limit_of, under_release
 from miniet.predict.limit import Observed
 from miniet.releases import CURRENT, release_of
@@ -74,9 +74,14 @@ def reduced_limit(
     if not fixed or not case.is_running:
         return None
     facts, ledger, observed = case.facts, case.ledger, _observed(case)
+    if facts.has_large_reads and Part.RANGES not in fixed and not ledger.spike:
+        return None  # their peak is hidden in the heap that the fixes would free
     counts, settings = case.capture.counts, {"snapshot-count": facts.snapshot_count}
     if Part.RAFT_LOG in fixed:
-        settings |= shorter_log(case).settings
+        shorter = shorter_log(case)
+        settings |= shorter.settings
+        each = burst_bytes(case, shorter.count_max) // shorter.count_max
+        observed = replace(observed, entry_bytes=max(observed.entry_bytes, each))
     if Part.MAPPED_FILE in fixed:
         counts = replace(
             counts,

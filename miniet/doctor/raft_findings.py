@@ -47,6 +47,10 @@ def raft_log(case: Case) -> Finding | None:
             "After the restart, new writes shrink the log to at most "
             f"{number(shorter.count_max)} entries ({size(each * shorter.count_max)})."
         )
+        if (
+            burst := burst_bytes(case, shorter.count_max)
+        ) > 2 * each * shorter.count_max:
+            price += f" A burst of the largest writes can still take {size(burst)}."
         if facts.peer_count:
             price += " A follower that lags further is sent the whole database."
     if 2 * remaining > usage.size_bytes or not steps:
@@ -77,6 +81,23 @@ def entry_bytes(case: Case) -> int:
     held += sum(s.size_bytes for s in ledger.suspects if s.part is Part.RAFT_LOG)
     mean = held // (facts.log_count or facts.catch_up_count)
     return max(1, mean, facts.recent_entry_bytes)
+
+
+def burst_bytes(case: Case, count: int) -> int:
+    """Return the size of `count` entries if the largest writes arrive in a row.
+
+    A long log averages a burst of large values out; a short one holds nothing else.
+    """
+    if wal := case.evidence.wal:
+        writes = [(key.size_bytes // key.count, key.count) for key in wal.by_key]
+    else:
+        writes = [(k.value_bytes, k.version or 1) for k in case.facts.hottest_keys]
+    total = 0
+    for each, times in sorted([*writes, (entry_bytes(case), count)], reverse=True):
+        taken = min(times, count)
+        total += each * taken
+        count -= taken
+    return total
 
 
 def shorter_log(case: Case) -> ShorterLog:

@@ -181,3 +181,33 @@ def test_history_that_nothing_compacts_is_reported_below_half_of_the_file():
 def test_large_values_that_a_sample_missed_are_not_history():
     evidence = with_keys(scraped(db=200, puts=1050), 20, 1)
     assert not causes(replace(evidence, keys=replace(evidence.keys, is_exact=False)))
+
+
+def after_a_burst(**values):
+    """600 writes of 0.5 MiB to one key, followed by 4,400 small ones."""
+    evidence = scraped(live=320, puts=5000, keys=4000, **values)
+    wal = WalFacts(
+        first_index=1,
+        entry_count=5000,
+        size_bytes=300 * MIB,
+        entry_bytes_max=MIB // 2,
+        chunk_entry_count=100,
+        chunk_bytes=[0] * 44 + [50 * MIB] * 6,
+        by_key=[Share(name="/conf/7", count=600, size_bytes=300 * MIB)],
+    )
+    counts = replace(evidence.capture.counts, raft_payload_bytes=wal.size_bytes)
+    capture = replace(evidence.capture, counts=counts)
+    return miniet.diagnose(replace(evidence, capture=capture, wal=wal))
+
+
+def test_limit_for_a_shorter_log_covers_a_burst_of_large_writes():
+    diagnosis = after_a_burst()
+    lowest = diagnosis.limit_after_remedies or diagnosis.limits[0]
+    assert "at most 400 entries" in diagnosis.findings[0].price
+    assert lowest.go_limit_bytes > 400 * MIB // 2
+
+
+def test_no_lower_limit_while_the_raft_log_hides_the_peak_of_large_ranges():
+    diagnosis = after_a_burst(sent=900 * MIB)
+    assert [finding.kind for finding in diagnosis.findings] == ["raft-log"]
+    assert diagnosis.limit_after_remedies is None
