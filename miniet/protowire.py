@@ -70,9 +70,14 @@ def read_varint(buffer: bytes | memoryview, position: int) -> tuple[int, int]:
                 return value & _UINT64_MASK, position
             shift += 7
             if shift > 63:
-                raise ValueError(f"varint longer than ten bytes at {position}")
+                raise ValueError(
+                    "invalid protobuf: varint longer than ten bytes at offset "
+                    f"{position}"
+                )
     except IndexError:
-        raise ValueError(f"buffer ends inside a varint at {position}") from None
+        raise ValueError(
+            f"truncated protobuf: the buffer ends inside a varint at offset {position}"
+        ) from None
 
 
 def fields(
@@ -92,7 +97,7 @@ def fields(
         tag, position = read_varint(view, position)
         kind = tag & 7
         if tag < 8:
-            raise ValueError(f"field number 0 at {position}")
+            raise ValueError(f"invalid protobuf: field number 0 at offset {position}")
         if kind == VARINT:
             value, position = read_varint(view, position)
             yield tag >> 3, value
@@ -104,9 +109,13 @@ def fields(
         elif kind == FIXED32:
             length = 4
         else:
-            raise ValueError(f"unknown wire type {kind} at {position}")
+            raise ValueError(
+                f"invalid protobuf: unknown wire type {kind} at offset {position}"
+            )
         if position + length > end:
-            raise ValueError(f"buffer ends inside field {tag >> 3}")
+            raise ValueError(
+                f"truncated protobuf: the buffer ends inside field {tag >> 3}"
+            )
         chunk = view[position : position + length]
         position += length
         yield (

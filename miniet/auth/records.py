@@ -112,7 +112,7 @@ def _decode_permission(
 
 def _bytes(value: int | bytes | memoryview) -> bytes:
     if isinstance(value, int):
-        raise ValueError("expected a string, got a number")
+        raise ValueError("an auth record has a number where a string is expected")
     return bytes(value)
 
 

@@ -345,7 +345,9 @@ class AuthStore:
         try:
             return decode(value)
         except ValueError as error:
-            raise DataError(f"{name!r} in {bucket.decode()}: {error}") from error
+            raise DataError(
+                f"cannot read the auth record {name!r} in {bucket.decode()}: {error}"
+            ) from error
 
     def _names(
         self, bucket: bytes, decode: Callable[[memoryview], User | Role]

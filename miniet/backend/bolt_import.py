@@ -93,7 +93,8 @@ def import_bolt_file(
                 copy.rename(path)
             except lmdb.BadValsizeError as error:
                 raise BackendDamagedError(
-                    f"an internal key is longer than {KEY_BYTES_MAX} bytes",
+                    "cannot convert etcd's database: an internal key is longer than "
+                    f"{KEY_BYTES_MAX} bytes",
                     path=str(path),
                 ) from error
             except (lmdb.Error, OSError) as error:
@@ -195,10 +196,12 @@ class _BoltReader:
                 raise self._damage(number, str(error)) from error
             keys = [last, *(key for key, _ in node.pairs)]
             if any(key >= following for key, following in pairwise(keys)):
-                raise self._damage(number, f"page {number} has keys out of order")
+                raise self._damage(
+                    number, f"database page {number} has keys out of order"
+                )
             if read_count > self.state.page_count:
                 raise self._damage(
-                    number, f"page {number} is part of a reference cycle"
+                    number, f"database page {number} is part of a reference cycle"
                 )
             last = keys[-1]
             yield node

@@ -65,11 +65,11 @@ class BoltFormat:
         image = read_exactly(fd, size, number * size)
         own, _, _, overflow = PAGE.unpack_from(image)
         if own != number:
-            raise ValueError(f"page {number} has an invalid header")
+            raise ValueError(f"database page {number} has an invalid header")
         if overflow:
             # The elements on the first page tell how many pages there must be.
             if _end(image) <= overflow * size:
-                raise ValueError(f"page {number} has too many overflow pages")
+                raise ValueError(f"database page {number} has too many overflow pages")
             image += read_exactly(fd, overflow * size, (number + 1) * size)
         node = _parse(image)
         node.page_count = 1 + overflow
@@ -88,7 +88,7 @@ class BoltFormat:
             ValueError: `value` is not the record of a bucket.
         """
         if len(value) < BUCKET.size:
-            raise ValueError("a bucket header is truncated")
+            raise ValueError("a bucket header in the database is truncated")
         root = int(BUCKET.unpack_from(value)[0])
         return root or _parse(value[BUCKET.size :])
 
@@ -146,15 +146,15 @@ def _parse(image: bytes) -> Node:
         ValueError: the elements are not packed end to end, as bbolt packs them.
     """
     if len(image) < PAGE.size:
-        raise ValueError("a page is truncated")
+        raise ValueError("a database page is truncated")
     _, flags, count, _ = PAGE.unpack_from(image)
     if flags == BRANCH:
         return Node([], _children(image, count))
     if flags != LEAF:
-        raise ValueError("the page is neither branch nor leaf")
+        raise ValueError("the database page is neither a branch page nor a leaf page")
     expected = PAGE.size + LEAF_ELEMENT.size * count
     if expected > len(image):
-        raise ValueError("the page is too small for its element count")
+        raise ValueError("the database page is too small for its element count")
     elements = struct.unpack_from(f"<{4 * count}I", image, PAGE.size)
     pairs = []
     start = PAGE.size
@@ -165,7 +165,7 @@ def _parse(image: bytes) -> Node:
         key = start + position
         value = key + key_bytes
         if key != expected:
-            raise ValueError("the page's elements are not contiguous")
+            raise ValueError("the elements of the database page are not contiguous")
         expected = value + value_bytes
         pairs.append((image[key:value], image[value:expected]))
         start += LEAF_ELEMENT.size

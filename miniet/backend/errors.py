@@ -82,7 +82,7 @@ class BackendFullError(DataError):
 
     def __init__(self, path: str, map_size_bytes: int) -> None:
         super().__init__(
-            f"the memory map of {map_size_bytes} bytes is full",
+            f"the database's memory map of {map_size_bytes} bytes is full",
             path=path,
             remedy="restart with a larger quota, compact and defragment",
         )

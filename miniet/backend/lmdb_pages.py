@@ -56,14 +56,14 @@ class LmdbFormat:
         image = read_exactly(fd, size, number * size)
         own, _, flags, lower, _ = PAGE.unpack_from(image)
         if own != number or flags not in (BRANCH, LEAF):
-            raise ValueError(f"page {number} has the wrong number or type")
+            raise ValueError(f"database page {number} has the wrong number or type")
         if not PAGE.size <= lower <= size:
-            raise ValueError(f"page {number} has an invalid header")
+            raise ValueError(f"database page {number} has an invalid header")
         node = Node([], [])
         places = struct.unpack_from(f"<{(lower - PAGE.size) // 2}H", image, PAGE.size)
         for place in places:
             if place + NODE.size > size:
-                raise ValueError(f"page {number} has an invalid node offset")
+                raise ValueError(f"database page {number} has an invalid node offset")
             low, high, kind, key_bytes = NODE.unpack_from(image, place)
             key = place + NODE.size
             value = key + key_bytes
@@ -78,7 +78,7 @@ class LmdbFormat:
             else:
                 data = image[value : value + value_bytes]
             if len(data) < value_bytes:
-                raise ValueError(f"page {number} has an invalid node offset")
+                raise ValueError(f"database page {number} has an invalid node offset")
             node.pairs.append((image[key:value], data))
         return node
 
@@ -95,7 +95,7 @@ class LmdbFormat:
             ValueError: `value` is not the record of a bucket.
         """
         if len(value) != TREE.size:
-            raise ValueError("a bucket header has the wrong length")
+            raise ValueError("a bucket header in the database has the wrong length")
         return _page(parse_tree(value, 0).root)
 
 
@@ -108,12 +108,12 @@ def _read_large(
 ) -> tuple[bytes, int]:
     """Return a value that has its own pages, and the number of these pages."""
     if position + PAGE_NUMBER.size > size:
-        raise ValueError("an overflow page number is truncated")
+        raise ValueError("an overflow page number in the database is truncated")
     (first,) = PAGE_NUMBER.unpack_from(image, position)
     header = read_exactly(fd, OVERFLOW_PAGE.size, first * size)
     own, _, flags, page_count = OVERFLOW_PAGE.unpack_from(header)
     if own != first or flags != OVERFLOW:
-        raise ValueError(f"overflow page {first} is missing")
+        raise ValueError(f"overflow page {first} is missing from the database")
     if not 0 < OVERFLOW_PAGE.size + value_bytes <= page_count * size:
         raise ValueError(f"the value on page {first} is longer than its overflow pages")
     data = read_exactly(fd, value_bytes, first * size + OVERFLOW_PAGE.size)

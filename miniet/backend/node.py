@@ -45,5 +45,5 @@ def read_exactly(fd: int, size: int, offset: int) -> bytes:
     """
     data = os.pread(fd, size, offset)
     if len(data) < size:
-        raise CutOffError("unexpected end of file")
+        raise CutOffError("the database is truncated: unexpected end of file")
     return data

@@ -129,15 +129,20 @@ def check_pages(fd: int, path: str) -> int:
 def _parse_meta(page: bytes, offset: int, path: str) -> Meta:
     if len(page) < _META_END:
         raise BackendDamagedError(
-            "the file ends inside its meta pages", path=path, offset=offset
+            "the database is truncated: the file ends inside its meta pages",
+            path=path,
+            offset=offset,
         )
     magic, version = _META_HEAD.unpack_from(page, PAGE.size)
     flags = PAGE.unpack_from(page)[2]
     if flags != _META or magic != MAGIC:
-        raise BackendDamagedError("not an LMDB file", path=path, offset=offset)
+        raise BackendDamagedError(
+            "the database is not an LMDB file", path=path, offset=offset
+        )
     if version != _VERSION:
         raise BackendDamagedError(
-            f"LMDB file format {version}, only {_VERSION} is supported",
+            f"the database has LMDB file format {version}, but only {_VERSION} is "
+            "supported",
             path=path,
             offset=offset,
         )
@@ -147,7 +152,9 @@ def _parse_meta(page: bytes, offset: int, path: str) -> Meta:
     )
     if page_size_bytes < 256 or page_size_bytes & (page_size_bytes - 1):
         raise BackendDamagedError(
-            f"invalid page size {page_size_bytes}", path=path, offset=offset
+            f"the database header has an invalid page size of {page_size_bytes} bytes",
+            path=path,
+            offset=offset,
         )
     return Meta(
         page_size_bytes=page_size_bytes,
@@ -233,7 +240,7 @@ class _Walk:
         else:
             is_known = not tree.flags and not tree.pad
         if not is_known:
-            raise self._damage("unknown B-tree type", listed_in)
+            raise self._damage("the database has an unknown B-tree type", listed_in)
 
     def check_free_pages(self, last_page: int) -> None:
         """Check the pages in the free list; call this after all trees are checked."""
@@ -242,20 +249,29 @@ class _Walk:
                 pages = struct.unpack_from(f"<{size // 8}Q", self._view, offset)
             except struct.error as error:
                 raise self._damage(
-                    "a node extends past the end of the file", number
+                    "a B-tree node extends past the end of the database file", number
                 ) from error
             if not pages or pages[0] != len(pages) - 1:
-                raise self._damage("a freelist record has the wrong length", number)
+                raise self._damage(
+                    "a freelist record in the database has the wrong length", number
+                )
             for page in pages[1:]:
                 self._check_free(page, last_page, number)
 
     def _check_free(self, page: int, last_page: int, listed_in: int) -> None:
         if not META_PAGE_COUNT <= page <= last_page:
-            raise self._damage(f"free page {page} does not exist", listed_in)
+            raise self._damage(
+                f"the database freelist is invalid: free page {page} does not exist",
+                listed_in,
+            )
         if page >= len(self._met):
             return  # the page was freed before it was ever written
         if self._met[page]:
-            raise self._damage(f"free page {page} is in use or listed twice", listed_in)
+            raise self._damage(
+                f"the database freelist is invalid: free page {page} is in use or "
+                "listed twice",
+                listed_in,
+            )
         self._met[page] = 2
 
     def _visit(self, number: int, height: int, found: _Found) -> tuple[bytes, bytes]:
@@ -279,7 +295,9 @@ class _Walk:
                 end = place + NODE.size + key_bytes + (low | high << 16)
             end += end & 1
             if end > self._page_size:
-                raise self._damage(f"page {number} has an invalid node offset", number)
+                raise self._damage(
+                    f"database page {number} has an invalid node offset", number
+                )
             filled += end - place
             if flags or found.role is not _Role.BUCKET:
                 self._visit_value(number, base + place, found)
@@ -310,7 +328,9 @@ class _Walk:
                 found.role is not _Role.FREE_LIST  # whose keys are numbers
                 and not last < self._key(node) <= child_first
             ):
-                raise self._damage(f"page {number} has keys out of order", number)
+                raise self._damage(
+                    f"database page {number} has keys out of order", number
+                )
             last = child_last
         self._check_filled(number, places, upper, filled)
         return first, last
@@ -322,14 +342,18 @@ class _Walk:
         value_bytes = low | high << 16
         if flags == SUB_TREE and found.role is _Role.MAIN:
             if value_bytes != TREE.size:
-                raise self._damage("a B-tree header has the wrong length", number)
+                raise self._damage(
+                    "a B-tree header in the database has the wrong length", number
+                )
             self.check_tree(parse_tree(self._view, data), _Role.BUCKET, number)
         elif flags == BIG_DATA:
             (first,) = PAGE_NUMBER.unpack_from(self._view, data)
             found.pages[OVERFLOW] += self._check_overflow(first, value_bytes)
             data = first * self._page_size + PAGE.size
         elif flags or found.role is _Role.MAIN:
-            raise self._damage(f"page {number} has an unknown node type", number)
+            raise self._damage(
+                f"database page {number} has an unknown node type", number
+            )
         if found.role is _Role.FREE_LIST:
             self._free_lists.append((number, data, value_bytes))
 
@@ -339,7 +363,9 @@ class _Walk:
         base = number * self._page_size
         places = struct.unpack_from(f"<{count}H", self._view, base + PAGE.size)
         if count and max(places) > self._page_size - NODE.size:
-            raise self._damage(f"page {number} has an invalid node offset", number)
+            raise self._damage(
+                f"database page {number} has an invalid node offset", number
+            )
         return places
 
     def _check_filled(
@@ -347,7 +373,9 @@ class _Walk:
     ) -> None:
         """Check that nodes of `filled` bytes fill the page from `upper` to its end."""
         if filled != self._page_size - upper or (places and min(places) != upper):
-            raise self._damage(f"page {number} has inconsistent node sizes", number)
+            raise self._damage(
+                f"database page {number} has inconsistent node sizes", number
+            )
 
     def _key(self, node: int) -> bytes:
         start = node + NODE.size
@@ -361,9 +389,11 @@ class _Walk:
         base = number * self._page_size
         own, _, flags, lower, upper = PAGE.unpack_from(self._view, base)
         if own != number or flags != kind:
-            raise self._damage(f"page {number} has the wrong number or type", number)
+            raise self._damage(
+                f"database page {number} has the wrong number or type", number
+            )
         if lower & 1 or not PAGE.size <= lower <= upper <= self._page_size:
-            raise self._damage(f"page {number} has an invalid header", number)
+            raise self._damage(f"database page {number} has an invalid header", number)
         return lower, upper
 
     def _check_overflow(self, number: int, value_bytes: int) -> int:
@@ -372,18 +402,24 @@ class _Walk:
         base = number * self._page_size
         own, _, flags, page_count = OVERFLOW_PAGE.unpack_from(self._view, base)
         if own != number or flags != OVERFLOW:
-            raise self._damage(f"page {number} has the wrong number or type", number)
+            raise self._damage(
+                f"database page {number} has the wrong number or type", number
+            )
         if page_count * self._page_size < PAGE.size + value_bytes:
-            raise self._damage(f"page {number} is too small for its value", number)
+            raise self._damage(
+                f"database page {number} is too small for its value", number
+            )
         self._meet(number + 1, page_count - 1)
         return int(page_count)
 
     def _meet(self, number: int, page_count: int) -> None:
         end = number + page_count
         if end > len(self._met):
-            raise self._damage(f"page {number} is referenced but out of range", number)
+            raise self._damage(
+                f"database page {number} is referenced but out of range", number
+            )
         if 1 in self._met[number:end]:
-            raise self._damage(f"page {number} is used twice", number)
+            raise self._damage(f"database page {number} is used twice", number)
         self._met[number:end] = b"\x01" * page_count
 
     def _damage(self, message: str, page: int) -> BackendDamagedError:

@@ -305,7 +305,9 @@ class TreeFile:
             return None
         count = self.state.page_count
         if any(page >= count for _, page in node.children):
-            self._damage(number, f"page {number} refers to pages that do not exist")
+            self._damage(
+                number, f"database page {number} refers to pages that do not exist"
+            )
             node.children = [each for each in node.children if each[1] < count]
         if self._on_read is not None:
             self._on_read(node.page_count * self.state.page_size_bytes)

@@ -27,7 +27,7 @@ _OPTIONS: dict[str, dict[str, Any]] = {
     },
     "until": {
         "metavar": "TIME",
-        "help": "Its end: 2025-03-01T04:00Z, or 2h for two hours ago [now].",
+        "help": "End of the period: 2025-03-01T04:00Z, or 2h for two hours ago [now].",
     },
     "selector": {
         "metavar": "LABELS",
@@ -36,7 +36,7 @@ _OPTIONS: dict[str, dict[str, Any]] = {
     "prometheus-token-file": {"type": _FILE, "help": "Bearer token for Prometheus."},
     "prometheus-cacert": {"type": _FILE, "help": "CA certificate of Prometheus."},
     "prometheus-cert": {"type": _FILE, "help": "Client certificate for Prometheus."},
-    "prometheus-key": {"type": _FILE, "help": "Private key of that certificate."},
+    "prometheus-key": {"type": _FILE, "help": "Private key of --prometheus-cert."},
 }
 
 

@@ -79,7 +79,9 @@ def command(
     prints the page's URL on stdout.
     """
     if not 1 <= interval_s <= 3600:
-        raise click.BadParameter("use 1s to 1h.", param_hint="--interval")
+        raise click.BadParameter(
+            "the interval is out of range; use 1s to 1h.", param_hint="--interval"
+        )
     is_live = all(isinstance(each, str) and not is_path(each) for each in sources)
     monitor = Monitor(
         read_members(sources, interval_s=0 if is_live else 1, **options),

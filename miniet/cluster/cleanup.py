@@ -11,7 +11,7 @@ def check_members(client: EtcdClient, peer_urls: Collection[str]) -> None:
     """Raise `StartError` if the membership has changed; this needs no quorum."""
     found = [url for member in client.members() for url in member.peerURLs]
     if sorted(found) != sorted(peer_urls):
-        raise StartError("its membership has changed")
+        raise StartError("the cluster's membership has changed")
 
 
 def empty(client: EtcdClient) -> None:

@@ -290,7 +290,9 @@ class Cluster:
         if self.data_dir is None and (
             not running or any(map(cleanup.is_degraded, running))
         ):
-            raise StartError("it is down, or has an alarm or a downgrade")
+            raise StartError(
+                "the cluster is down, has an active alarm or is being downgraded"
+            )
         for member in self.members:
             if not member.is_running:
                 member.spawn()
@@ -383,7 +385,9 @@ class Cluster:
             try:
                 gate = PeerGate(address.peer_port, listen_port)
             except OSError as error:
-                raise StartError(f"port {address.peer_port}: {error}") from error
+                raise StartError(
+                    f"cannot listen on peer port {address.peer_port}: {error}"
+                ) from error
             self._to_stop.callback(gate.close)
             self._gates[member] = gate
         return member

@@ -96,7 +96,11 @@ def find_place(
             )
         if not stat.S_ISDIR(mode):
             if not stat.S_ISREG(mode):
-                raise NoDataError("not a regular file", path=str(named), remedy=_REMEDY)
+                raise NoDataError(
+                    "the path is not a regular file or a directory",
+                    path=str(named),
+                    remedy=_REMEDY,
+                )
             wal = Path(wal_dir) if wal_dir else named.absolute().parent.parent / "wal"
             is_member = named.name == "db" and (
                 wal_dir or wal.is_dir() or named.absolute().match("member/snap/db")

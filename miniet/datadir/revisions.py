@@ -82,11 +82,11 @@ class RevisionCounter:
             return
         found = _AFTER_KEY.match(record, end)
         if found is None:
-            raise ValueError("the record is not a key-value pair")
+            raise ValueError("the database record is not a key-value pair")
         value_bytes = 0 if found[1] is None else read_varint(found[1], 0)[0]
         value_end = found.end() + value_bytes
         if value_end > len(record):
-            raise ValueError("the record ends inside its value")
+            raise ValueError("the key-value record is truncated inside its value")
         counts = self.counts
         counts.index_revision_count += 1
         is_newest = self._keys.add(name)
@@ -140,7 +140,7 @@ class RevisionCounter:
     def _attach(self, name: bytes, record: bytes, position: int) -> bool:
         """Count a key with a lease; return False if the lease no longer exists."""
         if record[position] != _LEASE_TAG:
-            raise ValueError("the record has an unknown field")
+            raise ValueError("the key-value record has an unknown field")
         lease = read_varint(record, position + 1)[0].to_bytes(8, "big")
         if lease not in self._leases:
             return False
@@ -169,13 +169,13 @@ def is_revision(key: bytes) -> bool:
 def _read_name(record: bytes) -> tuple[bytes, int]:
     """Return the key of a record, and the position after it."""
     if len(record) < 3 or record[0] != _KEY_TAG:
-        raise ValueError("the record has no key")
+        raise ValueError("the key-value record has no key")
     size, start = record[1], 2
     if size > 127:
         size, start = read_varint(record, 1)
     end = start + size
     if end > len(record):
-        raise ValueError("the record ends inside its key")
+        raise ValueError("the key-value record is truncated inside its key")
     return record[start:end], end
 
 

@@ -49,5 +49,5 @@ def _key(lease_id: int) -> bytes:
 
 def _int(value: int | memoryview) -> int:
     if not isinstance(value, int):
-        raise TypeError("expected a number")
+        raise TypeError("a field of the lease record is not a number")
     return signed64(value)

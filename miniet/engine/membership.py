@@ -104,7 +104,9 @@ class Membership:
             try:
                 member = Member.from_json(bytes(value))
             except ValueError as error:
-                raise DataError(f"member {bytes(key)!r}: {error}") from error
+                raise DataError(
+                    f"cannot read the stored record of member {bytes(key)!r}: {error}"
+                ) from error
             self._members[member.member_id] = member
         try:
             removed = batch_tx.keys(MEMBERS_REMOVED_BUCKET, b"")

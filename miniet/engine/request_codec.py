@@ -143,7 +143,9 @@ def _decode_unusual_txn(data: bytes) -> tuple[int, Request, Identity | None]:
         parts = dict(_submessages(data))
         body = parts.get(RequestKind.TXN)
         if body is None:
-            raise ValueError("it is malformed, or a name or password is not UTF-8")
+            raise ValueError(
+                "the request is malformed, or a name or password is not UTF-8"
+            )
         header = raft_internal_pb2.RequestHeader.FromString(bytes(parts.get(100, b"")))
         return header.ID, _read_txn(body, 0), _identity(header)
     except Exception as error:  # protobuf's DecodeError is a plain Exception

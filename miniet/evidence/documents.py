@@ -34,7 +34,10 @@ def read_text(file: TextIO, name: str) -> list[Evidence]:
         # Twice the size leaves room for converted line ends.
         text = file.read(2 * recording.BYTES_MAX)
         if file.read(1):
-            raise ValueError("larger than `miniet record` writes; pass single files")
+            raise ValueError(
+                "the recording is larger than any that `miniet record` writes; pass "
+                "each recording as its own file"
+            )
         return recording.parse_recording(text.splitlines(), name)
     for size in (_PROBE_BYTES, DOCUMENT_BYTES_MAX):
         text += file.read(size - len(text))
@@ -44,8 +47,8 @@ def read_text(file: TextIO, name: str) -> list[Evidence]:
         if read_log(_lines(_reopened(text)), name):
             return read_log(chain(_lines(_reopened(text)), _lines(file)), name)
     raise ValueError(
-        f"larger than {DOCUMENT_BYTES_MAX >> 20} MiB, and no line in that part is from "
-        "an etcd log; pass only the relevant part"
+        f"the file is larger than {DOCUMENT_BYTES_MAX >> 20} MiB, and no line in that "
+        "part is from an etcd log; pass only the relevant part"
     )
 
 

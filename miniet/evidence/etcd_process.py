@@ -152,7 +152,9 @@ def _checked(
         # server.
         other = _search(endpoint.port, started_s)
         if other is not None and other.listens_on(endpoint.port):
-            raise ClientError(f"{message}: process {other.pid} is")
+            raise ClientError(
+                f"{message}: process {other.pid} is listening on that port"
+            )
     return process
 
 

@@ -93,7 +93,9 @@ def _errors(name: str) -> Iterator[None]:
             problem += "; run as the file's owner or as root"
         raise EvidenceError(f"{name}: {problem}") from error
     except RecursionError:
-        raise EvidenceError(f"{name}: nested too deeply") from None
+        raise EvidenceError(
+            f"{name}: the contents are nested too deeply to parse"
+        ) from None
     except (ValueError, TypeError, OverflowError) as error:
         raise EvidenceError(f"{name}: {error}") from error
 
@@ -136,7 +138,10 @@ class _Reader:
         """Read one of many files: a bad one is reported and skipped."""
         self._file_count += 1
         if self._file_count > FILES_MAX:
-            raise LimitError(f"{name}: more than {FILES_MAX:,} files; pass only etcd's")
+            raise LimitError(
+                f"{name}: contains more than {FILES_MAX:,} files; pass only etcd's "
+                "files"
+            )
         try:
             with _errors(name):
                 yield
@@ -156,7 +161,9 @@ class _Reader:
         path: Path | None = None,
     ) -> None:
         if depth > NESTING_MAX:
-            raise LimitError(f"{name}: more than {NESTING_MAX} nested archives")
+            raise LimitError(
+                f"{name}: more than {NESTING_MAX} nested archives; unpack them first"
+            )
         head, file = stream.head, io.BufferedReader(stream, _BUFFER_BYTES)
         if head.startswith(b"\x1f\x8b"):
             with gzip.open(file) as inner:
@@ -192,7 +199,10 @@ class _Reader:
                     # zipfile bounds the output of one read only for deflate.
                     methods = (zipfile.ZIP_STORED, zipfile.ZIP_DEFLATED)
                     if entry.flag_bits & 1 or entry.compress_type not in methods:
-                        raise ValueError("encrypted, or not deflate; unpack it first")
+                        raise ValueError(
+                            "the zip entry is encrypted or uses an unsupported "
+                            "compression method; unpack it first"
+                        )
                     with archive.open(entry) as inner:
                         self._stream(
                             Stream(inner, meter.add_unpacked), inside, meter, depth

@@ -84,7 +84,7 @@ class GoProfile:
         """
         profile = parse_text(text)
         if profile is None:
-            raise ValueError("not a Go heap profile in text form")
+            raise ValueError("the file is not a Go heap profile in text form")
         return cls.of(profile)
 
     @classmethod

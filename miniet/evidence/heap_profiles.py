@@ -37,7 +37,7 @@ def parse_text(text: str, origin: str = "") -> HeapProfile | None:
     if header is None:
         return None
     if _HEADER.search(text, header.end()):
-        raise ValueError("contains several heap profiles; save one per file")
+        raise ValueError("the file contains several heap profiles; save one per file")
     rate = int(header[1]) // 2  # the header has twice the rate
     rows: list[_Row] = []
     frames: list[str] = []

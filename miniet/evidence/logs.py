@@ -106,7 +106,10 @@ def read_log(lines: Iterable[str], name: str) -> list[Evidence]:
         if label not in streams and (stream.line_count or not label):
             streams[label] = stream
             if len(streams) > _STREAMS_MAX:
-                raise EvidenceError(f"{name}: logs of more than {_STREAMS_MAX} members")
+                raise EvidenceError(
+                    f"{name}: contains logs of more than {_STREAMS_MAX} members; save "
+                    "each member's log to its own file"
+                )
     return [stream.part() for stream in streams.values() if stream.line_count]
 
 

@@ -38,7 +38,8 @@ def load_yaml(text: str) -> list[Any]:
         return []
     if len(text) > YAML_BYTES_MAX:
         raise ValueError(
-            f"YAML larger than {YAML_BYTES_MAX >> 20} MiB; pass only etcd's manifest"
+            f"the YAML file is larger than {YAML_BYTES_MAX >> 20} MiB; pass only "
+            "etcd's manifest"
         )
     try:
         lines = "\n".join(map(str.rstrip, text.expandtabs(2).splitlines()))

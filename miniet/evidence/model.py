@@ -441,7 +441,7 @@ class Evidence:
             ValueError: the document has another format or version, or is damaged.
         """
         if not isinstance(document, dict) or document.get("format") != FORMAT:
-            raise ValueError("not a miniet evidence file")
+            raise ValueError("the document is not a miniet evidence file")
         if (version := document.get("version")) != VERSION:
             raise ValueError(f"unsupported evidence version {version}; upgrade miniet")
         names = document.keys() - {"format", "version"}

@@ -93,7 +93,9 @@ class Capture:
                 has an invalid field, which the message names.
         """
         if not isinstance(document, dict) or document.get("format") != FORMAT:
-            raise ValueError("this is not a capture")
+            raise ValueError(
+                "this is not a capture; create one with `miniet memory capture`"
+            )
         version = document.get("version")
         if version != VERSION:
             raise ValueError(
@@ -123,7 +125,7 @@ class Capture:
         try:
             return cls.from_json(json.loads(Path(path).read_bytes()))
         except json.JSONDecodeError as error:
-            raise ValueError(f"{path}: not JSON: {error}") from error
+            raise ValueError(f"{path}: the file is not JSON: {error}") from error
         except UnicodeDecodeError as error:
             raise ValueError(f"{path}: not JSON: it is a binary file") from error
         except ValueError as error:

@@ -81,7 +81,10 @@ def _read_record(record: Any, value: Any, where: str) -> Any:
     for spec in fields(record):
         has_default = (spec.default, spec.default_factory) != (MISSING, MISSING)
         if spec.name not in value and not has_default:
-            raise ValueError(f"{_below(where, spec.name)}: required field is missing")
+            raise ValueError(
+                f"{_below(where, spec.name)}: required field is missing from the JSON "
+                "document"
+            )
     return record(
         **{
             name: _read(hints[name], part, _below(where, name))

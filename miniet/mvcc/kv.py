@@ -122,7 +122,10 @@ def decode_key_value(data: bytes) -> tuple[bytes, int, int, int, bytes, int]:
                 byte, number, shift = number, number & 127, 7
                 while byte > 127:
                     if shift > 63:
-                        raise ValueError(f"varint longer than ten bytes at {position}")
+                        raise ValueError(
+                            "invalid protobuf: varint longer than ten bytes at "
+                            f"offset {position}"
+                        )
                     byte = data[position]
                     number |= (byte & 127) << shift
                     position += 1
@@ -142,7 +145,9 @@ def decode_key_value(data: bytes) -> tuple[bytes, int, int, int, bytes, int]:
             elif tag == _LEASE_TAG:
                 lease = signed64(number & (1 << 64) - 1)
             else:
-                raise ValueError(f"unknown field, tag {tag}")
+                raise ValueError(
+                    f"the key-value record has an unknown field (tag {tag})"
+                )
     except IndexError:
         raise ValueError("the key-value record is truncated") from None
     if position > end:

@@ -53,7 +53,9 @@ def _read_mark(tx: ReadTx, mark: bytes) -> int:
     try:
         return parse_revision_key(stored)[0]
     except ValueError as error:
-        raise StoreDamagedError(f"mark {mark.decode()}: {error}", mark) from error
+        raise StoreDamagedError(
+            f"cannot read the compaction mark {mark.decode()}: {error}", mark
+        ) from error
 
 
 def restore_steps(
@@ -80,7 +82,7 @@ def restore_steps(
         try:
             if key <= last:
                 # Such a record can be read in a range, but not found by its key.
-                raise ValueError("the record is out of order")
+                raise ValueError("the key-value record is out of order")
             main = _restore_record(index, leases, key, pair, compact_revision)
         except (ValueError, InvariantError) as error:
             raise StoreDamagedError(str(error), key) from error
@@ -109,12 +111,14 @@ def _restore_record(
         # survives compactions and is part of HashKV.
         created, modified, version = main, main, 1
     elif not key:
-        raise ValueError("the record has no key")
+        raise ValueError("the key-value record has no key")
     if is_tombstone:
         if index.entry(key) is not None:
             index.tombstone(key, main, sub)
         elif main > compact_revision:
-            raise ValueError("tombstone for a key that was never created")
+            raise ValueError(
+                "the database has a tombstone for a key that was never created"
+            )
         elif index.keeps_deletes:
             index.restore_tombstone(key, main, sub)
     elif modified != main or version < 1 or created > main:

@@ -49,10 +49,10 @@ def parse_revision_key(key: bytes | bytearray | memoryview) -> tuple[int, int, b
     size = len(key)
     is_tombstone = size == _TOMBSTONE_KEY_BYTES and key[17:] == TOMBSTONE_MARK
     if not is_tombstone and size != _PUT_KEY_BYTES:
-        raise ValueError(f"invalid revision length: {size} bytes")
+        raise ValueError(f"a database key has an invalid revision length: {size} bytes")
     main, separator, sub = _FORMAT.unpack_from(key)
     if separator != _SEPARATOR or main < 0 or sub < 0:
-        raise ValueError("invalid revision encoding")
+        raise ValueError("a database key has an invalid revision encoding")
     return main, sub, is_tombstone
 
 

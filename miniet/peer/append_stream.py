@@ -138,7 +138,8 @@ class AppendReader:
             self._entry_bytes += number
             if self._entry_bytes > MESSAGE_BYTES_MAX:
                 raise ValueError(
-                    f"message too large: at least {self._entry_bytes} bytes"
+                    "the peer's raft message is too large: at least "
+                    f"{self._entry_bytes} bytes"
                 )
             self._expect(_ENTRY if expected == _ENTRY_LENGTH else _MESSAGE, number)
         return None
@@ -159,14 +160,16 @@ class AppendReader:
         elif kind == _FULL:
             self._expect(_MESSAGE_LENGTH, 8)
         elif kind != _LINK_HEARTBEAT:
-            raise ValueError(f"unknown message type {kind}")
+            raise ValueError(f"the peer sent a raft message of unknown type {kind}")
 
     def _add_entry(self, part: memoryview) -> None:
         entry = decode_entry(part)
         # Checked at once: a stream of empty entries would take much more memory than
         # bytes.
         if entry.index != self._index + len(self._entries) + 1:
-            raise ValueError(f"entry {entry.index} is out of sequence")
+            raise ValueError(
+                f"raft entry {entry.index} from the peer is out of sequence"
+            )
         self._entries.append(entry)
         self._missing_count -= 1
         self._expect_entry()

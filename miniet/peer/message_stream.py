@@ -50,7 +50,9 @@ class MessageReader:
                 if self._length < 0:
                     return messages
                 if self._length > MESSAGE_BYTES_MAX:
-                    raise ValueError(f"message too large: {self._length} bytes")
+                    raise ValueError(
+                        f"the peer's raft message is too large: {self._length} bytes"
+                    )
             encoded = parts.take(self._length)
             if encoded is None:
                 return messages

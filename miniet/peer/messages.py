@@ -82,7 +82,10 @@ def decode_message(buffer: bytes | memoryview) -> Message:
     for number, value in fields(buffer):
         if isinstance(value, int):
             if number in (_ENTRIES, _SNAPSHOT, _CONTEXT):
-                raise ValueError("expected bytes, got a number")
+                raise ValueError(
+                    "a field of the raft message has the wrong type: expected bytes, "
+                    "got a number"
+                )
             if number < len(numbers):
                 numbers[number] = value
         elif number == _ENTRIES:
@@ -92,10 +95,13 @@ def decode_message(buffer: bytes | memoryview) -> Message:
         elif number == _SNAPSHOT:
             snapshot = decode_snapshot(value)
         elif number <= _REJECT_HINT:
-            raise ValueError("expected a number, got bytes")
+            raise ValueError(
+                "a field of the raft message has the wrong type: expected a number, "
+                "got bytes"
+            )
     kind = numbers[_TYPE]
     if kind >= len(_TYPES):
-        raise ValueError(f"unknown message type {kind}")
+        raise ValueError(f"the peer sent a raft message of unknown type {kind}")
     if snapshot is not None and snapshot.is_empty and kind != MessageType.SNAP:
         snapshot = None  # up to 3.5, every message has an empty one
     return Message(

@@ -36,7 +36,9 @@ class SnapshotHead:
         if self._length < 0:
             self._length = self._parts.take_number()
             if self._length > SNAPSHOT_MESSAGE_BYTES_MAX:
-                raise ValueError(f"snapshot message too large: {self._length} bytes")
+                raise ValueError(
+                    f"the peer's snapshot message is too large: {self._length} bytes"
+                )
         encoded = None if self._length < 0 else self._parts.take(self._length)
         return None if encoded is None else decode_message(encoded)
 

@@ -88,7 +88,7 @@ def go_of(version: str) -> Go:
     """
     found = re.match(r"(?:go)?1\.(\d+)", version)
     if found is None:
-        raise ValueError(f"{version!r} is not a Go version")
+        raise ValueError(f"{version!r} is not a Go version such as go1.22")
     minor = int(found[1])
     return _GOS[max(first for first in _GOS if first <= max(minor, min(_GOS)))]
 

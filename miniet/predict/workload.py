@@ -100,7 +100,9 @@ class Workload:
             text = data.decode("utf-16" if is_wide else "utf-8-sig")
             return cls._of(tomllib.loads(text))
         except UnicodeDecodeError:
-            raise ValueError(f"{path}: not a text file") from None
+            raise ValueError(
+                f"{path}: not a text file; pass a workload in TOML format"
+            ) from None
         except ValueError as error:
             raise ValueError(f"{path}: {error}") from None
 

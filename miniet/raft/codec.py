@@ -83,7 +83,7 @@ def decode_entry(buffer: bytes | memoryview) -> Entry:
         value, position = read_varint(buffer, position + 1)
         if tag == _DATA_TAG:
             if position + value > end:
-                raise ValueError("the entry data is truncated")
+                raise ValueError("the raft entry's data is truncated")
             data = bytes(buffer[position : position + value])
             position += value
         elif tag == _TYPE_TAG:
@@ -113,7 +113,7 @@ def _decode_odd_entry(buffer: bytes | memoryview) -> Entry:
 
 def _entry(kind: int, term: int, index: int, data: bytes) -> Entry:
     if kind >= len(_ENTRY_TYPES):
-        raise ValueError(f"unknown entry type {kind}")
+        raise ValueError(f"the raft entry has unknown type {kind}")
     return Entry(term, index, _ENTRY_TYPES[kind], data)
 
 
@@ -299,13 +299,19 @@ def decode_change(entry: Entry) -> ConfChangeV2:
 
 def _number(value: int | memoryview) -> int:
     if not isinstance(value, int):
-        raise ValueError("expected a number, got bytes")
+        raise ValueError(
+            "a field of the raft record has the wrong type: expected a number, got "
+            "bytes"
+        )
     return value
 
 
 def _view(value: int | memoryview) -> memoryview:
     if isinstance(value, int):
-        raise ValueError("expected bytes, got a number")
+        raise ValueError(
+            "a field of the raft record has the wrong type: expected bytes, got a "
+            "number"
+        )
     return value
 
 

@@ -58,6 +58,6 @@ def load(path: str | os.PathLike[str]) -> Run:
     try:
         return from_json(json.loads(Path(path).read_bytes()))
     except (json.JSONDecodeError, UnicodeDecodeError) as error:
-        raise ValueError(f"{path}: not JSON: {error}") from error
+        raise ValueError(f"{path}: the file is not JSON: {error}") from error
     except ValueError as error:
         raise ValueError(f"{path}: {error}") from error

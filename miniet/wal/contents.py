@@ -142,7 +142,7 @@ def gather(
                 seen |= _matches(reader, _decode_snapshot(reader, data), at)
             elif kind == RecordType.METADATA:
                 if metadata not in (None, data):
-                    raise reader.damaged("conflicting WAL metadata records")
+                    raise reader.damaged("the WAL has conflicting metadata records")
                 metadata = contents.metadata = bytes(data)
     except TornWriteError as torn:
         contents.torn = torn
@@ -213,7 +213,7 @@ def _place(
     """
     position = entry.index - start - 1
     if position > len(entries):
-        raise reader.damaged(f"entries are missing before entry {entry.index}")
+        raise reader.damaged(f"WAL entries are missing before entry {entry.index}")
     if position < len(entries):
         del entries[max(position, 0) :]
     if position >= 0:
@@ -224,7 +224,7 @@ def _decode_entry(reader: RecordReader, data: memoryview) -> Entry:
     try:
         entry = decode_entry(data)
     except ValueError as error:
-        raise reader.damaged(f"invalid entry record: {error}") from error
+        raise reader.damaged(f"the WAL has an invalid entry record: {error}") from error
     if not entry.data and (reason := check_entry_form(entry)):
         raise reader.damaged(reason)
     return entry
@@ -236,9 +236,9 @@ def _decode_state(
     try:
         state = decode_hard_state(data)
     except ValueError as error:
-        raise reader.damaged(f"invalid state record: {error}") from error
+        raise reader.damaged(f"the WAL has an invalid state record: {error}") from error
     if encode_hard_state(state) != data or state.term < max(before.term, 1):
-        raise reader.damaged("invalid state record")
+        raise reader.damaged("the WAL has an invalid state record")
     return state
 
 
@@ -246,12 +246,15 @@ def _decode_snapshot(reader: RecordReader, data: memoryview) -> WalSnapshot:
     try:
         return decode_wal_snapshot(data)
     except ValueError as error:
-        raise reader.damaged(f"invalid snapshot record: {error}") from error
+        raise reader.damaged(
+            f"the WAL has an invalid snapshot record: {error}"
+        ) from error
 
 
 def _matches(reader: RecordReader, found: WalSnapshot, at: WalSnapshot) -> bool:
     if found.index == at.index and found.term != at.term:
         raise reader.damaged(
-            f"snapshot index {at.index} has term {found.term}, not {at.term}"
+            f"the WAL record of snapshot index {at.index} has term {found.term}, not "
+            f"{at.term}"
         )
     return found == at

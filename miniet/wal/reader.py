@@ -95,11 +95,13 @@ class RecordReader:
         for expected in _FIRST_RECORDS:
             record = self._next(file, at_start=True)
             if record is None or record[0] != expected:
-                raise self.damaged("the segment's header records are missing")
+                raise self.damaged("the WAL segment's header records are missing")
             yield record
         while (record := self._next(file)) is not None:
             if record[0] == RecordType.CRC:
-                raise self.damaged("unexpected CRC record inside a segment")
+                raise self.damaged(
+                    "the WAL has an unexpected CRC record inside a segment"
+                )
             yield record
 
     def _next(
@@ -113,7 +115,9 @@ class RecordReader:
                 self._check_end(file.fileno(), at_start)
             return None
         if len(head) < LENGTH_BYTES:
-            raise self._unreadable("file ends inside a length field", True, at_start)
+            raise self._unreadable(
+                "the WAL file ends inside a length field", True, at_start
+            )
         try:
             size, padding = split_length(length)
         except ValueError as error:
@@ -122,7 +126,7 @@ class RecordReader:
         body = file.read(min(size + padding, room))
         try:
             if len(body) < size + padding:
-                raise ValueError("the last record is truncated")
+                raise ValueError("the last WAL record is truncated")
             kind, crc, data = parse(body, size)
             self._chain(kind, crc, data)
         except ValueError as error:
@@ -143,12 +147,14 @@ class RecordReader:
         if data is None:
             # Reading may begin at any segment, so the first CRC record is trusted.
             if self.crc not in (0, crc):
-                raise ValueError("CRC does not match the previous segment")
+                raise ValueError(
+                    "the WAL segment's initial CRC does not match the previous segment"
+                )
             self.crc = crc
             return
         running = crc32c(data, self.crc)
         if running != crc:
-            raise ValueError(f"CRC mismatch in a record of type {kind}")
+            raise ValueError(f"CRC mismatch in a WAL record of type {kind}")
         self.crc = running
 
     def _check_length(self, fd: int, size: int) -> None:
@@ -158,7 +164,8 @@ class RecordReader:
         found = intact_size(os.pread(fd, rest, start), self.crc)
         if found not in (None, size):
             raise self.damaged(
-                f"the length field is {size}, but the record has {found} bytes"
+                f"a WAL record's length field is {size}, but the record has {found} "
+                "bytes"
             )
 
     def _check_end(self, fd: int, at_start: bool) -> None:
@@ -169,11 +176,13 @@ class RecordReader:
             return  # A running server has written the record since we read the field.
         if any(sector):
             raise self.damaged(
-                "a zero length field is followed by data in the same sector"
+                "a zero length field in the WAL is followed by data in the same sector"
             )
         beyond = first_data_after(fd, sector_end)
         if beyond is not None:
-            message = f"unexpected data after zero padding, at offset {beyond}"
+            message = (
+                f"the WAL has unexpected data after zero padding, at offset {beyond}"
+            )
             raise self._unreadable(message, True, at_start)
 
     def _unreadable(

@@ -93,7 +93,7 @@ def split_length(field: int) -> tuple[int, int]:
     size = field & _SIZE_MASK
     padding = -size & 7
     if field - size != _TOP_BYTES[padding]:
-        raise ValueError(f"invalid length field {field:#018x}")
+        raise ValueError(f"a WAL record has an invalid length field {field:#018x}")
     return size, padding
 
 
@@ -111,9 +111,9 @@ def parse(body: bytes, size: int) -> tuple[int, int, memoryview | None]:
     kind, crc, start, data_size = _parse_head(body)
     end = start + (data_size or 0)
     if end != size:
-        raise ValueError(f"record size {end} does not match frame size {size}")
+        raise ValueError(f"WAL record size {end} does not match frame size {size}")
     if body[size:] != _PADDING[len(body) - size]:
-        raise ValueError("nonzero record padding")
+        raise ValueError("a WAL record has nonzero padding")
     return kind, crc, None if data_size is None else memoryview(body)[start:end]
 
 
@@ -172,8 +172,8 @@ def _parse_head(record: bytes) -> tuple[int, int, int, int | None]:
     if kind == RecordType.CRC:
         return kind, crc, position, None
     if not 0 < kind < len(_HEADS):
-        raise ValueError(f"unknown record type {kind}")
+        raise ValueError(f"the WAL has an unknown record type {kind}")
     if position == len(record) or record[position] != 0x1A:
-        raise ValueError(f"record of type {kind} without data")
+        raise ValueError(f"a WAL record of type {kind} has no data")
     data_size, position = read_varint(record, position + 1)
     return kind, crc, position, data_size

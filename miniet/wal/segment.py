@@ -86,14 +86,14 @@ def segments_from(
             break
     else:
         raise WalMissingError(
-            f"no segment begins at or before index {index}",
+            f"no WAL segment begins at or before raft index {index}",
             path=str(directory),
             remedy=REPLACE_MEMBER,
         )
     for before, after in pairwise(picked):
         if after.sequence != before.sequence + 1:
             raise WalMissingError(
-                f"segments between {before} and {after} are missing",
+                f"the WAL segments between {before} and {after} are missing",
                 path=str(directory),
                 remedy=REPLACE_MEMBER,
             )
@@ -162,7 +162,7 @@ def open_locked(path: Path, flags: int = 0) -> int:
         os.close(fd)
         if error.errno in (errno.EACCES, errno.EAGAIN):
             raise WalLockedError(
-                "locked by another writer",
+                "the WAL is locked by another writer",
                 path=str(path),
                 remedy="stop the server that uses this data directory",
             ) from error

@@ -144,11 +144,11 @@ def read_snapshot(path: Path) -> Snapshot:
         if not crc or not data:
             raise ValueError("the CRC or the data is missing")
         if crc32c(data) != crc:
-            raise ValueError("CRC mismatch")
+            raise ValueError("CRC mismatch: the contents are damaged")
         return decode_snapshot(data)
     except ValueError as error:
         raise SnapshotDamagedError(
-            f"snapshot file: {error}",
+            f"cannot read the raft snapshot file: {error}",
             path=str(path),
             remedy="an older snapshot may still be usable",
         ) from error

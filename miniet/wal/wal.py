@@ -163,7 +163,9 @@ class Wal:
         """
         path = Path(directory)
         if path.exists() and any(path.iterdir()):
-            raise WalExistsError("not an empty directory", path=str(path))
+            raise WalExistsError(
+                "cannot create a WAL: the directory is not empty", path=str(path)
+            )
         building = path.with_name(path.name + ".tmp")
         shutil.rmtree(building, ignore_errors=True)
         make_directory(path.parent, sync=sync)
@@ -288,7 +290,7 @@ class Wal:
                 self._sync_tail()
         except OSError as error:
             self._failure = WalFailedError(
-                f"write or sync failed: {error.strerror}",
+                f"a WAL write or sync failed: {error.strerror}",
                 path=str(self._segments[-1].path),
                 offset=self._offset,
                 remedy="free up space or repair the disk, then restart",

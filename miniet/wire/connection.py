@@ -98,14 +98,18 @@ class Connection:
         if self._preface:
             at = min(end, len(self._preface))
             if data[:at] != self._preface[:at]:
-                raise PeerError(ErrorCode.PROTOCOL_ERROR, "not an HTTP/2 preface")
+                raise PeerError(
+                    ErrorCode.PROTOCOL_ERROR,
+                    "the connection did not begin with the HTTP/2 preface",
+                )
             self._preface = self._preface[at:]
         while end - at >= HEADER_BYTES:
             high, low, kind, flags, stream_id = frames.read_header(data, at)
             length = high << 8 | low
             if length > RECEIVED_BYTES_MAX:
                 raise PeerError(
-                    ErrorCode.FRAME_SIZE_ERROR, f"frame too large: {length} bytes"
+                    ErrorCode.FRAME_SIZE_ERROR,
+                    f"the HTTP/2 frame is too large: {length} bytes",
                 )
             start = at + HEADER_BYTES
             stop = start + length

@@ -134,7 +134,9 @@ def _call(stream_id: int, pseudo: dict[bytes, bytes], rest: list[Header]) -> Cal
         raise HttpRefusalError(405, "gRPC requires the POST method")
     content_type = single.get(b"content-type", b"")
     if not content_type.startswith(b"application/grpc"):
-        raise HttpRefusalError(415, "not a gRPC call")
+        raise HttpRefusalError(
+            415, "not a gRPC call: content-type must be application/grpc"
+        )
     timeout = single.get(b"grpc-timeout")
     try:
         seconds = None if timeout is None else timeout_s(timeout)

@@ -42,10 +42,12 @@ def take_frame(
     if session.block_stream_id and (
         kind != FrameType.CONTINUATION or stream_id != session.block_stream_id
     ):
-        raise _protocol_error("expected a CONTINUATION frame")
+        raise _protocol_error(
+            "expected a CONTINUATION frame to complete the header block"
+        )
     if not session.has_settings:
         if kind != FrameType.SETTINGS or flags & ACK:
-            raise _protocol_error("the first frame is not SETTINGS")
+            raise _protocol_error("the first HTTP/2 frame must be SETTINGS")
         session.has_settings = True
     handler = _HANDLERS.get(kind)
     if handler is None:
@@ -70,7 +72,9 @@ def _on_headers(session: Session, flags: int, stream_id: int, payload: bytes) ->
     session.is_block_invalid = False
     if flags & HAS_PRIORITY:
         if len(block) < 5:
-            raise PeerError(ErrorCode.FRAME_SIZE_ERROR, "HEADERS frame too short")
+            raise PeerError(
+                ErrorCode.FRAME_SIZE_ERROR, "the HEADERS frame is too short"
+            )
         session.is_block_invalid = _depends_on_itself(stream_id, block)
         block = block[5:]
     session.block_flags = flags
@@ -85,11 +89,13 @@ def _on_continuation(
     session: Session, flags: int, stream_id: int, payload: bytes
 ) -> None:
     if not session.block_stream_id:
-        raise _protocol_error("CONTINUATION outside a header block")
+        raise _protocol_error("received a CONTINUATION frame outside a header block")
     session.spend()
     session.block += payload
     if len(session.block) > session.limits.header_list_bytes_max:
-        raise PeerError(ErrorCode.ENHANCE_YOUR_CALM, "the header block is too long")
+        raise PeerError(
+            ErrorCode.ENHANCE_YOUR_CALM, "the HTTP/2 header block is too long"
+        )
     if flags & END_HEADERS:
         session.block_stream_id = 0
         block = bytes(session.block)
@@ -120,7 +126,8 @@ def _take_block(session: Session, stream_id: int, block: bytes) -> None:
             session.spend()
             return
         raise PeerError(
-            ErrorCode.STREAM_CLOSED, f"HEADERS on closed stream {stream_id}"
+            ErrorCode.STREAM_CLOSED,
+            f"received a HEADERS frame on closed stream {stream_id}",
         )
     if session.is_final:
         session.headers.skip(block)
@@ -162,7 +169,7 @@ def _open(session: Session, stream_id: int, block: bytes) -> None:
 
 def _on_data(session: Session, flags: int, stream_id: int, payload: bytes) -> None:
     if not stream_id:
-        raise _protocol_error("DATA on stream 0")
+        raise _protocol_error("a DATA frame is not allowed on stream 0")
     session.receiver.count(len(payload))
     stream = session.streams.get(stream_id)
     if stream is None:
@@ -197,9 +204,11 @@ def _on_rst_stream(
     session: Session, flags: int, stream_id: int, payload: bytes
 ) -> None:
     if len(payload) != 4:
-        raise PeerError(ErrorCode.FRAME_SIZE_ERROR, "invalid RST_STREAM length")
+        raise PeerError(
+            ErrorCode.FRAME_SIZE_ERROR, "the RST_STREAM frame has an invalid length"
+        )
     if not stream_id:
-        raise _protocol_error("RST_STREAM on stream 0")
+        raise _protocol_error("an RST_STREAM frame is not allowed on stream 0")
     _check_not_idle(session, stream_id)
     stream = session.streams.get(stream_id)
     if stream is None:
@@ -215,9 +224,11 @@ def _on_rst_stream(
 
 def _on_settings(session: Session, flags: int, stream_id: int, payload: bytes) -> None:
     if stream_id:
-        raise _protocol_error("SETTINGS on a nonzero stream")
+        raise _protocol_error("a SETTINGS frame must be sent on stream 0")
     if len(payload) % 6 or (flags & ACK and payload):
-        raise PeerError(ErrorCode.FRAME_SIZE_ERROR, "invalid SETTINGS length")
+        raise PeerError(
+            ErrorCode.FRAME_SIZE_ERROR, "the SETTINGS frame has an invalid length"
+        )
     if flags & ACK:
         return
     session.spend()
@@ -230,13 +241,18 @@ def _set(session: Session, name: int, value: int) -> None:
     if name == Setting.HEADER_TABLE_SIZE and value < _TABLE_BYTES_DEFAULT:
         session.sender.is_table_update_due = True
     if name == Setting.ENABLE_PUSH and value > 1:
-        raise _protocol_error(f"invalid ENABLE_PUSH value {value}")
+        raise _protocol_error(
+            f"the SETTINGS frame has an invalid ENABLE_PUSH value {value}"
+        )
     if name == Setting.MAX_FRAME_SIZE and not 1 << 14 <= value < 1 << 24:
-        raise _protocol_error(f"invalid MAX_FRAME_SIZE {value}")
+        raise _protocol_error(
+            f"the SETTINGS frame has an invalid MAX_FRAME_SIZE {value}"
+        )
     if name == Setting.INITIAL_WINDOW_SIZE:
         if value > WINDOW_MAX:
             raise PeerError(
-                ErrorCode.FLOW_CONTROL_ERROR, f"invalid INITIAL_WINDOW_SIZE {value}"
+                ErrorCode.FLOW_CONTROL_ERROR,
+                f"the SETTINGS frame has an invalid INITIAL_WINDOW_SIZE {value}",
             )
         change = value - session.sender.initial_window
         session.sender.initial_window = value
@@ -244,7 +260,8 @@ def _set(session: Session, name: int, value: int) -> None:
             stream.send_window += change
             if stream.send_window > WINDOW_MAX:
                 raise PeerError(
-                    ErrorCode.FLOW_CONTROL_ERROR, "a stream's window is too large"
+                    ErrorCode.FLOW_CONTROL_ERROR,
+                    "a stream's flow control window is too large",
                 )
 
 
@@ -252,14 +269,16 @@ def _on_window_update(
     session: Session, flags: int, stream_id: int, payload: bytes
 ) -> None:
     if len(payload) != 4:
-        raise PeerError(ErrorCode.FRAME_SIZE_ERROR, "invalid WINDOW_UPDATE length")
+        raise PeerError(
+            ErrorCode.FRAME_SIZE_ERROR, "the WINDOW_UPDATE frame has an invalid length"
+        )
     increment = frames.read_uint32(payload) & WINDOW_MAX
     if increment < _SMALL_INCREMENT_BYTES:
         session.spend()
     _check_not_idle(session, stream_id)
     if not increment:
         if not stream_id:
-            raise _protocol_error("WINDOW_UPDATE of 0 bytes")
+            raise _protocol_error("a WINDOW_UPDATE frame must add at least 1 byte")
         raise StreamError(stream_id, ErrorCode.PROTOCOL_ERROR)
     if not stream_id:
         session.sender.widen(increment)
@@ -269,9 +288,11 @@ def _on_window_update(
 
 def _on_ping(session: Session, flags: int, stream_id: int, payload: bytes) -> None:
     if stream_id:
-        raise _protocol_error("PING on a nonzero stream")
+        raise _protocol_error("a PING frame must be sent on stream 0")
     if len(payload) != 8:
-        raise PeerError(ErrorCode.FRAME_SIZE_ERROR, "invalid PING length")
+        raise PeerError(
+            ErrorCode.FRAME_SIZE_ERROR, "the PING frame has an invalid length"
+        )
     session.spend()
     if flags & ACK:
         if payload == DRAIN_PING:
@@ -288,16 +309,16 @@ def _on_ping(session: Session, flags: int, stream_id: int, payload: bytes) -> No
 
 def _on_goaway(session: Session, flags: int, stream_id: int, payload: bytes) -> None:
     if stream_id:
-        raise _protocol_error("GOAWAY on a nonzero stream")
+        raise _protocol_error("a GOAWAY frame must be sent on stream 0")
     if len(payload) < 8:
-        raise PeerError(ErrorCode.FRAME_SIZE_ERROR, "GOAWAY frame too short")
+        raise PeerError(ErrorCode.FRAME_SIZE_ERROR, "the GOAWAY frame is too short")
     # The client opens no more streams; open streams continue.
     session.spend()
 
 
 def _on_priority(session: Session, flags: int, stream_id: int, payload: bytes) -> None:
     if not stream_id:
-        raise _protocol_error("PRIORITY on stream 0")
+        raise _protocol_error("a PRIORITY frame is not allowed on stream 0")
     if len(payload) != 5:
         raise StreamError(stream_id, ErrorCode.FRAME_SIZE_ERROR)
     session.spend()
@@ -308,7 +329,7 @@ def _on_priority(session: Session, flags: int, stream_id: int, payload: bytes) -
 def _on_push_promise(
     session: Session, flags: int, stream_id: int, payload: bytes
 ) -> None:
-    raise _protocol_error("PUSH_PROMISE from a client")
+    raise _protocol_error("a client must not send a PUSH_PROMISE frame")
 
 
 def _depends_on_itself(stream_id: int, priority: bytes) -> bool:
@@ -317,7 +338,9 @@ def _depends_on_itself(stream_id: int, priority: bytes) -> bool:
 
 def _check_not_idle(session: Session, stream_id: int) -> None:
     if stream_id > session.last_stream_id and not session.is_final:
-        raise _protocol_error(f"unexpected frame on idle stream {stream_id}")
+        raise _protocol_error(
+            f"received a frame on stream {stream_id}, which was never opened"
+        )
 
 
 def _tell_to_stop(session: Session, stream_id: int) -> None:
@@ -337,7 +360,7 @@ def _unpadded(payload: bytes) -> bytes:
         PeerError: the padding is as long as the payload, or longer.
     """
     if not payload or payload[0] >= len(payload):
-        raise _protocol_error("more padding than payload")
+        raise _protocol_error("the HTTP/2 frame has more padding than payload")
     return payload[1 : len(payload) - payload[0]]
 
 

@@ -56,7 +56,8 @@ class Receiver:
         self._window -= size
         if self._window < 0:
             raise PeerError(
-                ErrorCode.FLOW_CONTROL_ERROR, "DATA exceeds the flow control window"
+                ErrorCode.FLOW_CONTROL_ERROR,
+                "a DATA frame exceeds the flow control window",
             )
 
     def give_back(self, size: int) -> None:

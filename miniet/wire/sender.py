@@ -211,7 +211,10 @@ class Sender:
         """
         self.window += increment
         if self.window > WINDOW_MAX:
-            raise PeerError(ErrorCode.FLOW_CONTROL_ERROR, "connection window too large")
+            raise PeerError(
+                ErrorCode.FLOW_CONTROL_ERROR,
+                "the connection's flow control window is too large",
+            )
 
     @staticmethod
     def widen_stream(stream: Stream, increment: int) -> None:

@@ -95,7 +95,8 @@ class Session:
             self._earned = 0
         if not self._idle_frames.spend(self.now_s):
             raise PeerError(
-                ErrorCode.ENHANCE_YOUR_CALM, "too many frames that advance no request"
+                ErrorCode.ENHANCE_YOUR_CALM,
+                "the client sent too many frames that do not advance a request",
             )
 
     def spend_reset(self) -> None:
@@ -105,7 +106,9 @@ class Session:
             PeerError: too many calls were reset.
         """
         if not self._resets.spend(self.now_s):
-            raise PeerError(ErrorCode.ENHANCE_YOUR_CALM, "too many stream resets")
+            raise PeerError(
+                ErrorCode.ENHANCE_YOUR_CALM, "the client caused too many stream resets"
+            )
 
     def end(self, stream: Stream, status: int, text: str) -> None:
         """End a call with a gRPC status, after all its waiting messages."""

@@ -124,7 +124,7 @@ DAMAGED = [
     "encoded", [row[1] for row in DAMAGED], ids=[row[0] for row in DAMAGED]
 )
 def test_damaged_message_is_refused(encoded: bytes) -> None:
-    with pytest.raises(ValueError, match=r"at \d+|inside field"):
+    with pytest.raises(ValueError, match=r"at offset \d+|inside field"):
         list(fields(encoded))
 
 

@@ -53,7 +53,7 @@ def read_all(body: bytes, message_type: type[Message]) -> Iterator[bytes]:
             begin = _NO_SPACE.search(text, end).start()  # type: ignore[union-attr]
             document, end = _DECODER.raw_decode(text, begin)
             if not isinstance(document, dict):
-                raise ParseError("expected a JSON object")
+                raise ParseError("the request body must be a JSON object")
             message = message_type(**_take_bytes(document, message_type.DESCRIPTOR))
             if document:
                 _check_bytes(document, cast(Descriptor, message.DESCRIPTOR))
@@ -92,7 +92,7 @@ def _bytes_fields(descriptor: Any) -> list[str]:
 def _without_duplicates(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     document = dict(pairs)
     if len(document) < len(pairs):
-        raise ValueError("duplicate field")
+        raise ValueError("the JSON request has a duplicate field")
     return document
 
 

@@ -102,7 +102,9 @@ class Exchange(asyncio.Protocol):
 
     def connection_lost(self, error: Exception | None) -> None:
         self._can_write.set()
-        self._fail(error or ConnectionResetError("the connection was closed"))
+        self._fail(
+            error or ConnectionResetError("the connection to the peer was closed")
+        )
         del self._parser, self._begin  # what they refer to refers to this object
 
     def pause_writing(self) -> None:
@@ -122,9 +124,9 @@ class Exchange(asyncio.Protocol):
                 raise
             self._fail(AnswerError(str(error.__context__)))
         except (httptools.HttpParserError, httptools.HttpParserUpgrade) as error:
-            self._fail(AnswerError(f"invalid HTTP response: {error}"))
+            self._fail(AnswerError(f"the peer sent an invalid HTTP response: {error}"))
         if self._overhead_bytes > _OVERHEAD_BYTES_MAX:
-            self._fail(AnswerError("the response headers are too long"))
+            self._fail(AnswerError("the peer's response headers are too long"))
 
     def _fail(self, error: Exception) -> None:
         for future in (self.head, self.done):
@@ -210,7 +212,7 @@ class _Body:
     def take(self, data: bytes) -> None:
         self.data += data
         if len(self.data) > self._bytes_max:
-            raise ValueError(f"the response exceeds {self._bytes_max} bytes")
+            raise ValueError(f"the peer's response exceeds {self._bytes_max} bytes")
 
 
 ANSWER_BYTES_MAX: Final = 64 * 1024 * 1024

@@ -125,7 +125,7 @@ class IncomingStream:
         if head.status == Refusal.CLUSTER.value[0] and problem is not None:
             return f"request sent was ignored by remote peer due to {problem}"
         return (
-            f"rejected with HTTP status {head.status}"
+            f"the raft stream was rejected with HTTP status {head.status}"
             if head.status != 200
             else problem
         )

@@ -146,7 +146,9 @@ class PeerNetwork:
         is_sent = False
         try:
             if peer is None:
-                raise ConnectionError("no such member")
+                raise ConnectionError(
+                    "the snapshot's recipient is not a cluster member"
+                )
             url = peer.urls.current
             logger.info(
                 "sending snapshot peer=%x bytes=%d", message.to, database.size_bytes

@@ -81,5 +81,7 @@ class Posts:
         if head.status == _REMOVED:
             context.heard_removal(self._member_id, "post")
         if head.status != ACCEPTED:
-            raise AnswerError(f"rejected with HTTP status {head.status}")
+            raise AnswerError(
+                f"the raft message was rejected with HTTP status {head.status}"
+            )
         self.sent_bytes += len(body)

@@ -49,7 +49,9 @@ async def send_database(
             await exchange.send(piece)
         answer = await exchange.head
         if answer.status != ACCEPTED:
-            raise AnswerError(f"rejected with HTTP status {answer.status}")
+            raise AnswerError(
+                f"the snapshot was rejected with HTTP status {answer.status}"
+            )
     finally:
         exchange.close()
 

@@ -166,7 +166,8 @@ class AuthService(Service):
         if len(getattr(request, "name", "").encode()) > NAME_BYTES_MAX:
             # Every etcd member would crash on applying it.
             raise CallError(
-                Code.INVALID_ARGUMENT, f"the name exceeds {NAME_BYTES_MAX} bytes"
+                Code.INVALID_ARGUMENT,
+                f"the user or role name exceeds {NAME_BYTES_MAX} bytes",
             )
         if kind == AuthKind.STATUS and not self._release.auth_status_needs_root:
             identity = self._engine.access.server_identity()

@@ -176,7 +176,7 @@ def test_backend_of_another_kind_is_refused(good: Files, tmp_path: Path) -> None
     files = Files(copied(good, tmp_path / "data"))
     files.db.write_bytes(bytes(65536))
     (line,) = ForkedServed(files.data_dir).refused().splitlines()
-    assert f"{files.db}: not an LMDB file (offset 0)" in line
+    assert f"{files.db}: the database is not an LMDB file (offset 0)" in line
 
 
 # A torn end is no damage: nothing in it was acknowledged.

@@ -81,5 +81,5 @@ def test_entry_that_cannot_be_read_is_refused(tmp_path: Path) -> None:
     wal.append(HardState(state.term, state.vote, last + 1), [entry])
     wal.close()
     said = ForkedServed(data_dir).refused()
-    assert f"entry {last + 1} of the log" in said
+    assert f"entry {last + 1} of the raft log" in said
     assert "miniet cannot apply this entry" in said

@@ -234,7 +234,7 @@ def test_missing_first_segment_is_refused(files: Files) -> None:
     with Member(files.data_dir) as member:
         member.put(3)
     files.last_segment.rename(files.wal / f"{1:016x}-{9:016x}.wal")
-    assert "no segment begins at or before index 0" in str(refuse(files))
+    assert "no WAL segment begins at or before raft index 0" in str(refuse(files))
 
 
 def test_member_keeps_its_identity_under_other_settings(files: Files) -> None:

@@ -272,7 +272,9 @@ def test_segment_that_is_gone_is_refused(log: Log) -> None:
     log.put(log.content)
     first.rename(aside)
     try:
-        with pytest.raises(DataError, match="no segment begins at or before index 0"):
+        with pytest.raises(
+            DataError, match="no WAL segment begins at or before raft index 0"
+        ):
             start(log.directory)
     finally:
         aside.rename(first)

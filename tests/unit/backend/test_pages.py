@@ -183,7 +183,7 @@ def free_list(path: Path) -> tuple[bytearray, int]:
 @pytest.mark.parametrize(
     ("position", "value", "text"),
     [
-        (0, 1000, "a freelist record has the wrong length"),
+        (0, 1000, "a freelist record in the database has the wrong length"),
         (1, 1, "free page 1 does not exist"),
         (1, 1 << 40, "does not exist"),
         (1, None, "is in use or listed twice"),
@@ -275,7 +275,7 @@ def test_other_file_format_is_refused_by_its_number(path: Path) -> None:
     content = bytearray(path.read_bytes())
     struct.pack_into("<I", content, 20, 3)
     path.write_bytes(content)
-    with pytest.raises(BackendDamagedError, match="format 3, only 1"):
+    with pytest.raises(BackendDamagedError, match="format 3, but only 1"):
         Backend(path, quota_bytes=0).open()
 
 

@@ -156,7 +156,7 @@ def rig_with_log_tail(data: bytes) -> EngineRig:
 
 def test_an_entry_that_cannot_be_read_stops_the_member_and_is_named() -> None:
     rig = rig_with_log_tail(b"\xff\xff")
-    with pytest.raises(DataError, match="entry 5 of the log"):
+    with pytest.raises(DataError, match="entry 5 of the raft log"):
         rig.started()
     assert rig.engine.applied_index == 4
     # Nothing of the log may be skipped for good.

@@ -37,7 +37,10 @@ def test_components_are_keys_by_their_names() -> None:
 
 
 DAMAGES: dict[str, tuple[dict[str, Any], str]] = {
-    "other file": ({"format": "run"}, "this is not a capture"),
+    "other file": (
+        {"format": "run"},
+        "this is not a capture; create one with `miniet memory capture`",
+    ),
     "version": ({"version": 2}, "unsupported capture version 2; expected version 1"),
     "text for number": (
         {"process": {"resident_bytes": "1"}},
@@ -53,7 +56,7 @@ DAMAGES: dict[str, tuple[dict[str, Any], str]] = {
     ),
     "missing field": (
         {"process": {}},
-        "process.resident_bytes: required field is missing",
+        "process.resident_bytes: required field is missing from the JSON document",
     ),
     "list for object": ({"counts": []}, "counts: expected an object, got []"),
     "object for list": ({"unseen": {}}, "unseen: expected a list, got {}"),

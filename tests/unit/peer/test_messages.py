@@ -94,7 +94,7 @@ def test_a_message_survives_its_encoding_which_protobuf_reads(message: Message) 
     ("encoded", "reason"),
     [
         ("08", "ends inside"),
-        ("0863", "unknown message type 99"),
+        ("0863", "message of unknown type 99"),
         ("0a00", "expected a number, got bytes"),
         ("3801", "expected bytes, got a number"),
         ("3a0108", "ends inside"),

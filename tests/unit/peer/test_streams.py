@@ -150,7 +150,7 @@ def test_the_message_of_a_snapshot_ends_where_the_database_begins() -> None:
 
 HUGE = (1 << 62).to_bytes(8, "big")
 NONSENSE: dict[str, tuple[Callable[[bytes], object], bytes, str]] = {
-    "kind": (AppendReader(1, 2).receive, b"\x03", "unknown message type"),
+    "kind": (AppendReader(1, 2).receive, b"\x03", "message of unknown type"),
     "length": (AppendReader(1, 2).receive, b"\x02" + HUGE, "too large: at least"),
     "entry length": (
         AppendReader(1, 2).receive,
@@ -162,9 +162,9 @@ NONSENSE: dict[str, tuple[Callable[[bytes], object], bytes, str]] = {
         b"\x01" + HUGE + bytes(8),
         "out of sequence",
     ),
-    "message length": (MessageReader().receive, HUGE, "message too large"),
+    "message length": (MessageReader().receive, HUGE, "message is too large"),
     "message": (MessageReader().receive, bytes(7) + b"\x01\xff", "ends inside"),
-    "snapshot length": (SnapshotHead().receive, HUGE, "snapshot message too large"),
+    "snapshot length": (SnapshotHead().receive, HUGE, "snapshot message is too large"),
 }
 
 

@@ -64,7 +64,7 @@ def test_snapshot_record_is_etcds(
     [
         pytest.param(
             (RecordType.METADATA, METADATA[:-1] + b"\x02"),
-            "conflicting WAL metadata",
+            "conflicting metadata",
             id="metadata",
         ),
         pytest.param(
@@ -74,7 +74,7 @@ def test_snapshot_record_is_etcds(
         ),
         pytest.param(
             (RecordType.ENTRY, b"\x08\x05\x10\x02\x18\x03"),
-            "unknown entry type",
+            "entry has unknown type",
             id="type",
         ),
         pytest.param(

@@ -101,7 +101,7 @@ def test_impossible_length_field_is_refused(field: int) -> None:
         pytest.param("08022000 00000000", 4, "malformed", id="other second field"),
         pytest.param("08061000 1a000000", 6, "unknown record type 6", id="type 6"),
         pytest.param("08001000 1a000000", 6, "unknown record type 0", id="type 0"),
-        pytest.param("08021000 00000000", 4, "without data", id="entry without data"),
+        pytest.param("08021000 00000000", 4, "has no data", id="entry without data"),
         pytest.param("08041000 1a000000", 6, "record size 4 ", id="crc with data"),
         pytest.param("08021000 1a020000", 6, "record size 8 ", id="data too long"),
         pytest.param("08021000 1a000001", 6, "padding", id="padding not zero"),

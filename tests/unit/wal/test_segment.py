@@ -71,7 +71,7 @@ def test_reading_begins_with_the_last_segment_at_or_before_the_index(
 
 
 def test_missing_first_segment_is_refused(tmp_path: Path) -> None:
-    with pytest.raises(WalMissingError, match="at or before index 9"):
+    with pytest.raises(WalMissingError, match="at or before raft index 9"):
         segments_from(NAMES, 9, tmp_path)
 
 
