@@ -107,7 +107,10 @@ def decode(data: bytes) -> tuple[int, Request, Identity | None]:
     except Exception:  # protobuf's DecodeError is a plain Exception
         if is_v2_request(data):
             return *decode_v2_request(data), None
-        return _decode_unusual_txn(data)
+        parsed = _parse_field_by_field(data)
+        if parsed is None:
+            return _decode_unusual_txn(data)
+        message = parsed
     for name, read in _READERS:
         if message.HasField(name):
             try:
@@ -129,6 +132,23 @@ def revoked_lease(data: bytes) -> int | None:
 
 def _identity(header: raft_internal_pb2.RequestHeader) -> Identity | None:
     return Identity(header.username, header.auth_revision) if header.username else None
+
+
+def _parse_field_by_field(data: bytes) -> raft_internal_pb2.InternalRaftRequest | None:
+    """Parse each field of an entry separately; return None if one is invalid.
+
+    In its entry, a request is one level deeper than the client sent it. So any request
+    that just met protobuf's recursion limit exceeds it there.
+    """
+    message = raft_internal_pb2.InternalRaftRequest()
+    try:
+        for number, value in _submessages(data):
+            descriptor = _FIELDS.get(number)
+            if descriptor is not None and descriptor.message_type is not None:
+                getattr(message, descriptor.name).MergeFromString(bytes(value))
+    except Exception:  # protobuf's DecodeError is a plain Exception
+        return None
+    return message
 
 
 def _decode_unusual_txn(data: bytes) -> tuple[int, Request, Identity | None]:
