@@ -178,6 +178,8 @@ def limit_blocks(capture: Capture, diagnosis: Diagnosis) -> list[Block]:
             f"not before, {reduced.limit_bytes // MIB} MiB are enough"
             + (f", with GOMEMLIMIT={go // MIB}MiB." if go else ".")
         )
+    if capture.product.startswith("miniet"):
+        text = f"These limits are for a real etcd with the same load. {text}"
     return [Heading("Memory limit"), Paragraph(text)]
 
 
