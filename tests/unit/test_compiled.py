@@ -13,7 +13,7 @@ import miniet
 from miniet.compiled import INTERPRETED_VARIABLE
 
 COMPILED = f"protowire{EXTENSION_SUFFIXES[0]}"
-MODULES = ("__init__", "compiled", "protowire", "version")
+MODULES = ("__init__", "compiled", "deprecated", "protowire", "version")
 IS_COMPILED = "from miniet.compiled import is_compiled; print(is_compiled())"
 IMPORT = "import miniet.protowire; print(miniet.protowire.varint(300))"
 

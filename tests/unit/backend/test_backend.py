@@ -456,7 +456,7 @@ def test_store_without_a_bucket_is_refused(path: Path) -> None:
     env = lmdb.open(str(path), subdir=False, max_dbs=2, lib_version=0)
     env.open_db(KEY_BUCKET)
     env.close()
-    with pytest.raises(BackendDamagedError, match="lacks alarm, auth,"):
+    with pytest.raises(BackendDamagedError, match="buckets: alarm, auth,"):
         Backend(path, quota_bytes=0).open()
 
 

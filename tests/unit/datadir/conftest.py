@@ -62,7 +62,8 @@ def make_member(tmp_path: Path) -> Callable[..., Path]:
 
 @pytest.fixture
 def data_dir(make_member: Callable[..., Path]) -> Path:
-    return make_member(snapshot_count=100)
+    # Timed commits would make the page layout depend on the speed of the machine.
+    return make_member(snapshot_count=100, backend_batch_interval_s=3600)
 
 
 def counts_of_start(data_dir: Path) -> Counts:
