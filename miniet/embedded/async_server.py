@@ -273,9 +273,6 @@ class AsyncServer(Node):
         await time_travel.settle(self._driver)
         self._member.engine.reset()
         self._driver.wake()
-        self._switch.close()
-        if self.config.memory_trace:
-            self._switch.set(True)
         await self._add_users()
 
 

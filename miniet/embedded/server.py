@@ -215,8 +215,8 @@ class Server:
     def reset(self) -> None:
         """Return to the state after the first startup.
 
-        This undoes writes, leases, authentication, alarms, faults, tracing and clock
-        changes, and ends all streams. Connections stay open, unless the server has to
+        This undoes writes, leases, authentication, alarms, faults and clock changes,
+        and ends all streams. Connections and tracing stay on, unless the server has to
         restart: after a membership change, or to reload a `snapshot`.
 
         Raises:

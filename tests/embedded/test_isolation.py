@@ -4,7 +4,6 @@ import os
 import shutil
 import subprocess
 import sys
-import tracemalloc
 from pathlib import Path
 
 import pytest
@@ -94,13 +93,6 @@ def test_reset_during_a_snapshot_download(frozen):
     next(parts)
     frozen.reset()
     assert frozen.client().put("a") == 2
-
-
-@pytest.mark.traced
-def test_reset_stops_tracing(frozen):
-    frozen.set_tracing(True)
-    frozen.reset()
-    assert not tracemalloc.is_tracing()
 
 
 @pytest.mark.slow

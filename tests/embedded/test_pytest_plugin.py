@@ -13,6 +13,8 @@ pytest_plugins = ["pytester"]
 ROOT = Path(__file__).parents[2]
 
 USING_TESTS = """
+import tracemalloc
+
 import grpc
 import pytest
 
@@ -30,6 +32,8 @@ def revision(etcd):
 @pytest.mark.parametrize("n", range(3))
 def test_each_test_finds_an_empty_server(etcd, n):
     assert revision(etcd) == 1
+    assert not tracemalloc.is_tracing()
+    etcd.set_tracing(True)
     put(etcd, b"key")
     assert revision(etcd) == 2
 
