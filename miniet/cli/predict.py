@@ -48,8 +48,8 @@ from miniet.report.pages import file_notes
 _HELP = {
     "puts": "Number of puts, spread evenly over the keys.",
     "keys": "Distinct keys [1].",
-    "key_size": "Size of each key [16].",
-    "value_size": "Size of each value [128].",
+    "key_size": "Size of each key in bytes [16].",
+    "value_size": "Size of each value in bytes [128].",
     "puts_per_txn": "Puts per transaction [1].",
     "in_flight": "Concurrent requests [1].",
     "snapshot_count": "Entries between raft snapshots [the release's default].",

@@ -59,7 +59,7 @@ def _counted(before: Case, after: Case, least: float) -> Cause | None:
     if part is None or part in (Part.RAFT_LOG, Part.BUFFERS) or grown[part] < least:
         return None
     if part not in _COUNTS:
-        return Cause(part, f"A heap profile shows {size(grown[part])} more of it.")
+        return Cause(part, f"Heap profiles show a growth of {size(grown[part])}.")
     noun, name = _COUNTS[part]
     old, new = (number(getattr(each.facts.counts, name)) for each in (before, after))
     return Cause(part, f"{noun} went from {old} to {new}.")

@@ -6,8 +6,9 @@ from miniet.memory.capture import Source
 
 _SET_ASIDE = "Stop the member and rename its data directory. Keep that copy."
 _REJOIN = (
-    "If a majority of the cluster is healthy, back it up, then remove this member and "
-    "add it again. Do not restore a backup on one member of a running cluster."
+    "If a majority of the cluster is healthy, save a snapshot from a healthy member, "
+    "then remove this member and add it again. Do not restore a backup on one member "
+    "of a running cluster."
 )
 _RESTORE = (
     "If no healthy majority exists, restore the latest backup with `etcdutl snapshot "

@@ -77,7 +77,7 @@ def check_cluster_version(known: str, release: Release) -> None:
             f"cluster cannot be downgraded (current version: {release.name} "
             f"is lower than determined cluster version: {newer.line})",
             remedy=f"start with --emulate={newer.line}; "
-            "a downgrade needs `etcdctl downgrade enable` there first",
+            "to downgrade, then run `etcdctl downgrade enable`",
         )
 
 

@@ -35,8 +35,8 @@ def read_text(file: TextIO, name: str) -> list[Evidence]:
         text = file.read(2 * recording.BYTES_MAX)
         if file.read(1):
             raise ValueError(
-                "the recording is larger than any that `miniet record` writes; pass "
-                "each recording as its own file"
+                "the file is too large to be one recording; if you concatenated "
+                "recordings, pass each recording as its own file"
             )
         return recording.parse_recording(text.splitlines(), name)
     for size in (_PROBE_BYTES, DOCUMENT_BYTES_MAX):

@@ -143,8 +143,8 @@ def parse_responses(documents: Iterable[Any], name: str) -> list[Evidence]:
             targets.append(Target(labels, samples, history_of(samples, own)))
     if not targets:
         raise ValueError(
-            f"the query result has no etcd metrics; query {RESIDENT} and others by "
-            "name, without functions or aggregation, for a period with data"
+            f"the query result has no etcd metrics; query {RESIDENT} and the etcd_* "
+            "and go_* metrics, without functions or aggregation, for a period with data"
         )
     return member_parts(
         [t for t in targets if any("etcd_" in key for key in t.samples[-1].series)]

@@ -172,7 +172,7 @@ def _advice(case: Case, scenario: Scenario, outcome: Outcome) -> Iterator[Block]
     seen = max(case.ledger.peak_bytes or 0, case.ledger.total_bytes, *sampled)
     if seen > outcome.limit.limit_bytes:
         text.append(
-            f"This holds only for the scenario: the member has already used "
+            f"This limit fits only the scenario: the member has already used "
             f"{size(seen)}. Do not lower its limit until its usage has dropped."
         )
     yield Paragraph(" ".join(text))
