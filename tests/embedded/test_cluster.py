@@ -173,9 +173,17 @@ def test_member_that_does_not_start_ends_the_others() -> None:
     assert not any(member.is_running for member in cluster.members)
 
 
+@pytest.fixture
+def steady_cluster():
+    """New counters, and default timeouts so that a slow disk causes no election."""
+    with miniet.Cluster(3, flags=[f"--snapshot-catchup-entries={CATCH_UP}"]) as cluster:
+        yield cluster
+
+
 def test_follower_that_missed_too_much_gets_the_database_and_metrics_tell(
-    cluster: miniet.Cluster,
+    steady_cluster: miniet.Cluster,
 ) -> None:
+    cluster = steady_cluster
     leader = cluster.leader
     follower = next(each for each in cluster.members if each is not leader)
     follower.stop()

@@ -11,7 +11,7 @@ import miniet
 from miniet.errors import InvariantError
 from miniet.pb import rpc_pb2
 from miniet.server.services.watch import WatchService
-from miniet.watch import WatchResponse, WatchStream
+from miniet.watch import WatchResponse
 from tests.support.api_client import ApiClient, CallRefused, Refusal, WatchCall
 from tests.support.served import wait_until
 
@@ -104,10 +104,10 @@ def test_bug_while_events_are_taken_ends_the_stream(
     take_next = WatchService._next
     planted = threading.Event()
 
-    def take(service: WatchService, stream: WatchStream) -> list[WatchResponse]:
+    def take(*arguments) -> list[WatchResponse]:
         if planted.is_set():
             raise InvariantError("planted")
-        return take_next(service, stream)
+        return take_next(*arguments)
 
     monkeypatch.setattr(WatchService, "_next", take)
     with server as etcd, ApiClient(etcd.endpoint) as client:

@@ -87,6 +87,7 @@ def test_runner_tells_what_became_of_each_mutation(tmp_path: Path) -> None:
     (tree / "miniet").mkdir(parents=True)
     (tree / "tests").mkdir()
     (tree / "miniet" / "__init__.py").write_text("")
+    (tree / "miniet" / "pytest_plugin.py").write_text("")  # the installed entry point
     (tree / "tests" / "__init__.py").write_text("")
     source = "def double(x):\n    while x < 0:\n        x += 1\n    return x + x\n"
     (tree / "miniet" / "sums.py").write_text(source)

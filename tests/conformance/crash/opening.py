@@ -56,7 +56,7 @@ class Opener:
 def outcome(data_dir: Path) -> Outcome:
     """Open a member, use it, and return its state, or why it was refused."""
     try:
-        with Member(data_dir) as member:
+        with Member(data_dir, emulate="3.6") as member:  # raises the cluster version
             return {"state": state_of(member)}
     except DataError as error:
         return {
