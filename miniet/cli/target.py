@@ -59,7 +59,7 @@ def targets(
                 raise click.UsageError(f"Missing argument '{metavar}'.")
             if len(named) > 1 and not many:
                 raise click.UsageError(f"Expected one {metavar}, got {len(named)}.")
-            named = [drop_userinfo(each) for each in named]
+            named = [drop_userinfo(n) if isinstance(n, str) else n for n in named]
             return command(
                 *args, **options | {name: tuple(named) if many else named[0]}
             )
