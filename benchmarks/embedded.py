@@ -18,7 +18,7 @@ from miniet.memory.process import read_process
 from miniet.quantities import parse_size
 from miniet.units import size
 
-ROUNDS = 200
+ROUNDS = 100
 WORKLOADS = {
     "one hot key, 500 x 100 kB": (500, 1, [100_000]),
     "4,000 keys of 10 kB": (4000, 4000, [10_000]),
