@@ -77,11 +77,13 @@ def reduced_limit(
     if facts.has_large_reads and Part.RANGES not in fixed and not ledger.spike:
         return None  # their peak is hidden in the heap that the fixes would free
     counts, settings = case.capture.counts, {"snapshot-count": facts.snapshot_count}
+    log_count = facts.full_log_count
     if Part.RAFT_LOG in fixed:
         shorter = shorter_log(case)
         settings |= shorter.settings
-        each = burst_bytes(case, shorter.count_max) // shorter.count_max
-        observed = replace(observed, entry_bytes=max(observed.entry_bytes, each))
+        log_count = shorter.count_max
+    each = burst_bytes(case, log_count) // max(1, log_count)
+    observed = replace(observed, entry_bytes=max(observed.entry_bytes, each))
     if Part.MAPPED_FILE in fixed:
         counts = replace(
             counts,

@@ -1,6 +1,7 @@
 """The rule for a large raft log, and the settings that shorten it."""
 
 from dataclasses import dataclass
+from math import prod
 
 from miniet.doctor.case import Case
 from miniet.doctor.finding import Finding, by_hand
@@ -87,13 +88,17 @@ def burst_bytes(case: Case, count: int) -> int:
     """Return the size of `count` entries if the largest writes arrive in a row.
 
     A long log averages a burst of large values out; a short one holds nothing else.
+    The history of hot keys shows bursts that have already left the log.
     """
-    if wal := case.evidence.wal:
-        writes = [(key.size_bytes // key.count, key.count) for key in wal.by_key]
-    else:
-        writes = [(k.value_bytes, k.version or 1) for k in case.facts.hottest_keys]
-    total = 0
-    for each, times in sorted([*writes, (entry_bytes(case), count)], reverse=True):
+    writes = {
+        key.key: (key.value_bytes, key.old_revision_count or key.version or 1)
+        for key in case.facts.hottest_keys
+    }
+    for share in case.evidence.wal.by_key if case.evidence.wal else ():
+        logged = (share.size_bytes // share.count, share.count)
+        writes[share.name] = max(logged, writes.get(share.name, logged), key=prod)
+    total, usual = 0, (entry_bytes(case), count)
+    for each, times in sorted([*writes.values(), usual], reverse=True):
         taken = min(times, count)
         total += each * taken
         count -= taken

@@ -211,3 +211,18 @@ def test_no_lower_limit_while_the_raft_log_hides_the_peak_of_large_ranges():
     diagnosis = after_a_burst(sent=900 * MIB)
     assert [finding.kind for finding in diagnosis.findings] == ["raft-log"]
     assert diagnosis.limit_after_remedies is None
+
+
+def test_limit_after_compaction_leaves_room_for_the_hot_key_in_the_raft_log():
+    evidence = with_keys(scraped(db=260, puts=5000), 2, 250)
+    hot = KeySize(
+        key="/hot",
+        value_bytes=MIB // 4,
+        old_revision_count=1000,
+        old_revision_bytes=250 * MIB,
+    )
+    keys = replace(evidence.keys, hottest=[hot])
+    diagnosis = miniet.diagnose(replace(evidence, keys=keys))
+    assert diagnosis.findings[0].kind == "history"
+    lowest = diagnosis.limit_after_remedies or diagnosis.limits[0]
+    assert lowest.go_limit_bytes > 250 * MIB
