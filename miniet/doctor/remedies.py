@@ -178,6 +178,8 @@ def check_and_disarm(case: Case, precondition: str) -> list[Step]:
 
 def endpoint_of(case: Case, member: Member) -> str:
     """Return an endpoint that is known to reach `member`; empty if there is none."""
+    if not case.ctl.endpoint:
+        return ""  # saved evidence: from here, its URLs may lead to another cluster
     is_examined = member.member_id == case.health.member_id
     return member.verified_endpoint or (case.ctl.endpoint if is_examined else "")
 

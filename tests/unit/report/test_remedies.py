@@ -167,3 +167,14 @@ def test_each_setting_keeps_its_name_and_form():
         "ETCD_EXPERIMENTAL_SNAPSHOT_CATCHUP_ENTRIES=100",
         "GODEBUG=gctrace=1,madvdontneed=1",
     )
+
+
+@pytest.mark.parametrize(
+    ("kind", "alarm"), [("no-space", NOSPACE), ("corrupt", CORRUPT)]
+)
+def test_advice_from_saved_evidence_uses_no_saved_url(kind, alarm):
+    saved = capture(HISTORY, health=health(*members(7, 8, 8), alarms=[alarm]))
+    commands = [step.text for step in steps(kind, saved, "") if step.how == "run"]
+    assert commands
+    assert all("EXAMINED_ENDPOINT" in text for text in commands)
+    assert not any("remove" in text for text in commands)
