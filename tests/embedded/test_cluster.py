@@ -190,11 +190,10 @@ def test_follower_that_missed_too_much_gets_the_database_and_metrics_tell(
     with EtcdClient(leader.endpoint) as client:
         client.put_all((b"key", b"") for _ in range(CATCH_UP + 300))
     follower.start()
-    # The parser adds `_total` to the names of counters.
-    sent = "etcd_network_snapshot_send_success_total"
+    sent = "etcd_network_snapshot_send_success"
     wait_until(lambda: metrics(leader).get(sent) == 1, "the leader counts the snapshot")
     received = metrics(follower)
-    assert received.get("etcd_network_snapshot_receive_success_total") == 1
+    assert received.get("etcd_network_snapshot_receive_success") == 1
     bytes_received = received.get("etcd_network_peer_received_bytes_total") or 0
     assert bytes_received > 20_000  # more than the last entries: an empty file's pages
     assert follower.capture().counts.peer_received_bytes_total >= bytes_received

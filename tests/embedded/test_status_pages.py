@@ -329,7 +329,13 @@ def test_sizes_agree_with_what_status_says(etcd: Etcd) -> None:
 # ---- life
 
 
-def test_pages_go_with_the_server(long_grace_s: float, etcd: Etcd) -> None:
+@pytest.fixture
+def earlier_threads():
+    """Threads of other servers, such as the session's `etcd_server`."""
+    return set(threading.enumerate())
+
+
+def test_pages_go_with_the_server(earlier_threads, long_grace_s, etcd) -> None:
     """Connections that stay open too, and the threads that serve them."""
     idle = [socket.create_connection(etcd.address) for _ in range(3)]
     for line in idle:
@@ -338,7 +344,7 @@ def test_pages_go_with_the_server(long_grace_s: float, etcd: Etcd) -> None:
     begun_s = time.monotonic()
     etcd.server.stop()
     assert time.monotonic() - begun_s < long_grace_s / 2
-    names = {thread.name for thread in threading.enumerate()}
+    names = {thread.name for thread in set(threading.enumerate()) - earlier_threads}
     assert not {name for name in names if name.startswith("miniet")}
     for line in idle:
         with line:

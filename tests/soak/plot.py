@@ -8,7 +8,8 @@ from typing import Any
 from matplotlib import rc_context
 from matplotlib.figure import Figure
 
-from miniet.report.series import PartOf, split
+from miniet.report.palette import COLOURS
+from miniet.report.series import Moment
 from tests.soak.checks import MIB
 from tests.soak.soak import Result
 
@@ -20,16 +21,6 @@ _STYLE: Any = {
     "axes.titlelocation": "left",
     "legend.frameon": False,
     "legend.fontsize": 8,
-}
-# Okabe and Ito's colours, as in the reports.
-_PARTS = {
-    PartOf.MAPPED: "#56B4E9",
-    PartOf.BASELINE: "#999999",
-    PartOf.LOG: "#D55E00",
-    PartOf.INDEX: "#009E73",
-    PartOf.BUFFERS: "#CC79A7",
-    PartOf.CLIENTS: "#F0E442",
-    PartOf.REST: "#CCCCCC",
 }
 _LINES = ("#0072B2", "#D55E00", "#009E73", "#CC79A7", "#E69F00")
 _LARGE = {
@@ -101,16 +92,17 @@ def _draw(result: Result) -> Figure:
 
 
 def _draw_memory(panel: Any, result: Result, times: list[float]) -> None:
-    parts = [split(point.capture) for point in result.points]
+    ledgers = [Moment(point.time_s, point.capture).ledger() for point in result.points]
+    parts = [part for part in COLOURS if any(each.size(part) for each in ledgers)]
     panel.stackplot(
         times,
-        *([found.get(part, 0) / MIB for found in parts] for part in _PARTS),
-        colors=list(_PARTS.values()),
-        labels=[part.value for part in _PARTS],
+        *([each.size(part) / MIB for each in ledgers] for part in parts),
+        colors=[COLOURS[part] for part in parts],
+        labels=[part.label for part in parts],
         linewidth=0,
     )
     panel.set_ylabel("MiB")
-    panel.set_title("resident, by what is known of it")
+    panel.set_title("RSS by part")
     handles, labels = panel.get_legend_handles_labels()
     # From the top of the stack down.
     panel.legend(handles[::-1], labels[::-1], loc="upper left", bbox_to_anchor=(1, 1))

@@ -243,9 +243,10 @@ def test_stop_answers_those_who_wait_and_flushes_the_log() -> None:
             await put
         # The put's flush, and the last one, which makes sure.
         assert log.flushed[-2:] == [1, 0]
-        names = {thread.name for thread in threading.enumerate()}
+        names = {thread.name for thread in set(threading.enumerate()) - earlier}
         assert not {name for name in names if name.startswith("miniet-log")}
 
+    earlier = set(threading.enumerate())  # the session's `etcd_server` may be running
     asyncio.run(asyncio.wait_for(main(), WAIT_S))
 
 
