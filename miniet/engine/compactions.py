@@ -51,7 +51,8 @@ class Compactions:
 
     def step(self) -> bool:
         """Run one batch; return True if there is more to do."""
-        if self._store.step_compaction(self._batch_limit):
+        # The periodic commit runs on a thread; one per batch would block the loop.
+        if self._store.step_compaction(self._batch_limit, commit=False):
             return True
         if self._waiting:
             self._backend.commit()

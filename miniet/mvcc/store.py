@@ -210,15 +210,16 @@ class Store(KeySpace):
     def _is_pinned(self, job: CompactionJob) -> bool:
         return bool(self._pins) and min(self._pins) < job.revision
 
-    def step_compaction(self, batch_limit: int = 1000) -> bool:
+    def step_compaction(self, batch_limit: int = 1000, *, commit: bool = True) -> bool:
         """Do one step of the oldest compaction: compact index keys or delete records.
 
-        Each full batch of records is committed. etcd pauses 10 ms between batches; here
-        the caller must do that. A compaction makes no progress while a `PinnedTxn` from
-        before it is open.
+        etcd pauses 10 ms between batches; here the caller must do that. A compaction
+        makes no progress while a `PinnedTxn` from before it is open.
 
         Args:
             batch_limit: most backend records to visit.
+            commit: commit each full batch, as etcd does. After a crash the compaction
+                starts again, so a caller that commits periodically can pass False.
         Returns:
             True if there is more to do.
         """
@@ -235,7 +236,8 @@ class Store(KeySpace):
         is_full = job.step_records(self.batch_tx, batch_limit)
         self.compaction_deleted_total += job.deleted_count - deleted_before
         if is_full:
-            self.backend.commit()
+            if commit:
+                self.backend.commit()
         else:
             write_mark(self.batch_tx, FINISHED_COMPACT_KEY, job.revision)
             self.finished_compact_revision = job.revision
