@@ -2,7 +2,7 @@
 
 import asyncio
 import time
-from math import ceil, inf
+from math import inf
 from numbers import Real
 
 from miniet.engine.requests import RequestKind
@@ -10,6 +10,9 @@ from miniet.server.errors import ConfigError
 from miniet.server.member.driver import Driver
 
 _POLL_S = 0.001
+_NS = 10**9
+_TICKS_PER_S = 1 << 20
+"""A power of two, so that floats add whole seconds to a reading without rounding."""
 
 
 class MovableClock:
@@ -21,20 +24,19 @@ class MovableClock:
 
     def __init__(self, *, is_frozen: bool) -> None:
         self._is_frozen = is_frozen
-        self._offset_s = 0.0
+        self._offset_ns = 0
         self.reset()
 
     def reset(self) -> None:
         """Return to the system's date. Monotonic time never goes back."""
-        # Sums of whole seconds are exact, so a frozen lease expires right at its TTL.
-        self._offset_s = ceil(self._offset_s)
         self._epoch_s = time.time() - self.monotonic_s()
 
     def advance(self, seconds: float) -> None:
-        self._offset_s += seconds
+        self._offset_ns += round(seconds * _NS)
 
     def monotonic_s(self) -> float:
-        return self._offset_s + (0 if self._is_frozen else time.monotonic())
+        offset_s = self._offset_ns * _TICKS_PER_S // _NS / _TICKS_PER_S
+        return offset_s + (0 if self._is_frozen else time.monotonic())
 
     def unix_s(self) -> float:
         return self._epoch_s + self.monotonic_s()

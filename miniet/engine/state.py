@@ -65,7 +65,7 @@ class State:
         self.quota = Quota(config.quota_bytes, config.quota_overhead_bytes)
         self.auth = AuthStore(
             backend,
-            tokens or SimpleTokens(clock),
+            SimpleTokens(clock) if tokens is None else tokens,
             validates_ranges=config.release.validates_permission_ranges,
         )
         self.access = Access(self.auth)

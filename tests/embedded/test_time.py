@@ -4,6 +4,7 @@ import asyncio
 from concurrent.futures import ThreadPoolExecutor
 from datetime import timedelta
 
+import grpc
 import pytest
 
 import miniet
@@ -87,3 +88,32 @@ def test_async_server_compacts_by_revision():
             assert etcd.statistics().store.compact_revision == 3
 
     asyncio.run(main())
+
+
+def test_fractional_steps_add_up_exactly(frozen):
+    client = frozen.client()
+    for _ in range(30):
+        frozen.advance(0.37)
+        assert client.ttl(client.lease(60)) == 60
+    client.put("a", lease=client.lease(10))
+    for _ in range(99):
+        frozen.advance(0.1)
+    assert client.get("a") == b""
+    frozen.advance(0.1)
+    assert client.get("a") is None
+
+
+def test_auth_tokens_expire_after_their_ttl(etcd_factory):
+    etcd = etcd_factory(users={"app": "secret"}, clock="frozen", auth_token_ttl_s=20)
+    with grpc.insecure_channel(etcd.endpoint) as channel:
+        user = rpc_pb2.AuthenticateRequest(name="app", password="secret")
+        authenticate = channel.unary_unary("/etcdserverpb.Auth/Authenticate")
+        login = authenticate(user.SerializeToString())
+        token = [("token", rpc_pb2.AuthenticateResponse.FromString(login).token)]
+        get = channel.unary_unary("/etcdserverpb.KV/Range")
+        request = rpc_pb2.RangeRequest(key=b"a").SerializeToString()
+        etcd.advance(19)
+        get(request, metadata=token)
+        etcd.advance(21)
+        with pytest.raises(grpc.RpcError, match="invalid auth token"):
+            get(request, metadata=token)
