@@ -19,6 +19,7 @@ import pytest
 import miniet
 
 _MEASURE: "pytest.StashKey[Callable[[miniet.Server], None]]" = pytest.StashKey()
+_CREATED: "pytest.StashKey[list[miniet.Server]]" = pytest.StashKey()
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -48,9 +49,7 @@ def etcd(etcd_server: "miniet.Server") -> "Iterator[miniet.Server]":
     etcd_server.reset()
     was_tracing = tracemalloc.is_tracing()
     yield etcd_server
-    # These two would also affect tests that do not use this fixture.
-    if not etcd_server.is_running:
-        etcd_server.start()
+    # Tracing would also affect tests that do not use this fixture.
     if tracemalloc.is_tracing() and not was_tracing:
         etcd_server.set_tracing(False)
 
@@ -68,6 +67,7 @@ def etcd_factory(
         def start(*arguments: Any, **settings: Any) -> "miniet.Server":
             server = _new_server(request.config, *arguments, **settings)
             servers.enter_context(server)
+            request.node.stash.setdefault(_CREATED, []).append(server)
             if measure := request.node.stash.get(_MEASURE, None):
                 measure(server)
             return server
@@ -88,10 +88,18 @@ def etcd_cluster(_etcd_cluster: "miniet.Cluster") -> "miniet.Cluster":
     return _etcd_cluster
 
 
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_teardown(item: pytest.Item) -> None:
+    """Restart the session's server if the test stopped it."""
+    server = getattr(item, "funcargs", {}).get("etcd_server")
+    if server and isinstance(server, miniet.Server) and not server.is_running:
+        server.start()
+
+
 @pytest.hookimpl(hookwrapper=True)
-def pytest_pyfunc_call(pyfuncitem: pytest.Function) -> Generator[None, Any, None]:
+def pytest_runtest_call(item: pytest.Item) -> Generator[None, Any, None]:
     """Apply `etcd_memory` to each server of a test; fixtures' writes do not count."""
-    marker = pyfuncitem.get_closest_marker("etcd_memory")
+    marker = item.get_closest_marker("etcd_memory")
     if marker is None:
         yield
         return
@@ -102,15 +110,16 @@ def pytest_pyfunc_call(pyfuncitem: pytest.Function) -> Generator[None, Any, None
             measured.add(server)
             budgets.enter_context(server.memory_budget(*marker.args, **marker.kwargs))
 
+    fixtures = getattr(item, "funcargs", {}).values()
     try:
-        for value in pyfuncitem.funcargs.values():
+        for value in [*fixtures, *item.stash.get(_CREATED, ())]:
             if isinstance(value, miniet.Server):
                 measure(value)
     except Exception as error:
         problem = str(error)
-    pyfuncitem.stash[_MEASURE] = measure
+    item.stash[_MEASURE] = measure
     outcome = yield
-    del pyfuncitem.stash[_MEASURE]
+    del item.stash[_MEASURE]
     try:
         budgets.close()
     except Exception as error:

@@ -2,6 +2,7 @@
 
 import socket
 import ssl
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, cast
 
@@ -12,6 +13,7 @@ from miniet.client.endpoint import Endpoint
 from miniet.client.errors import ClientError
 
 _PROBE_TIMEOUT_S = 2.0
+_BACKOFF_S_MAX = 10.0
 _OPTIONS: list[tuple[str, Any]] = [
     ("grpc.max_send_message_length", -1),
     ("grpc.max_receive_message_length", -1),
@@ -52,6 +54,17 @@ def open_channel(endpoint: Endpoint, credentials: Credentials) -> grpc.Channel:
         grpc.ssl_channel_credentials(trusted, *shown),
         options=options,
     )
+
+
+def wait_out_backoff(address: str) -> None:
+    """Wait until this process's grpcio clients can reach a server after an outage.
+
+    Channels with default options share their connections and their reconnect backoff.
+    One unclosed client therefore makes even a new client fail.
+    """
+    with grpc.insecure_channel(address) as channel, suppress(grpc.RpcError):
+        check = channel.unary_unary("/grpc.health.v1.Health/Check", None, None)
+        check(b"", timeout=_BACKOFF_S_MAX, wait_for_ready=True)
 
 
 def why_unreachable(endpoint: Endpoint, credentials: Credentials) -> str | None:

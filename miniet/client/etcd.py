@@ -478,6 +478,18 @@ class SharedClient(EtcdClient):
     Its owner closes it around outages, which skips gRPC's reconnect backoff.
     """
 
+    server_thread: threading.Thread | None = None
+    """The thread that runs the server; a call from it could never return."""
+
+    @property
+    def _channel(self) -> grpc.Channel:
+        if threading.current_thread() is self.server_thread:
+            raise RuntimeError(
+                "this client would block the event loop that runs its server; call it "
+                "with asyncio.to_thread(), or use miniet.Server"
+            )
+        return super()._channel
+
     def close(self) -> None:
         """Close the connection and every stream on it; the next call reconnects."""
         with self._lock:

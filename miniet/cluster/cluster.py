@@ -92,7 +92,7 @@ class Cluster:
         *,
         emulate: str | None = None,
         flags: Sequence[str] = (),
-        command: Sequence[str] = MINIET,
+        command: Sequence[str] | os.PathLike[str] = MINIET,
         addresses: Sequence[Address] = (),
         environment: Mapping[str, str] | None = None,
         has_gates: bool = True,
@@ -102,6 +102,10 @@ class Cluster:
             raise StartError(reason)
         if size < 1:
             raise ConfigError(f"a cluster needs at least 1 member, not {size}")
+        for name in settings.keys() & {"clock", "snapshot", "tls", "users"}:
+            raise ConfigError(f"only Server takes {name}=; Cluster does not")
+        if isinstance(flags, str):
+            raise ConfigError(f"flags must be a list, such as [{flags!r}]")
         if emulate:
             settings["emulate"] = emulate
         self.flags = (*flags, *as_flags(settings))
@@ -115,6 +119,8 @@ class Cluster:
         self.members: tuple[Member, ...] = ()
         """The members; empty before the first startup."""
         self._size = size
+        if isinstance(command, (str, os.PathLike)):
+            command = [os.fspath(command)]
         self._command = command
         self._addresses = addresses
         self._environment = environment or {}
@@ -218,6 +224,12 @@ class Cluster:
 
         Clients can still reach every member.
         """
+        for member in members:
+            if member not in self.members:
+                raise ValueError(
+                    f"{member!r} is not a member of this cluster; pass items of "
+                    "cluster.members as separate arguments"
+                )
         self._split([frozenset(members), frozenset(self.members) - {*members}])
 
     def heal(self) -> None:

@@ -69,6 +69,16 @@ class Member:
         return f"<Member {self.name} {self.endpoint} {self.state}>"
 
     @property
+    def host(self) -> str:
+        """The host of `endpoint`."""
+        return self.endpoint.rpartition(":")[0]
+
+    @property
+    def port(self) -> int:
+        """The port of `endpoint`."""
+        return int(self.endpoint.rpartition(":")[2])
+
+    @property
     def pid(self) -> int | None:
         """The process ID, or None if the member is not running."""
         return self._process.pid if self._process and self.is_running else None

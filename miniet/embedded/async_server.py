@@ -1,6 +1,7 @@
 """`AsyncServer`: an etcd server on the caller's event loop, with controls for tests."""
 
 import asyncio
+import threading
 import tracemalloc
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
@@ -13,7 +14,7 @@ from miniet.backend.errors import BackendBusyError
 from miniet.embedded import time_travel
 from miniet.embedded.data import RootClient, restore
 from miniet.embedded.faults import Failure, Faults
-from miniet.embedded.security import Certificates, enable_auth, with_root
+from miniet.embedded.security import Certificates, can_log_in, enable_auth, with_root
 from miniet.errors import RequestError
 from miniet.server.errors import ConfigError, StartError
 from miniet.server.node import DataDir, Node
@@ -22,7 +23,7 @@ from miniet.server.settings.keywords import has_default_address, with_settings
 from miniet.server.transport.listening import Listening
 
 if TYPE_CHECKING:
-    from miniet.client.etcd import EtcdClient
+    from miniet.client.etcd import EtcdClient, SharedClient
     from miniet.embedded.trace import MemoryTrace
 
 _BCRYPT_COST_MIN = 4
@@ -54,6 +55,8 @@ class AsyncServer(Node):
             raise ConfigError(f'clock must be "real" or "frozen", not {clock!r}')
         self.certificates = Certificates() if tls else None
         self._users = with_root(users)
+        self._given_users = dict(users or {})
+        self._default_user = "root" if users else ""
         if users and config is None:
             settings.setdefault("bcrypt_cost", _BCRYPT_COST_MIN)
         if emulate:
@@ -70,8 +73,9 @@ class AsyncServer(Node):
                 "snapshot and data_dir cannot be combined; to restore onto disk, run "
                 "`etcdutl snapshot restore` and pass its directory as data_dir"
             )
-        self._clients: dict[tuple[str, str], EtcdClient] = {}
+        self._clients: dict[tuple[str, str], SharedClient] = {}
         self._generation = 0  # rises with each startup and reset
+        self._had_outage = False
 
     def client(
         self, user: str | None = None, password: str | None = None
@@ -82,7 +86,7 @@ class AsyncServer(Node):
 
         self._check_running()
         if user is None:
-            user = "root" if self._users else ""
+            user = self._default_user
         login = user, self._users.get(user, "") if password is None else password
         if login not in self._clients:
             url, own = self.client_urls[0], self.certificates
@@ -96,6 +100,7 @@ class AsyncServer(Node):
                 password=login[1],
             )
             self._clients[login] = SharedClient(url, credentials=credentials)
+        self._clients[login].server_thread = self._loop_thread
         return self._clients[login]
 
     async def reset(self) -> None:
@@ -106,12 +111,14 @@ class AsyncServer(Node):
                 f"only a memory-only server can be reset; {self.data_dir} is unchanged"
             )
         self._movable_clock.reset()
-        if self._can_reset_in_place():
-            with suppress(BackendBusyError):  # a snapshot or hash is being read
-                await self._reset_in_place()
-                return
-        await self.stop()
-        await self.start()
+        if not await self._reset_in_place():
+            await self.stop()
+            await self.start()
+        if self._had_outage and self.client_urls[0].startswith("http:"):
+            from miniet.client.channel import wait_out_backoff
+
+            await asyncio.to_thread(wait_out_backoff, self.endpoint)
+        self._had_outage = False
 
     async def advance(self, seconds: float | timedelta) -> None:
         """Move the clock forward and run what is due; see `Server.advance`."""
@@ -147,6 +154,7 @@ class AsyncServer(Node):
     async def unreachable(self) -> AsyncIterator[None]:
         """Drop current and new connections; see `Server.unreachable`."""
         self._check_running()
+        self._had_outage = True
         try:
             async with self._faults.unreachable():
                 yield
@@ -229,7 +237,9 @@ class AsyncServer(Node):
 
     async def _start(self, listening: Sequence[Listening] | None) -> None:
         self._disconnect_clients()
+        self._loop_thread = threading.current_thread()
         await super()._start(listening)
+        self._had_outage |= self._generation > 0
         self._generation += 1
         self._root = RootClient(each.method for each in self._calls.values())
         self._faults = Faults(self._driver, self._calls, self._grpc.clients)
@@ -244,8 +254,21 @@ class AsyncServer(Node):
         del self._root, self._faults
 
     async def _add_users(self) -> None:
-        if self._users and not self._member.engine.auth.is_enabled:
+        """Create `users`; if the data has its own, check them and change nothing."""
+        if not self._users:
+            return
+        if not self._member.engine.auth.is_enabled:
             await enable_auth(self._root, self._users)
+            self._default_user = "root"
+            return
+        for name, password in self._given_users.items():
+            if not await can_log_in(self._root, name, password):
+                raise ConfigError(
+                    f"the existing data has authentication enabled, and rejects the "
+                    f"user {name!r} with this password; pass its existing users"
+                )
+        if not await can_log_in(self._root, "root", self._users["root"]):
+            self._default_user = next(iter(self._given_users))
 
     def _disconnect_clients(self) -> None:
         """Make our own clients reconnect without waiting for gRPC's backoff."""
@@ -262,8 +285,10 @@ class AsyncServer(Node):
             or [*engine.membership.members] != self._initial_members
         )
 
-    async def _reset_in_place(self) -> None:
-        """Reset without closing connections, so that long-lived clients carry on."""
+    async def _reset_in_place(self) -> bool:
+        """Reset without closing connections; return False if it takes a restart."""
+        if not self._can_reset_in_place():
+            return False
         self._generation += 1
         if self._grpc.clients.is_refusing or self._member.engine.auth.is_enabled:
             self._disconnect_clients()
@@ -271,9 +296,13 @@ class AsyncServer(Node):
         await self._grpc.end_streams()
         await asyncio.sleep(0)  # a cancelled lock request deletes its key
         await time_travel.settle(self._driver)
-        self._member.engine.reset()
+        try:
+            self._member.engine.reset()
+        except BackendBusyError:  # a snapshot or hash is being read
+            return False
         self._driver.wake()
         await self._add_users()
+        return True
 
 
 def _configure(

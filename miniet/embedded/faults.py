@@ -107,12 +107,17 @@ class Faults:
     ) -> AsyncIterator[Failure]:
         """Fail new calls of a method."""
         methods = {path.rpartition("/")[2] for path in self._calls}
+        if not isinstance(method, str):
+            raise TypeError(
+                f"failing() takes one method name, not {method!r}; nest one block for "
+                "each method"
+            )
         if method not in methods:
             name = _GRPC_NAMES.get(method.title(), method.title())
             similar = get_close_matches(name, methods) or sorted(methods)
             raise ValueError(f"unknown method {method!r}; try {', '.join(similar)}")
-        if times is not None and times < 0:
-            raise ValueError(f"times must be at least 0, not {times}")
+        if times is not None and not (isinstance(times, int) and times >= 0):
+            raise ValueError(f"times must be an integer of at least 0, not {times!r}")
         status = _code_of(code)
         message = message or _MESSAGES.get(status, "miniet: injected failure")
         failure = Failure(method, status, message, times)

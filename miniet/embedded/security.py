@@ -8,6 +8,7 @@ from miniet.embedded.data import RootClient
 from miniet.pb import auth_pb2, rpc_pb2
 from miniet.server.errors import ConfigError
 from miniet.server.member.bootstrap import TemporaryDirectory
+from miniet.server.rpc.rpc_errors import CallError
 
 
 class Certificates:
@@ -63,3 +64,13 @@ async def enable_auth(root: RootClient, users: Mapping[str, str]) -> None:
         }.items():
             await root.call(f"Auth/{method}", request)
     await root.call("Auth/AuthEnable", rpc_pb2.AuthEnableRequest())
+
+
+async def can_log_in(root: RootClient, name: str, password: str) -> bool:
+    """Return whether the server accepts this user and password."""
+    login = rpc_pb2.AuthenticateRequest(name=name, password=password)
+    try:
+        await root.call("Auth/Authenticate", login)
+    except CallError:
+        return False
+    return True

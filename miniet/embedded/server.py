@@ -75,7 +75,8 @@ class Server:
         tls: serve HTTPS with generated `certificates`. Add `client_cert_auth=True` to
             require client certificates.
         users: passwords by user name; enables authentication. Each user may read and
-            write all keys. `root` is added if it is missing.
+            write all keys. `root` is added if it is missing. If the data already has
+            authentication enabled, these users must exist with these passwords.
         **settings: any field of `Config`, such as `snapshot_count=500`.
     Raises:
         ConfigError: a setting is unknown or invalid.
@@ -207,7 +208,8 @@ class Server:
         The server keeps one client per user and closes it on `stop`.
 
         Args:
-            user: defaults to `root` if the server has `users`; `""` does not log in.
+            user: defaults to `root` if the server has `users`, or to the first user if
+                root's password is unknown; `""` does not log in.
             password: defaults to the one in `users`.
         """
         return self._server.client(user, password)

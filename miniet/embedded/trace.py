@@ -48,7 +48,8 @@ class MemoryTrace:
         for component in Component:
             if name in (component, component.label):
                 return self.by_component.get(component, 0)
-        raise KeyError(f"unknown component {name!r}; use {', '.join(Component)}")
+        labels = ", ".join(repr(component.label) for component in Component)
+        raise KeyError(f"unknown component {name!r}; use one of {labels}")
 
     def __repr__(self) -> str:
         if self.after is None:

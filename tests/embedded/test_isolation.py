@@ -6,6 +6,7 @@ import subprocess
 import sys
 from pathlib import Path
 
+import grpc
 import pytest
 
 import miniet
@@ -107,3 +108,15 @@ def test_1000_shuffled_tests_leave_nothing_behind(tmp_path):
     )
     assert done.returncode == 0, done.stdout
     assert "1000 passed" in done.stdout
+
+
+def test_an_unclosed_client_does_not_pass_its_backoff_on(etcd):
+    def status(channel):
+        return channel.unary_unary("/etcdserverpb.Maintenance/Status")(b"", timeout=10)
+
+    with grpc.insecure_channel(etcd.endpoint) as unclosed:
+        with etcd.unreachable(), pytest.raises(grpc.RpcError):
+            status(unclosed)
+        etcd.reset()
+        with grpc.insecure_channel(etcd.endpoint) as new:
+            assert status(new)

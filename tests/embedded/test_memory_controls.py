@@ -54,7 +54,7 @@ def test_interrupted_budget_does_not_pass(etcd_factory):
 def test_marker(pytester):
     pytester.makepyfile(
         """
-        import pytest
+        import pytest, unittest
         pytestmark = pytest.mark.etcd_memory("1 MiB")
         DATA = {f"/jobs/{n}": bytes(100_000) for n in range(20)}
 
@@ -67,10 +67,19 @@ def test_marker(pytester):
         def test_no_server(): pass
         @pytest.mark.etcd_memory("much")
         def test_typo(etcd): pass
+
+        @pytest.fixture
+        def made(etcd_factory): return etcd_factory(emulate="3.5").load
+        def test_factory_in_fixture(made, etcd): made(DATA)
+
+        class TestCase(unittest.TestCase):
+            @pytest.fixture(autouse=True)
+            def server(self, etcd_factory): self.etcd = etcd_factory(emulate="3.7")
+            def test_unittest(self): self.etcd.load(DATA)
         """
     )
     result = pytester.runpytest_subprocess("--strict-markers", "-Werror")
-    result.assert_outcomes(passed=1, failed=5)
+    result.assert_outcomes(passed=1, failed=7)
     result.stdout.fnmatch_lines(
         [
             "*etcd 3.6 would grow*budget of 1.0 MiB*raft log, prefix /jobs/*",
@@ -78,5 +87,7 @@ def test_marker(pytester):
             "*KeyError: 'mine'",
             "*has no server*",
             "*'much' is not a size*",
+            "*etcd 3.5 would grow*",
+            "*etcd 3.7 would grow*",
         ]
     )

@@ -42,6 +42,14 @@ def test_the_session_s_server_keeps_what_was_there(etcd_server):
     assert revision(etcd_server) == 2
 
 
+def test_a_stopped_server_is_restarted_for_the_next_test(etcd_server):
+    etcd_server.stop()
+
+
+def test_the_session_s_server_runs_again(etcd_server):
+    etcd_server.reset()
+
+
 def test_both_are_the_same_server(etcd, etcd_server):
     assert etcd is etcd_server
 
@@ -74,7 +82,7 @@ def test_fixtures_are_there_without_any_setting(
     project: Path, pytester: pytest.Pytester
 ) -> None:
     pytester.makepyfile(USING_TESTS)
-    pytester.runpytest_subprocess("-W", "error").assert_outcomes(passed=6)
+    pytester.runpytest_subprocess("-W", "error").assert_outcomes(passed=8)
 
 
 def test_fixtures_are_listed_with_what_they_are_for(

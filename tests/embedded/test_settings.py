@@ -1,5 +1,7 @@
 """Keyword settings, TLS, users and the built-in client."""
 
+import asyncio
+
 import pytest
 
 import miniet
@@ -114,3 +116,34 @@ def test_client_survives_close_and_restart(frozen):
         client.put("a")
     frozen.start()
     assert client.put("a") == 2
+
+
+def test_users_of_existing_data_are_checked_and_kept(tmp_path):
+    for number in range(2):
+        with miniet.Server(tmp_path, users={"app": "secret"}) as etcd:
+            assert etcd.client().put("a") == 2 + number
+    with pytest.raises(miniet.ConfigError, match="rejects the user 'app'"):
+        miniet.Server(tmp_path, users={"app": "other"}).start()
+    with miniet.Server(tmp_path) as etcd:
+        assert etcd.client("app", "secret").get("a") == b""
+
+
+def test_blocking_client_refuses_its_servers_loop():
+    async def main():
+        async with miniet.AsyncServer() as etcd:
+            with pytest.raises(RuntimeError, match="to_thread"):
+                etcd.client().put("a")
+            assert await asyncio.to_thread(etcd.client().put, "a") == 2
+
+    asyncio.run(main())
+
+
+def test_cluster_explains_wrong_arguments():
+    with pytest.raises(miniet.ConfigError, match="only Server takes tls="):
+        miniet.Cluster(3, tls=True)
+    with pytest.raises(miniet.ConfigError, match="flags must be a list"):
+        miniet.Cluster(3, flags="--snapshot-count=5")
+    with pytest.raises(ValueError, match="'infra1' is not a member"):
+        miniet.Cluster(3).partition("infra1")
+    with pytest.raises(miniet.StartError, match="/nonexistent/etcd"):
+        miniet.Cluster(1, command="/nonexistent/etcd").start()
