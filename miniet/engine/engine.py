@@ -480,6 +480,8 @@ class Engine:
         if not self.is_leader or term != self.term or self.lessor.is_primary:
             return
         self.lessor.promote(self.config.election_timeout_s)
+        if not self.has_peers:
+            self.versions.hear(())
         self._publication.lead()
         if not self.has_peers:
             self.step_versions(())

@@ -51,7 +51,7 @@ class Publication:
 
     def step(self) -> None:
         """Propose the attributes, unless they are applied or on their way."""
-        if self.is_done or self._is_proposed:
+        if self.is_done or self._is_proposed or self._versions.awaits_peers:
             return
         self._is_proposed = True
         own = self._member
@@ -67,6 +67,7 @@ class Publication:
         Args:
             others: version of each other member; empty: it did not answer.
         """
+        self._versions.hear(others)
         in_v2_form = self._versions.writes_v2_facts
         for request in self._versions.due_requests(others):
             if isinstance(request, ClusterVersionSetRequest):

@@ -9,13 +9,18 @@ open the data. It ends when the leader is of that release.
 Older releases reject data whose cluster version was raised, so a leader raises an
 existing version only with `may_raise`, or to undo a canceled downgrade.
 
+etcd panics on an entry that it does not know: 3.4 reads names and versions only in the
+v2 form, and 3.7 only in the new one. Until the log has a cluster version, the versions
+that the other members report decide the form.
+
 Source: etcd v3.6.14 server/etcdserver/server.go (monitorClusterVersions,
 monitorDowngrade), server/etcdserver/version.
 """
 
 import json
 import logging
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterable, Iterator
+from contextlib import suppress
 from enum import IntEnum
 from typing import Final
 
@@ -98,7 +103,36 @@ class Versions:
         self._membership = membership
         self._release = release
         self._may_raise = may_raise
+        self._oldest_heard = release
+        self._expects_peers = False
         self.downgrade_target = ""
+
+    def expect_peers(self) -> None:
+        """Make `awaits_peers` true until `hear` is called."""
+        self._expects_peers = True
+
+    def hear(self, versions: Iterable[str]) -> None:
+        """Note the server and cluster versions that other members report."""
+        self._expects_peers = False
+        for version in versions:
+            with suppress(ValueError):  # no response, or no cluster version yet
+                release = release_of(version)
+                if release.minor < self._oldest_heard.minor:
+                    self._oldest_heard = release
+
+    @property
+    def awaits_peers(self) -> bool:
+        """Whether it is still unknown which entries the other members can read."""
+        is_known = self._membership.cluster_version not in ("", UNKNOWN_VERSION)
+        return self._expects_peers and not is_known
+
+    @property
+    def oldest(self) -> Release:
+        """The oldest release that must be able to apply new entries."""
+        known = self._membership.cluster_version
+        return (
+            self._oldest_heard if known in ("", UNKNOWN_VERSION) else release_of(known)
+        )
 
     @property
     def storage(self) -> str:
@@ -137,19 +171,17 @@ class Versions:
     @property
     def writes_v2_facts(self) -> bool:
         """Whether every member can read names and versions only in the old form."""
-        known = self._membership.cluster_version
-        release = self._release
-        if known and known != UNKNOWN_VERSION:
-            release = release_of(known)
-        return release.writes_v2_facts
+        return self.oldest.writes_v2_facts
 
     @property
     def needs_plaintext_passwords(self) -> bool:
         """Whether the cluster may have a member that ignores `hashedPassword`."""
-        oldest = self._membership.cluster_version
-        if oldest in ("", UNKNOWN_VERSION):
-            oldest = self._release.previous_cluster_version
-        return release_of(oldest).logs_plaintext_passwords
+        if self.oldest.logs_plaintext_passwords:
+            return True
+        # Without a cluster version, a member that is down may be one release older.
+        is_unknown = self._membership.cluster_version in ("", UNKNOWN_VERSION)
+        previous = self._release.previous_cluster_version
+        return is_unknown and release_of(previous).logs_plaintext_passwords
 
     def due_requests(self, others: Collection[str]) -> Iterator[OwnRequest]:
         """Yield the requests that correct the versions; only the leader proposes them.
@@ -225,7 +257,7 @@ class Versions:
             raise VersionFormatError(version)
         target = f"{parts[0]}.{parts[1]}.0"
         version_now = self._membership.cluster_version
-        if version_now in ("", UNKNOWN_VERSION):
+        if version_now in ("", UNKNOWN_VERSION) or not self.oldest.has_downgrade:
             raise InvalidDowngradeTargetError(version)
         if target != release_of(version_now).previous_cluster_version:
             raise InvalidDowngradeTargetError(version)

@@ -8,6 +8,7 @@ import asyncio
 import json
 from collections.abc import Coroutine, Iterator, Sequence
 from http import HTTPStatus
+from itertools import chain
 from pathlib import Path
 from typing import Any, Final
 
@@ -74,6 +75,7 @@ class ClusterMember(PeerAnswers):
         self._told_changes = -1
         self._was_primary = self._is_stopped = False
         self._leads_now = asyncio.Event()
+        self._has_leader = asyncio.Event()
         self._tasks: set[asyncio.Task[None]] = set()
 
     def start(self, network: Network, *, hurries: bool) -> None:
@@ -87,6 +89,7 @@ class ClusterMember(PeerAnswers):
         self._engine.quorum_checks.connections = network
         self._driver.link = self
         self._tell_members()
+        self._engine.versions.expect_peers()
         self.spawn(self._watch_versions())
         if hurries:
             self.spawn(self._hurry_election())
@@ -129,6 +132,8 @@ class ClusterMember(PeerAnswers):
             engine.peers.snapshot_requests = []
             for request in requests:
                 self._send_snapshot(request)
+        if engine.leader_id:
+            self._has_leader.set()
         if engine.lessor.is_primary != self._was_primary:
             self._was_primary = engine.lessor.is_primary
             if self._was_primary:
@@ -231,6 +236,7 @@ class ClusterMember(PeerAnswers):
 
     async def _watch_versions(self) -> None:
         """As leader, keep the cluster version at what all members support."""
+        await self._learn_versions()
         while True:
             try:
                 async with asyncio.timeout(_VERSIONS_PERIOD_S):
@@ -240,18 +246,37 @@ class ClusterMember(PeerAnswers):
             self._leads_now.clear()
             if not self._engine.lessor.is_primary:
                 continue
-            found = await asyncio.gather(*map(self._version_of, self.others()))
+            pages = await asyncio.gather(*map(self._versions_of, self.others()))
+            found = [server for server, _ in pages]
             if self._engine.lessor.is_primary:
                 self._engine.step_versions(found)
                 self._driver.wake()
 
-    async def _version_of(self, member_id: int) -> str:
-        """Ask a member for its version; return nothing if it does not answer."""
+    async def _learn_versions(self) -> None:
+        """Find out which entries the others can read, then publish this member."""
+        engine = self._engine
+        if not engine.versions.awaits_peers:
+            return
+        await self._has_leader.wait()
+        while engine.versions.awaits_peers:
+            # A new member knows the leader before it knows the membership.
+            peers = {engine.leader_id, *self.others()} - {0, self._own_id}
+            pages = await asyncio.gather(*map(self._versions_of, peers))
+            if any(server for server, _ in pages):
+                engine.versions.hear(chain.from_iterable(pages))
+            else:
+                await asyncio.sleep(_HURRY_PAUSE_S)
+        engine.step_publication()
+        self._driver.wake()
+
+    async def _versions_of(self, member_id: int) -> tuple[str, str]:
+        """Return a member's server and cluster version; empty without a response."""
         try:
             async with asyncio.timeout(_VERSION_TIMEOUT_S):
                 status, body = await self._network.fetch(member_id, "GET", "/version")
             if status != HTTPStatus.OK:
-                return ""
-            return str(json.loads(body)["etcdserver"])
+                return "", ""
+            page = json.loads(body)
+            return str(page["etcdserver"]), str(page["etcdcluster"])
         except (OSError, TimeoutError, ValueError, KeyError, TypeError):
-            return ""
+            return "", ""

@@ -169,6 +169,12 @@ class AuthService(Service):
                 Code.INVALID_ARGUMENT,
                 f"the user or role name exceeds {NAME_BYTES_MAX} bytes",
             )
+        is_readable = self._engine.versions.oldest.has_auth_status
+        if kind == AuthKind.STATUS and self._engine.has_peers and not is_readable:
+            # Every etcd 3.4 member would crash on applying it.
+            raise CallError(
+                Code.UNIMPLEMENTED, "AuthStatus needs cluster version 3.5 or later"
+            )
         if kind == AuthKind.STATUS and not self._release.auth_status_needs_root:
             identity = self._engine.access.server_identity()
         return self._driver.propose(kind, request.SerializeToString(), None, identity)

@@ -33,6 +33,7 @@ class Kind:
 
     program: str
     release: str
+    """Empty for a miniet without `--emulate`."""
 
     @classmethod
     def parse(cls, text: str) -> Self:
@@ -97,7 +98,7 @@ class Node:
             f"--initial-cluster-state={state}",
             *flags,
         )
-        if self.kind.program == MINIET:
+        if self.kind.program == MINIET and self.kind.release:
             flags = (f"--emulate={self.kind.release}", *flags)
         if self.kind.release != "3.4":  # which does not have it
             flags = (*flags, "--unsafe-no-fsync")
