@@ -16,7 +16,7 @@ from pathlib import Path
 
 from miniet.errors import MinietError
 from miniet.evidence.etcd_flags import CATCH_UP
-from miniet.evidence.etcd_process import EtcdProcess, start_of
+from miniet.evidence.etcd_process import EtcdProcess, exact_start_of
 from miniet.releases import CATCHUP_ENTRIES, Release
 
 _BATCH_ENTRIES = 256
@@ -102,7 +102,7 @@ def log_on_disk(
         None if the files cannot be read.
     """
     wal, snap = process.wal_directory, process.snap_directory
-    started_s = start_of(process.pid)
+    started_s = exact_start_of(process.pid)
     if wal is None or snap is None or started_s is None:
         return None
     from miniet.wal.sizes import entry_sizes  # Unix-only

@@ -7,6 +7,7 @@ listens on the port, so only the time helps.
 
 import os
 import socket
+import time
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -170,7 +171,7 @@ def _search(port: int, started_s: float | None) -> EtcdProcess | None:
     return None if is_elsewhere and started_s is None else process
 
 
-def start_of(pid: int, booted_s: int | None = None) -> float | None:
+def start_of(pid: int, booted_s: float | None = None) -> float | None:
     """Return the start time of a process in seconds since 1970; None if unknown.
 
     `/metrics` computes this time in the same way: the time of the boot, plus the time
@@ -187,6 +188,11 @@ def start_of(pid: int, booted_s: int | None = None) -> float | None:
     # Skip the process name in brackets, which may hold any text. starttime is field 22.
     ticks = int(stat.rpartition(")")[2].split()[19])
     return booted_s + ticks / os.sysconf("SC_CLK_TCK")
+
+
+def exact_start_of(pid: int) -> float | None:
+    """Like `start_of`, which can be a second early, but comparable with file times."""
+    return start_of(pid, time.time() - time.clock_gettime(time.CLOCK_BOOTTIME))
 
 
 def _boot_time_s() -> int:

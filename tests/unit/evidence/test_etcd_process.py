@@ -10,7 +10,12 @@ import pytest
 
 from miniet.client.endpoint import Endpoint
 from miniet.client.errors import ClientError
-from miniet.evidence.etcd_process import EtcdProcess, find_process, start_of
+from miniet.evidence.etcd_process import (
+    EtcdProcess,
+    exact_start_of,
+    find_process,
+    start_of,
+)
 
 pytestmark = pytest.mark.skipif(
     not Path("/proc/self").exists(), reason="looks into /proc"
@@ -54,3 +59,10 @@ def test_files_are_read_as_the_process_sees_them(tmp_path: Path) -> None:
         assert process.read_text(str(tmp_path / "file")) == "text"
         assert process.read_text("missing") is None
         child.communicate(b"\n")
+
+
+def test_exact_start_follows_a_file_written_just_before():
+    tick_s = 0.02
+    before_s = time.time()
+    with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as process:
+        assert before_s - tick_s <= exact_start_of(process.pid) <= time.time()
