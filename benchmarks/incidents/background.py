@@ -35,7 +35,7 @@ class Background:
         # Causes take their prefixes from the same list, so a name gives nothing away.
         prefixes = [root + kind + b"/" for kind in rng.sample(_KINDS, len(_KINDS))]
         self._prefixes, self.spare_prefixes = prefixes[2:], prefixes[:2]
-        median = log_uniform(rng, 300, 1800)
+        median = log_uniform(rng, *((2500, 4500) if plan.is_large else (300, 1800)))
         self._objects = [
             (self.key_in(rng.choice(self._prefixes)), value_size(rng, median))
             for _ in range(plan.keys)
@@ -75,6 +75,18 @@ class Background:
     def run(self, count: int) -> None:
         """Send `count` requests of the usual mix."""
         self._client.send(self._request() for _ in range(count))
+
+    def list_all(self) -> None:
+        """List every prefix in pages of 500 keys, as an API server does at startup."""
+        connection = self._client.connect("lists")
+        for prefix in self._prefixes:
+            method, encoded = get(prefix, limit=500)
+            request, page = pb.RangeRequest.FromString(encoded), None
+            while page is None or page.more:
+                response = connection.call(method, request.SerializeToString())
+                page = pb.RangeResponse.FromString(response)
+                request.key = page.kvs[-1].key + b"\0"
+        self._client.disconnect("lists")
 
     def heartbeats(self, count: int) -> list[Call]:
         """Return small writes, which push older entries out of the raft log."""

@@ -44,16 +44,20 @@ class Incident:
         self.background.populate()
         self.background.connect()
         self.background.run(log_uniform(rng, 500, 2500 if plan.planted else 12_000))
-        if plan.background != "application" or rng.random() < 0.4:
+        if plan.background != "application" or plan.is_large or rng.random() < 0.4:
             self.background.compact()
         stored = next((each for each in plan.planted if each.cause in STORED), None)
         if stored:
             before = read(self.client)
             self.run_load(stored)
         if plan.is_restarted:
-            if stored:
+            if stored or plan.is_large:
                 self.write_until_snapshot()
             self.restart()
+        for _ in range(rng.randint(1, 3) if plan.is_large else 0):
+            self.background.list_all()
+            self.background.run(1000)
+            self.background.compact()
         if stored:
             self._readings[stored.cause] = before, read(self.client)
         if plan.background == "kube-apiserver":

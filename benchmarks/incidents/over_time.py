@@ -100,6 +100,7 @@ def _plan(seed: int, *, is_healthy: bool) -> Plan:
         members=1,
         keys=min(plan.keys, 1000),
         planted=(),
+        is_large=False,
         flags=("--logger=zap", *["--snapshot-count=15000"] * is_healthy),
     )
 

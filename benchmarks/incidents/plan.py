@@ -2,7 +2,7 @@
 
 import math
 import random
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 MIB = 1 << 20
 RELEASES = ("3.4", "3.5", "3.6", "3.7")
@@ -73,6 +73,8 @@ class Plan:
     """etcd restarts once its data is stored, which resets its counters and its peak."""
     flags: tuple[str, ...]
     planted: tuple[Planted, ...]
+    is_large: bool = False
+    """The background has 50 to 250 MiB of live data, and lists all of it in pages."""
 
     def random(self, purpose: str) -> random.Random:
         """Return a generator that is independent of those for other purposes."""
@@ -81,6 +83,7 @@ class Plan:
     def __str__(self) -> str:
         causes = " + ".join(f"{p.cause}/{p.variant}" for p in self.planted)
         setup = f"{self.members} x {self.release}, {self.background}"
+        setup += ", large" * self.is_large
         return f"{causes or 'healthy'} ({setup}{', restarted' * self.is_restarted})"
 
 
@@ -121,7 +124,7 @@ def plan_incident(seed: int, attempt: int = 0) -> Plan:
     is_slow = main is not None and CAUSES[main].is_slow
     # Without a restart, an old release's peak would be the raft log of the bulk load.
     restart_chance = (1 if is_old else 0.4) if is_stored else 0.15
-    return Plan(
+    plan = Plan(
         seed=seed,
         attempt=attempt,
         release=release,
@@ -132,6 +135,23 @@ def plan_incident(seed: int, attempt: int = 0) -> Plan:
         is_restarted=rng.random() < restart_chance,
         flags=tuple(flag for flag, is_set in flags.items() if is_set),
         planted=tuple(_plant(name, is_stored, has_long_log, rng) for name in names),
+    )
+    large_chance = 0 if is_stored or is_slow else 0.25 if names else 0.5
+    return _enlarged(plan, rng) if rng.random() < large_chance else plan
+
+
+def _enlarged(plan: Plan, rng: random.Random) -> Plan:
+    """Add live data. A restart stands in for the months in which it would grow."""
+    short_log = "--snapshot-count=10000"
+    if any(each.variant == "many-entries" for each in plan.planted):
+        return plan
+    return replace(
+        plan,
+        is_large=True,
+        members=1,
+        keys=log_uniform(rng, 8000, 25_000),
+        is_restarted=True,
+        flags=tuple(dict.fromkeys((short_log, *plan.flags))),
     )
 
 
