@@ -269,6 +269,8 @@ class Release:
     """Number of responses that fit into the channel of a watch stream."""
     watcher_span_bytes: int = 0
     """Size of the tracing span that the cancel function of each watcher keeps."""
+    counts_wal_bytes_twice: bool = True
+    """`etcd_disk_wal_write_bytes_total` counts buffered records again at the flush."""
     returns_write_buffers: bool = False
     """Whether a connection frees its write buffer of 64 KiB after each flush, as
     gRPC-Go does from 1.80 on."""
@@ -423,6 +425,7 @@ _CHANGES = (
             "shares_history": True,
             "checks_txn_in_order": True,
             "writes_v2_facts": False,
+            "counts_wal_bytes_twice": False,
             "sends_snapshots_of_learners": True,
             "lowers_cluster_version": False,
             "has_storage_version": True,

@@ -30,6 +30,7 @@ _UNBOUNDED = 1 << 60
 _NOISE_BYTES = 32 * MIB
 _NOISE_SHARE = 0.15
 """Unclaimed heap below either of these may be the error of the model."""
+_GUESS_BYTES = 16 * MIB
 _CLOSE_FACTOR = 4
 _PROFILE = "heap profile"
 
@@ -145,7 +146,8 @@ def _raft_log(facts: Facts) -> Entry:
         if facts.evidence.metrics:
             payload = facts.written_bytes * count // max(1, count, facts.applied_count)
             replayed = max(0, count - facts.applied_count) * facts.mean_record_bytes
-            payload += min(replayed, facts.counts.backend_in_use_bytes)
+            # Replayed entries may all be small, so this guess must not decide anything.
+            payload += min(replayed, facts.counts.backend_in_use_bytes, _GUESS_BYTES)
     rounding = min((ALLOCATION_FACTOR - 1) * payload, 8192 * count)
     return Entry(Part.RAFT_LOG, round(payload + rounding) + slots, method, basis)
 

@@ -4,10 +4,12 @@ from dataclasses import replace
 
 from miniet.commands import command
 from miniet.doctor.case import FLOOR_BYTES, Case
+from miniet.doctor.facts import LARGE_RESPONSE_BYTES
 from miniet.doctor.finding import Confidence, Finding, Step, by_hand, run, run_at_server
 from miniet.doctor.parts import Part
 from miniet.doctor.remedies import change_settings
 from miniet.doctor.usage import Usage, is_large, spike_bytes, usage_of
+from miniet.evidence.model import RequestGroup
 from miniet.memory.go_numbers import go_integer
 from miniet.predict.calibration import READ_COPIES
 from miniet.units import MIB, counted, number, rough_size, size
@@ -28,13 +30,6 @@ def large_ranges(case: Case) -> Finding | None:
         return None
     peak = max(usage.size_bytes, spike_bytes(case, Part.RANGES))
     peak = min(peak, case.ledger.peak_bytes or peak)
-    limit = _page_key_count(case)
-    advice = f"Make the client read in pages (limit={limit})."
-    if case.evidence.context.kubernetes:
-        advice = (
-            "Find the client in kube-apiserver's audit log (verb list), and make it "
-            f"paginate (limit={limit}) or use an informer."
-        )
     return replace(usage, size_bytes=peak, basis="peak memory").finding(
         "large-ranges",
         f"Large range requests add about {rough_size(peak)} at their peak",
@@ -43,8 +38,11 @@ def large_ranges(case: Case) -> Finding | None:
             "A response needs twice its size while it is built, and the freed heap "
             "stays in RSS for minutes.",
         ),
-        steps=[by_hand(advice)],
-        price="No server flag limits a response. The peak is reported until a restart.",
+        steps=[by_hand(_range_advice(case))],
+        price=(
+            "No server flag limits the size of a response. This finding stays until "
+            "etcd restarts."
+        ),
     )
 
 
@@ -60,9 +58,9 @@ def slow_watchers(case: Case) -> Finding | None:
         usage = Usage(held, held, Confidence.LIKELY, "events that wait")
     replayed = rough_size(case.facts.replayed_bytes)
     waiting = (
-        f"Pending: {counted(counts.pending_event_count, 'event')}. Marked as slow: "
+        f"etcd reports {counted(counts.pending_event_count, 'pending event')}, and "
         f"{number(counts.slow_watcher_count)} of "
-        f"{counted(counts.watcher_count, 'watcher')}."
+        f"{counted(counts.watcher_count, 'watcher')} as slow."
     )
     return usage.finding(
         "slow-watchers",
@@ -92,7 +90,7 @@ def watchers(case: Case) -> Finding | None:
         case.require("watcher_count")
         return None
     opened = (
-        f"Open: {counted(counts.watcher_count, 'watcher')} on "
+        f"Clients hold {counted(counts.watcher_count, 'watcher')} on "
         f"{counted(counts.stream_count, 'stream')}."
     )
     return usage.finding(
@@ -119,7 +117,7 @@ def connections(case: Case) -> Finding | None:
         "connections",
         f"Client connections take {usage.amount}",
         evidence=(
-            f"Open: {counted(count, 'connection')}." if count else "",
+            f"Clients hold {counted(count, 'connection')}." if count else "",
             _client_hosts(case),
         ),
         steps=[
@@ -185,6 +183,25 @@ def auth_tokens(case: Case) -> Finding | None:
     )
 
 
+def _range_advice(case: Case) -> str:
+    limit = _page_key_count(case)
+    change = f"paginate (limit={limit})"
+    for group in case.facts.logged_ranges[:1]:
+        if group.is_sorted:
+            return (
+                "Make the client sort or filter a smaller range, or read pages in key "
+                f"order (limit={limit}) and sort them itself."
+            )
+        if group.has_limit:
+            change = f"read smaller pages (limit={limit}), fewer at a time,"
+    if not case.evidence.context.kubernetes:
+        return f"Make the client {change.rstrip(',')}."
+    return (
+        "Find the client in kube-apiserver's audit log (verb list), and make it "
+        f"{change} or use an informer."
+    )
+
+
 def _page_key_count(case: Case) -> int:
     """Return how many of the listed keys fit into a page of about 1 MiB."""
     each, keys = case.facts.mean_record_bytes, case.evidence.keys
@@ -194,7 +211,7 @@ def _page_key_count(case: Case) -> int:
         )
         each = most.value_bytes // max(1, most.key_count)
     for group in case.facts.logged_ranges[:1]:
-        if group.response_count_max:
+        if group.response_count_max and not group.is_sorted:
             each = group.response_bytes_max // group.response_count_max
     return next((count for count in (500, 200, 100, 50, 20) if count * each <= MIB), 10)
 
@@ -202,21 +219,29 @@ def _page_key_count(case: Case) -> int:
 def _range_evidence(case: Case) -> list[str]:
     facts = case.facts
     if groups := facts.logged_ranges:
-        return [
-            f"The log shows {counted(group.count, 'slow read')} of "
-            f"{group.prefix or 'all keys'}{group.client and ' by '}{group.client}, of "
-            f"up to {size(group.response_bytes_max)} each."
-            for group in groups[:3]
-            if group.message == groups[0].message
-        ]
-    if largest := facts.concurrent_range_bytes:
-        return [f"At least {size(largest)} of responses were in memory at one time."]
+        return [_logged(g) for g in groups[:3] if g.message == groups[0].message]
+    largest = facts.concurrent_range_bytes
+    held = f"At least {size(largest)} of responses were in memory at one time."
     sent = (
         f"{counted(facts.calls('Range'), 'Range call')} returned about "
         f"{rough_size(facts.range_bytes)} since startup."
     )
     hint = "Add etcd's log to see the client and prefix of slow reads."
-    return [sent if facts.range_bytes else "", "" if case.evidence.log else hint]
+    return [
+        held if largest >= LARGE_RESPONSE_BYTES else "",
+        sent if facts.range_bytes else "",
+        "" if case.evidence.log or case.is_miniet else hint,
+    ]
+
+
+def _logged(group: RequestGroup) -> str:
+    reads = (
+        f"The log shows {counted(group.count, 'slow read')} of "
+        f"{group.prefix or 'all keys'}{group.client and ' by '}{group.client}"
+    )
+    if group.is_sorted:
+        return f"{reads} with a sort or filter, for which etcd loads the whole range."
+    return f"{reads}, of up to {size(group.response_bytes_max)} each."
 
 
 def _client_hosts(case: Case) -> str:

@@ -22,6 +22,8 @@ _BACKLOG_EVENTS = 100
 """A stream's channel holds 128 responses; a client that is only busy leaves a few."""
 _LARGE_MEAN_BYTES = 64 << 10
 """Most Range calls read one key, so a mean this high implies some large lists."""
+_LARGE_SORT_S = 0.5
+"""A sort returns little, so only its duration shows that it loaded much."""
 _NEAR_GO_LIMIT = 0.85
 _BATCHED_SHARE = 0.1
 """Transactions and expiring leases also put some events into shared responses."""
@@ -176,10 +178,13 @@ class Facts:
     def written_bytes(self) -> int:
         """Size of all raft entries; old releases only give an upper bound."""
         logged = self.total("etcd_disk_wal_write_bytes_total")
-        return max(logged, self.counts.put_bytes_total) or max(
+        received = max(
             self.total("etcd_network_client_grpc_received_bytes_total"),
             self.total("etcd_network_peer_received_bytes_total"),
         )
+        if self.release.counts_wal_bytes_twice and not self.is_miniet:
+            logged = min(logged, max(logged // 2, received))
+        return max(logged, self.counts.put_bytes_total) or received
 
     @cached_property
     def applied_count(self) -> int:
@@ -378,7 +383,12 @@ class Facts:
     def logged_ranges(self) -> Sequence[RequestGroup]:
         """Large reads in the log: those with a client first, then by size."""
         groups = self.evidence.log.requests if self.evidence.log else ()
-        large = (g for g in groups if g.response_bytes_max >= LARGE_RESPONSE_BYTES)
+        large = (
+            group
+            for group in groups
+            if group.response_bytes_max >= LARGE_RESPONSE_BYTES
+            or (group.is_sorted and group.duration_s_max >= _LARGE_SORT_S)
+        )
         return sorted(large, key=lambda g: (not g.client, -g.response_bytes))
 
     @property

@@ -96,7 +96,7 @@ class Finding:
     title: str
     """The problem as a sentence."""
     evidence: Sequence[str]
-    """Sentences with the figures."""
+    """Sentences with the supporting values."""
     at_stake_bytes: int | None = None
     """Bytes that the problem is about; None if it is not about bytes."""
     basis: str = ""
@@ -106,7 +106,7 @@ class Finding:
     price: str
     """What the steps cost, and when they take effect."""
     estimated: Sequence[str] = ()
-    """What the estimated figures were estimated from."""
+    """The basis of each estimated value."""
     confidence: Confidence = Confidence.CERTAIN
     resident_bytes: int = 0
     """The cause's effect on RSS at its peak, by which findings are ranked."""

@@ -80,8 +80,9 @@ def attribute(
         sums.in_use[part] += stack.in_use_bytes
         sums.allocated[part] += stack.allocated_bytes
         if part is Part.RANGES and stack.allocated_count:
-            each = stack.allocated_bytes // stack.allocated_count
-            sums.response_bytes_max = max(sums.response_bytes_max, each)
+            mean = stack.allocated_bytes // stack.allocated_count
+            largest = max(mean, stack.largest_bytes)
+            sums.response_bytes_max = max(sums.response_bytes_max, largest)
     return sums
 
 

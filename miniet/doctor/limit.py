@@ -92,15 +92,17 @@ def reduced_limit(
         )
     flags = {name.removeprefix("experimental-"): str(n) for name, n in settings.items()}
     freed = sum(ledger.size(part) for part in fixed if _is_lasting(part))
-    spike = ledger.spike
-    is_spike_fixed = spike and spike.suspects and spike.suspects[0].part in fixed
+    spike, spike_bytes = ledger.spike, observed.spike_bytes
+    if spike and spike.suspects and spike.suspects[0].part in fixed:
+        # Fixing a reader leaves whatever share of the spike the writers had.
+        spike_bytes = 0 if Part.RAFT_LOG in fixed else spike.write_bytes_max
     limit = limit_of(
         replace(case.capture, counts=counts, flags={**case.capture.flags, **flags}),
         listing_clients=listing_clients,
         observed=replace(
             observed,
             other_bytes=observed.other_bytes - freed,
-            spike_bytes=0 if is_spike_fixed else observed.spike_bytes,
+            spike_bytes=spike_bytes,
             peak_resident_bytes=0,
         ),
     )

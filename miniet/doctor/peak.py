@@ -18,6 +18,8 @@ _SLACK = 1.2
 """How far a busy heap exceeds the collector's goal, through fragmentation."""
 _ARENA_BYTES = 64 * MIB
 """Old Go releases map heap in steps of this size, without touching it."""
+_RESTORE_CHUNK_RECORDS = 10_000
+"""At startup, etcd decodes this many records ahead of the index that it builds."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,6 +29,8 @@ class Spike:
     size_bytes: int
     suspects: Sequence[Suspect]
     """Possible causes, the likeliest first. `BUFFERS` stands for a defragmentation."""
+    write_bytes_max: int = 0
+    """The most that a burst of writes can have contributed."""
 
 
 def heap_peak_bytes(facts: Facts) -> int:
@@ -49,34 +53,61 @@ def spike_of(facts: Facts, heap: Heap) -> Spike | None:
         log = total(entry for entry in heap.entries if entry.part is Part.RAFT_LOG)
         lasting += max(0, log * facts.full_log_count // facts.log_count - log)
     peak, needed = heap_peak_bytes(facts), facts.heap_factor * lasting
+    needed = max(needed, lasting + _startup_bytes(facts))
     if peak - _SLACK * needed < SPIKE_BYTES_MIN:
         return None
     size = round(peak - needed)
+    log = total(entry for entry in heap.entries if entry.part is Part.RAFT_LOG)
+    writes = facts.heap_factor * max(0, ALLOCATION_FACTOR * facts.written_bytes - log)
     suspects = [
         Suspect(part, min(size, round(most)))
-        for part, most in _upper_bounds(facts, heap)
+        for part, most in _upper_bounds(facts, size, writes)
         if 2 * most >= size
     ]
-    return Spike(size, suspects)
+    return Spike(size, suspects, min(size, round(writes)))
 
 
-def _upper_bounds(facts: Facts, heap: Heap) -> Iterator[tuple[Part, float]]:
-    """Yield the largest spike that each activity can have caused."""
+def _startup_bytes(facts: Facts) -> int:
+    """Return the heap that loading the database took at startup."""
+    if not facts.is_restarted:
+        return 0
+    records = min(facts.counts.index_revision_count, _RESTORE_CHUNK_RECORDS)
+    return records * facts.mean_record_bytes
+
+
+def _are_ranges_shown(facts: Facts, size: int, writes: float) -> bool:
+    """Return whether the evidence prefers large ranges to a burst of writes.
+
+    Paginated lists add up to many bytes too, so their total decides only if a full
+    raft log of ordinary values is too small for the spike.
+    """
+    if fitted.READ_COPIES * facts.concurrent_range_bytes >= SPIKE_BYTES_MIN:
+        return True
+    burst = facts.heap_factor * facts.full_log_count * facts.mean_record_bytes
+    return facts.has_large_reads and 2 * min(writes, burst) < size
+
+
+def _upper_bounds(
+    facts: Facts, size: int, writes: float
+) -> Iterator[tuple[Part, float]]:
+    """Yield the largest spike that each activity can have caused, likeliest first."""
     counts, factor, allocated = facts.counts, facts.heap_factor, facts.allocated
     if facts.has_backlog:
         yield Part.WATCH_BACKLOG, heap_peak_bytes(facts)
     elif facts.replayed_bytes > facts.range_bytes:
         yield Part.WATCH_BACKLOG, 2 * factor * facts.replayed_bytes
     read = fitted.READ_COPIES * max(facts.range_bytes, facts.concurrent_range_bytes)
-    if facts.has_large_reads:
-        yield Part.RANGES, max(allocated[Part.RANGES], read)
+    sorts = sum(group.count for group in facts.logged_ranges if group.is_sorted)
+    read = max(read, allocated[Part.RANGES], sorts * counts.backend_in_use_bytes)
+    are_ranges_shown = _are_ranges_shown(facts, size, writes)
+    if are_ranges_shown:
+        yield Part.RANGES, read
     if facts.v2_write_count and facts.raft_snapshots:
         # Each raft snapshot clones the v2 store and encodes it as JSON.
         yield Part.V2_STORE, 4 * factor * (facts.written_bytes - counts.put_bytes_total)
     if facts.defragment_count:
         yield Part.BUFFERS, 2 * factor * counts.backend_size_bytes
-    log = total(entry for entry in heap.entries if entry.part is Part.RAFT_LOG)
-    yield Part.RAFT_LOG, factor * (ALLOCATION_FACTOR * facts.written_bytes - log)
-    if not facts.has_large_reads:
+    yield Part.RAFT_LOG, writes
+    if not are_ranges_shown:
         # A range that returns only keys still decodes all values.
-        yield Part.RANGES, max(allocated[Part.RANGES], read) / 2
+        yield Part.RANGES, read if facts.has_large_reads else read / 2

@@ -31,9 +31,11 @@ def near_limit(case: Case) -> Finding | None:
     used = max(peak, ledger.total_bytes - ledger.size(Part.MAPPED_FILE))
     if not was_killed and (limit is None or used < LIMIT_SHARE * limit):
         return None
-    evidence = [f"Its memory limit is {size(limit)}."] if limit else []
+    evidence = [f"The memory limit is {size(limit)}."] if limit else []
     if used:
-        evidence.append(f"It needs at least {size(used)} that cannot be reclaimed.")
+        evidence.append(
+            f"The member needs at least {size(used)} of unreclaimable memory."
+        )
     return Finding(
         kind="memory-limit",
         severity=Severity.SOON,
@@ -57,7 +59,7 @@ def no_evidence(case: Case) -> Finding | None:
             run(scrape),
             by_hand(
                 "Add metrics.txt to this command. If the client port does not serve "
-                "/metrics, use that of --listen-metrics-urls (often 2381)."
+                "/metrics, use the port of --listen-metrics-urls (often 2381)."
             ),
         ],
         price="",
@@ -84,10 +86,10 @@ def unexplained(case: Case) -> Finding | None:
     least = max(UNEXPLAINED_BYTES_MIN, UNEXPLAINED_SHARE * ledger.total_bytes)
     if rest < least and not (ledger.suspects and is_large(case, 2 * rest)):
         return None
-    evidence = "No component that the sources show accounts for it."
+    evidence = "The sources do not show what holds this memory."
     if ledger.suspects:
         names = ", ".join(suspect.part.label for suspect in ledger.suspects)
-        evidence = f"The sources cannot decide. It may be, likeliest first: {names}."
+        evidence = f"Possible owners of this memory, likeliest first: {names}."
     return Finding(
         kind="unexplained",
         title=f"About {rough_size(rest)} of {size(ledger.total_bytes)} are unexplained",
@@ -118,7 +120,7 @@ def freed_heap(case: Case) -> Finding | None:
     price = "Go returns freed heap to the OS within about five minutes."
     if facts.keeps_released_heap:
         steps += change_settings(case, {"GODEBUG": "madvdontneed=1"})
-        price = "Without it, freed heap stays in RSS until the kernel needs memory."
+        price = "Without this setting, freed heap stays in RSS until memory runs low."
     return Finding(
         kind="freed-heap",
         severity=Severity.COSTS if facts.keeps_released_heap else Severity.PASSES,
@@ -126,8 +128,9 @@ def freed_heap(case: Case) -> Finding | None:
         if is_much
         else f"Memory spiked by {rough_size(spike.size_bytes)} earlier",
         evidence=(
-            f"The heap once exceeded its contents by {rough_size(spike.size_bytes)}.",
-            f"It may have been: {causes}." if causes else "The cause is unknown.",
+            f"The heap was once about {rough_size(spike.size_bytes)} larger than the "
+            "present data needs.",
+            f"Possible causes: {causes}." if causes else "The cause is unknown.",
         ),
         at_stake_bytes=idle,
         basis="freed heap and garbage",
@@ -175,7 +178,7 @@ def tracing(case: Case) -> Finding | None:
     return Finding(
         kind="tracing",
         title="Memory tracing is on",
-        evidence=(f"For {duration(on_s)}, it has made puts several times slower.",),
+        evidence=(f"Tracing has slowed puts severalfold for {duration(on_s)}.",),
         at_stake_bytes=traced.tracer_bytes,
         basis="tables of tracemalloc",
         steps=[run(case.ctl.miniet("memory", "--trace", "off"))],

@@ -9,7 +9,7 @@ from miniet.doctor.parts import Part
 from miniet.doctor.remedies import change_settings, floor
 from miniet.doctor.usage import usage_of
 from miniet.releases import CATCHUP_ENTRIES
-from miniet.units import MIB, counted, number, size
+from miniet.units import MIB, counted, number, rough_size, size
 
 LOG_BYTES_MIN = 48 * MIB
 """A smaller log is normal: kubeadm's 15,000 entries of 3 KiB take this much."""
@@ -46,20 +46,23 @@ def raft_log(case: Case) -> Finding | None:
     if steps:
         price = (
             "After the restart, new writes shrink the log to at most "
-            f"{number(shorter.count_max)} entries ({size(each * shorter.count_max)})."
+            f"{number(shorter.count_max)} entries "
+            f"(about {rough_size(each * shorter.count_max)})."
         )
         if (
             burst := burst_bytes(case, shorter.count_max)
         ) > 2 * each * shorter.count_max:
-            price += f" A burst of the largest writes can still take {size(burst)}."
+            price += (
+                f" A burst of the largest writes can still take {rough_size(burst)}."
+            )
         if facts.peer_count:
-            price += " A follower that lags further is sent the whole database."
+            price += " A follower that falls behind that log needs a full snapshot."
     if 2 * remaining > usage.size_bytes or not steps:
         steps.append(by_hand(_write_less(case)))
     if remaining > 0.75 * usage.size_bytes or not shorter.settings:
         remaining = TARGET_BYTES // 2
         price = (
-            "Settings can only bound the growth; the saving needs the client's change."
+            "Settings only stop further growth. To free this memory, change the client."
         )
     return usage.finding(
         "raft-log",
@@ -151,12 +154,12 @@ def _growth(case: Case, each: int) -> str:
         return ""
     count = min(facts.log_count, case.counts.raft_entry_count)
     about = "" if facts.is_log_read else "about "
-    text = f"It has {about}{counted(count, 'entry', 'entries')}."
+    text = f"The raft log has {about}{counted(count, 'entry', 'entries')}."
     if not facts.setting("snapshot-count"):
-        return f"{text} It is truncated by entry count, not by size."
+        return f"{text} etcd truncates it by entry count, not by size."
     return (
-        f"{text} It keeps up to {number(facts.full_log_count)}: at {size(each)} each, "
-        f"it can grow to {size(each * facts.full_log_count)}."
+        f"{text} etcd keeps up to {number(facts.full_log_count)} entries, which would "
+        f"take about {rough_size(each * facts.full_log_count)} at {size(each)} each."
     )
 
 

@@ -15,7 +15,7 @@ from miniet.doctor.remedies import (
 from miniet.doctor.usage import Usage, is_large, usage_of
 from miniet.memory.capture import Source
 from miniet.releases import MAX_REQUEST_BYTES, QUOTA_BYTES
-from miniet.units import MIB, counted, number, size
+from miniet.units import MIB, counted, number, rough_size, size
 
 WASTE_BYTES_MIN = 32 * MIB
 WASTE_SHARE = 0.5
@@ -25,7 +25,7 @@ _REVISION_BYTES = 22
 """A revision in the key index, with the spare capacity of its array."""
 _KEY_BYTES = 170
 """A key in the index, without its name."""
-_AUTO_COMPACTION = "--auto-compaction-retention=1h makes etcd compact by itself."
+_AUTO_COMPACTION = "To compact automatically, set auto-compaction-retention to 1h."
 
 
 def history(case: Case) -> Finding | None:
@@ -47,7 +47,10 @@ def history(case: Case) -> Finding | None:
             return None
         confidence, basis = Confidence.POSSIBLE, "database pages, at most"
         steps = [
-            run(case.ctl.miniet("keys"), side_effect="It shows history by prefix.")
+            run(
+                case.ctl.miniet("keys"),
+                side_effect="This command shows history by prefix.",
+            )
         ]
     verb = "may take" if confidence is Confidence.POSSIBLE else "takes"
     usage = Usage(held, _mapped(case, held) + index, confidence, basis)
@@ -55,7 +58,7 @@ def history(case: Case) -> Finding | None:
         "history",
         f"Uncompacted history {verb} {usage.amount} of the database",
         evidence=(
-            f"It keeps {counted(old, 'old revision')} of "
+            f"The database keeps {counted(old, 'old revision')} of "
             f"{counted(case.counts.key_count, 'key')} in {size(in_use)}.",
             _last_compaction(case),
             _resident_part(case, held),
@@ -78,7 +81,7 @@ def free_pages(case: Case) -> Finding | None:
         "free-pages",
         f"The database is fragmented: {size(free)} are free pages",
         evidence=(
-            f"The file has {size(file)}, of which {size(in_use)} are in use.",
+            f"The database file is {size(file)}, of which {size(in_use)} are in use.",
             _resident_part(case, free),
         ),
         steps=defragment(case),
@@ -95,8 +98,8 @@ def quota(case: Case) -> Finding | None:
         return None  # reported as `no-space`
     larger, share = larger_quota(case), counts.backend_size_bytes / limit
     evidence = (
-        f"The file has {size(counts.backend_size_bytes)}, the quota is {size(limit)}, "
-        f"and live keys need about {size(case.live_data_bytes)}.",
+        f"The database file is {size(counts.backend_size_bytes)}, the quota is "
+        f"{size(limit)}, and live keys need about {size(case.live_data_bytes)}.",
         "At the quota, etcd raises NOSPACE and rejects all writes.",
         largest_keys(case) if larger else hottest_keys(case),
     )
@@ -138,7 +141,7 @@ def many_keys(case: Case) -> Finding | None:
             run(case.ctl.miniet("keys")),
             by_hand(
                 "Delete the keys that are no longer needed, then compact and "
-                "defragment. If all are needed, this memory is too."
+                "defragment. If all keys are needed, provide this memory."
             ),
         ],
     )
@@ -167,9 +170,10 @@ def deleted_keys(case: Case) -> Finding | None:
         "deleted-keys",
         "The key index still holds deleted keys or revisions",
         evidence=(
-            f"It takes {size(held)}; its {counted(facts.counts.key_count, 'live key')} "
-            f"need {size(needed)}. A deleted key stays until a later revision is "
-            "compacted, and a live key's revision array shrinks at a restart.",
+            f"The index takes {size(held)}, but needs only {size(needed)} for "
+            f"{counted(facts.counts.key_count, 'live key')}. A deleted key stays until "
+            "a later revision is compacted, and a live key's revision array shrinks "
+            "only at a restart.",
         ),
         steps=steps,
         remaining_bytes=needed,
@@ -185,13 +189,13 @@ def v2_store(case: Case) -> Finding | None:
         "v2-store",
         f"The v2 store holds {usage.amount}",
         evidence=(
-            f"It received {counted(writes, 'write')} since startup." if writes else "",
-            "It lives in memory, is copied for each raft snapshot, and does not count "
-            "towards the database size or quota.",
+            f"Clients sent {counted(writes, 'v2 write')}." if writes else "",
+            "The v2 store is kept in memory, is copied for each raft snapshot, and "
+            "does not count towards the database size or quota.",
         ),
         steps=[
             by_hand(
-                "Move its clients to the v3 API, back up the data directory, then "
+                "Move the clients to the v3 API, back up the data directory, then "
                 "delete the v2 keys. A v3 snapshot does not contain them."
             )
         ],
@@ -213,6 +217,10 @@ def _hidden_history_bytes(case: Case) -> int:
         return 0
     in_use = facts.counts.backend_in_use_bytes
     most = min(in_use, facts.old_revision_count * MAX_REQUEST_BYTES)
+    kept = facts.counts.current_revision - facts.counts.compact_revision
+    if facts.evidence.metrics and kept <= facts.write_count:
+        # All history arose since startup: the writes, and the values they replaced.
+        most = min(most, 2 * facts.written_bytes)
     return most if _is_waste(most, in_use) and is_large(case, most) else 0
 
 
@@ -228,7 +236,10 @@ def _resident_part(case: Case, file_bytes: int) -> str:
     mapped = _mapped(case, file_bytes)
     if mapped > 0.9 * file_bytes:
         return ""
-    return f"About {size(mapped)} of these pages are in RSS now; a restart maps all."
+    return (
+        f"About {rough_size(mapped)} of these pages are resident now; after a "
+        "restart, all of them are."
+    )
 
 
 def _live_index_bytes(case: Case) -> int:
@@ -259,15 +270,15 @@ def _prevention(case: Case) -> str:
     retention = case.facts.setting("auto-compaction-retention")
     if retention in ("", "0", "0s"):
         return _AUTO_COMPACTION
-    return f"To keep less, lower --auto-compaction-retention (now {retention})."
+    return f"To keep less history, lower auto-compaction-retention (now {retention})."
 
 
 def _last_compaction(case: Case) -> str:
     counts = case.counts
     if counts.compact_revision <= 0:
-        return "It was never compacted."
+        return "The history was never compacted."
     behind = number(counts.current_revision - counts.compact_revision)
-    return f"The last compaction is {behind} revisions back."
+    return f"The last compaction was {behind} revisions ago."
 
 
 def hottest_keys(case: Case) -> str:

@@ -121,7 +121,7 @@ def settle(case: Case) -> list[Step]:
     if case.facts.profiled:
         return [
             run(fetch, precondition="Take a fresh heap profile while memory is high."),
-            by_hand("Add it to this command, or inspect it with go tool pprof."),
+            by_hand("Add heap.pb.gz to this command, or open it with go tool pprof."),
         ]
     return [
         run(fetch, precondition="Take a heap profile; this needs --enable-pprof."),

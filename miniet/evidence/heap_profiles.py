@@ -180,18 +180,25 @@ def _integers(values: Iterable[int | bytes]) -> Iterator[int]:
 
 
 def _stacks(rows: Iterable[_Row]) -> tuple[HeapStack, ...]:
-    """Add up rows with the same frames; most bytes in use first."""
+    """Add up rows with the same frames; most bytes in use first.
+
+    Go writes a row for each stack and object size.
+    """
+    largest: dict[tuple[str, ...], int] = defaultdict(int)
     sums: dict[tuple[str, ...], list[int]] = defaultdict(lambda: [0] * len(_COLUMNS))
     for frames, values in rows:
-        total = sums[tuple(frames)]
+        stack = tuple(frames)
         for column, value in enumerate(values):
-            total[column] += value
+            sums[stack][column] += value
+        *_, count, size = values
+        largest[stack] = max(largest[stack], size // count if count else 0)
     stacks = [
         HeapStack(
             frames=frames,
             in_use_count=count,
             in_use_bytes=size,
             allocated_count=all_count,
+            largest_bytes=largest[frames],
             allocated_bytes=all_size,
         )
         for frames, (count, size, all_count, all_size) in sums.items()

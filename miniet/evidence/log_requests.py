@@ -21,6 +21,7 @@ _CONCURRENT_MAX = 128
 
 _QUOTED = r'"([^"\\]*(?:\\.[^"\\]*)*)"'
 _RANGE = re.compile(rf"key: ?{_QUOTED}(?: +range_end: ?{_QUOTED})?( +limit:)?")
+_SORTED = re.compile(r"(?: *\d+)?(?: +revision: ?\d+)? +(sort_order|m(in|ax)_\w+_rev)")
 _ESCAPE = re.compile(rb"\\(?:([0-3][0-7]{2})|x([0-9a-f]{2})|(.))")
 _METHOD = re.compile(r"\b(put|txn|delete_range):")
 _METHODS = {"put": "Put", "txn": "Txn", "delete_range": "DeleteRange", "range": "Range"}
@@ -34,7 +35,7 @@ _TEXT_SLOW = re.compile(
     r"took too long \(([^)]*)\)"
 )
 
-_Key = tuple[str, str, str, str, bool, bool]
+_Key = tuple[str, str, str, str, bool, bool, bool]
 """The identifying fields of a `RequestGroup`."""
 
 
@@ -141,7 +142,7 @@ class Requests:
             for small in _ranked(self._groups.values())[_TRACKED_MAX // 2 :]:
                 del self._groups[_key(small)]
                 self._ends.pop(_key(small), None)
-        message, method, client, prefix, has_range_end, has_limit = key
+        message, method, client, prefix, has_range_end, has_limit, is_sorted = key
         self._groups[key] = RequestGroup(
             message=message,
             method=method,
@@ -149,6 +150,7 @@ class Requests:
             prefix=prefix,
             has_range_end=has_range_end,
             has_limit=has_limit,
+            is_sorted=is_sorted,
             first_s=time_s,
         )
         return self._groups[key]
@@ -185,22 +187,24 @@ def _ranked(groups: Iterable[RequestGroup]) -> list[RequestGroup]:
 
 
 def _key(of: RequestGroup) -> _Key:
-    return of.message, of.method, of.client, of.prefix, of.has_range_end, of.has_limit
+    scope = of.prefix, of.has_range_end, of.has_limit, of.is_sorted
+    return of.message, of.method, of.client, *scope
 
 
 def _host(address: str) -> str:
     return address.rpartition(":")[0].strip("[]")[:64]
 
 
-def _scope(request: str) -> tuple[str, bool, bool]:
-    """Return a request's prefix, and whether it has a range end and a limit."""
+def _scope(request: str) -> tuple[str, bool, bool, bool]:
+    """Return a request's prefix, and whether it has a range end, a limit and a sort."""
     found = _RANGE.search(request, 0, 2048)
     if found is None:
-        return "", False, False
+        return "", False, False, False
     key, end, limit = found.groups("")
     if not end:  # only the directories matter, and they repeat
         key = key[: key.rfind("/", 1) + 1] or key
-    return _prefix(key, end), bool(end), bool(limit)
+    is_sorted = bool(end and _SORTED.match(request, found.end()))
+    return _prefix(key, end), bool(end), bool(limit), is_sorted
 
 
 @lru_cache(maxsize=4096)

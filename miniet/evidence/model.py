@@ -85,6 +85,8 @@ class HeapStack:
     allocated_bytes: int = 0
     """Total since startup, including what was freed."""
     allocated_count: int = 0
+    largest_bytes: int = 0
+    """Size of the largest sampled object since startup; 0 if unknown."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -132,6 +134,8 @@ class RequestGroup:
     last_s: float | None = None
     peak_s: float | None = None
     """When `concurrent_bytes_max` was reached."""
+    is_sorted: bool = False
+    """The requests sort or filter, so etcd loads the whole range despite a limit."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -26,7 +26,7 @@ _MOSTLY_MAPPED = (
 _VERDICTS = {
     Confidence.CERTAIN: "{}.",
     Confidence.LIKELY: "{} (likely).",
-    Confidence.POSSIBLE: "{}; the sources cannot decide.",
+    Confidence.POSSIBLE: "{}; more evidence is needed to confirm it.",
 }
 
 
@@ -162,7 +162,9 @@ def limit_blocks(capture: Capture, diagnosis: Diagnosis) -> list[Block]:
     if is_reported or full > 2 * diagnosis.ledger.total_bytes:
         text += " This assumes that writes like the recent ones fill the raft log."
         if not is_reported:
-            text += " Lower snapshot and catch-up counts keep the log shorter."
+            text += " To shorten the log, lower the snapshot and catch-up counts."
+    if 0 < (present := diagnosis.ledger.limit_bytes or 0) < limit.limit_bytes:
+        text += f" The present limit of {size(present)} is too low for that."
     if reduced := diagnosis.limit_after_remedies:
         numbers = [
             str(number)
@@ -174,8 +176,8 @@ def limit_blocks(capture: Capture, diagnosis: Diagnosis) -> list[Block]:
             fixes = f"the fixes for findings {' and '.join(numbers)} have"
         go = reduced.go_limit_bytes
         text += (
-            f" Once {fixes} taken effect, and "
-            f"not before, {reduced.limit_bytes // MIB} MiB are enough"
+            f" Only after {fixes} taken effect can you lower the limit to "
+            f"{reduced.limit_bytes // MIB} MiB"
             + (f", with GOMEMLIMIT={go // MIB}MiB." if go else ".")
         )
     if capture.product.startswith("miniet"):

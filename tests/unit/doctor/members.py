@@ -27,6 +27,7 @@ METRICS = {
     "v2_writes": ('etcd_debugging_store_writes_total{action="set"}', 3),
     "snapshots": ("etcd_debugging_snap_save_total_duration_seconds_count", 0),
     "wal": ("etcd_disk_wal_write_bytes_total", MIB),
+    "received": ("etcd_network_client_grpc_received_bytes_total", MIB),
     "sent": ("etcd_network_client_grpc_sent_bytes_total", MIB),
     "ranges": ('grpc_server_started_total{grpc_method="Range"}', 100),
     "logins": ('grpc_server_started_total{grpc_method="Authenticate"}', 0),
@@ -44,7 +45,8 @@ def scraped(version="3.6.14", *, live=8, freed=0, released=0, db=2, rss=None, **
     """Return the evidence of one scrape. The named sizes are in MiB."""
     series = {name: values.pop(key, usual) for key, (name, usual) in METRICS.items()}
     puts = series["etcd_mvcc_put_total"]
-    entries = values.pop("entries", puts)
+    revision = values.pop("revision", puts + 1)
+    entries = values.pop("entries", revision - 1)
     assert not values
     heap = 1.5 * live
     stacks = series["go_memstats_stack_inuse_bytes"] / MIB
@@ -64,7 +66,7 @@ def scraped(version="3.6.14", *, live=8, freed=0, released=0, db=2, rss=None, **
         "etcd_server_has_leader": 1,
         "etcd_server_proposals_applied_total": entries,
         "etcd_server_proposals_committed_total": entries,
-        f"{MVCC}current_revision": puts + 1,
+        f"{MVCC}current_revision": revision,
     }
     return read("".join(f"{name} {value}\n" for name, value in series.items()))
 

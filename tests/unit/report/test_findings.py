@@ -108,7 +108,7 @@ def test_command_without_a_known_endpoint_requires_one() -> None:
 
 
 @pytest.mark.parametrize(
-    ("count", "most"), [("100000", "102.5 GiB"), ("500", "5500.0 MiB")]
+    ("count", "most"), [("100000", "about 100 GiB"), ("500", "about 5.4 GiB")]
 )
 def test_raft_log_says_how_far_it_may_grow(count: str, most: str) -> None:
     flags = FLAGS | {"snapshot-count": count}
@@ -117,7 +117,7 @@ def test_raft_log_says_how_far_it_may_grow(count: str, most: str) -> None:
 
 def test_raft_log_of_unknown_flags_says_no_figure() -> None:
     text = " ".join(only(LOG_OF_LARGE_VALUES, flags={}).evidence)
-    assert "can grow" not in text
+    assert "would take" not in text
 
 
 def test_traced_bytes_go_before_counted_ones() -> None:
@@ -140,7 +140,7 @@ def test_tracing_from_the_start_replaces_estimates():
 def test_tracing_left_on_is_told_however_little_it_holds() -> None:
     finding = only(IDLE, traced=traced(log_mib=1), time_s=START_S + 600)
     assert steps_of(finding) == "miniet memory db:2379 --trace off"
-    assert "For 10 min" in finding.evidence[0]
+    assert "for 10 min" in finding.evidence[0]
 
 
 def test_no_quota_is_no_finding() -> None:

@@ -1,0 +1,68 @@
+"""Servers with much live data, whose ordinary traffic adds up to many bytes."""
+
+from dataclasses import replace
+
+import pytest
+
+import miniet
+from miniet.doctor.facts import Facts
+from miniet.evidence.heap_profiles import parse_text
+from miniet.units import MIB
+from tests.unit.doctor.members import causes, first, read, scraped
+
+PAGINATING = {"live": 15, "db": 280, "keys": 24_000, "sent": 570 * MIB, "ranges": 1600}
+RESTARTED = {"puts": 2000, "revision": 44_000, "compacted": 43_500, "compactions": 1}
+SORT = (
+    '{"level":"warn","ts":"2025-03-01T04:00:00Z","msg":"request stats",'
+    '"caller":"v3rpc/interceptor.go:197","time spent":"7.4s","remote":"10.0.0.7:48390",'
+    '"response type":"/etcdserverpb.KV/Range","response size":586,"request content":'
+    r'"key:\"/jobs/\" range_end:\"/jobs0\" limit:1 '
+    'sort_order:DESCEND sort_target:MOD "}'
+)
+
+
+def test_pages_are_not_blamed_for_the_peak_of_a_bulk_load():
+    loaded = {"puts": 24_000, "put_bytes": 240 * MIB, "released": 160}
+    assert causes(scraped(**PAGINATING, **loaded)) == []
+    beyond_writes = loaded | {"released": 900}
+    assert first(scraped(**PAGINATING, **beyond_writes)).kind == "large-ranges"
+
+
+def test_the_peak_of_a_startup_is_no_spike():
+    diagnosis = miniet.diagnose(scraped(**PAGINATING, **RESTARTED, released=80))
+    assert (diagnosis.findings, diagnosis.ledger.spike) == ([], None)
+
+
+def test_replayed_entries_of_unknown_size_are_only_a_suspect():
+    evidence = scraped("3.5.33", **RESTARTED, live=400, db=120, keys=4000)
+    assert dict(causes(evidence))["raft-log"] == "possible"
+
+
+def test_a_sorted_range_is_named_despite_its_small_response():
+    evidence = scraped(**RESTARTED, db=120, keys=4000, released=900)
+    finding = first(replace(evidence, log=read(f"{SORT}\n" * 30).log))
+    assert finding.kind == "large-ranges"
+    assert "/jobs/ by 10.0.0.7 with a sort" in finding.evidence[0]
+    assert "paginate" not in finding.steps[0].text
+
+
+def test_the_lower_limit_keeps_the_writers_share_of_a_spike():
+    backlog = {"pending": 500, "slow": 4, "puts": 20_000, "put_bytes": 200 * MIB}
+    diagnosis = miniet.diagnose(scraped(**backlog, live=60, freed=1500))
+    assert diagnosis.limit_after_remedies.depends_on == ["slow-watchers"]
+    assert diagnosis.limit_after_remedies.go_limit_bytes > 300 * MIB
+
+
+@pytest.mark.parametrize(("version", "wal"), [("3.5.33", 200), ("3.6.14", 100)])
+def test_wal_bytes_count_once(version, wal):
+    evidence = scraped(version, wal=wal * MIB, received=100 * MIB)
+    assert Facts(evidence).written_bytes == 100 * MIB
+
+
+def test_small_responses_do_not_hide_the_largest_in_a_profile():
+    frame = "#\t0x1\tetcdserverpb.(*RangeResponse).Marshal+0x1\tf.go:1\n"
+    heap = parse_text(
+        "heap profile: 0: 0 [2: 2] @ heap/1048576\n"
+        f"0: 0 [900: 90000] @ 0x1\n{frame}\n0: 0 [2: {80 * MIB}] @ 0x1\n{frame}"
+    )
+    assert Facts(replace(scraped(), heap=heap)).concurrent_range_bytes == 40 * MIB
