@@ -1,5 +1,6 @@
 """Metrics over time: which ones are kept, restarts, gaps, thinning and joining."""
 
+import math
 import re
 from bisect import bisect_left
 from collections.abc import Mapping, Sequence
@@ -112,11 +113,26 @@ def has_restarted(old: MetricSample, new: MetricSample) -> bool:
     """Detect a restart by the start time or, without it, by a counter reset."""
     a, b = old.series, new.series
     if STARTED in a and STARTED in b:
+        if a[STARTED] == b[STARTED]:
+            return False
         # A clock adjustment moves the start time too, but not past the older sample.
         has_moved = b[STARTED] - a[STARTED] > _START_JITTER_S
         if has_moved and b[STARTED] > time_of(old) - _START_JITTER_S:
             return True
-    return any(b[name] < a[name] for name in _COUNTERS if name in a and name in b)
+    return any(after < before for before, after in _counters(old, new))
+
+
+def _counters(old: MetricSample, new: MetricSample) -> list[tuple[float, float]]:
+    a, b = old.series, new.series
+    return [(a[name], b[name]) for name in _COUNTERS if name in a and name in b]
+
+
+def _is_same_process(one: MetricSample, other: MetricSample) -> bool:
+    """Compare start times or, without them, the counters of samples close in time."""
+    a, b = one.series, other.series
+    if STARTED in a and STARTED in b:
+        return abs(a[STARTED] - b[STARTED]) <= _START_JITTER_S
+    return all(max(pair) <= 2 * min(pair) for pair in _counters(one, other))
 
 
 def step_of(samples: Sequence[MetricSample]) -> float:
@@ -156,15 +172,39 @@ def thin(times: Sequence[float], sizes: Sequence[float], count: int) -> set[int]
 def join(exports: Sequence[Sequence[MetricSample]]) -> list[MetricSample]:
     """Join series of one member: of different periods, or of different metrics."""
     ranked = sorted(exports, key=lambda samples: RESIDENT not in samples[-1].series)
-    joined: list[MetricSample] = []
+    if len(ranked) < 2:
+        return sorted((each for samples in ranked for each in samples), key=time_of)
+    timed = [samples for samples in ranked if RESIDENT in samples[-1].series]
+    joined = _interleaved(timed or ranked[:1])
     for samples in ranked:
-        if not joined or RESIDENT in samples[-1].series:
-            by_time = {time_of(each): each for each in (*samples, *joined)}
-            joined = sorted(by_time.values(), key=time_of)
-        if len(ranked) > 1:
-            step_s = step_of(samples)
-            joined = [_filled(each, samples, step_s) for each in joined]
+        step_s = step_of(samples)
+        joined = [_filled(each, samples, step_s) for each in joined]
     return joined
+
+
+def _interleaved(sources: Sequence[Sequence[MetricSample]]) -> list[MetricSample]:
+    """Merge sources by time, without samples that another source has overtaken.
+
+    A step of `query_range` repeats the latest scrape, so it is older than its time.
+    """
+    by_time: dict[float, tuple[int, MetricSample]] = {}
+    for source, samples in enumerate(sources):
+        for sample in samples:
+            by_time.setdefault(time_of(sample), (source, sample))
+    kept: list[MetricSample] = []
+    last_source = 0
+    for source, sample in (by_time[time_s] for time_s in sorted(by_time)):
+        if not kept or source == last_source or not _is_older(sample, kept[-1]):
+            kept.append(sample)
+            last_source = source
+    return kept
+
+
+def _is_older(sample: MetricSample, other: MetricSample) -> bool:
+    """Return whether `sample` was scraped before `other`, whatever their times are."""
+    if _is_same_process(sample, other):
+        return any(own < theirs for own, theirs in _counters(sample, other))
+    return sample.series.get(STARTED, math.inf) < other.series.get(STARTED, 0)
 
 
 def _filled(
@@ -172,11 +212,12 @@ def _filled(
 ) -> MetricSample:
     """Add the metrics that only the nearest of `others` has."""
     now = time_of(sample)
-    index = bisect_left(others, now - step_s / 2, key=time_of)
-    for near in others[index : index + 1]:
-        is_near = time_of(near) <= now + step_s / 2
-        if near is not sample and is_near:
-            return replace(sample, series={**near.series, **sample.series})
+    index = bisect_left(others, now, key=time_of)
+    around = others[max(0, index - 1) : index + 1]
+    near = min(around, key=lambda each: abs(time_of(each) - now))
+    is_near = abs(time_of(near) - now) <= step_s / 2
+    if near is not sample and is_near and _is_same_process(near, sample):
+        return replace(sample, series={**near.series, **sample.series})
     return sample
 
 
