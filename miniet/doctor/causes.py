@@ -76,7 +76,10 @@ def _backlog(old: Facts, new: Facts, least: float) -> Cause | None:
         )
     replayed = new.replayed_bytes - old.replayed_bytes
     if replayed - _usual(old, new, old.replayed_bytes) >= least:
-        return Cause(Part.WATCH_BACKLOG, f"Watchers caught up on {size(replayed)}.")
+        return Cause(
+            Part.WATCH_BACKLOG,
+            f"Watchers that were behind received {size(replayed)} of events.",
+        )
     return None
 
 
@@ -91,7 +94,10 @@ def _writes(old: Facts, new: Facts, least: float) -> Cause | None:
     earlier = old.written_bytes // max(1, old.applied_count)
     if added * each - displaced * earlier < least:
         return None
-    text = f"The member applied {counted(count, 'write')} of {size(each)} on average."
+    text = (
+        f"During the rise, the member applied {counted(count, 'write')} of "
+        f"{size(each)} on average."
+    )
     logged = new.evidence.log.requests if new.evidence.log else ()
     writers = [g for g in logged if g.client and g.method in ("Put", "Txn")]
     for group in sorted(writers, key=lambda group: group.request_bytes)[-1:]:
@@ -109,10 +115,11 @@ def _ranges(old: Facts, new: Facts, least: float) -> Cause | None:
     is_stuck &= running * new.counts.backend_in_use_bytes >= least
     if READ_COPIES * unusual < least and not is_stuck:
         return None
-    text = f"{counted(calls, 'Range call')} returned {size(max(0, read))}"
-    return Cause(
-        Part.RANGES, text + (f", with {running} unfinished." if running else ".")
+    text = (
+        f"During the rise, {counted(calls, 'Range call')} returned {size(max(0, read))}"
     )
+    unfinished = f", with {running} still in progress" if running else ""
+    return Cause(Part.RANGES, f"{text}{unfinished}.")
 
 
 def _defragmentation(old: Facts, new: Facts) -> Cause | None:

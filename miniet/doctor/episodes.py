@@ -20,7 +20,11 @@ HEALTHY_LOG_BYTES = 256 * MIB
 """A raft log that cycles below this is normal: 100,000 entries of 2.5 KiB."""
 SUDDEN_S = 900
 """A rise within this time is a spike."""
+_GROWTH_S_MIN = 60
+"""A shorter rise is a spike, however even it is."""
 _PEAKS_MAX = 8
+_TOP_SHARE = 0.8
+"""Memory below this share of a peak has receded from it."""
 TEETH_MIN = 2
 _LOG_SLACK_S = 1
 """Some logs round their times to seconds."""
@@ -32,6 +36,8 @@ class Shape(Enum):
     SPIKE = auto()
     GROWTH = auto()
     """Steadily, until the last sample of the process."""
+    PAST_GROWTH = auto()
+    """Steadily, and then it stopped or receded."""
     SAWTOOTH = auto()
     """As it does before every truncation of the raft log."""
 
@@ -58,6 +64,12 @@ class Episode:
     def duration_s(self) -> float:
         """How long the rise took."""
         return self.run.times[self.peak] - self.run.times[self.start]
+
+    @property
+    def has_receded(self) -> bool:
+        """Whether the process outlived this rise."""
+        used = self.run.used
+        return min(used[self.peak :]) < _TOP_SHARE * used[self.peak]
 
     @property
     def is_healthy(self) -> bool:
@@ -91,8 +103,8 @@ def episodes_of(run: Run) -> Iterator[Episode]:
     if growing:
         yield growing
     peaks = trends.peaks_of(used)
-    for peak in peaks[:_PEAKS_MAX]:
-        start = trends.onset_of(used, peak)
+    for peak in (_highest_rss(run, index) for index in peaks[:_PEAKS_MAX]):
+        start = trends.onset_of(run.times, used, peak)
         if not trends.is_rise(used[start], used[peak]):
             continue
         episode = _episode(run, start, peak, run.times[min(peak + 1, len(used) - 1)])
@@ -108,13 +120,14 @@ def episodes_of(run: Run) -> Iterator[Episode]:
             and trends.is_rise(trends.quantile(used[: start + 1], 0.95), used[peak])
             and (alike == 1 or trends.is_rise(trends.quantile(used, 0.8), used[peak]))
         ):
-            yield episode
+            yield _as_growth(episode) or _as_past_growth(episode) or episode
 
 
 def kill_of(run: Run, following: Run | None, end_s: float) -> Kill | None:
     """Judge a process that ended before `end_s`; None without a sign of an OOM kill."""
     last, last_s = len(run.used) - 1, run.times[-1]
-    episode = _episode(run, trends.onset_of(run.used, last), last, end_s)
+    episode = _episode(run, trends.onset_of(run.times, run.used, last), last, end_s)
+    episode = _as_growth(episode) or episode
     is_sudden = episode.duration_s <= SUDDEN_S
     has_risen = trends.is_rise(run.used[episode.start], run.used[last])
     if not (is_sudden and has_risen) and (growing := _growth(run, end_s)):
@@ -133,6 +146,7 @@ def kill_of(run: Run, following: Run | None, end_s: float) -> Kill | None:
     limit = episode.at_peak.ledger.limit_bytes
     # A level that the process survived before is no reason to suspect a kill.
     is_suspect &= run.used[last] > 1.1 * max(run.used[: episode.start + 1])
+    is_suspect &= run.used[last] >= _TOP_SHARE * max(run.used)
     is_suspect &= not limit or (is_sudden and 4 * run.used[last] > limit)
     is_full = is_near_limit(episode.at_peak)
     if "stop" in logged or not (is_full or is_suspect):
@@ -143,15 +157,16 @@ def kill_of(run: Run, following: Run | None, end_s: float) -> Kill | None:
         last_s,
         end_s,
         Confidence.LIKELY if is_likely else Confidence.POSSIBLE,
-        f"It {'restarted' if following else 'stopped responding'} at the top of its "
-        "memory usage. Only the kernel log or the pod status can confirm a kill.",
+        f"The member {'restarted' if following else 'stopped responding'} "
+        f"{'near its memory limit' if is_full else 'at its highest memory usage'}. "
+        "Only the kernel log or the pod status can confirm an OOM kill.",
     )
 
 
 def _proof(run: Run, following: Run) -> str:
     kills = run.samples[-1].series.get(OOM_KILLS)
     if kills is not None and following.samples[0].series.get(OOM_KILLS, 0) > kills:
-        return "Its cgroup counted the kill."
+        return "The OOM kill counter of the member's cgroup increased."
     # The pod status lags, but then lasts until the next termination.
     if following.samples[len(following.samples) // 2].series.get(AFTER_OOM_KILL):
         return "Kubernetes reports the container as OOMKilled."
@@ -170,6 +185,42 @@ def _growth(run: Run, end_s: float) -> Episode | None:
     if _part(episode) is Part.RANGES and episode.duration_s <= SUDDEN_S:
         return None  # a burst that is still building up
     return replace(episode, shape=Shape.GROWTH, bytes_per_s=growth.bytes_per_s)
+
+
+def _highest_rss(run: Run, peak: int) -> int:
+    """Prefer an adjacent sample with as much heap and more RSS: reports show RSS."""
+    around = range(max(0, peak - 1), min(len(run.used), peak + 2))
+    alike = (n for n in around if run.used[n] >= 0.95 * run.used[peak])
+    return max(alike, key=run.resident.__getitem__)
+
+
+def _as_growth(episode: Episode) -> Episode | None:
+    """Recognize growth that is too short for `_growth`, or below an earlier peak."""
+    if episode.has_receded or not _is_steady(episode, len(episode.run.used) - 1):
+        return None
+    rate = episode.rise_bytes / episode.duration_s
+    return replace(episode, shape=Shape.GROWTH, bytes_per_s=rate)
+
+
+def _as_past_growth(episode: Episode) -> Episode | None:
+    """Recognize growth with a known cause that has ended."""
+    run, start = episode.run, episode.start
+    top = run.used[start] + 0.95 * episode.rise_bytes
+    end = next(n for n in range(start, episode.peak + 1) if run.used[n] >= top)
+    if not episode.cause or not _is_steady(episode, end):
+        return None
+    rate = (run.used[end] - run.used[start]) / (run.times[end] - run.times[start])
+    return replace(episode, shape=Shape.PAST_GROWTH, bytes_per_s=rate)
+
+
+def _is_steady(episode: Episode, end: int) -> bool:
+    run, period = episode.run, slice(episode.start, end + 1)
+    return (
+        _part(episode) is not Part.RANGES
+        and episode.rise_bytes >= trends.RISE_BYTES_MIN
+        and run.times[end] - run.times[episode.start] >= _GROWTH_S_MIN
+        and trends.is_steady(run.times[period], run.used[period])
+    )
 
 
 def _episode(run: Run, start: int, peak: int, end_s: float) -> Episode:

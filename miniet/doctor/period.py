@@ -30,6 +30,10 @@ from miniet.units import counted, duration, size, utc
 POINTS = 400
 _RUNS_MAX = 20
 """Of a crash loop, only the first and the latest processes are examined."""
+_FULL_SHARE = 0.99
+"""etcd rejects the write that would exceed the quota, so the file may stay below it."""
+_WRITTEN = (Part.RAFT_LOG, Part.INDEX, Part.LEASES)
+"""Parts that cannot grow while the database is full."""
 _SNAPSHOTS = "etcd_debugging_snap_save_total_duration_seconds_count"
 _COUNTED_EVENTS = {
     "etcd_debugging_mvcc_compact_revision": EventKind.COMPACTION,
@@ -60,7 +64,8 @@ class Period:
             end_s = _restart_s(run, following) if following else self.down_s
             if end_s and (kill := kill_of(run, following, end_s)):
                 self.kills.append(kill)
-                episodes = [e for e in episodes if e.peak <= kill.episode.start]
+                start = kill.episode.start
+                episodes = [e for e in episodes if e.peak <= start or e.has_receded]
                 episodes.append(kill.episode)
             self.episodes += episodes
         self.present = present
@@ -97,9 +102,25 @@ class Period:
         """The growth of memory that continues at the present."""
         for episode in self.episodes:
             is_current = episode.run is self.runs[-1] and not self.down_s
-            if is_current and episode.shape is Shape.GROWTH and not episode.is_healthy:
+            is_growth = episode.shape is Shape.GROWTH and not episode.is_healthy
+            if is_current and is_growth and not self.is_stopped_by_quota(episode):
                 return episode
         return None
+
+    @cached_property
+    def is_database_full(self) -> bool:
+        """Whether etcd rejects writes at the present."""
+        health, facts = self.present.capture.health, self.present.facts
+        if health and any(alarm.kind == "NOSPACE" for alarm in health.alarms):
+            return True
+        quota = facts.total("etcd_server_quota_backend_bytes")
+        return 0 < _FULL_SHARE * quota <= facts.counts.backend_size_bytes
+
+    def is_stopped_by_quota(self, episode: Episode) -> bool:
+        """Return whether writes made memory grow until the database was full."""
+        is_latest = episode.run is self.runs[-1] and not episode.has_receded
+        is_written = episode.cause is not None and episode.cause.part in _WRITTEN
+        return is_latest and is_written and self.is_database_full
 
     @cached_property
     def memory_forecast(self) -> Forecast | None:
@@ -119,7 +140,9 @@ class Period:
 
     @cached_property
     def database_forecast(self) -> Forecast | None:
-        """When the database file reaches the quota."""
+        """When the database file reaches the quota; None once it has."""
+        if self.is_database_full:
+            return None
         sizes = {
             series.time_of(sample): found
             for run in self.runs
@@ -145,16 +168,19 @@ class Period:
         if not self.runs or self.present.is_miniet:
             return
         metric = self.present.evidence.metric
-        missing = [f"{n} ({use})" for n, use in _NEEDED.items() if metric(n) is None]
+        missing = [
+            f"{n} (for {use})" for n, use in _NEEDED.items() if metric(n) is None
+        ]
         if missing:
             yield f"The time series lacks {', '.join(missing)}."
         killed = {kill.episode.run for kill in self.kills}
         others = [_restart_s(a, b) for a, b in pairwise(self.runs) if a not in killed]
         if others:
             yield (
-                f"No cause is visible for {counted(len(others), 'restart')}, last "
-                f"at {utc(others[-1])}. A spike can fit between two samples: if a "
-                "restart was not planned, add etcd's log and the kernel log."
+                f"No cause is visible for {counted(len(others), 'restart')}"
+                f"{', the last' if others[1:] else ''} at {utc(others[-1])}. An OOM "
+                "kill can happen between two samples: if a restart was not planned, "
+                "add etcd's log and the kernel log to this command."
             )
 
     def timeline(self) -> Timeline:
@@ -261,7 +287,7 @@ class Period:
         if missing_s := sum(gap.end_s - gap.start_s for gap in self.history.gaps):
             text += f" (no samples for {duration(missing_s)})"
         if any(episode.shape is Shape.SAWTOOTH for episode in self.episodes):
-            text += "; its sawtooth is the raft log's cycle"
+            text += "; the sawtooth comes from raft log truncation"
         return f"{text}."
 
 

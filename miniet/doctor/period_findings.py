@@ -37,6 +37,8 @@ _CAUSES: dict[Part, tuple[str, str, Callable[[Case], Finding | None]]] = {
     Part.BUFFERS: ("spike", "a defragmentation", lambda _: None),
 }
 """For each cause: the kind of its finding, its name, and the rule with its remedy."""
+_TOTALS = {"large-ranges": "Range call"}
+"""Marks a rule's sentence on totals since startup, which a cause gives for the rise."""
 _RECORD = (
     "Add etcd's log to this command. To catch the next rise with a heap profile, start "
     "etcd with --enable-pprof and run miniet record on its host."
@@ -51,7 +53,7 @@ def over_time(period: Period, present: Sequence[Finding]) -> list[Finding]:
         if is_visible and not episode.is_healthy:
             by_kind.setdefault(_kind(episode), []).append(episode)
     found = [_rise(period, episodes, present) for episodes in by_kind.values()]
-    found += [*_kill(period), *_down(period), *_quota(period, present)]
+    found += [*_kill(period), *_down(period), *_quota(period)]
     replaced = {finding.kind for finding in found}
     if period.kills:
         replaced.add("memory-limit")
@@ -87,12 +89,13 @@ def _kill(period: Period) -> Iterator[Finding]:
     limit = (
         f", with a limit of {size(ledger.limit_bytes)}" if ledger.limit_bytes else ""
     )
-    evidence = [kill.evidence, f"Its last RSS was {size(ledger.total_bytes)}{limit}."]
+    rss = size(ledger.total_bytes)
+    evidence = [kill.evidence, f"RSS was {rss} in the last sample{limit}."]
     if (unsure_s := kill.before_s - kill.after_s) >= 1:
         evidence.append(f"The kill may have been up to {duration(unsure_s)} later.")
     if len(period.kills) > 1:
         evidence.append(
-            f"At least {len(period.kills)} processes ended like this, the last at "
+            f"This happened at least {len(period.kills)} times, most recently at "
             f"{utc(period.kills[-1].after_s)}."
         )
     steps = [by_hand("Raise the memory limit until the cause is fixed.")]
@@ -103,7 +106,8 @@ def _kill(period: Period) -> Iterator[Finding]:
         f"{_because(kill.episode)}",
         evidence=evidence,
         steps=steps if kill.episode.cause else [*steps, by_hand(_RECORD)],
-        price="The kill cut the rise short: this load may exceed the advised limit.",
+        price="Memory was still rising at the kill, so this load may need more than "
+        "the limit that this report advises.",
         confidence=kill.confidence,
         resident_bytes=ledger.total_bytes,
     )
@@ -118,7 +122,7 @@ def _down(period: Period) -> Iterator[Finding]:
             severity=Severity.SOON,
             title=f"The member has not responded since "
             f"{utc(period.runs[-1].times[-1])}",
-            evidence=("This report describes its last sample.",),
+            evidence=("This report describes the last sample before that.",),
             steps=[
                 by_hand("Unless it was stopped on purpose, check its log and host.")
             ],
@@ -140,25 +144,38 @@ def _rise(
     ]
     if episode.rise_bytes < RISE_BYTES_MIN:
         title, evidence = "Memory spiked between two samples", []
-    evidence += [episode.cause.evidence] if episode.cause else []
-    severity = Severity.COSTS
+    rule_evidence = list(finding.evidence)
+    if episode.cause:
+        evidence.append(episode.cause.evidence)
+        if (mark := _TOTALS.get(finding.kind)) and mark in episode.cause.evidence:
+            rule_evidence = [text for text in rule_evidence if mark not in text]
+    severity, outlook = Severity.COSTS, []
     if episode.shape is Shape.SAWTOOTH:
         title = f"RSS cycles between {low} and {high}"
     elif episode is period.growing and (forecast := period.memory_forecast):
         title = f"Memory grows by {_rate(forecast.bytes_per_s)}"
         if forecast.limit_bytes is None:
-            evidence.append("Pass --memory-limit to see when the limit is reached.")
+            outlook.append("Pass --memory-limit to see when the limit is reached.")
         elif forecast.reached_s:
-            evidence.append(_reaches(period, forecast.limit_bytes, forecast.reached_s))
+            limit = f"the limit of {size(forecast.limit_bytes)}"
+            outlook.append(_reaches(period, "memory", limit, forecast.reached_s))
             severity = (
                 Severity.SOON if _is_soon(period, forecast.reached_s) else severity
             )
-    elif len(episodes) > 1:
-        evidence.append(f"This happened at least {counted(len(episodes), 'time')}.")
+    else:
+        if episode.shape in (Shape.GROWTH, Shape.PAST_GROWTH):
+            title = f"Memory grew by {_rate(episode.bytes_per_s)}"
+        if period.is_stopped_by_quota(episode):
+            outlook.append(
+                "The growth has stopped because the database is full, and will resume "
+                "when etcd accepts writes again."
+            )
+        if len(episodes) > 1:
+            outlook.append(f"This happened at least {counted(len(episodes), 'time')}.")
     return replace(
         finding,
         title=f"{title} {_because(episode)}",
-        evidence=(*evidence, *finding.evidence),
+        evidence=(*evidence, *outlook, *rule_evidence),
         severity=severity,
         confidence=min(finding.confidence, Confidence.LIKELY, key=[*Confidence].index),
         resident_bytes=max(finding.resident_bytes, episode.rise_bytes),
@@ -189,24 +206,27 @@ def _remedy(episode: Episode, present: Sequence[Finding]) -> Finding:
     )
 
 
-def _quota(period: Period, present: Sequence[Finding]) -> Iterator[Finding]:
+def _quota(period: Period) -> Iterator[Finding]:
     forecast = period.database_forecast
     if not (forecast and forecast.limit_bytes and forecast.reached_s):
         return
-    is_full = any(finding.kind == "no-space" for finding in present)
-    if is_full or not _is_soon(period, forecast.reached_s):
+    if not _is_soon(period, forecast.reached_s):
         return
+    quota = f"its quota of {size(forecast.limit_bytes)}"
     yield Finding(
         kind="quota-forecast",
         severity=Severity.SOON,
         title=f"The database grows towards its quota by {_rate(forecast.bytes_per_s)}",
         evidence=(
-            _reaches(period, forecast.limit_bytes, forecast.reached_s),
+            _reaches(period, "the database", quota, forecast.reached_s),
             "At the quota, etcd raises NOSPACE and rejects all writes.",
         ),
         steps=[
             run(period.present.ctl.miniet("keys")),
-            by_hand("Compact if history grows; fix the client if live keys do."),
+            by_hand(
+                "If old revisions take most of the space, compact the history. If "
+                "live keys do, fix the client that creates them."
+            ),
         ],
         price="",
         confidence=Confidence.LIKELY,
@@ -218,9 +238,14 @@ def _is_soon(period: Period, reached_s: float) -> bool:
     return left_s <= min(SOON_S, _EXTRAPOLATION_MAX * period.duration_s)
 
 
-def _reaches(period: Period, limit: int, reached_s: float) -> str:
-    left = duration(reached_s - period.runs[-1].times[-1])
-    return f"At this rate it reaches {size(limit)} about {left} after the last sample."
+def _reaches(period: Period, subject: str, limit: str, reached_s: float) -> str:
+    left_s = reached_s - period.runs[-1].times[-1]
+    if left_s < 1:
+        return f"{subject.capitalize()} has reached {limit}."
+    return (
+        f"At this rate, {subject} reaches {limit} about {duration(left_s)} after the "
+        "last sample."
+    )
 
 
 def _rate(bytes_per_s: float) -> str:

@@ -14,6 +14,8 @@ _GROWTH_RATIO = 1.2
 _WINDOWS = 6
 _LEAD_UP = 30
 """Samples before a peak in which its rise is looked for first."""
+_KNEE_RATIO = 6
+"""Where a rise begins, the slope increases at least this many times."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,8 +65,36 @@ def growth_of(times: Sequence[float], sizes: Sequence[float]) -> Growth | None:
             and is_rise(max(usual, floor[0]), floor[-1], _GROWTH_RATIO)
         ):
             fitted = linear_regression([times[n] for n in lows[1:]], floor[1:])
-            return Growth(lows[0], fitted.slope)
+            window_s = (times[-1] - times[edges[0]]) / _WINDOWS
+            start = _earlier_low(times, sizes, lows[0], window_s, least)
+            return Growth(_knee(times, sizes, start, lows[-1]), fitted.slope)
     return None
+
+
+def _earlier_low(
+    times: Sequence[float],
+    sizes: Sequence[float],
+    low: int,
+    window_s: float,
+    least: float,
+) -> int:
+    """Follow growth back in time while each window's low is lower by `least`."""
+    while window := range(bisect_left(times, times[low] - window_s), low):
+        earlier = min(window, key=sizes.__getitem__)
+        if sizes[low] - sizes[earlier] <= least:
+            break
+        low = earlier
+    return low
+
+
+def is_steady(times: Sequence[float], sizes: Sequence[float]) -> bool:
+    """Return whether every quarter of a period adds to its rise."""
+    span_s, rise = times[-1] - times[0], sizes[-1] - sizes[0]
+    if not span_s or max(b - a for a, b in pairwise(times)) > span_s / _WINDOWS:
+        return False
+    marks = (times[-1] - span_s * n / 4 for n in range(3, -1, -1))
+    floor = [sizes[0], *(min(sizes[bisect_left(times, mark) :]) for mark in marks)]
+    return all(b - a > rise / 16 > 0 for a, b in pairwise(floor))
 
 
 def peaks_of(sizes: Sequence[float]) -> list[int]:
@@ -76,10 +106,42 @@ def peaks_of(sizes: Sequence[float]) -> list[int]:
     return sorted(tops, key=lambda index: -sizes[index])
 
 
-def onset_of(sizes: Sequence[float], peak: int) -> int:
+def onset_of(times: Sequence[float], sizes: Sequence[float], peak: int) -> int:
     """Return the last sample before the rise to a peak."""
-    top, low = sizes[peak], quantile(sizes[: peak + 1], 0.1)
-    recent = min(sizes[max(0, peak - _LEAD_UP) : peak + 1])
+    first = _after_earlier_peak(sizes, peak)
+    top, low = sizes[peak], min(sizes[peak], quantile(sizes[first : peak + 1], 0.1))
+    recent = min(sizes[max(first, peak - _LEAD_UP) : peak + 1])
     if 2 * (top - recent) >= top - low:
         low = recent
-    return next(n for n in range(peak, -1, -1) if sizes[n] <= low + (top - low) / 20)
+    start = next(n for n in range(peak, -1, -1) if sizes[n] <= low + (top - low) / 20)
+    return _knee(times, sizes, start, peak)
+
+
+def _after_earlier_peak(sizes: Sequence[float], peak: int) -> int:
+    """Return the first sample after the last rise that receded before `peak`."""
+    valley = sizes[peak]
+    for index in range(peak, -1, -1):
+        if is_rise(valley, sizes[index]):
+            return index + 1
+        valley = min(valley, sizes[index])
+    return 0
+
+
+def _knee(times: Sequence[float], sizes: Sequence[float], start: int, peak: int) -> int:
+    """Skip a slow and small climb, such as a warm-up, before the actual rise."""
+
+    def slope(a: int, b: int) -> float:
+        return (sizes[b] - sizes[a]) / (times[b] - times[a] or 1)
+
+    low, rise = sizes[start], sizes[peak] - sizes[start]
+    if rise <= 0:
+        return start
+    half = next(n for n in range(start, peak + 1) if sizes[n] >= low + rise / 2)
+    mean = slope(start, half)
+    knee = min(
+        range(start, half), key=lambda n: sizes[n] - mean * (times[n] - times[start])
+    )
+    while knee > start and _KNEE_RATIO * slope(knee - 1, knee) > slope(knee, half):
+        knee -= 1
+    is_slow = _KNEE_RATIO * slope(start, knee) <= slope(knee, half)
+    return knee if is_slow and sizes[knee] - low <= rise / 3 else start

@@ -1,17 +1,18 @@
 """The doctor tells spikes, leaks and sawtooths apart, and dates OOM kills."""
 
 from dataclasses import replace
+from itertools import pairwise
 
 import pytest
 
 import miniet
-from miniet.doctor import period
+from miniet.doctor import period, trends
 from miniet.doctor.parts import Part
 from miniet.evidence import series
 from miniet.evidence.merge import merge
 from miniet.evidence.metrics import STARTED
 from miniet.evidence.model import History, LogDigest, LogEvent, RequestGroup
-from miniet.units import MIB, utc
+from miniet.units import MIB, size, utc
 from tests.support.member_series import (
     HOUR,
     START_S,
@@ -172,3 +173,155 @@ def test_growth_is_not_extended_across_the_gap_to_a_later_source():
     )
     assert (times(found, "gap"), found.timeline.forecasts) == ([AT], [])
     assert kinds(found)[0] == "watchers"
+
+
+def exported(samples, step_s, late_s, dropped=""):
+    """Return samples as `query_range` does: each step has an earlier scrape."""
+    return [
+        replace(
+            each,
+            series={k: n for k, n in each.series.items() if k != dropped},
+            time_s=each.time_s + late_s,
+        )
+        for each in samples[:: step_s // STEP]
+    ]
+
+
+def test_falling_counter_of_the_same_process_is_no_restart():
+    first, second = simulate(STEP, STEP)
+    assert not series.has_restarted(second, replace(first, time_s=second.time_s + 1))
+
+
+def test_restart_within_a_second_of_startup_is_found_by_its_counters():
+    first, second = simulate(STEP, STEP)
+    values = {**first.series, STARTED: first.series[STARTED] + 1}
+    assert series.has_restarted(second, replace(second, series=values))
+
+
+@pytest.mark.parametrize("step_s", [STEP, 3 * STEP])
+@pytest.mark.parametrize("export_first", [True, False])
+def test_late_export_beside_a_recording_adds_no_restart(step_s, export_first):
+    samples = list(simulate(HOUR, STEP, lambda now: Load(restarts=now == 31 * STEP)))
+    sources = [samples, exported(samples, step_s, 1.5 * STEP)]
+    evidence = merge(
+        [
+            series.series_part("x", each, History())
+            for each in sources[:: -1 if export_first else 1]
+        ]
+    )
+    found = miniet.diagnose(evidence)
+    assert (len(times(found, "restart")), times(found, "oom-kill")) == (1, [])
+    puts = [each.series["etcd_mvcc_put_total"] for each in evidence.metrics]
+    assert sum(b < a for a, b in pairwise(puts)) == 1
+
+
+def test_late_export_without_start_times_adds_no_restart():
+    samples = list(simulate(HOUR, STEP))[5:]
+    joined = series.join([samples, exported(samples, STEP, 1.5 * STEP, STARTED)])
+    puts = [each.series["etcd_mvcc_put_total"] for each in joined]
+    assert puts == sorted(puts)
+
+
+def spike_then_leak(now):
+    """Warm up, list for ten minutes, then leak watches below that peak."""
+    return Load(
+        value_bytes=10,
+        hidden_bytes=min(now, 4 * STEP) * 30 * MIB // (4 * STEP),
+        listed_bytes=400 * MIB * (10 * STEP <= now < 20 * STEP),
+        watchers=max(300, 200 * (now - 25 * STEP)) if now <= 45 * STEP else 300,
+        restarts=now == 46 * STEP,
+    )
+
+
+@pytest.mark.parametrize("step_s", [STEP, 2 * STEP, 5 * STEP])
+def test_restart_below_a_survived_peak_is_no_kill(step_s):
+    samples = exported(list(simulate(50 * STEP, STEP, spike_then_leak)), step_s, 0)
+    found = miniet.diagnose(merge([series.series_part("x", samples, History())]))
+    assert kinds(found)[:2] == ["large-ranges", "watchers"]
+    assert len(times(found, "spike")) == (1 if step_s < 5 * STEP else 2)
+
+
+def test_confirmed_kill_does_not_hide_an_earlier_spike():
+    def load(now):
+        spike = 900 * MIB * (now == AT)
+        return Load(watchers=50 * now + 1, listed_bytes=spike, restarts=now == END)
+
+    log = LogDigest(events=[LogEvent(kind="oom", time_s=START_S + END - 40)])
+    found = diagnose(load, log=log)
+    assert "open watches" in found.findings[0].title
+    assert "large-ranges" in kinds(found)
+
+
+def test_leak_below_an_earlier_spike_gets_a_forecast():
+    found = diagnose(spike_then_leak, 45 * STEP, limit=2048)
+    leak = found.findings[kinds(found).index("watchers")]
+    assert leak.title.startswith("Memory grows by")
+    assert len(times(found, "spike")) == 1
+    assert found.timeline.forecasts[0].reached_s > START_S + 45 * STEP
+
+
+def test_leak_that_has_stopped_is_no_spike_and_has_no_forecast():
+    def load(now):
+        return Load(value_bytes=10, watchers=300 + 500 * max(0, min(now - HOUR, 1200)))
+
+    found = diagnose(load, 2 * HOUR)
+    assert found.findings[0].title.startswith("Memory grew by")
+    assert (times(found, "spike"), found.timeline.forecasts) == ([], [])
+
+
+def test_spike_is_dated_from_the_level_before_it_and_not_from_the_warm_up():
+    found = diagnose(spike_then_leak, 12 * STEP)
+    text = " ".join(found.findings[0].evidence)
+    assert text.startswith(f"From {utc(START_S + 9 * STEP)},")
+    assert text.count("Range call") == 1
+    listing = [p for p in found.timeline.points if p.ledger.size(Part.RANGES)]
+    assert listing[0].time_s >= START_S + 10 * STEP
+
+
+@pytest.mark.parametrize(
+    ("mib", "onset"),
+    [
+        ([20, 40, 48, 50, 50, 52, 52, 100, 230, 390], 6),
+        ([20, 52, 280], 1),
+        ([50, 50, 50, 80, 110, 140, 170, 200], 2),
+        ([50, 50, 50, 60, 90, 130, 210, 370, 690], 3),
+        ([20, 50, 390, 280, 90, 100, 130, 160], 4),
+    ],
+)
+def test_onset_is_the_last_sample_before_the_rise(mib, onset):
+    sizes = [each * MIB for each in mib]
+    assert trends.onset_of(range(len(mib)), sizes, len(mib) - 1) == onset
+
+
+@pytest.mark.parametrize("onset", range(5, 60, 6))
+def test_growth_is_dated_from_its_onset(onset):
+    sizes = [(50 + 10 * max(0, n - onset)) * MIB for n in range(100)]
+    assert trends.growth_of(range(100), sizes).start == pytest.approx(onset, abs=2)
+
+
+@pytest.mark.parametrize("is_full", [False, True])
+def test_full_database_ends_both_forecasts(is_full):
+    def load(now):
+        stored = (2048 if is_full else 1900) * MIB - (HOUR - now) * 400_000
+        return Load(value_bytes=20_000, database_bytes=stored)
+
+    found = diagnose(load, HOUR, limit=4096)
+    text = " ".join(sentence for each in found.findings for sentence in each.evidence)
+    assert kinds(found)[0] == "quota" or not is_full
+    assert len(found.timeline.forecasts) == (0 if is_full else 2)
+    assert ("growth has stopped" in text) == is_full
+    for subject in ("memory reaches the limit of", "the database reaches its quota of"):
+        assert (f"At this rate, {subject}" in text) != is_full
+
+
+def test_spike_has_the_highest_rss_of_its_samples():
+    samples = list(simulate(END, STEP, list_burst(AT, STEP, restarts=False)))
+    peak = samples[AT // STEP].series
+    highest = peak[series.RESIDENT] + 20 * MIB
+    values = {**peak, series.RESIDENT: highest}
+    values["go_memstats_heap_inuse_bytes"] -= MIB
+    samples.insert(
+        AT // STEP + 1, replace(samples[0], series=values, time_s=START_S + AT + 1)
+    )
+    found = miniet.diagnose(merge([series.series_part("x", samples, History())]))
+    assert size(highest) in found.findings[0].title
