@@ -128,6 +128,15 @@ def _retention_s(case: Case) -> float | None:
     return None
 
 
+def _is_compacted(case: Case) -> bool:
+    """Return whether compactions are regular, or one happened between the samples."""
+    revisions = {
+        sample.series.get("etcd_debugging_mvcc_compact_revision")
+        for sample in case.evidence.metrics
+    }
+    return case.facts.compacts_regularly or len(revisions - {None}) > 1
+
+
 def _written_settings(case: Case) -> set[str]:
     settings = case.evidence.configuration.settings
     return {name for name, each in settings.items() if each.form is not Form.REPORTED}
@@ -183,6 +192,11 @@ class _Projection:
             sizes[Part.UNEXPLAINED] = ledger.size(Part.UNEXPLAINED)
         return +Counter({p: n for p, n in sizes.items() if p not in _RECALCULATED})
 
+    @property
+    def garbage_share(self) -> float:
+        """GOGC as a ratio; a scrape can show it although the settings are unknown."""
+        return 1 if self.facts.is_miniet else self.facts.heap_factor - 1
+
     @cached_property
     def limit(self) -> MemoryLimit:
         """The container limit that the scenario needs."""
@@ -191,7 +205,7 @@ class _Projection:
             self.profile,
             listing_clients=self.scenario.list_count,
             flags={
-                "GOGC": self.facts.setting("GOGC"),
+                "GOGC": str(round(100 * self.garbage_share)),
                 "snapshot-count": str(self.scenario.snapshot_count),
                 _CATCH_UP: str(self.scenario.catch_up_count),
             },
@@ -228,6 +242,9 @@ class _Projection:
         if facts.is_miniet:
             yield "The measurement is of miniet; the prediction is for etcd."
         yield self.profile.note
+        grows_forever = not scenario.retention_s and not _is_compacted(self.case)
+        if not scenario.retention_s and not grows_forever:
+            yield "The history is compacted, but the sources do not show the retention."
         if scenario.writes_per_s is None or not scenario.retention_s:
             yield "Set both write rate and retention to predict the history size."
         elif scenario.retention_s == _retention_s(self.case):
@@ -238,18 +255,19 @@ class _Projection:
         if stored > quota > 0:
             yield (
                 f"The database would need {size(stored)}, but etcd rejects writes at "
-                f"its quota of {size(quota)}."
+                f"its quota of {size(quota)}. This scenario needs a higher "
+                "--quota-backend-bytes."
             )
-        elif not scenario.retention_s and 0 < quota - stored < _WEEK_S * growth:
+        elif grows_forever and 0 < quota - stored < _WEEK_S * growth:
             left = duration((quota - stored) / growth)
-            yield f"Without compaction, the database reaches its quota in {left}."
+            yield f"If nothing compacts it, the database reaches its quota in {left}."
         if 2 * stored < facts.counts.backend_size_bytes:
             yield "The database file shrinks only when it is defragmented."
         if scenario.value_bytes > MAX_REQUEST_BYTES:
             yield "Writes of this size exceed the default --max-request-bytes."
 
     def _garbage_bytes(self, live: int) -> int:
-        garbage = live * (1 if self.facts.is_miniet else self.facts.heap_factor - 1)
+        garbage = live * self.garbage_share
         go_limit = parse_go_limit(self.facts.setting("GOMEMLIMIT"))
         if go_limit and self.profile.go.has_memory_limit:
             garbage = min(garbage, max(0, go_limit - live))
@@ -274,7 +292,7 @@ def _steps(case: Case, scenario: Scenario) -> Iterator[Step]:
         )
         for name in sorted(_written_settings(case)):
             if name.endswith(_CATCH_UP) and name != release.catch_up_flag:
-                yield by_hand(f"Remove --{name} when you do.")
+                yield by_hand(f"Remove --{name} when you change the release.")
                 case = _without_setting(case, name)
                 if release.catch_up_flag:
                     settings[release.catch_up_flag] = scenario.catch_up_count

@@ -16,7 +16,7 @@ from miniet.report.html.blocks import write_blocks
 from miniet.report.html.chart_data import ledger_json
 from miniet.report.limit import limit_verdict
 from miniet.report.steps import step_blocks
-from miniet.units import number, size
+from miniet.units import MIB, number, size
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -100,7 +100,7 @@ _CONTROLS = {
     ),
     "catch_up_count": _Control(
         label="Catch-up entries",
-        hint="Kept for followers; fixed before 3.5.14",
+        hint="Kept for slow followers; configurable from 3.5.14",
         stops="10 100 200 500 1k 2k 5k 10k 20k 50k 100k",
     ),
     "list_count": _Control(
@@ -162,18 +162,48 @@ def _advice(case: Case, scenario: Scenario, outcome: Outcome) -> Iterator[Block]
     if limit := ledger.limit_bytes:
         fits = ledger.total_bytes - ledger.size(Part.MAPPED_FILE) <= limit
         text.append(
-            f"Without the reclaimable mapped file, it {'fits' if fits else 'exceeds'} "
-            f"the current limit of {size(limit)} (the vertical line)."
+            "Not counting the mapped database file, which the kernel can reclaim, the "
+            f"peak {'fits' if fits else 'exceeds'} the current limit of {size(limit)} "
+            "(the vertical line)."
         )
     yield Paragraph(" ".join([*text, *outcome.notes]))
-    text = [limit_verdict(outcome.limit, listing_clients=scenario.list_count)]
+    yield Paragraph(" ".join(_limit_advice(case, scenario, outcome)))
+    if reasons := list(_reasons_for_lower_limit(outcome)):
+        yield Paragraph(" ".join(["The limit is below the predicted peak.", *reasons]))
+    yield from step_blocks(outcome.steps)
+
+
+def _limit_advice(case: Case, scenario: Scenario, outcome: Outcome) -> Iterator[str]:
+    """Yield the limit, after the condition under which it is safe."""
     # A restart resets the peak, but earlier samples still show it.
     sampled = (sample.series.get(RESIDENT, 0) for sample in case.evidence.metrics)
     seen = max(case.ledger.peak_bytes or 0, case.ledger.total_bytes, *sampled)
     if seen > outcome.limit.limit_bytes:
-        text.append(
-            f"This limit fits only the scenario: the member has already used "
-            f"{size(seen)}. Do not lower its limit until its usage has dropped."
+        yield (
+            f"Do not lower the memory limit yet: the member has already used "
+            f"{size(seen)}, more than this scenario covers. The following holds only "
+            "after the cause of that usage is fixed."
         )
-    yield Paragraph(" ".join(text))
-    yield from step_blocks(outcome.steps)
+    yield limit_verdict(outcome.limit, listing_clients=scenario.list_count)
+
+
+def _reasons_for_lower_limit(outcome: Outcome) -> Iterator[str]:
+    """Explain a limit below the predicted peak, which assumes no memory pressure."""
+    ledger, limit = outcome.ledger, outcome.limit
+    if ledger.total_bytes <= limit.limit_bytes:
+        return
+    mapped, excess = (
+        ledger.size(Part.MAPPED_FILE),
+        ledger.total_bytes - limit.limit_bytes,
+    )
+    if excess > mapped:
+        yield (
+            "It is safe only with that GOMEMLIMIT, which makes Go collect garbage "
+            f"earlier; without it, set {limit.without_go_limit_bytes // MIB} MiB."
+        )
+    if 4 * mapped >= excess:
+        yield (
+            f"The peak includes {size(mapped)} of database file, which the kernel "
+            "reclaims before an OOM kill. Reads then go to disk; to avoid that, add "
+            "this size to the limit."
+        )

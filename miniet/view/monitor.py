@@ -17,6 +17,11 @@ _RESCAN_S = 600
 _EARLY_RESCAN_S = 60
 _DRIFT_SHARE = 0.2
 """A key scan no longer describes a database whose size has changed by this much."""
+_OUTDATED_SCAN = (
+    "The largest prefixes are hidden because the database size has changed by more "
+    f"than {_DRIFT_SHARE:.0%} since the last key scan. They return with the next scan, "
+    "in about a minute."
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,7 +81,7 @@ class Monitor:
         if abs(new - old) <= _DRIFT_SHARE * old:
             return replace(evidence, keys=scan.keys)
         self._has_drifted = True
-        return evidence
+        return evidence.with_notes(_OUTDATED_SCAN) if scan.keys else evidence
 
     def _continued(self, evidence: Evidence) -> MemberReport:
         """Diagnose new evidence together with the member's history."""
@@ -84,8 +89,10 @@ class Monitor:
         if before is None or before.diagnosis.time_s >= evidence.capture.time_s:
             return before or MemberReport(evidence, self._diagnose(evidence))
         if evidence.metrics:
-            old = before.evidence.metrics
-            samples = [*old[:-1], *map(_reduced, old[-1:]), _with_state(evidence)]
+            samples = list(before.evidence.metrics)
+            if samples:
+                samples[-1] = _reduced(_with_state(before.evidence))
+            samples.append(_with_state(evidence))
             del samples[:-POINTS_MAX]
             history = History(gaps=series.gaps_in(samples))
             evidence = replace(evidence, metrics=samples, history=history)
@@ -97,15 +104,21 @@ class Monitor:
 
 
 def _with_state(evidence: Evidence) -> MetricSample:
-    """Return the latest sample with alarms and limit, which etcd does not export."""
-    sample, health = evidence.metrics[-1], evidence.capture.health
-    values = dict(sample.series)
+    """Return the latest sample with alarms and limit, which etcd does not export.
+
+    Its time and RSS become those of the ledger. A local process is read a moment after
+    the scrape, and findings and chart must not show two values for one reading.
+    """
+    sample, capture = evidence.metrics[-1], evidence.capture
+    values, health = dict(sample.series), capture.health
+    if capture.process:
+        values[series.RESIDENT] = capture.process.resident_bytes
     for alarm in health.alarms if health else ():
         labels = {"alarm": f"memberID:{alarm.member_id} alarm:{alarm.kind}"}
         values[series_name(series.ALARM, labels)] = 1
     if limit := Facts(evidence).limit_bytes:
         values[series.LIMIT] = limit
-    return replace(sample, series=values)
+    return replace(sample, series=values, time_s=capture.time_s)
 
 
 def _reduced(sample: MetricSample) -> MetricSample:

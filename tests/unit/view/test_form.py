@@ -1,5 +1,6 @@
 """What-if predictions, as the form requests them."""
 
+import re
 from dataclasses import replace
 
 import pytest
@@ -109,3 +110,36 @@ def test_both_ends_of_every_slider_and_every_shown_value_are_accepted():
 def test_bad_values_are_rejected(name, text, message):
     with pytest.raises(ValueError, match=message):
         submit(scraped(), {name: text})
+
+
+def test_warning_precedes_a_limit_below_the_observed_peak():
+    text = advice(scraped(freed=2000))
+    assert text.index("Do not lower") < text.index("container memory limit")
+
+
+@pytest.mark.parametrize("gogc", [100, 400])
+def test_limit_below_the_peak_names_the_limit_without_gomemlimit(gogc):
+    member = scraped()
+    values = {**member.metrics[0].series, "go_gc_gogc_percent": gogc}
+    member = replace(member, metrics=[replace(member.metrics[0], series=values)])
+    result = submit(member, {"list_count": "70"})
+    [mib] = re.findall(r"without it, set (\d+) MiB", result["advice"])
+    assert int(mib) * MIB >= result["predicted"]["total"]
+    assert "database file" not in result["advice"]
+
+
+def test_limit_below_the_peak_names_the_reclaimable_file_and_the_quota():
+    load = {"value_bytes": "10K", "writes_per_s": "100", "retention_s": "1h"}
+    text = advice(scraped(), **load)
+    assert "of database file, which the kernel reclaims" in text
+    assert "needs a higher --quota-backend-bytes" in text
+    assert "below the predicted peak" not in advice(scraped())
+
+
+def test_quota_forecast_is_only_for_a_history_that_nothing_compacts():
+    load = {"value_bytes": "10K", "writes_per_s": "100"}
+    assert "reaches its quota in" in advice(scraped(), **load)
+    regular = scraped(compactions=10, compacted=950)
+    samples = [*scraped().metrics, *scraped(compacted=500).metrics]
+    for member in (regular, replace(scraped(), metrics=samples)):
+        assert "reaches its quota in" not in advice(member, **load)

@@ -88,7 +88,22 @@ def test_lasting_alarm_is_one_event():
 def test_key_scans_are_rare_and_outdated_ones_are_dropped():
     watched = Watched(a=scraped(db=2))
     assert watched.read(a=scraped(db=2)).members[0].evidence.keys is KEYS
-    assert watched.read(a=scraped(db=9)).members[0].evidence.keys is None
+    (member,) = watched.read(a=scraped(db=9)).members
+    assert member.evidence.keys is None
+    assert any("prefixes are hidden" in note for note in member.diagnosis.notes)
     for _ in range(11):
         watched.read(60, a=scraped(db=9))
     assert watched.scans == [1000, 1080, 1680]
+
+
+def test_text_and_chart_show_the_same_rss_of_a_local_process():
+    def local(scraped_mib, read_mib):
+        member = scraped(rss=scraped_mib)
+        process = replace(member.capture.process, resident_bytes=read_mib * MIB)
+        return replace(member, capture=replace(member.capture, process=process))
+
+    watched = Watched(a=local(40, 50))
+    watched.read(a=local(386, 355))
+    timeline = watched.read(a=local(60, 60)).members[0].diagnosis.timeline
+    assert [p.ledger.resident_bytes / MIB for p in timeline.points] == [50, 355, 60]
+    assert "between 50.0 MiB and 355.0 MiB" in timeline.summary
