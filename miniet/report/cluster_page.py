@@ -66,8 +66,7 @@ def cluster_page(members: Sequence[MemberReport]) -> Document:
     """Return a table with a column for each member, then each finding once."""
     members = sorted(members, key=lambda member: member.name)
     groups = group_findings(members)
-    worst = [group[0][1] for group in groups]
-    summary = [verdict(members[0].evidence.capture, worst), *differences(members)]
+    summary = [cluster_verdict(members, groups), *differences(members)]
     blocks: list[Block] = [Paragraph(" ".join(summary)), members_sheet(members)]
     for number, group in enumerate(groups, 1):
         blocks += _finding(number, group)
@@ -75,6 +74,32 @@ def cluster_page(members: Sequence[MemberReport]) -> Document:
     if notes := list(member_notes(members)):
         blocks += [Heading("Notes"), *map(Paragraph, notes)]
     return Document(f"Comparison of {counted(len(members), 'member')}", blocks)
+
+
+def cluster_verdict(
+    members: Sequence[MemberReport], groups: Sequence[FindingGroup]
+) -> str:
+    """Return the most serious finding and, among several members, whose it is."""
+    text = verdict(members[0].evidence.capture, [group[0][1] for group in groups])
+    return f"On {groups[0][0][0].name}: {text}" if groups and members[1:] else text
+
+
+def clusters_of(members: Sequence[MemberReport]) -> list[list[MemberReport]]:
+    """Group members by cluster. If leaders contradict a group, each stands alone."""
+    ids = _cluster_ids(members)
+    by_id: dict[int | None, list[MemberReport]] = {}
+    for member in members:
+        key = member.evidence.identity.cluster_id if len(ids) > 1 else None
+        by_id.setdefault(key, []).append(member)
+    clusters: list[list[MemberReport]] = []
+    for group in by_id.values():
+        leaders = sum(member.role == "leader" for member in group)
+        clusters += [[member] for member in group] if leaders > 1 else [group]
+    return clusters
+
+
+def _cluster_ids(members: Sequence[MemberReport]) -> set[int | None]:
+    return {member.evidence.identity.cluster_id for member in members} - {None}
 
 
 def group_findings(members: Sequence[MemberReport]) -> list[FindingGroup]:
@@ -105,14 +130,22 @@ def found_on(group: FindingGroup) -> Paragraph:
     """Name the members that have a finding."""
     member, _ = group[0]
     names = ", ".join(sorted(each.name for each, _ in group))
-    details = f" The details are those of {member.name}." if len(group) > 1 else ""
+    details = f" The details below are from {member.name}." if len(group) > 1 else ""
     return Paragraph(f"Found on {names}.{details}")
 
 
 def differences(members: Sequence[MemberReport]) -> Iterator[str]:
     """Yield sentences on large differences between the members."""
-    if len({m.evidence.identity.cluster_id for m in members} - {None}) > 1:
+    clusters = clusters_of(members)
+    if len(_cluster_ids(members)) > 1:
         yield "These members belong to different clusters."
+    elif len(clusters) > 1:
+        yield "Several members are leaders, so they may belong to different clusters."
+    for cluster in clusters:
+        yield from _outlier(cluster)
+
+
+def _outlier(members: Sequence[MemberReport]) -> Iterator[str]:
     measured = [member for member in members if member.diagnosis.ledger.resident_bytes]
     if len(measured) < 2:
         return
@@ -144,7 +177,8 @@ def members_sheet(members: Sequence[MemberReport]) -> Sheet:
             sizes[f"- {part.label}"] = [
                 ledger.size(part) if ledger.entries else None for ledger in ledgers
             ]
-    sizes["peak RSS"] = [ledger.peak_bytes for ledger in ledgers]
+    sizes["peak RSS since startup"] = [ledger.peak_bytes for ledger in ledgers]
+    sizes["highest RSS sampled"] = [_highest_sample(member) for member in members]
     sizes["current memory limit"] = [ledger.limit_bytes for ledger in ledgers]
     for label, name in [
         ("size", "backend_size_bytes"),
@@ -178,23 +212,53 @@ def members_sheet(members: Sequence[MemberReport]) -> Sheet:
     )
 
 
+def _highest_sample(member: MemberReport) -> int | None:
+    """Return the highest RSS of a period, which includes earlier processes."""
+    points = member.diagnosis.timeline.points
+    if len(points) < 2:
+        return None
+    return max(point.ledger.resident_bytes or 0 for point in points) or None
+
+
 def shared_limit(members: Sequence[MemberReport]) -> Iterator[Block]:
-    """Yield the section on the memory limit that suits all members."""
-    limited = [member.diagnosis for member in members if member.diagnosis.limits]
-    if limited:
-        most = max(limited, key=lambda diagnosis: diagnosis.limits[0].limit_bytes)
-        yield Heading("Memory limit")
+    """Yield the section with the memory limit that suits each cluster's members."""
+    clusters = clusters_of(members)
+    paragraphs = [Paragraph(text) for each in clusters for text in _limit_text(each)]
+    if not paragraphs:
+        return
+    yield Heading("Memory limit")
+    yield from paragraphs
+    if len(clusters) > 1 and any(len(cluster) == 1 for cluster in clusters):
         yield Paragraph(
-            "Clients and leadership move, so size all members like the busiest. "
-            + limit_verdict(most.limits[0], listing_clients=most.listing_clients)
+            "Give members of the same cluster the highest of their limits, because "
+            "clients and leadership move."
         )
 
 
-def member_notes(members: Sequence[MemberReport]) -> Iterator[str]:
-    """Yield each note once, with member names unless it applies to all."""
+def _limit_text(cluster: Sequence[MemberReport]) -> Iterator[str]:
+    limited = [member for member in cluster if member.diagnosis.limits]
+    if not limited:
+        return
+    most = max(limited, key=lambda member: member.diagnosis.limits[0].limit_bytes)
+    text = limit_verdict(
+        most.diagnosis.limits[0], listing_clients=most.diagnosis.listing_clients
+    )
+    if others := ", ".join(member.name for member in cluster if member is not most):
+        text += f" Give {others} the same limit, because clients and leadership move."
+    yield f"On {most.name}: {text}"
+
+
+def member_notes(
+    members: Sequence[MemberReport], *, summaries: bool = True
+) -> Iterator[str]:
+    """Yield each note once, with member names unless it applies to all.
+
+    Args:
+        summaries: include the summary of each member's period.
+    """
     names: dict[str, list[str]] = {}
     for member in members:
-        summary = member.diagnosis.timeline.summary
+        summary = member.diagnosis.timeline.summary if summaries else ""
         notes = list(filter(None, (summary, *member.diagnosis.notes)))
         if subjects := ", ".join(dict(member.diagnosis.not_judged)):
             notes.append(f"Not checked, for lack of data: {subjects}.")

@@ -12,8 +12,8 @@ _INTRODUCTIONS = {
     How.START_WITH: "Start the server with:",
 }
 _SET_ENDPOINT = (
-    f"Set {ENDPOINT_VARIABLE} to the client URL of the member that these files came "
-    "from, and add your TLS flags."
+    f"Set {ENDPOINT_VARIABLE} to the client URL of the diagnosed member, and add your "
+    "TLS flags."
 )
 
 

@@ -3,6 +3,7 @@
 import json
 import sys
 from dataclasses import replace
+from itertools import pairwise
 
 import pytest
 from click.testing import CliRunner
@@ -13,13 +14,16 @@ from miniet.client import EtcdClient
 from miniet.doctor.ledger import Ledger
 from miniet.doctor.parts import Entry, Method, Part
 from miniet.doctor.timeline import Event, EventKind, Point, Timeline
-from miniet.evidence.model import Identity
+from miniet.evidence import series
+from miniet.evidence.merge import merge
+from miniet.evidence.model import History, Identity
 from miniet.report import html
 from miniet.report.cluster_page import MemberReport
 from miniet.report.html.diagnosis import diagnosis_page
 from miniet.report.html.writer import write_page
 from miniet.units import MIB, size
 from tests.support.binaries import find_binary
+from tests.support.member_series import Load, simulate
 from tests.support.real_etcd import RealEtcd
 from tests.support.view import viewing
 from tests.unit.doctor.members import scraped
@@ -123,6 +127,32 @@ def test_moments_and_members_can_be_selected(page, show):
     expect(page.locator("#tracks button").first).to_have_text(name)
     page.locator("#tracks button").last.click()
     expect(total(page)).to_have_text("44.0 MiB")
+
+
+def test_period_is_readable_on_a_phone(page, show):
+    def load(now):
+        return Load(watchers=300 + 800_000 * (now > 100), value_bytes=500_000)
+
+    samples = list(simulate(140, 10, load))
+    evidence = merge([series.series_part("x", samples, History())])
+    page.set_viewport_size({"width": 360, "height": 700})
+    show(
+        write_page(diagnosis_page([MemberReport(evidence, miniet.diagnose(evidence))]))
+    )
+    expect(page.get_by_text("RSS was between")).to_have_count(1)
+    expect(page.locator("#bar .bar")).not_to_have_css(
+        "background-color", "rgba(0, 0, 0, 0)"
+    )
+    for place in ("#findings", "#shape"):
+        expect(page.locator(f"{place} time").first).to_have_css("white-space", "nowrap")
+    command = page.locator(".command").first
+    whole, text = command.bounding_box(), command.locator("pre").bounding_box()
+    assert text["width"] > 0.9 * whole["width"]
+    expect(page.locator("#chart .xtick text").nth(1)).to_be_visible()
+    centers = page.locator("#chart .xtick text").evaluate_all(
+        "all => all.map(e => e.getBoundingClientRect()).map(r => r.x + r.width / 2)"
+    )
+    assert min(b - a for a, b in pairwise(sorted(centers))) > 65  # labels are 50 wide
 
 
 @pytest.mark.parametrize("has_plotly", [True, False])

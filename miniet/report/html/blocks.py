@@ -1,6 +1,7 @@
 """Write the blocks of a `Document` as HTML. Every text is escaped."""
 
 import html
+import re
 from collections.abc import Iterable, Sequence
 from itertools import groupby
 
@@ -17,10 +18,17 @@ from miniet.report.sheet import Column, Sheet
 from miniet.terminal import escape_lines
 from miniet.units import size
 
+_DATE = re.compile(r"\b\d{4}-\d\d-\d\d\b")
+
 
 def escape(text: str) -> str:
     """Return text as HTML, with control characters made visible."""
     return html.escape(escape_lines(text))
+
+
+def prose(text: str) -> str:
+    """Like `escape`, for running text: a line must not break at a date's hyphens."""
+    return _DATE.sub(r"<time>\g<0></time>", escape(text))
 
 
 def write_blocks(blocks: Iterable[Block]) -> str:
@@ -33,7 +41,7 @@ def _block(block: Block) -> str:
         case Heading(text):
             return f"<h2>{escape(text)}</h2>"
         case Paragraph(text):
-            return f"<p>{escape(text)}</p>"
+            return f"<p>{prose(text)}</p>"
         case Facts(rows):
             pairs = (
                 f"<dt>{escape(name)}</dt><dd>{escape(text)}</dd>" for name, text in rows

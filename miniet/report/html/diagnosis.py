@@ -5,7 +5,7 @@ from collections.abc import Iterator, Sequence
 from miniet.doctor.finding import Confidence, Finding, Severity
 from miniet.report import cluster_page as cluster
 from miniet.report.cluster_page import FindingGroup, MemberReport
-from miniet.report.doctor_page import finding_blocks, limit_blocks, verdict
+from miniet.report.doctor_page import finding_blocks, limit_blocks
 from miniet.report.document import Block, Heading, Paragraph
 from miniet.report.html.page import Badge, Card, Page, Track
 from miniet.report.pages import moment
@@ -27,7 +27,7 @@ def diagnosis_page(members: Sequence[MemberReport]) -> Page:
     main = groups[0][0][0] if groups else members[0]
     capture, is_cluster = main.evidence.capture, len(members) > 1
     return Page(
-        headline=verdict(capture, worst),
+        headline=cluster.cluster_verdict(members, groups),
         status=_status(worst),
         about=(
             ", ".join(dict.fromkeys(m.evidence.capture.product for m in members)),
@@ -65,13 +65,20 @@ def _details(members: Sequence[MemberReport]) -> Iterator[Block]:
         yield from cluster.shared_limit(members)
     else:
         yield from limit_blocks(members[0].evidence.capture, members[0].diagnosis)
+    for group in cluster.clusters_of(members):
+        yield from _prefixes(group, is_named=len(members) > 1)
+    # The chart's caption has the summary of the period.
+    if notes := list(cluster.member_notes(members, summaries=False)):
+        yield Heading("Notes")
+        yield from map(Paragraph, notes)
+
+
+def _prefixes(members: Sequence[MemberReport], *, is_named: bool) -> Iterator[Block]:
+    """Yield the first key scan: all members of a cluster store the same keys."""
     for member in members:
         if keys := member.evidence.keys:
-            title = "Largest prefixes" + (f" on {member.name}" if members[1:] else "")
+            title = "Largest prefixes" + (f" on {member.name}" if is_named else "")
             profile = member.evidence.capture.profile
             page = keys_page(keys.prefixes, title=title, profile=profile, keys=keys)
             yield from (Heading(title), *page.blocks)
-            break  # all members of a cluster store the same keys
-    if notes := list(cluster.member_notes(members)):
-        yield Heading("Notes")
-        yield from map(Paragraph, notes)
+            return

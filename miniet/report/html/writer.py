@@ -8,7 +8,7 @@ from string import Template
 from typing import Any
 
 from miniet.report.doctor_page import ledger_chart
-from miniet.report.html.blocks import escape, write_blocks
+from miniet.report.html.blocks import escape, prose, write_blocks
 from miniet.report.html.chart_data import track_json
 from miniet.report.html.page import Badge, Card, Page
 from miniet.report.palette import COLOURS
@@ -101,7 +101,7 @@ def _regions(page: Page) -> dict[str, str]:
     cards = [_card(number, card) for number, card in enumerate(page.findings, 1)]
     return {
         "verdict": f'<div class="about">{status}{about}</div>'
-        f"<h1>{escape(page.headline)}</h1>{write_blocks(page.summary)}",
+        f"<h1>{prose(page.headline)}</h1>{write_blocks(page.summary)}",
         "findings": "\n".join(["<h2>Findings</h2>", *cards]) if cards else "",
         "details": write_blocks(page.details),
     }
@@ -113,7 +113,7 @@ def _badge(badge: Badge) -> str:
 
 def _card(number: int, card: Card) -> str:
     return (
-        f'<article class="card"><header><h3>{number}. {escape(card.title)}</h3>'
+        f'<article class="card"><header><h3>{number}. {prose(card.title)}</h3>'
         f"{''.join(map(_badge, card.badges))}</header>{write_blocks(card.blocks)}"
         "</article>"
     )

@@ -1,15 +1,21 @@
 """Members side by side: the odd one is named, and shared findings appear once."""
 
+from dataclasses import replace
+
+import miniet
 from miniet.doctor.diagnosis import Diagnosis
 from miniet.doctor.finding import Finding, by_hand
 from miniet.doctor.ledger import Ledger
 from miniet.doctor.parts import Entry, Method, Part
+from miniet.doctor.timeline import Point, Timeline
 from miniet.evidence.model import Evidence, Identity
 from miniet.memory.capture import Capture
 from miniet.memory.counts import Counts
 from miniet.report import text
 from miniet.report.cluster_page import MemberReport, cluster_page
+from miniet.report.html.diagnosis import diagnosis_page
 from miniet.units import MIB
+from tests.unit.doctor.members import scraped
 
 
 def member(name, log_mib, snapshot_count="100"):
@@ -58,3 +64,54 @@ def test_shared_finding_is_shown_once_for_the_worst_member():
 def test_long_names_fit_the_page():
     members = [member(f"ip-10-0-{n}-17.eu-west-1.internal", 100) for n in range(5)]
     assert max(map(len, text.write(cluster_page(members)).splitlines())) <= 80
+
+
+def diagnosed(name, live_mib, *, cluster_id=None, is_leader=False):
+    evidence = scraped(live=live_mib)
+    [sample] = evidence.metrics
+    values = {**sample.series, "etcd_server_is_leader": is_leader}
+    evidence = replace(
+        evidence,
+        identity=Identity(name=name, cluster_id=cluster_id),
+        metrics=[replace(sample, series=values)],
+    )
+    return MemberReport(evidence, miniet.diagnose(evidence))
+
+
+def test_verdict_names_the_member():
+    members = [member("a", 100), member("b", 110)]
+    assert "On b: Log of 110." in words(*members)
+    assert diagnosis_page(members).headline == "On b: Log of 110."
+    assert diagnosis_page(members[1:]).headline == "Log of 110."
+
+
+def test_each_cluster_is_sized_like_its_busiest_member():
+    page = words(
+        diagnosed("a", 8, cluster_id=1),
+        diagnosed("b", 100, cluster_id=1, is_leader=True),
+        diagnosed("x", 900, cluster_id=2, is_leader=True),
+        diagnosed("y", 8, cluster_id=2),
+    )
+    first, second = page.partition("Memory limit")[2].split("On x: ")
+    assert "On b: " in first
+    assert "Give a the same limit" in first
+    assert "Give y the same limit" in second
+
+
+def test_two_leaders_are_not_sized_together():
+    page = words(diagnosed("a", 8, is_leader=True), diagnosed("b", 900, is_leader=True))
+    assert "may belong to different clusters" in page
+    assert page.count("container memory limit") == 2
+    assert "more than a" not in page
+
+
+def test_peak_before_a_restart_is_shown():
+    now = diagnosed("a", 8)
+    points = [
+        Point(0, Ledger(resident_bytes=424 * MIB)),
+        *now.diagnosis.timeline.points,
+    ]
+    diagnosis = replace(now.diagnosis, timeline=Timeline(points=points))
+    page = words(replace(now, diagnosis=diagnosis), diagnosed("b", 8))
+    assert "peak RSS since startup" in page
+    assert "highest RSS sampled 424.0 MiB -" in page

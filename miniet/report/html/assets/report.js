@@ -83,13 +83,15 @@ function showReport() {
   for (const event of track.events) event.point ??= nearest(track.points, event.time);
   byId("memory").hidden = !peakOf(track.points).total;
   byId("timeline").hidden = byId("memory").hidden || track.points.length < 2;
-  byId("shape").textContent = track.summary;
+  const pieces = track.summary.split(/(\d{4}-\d\d-\d\d)/); // every second one is a date
+  byId("shape").replaceChildren(...pieces.map((text, index) => (index % 2 ? element("time", {}, text) : text)));
   showMoment();
   if (!byId("timeline").hidden) showTimeline(track, selectedPoint(), selectPoint);
 }
 
 byId("moment").oninput = ({ target }) => selectPoint(selectedTrack().points[target.value]);
 matchMedia("(prefers-color-scheme: dark)").addEventListener("change", showReport);
+matchMedia("(max-width: 40rem)").addEventListener("change", showReport); // fewer time labels
 if (selectedTrack()?.opensAtPeak && !report.refreshSeconds) {
   selection.point = peakOf(selectedTrack().points);
 }

@@ -13,6 +13,8 @@ const EVENTS = {
 };
 // A limit further above the peak would flatten the chart; the bar still shows it.
 const LIMIT_RATIO_MAX = 3;
+// The width that a time label needs, including the space to the next.
+const TICK_PIXELS = 100;
 
 const themed = (name) => getComputedStyle(document.body).getPropertyValue(`--${name}`);
 const xOf = (track, seconds) => (track.isRelative ? seconds : utc(seconds));
@@ -104,6 +106,7 @@ function showTimeline(track, point, select) {
   const [unit, ticksuffix] = peak >= 2 ** 32 ? [2 ** 30, " GiB"] : [2 ** 20, " MiB"];
   const marks = markTrace(track);
   const range = [track.points[0], track.points.at(-1)].map(({ time }) => xOf(track, time));
+  const nticks = Math.min(6, Math.max(2, Math.floor(chart.clientWidth / TICK_PIXELS)));
   const layout = {
     height: 272,
     margin: { l: 0, r: 8, t: 4, b: 0 },
@@ -116,7 +119,7 @@ function showTimeline(track, point, select) {
     hoverlabel: { bgcolor: themed("ink"), font: { color: themed("card") } },
     dragmode: matchMedia("(pointer: coarse)").matches ? false : "zoom",
     uirevision: track.name,
-    xaxis: { range, automargin: true, showgrid: false, zeroline: false, nticks: 6, tickangle: 0, ticks: "outside", tickcolor: themed("line"), ticksuffix: track.isRelative ? " s" : "" },
+    xaxis: { range, automargin: true, showgrid: false, zeroline: false, nticks, tickangle: 0, ticks: "outside", tickcolor: themed("line"), ticksuffix: track.isRelative ? " s" : "" },
     yaxis: { ticksuffix, domain: [0, marks.x.length ? 0.85 : 1], automargin: true, fixedrange: true, rangemode: "tozero", zeroline: false, nticks: 6, ticklabelstandoff: 6, gridcolor: themed("line") },
     yaxis2: { domain: [0.85, 1], range: [-0.5, 2.5], fixedrange: true, visible: false },
     shapes: [cursor(track, point)],

@@ -29,7 +29,7 @@ function showControl(control) {
   if (!byId(name)) byId("controls").append(createControl(control));
   const field = byId(name);
   // Leave a field alone while the user types in it.
-  if (field !== document.activeElement || !field.value) field.value = text;
+  if (isFixed || field !== document.activeElement || !field.value) field.value = text;
   field.disabled = isFixed;
   field.parentNode.classList.toggle("changed", changes.has(name) && !isFixed);
   Object.assign(field.nextSibling, { value: position, ariaValueText: text || "not set", disabled: isFixed });
