@@ -16,12 +16,29 @@ from miniet.evidence import Prometheus
 from miniet.evidence.text import encoding_of
 from miniet.quantities import parse_seconds
 
+
+class _Period(Duration):
+    """A duration that warns about a bare number: `24` is rarely meant as seconds."""
+
+    def convert(
+        self, value: Any, param: click.Parameter | None, ctx: click.Context | None
+    ) -> Any:
+        seconds = super().convert(value, param, ctx)
+        if isinstance(value, str) and not value.strip()[-1].isalpha():
+            click.echo(
+                f"miniet: warning: --since {seconds:g} has no unit, so it means "
+                "seconds; for hours or days, write 24h or 7d",
+                err=True,
+            )
+        return seconds
+
+
 _DAY_S = 86400
 _FILE = click.Path(exists=True, dir_okay=False)
 _OPTIONS: dict[str, dict[str, Any]] = {
     "prometheus": {"metavar": "URL", "help": "Read past metrics from Prometheus."},
     "since": {
-        "type": Duration(least=1),
+        "type": _Period(least=1),
         "metavar": "DURATION",
         "help": "Length of the period to read [24h].",
     },

@@ -7,6 +7,7 @@ in the raw samples, and every scrape around them is read as well.
 
 import json
 import math
+import re
 import time
 from base64 import b64encode
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -36,6 +37,11 @@ _TIMEOUT_S = 120
 _RESPONSE_BYTES_MAX = 64 << 20
 _SIGNS = ("etcd_server_has_leader", "etcd_mvcc_db_total_size_in_bytes")
 """A target with one of these is an etcd."""
+_QUOTED = r""""(?:[^"\\]|\\.)*"|'(?:[^'\\]|\\.)*'|`[^`]*`"""
+_MATCHER = re.compile(
+    rf"""\s*(\w+|{_QUOTED})\s*(=~|!~|!=|=)\s*(?:({_QUOTED})|([^\s,="'`~]+))\s*(?:,|$)"""
+)
+"""A label, an operator, and a value with or without quotes."""
 _HINTS = {
     400: "check --selector",
     401: "pass --prometheus-token-file, or a user and password in the URL",
@@ -78,11 +84,10 @@ def read_prometheus(
     end_s = source.until_s or time.time()
     if not (source.since_s > 0 and 1 < end_s < series.TIME_S_MAX):
         raise EvidenceError(
-            "the period is empty or out of range; check --since, --until"
+            "the period is empty or out of range; check --since and --until"
         )
     start_s = max(1, end_s - source.since_s)
-    selector = source.selector.strip().removeprefix("{").removesuffix("}")
-    match = {"match[]": _select(_SIGNS, selector)}
+    match = {"match[]": _select(_SIGNS, _parse_selector(source.selector))}
     found = api.get("series", start=start_s, end=end_s, **match)["data"]
     keys = sorted({query_range.target_of(labels) for labels in found})
     if len(keys) > TARGETS_MAX:
@@ -103,6 +108,22 @@ def read_prometheus(
         )
     parts = query_range.member_parts(targets, api.url)
     return [part.with_notes(*api.notes) for part in parts]
+
+
+def _parse_selector(text: str) -> str:
+    """Return label matchers in PromQL. Quotes are optional: a shell removes them."""
+    rest, matchers = text.strip().removeprefix("{").removesuffix("}").strip(), []
+    while rest:
+        found = _MATCHER.match(rest)
+        if found is None:
+            raise EvidenceError(
+                f"{text!r} is not a list of label matchers; check --selector, as in "
+                """'job="etcd",pod=~"etcd-.*"'"""
+            )
+        label, operator, quoted, bare = found.groups()
+        matchers.append(label + operator + (quoted or json.dumps(bare)))
+        rest = rest[found.end() :]
+    return ",".join(matchers)
 
 
 class _NoRedirects(request.HTTPRedirectHandler):

@@ -136,10 +136,22 @@ def test_selector_and_period_narrow_the_report(server):
     assert "limit 3072.0 MiB" in result.output
 
 
+@pytest.mark.parametrize("selector", ["instance=a", "job=~etc.*, pod='etcd-0',"])
+def test_selector_needs_no_quotes(server, selector):
+    result = query(server, f"--selector={selector}", "--since=6h")
+    assert result.exit_code == 0, result.output
+
+
+def test_period_without_a_unit_has_a_warning(server):
+    assert "--since 600 has no unit" in query(server, "--since=600").stderr
+    assert "no unit" not in query(server, "--since=600s").stderr
+
+
 def test_errors_name_the_next_step(server):
     for result, text in [
         (query(server, password="s3cr-wrong"), "HTTP 401"),
         (query(server, "--selector=job=="), "check --selector"),
+        (query(server, "--selector=etcd"), "not a list of label matchers"),
         (query(server, '--selector=job="other"'), "found no etcd_server_has_leader"),
         (query(server, "--until=noon"), "is not a time"),
         (doctor("--prometheus", server[0]), "certificate verify failed"),

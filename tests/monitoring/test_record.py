@@ -143,3 +143,9 @@ def test_recordings_and_queries_keep_every_metric_that_the_doctor_reads(
         names for names, _ in asked if names and series.KEPT.isdisjoint(names)
     ] == []
     assert {method for _, method in asked} <= set(series.METHODS)
+
+
+def test_list_of_endpoints_suggests_one_recorder_for_each(path):
+    endpoints = ",".join(f"127.0.0.1:{port}" for port in free_ports(2))
+    result = CliRunner().invoke(main, ["record", endpoints, "-o", str(path)])
+    assert "once for each member" in result.stderr
