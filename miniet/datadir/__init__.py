@@ -29,9 +29,10 @@ value and later records are its history, so the reader only tracks which keys it
 and a server may be using the files.
 
 **Damage.** Everything readable is counted. `files.damages` lists invalid pages and WAL
-records, truncation, an invalid freelist and a wrong snapshot checksum. A database
-without a valid meta page is rejected. bbolt pages have no checksums, so a changed value
-is detected only in a snapshot file.
+records, truncation, a WAL that ends before the database's applied index, an invalid
+freelist and a wrong snapshot checksum. `read` rejects a database that is missing, empty
+or without a valid meta page. bbolt pages have no checksums, so a changed value is
+detected only in a snapshot file.
 
 **Limits.** Memory: 40 MiB plus 7 bytes per key. The files record neither the member's
 flags nor its patch release, so `profile` is a minor release. Keys and values are

@@ -46,6 +46,11 @@ class LogCounts:
     """A running member changed the WAL so that it could not be read to its end."""
     damages: list[Damage] = field(default_factory=list)
 
+    @property
+    def last_index(self) -> int:
+        """Index of the last entry that was read."""
+        return self.snapshot_index + self.entry_count
+
 
 class LogCounter:
     """Reads the log of a member.
@@ -92,7 +97,32 @@ class LogCounter:
         self._take(contents.entries)
         # A torn end is not damage: it was never acknowledged, and a start cuts it off.
         counts.member_id = _member_id(contents)
+        if counts.last_index < self._applied_index:
+            self._check_lost_end(at)
         return counts
+
+    def _check_lost_end(self, at: WalSnapshot) -> None:
+        """Add a damage if the WAL lacks entries that the database has applied.
+
+        The database was read first, but a running etcd may apply an entry just before
+        it writes it to the WAL. So the WAL must not have grown on a second read.
+        """
+        last_index = self.counts.last_index
+        sizes: list[int] = []
+        try:
+            rest = read_log(self._directory, at, lambda some: sizes.append(len(some)))
+        except DataError:
+            self.counts.is_partial = True
+            return
+        if at.index + sum(sizes) + len(rest.entries) != last_index:
+            self.counts.is_partial = True
+            return
+        self._damage(
+            DataError(
+                f"the WAL ends at raft index {last_index:,}, but the database has "
+                f"applied entries up to index {self._applied_index:,}"
+            )
+        )
 
     def _recurs(self, error: DataError) -> bool:
         """Return whether a second read fails at the same position.

@@ -51,6 +51,18 @@ class Place:
         except OSError:
             return None
 
+    def needs_database(self) -> bool:
+        """Return whether a raft snapshot stands for data that only the database has.
+
+        Without a snapshot, a member rebuilds its database from the WAL. It can also
+        recover from the `.snap.db` file that a leader sent with the snapshot.
+        """
+        newest = max(self.snapshots.glob("*-*.snap"), default=None)
+        if newest is None:
+            return False
+        index = newest.stem.partition("-")[2]
+        return not (self.snapshots / f"{index}.snap.db").exists()
+
     def log_bytes(self) -> int:
         """Return the total size of the log's segments."""
         if self.log is None:
@@ -61,9 +73,13 @@ class Place:
                 total += path.stat().st_size
         return total
 
+    def backend_bytes(self) -> int:
+        """Return the size of the backend's file; 0 if it is missing."""
+        return self.backend.stat().st_size if _exists(self.backend) else 0
+
     def total_bytes(self) -> int:
         """Return the total size of the log and the backend."""
-        return self.log_bytes() + self.backend.stat().st_size
+        return self.log_bytes() + self.backend_bytes()
 
     def below(self, path: str) -> str:
         """Return the path of a file relative to the data directory."""
@@ -108,7 +124,7 @@ def find_place(
             return Place(named.absolute(), wal if is_member else None)
         named = named.absolute()
         for member in (named / "member", named, named.parent):
-            if _exists(member / "snap" / "db"):
+            if _exists(member / "snap" / "db") or has_lost_database(member):
                 wal = Path(wal_dir) if wal_dir else member / "wal"
                 return Place(member / "snap" / "db", wal)
         others = sorted(
@@ -118,6 +134,15 @@ def find_place(
         raise NoDataError.of(error, named) from error
     remedy = f"did you mean {others[0]}?" if others else _REMEDY
     raise NoDataError("member/snap/db not found", path=str(named), remedy=remedy)
+
+
+def has_lost_database(member: Path) -> bool:
+    """Return whether `member` is a `member/` directory with raft files but no db."""
+    return (
+        member.name == "member"
+        and not _exists(member / "snap" / "db")
+        and (any(member.glob("snap/*-*.snap")) or any(member.glob("wal/*-*.wal")))
+    )
 
 
 def _exists(path: Path) -> bool:

@@ -2,9 +2,9 @@
 
 import os
 import time
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Iterable, Mapping
 from contextlib import closing
-from dataclasses import dataclass, fields
+from dataclasses import dataclass, fields, replace
 from typing import Final
 
 from miniet.backend import (
@@ -74,12 +74,14 @@ def read(
     Raises:
         NoDataError: `path` or `wal_dir` is unreadable or contains no etcd data.
         NotADatabaseError: the file is not an etcd or miniet database.
-        BackendDamagedError: the database's meta pages are damaged. Other damage is
-            listed in the capture's `files.damages`.
+        BackendDamagedError: the database's meta pages are damaged, or a member that
+            needs its database has lost it. Other damage is listed in the capture's
+            `files.damages`.
     Memory: 30 MiB, and 7 bytes per key. Cost: 5 us per revision.
     """
     place = find_place(path, wal_dir)
     try:
+        _require_database(place)
         total_bytes = place.total_bytes()
         if place.log is None and has_checksum(total_bytes):
             total_bytes *= 2  # verifying the checksum is a second pass
@@ -95,13 +97,56 @@ def read(
                 source=Source.SNAPSHOT if place.log is None else Source.DIRECTORY,
                 profile=reading.release or ARTICLE_RELEASE,
                 counts=_counts(reading),
-                unseen=tuple(sorted(_unseen(reading))),
+                unseen=tuple(sorted(_unseen(reading.log))),
                 estimated=_estimated(reading),
                 health=reading.health,
                 files=files,
             )
     except OSError as error:
         raise NoDataError.of(error, place.backend) from error
+
+
+def read_without_database(place: Place, error: BackendDamagedError) -> Capture:
+    """Count a member's raft log, and list `error` from `read` as a damage."""
+    log = LogCounter(place, 0, None, lambda _: None).read()
+    damage = _damage(place, error)
+    return Capture(
+        label="",
+        time_s=time.time(),
+        product="etcd",
+        source=Source.DIRECTORY,
+        profile=ARTICLE_RELEASE,
+        counts=_log_counts(log),
+        unseen=tuple(sorted(_unseen(log) | _OF_BACKEND)),
+        files=_with_log(
+            Files(
+                path=place.data_dir or str(place.backend),
+                store="",
+                disk_bytes=place.backend_bytes(),
+                damages=(damage,),
+                data_dir=place.data_dir,
+            ),
+            place,
+            log,
+        ),
+    )
+
+
+def _require_database(place: Place) -> None:
+    """Reject a member whose database file is missing or empty."""
+    if place.log is None or place.backend_bytes():
+        return
+    problem = f"the database file is {'empty' if place.backend.exists() else 'missing'}"
+    if place.needs_database():
+        raise BackendDamagedError(
+            f"{problem}, but a raft snapshot exists", path=str(place.backend)
+        )
+    raise NoDataError(
+        problem,
+        path=str(place.backend),
+        remedy="if this is a copy, copy the directory again; otherwise start the "
+        "member, which rebuilds the file from its WAL",
+    )
 
 
 def _open(place: Place, progress: Progress) -> TreeFile:
@@ -136,6 +181,8 @@ class _Reading:
     log: LogCounts | None
     keys: KeyCounts
     lease_count: int
+    applied_index: int
+    """Raft index of the last entry that the database has applied."""
     finished: int
     """Revision of the last finished compaction; -1 without any."""
     scheduled: int
@@ -159,8 +206,8 @@ def _read_files(
     meta = dict(file.pairs(META_BUCKET))
     release = read_release(file, meta)
     log = None
+    applied_index = int.from_bytes(meta.get(CONSISTENT_INDEX_KEY, b""), "big")
     if place.log is not None:
-        applied_index = int.from_bytes(meta.get(CONSISTENT_INDEX_KEY, b""), "big")
         log = LogCounter(place, applied_index, tally, progress.add).read()
         progress.reach(place.log_bytes())
     leases, lease_count = lease_set(lease for lease, _ in file.pairs(LEASE_BUCKET))
@@ -195,6 +242,7 @@ def _read_files(
         log=log,
         keys=counter.counts,
         lease_count=lease_count,
+        applied_index=applied_index,
         finished=finished,
         scheduled=_mark(file, meta, SCHEDULED_COMPACT_KEY),
         is_loose=is_loose,
@@ -221,15 +269,23 @@ def _mark(file: TreeFile, meta: Mapping[bytes, bytes], name: bytes) -> int:
         return -1
 
 
-def _counts(reading: _Reading) -> Counts:
-    keys, log, file = reading.keys, reading.log or LogCounts(), reading.file
-    compacted = max(reading.finished, reading.scheduled)
+def _log_counts(log: LogCounts | None) -> Counts:
+    if log is None:
+        return Counts()
     return Counts(
         raft_entry_count=log.entry_count,
         raft_payload_bytes=log.payload_bytes,
-        raft_first_index=log.snapshot_index + 1 if reading.log else 0,
-        raft_last_index=log.snapshot_index + log.entry_count,
+        raft_first_index=log.snapshot_index + 1,
+        raft_last_index=log.last_index,
         raft_snapshot_index=log.snapshot_index,
+    )
+
+
+def _counts(reading: _Reading) -> Counts:
+    keys, file = reading.keys, reading.file
+    compacted = max(reading.finished, reading.scheduled)
+    return replace(
+        _log_counts(reading.log),
         key_count=keys.key_count,
         index_key_count=keys.index_key_count,
         index_key_bytes=keys.index_key_bytes,
@@ -251,15 +307,17 @@ def _counts(reading: _Reading) -> Counts:
     )
 
 
-def _unseen(reading: _Reading) -> Collection[str]:
-    return _OF_CLIENTS if reading.log else _OF_CLIENTS | _OF_LOG
+def _unseen(log: LogCounts | None) -> frozenset[str]:
+    return _OF_CLIENTS if log else _OF_CLIENTS | _OF_LOG
 
 
 def _estimated(reading: _Reading) -> Mapping[str, str]:
     """Return the counts that may differ after a start, each with the reason."""
     reasons = {}
     if reading.file.restart_count:
-        reasons["backend_in_use_bytes"] = "the file changed while it was read"
+        reasons["backend_in_use_bytes"] = (
+            "a database file that changed while it was read"
+        )
     of_backend = ""
     if reading.is_loose:
         of_backend = "records recovered from a damaged file; some may have been deleted"
@@ -283,39 +341,59 @@ def _estimated(reading: _Reading) -> Mapping[str, str]:
 
 
 def _files(reading: _Reading, path: str, progress: Progress) -> Files:
-    log, file, place = reading.log, reading.file, reading.place
+    file, place = reading.file, reading.place
     is_snapshot = place.log is None and file.format == "bbolt"
     if is_snapshot:
         file.check_length()
-    damages = tuple(
-        Damage(
-            path=place.below(str(place.backend)),
-            offset=error.offset or 0,
-            message=error.args[0],
-        )
-        for error in file.damages
-    )
+    damages = tuple(_damage(place, error) for error in file.damages)
     if is_snapshot and not damages:
         damages = tuple(verify_checksum(place.backend, progress.add))
-    if log is None:
-        return Files(
-            path=path,
-            store=file.format,
-            disk_bytes=file.disk_bytes,
-            damages=damages,
-            data_dir=place.data_dir,
-            has_checksum=has_checksum(file.disk_bytes) if is_snapshot else None,
-        )
-    return Files(
+    if not damages and _was_recreated(reading):
+        message = "the database is empty, but a raft snapshot exists"
+        error = BackendDamagedError(message, path=str(place.backend))
+        damages = (_damage(place, error),)
+    files = Files(
         path=path,
         store=file.format,
         disk_bytes=file.disk_bytes,
+        damages=damages,
+        data_dir=place.data_dir,
+        has_checksum=has_checksum(file.disk_bytes) if is_snapshot else None,
+    )
+    return _with_log(files, place, reading.log)
+
+
+def _was_recreated(reading: _Reading) -> bool:
+    """Return whether the database is the blank file that a failed startup leaves.
+
+    etcd creates it in place of a missing file before it finds the raft snapshot. A
+    running new member also has a blank file, until it installs the leader's.
+    """
+    return (
+        reading.health is not None
+        and not reading.health.members
+        and not reading.applied_index
+        and reading.log is not None
+        and reading.place.needs_database()
+        and not reading.place.is_in_use()
+    )
+
+
+def _damage(place: Place, error: BackendDamagedError) -> Damage:
+    path = place.below(str(place.backend))
+    return Damage(path=path, offset=error.offset or 0, message=error.args[0])
+
+
+def _with_log(files: Files, place: Place, log: LogCounts | None) -> Files:
+    if log is None:
+        return files
+    return replace(
+        files,
         wal_bytes=log.disk_bytes,
         wal_segment_count=log.segment_count,
         replay_entry_count=log.entry_count,
         replay_bytes=log.payload_bytes,
         snapshot_index=log.snapshot_index,
-        damages=(*damages, *log.damages),
-        data_dir=place.data_dir,
+        damages=(*files.damages, *log.damages),
         is_in_use=place.is_in_use(),
     )

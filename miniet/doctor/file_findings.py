@@ -3,8 +3,11 @@
 from miniet.doctor.case import Case
 from miniet.doctor.finding import Finding, Severity, Step, by_hand
 from miniet.memory.capture import Source
+from miniet.memory.files import Damage
 
-_SET_ASIDE = "Stop the member and rename its data directory. Keep that copy."
+_SET_ASIDE = (
+    "Stop the member and rename its data directory. Do not delete the directory."
+)
 _REJOIN = (
     "If a majority of the cluster is healthy, save a snapshot from a healthy member, "
     "then remove this member and add it again. Do not restore a backup on one member "
@@ -25,10 +28,7 @@ def damage(case: Case) -> Finding | None:
         kind="damage",
         severity=Severity.STOPPED,
         title=f"{damages[0].path} is damaged",
-        evidence=tuple(
-            f"{damage.path}, at byte {damage.offset:,}: {damage.message}."
-            for damage in damages
-        ),
+        evidence=tuple(map(_describe, damages)),
         steps=_recover(case),
         price="This report covers only the readable part of the files.",
     )
@@ -42,11 +42,11 @@ def saved_alarm(case: Case) -> Finding | None:
         return None
     if "CORRUPT" in kinds:
         alarm, rejected = "CORRUPT", "reads and writes"
-        advice = "Prefer a backup from before the alarm: this data may be wrong."
+        advice = "The data may be corrupt. Prefer a backup from before the alarm."
     else:
         alarm, rejected = "NOSPACE", "writes"
         advice = (
-            "After a restore, run the doctor on the new cluster. It prints the "
+            "After a restore, run `miniet doctor` on the new cluster to get the "
             "commands that clear the alarm."
         )
     return Finding(
@@ -54,11 +54,17 @@ def saved_alarm(case: Case) -> Finding | None:
         severity=Severity.SOON,
         title=f"The snapshot contains a {alarm} alarm",
         evidence=(
-            f"A cluster restored from it rejects {rejected} until that is cleared.",
+            f"A cluster restored from this snapshot rejects {rejected} until the "
+            "alarm is cleared.",
         ),
         steps=[by_hand(advice)],
         price="",
     )
+
+
+def _describe(damage: Damage) -> str:
+    where = f", at byte {damage.offset:,}" if damage.offset else ""
+    return f"{damage.path}{where}: {damage.message}."
 
 
 def _recover(case: Case) -> list[Step]:
@@ -71,7 +77,8 @@ def _recover(case: Case) -> list[Step]:
         ]
     confirm = (
         "Confirm the damage in the original directory, with the member stopped: files "
-        "that are copied or read during writes can look damaged."
+        "that are copied or read during writes can look damaged. If the member uses "
+        "--wal-dir, pass the same --wal-dir to miniet."
     )
     health = case.capture.health
     is_alone = health is not None and len(health.voters) == 1

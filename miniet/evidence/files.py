@@ -31,11 +31,12 @@ from miniet.evidence.text import encoding_of
 FILES_MAX = 2000
 NESTING_MAX = 4
 SUPPORTED = (
-    "supported are /metrics scrapes, heap profiles (binary, debug=1, pprof top), etcd "
+    "miniet reads /metrics scrapes, heap profiles (binary, debug=1, pprof top), etcd "
     "logs, manifests and config files, `etcdctl endpoint status` output, miniet "
     "captures and recordings, Prometheus query_range results, "
-    "snapshots and data directories; files may be in gzip, zip or tar"
+    "snapshots and data directories, also inside gzip, zip or tar archives"
 )
+_IF_BACKUP = "if this file is a backup, it is damaged or is not an etcd database"
 _MAGICS = (0xED0CDAED, 0xBEEFC0DE)
 """Of bbolt and LMDB, 16 bytes into each of the first two pages."""
 _MAGIC_OFFSETS = [page + 16 for page in (0, 4096, 16384, 65536)]
@@ -60,7 +61,7 @@ def read_path(source: str, options: Options) -> list[Evidence]:
     if not reader.parts:
         reason = reader.problems[0] if reader.problems else SUPPORTED
         raise UnsupportedError(
-            f"{source}: contains no member/snap/db and no other evidence; {reason}"
+            f"{source}: contains no data directory and no usable file; {reason}"
         )
     if more := reader.problems[_SKIPPED_SHOWN:]:
         notes.append(f"Skipped more unreadable files in {source} ({len(more):,}).")
@@ -187,6 +188,8 @@ class _Reader:
             )
         else:
             problem = "unrecognized content" if head else "the file is empty"
+            if not head or b"\0\0\0\0" in head:
+                problem += f"; {_IF_BACKUP}"
             raise UnsupportedError(f"{name}: {problem}; {SUPPORTED}")
 
     def _zip(self, path: Path, name: str, meter: Meter, depth: int) -> None:
@@ -255,13 +258,27 @@ def _is_member_data(path: Path) -> bool:
         return True
     if member.name in ("snap", "wal"):
         member = member.parent
-    return any((at / "snap/db").is_file() for at in (member / "member", member))
+    return any(
+        (at / "snap/db").is_file() or (at.name == "member" and _has_raft_files(at))
+        for at in (member / "member", member)
+    )
+
+
+def _has_raft_files(member: Path) -> bool:
+    return any(member.glob("snap/*-*.snap")) or any(member.glob("wal/*-*.wal"))
 
 
 def _parse(file: IO[bytes], head: bytes, name: str) -> list[Evidence]:
-    if encoding := encoding_of(head):
+    encoding = encoding_of(head)
+    if not encoding:
+        return heap_part(parse_binary(file.read(DOCUMENT_BYTES_MAX), name))
+    try:
         return read_text(io.TextIOWrapper(file, encoding, errors="replace"), name)
-    return heap_part(parse_binary(file.read(DOCUMENT_BYTES_MAX), name))
+    except ValueError:
+        # Leading zeros pass as text, because a log that was rotated in place has them.
+        if head.startswith(bytes(512)):
+            return []
+        raise
 
 
 @contextmanager

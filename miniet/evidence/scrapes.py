@@ -20,6 +20,18 @@ _OF_ETCD = (
     "etcd_disk_",
 )
 _OF_RUNTIME = ("go_", "process_", "grpc_")
+_WHOLE = re.compile(r"(?!.*seconds).*_(?:bytes|total|revision|index)(?:_total)?")
+"""Metrics that count whole things."""
+_FLOORS = (
+    (re.compile(r"process_(?:resident|virtual)_memory_bytes"), 1 << 20),
+    (
+        re.compile(r"go_memstats_(?:(?:heap_)?(?:alloc|sys|inuse)|next_gc)_bytes"),
+        1 << 19,
+    ),
+    (re.compile(r".*(?:db_total_size\w*|quota_backend|gomemlimit)_bytes"), 4096),
+    (re.compile(r"\w+_(?:start|gc)_time_seconds"), 10**9),
+)
+"""Lowest values that a server reports, apart from 0 for none."""
 
 
 def parse_scrapes(text: str, name: str) -> list[Evidence]:
@@ -30,8 +42,16 @@ def parse_scrapes(text: str, name: str) -> list[Evidence]:
     """
     by_instance: dict[str, list[dict[str, re.Match[str]]]] = {}
     invalid = []
+    truncated = []
+    last_line = text.rstrip().rpartition("\n")[2].strip()
     for line in map(str.strip, text.splitlines()):
-        if found := _SERIES.fullmatch(line):
+        found = _SERIES.fullmatch(line)
+        if found and line == last_line and _is_truncated(found):
+            truncated.append(
+                f"{name}: skipped the last line, {line[:80]!r}, because its value "
+                "looks truncated. Save the whole scrape again."
+            )
+        elif found:
             instance = _INSTANCE.search(line)
             scrapes = by_instance.setdefault(instance[1] if instance else "", [{}])
             if _starts_next(scrapes[-1], found):
@@ -54,7 +74,24 @@ def parse_scrapes(text: str, name: str) -> list[Evidence]:
             f"{invalid[0][:80]!r}."
         )
         parts = [part.with_notes(note) for part in parts]
-    return parts
+    return [part.with_notes(*truncated) for part in parts]
+
+
+def _is_truncated(row: re.Match[str]) -> bool:
+    """Tell whether a value can only be the start of a longer one.
+
+    Go prints 72,207,360 as `7.220736e+07`, and most prefixes of that are numbers, too.
+    """
+    metric, text, timestamp = row[1].partition("{")[0], row[2], row[3]
+    if timestamp or not re.fullmatch(r"\d+\.?\d*(?:e[-+]\d)?", text):
+        return False
+    value = float(text)
+    is_mantissa = 1 < value < 10 and not value.is_integer()
+    return (
+        text.endswith((".", "e+0"))
+        or (is_mantissa and bool(_WHOLE.fullmatch(metric)))
+        or any(0 < value < low and names.fullmatch(metric) for names, low in _FLOORS)
+    )
 
 
 def _starts_next(rows: dict[str, re.Match[str]], row: re.Match[str]) -> bool:

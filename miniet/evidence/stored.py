@@ -8,8 +8,9 @@ from contextlib import closing, suppress
 from pathlib import Path
 
 from miniet import datadir
-from miniet.backend import open_tree_file
+from miniet.backend import BackendDamagedError, open_tree_file
 from miniet.datadir.place import find_place
+from miniet.datadir.reader import read_without_database
 from miniet.datadir.revisions import RevisionCounter, lease_set
 from miniet.errors import MinietError
 from miniet.evidence.key_sizes import KeyTally, Totals, prefix_of
@@ -46,15 +47,26 @@ _KEY_PATHS: dict[bytes, list[tuple[int, ...]]] = {
 
 
 def read_data(path: Path, options: Options) -> Evidence:
-    """Read a data directory or a snapshot file; errors as for `datadir.read`."""
+    """Read a data directory or a snapshot file; errors as for `datadir.read`.
+
+    A member's unreadable database is listed as a damage, unless `options.keys` is off:
+    such callers need the database's counts, so they get the error.
+    """
     tally = KeyTally() if options.keys else None
-    capture = datadir.read(
-        path,
-        tally=tally or options.tally,
-        on_progress=options.on_progress,
-        wal_dir=options.wal_dir,
-    )
     place = find_place(path, options.wal_dir)
+    try:
+        capture = datadir.read(
+            path,
+            tally=tally or options.tally,
+            on_progress=options.on_progress,
+            wal_dir=options.wal_dir,
+        )
+    except BackendDamagedError as error:
+        if place.log is None or not options.keys:
+            raise
+        capture = read_without_database(place, error)
+        origin = Origin(Kind.DATA, str(path))
+        return Evidence(capture=capture, origins=(origin,))
     wal = keys = None
     if tally is not None:
         if place.log is not None:

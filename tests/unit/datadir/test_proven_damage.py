@@ -10,7 +10,7 @@ import pytest
 from miniet.backend import BackendDamagedError
 from miniet.datadir import NoDataError, NotADatabaseError, log, read
 from miniet.datadir.place import find_place
-from miniet.wal import WalMissingError
+from miniet.wal import WalContents, WalMissingError
 from tests.unit.datadir.test_reader import snapshot_of
 
 SAMPLES = Path(__file__).parents[4] / "shared/samples/db"
@@ -101,3 +101,12 @@ def test_snapshot_in_the_root_directory(monkeypatch):
         patch.setattr(os, "stat", lambda *_, **__: regular)
         place = find_place("/backup.db")
     assert (place.log, place.below("/backup.db")) == (None, "backup.db")
+
+
+def test_wal_that_catches_up_with_the_database_is_not_damage(data_dir, monkeypatch):
+    def before_the_last_write(*_):
+        monkeypatch.undo()
+        return WalContents()
+
+    monkeypatch.setattr(log, "read_log", before_the_last_write)
+    assert not read(data_dir).files.damages

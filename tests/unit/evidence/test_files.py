@@ -281,7 +281,7 @@ def test_yaml_aliases_are_not_expanded():
     ("content", "message"),
     [
         ("", "the file is empty"),
-        ("hello\n", "supported are /metrics scrapes"),
+        ("hello\n", "miniet reads /metrics scrapes"),
         (bytes(range(256)), "unrecognized content"),
         (gzip.compress(SCRAPE.encode())[:-20], "truncated or damaged archive"),
         ("# TYPE node_load1 gauge\nnode_load1 1\n", "not etcd's"),
@@ -295,6 +295,49 @@ def test_yaml_aliases_are_not_expanded():
 def test_unusable_file_is_explained(content, message):
     with pytest.raises(EvidenceError, match=f"file0.*{message}"):
         read(content)
+
+
+@pytest.mark.parametrize("limit", [2 << 20, 32 << 20])
+def test_backup_without_meta_pages_is_called_unusable(monkeypatch, limit):
+    monkeypatch.setattr(documents, "DOCUMENT_BYTES_MAX", limit)
+    pages = gzip.decompress(PACKED_DB.read_bytes())[8192:]
+    with pytest.raises(EvidenceError, match="is a backup, it is damaged") as raised:
+        read(bytes(8192) + pages + bytes(2 << 20))
+    assert "restore" not in str(raised.value)
+
+
+@pytest.mark.parametrize("end", ["", "\n"])
+@pytest.mark.parametrize(
+    "line",
+    [
+        "process_resident_memory_bytes 7",
+        "process_resident_memory_bytes 7.2207",
+        "process_resident_memory_bytes 722073",
+        "process_resident_memory_bytes 7.220736e+0",
+        "process_start_time_seconds 1.79",
+        "etcd_mvcc_db_total_size_in_bytes 2",
+        "etcd_mvcc_put_total 1.25",
+    ],
+)
+def test_truncated_last_value_is_skipped_with_a_note(line, end):
+    evidence = read(f"etcd_debugging_mvcc_keys_total 12\n{line}{end}")
+    assert evidence.metric(line.split()[0]) is None
+    assert any("looks truncated" in note for note in evidence.notes)
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "process_resident_memory_bytes 7.220736e+07",
+        "process_resident_memory_bytes 72207360",
+        "process_cpu_seconds_total 1.25",
+        "etcd_mvcc_put_total 7",
+    ],
+)
+def test_plausible_last_value_needs_no_newline(line):
+    name, value = line.split()
+    evidence = read(f"etcd_debugging_mvcc_keys_total 12\n{line}")
+    assert evidence.metric(name) == float(value)
 
 
 def test_stdin_is_read_without_unix_modules():
