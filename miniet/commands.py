@@ -13,6 +13,8 @@ from typing import Self
 
 ENDPOINT_VARIABLE = "EXAMINED_ENDPOINT"
 """Shell variable that stands for the endpoint when only files were examined."""
+ASK_PASSWORD = "--password="
+"""Makes etcdctl and miniet prompt for the password instead of using a variable's."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -155,6 +157,8 @@ class Etcdctl:
 
     def _access(self) -> list[str]:
         """Return the flags, without a user whose password is in ETCDCTL_USER."""
+        if ASK_PASSWORD in self.flags:
+            return list(self.flags)
         user = self.environment.get("ETCDCTL_USER", "").partition(":")[0]
         return [flag for flag in self.flags if flag != f"--user={user}"]
 
@@ -171,6 +175,16 @@ class Etcdctl:
         if self.selects_api or self.environment.get("ETCDCTL_API", "3") != "3":
             prefix.append("ETCDCTL_API=3")
         return ["env", *prefix] if prefix else []
+
+
+def has_other_password(
+    user: str, password: str, environment: Mapping[str, str] = os.environ
+) -> bool:
+    """Return whether etcdctl's variables would give `user` a different password."""
+    name, colon, inline = environment.get("ETCDCTL_USER", "").partition(":")
+    if colon and name == user and inline != password:
+        return True
+    return bool(user) and environment.get("ETCDCTL_PASSWORD", "") not in ("", password)
 
 
 def flag_variable(program: str, flag: str) -> str:

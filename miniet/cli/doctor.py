@@ -14,9 +14,11 @@ from miniet.cli.reading import (
     sources_argument,
     wal_dir_option,
 )
+from miniet.cli.target import access_flags
 from miniet.cli.types import Count, Size
 from miniet.client import Credentials
-from miniet.doctor.api import diagnose
+from miniet.doctor.diagnosis import diagnose
+from miniet.evidence import Evidence
 from miniet.report import text
 from miniet.report.cluster_page import MemberReport, cluster_page
 from miniet.report.doctor_page import doctor_page
@@ -46,7 +48,8 @@ from miniet.units import MIB
     type=Count(min=0),
     default=1,
     metavar="N",
-    help="Concurrent listings of all keys that the memory limit must cover [1].",
+    help="Size the advised memory limit for N clients that list all keys "
+    "concurrently. [default: 1]",
 )
 @click.option("--json", "as_json", is_flag=True, help="Print JSON.")
 @html_option
@@ -89,13 +92,7 @@ def command(
         wal_dir=wal_dir,
         memory_limit_bytes=memory_limit,
     )
-    reports = [
-        MemberReport(
-            member,
-            diagnose(member, credentials=credentials, listing_clients=listing_clients),
-        )
-        for member in members
-    ]
+    reports = [_report(member, credentials, listing_clients) for member in members]
     if as_json:
         documents = [_document(report) for report in reports]
         several = {"members": documents} if cluster or len(reports) > 1 else {}
@@ -105,6 +102,16 @@ def command(
     if html_path:
         save_report(diagnosis_page(reports), html_path)
     raise SystemExit(1 if any(report.diagnosis.findings for report in reports) else 0)
+
+
+def _report(
+    member: Evidence, credentials: Credentials, listing_clients: int
+) -> MemberReport:
+    access = ""
+    if member.endpoint:
+        access = access_flags(credentials, credentials.endpoint(member.endpoint))
+    diagnosis = diagnose(member, access=access, listing_clients=listing_clients)
+    return MemberReport(member, diagnosis)
 
 
 def _document(report: MemberReport) -> dict[str, object]:

@@ -5,6 +5,7 @@ ignores all flags and `ETCD_*` variables if it has a config file.
 """
 
 import json
+import re
 from collections.abc import Mapping
 
 from miniet.commands import flag_variable, join, quote
@@ -16,6 +17,8 @@ Settings = Mapping[str, int | str]
 
 _OLD_CATCH_UP = "experimental-snapshot-catchup-entries"
 _NAMES_IN_FILE = {_OLD_CATCH_UP: "experimental-snapshot-catch-up-entries"}
+_NOT_RELATIVE = re.compile(r"[/\\$%{]|[A-Za-z]:")
+"""The start of an absolute path, or of a variable that is filled in at startup."""
 _UNKNOWN_FORM = (
     "Set these flags (if the server uses ETCD_* variables or a config file, set the "
     "values there instead):"
@@ -61,6 +64,17 @@ def _form(configuration: Configuration, name: str) -> Form | None:
     return None if is_doubtful else configuration.form
 
 
+def _config_file(configuration: Configuration) -> str:
+    """Name the config file so that a user in another directory finds it."""
+    path = configuration.config_file
+    if not path:
+        return "the config file"
+    was_passed = any(each.origin == path for each in configuration.settings.values())
+    if was_passed or _NOT_RELATIVE.match(path):
+        return path
+    return f"{path} (relative to etcd's working directory)"
+
+
 def _step(configuration: Configuration, form: Form | None, settings: Settings) -> Step:
     if form is Form.CONFIG_FILE:
         text = "\n".join(
@@ -68,7 +82,7 @@ def _step(configuration: Configuration, form: Form | None, settings: Settings) -
             f"{value if value in ('true', 'false') else json.dumps(value)}"
             for name, value in settings.items()
         )
-        file = configuration.config_file or "the config file"
+        file = _config_file(configuration)
         return Step(How.START_WITH, text, place=f"Set these keys in {file}:")
     where = f" in {configuration.manifest}" if configuration.manifest else ""
     if form is Form.VARIABLE:

@@ -96,6 +96,13 @@ class EtcdProcess:
         except OSError:
             return None
 
+    def absolute(self, path: str) -> str:
+        """Resolve a path against the process's working directory, if that is known."""
+        try:
+            return os.path.join(os.readlink(_PROC / str(self.pid) / "cwd"), path)
+        except OSError:
+            return path
+
     @property
     def data_dir(self) -> str:
         """The data directory as the process sees it; empty if it is unknown."""

@@ -129,6 +129,8 @@ def _settings(process: EtcdProcess | None, pages: Pages) -> Settings:
     if process is not None:
         program = process.program
         settings = Settings.read(process.words, process.variables, process.read_text)
+        if path := settings.config_file:
+            settings = replace(settings, config_file=process.absolute(path))
     else:
         try:
             path, *words = json.loads(pages.read("/debug/vars") or "{}")["cmdline"]

@@ -5,6 +5,7 @@ before keys are scanned. Keys come from the backend file where possible, which c
 the server nothing; otherwise from a paced scan with a time budget.
 """
 
+import re
 import time
 from contextlib import suppress
 from dataclasses import replace
@@ -13,6 +14,7 @@ from google.protobuf.json_format import MessageToDict
 
 from miniet.client import ClientError, EtcdClient
 from miniet.client.endpoint import Endpoint
+from miniet.commands import command
 from miniet.evidence.capture import own_capture
 from miniet.evidence.etcd_process import start_of
 from miniet.evidence.etcd_reader import capture_etcd
@@ -52,6 +54,9 @@ _NO_SERVICE = (
     "UNKNOWN",
 )
 """gRPC codes after which /metrics may still work, unlike after a wrong password."""
+_PROMETHEUS = re.compile(
+    r"^(?:prometheus_build_info|thanos_build_info|vm_app_version)\b", re.MULTILINE
+)
 
 
 def read_endpoint(target: str, options: Options) -> Evidence:
@@ -121,10 +126,17 @@ def _read_pages(endpoint: Endpoint, options: Options, error: ClientError) -> Evi
     """Read a port whose gRPC service failed; raise `error` if it has no metrics."""
     pages = Pages(endpoint, options.credentials)
     url = f"{endpoint.url}/metrics"
-    parts = []
+    text, parts = pages.read("/metrics", _FALLBACK_TIMEOUT_S) or "", []
     with suppress(ValueError):
-        parts = parse_scrapes(pages.read("/metrics", _FALLBACK_TIMEOUT_S) or "", url)
+        parts = parse_scrapes(text, url)
     if len(parts) != 1 or not parts[0].identity.version:
+        if _PROMETHEUS.search(text):
+            hint = command("miniet", "doctor", "--prometheus", endpoint.url)
+            raise ClientError(
+                f"{endpoint.address} is a Prometheus server, not etcd; to read etcd's "
+                f"metrics from it, run `{hint}`",
+                error.code,
+            ) from error
         raise error
     is_client_port = pages.read("/version", _FALLBACK_TIMEOUT_S) is not None
     first = replace(parts[0].metrics[0], time_s=time.time())
@@ -235,7 +247,7 @@ def _with_key_scan(
     if not reading.is_complete:
         evidence = evidence.with_notes(
             f"Only the first {reading.key_count:,} of {counts.key_count:,} keys were "
-            "scanned; `miniet keys` reads all."
+            "scanned. Run `miniet keys` to scan all keys."
         )
     keys = tally.facts(
         is_complete=reading.is_complete,
@@ -248,9 +260,12 @@ def _with_key_scan(
 def _reason_not_to_scan(evidence: Evidence) -> str:
     capture = evidence.capture
     if "key_count" in capture.unseen:
-        return "their number is unknown; `miniet keys` reads all"
+        return "the key count is unknown; run `miniet keys` to scan them"
     if capture.counts.key_count > API_SCAN_KEYS_MAX:
-        return f"there are more than {API_SCAN_KEYS_MAX:,}; `miniet keys` reads all"
+        return (
+            f"the server has more than {API_SCAN_KEYS_MAX:,} keys; run `miniet keys` "
+            "to scan them"
+        )
     cgroup = evidence.process.cgroup if evidence.process else None
     used = capture.process.anonymous_bytes if capture.process else None
     if (
