@@ -13,7 +13,7 @@ import click
 from miniet import commands
 from miniet.cli.reading import Forecast, credentials_options, give_up
 from miniet.cli.signals import exit_on_signals, without_ctrl_c
-from miniet.cli.target import choose_endpoint, is_path, targets
+from miniet.cli.target import access_flags, choose_endpoint, is_path, targets
 from miniet.cli.types import Duration
 from miniet.client import ClientError, Credentials, EtcdClient
 from miniet.commands import Etcdctl, Placeholder, ShellCommand
@@ -72,7 +72,8 @@ def _peer_options(command: Callable[..., Any]) -> Callable[..., Any]:
     "for_s",
     type=Duration(),
     metavar="DURATION",
-    help="Leave after this time; 0 prints one report. [default: until Ctrl-C]",
+    help="Leave the cluster after this time; 0 prints one report. "
+    "[default: until Ctrl-C]",
 )
 @click.option(
     "--peer-url",
@@ -128,7 +129,7 @@ def command(
         with EtcdClient(endpoint, credentials=credentials) as client:
             plan = plan_of(client, peer_url)
         observer.check(plan, force=force)
-        etcdctl = Etcdctl.parse(credentials.access(client.endpoint, {}))
+        etcdctl = Etcdctl.parse(access_flags(credentials, client.endpoint))
         click.echo(_announcement(plan, etcdctl, credentials), err=True)
         if not yes:
             click.confirm("Join?", abort=True, err=True)
@@ -153,19 +154,31 @@ def _announcement(plan: Plan, etcdctl: Etcdctl, credentials: Credentials) -> str
                 ),
                 ("Disk", f"up to {size(plan.disk_bytes)}, plus the WAL"),
                 ("Memory", f"about {size(plan.memory_bytes)}, plus the raft log"),
-                ("Peer URL", f"{plan.peer_url}; all members must reach it"),
+                (
+                    "Peer URL",
+                    f"{plan.peer_url}; all members must be able to connect to this URL",
+                ),
             ]
         ),
         Paragraph(
             "The WAL and the raft log grow with the cluster's writes. miniet leaves on "
-            "Ctrl-C, or if disk space or memory runs low. Until then, the cluster may "
-            "reject other learners. If miniet is killed, remove its member:"
+            "Ctrl-C, or if disk space or memory runs low. While miniet is a member, "
+            "the cluster may reject other learners. If miniet is killed, remove its "
+            "learner:"
         ),
         *_removal_by_url(plan.peer_url, etcdctl, credentials),
+        Paragraph(
+            "A killed observer also leaves its copy of the data. Delete its "
+            f"miniet-observe-* directory in {parent_directory()}."
+        ),
     ]
     left = [entry.peer_url for entry in plan.left]
     if left:
-        blocks.append(Paragraph(f"Removes an abandoned observer: {', '.join(left)}."))
+        blocks.append(
+            Paragraph(
+                f"miniet will also remove an abandoned observer: {', '.join(left)}."
+            )
+        )
     for member in plan.members:
         if member.name == NAME and member.peerURLs[0] not in left:
             blocks += [
@@ -189,15 +202,18 @@ def _removal_by_url(
     if credentials.user:  # etcdctl cannot prompt for the password inside a pipeline
         return [
             Command(str(etcdctl("member", "remove", Placeholder("MEMBER_ID")))),
-            Paragraph("MEMBER_ID is printed before the copy starts."),
+            Paragraph("Set MEMBER_ID to the ID that miniet prints when it joins."),
         ]
     pipeline = (
         etcdctl("member", "list", "--write-out=simple")
         | commands.command("grep", "-F", f", {url},")
         | commands.command("cut", "-d,", "-f1")
-        | commands.command("xargs", *etcdctl("member", "remove").arguments)
+        | commands.command("xargs", "-r", *etcdctl("member", "remove").arguments)
     )
-    return [Command(str(pipeline))]
+    return [
+        Command(str(pipeline)),
+        Paragraph("The command prints nothing if the learner is already gone."),
+    ]
 
 
 @contextmanager
@@ -206,7 +222,7 @@ def _joined(
 ) -> Iterator[None]:
     def report(member_id: int) -> None:
         click.echo(
-            f"Joined as member {member_id:x}. To remove it manually:\n"
+            f"Joined as member {member_id:x}. To remove this learner manually:\n"
             f"  {_removal(member_id, etcdctl)}\n"
             f"Copying {size(plan.database_bytes)} from the leader...",
             err=True,

@@ -5,10 +5,13 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from types import FrameType
 
+_FATAL = ("SIGTERM", "SIGHUP", "SIGQUIT", "SIGUSR1", "SIGUSR2", "SIGXCPU")
+"""Signals that end a process by default. Of these, Windows has only SIGTERM."""
+
 
 @contextmanager
 def exit_on_signals() -> Iterator[None]:
-    """Turn SIGTERM and SIGHUP into SystemExit, so that `with` blocks end.
+    """Turn SIGTERM and similar signals into SystemExit, so that `with` blocks end.
 
     By default these signals end Python at once, and child processes and temporary files
     would stay. Only Ctrl-C raises an exception by itself.
@@ -19,8 +22,7 @@ def exit_on_signals() -> Iterator[None]:
             signal.signal(other, signal.SIG_IGN)  # a second signal must not interrupt
         raise SystemExit(128 + number)
 
-    names = ("SIGTERM", "SIGHUP")  # Windows has only SIGTERM
-    numbers = [getattr(signal, name) for name in names if hasattr(signal, name)]
+    numbers = [getattr(signal, name) for name in _FATAL if hasattr(signal, name)]
     # Keep ignored signals ignored: `nohup` sets this.
     before = {
         number: signal.signal(number, leave)

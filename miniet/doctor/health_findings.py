@@ -150,12 +150,21 @@ def abandoned_observer(case: Case) -> Finding | None:
                 f"Learner {member.member_id:x} ({', '.join(member.peer_urls)}) {state}."
                 for member in observers
             ),
-            "It can block membership changes and cluster version upgrades.",
+            "An abandoned learner can block membership changes and cluster version "
+            "upgrades.",
+            "A killed observer also leaves a copy of all data, including secrets, on "
+            "its host.",
         ],
         steps=[
-            step
-            for member in observers
-            for step in remedies.remove_member(case, member, precondition=check)
+            *(
+                step
+                for member in observers
+                for step in remedies.remove_member(case, member, precondition=check)
+            ),
+            by_hand(
+                "On the host that ran the observer, delete its directory "
+                "$TMPDIR/miniet-observe-* (TMPDIR defaults to /var/tmp)."
+            ),
         ],
         price="A learner does not vote, so removing it does not affect quorum.",
     )

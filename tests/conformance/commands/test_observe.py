@@ -181,10 +181,24 @@ def test_it_serves_only_raft_and_leaves_on_sigterm(etcd: EtcdClient) -> None:
 
 
 @pytest.mark.etcd
+@pytest.mark.parametrize("name", ["SIGQUIT", "SIGUSR1"])
+def test_other_fatal_signals_remove_the_learner_and_the_copy(etcd, name):
+    with observing(etcd) as process:
+        process.send_signal(signal.Signals[name])
+        assert process.wait(10) == 128 + signal.Signals[name]
+    assert len(etcd.members()) == 1
+
+
+@pytest.mark.etcd
 def test_the_next_start_removes_what_a_killed_observer_left(etcd: EtcdClient) -> None:
     with observing(etcd) as process:
         process.kill()
     (left,) = learners(etcd)
+    doctor = ["doctor", etcd.endpoint.address, "--json"]
+    wait_until(
+        lambda: "$TMPDIR/miniet-observe-*" in CliRunner().invoke(main, doctor).stdout,
+        "the doctor names the abandoned copy",
+    )
     seen = observe(etcd, "--yes")
     assert seen.exit_code == 0, seen.output
     assert f"an abandoned observer: {left.peerURLs[0]}." in seen.stderr
@@ -286,8 +300,9 @@ def test_the_command_printed_before_joining_removes_the_member(etcd, closed_url)
     (line,) = [line for line in seen.stderr.splitlines() if "member remove" in line]
     etcd.add_learner(closed_url)
     path = f"{Path(find_binary('etcdctl', '3.6')).parent}:{os.defpath}"
-    subprocess.run(["sh", "-c", line], env={"PATH": path}, check=True)
-    assert len(etcd.members()) == 1
+    for _ in range(2):  # the second run finds no learner
+        subprocess.run(["sh", "-c", line], env={"PATH": path}, check=True)
+        assert len(etcd.members()) == 1
 
 
 @pytest.mark.etcd
