@@ -89,10 +89,16 @@ class KeyRanges:
         """Verify that the ranges are sorted and apart from each other."""
         for end, begin in zip(self._ends, self._begins[1:], strict=False):
             if end is None or end >= begin:
-                raise InvariantError(f"{self!r}: {end!r} is not before {begin!r}")
+                raise InvariantError(
+                    f"{self!r}: the key ranges overlap: end {end!r} is not before "
+                    f"start {begin!r}"
+                )
         for before, after in pairwise(self._begins):
             if before >= after:
-                raise InvariantError(f"{self!r}: {before!r} is not before {after!r}")
+                raise InvariantError(
+                    f"{self!r}: the key ranges are unsorted: {before!r} is not before "
+                    f"{after!r}"
+                )
 
 
 def end_of(key: bytes, range_end: bytes) -> bytes | None:

@@ -104,7 +104,7 @@ def _decode_permission(
     values = dict(found)
     kind = values.get(1, 0)
     if not isinstance(kind, int):
-        raise ValueError("the type of a permission is not a number")
+        raise ValueError("an auth record has a permission type that is not a number")
     return Permission(
         signed64(kind), _bytes(values.get(2, b"")), _bytes(values.get(3, b""))
     )

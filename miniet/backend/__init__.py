@@ -22,7 +22,7 @@ Invariants.
 - Only one `Backend` on the machine has the file open. It takes an exclusive lock on
   the file before it reads anything; `defragment` also locks the new file.
 - After a failed write or commit every call is rejected until the store is opened
-  again. The writes of the open transaction are lost then.
+  again. The writes of the open transaction are lost.
 - Damaged trees are never served: `open` first checks all page and node headers of the
   file (`pages`), because LMDB itself would crash or miss keys. The bytes of
   a value have no checksum, neither here nor in bbolt.
@@ -38,17 +38,17 @@ the memory.
 Differences from etcd.
 - No read and write buffers: LMDB can read its own open transaction. bbolt's readers
   cannot, so etcd has buffers and copies them for each read; their effect on a Go heap
-  is computed elsewhere from `uncommitted_operation_count` and `uncommitted_bytes`.
+  is estimated from `uncommitted_operation_count` and `uncommitted_bytes`.
 - The free list is in the file, not on the heap, and LMDB decides which pages to reuse.
   The sizes have the same meaning as bbolt's, but not the same values.
 - Keys are limited to 511 bytes (bbolt: 32,768). Only names of users and roles can be
   longer; they get a hashed key, and snapshots restore the name (`long_names`).
 - A second server on the same file fails immediately; etcd waits until the first stops.
-- Pages hold more: appended pairs fill pages completely, bbolt leaves a tenth free.
+- Appended key-value pairs fill LMDB's pages completely; bbolt leaves 10% of each free.
 
-`BoltSnapshot` writes a state in bbolt's format, for `etcdctl snapshot restore`.
+`BoltSnapshot` writes the database in bbolt's format, for `etcdctl snapshot restore`.
 `import_bolt_file` converts a real etcd's database to LMDB.
-`open_tree_file` reads files of both formats, etcd's own too, without opening the store.
+`open_tree_file` reads a bbolt or LMDB file without locking or changing it.
 
 Source: etcd v3.4.9 mvcc/backend/backend.go, batch_tx.go, read_tx.go.
 """

@@ -108,7 +108,8 @@ class BatchTx(Reader):
             try:
                 if not self._writers[bucket](key, value, True, True, True):
                     raise InvariantError(
-                        f"append out of order: {bucket!r} {bytes(key)!r}"
+                        f"key {bytes(key)!r} was appended to bucket {bucket!r} out of "
+                        "order"
                     )
             except lmdb.Error as error:
                 raise self._write_error(error, bucket, key) from error
@@ -133,7 +134,10 @@ class BatchTx(Reader):
         self.operation_count += added
         self.put_bytes += sum(map(len, chain.from_iterable(pairs)))
         if added != len(pairs):
-            raise InvariantError(f"append out of order: {bucket!r} {pairs[0][0]!r}")
+            raise InvariantError(
+                f"the keys from {pairs[0][0]!r} on were appended to bucket {bucket!r} "
+                "out of order"
+            )
 
     def delete(self, bucket: bytes, key: bytes) -> None:
         """Remove one pair; do nothing if the key does not exist."""

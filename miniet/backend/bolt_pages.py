@@ -131,7 +131,9 @@ def _end(image: bytes) -> int:
     _, flags, count, _ = PAGE.unpack_from(image)
     start = PAGE.size + LEAF_ELEMENT.size * (count - 1)
     if not count or start + LEAF_ELEMENT.size > len(image):
-        raise ValueError("the page has overflow pages but an invalid element count")
+        raise ValueError(
+            "a database page has overflow pages but an invalid element count"
+        )
     if flags == BRANCH:  # very long user or role names; elements have the same size
         position, key_bytes, _ = BRANCH_ELEMENT.unpack_from(image, start)
         return int(start + position + key_bytes)
@@ -170,7 +172,9 @@ def _parse(image: bytes) -> Node:
         pairs.append((image[key:value], image[value:expected]))
         start += LEAF_ELEMENT.size
     if expected > len(image):
-        raise ValueError("the last value extends past the end of its page")
+        raise ValueError(
+            "the last value of a database page extends past the end of the page"
+        )
     return Node(pairs, [])
 
 
@@ -178,11 +182,11 @@ def _children(image: bytes, count: int) -> list[tuple[bytes, int]]:
     children = []
     end = PAGE.size + BRANCH_ELEMENT.size * count
     if not count or end > len(image):
-        raise ValueError("the branch page has an invalid number of children")
+        raise ValueError("a database branch page has an invalid number of children")
     for start in range(PAGE.size, end, BRANCH_ELEMENT.size):
         position, key_bytes, child = BRANCH_ELEMENT.unpack_from(image, start)
         key = start + position
         if key + key_bytes > len(image):
-            raise ValueError("a key extends past the end of its branch page")
+            raise ValueError("a key extends past the end of its database branch page")
         children.append((image[key : key + key_bytes], child))
     return children

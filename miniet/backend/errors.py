@@ -11,8 +11,8 @@ class KeySizeError(RequestError):
 
     def __init__(self, bucket: bytes, key_bytes: int, key_bytes_max: int) -> None:
         super().__init__(
-            f"key of {key_bytes} bytes in bucket {bucket.decode()}: the length must be "
-            f"1 to {key_bytes_max}"
+            f"a key in bucket {bucket.decode()} has {key_bytes} bytes; the length "
+            f"must be 1 to {key_bytes_max}"
         )
         self.bucket = bucket
         self.key_bytes = key_bytes
@@ -84,7 +84,10 @@ class BackendFullError(DataError):
         super().__init__(
             f"the database's memory map of {map_size_bytes} bytes is full",
             path=path,
-            remedy="restart with a larger quota, compact and defragment",
+            remedy=(
+                "restart with a larger --quota-backend-bytes, then compact and "
+                "defragment"
+            ),
         )
         self.map_size_bytes = map_size_bytes
 

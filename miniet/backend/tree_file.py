@@ -225,9 +225,9 @@ class TreeFile:
         self._retries += 1
         if self._retries > _RETRIES_MAX:
             raise DataError(
-                "the server changes the file faster than it can be read",
+                "the server changes the database file faster than miniet can read it",
                 path=str(self._path),
-                remedy="read a snapshot of it instead",
+                remedy="pass a file from `etcdctl snapshot save` instead",
             )
 
     def _read_buckets(self) -> dict[bytes, bytes]:
@@ -400,4 +400,6 @@ def _check_range(node: Node, first: bytes, end: bytes | None) -> None:
     # The first key of a branch may be missing, or lower than all keys below it.
     is_below = bool(node.pairs) and node.pairs[0][0] < first
     if is_below or (end is not None and keys and keys[-1][0] >= end):
-        raise ValueError("the page has keys outside the range of its parent page")
+        raise ValueError(
+            "a database page has keys outside the range of its parent page"
+        )

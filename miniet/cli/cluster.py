@@ -37,7 +37,7 @@ _ACTIONS = {
     type=click.IntRange(1, _MEMBERS_MAX),
     default=3,
     show_default=True,
-    help="Number of members.",
+    help="Number of cluster members.",
 )
 @click.option(
     "--data-dir",

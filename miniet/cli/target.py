@@ -60,7 +60,9 @@ def targets(
             if not named:
                 raise click.UsageError(f"Missing argument '{metavar}'.")
             if len(named) > 1 and not many:
-                raise click.UsageError(f"Expected one {metavar}, got {len(named)}.")
+                raise click.UsageError(
+                    f"Expected one {metavar} argument, but got {len(named)}."
+                )
             named = [drop_userinfo(n) if isinstance(n, str) else n for n in named]
             return command(
                 *args, **options | {name: tuple(named) if many else named[0]}

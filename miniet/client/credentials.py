@@ -99,10 +99,16 @@ class Credentials:
             except OSError as missing:
                 return f"{path}: {missing.strerror}"
         if self.cert and self.key:
-            return f"{self.cert} and {self.key} are not a certificate and its key"
+            return (
+                f"{self.cert} and {self.key} are not a PEM certificate and its "
+                "private key; check --cert and --key"
+            )
         if self.cert or self.key:
             return "a client certificate needs both --cert and --key"
-        return f"{self.cacert} contains no certificate"
+        return (
+            f"{self.cacert} contains no certificate; pass a PEM CA certificate with "
+            "--cacert"
+        )
 
 
 NO_CREDENTIALS = Credentials()

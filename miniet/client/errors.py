@@ -1,13 +1,13 @@
-"""The error of a failed call."""
+"""The errors that `EtcdClient` raises when a request fails."""
 
 from miniet.errors import MinietError
 
 
 class ClientError(MinietError):
-    """A server refused a request or cannot be reached.
+    """The server rejected a request, or cannot be reached.
 
     Args:
-        message: one line that tells the user what failed.
+        message: a one-line description of the failure, for the user.
         code: name of the gRPC status, such as `UNIMPLEMENTED`; empty without a status.
     """
 
@@ -17,7 +17,10 @@ class ClientError(MinietError):
 
 
 class CompactedError(ClientError):
-    """A watch needs compacted history; read the keys again and watch from there."""
+    """A watch asked for revisions that have been compacted.
+
+    Read the keys again, and start a new watch after the revision of that read.
+    """
 
     def __init__(self, compact_revision: int) -> None:
         super().__init__(

@@ -88,8 +88,8 @@ class EtcdClient:
     def sibling(self, url: str, *, timeout_s: float = TIMEOUT_S) -> "EtcdClient":
         """Return a client for a URL that this server advertised.
 
-        The user and password are left out if this connection is encrypted or local and
-        the new one would not be.
+        The new client gets no user and password if this connection is encrypted or
+        local and the new connection would not be.
         """
         credentials = self.credentials.for_advertised(url, self.endpoint)
         return EtcdClient(url, credentials=credentials, timeout_s=timeout_s)
@@ -115,14 +115,14 @@ class EtcdClient:
         in_flight: int = CALLS_IN_FLIGHT,
         on_put: Callable[[], None] = lambda: None,
     ) -> int:
-        """Write each key with its own put, concurrently.
+        """Write key-value pairs concurrently, with one put request each.
 
         Args:
-            pairs: (key, value); read one by one, so a generator needs little memory.
+            pairs: key-value pairs; consumed lazily, so a generator needs little memory.
             in_flight: maximum number of concurrent puts.
             on_put: called after each response.
         Returns:
-            the highest revision; 0 without pairs.
+            the highest revision written; 0 if `pairs` is empty.
         """
         requests = (
             rpc_pb2.PutRequest(key=key, value=value, lease=lease)
@@ -140,8 +140,8 @@ class EtcdClient:
     ) -> int:
         """Write keys in one transaction and return its revision.
 
-        At most --max-txn-ops pairs (128 by default) fit into a txn, and no key may come
-        twice.
+        A transaction holds at most --max-txn-ops key-value pairs (128 by default),
+        and each key may appear only once.
         """
         return int(self.txn(_puts(pairs, lease)).header.revision)
 
@@ -151,7 +151,7 @@ class EtcdClient:
         """Write keys with leases concurrently, in one transaction per lease.
 
         Args:
-            items: (lease id, pairs to attach to it); read one by one.
+            items: tuples of a lease ID and its key-value pairs; consumed lazily.
         """
         requests = (_puts(pairs, lease) for lease, pairs in items)
         for _ in self._pipeline("KV/Txn", requests, rpc_pb2.TxnResponse):
@@ -175,7 +175,7 @@ class EtcdClient:
         return self.call("KV/Range", request, rpc_pb2.RangeResponse)
 
     def begin_range(self, key: bytes, range_end: bytes = b"", **options: Any) -> Any:
-        """Start a range and return its future; pass the future to `result`."""
+        """Send a range request without waiting; pass its future to `result`."""
         request = rpc_pb2.RangeRequest(key=key, range_end=range_end, **options)
         call = self._unary("KV/Range", rpc_pb2.RangeResponse)
         return call.future(request, timeout=self._timeout_s, metadata=self._metadata)
@@ -218,7 +218,10 @@ class EtcdClient:
                 failure=[_operation(*each) for each in (failure or {}).items()],
             )
         elif compare or success or failure:
-            raise TypeError("pass either a request, or compare, success and failure")
+            raise TypeError(
+                "txn() takes either a request or compare, success and failure, but "
+                "not both"
+            )
         return self.call("KV/Txn", request, rpc_pb2.TxnResponse)
 
     def compact(self, revision: int, *, physical: bool = True) -> None:
@@ -233,7 +236,7 @@ class EtcdClient:
         )
 
     def defragment(self) -> None:
-        """Free the unused pages of the backend; the server blocks meanwhile."""
+        """Defragment the database. The server blocks other requests meanwhile."""
         self.call(
             "Maintenance/Defragment",
             rpc_pb2.DefragmentRequest(),
@@ -274,7 +277,7 @@ class EtcdClient:
         """Create leases concurrently, and return their ids.
 
         Args:
-            leases: ids, read one by one; for an id of 0 the server chooses an id.
+            leases: lease IDs, consumed lazily; for 0, the server chooses the ID.
         """
         requests = (rpc_pb2.LeaseGrantRequest(ID=lease, TTL=ttl_s) for lease in leases)
         granted = rpc_pb2.LeaseGrantResponse
@@ -295,7 +298,7 @@ class EtcdClient:
         return [lease.ID for lease in answer.leases]
 
     def status(self) -> Any:
-        """Return the StatusResponse."""
+        """Return the member's StatusResponse: version, database size and leader."""
         return self.call(
             "Maintenance/Status", rpc_pb2.StatusRequest(), rpc_pb2.StatusResponse
         )
@@ -307,7 +310,7 @@ class EtcdClient:
         return list(answer.members)
 
     def add_learner(self, peer_url: str) -> Sequence[Any]:
-        """Add a non-voting member; return all members, with the new one."""
+        """Add a non-voting member; return all members, including the new one."""
         request = rpc_pb2.MemberAddRequest(peerURLs=[peer_url], isLearner=True)
         answer = self.call("Cluster/MemberAdd", request, rpc_pb2.MemberAddResponse)
         return list(answer.members)
@@ -330,9 +333,9 @@ class EtcdClient:
                 event = next(events)
 
         Args:
-            creates: the key. To open several watchers on one stream, pass their
-                requests instead; that does not wait.
-            start_revision: the first revision to report; by default, the next.
+            creates: the key or prefix. To open several watchers on one stream, pass
+                their requests instead; the call then returns without waiting.
+            start_revision: the first revision to report; by default, the next write.
         """
         if not isinstance(creates, str | bytes):
             return self._open_watch(creates)
@@ -361,7 +364,7 @@ class EtcdClient:
         """Call a unary method and return its response; renew an expired token.
 
         Args:
-            method: for methods of etcd `KV/Put`, for others `/package.Service/Method`.
+            method: an etcd method such as `KV/Put`, or a full gRPC method path.
         """
         call = self._unary(method, response_type)
         timeout_s = self._timeout_s if timeout_s is None else timeout_s
@@ -378,9 +381,9 @@ class EtcdClient:
         return self._answer(method, attempt)
 
     def snapshot(self) -> Iterator[Any]:
-        """Yield the backend's file as SnapshotResponses.
+        """Stream a snapshot of the database as SnapshotResponses.
 
-        Each response also reports how many bytes are left. All blobs together are the
+        Each response also reports how many bytes are left. Joined, the blobs form the
         file that `etcdctl snapshot save` writes.
         """
         if self.credentials.user and not self._metadata:
@@ -460,22 +463,27 @@ class EtcdClient:
         details = " ".join((error.details() or "no reason given").split())
         name = method.rpartition("/")[2]
         if "Failed parsing HTTP/2" in details:
-            message = f"{self.endpoint.address} is not an etcd client port (no gRPC)"
+            message = (
+                f"{self.endpoint.address} is not an etcd client port (no gRPC); pass "
+                "the client URL, usually on port 2379"
+            )
         elif code == "UNAVAILABLE" and not details.startswith("etcdserver:"):
             reason = _ATTEMPTS.sub("", details)
             message = f"cannot reach {self.endpoint.address}: {reason}"
             message = why_unreachable(self.endpoint, self.credentials) or message
         elif code == "DEADLINE_EXCEEDED":
-            message = f"{self.endpoint.address} did not respond to {name} in time"
+            message = (
+                f"{self.endpoint.address} did not respond to the {name} request in time"
+            )
         else:
             message = f"{self.endpoint.address} refused {name}: {details}"
         return ClientError(message, code)
 
 
 class SharedClient(EtcdClient):
-    """The client that a `Server` or `Cluster` hands out; it reconnects after `close`.
+    """The client that `Server` and `Cluster` return. It reconnects after `close`.
 
-    Its owner closes it around outages, which skips gRPC's reconnect backoff.
+    The server or cluster closes it around outages, to skip gRPC's reconnect backoff.
     """
 
     server_thread: threading.Thread | None = None
@@ -508,7 +516,7 @@ def _interval(
     key: str | bytes, range_end: str | bytes, prefix: bool
 ) -> tuple[bytes, bytes]:
     if prefix and range_end:
-        raise TypeError("pass either range_end or prefix=True")
+        raise TypeError("pass either range_end or prefix=True, but not both")
     if prefix:
         return prefix_range(to_bytes(key))
     return to_bytes(key), to_bytes(range_end or b"")

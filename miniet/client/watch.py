@@ -124,7 +124,9 @@ class WatchStream:
         while created < self.watcher_count:
             response = self.receive()
             if response.canceled:
-                raise ClientError(f"a watcher was refused: {response.cancel_reason}")
+                raise ClientError(
+                    f"the server refused to create a watcher: {response.cancel_reason}"
+                )
             created += response.created
 
     def receive(self) -> Any:

@@ -67,7 +67,7 @@ class Cluster:
             cluster.leader.kill()
             ...  # the other members elect a new leader
 
-    Each member is a process. None outlives this program, even if it is killed.
+    Each member is a process. All members exit with this program, even if it is killed.
 
     Args:
         size: the number of members.
@@ -103,7 +103,9 @@ class Cluster:
         if size < 1:
             raise ConfigError(f"a cluster needs at least 1 member, not {size}")
         for name in settings.keys() & {"clock", "snapshot", "tls", "users"}:
-            raise ConfigError(f"only Server takes {name}=; Cluster does not")
+            raise ConfigError(
+                f"Cluster does not accept {name}=; only miniet.Server does"
+            )
         if isinstance(flags, str):
             raise ConfigError(f"flags must be a list, such as [{flags!r}]")
         if emulate:
@@ -113,7 +115,7 @@ class Cluster:
             name = flag.lstrip("-").partition("=")[0]
             if name in _OWN_FLAGS:
                 raise ConfigError(
-                    f"the cluster sets --{name} for each member; remove it"
+                    f"the cluster sets --{name} for each member; do not pass this flag"
                 )
         self.data_dir = data_dir
         self.members: tuple[Member, ...] = ()
@@ -147,7 +149,10 @@ class Cluster:
         while time.monotonic() < deadline:
             majority = self._majority()
             if not majority:
-                raise NotRunningError("no leader: a majority is down or partitioned")
+                raise NotRunningError(
+                    "the cluster has no leader: a majority of its members is down or "
+                    "partitioned"
+                )
             if found := self._leader_of(majority):
                 return found
             time.sleep(_POLL_S)

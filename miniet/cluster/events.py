@@ -45,7 +45,7 @@ class Events:
         """By how many entries each member was behind when that was told."""
 
     def since_last(self, sights: Sequence[Sight]) -> Iterator[str]:
-        """Yield a line for each event: `infra2 leads in term 3`."""
+        """Yield a line for each event: `infra2 is the leader in term 3`."""
         for sight in sights:
             if self._states.get(sight.name, sight.state) != sight.state:
                 verb = "has" if sight.state.startswith("ended") else "is"
@@ -64,11 +64,11 @@ class Events:
         term, name = max(leaders, default=(0, ""))
         if not name:
             if self._leader is not None:
-                yield "there is no leader"
+                yield "the cluster has no leader"
             self._leader = None
         elif self._leader != (name, term):
             self._leader = (name, term)
-            yield f"{name} leads in term {term}"
+            yield f"{name} is the leader in term {term}"
 
     def _lags(self, sights: Sequence[Sight]) -> Iterator[str]:
         for sight in sights:

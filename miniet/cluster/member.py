@@ -29,8 +29,8 @@ class Member:
 
     name: `infra1`, as in etcd's own example of a cluster.
     endpoint: `host:port` for clients.
-    data_dir: directory of its data.
-    log_path: its output since the last startup.
+    data_dir: the member's data directory.
+    log_path: the file with the member's output since its last startup.
     """
 
     def __init__(
@@ -49,8 +49,8 @@ class Member:
             command: program and flags, except `--data-dir`.
             directory: existing directory for the data and the log file.
             environment: variables to set for the process.
-            process_group: group of the process. It is not that of this process, because
-                Ctrl-C in the terminal is for this process alone, which stops all.
+            process_group: a process group other than the caller's, so that Ctrl-C
+                reaches only the caller, which then stops all members.
             can_serve: returns whether this member is part of a quorum.
         """
         self.name = name
@@ -155,7 +155,7 @@ class Member:
         """Wait until the member serves clients; kill it after a timeout.
 
         Raises:
-            StartError: it exited or timed out.
+            StartError: the member exited or timed out.
         """
         deadline = time.monotonic() + START_S_MAX
         while not is_serving(self.endpoint):

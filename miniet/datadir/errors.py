@@ -14,6 +14,6 @@ class NoDataError(DataError):
         """Make the error from the system's error for `path`."""
         remedy = None
         if isinstance(error, PermissionError):
-            remedy = "read it as the user that etcd runs as, or with sudo"
+            remedy = "run miniet as the user that etcd runs as, or with sudo"
         reason = (error.strerror or str(error)).lower()
         return cls(reason, path=error.filename or str(path), remedy=remedy)

@@ -1,4 +1,4 @@
-"""Counts the log entries that a start reads: all after the newest raft snapshot."""
+"""Counts the raft entries that a member reads at startup: those after its snapshot."""
 
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
@@ -31,7 +31,7 @@ _NODE_ID: Final = 1
 
 @dataclass(slots=True)
 class LogCounts:
-    """Counts of the log entries that a server reads at a start."""
+    """Counts of the log entries that a server reads at startup."""
 
     segment_count: int = 0
     disk_bytes: int = 0

@@ -157,7 +157,11 @@ def _open(place: Place, progress: Progress) -> TreeFile:
     with place.backend.open("rb") as content:
         head = content.read(_HEAD_BYTES)
     if not is_database(head):
-        problem = "not an etcd or miniet database" if head else "the file is empty"
+        problem = (
+            "the file is not an etcd or miniet database"
+            if head
+            else "the file is empty"
+        )
         raise NotADatabaseError(problem, path=path)
     try:
         file = open_tree_file(place.backend, progress.add)

@@ -30,7 +30,7 @@ def no_space(case: Case) -> Finding | None:
             f"{size(case.counts.backend_in_use_bytes)} in use."
         )
     if not remedies.knows_alarms(case):
-        evidence.append("The sources do not show that it was cleared.")
+        evidence.append("The sources do not show that the alarm was cleared.")
     steps, price = _free_space(case, raised)
     return Finding(
         kind="no-space",
@@ -60,7 +60,13 @@ def corrupt(case: Case) -> Finding | None:
     minority = [member for member in case.health.voters if member not in majority]
     if not majority:
         evidence.append(_why_undecided(case))
-        steps, price = _investigate(case), "Keep every data directory."
+        steps, price = (
+            _investigate(case),
+            (
+                "Keep every member's data directory until you know which data is "
+                "correct."
+            ),
+        )
     elif minority:
         evidence.append(f"The data of {_list(minority)} differs from the majority's.")
         steps = remedies.replace_members(case, minority, majority[0])
@@ -87,17 +93,28 @@ def no_leader(case: Case) -> Finding | None:
     voters = case.health.voters
     silent = [member for member in voters if member.applied_index is None]
     missing = [member for member in silent if not member.is_connected]
-    evidence = ["The cluster has lost quorum, or this member is cut off from it."]
+    evidence = [
+        (
+            "The cluster has lost quorum, or this member is partitioned from the other "
+            "members."
+        )
+    ]
     if missing:
         evidence.append(f"Of {len(voters)} members, {_list(missing)} did not respond.")
-    check = "Check that the other members are running and their peer ports reachable."
+    check = (
+        "Check that the other members are running and that their peer ports are "
+        "reachable."
+    )
     return Finding(
         kind="no-leader",
         severity=Severity.STOPPED,
         title="The member has no leader and rejects writes",
         evidence=evidence,
         steps=[_start(member) for member in missing] or [by_hand(check)],
-        price="Once a majority is connected, it elects a leader within seconds.",
+        price=(
+            "Once a majority of the members is connected, the cluster elects a "
+            "leader within seconds."
+        ),
     )
 
 
@@ -188,27 +205,33 @@ def member_behind(case: Case) -> Finding | None:
         severity=Severity.SOON,
         title=f"{member.label} is {number(newest - oldest)} entries behind",
         evidence=(
-            f"It has applied {number(oldest)} of {number(newest)} raft entries. By "
-            f"default, a follower more than {number(BEHIND_ENTRIES)} entries behind "
-            "may be sent the whole database.",
+            f"{member.label} has applied {number(oldest)} of {number(newest)} raft "
+            "entries. By default, the leader may send its whole database to a "
+            f"follower that is more than {number(BEHIND_ENTRIES)} entries behind.",
         ),
         steps=[
             by_hand(f"Check the disk latency and the network of {member.label}."),
             run(case.ctl("endpoint", "status", "--cluster", "--write-out=table")),
         ],
-        price="Repeat the command to see whether its applied index catches up.",
+        price="Repeat the command to see whether the member catches up.",
     )
 
 
 def _free_space(case: Case, raised: Sequence[Alarm]) -> tuple[list[Step], str]:
     """Return the steps that end a NOSPACE alarm, and a closing remark."""
     if _raised(case, "CORRUPT"):
-        first = "Resolve the CORRUPT alarm first, then run the doctor again."
-        return [by_hand(first)], "`etcdctl alarm disarm` would clear both alarms."
+        first = "Resolve the CORRUPT alarm first, then run `miniet doctor` again."
+        return [by_hand(first)], (
+            "Do not run `etcdctl alarm disarm` yet: it would clear both the NOSPACE "
+            "and the CORRUPT alarm."
+        )
     present = {member.member_id for member in case.health.members}
     is_listed = any(member.peer_urls for member in case.health.members)
     if is_listed and not any(alarm.member_id in {0, *present} for alarm in raised):
-        return remedies.disarm(case), "That member has left, but its alarm remains."
+        return remedies.disarm(case), (
+            "The member that raised the alarm has left the cluster, but the alarm "
+            "remains."
+        )
     larger: list[Step] = []
     with suppress(NotKnownError):  # an alarm is reported however little is known
         larger = remedies.larger_quota(case) if case.is_running else []
@@ -216,12 +239,15 @@ def _free_space(case: Case, raised: Sequence[Alarm]) -> tuple[list[Step], str]:
         remedies.disarm if remedies.knows_alarms(case) else remedies.check_and_disarm
     )
     if larger:
-        why = "Compaction would not free enough. A larger database needs more memory."
+        why = (
+            "Compaction would not free enough space, so the quota must grow. A "
+            "larger database needs more memory."
+        )
         return [*larger, *clear(case, "Then clear the alarm:")], why
     steps = remedies.make_room(case)
     after = "When every member is defragmented:" if steps[-1].precondition else ""
     if not case.is_running:
-        steps.insert(0, by_hand("Start the server, unless it is running."))
+        steps.insert(0, by_hand("Start the server if it is not running."))
     why = "If the alarm returns, live keys fill the quota: raise --quota-backend-bytes."
     return [*steps, *clear(case, after)], why
 
@@ -248,8 +274,14 @@ def _agreeing_majority(case: Case, raised: Sequence[Alarm]) -> list[Member]:
 def _why_undecided(case: Case) -> str:
     unchecked = [member for member in case.health.members if not member.data_hash]
     if unchecked:
-        return f"No hash is available for {_list(unchecked)}, so the cause is unknown."
-    return "No reachable majority confirms which data is correct."
+        return (
+            f"No data hash is available for {_list(unchecked)}, so miniet cannot "
+            "determine which member is corrupt."
+        )
+    return (
+        "No majority of reachable members has the same data hash, so miniet cannot "
+        "determine which data is correct."
+    )
 
 
 def _investigate(case: Case) -> list[Step]:
@@ -264,9 +296,10 @@ def _investigate(case: Case) -> list[Step]:
         *(backups or remedies.backup(case)),
         run(case.ctl("endpoint", "hashkv", "--cluster", remedies.timeout_flag(case))),
         by_hand(
-            "If hashes are missing, run the doctor again from a host that reaches "
-            "every member, as an etcd user with the root role. If no majority agrees, "
-            "compare the backups with your application's data."
+            "If hashes are missing, run `miniet doctor` again from a host that "
+            "reaches every member, as an etcd user with the root role. If no "
+            "majority has the same hash, compare the backups with your application's "
+            "data."
         ),
     ]
 

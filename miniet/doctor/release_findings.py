@@ -54,7 +54,7 @@ def _reused_events(case: Case) -> int:
 
 _LEAKS = (
     _Leak("leaks expired leases on followers", "3.4.6", 11731, _follower_leases),
-    _Leak("leaks goroutines of watches", "3.4.35 and 3.5.17", 18784, _watch_goroutines),
+    _Leak("leaks watch goroutines", "3.4.35 and 3.5.17", 18784, _watch_goroutines),
     _Leak("retains history for slow watchers", "3.6.9", 21443, _reused_events),
 )
 
@@ -72,7 +72,8 @@ def release_leak(case: Case) -> Finding | None:
         "release-leak",
         f"etcd {case.release.name} {leak.effect}",
         evidence=(
-            f"This member shows the symptom. The bug is fixed in {leak.fixed_in}: "
+            "This member shows the symptom of a known etcd bug, which is fixed in "
+            f"{leak.fixed_in}: "
             f"https://github.com/etcd-io/etcd/pull/{leak.pull_request}",
         ),
         steps=[

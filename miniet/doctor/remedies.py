@@ -68,7 +68,10 @@ def defragment(case: Case) -> list[Step]:
     return [
         run_at_server(
             command(tool, "defrag", f"--data-dir={files.data_dir}"),
-            precondition="Keep the member stopped, and run as the owner of its files.",
+            precondition=(
+                "Keep the member stopped, and run this command as the owner of the "
+                "data directory."
+            ),
         )
     ]
 
@@ -139,14 +142,20 @@ def replace_members(
             run(
                 ctl("member", "remove", f"{member.member_id:x}"),
                 member=member.label,
-                precondition="When the other members have a leader:",
+                precondition=(
+                    "Once the remaining members have a leader, remove the stopped "
+                    "member:"
+                ),
             ),
         ]
     for member in members:
         urls = f"--peer-urls={','.join(member.peer_urls)}"
         steps += [
             run(ctl("member", "add", urls, "--", member.label), member=member.label),
-            by_hand(f"Start {member.label} with the settings that command prints."),
+            by_hand(
+                f"Start {member.label} with the settings that `etcdctl member add` "
+                "printed."
+            ),
         ]
     return steps
 
@@ -172,7 +181,7 @@ def check_and_disarm(case: Case, precondition: str) -> list[Step]:
     """Clear a NOSPACE alarm when the current alarms are unknown."""
     return [
         run(case.ctl("alarm", "list"), precondition=precondition),
-        *disarm(case, "If that lists NOSPACE and no other alarm:"),
+        *disarm(case, "If the list shows NOSPACE and no other alarm, clear it:"),
     ]
 
 
@@ -200,8 +209,8 @@ def _defragment_online(case: Case) -> list[Step]:
             for member, endpoint in zip(voters, endpoints, strict=True)
         ]
     order = (
-        "With all members healthy, run this with each member's endpoint, one at a "
-        f"time, {_leader_last(case)}."
+        "When all members are healthy, run this command with each member's endpoint, "
+        f"one at a time, {_leader_last(case)}."
     )
     return [run(case.ctl(*words), precondition=order, side_effect=effect)]
 

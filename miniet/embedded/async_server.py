@@ -80,7 +80,7 @@ class AsyncServer(Node):
     def client(
         self, user: str | None = None, password: str | None = None
     ) -> "EtcdClient":
-        """Return a blocking client; call it from another thread than the loop's."""
+        """Return a blocking client; do not call it on the event loop's thread."""
         from miniet.client.credentials import Credentials
         from miniet.client.etcd import SharedClient
 
@@ -205,7 +205,10 @@ class AsyncServer(Node):
             await self._commit()
             trace.after = await self.capture()
             if trace.after.traced is None:
-                raise RuntimeError("tracing was turned off inside trace_memory()")
+                raise RuntimeError(
+                    "tracing was turned off inside trace_memory(); keep tracing on "
+                    "until the block ends"
+                )
         finally:
             if self.is_running and not was_tracing:
                 await self.set_tracing(False)
@@ -223,7 +226,7 @@ class AsyncServer(Node):
         if generation != self._generation:
             raise RuntimeError(
                 "a memory budget cannot span a reset or restart; enter "
-                "memory_budget() after it"
+                "memory_budget() after the reset or restart"
             )
         if violation := budget.violation():
             raise AssertionError(violation)
@@ -264,8 +267,9 @@ class AsyncServer(Node):
         for name, password in self._given_users.items():
             if not await can_log_in(self._root, name, password):
                 raise ConfigError(
-                    f"the existing data has authentication enabled, and rejects the "
-                    f"user {name!r} with this password; pass its existing users"
+                    "the existing data has authentication enabled, and rejects the "
+                    f"user {name!r} with this password; set users= to the existing "
+                    "users and their passwords"
                 )
         if not await can_log_in(self._root, "root", self._users["root"]):
             self._default_user = next(iter(self._given_users))

@@ -1,6 +1,6 @@
 """Estimates how much a test's writes would grow a real etcd, and checks a budget.
 
-The estimate covers what writes leave behind, and is the same on every run but for a
+The estimate covers the memory that writes retain. It is the same on every run, within a
 few database pages. Connections and requests in flight depend on timing and are left
 out.
 """

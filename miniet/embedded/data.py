@@ -110,7 +110,7 @@ def restore(snapshot: Path, database: Path) -> None:
     shutil.copyfile(snapshot, database)
     try:
         if not is_bolt_file(database):
-            raise DataError("not an etcd snapshot, or a truncated one")
+            raise DataError("the file is not an etcd snapshot, or is truncated")
         for damage in verify_checksum(database, lambda _: None):
             raise DataError(damage.message)
         file = open_tree_file(database)
@@ -123,7 +123,7 @@ def restore(snapshot: Path, database: Path) -> None:
         import_bolt_file(database, changed, sync=False).unlink()
     except DataError as error:
         error.path = str(snapshot)
-        error.remedy = "create one with `etcdctl snapshot save` or Server.save()"
+        error.remedy = "create a snapshot with `etcdctl snapshot save` or Server.save()"
         raise
 
 

@@ -69,7 +69,7 @@ class Server:
         data_dir: where to keep the data. By default it is discarded on `stop`.
         emulate: the etcd release to behave as, such as `"3.5"`.
         config: a `Config` to start from.
-        clock: `"frozen"` stops the time that `advance` moves.
+        clock: with `"frozen"`, the server's time moves only when you call `advance`.
         snapshot: a file from `save` or `etcdctl snapshot save` to start from. It is
             never modified, and `reset` loads it again.
         tls: serve HTTPS with generated `certificates`. Add `client_cert_auth=True` to
@@ -173,7 +173,7 @@ class Server:
             raise
 
     def stop(self) -> None:
-        """Stop, and wait until everything is written and closed.
+        """Stop the server, and wait until its data is written and its files closed.
 
         Do nothing if the server is not running. Raise the error if a write failed.
         """
@@ -215,7 +215,7 @@ class Server:
         return self._server.client(user, password)
 
     def reset(self) -> None:
-        """Return to the state after the first startup.
+        """Return the server to its state after the first startup.
 
         This undoes writes, leases, authentication, alarms, faults and clock changes,
         and ends all streams. Connections and tracing stay on, unless the server has to
@@ -277,7 +277,7 @@ class Server:
         return self._within(self._server.unreachable())
 
     def slow(self, seconds: float) -> AbstractContextManager[None]:
-        """Delay each new call by real seconds; open streams are not affected."""
+        """Delay each new call (in wall-clock seconds); open streams are unaffected."""
         return self._within(self._server.slow(seconds))
 
     def failing(
@@ -331,7 +331,8 @@ class Server:
         Args:
             limit: bytes, or a size such as `"20 MiB"`.
         Raises:
-            AssertionError: the estimate is higher; names components and key prefixes.
+            AssertionError: the estimated growth exceeds `limit`. The message lists
+                the growth by component and key prefix.
         """
         return self._within(self._server.memory_budget(limit), needs_server=True)
 

@@ -55,7 +55,9 @@ async def advance(driver: Driver, clock: MovableClock, seconds: float) -> None:
     check_seconds(seconds)
     engine = driver.engine
     if not engine.is_leader:
-        raise ConfigError("only the leader expires leases; call advance() on it")
+        raise ConfigError(
+            "only the leader expires leases; call advance() on the leader"
+        )
     if engine.compactor is not None:
         engine.compactor.record(engine.store.current_revision)
     clock.advance(seconds)

@@ -8,10 +8,11 @@
                    ├──► mvcc.Store, lease.Lessor, watch.WatchableStore
                    └──► alarms, membership        all in one backend transaction
 
-`Engine` combines the core packages. It accepts requests, tells its driver what to
-persist and send, and delivers results through callbacks. The result of an entry depends
-only on that entry and the state before it. `ConsistentIndex` records which entries the
-backend contains, so each is applied exactly once, even across restarts.
+`Engine` combines the core packages. It accepts requests and delivers their results
+through callbacks. Its *driver*, the server's I/O loop, fetches the raft entries to
+persist and the messages to send. The result of an entry depends only on that entry and
+the state before it. `ConsistentIndex` records which entries the backend contains, so
+each entry is applied exactly once, even across restarts.
 
 Modules by topic
     Interface       engine, config, ports, errors, statistics
@@ -27,8 +28,8 @@ Modules by topic
     v2 formats      v2_requests, v2_tree
 
 Terms
-    A *proposal* is a request on its way through the log. Once a *read index* (a "read
-    point" in the code) is applied, the state contains every write acknowledged before
+    A *proposal* is a request that waits for raft to commit it. Once a *read index* (the
+    module `read_points`) is applied, the state contains every write acknowledged before
     the read began. A member is *serving* when it has replayed its log and published its
     name; followers serve by forwarding proposals and read index requests to the leader.
     The leader's lessor is the *primary*, the only one on which leases expire.
@@ -40,14 +41,14 @@ Invariants
     - The backend never commits part of an entry, whether it failed or is between steps.
 
 Memory
-    A callback and a queue element per request in flight, a record per alarm and member,
-    and the IDs of removed members. Requests are decoded into plain records, so no
-    protobuf object is retained. All large structures belong to other packages.
+    The engine keeps a callback and a queue element per request in flight, a record per
+    alarm and member, and the IDs of removed members. Requests are decoded into plain
+    records, so no protobuf object is retained. Other packages own all large structures.
 
 Differences from etcd
     There is one thread: a long entry is applied in steps that alternate with raft's
-    work. Reads that arrive while there is no leader wait for the next one instead of
-    failing when it is elected.
+    work. Reads that arrive while there is no leader wait for the next leader; in etcd,
+    they fail when that leader is elected.
 """
 
 from miniet.deprecated import keep_old_names

@@ -46,7 +46,8 @@ class ConsistentIndex:
         stored = self._backend.batch_tx.get(META_BUCKET, CONSISTENT_INDEX_KEY)
         if stored is not None and len(stored) != 8:
             raise DataError(
-                f"the stored consistent index has invalid length: {len(stored)} bytes"
+                f"the stored consistent index has an invalid length of {len(stored)} "
+                "bytes"
             )
         self.value = 0 if stored is None else int.from_bytes(stored, "big")
         self._saved = self.value

@@ -398,7 +398,9 @@ class Engine:
     def begin_exclusive(self, steps: Steps[None]) -> None:
         """Run the first step of work during which nothing else may change the state."""
         if self._work is not None:
-            raise InvariantError("the state machine is busy")
+            raise InvariantError(
+                "exclusive work was started while the state machine was busy"
+            )
         self._work = Work(steps)
         self._raft.pause_apply()
         self.step_apply()
@@ -494,7 +496,9 @@ class Engine:
             outcome = yield from self._applier.apply_steps(request, identity)
         except RequestError as error:
             if self.store.is_poisoned:
-                raise InvariantError("request refused after its first write") from error
+                raise InvariantError(
+                    "a request was rejected after it had already changed the store"
+                ) from error
             outcome = error
         self._applying_id = None
         if isinstance(outcome, NoSpaceError):

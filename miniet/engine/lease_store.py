@@ -35,7 +35,9 @@ class BackendLeaseStore:
                 numbers = dict(fields(value))
                 lease_id, ttl_s, left_s = (_int(numbers.get(n, 0)) for n in (1, 2, 3))
                 if _key(lease_id) != key:
-                    raise ValueError(f"the record belongs to lease {lease_id:x}")
+                    raise ValueError(
+                        f"the lease record contains a different lease ID, {lease_id:x}"
+                    )
                 yield lease_id, ttl_s, left_s
             except (ValueError, TypeError) as error:
                 raise DataError(

@@ -179,7 +179,7 @@ class Proposals:
             return decode(entry.data)
         except ValueError as error:
             raise DataError(
-                f"entry {entry.index} of the raft log: {error}",
+                f"cannot apply entry {entry.index} of the raft log: {error}",
                 remedy="miniet cannot apply this entry; replace this member with etcd",
             ) from error
 

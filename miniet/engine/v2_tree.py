@@ -57,7 +57,9 @@ def member_in_snapshot(data: bytes, member_id: int) -> Member:
         for leaf in leaves.values():
             document |= json.loads(leaf["Value"])
     except (ValueError, KeyError, TypeError, AttributeError) as error:
-        raise ValueError(f"no member {member_id:x} in the raft snapshot") from error
+        raise ValueError(
+            f"member {member_id:x} is missing from the raft snapshot"
+        ) from error
     return Member.from_json(json.dumps(document).encode())
 
 

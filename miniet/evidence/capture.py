@@ -93,6 +93,7 @@ def set_tracing(
             if error.code != "UNIMPLEMENTED":
                 raise
             raise ClientError(
-                f"{client.endpoint.address} is a real etcd: only miniet can trace",
+                f"{client.endpoint.address} is a real etcd; memory tracing works only "
+                "on a miniet server",
                 error.code,
             ) from error

@@ -49,8 +49,8 @@ def with_capture(evidence: Evidence, captures: Sequence[Capture]) -> Evidence:
         raise EvidenceError(f"{evidence.origins[0].name}: {error}") from None
     if not version:
         evidence = evidence.with_notes(
-            f"The etcd version is unknown; assuming {release.line}. A full /metrics "
-            "scrape includes it."
+            f"The etcd version is unknown; assuming {release.line}. Pass a full "
+            "/metrics scrape, which includes the version."
         )
     derived = _derive(evidence, release)
     if live is None and stored and not (derived.process or derived.go):

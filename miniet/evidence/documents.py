@@ -47,8 +47,8 @@ def read_text(file: TextIO, name: str) -> list[Evidence]:
         if read_log(_lines(_reopened(text)), name):
             return read_log(chain(_lines(_reopened(text)), _lines(file)), name)
     raise ValueError(
-        f"the file is larger than {DOCUMENT_BYTES_MAX >> 20} MiB, and no line in that "
-        "part is from an etcd log; pass only the relevant part"
+        f"the file is larger than {DOCUMENT_BYTES_MAX >> 20} MiB, which is supported "
+        "only for etcd logs and databases; pass only the relevant part"
     )
 
 
@@ -64,7 +64,7 @@ def load_json(path: Path) -> Any:
     try:
         return next(json_documents(text), None) or json.loads(text)
     except (ValueError, RecursionError) as error:
-        raise ValueError(f"{path}: this is not JSON ({error})") from None
+        raise ValueError(f"{path}: the file is not JSON ({error})") from None
 
 
 def heap_part(profile: HeapProfile | None) -> list[Evidence]:
@@ -102,7 +102,7 @@ def _parse(raw: str, name: str) -> list[Evidence]:
     if responses:
         parts += query_range.parse_responses(responses, name)
     if parts:
-        note = f"{name}: skipped the rest after {invalid}."
+        note = f"{name}: skipped the rest of the file after {invalid}."
         return [part.with_notes(note) if invalid else part for part in parts]
     # A pasted terminal session may hold several of these.
     parts += parse_scrapes(text, name)
@@ -145,8 +145,8 @@ def _parse_json(document: Any, name: str) -> list[Evidence]:
         return [Evidence(capture=saved, origins=(origin,), identity=Identity.of(saved))]
     if head.keys() & {"findings", "stages", "rows"} and head.keys() & _OF_REPORTS:
         raise ValueError(
-            "this is a miniet report, not evidence; pass its sources, or a file "
-            "written by `miniet memory capture`"
+            "this file is a miniet report, not evidence; pass the files that the "
+            "report was made from, or a file written by `miniet memory capture`"
         )
     if "msg" in head:  # a log line
         return []

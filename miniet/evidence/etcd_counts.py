@@ -152,7 +152,7 @@ def _add_told(seen: SeenCounts, server: EtcdView) -> None:
                 "backend_last_commit_count": puts // commits,
                 "backend_last_commit_bytes": put_bytes // commits,
             },
-            "the mean commit since startup",
+            "the mean size of database commits since startup",
         )
 
 
@@ -178,7 +178,7 @@ def _add_index(seen: SeenCounts, server: EtcdView, *, samples: bool) -> None:
             "index_generation_count": keys,
             "index_revision_count": max(revisions, keys),
         },
-        "the key count, and puts, deletes and compactions since startup",
+        "the key count and the numbers of puts, deletes and compactions since startup",
     )
     if not keys:
         seen.add({"index_key_bytes": 0})
@@ -198,7 +198,7 @@ def _add_leases(seen: SeenCounts, server: EtcdView, *, samples: bool) -> None:
             left = max(granted - revoked, 0)
             seen.add(
                 {"lease_count": left, "lease_heap_element_count": left},
-                "leases granted and revoked since startup",
+                "the numbers of leases granted and revoked since startup",
             )
         return
     try:
@@ -219,7 +219,7 @@ def _add_connections(seen: SeenCounts, server: EtcdView, peer_count: int) -> Non
     opened = server.metrics.get("process_open_fds")
     if "connection_count" not in seen.values and opened is not None:
         clients = max(opened - _EMPTY_FILES - _PEER_FILES * peer_count, 1)
-        seen.add({"connection_count": clients}, "open file descriptors")
+        seen.add({"connection_count": clients}, "the number of open file descriptors")
 
 
 def _add_log(seen: SeenCounts, server: EtcdView, heap: LiveHeap | None) -> None:

@@ -52,7 +52,10 @@ class LogRule:
     def basis(self) -> str:
         """The basis of this rule, as a text for users."""
         if every := self.release.memory_snapshot_count:
-            return f"etcd {self.release.line} compacting its log every {every} entries"
+            return (
+                f"etcd {self.release.line}'s raft log compaction interval ({every} "
+                "entries)"
+            )
         count = f"{self.snapshot_count:,}"
         if "snapshot-count" in self.flags:
             return f"--snapshot-count={self.snapshot_count}"

@@ -60,9 +60,11 @@ class LiveHeap:
     @property
     def basis(self) -> str:
         """The basis of the estimate, as a text for users."""
-        profile = " and its profile" if self.go.bytes_by_component else ""
-        young = " (too much until two minutes after the start)" * self.is_young
-        return f"the live heap{profile}, less the other components{young}"
+        profile = " and the heap profile" if self.go.bytes_by_component else ""
+        young = (
+            " (an overestimate in the first two minutes after startup)" * self.is_young
+        )
+        return f"the live Go heap{profile}, minus the other components{young}"
 
     def payload_bytes(self, counts: Counts, guess: int) -> tuple[int, int]:
         """Estimate the size of the log's data from the heap; return it and its error.
@@ -118,11 +120,14 @@ def estimate_payload(
         if counts.raft_first_index <= 2:
             payload = round(writes * mean + others * _OTHER_ENTRY_BYTES)
             if heap is None or not heap.has_more(counts, payload):
-                return payload, "all that was put"
+                return payload, "the total size of all puts"
             # Either txns with many puts hide a restart, or other entries are large.
             by_heap, _ = heap.payload_bytes(counts, payload)
             found = _plausible(by_heap, payload, counts, metrics, heap)
-            return found, "all that was put" if found == payload else heap.basis
+            return (
+                found,
+                "the total size of all puts" if found == payload else heap.basis,
+            )
         share = min(writes / max(1, counts.raft_last_index), 1.0)
         mean = share * mean + (1 - share) * _OTHER_ENTRY_BYTES
     by_mean = round(counts.raft_entry_count * mean)

@@ -63,7 +63,8 @@ class EtcdProcess:
             paths = [line.partition("/")[2] for line in maps if line.endswith(_BACKEND)]
             if not paths:
                 raise ClientError(
-                    f"process {pid} is not etcd: no {_BACKEND[1:]} is open"
+                    f"process {pid} is not etcd: it has no {_BACKEND[1:]} file open; "
+                    "check --pid"
                 )
             variables = dict(
                 text.partition("=")[::2] for text in _words(folder / "environ")

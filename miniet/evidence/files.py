@@ -64,7 +64,9 @@ def read_path(source: str, options: Options) -> list[Evidence]:
             f"{source}: contains no data directory and no usable file; {reason}"
         )
     if more := reader.problems[_SKIPPED_SHOWN:]:
-        notes.append(f"Skipped more unreadable files in {source} ({len(more):,}).")
+        notes.append(
+            f"Skipped {len(more):,} more of the files in {source} as unreadable."
+        )
     if names := reader.unsupported:
         shown = ", ".join(names[:_SKIPPED_SHOWN]) + ", ..." * (
             len(names) > _SKIPPED_SHOWN
@@ -95,7 +97,8 @@ def _errors(name: str) -> Iterator[None]:
         raise EvidenceError(f"{name}: {problem}") from error
     except RecursionError:
         raise EvidenceError(
-            f"{name}: the contents are nested too deeply to parse"
+            f"{name}: the contents are nested too deeply to parse; pass the original "
+            "file"
         ) from None
     except (ValueError, TypeError, OverflowError) as error:
         raise EvidenceError(f"{name}: {error}") from error

@@ -58,7 +58,7 @@ _LOST = ("UNAVAILABLE", "DEADLINE_EXCEEDED")
 _UNSEEN = ("deleted_key_count", "deleted_key_bytes", "log_entry_count", "log_bytes")
 """Fields of `PrefixCounts` that cannot be found out from the keys."""
 _HISTORY = ("old_revision_count", "old_revision_bytes")
-_SAMPLED = f"the values of one key in {SAMPLE_KEYS}"
+_SAMPLED = f"a sample of 1 in {SAMPLE_KEYS} values"
 _VERSIONS = "the version counts of live keys"
 
 
@@ -188,7 +188,7 @@ class KeyReader:
                 counted = getattr(answer, "count", 0)  # a txn counts almost no keys
                 self._rest(time.perf_counter() - started, counted)
                 return answer
-        raise AssertionError("the last attempt returns or raises")
+        raise AssertionError("the retry loop ended without a result or an error")
 
     def _rest(self, took_s: float, counted: int) -> None:
         """Wait before the next request, and choose the size of the next page."""

@@ -319,8 +319,9 @@ class _Stream:
             )
         if len(self._member_ids) > 1:
             notes.append(
-                f"{self._name}: the member ID changes ({', '.join(self._member_ids)}); "
-                "it was read as the log of one member that was replaced."
+                f"{self._name}: the member ID changes within the log "
+                f"({', '.join(self._member_ids)}); miniet assumes that one member was "
+                "replaced."
             )
         urls = tuple(settings.urls("advertise-client-urls"))
         return replace(

@@ -170,7 +170,9 @@ def _pod(pod: Mapping[str, Any], container: Mapping[str, Any], name: str) -> Evi
             )
             part = replace(part, configuration=configuration)
     is_control_plane = _at(pod, "metadata", "labels", "tier") == "control-plane"
-    sign = "the manifest is a control-plane pod" if is_control_plane else ""
+    sign = (
+        "its pod manifest has the label tier=control-plane" if is_control_plane else ""
+    )
     instance = _scalar(_at(pod, "metadata", "name")) if _at(pod, "status") else ""
     return replace(
         part,
@@ -242,7 +244,10 @@ def _limited(
         power = -1 if is_milli else " KMGT".index(found[2].upper() or " ")
         size = round(float(found[1]) * base**power) or None
     elif limit and limit != "infinity":
-        part = part.with_notes(f"{name}: ignored the memory limit {_scalar(limit)!r}.")
+        part = part.with_notes(
+            f"{name}: cannot parse the memory limit {_scalar(limit)!r}, so it was "
+            "ignored. Pass the limit with --memory-limit."
+        )
     configuration = replace(part.configuration, manifest=name, memory_limit_bytes=size)
     return replace(part, configuration=configuration)
 

@@ -148,8 +148,8 @@ def _log(digests: list[LogDigest], notes: list[str]) -> LogDigest | None:
     for old, new in pairwise(digest for digest in digests if digest.requests):
         if old.last_s and new.first_s and new.first_s < old.last_s:
             notes.append(
-                f"{old.origin} and {new.origin} overlap in time; requests may be "
-                "counted twice, or be those of another member."
+                f"{old.origin} and {new.origin} overlap in time, so requests may be "
+                "counted twice or may belong to another member."
             )
     events = [event for digest in digests for event in digest.events]
     return replace(

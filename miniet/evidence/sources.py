@@ -47,8 +47,8 @@ def collect(*sources: Source, **options: Any) -> Evidence:
     if others:
         members = ", ".join(map(describe, (first, *others)))
         raise EvidenceError(
-            f"the sources describe different members: {members}; pass those of one "
-            "member, or compare them with `miniet doctor --cluster`"
+            f"the sources describe different members: {members}; pass the sources of "
+            "one member, or compare the members with `miniet doctor --cluster`"
         )
     return first
 
@@ -141,7 +141,10 @@ def _add_peers(parts: list[Evidence], options: Options) -> list[str]:
             # An advertised URL such as localhost may lead to another server from here.
             url = member.verified_endpoint
             if not url:
-                notes.append(f"Member {member.label} is not reachable from here.")
+                notes.append(
+                    f"Member {member.label} is not reachable from this host. To "
+                    "include the member, pass its endpoint."
+                )
                 continue
             credentials = options.credentials.for_advertised(url, given)
             try:

@@ -40,13 +40,13 @@ class Meter:
         packed = max(self.size_bytes, self.read_bytes)
         if max(packed, self.unpacked_bytes) > INPUT_BYTES_MAX:
             raise LimitError(
-                f"{self.name}: larger than the limit of {INPUT_BYTES_MAX >> 30} GiB; "
-                "pass only the relevant part"
+                f"{self.name}: the input is larger than the limit of "
+                f"{INPUT_BYTES_MAX >> 30} GiB; pass only the relevant part"
             )
         if self.unpacked_bytes > max(FREE_EXPANSION_BYTES, EXPANSION_MAX * packed):
             raise LimitError(
-                f"{self.name}: expands to more than {EXPANSION_MAX} times its size; "
-                "if you trust it, unpack it first"
+                f"{self.name}: the archive expands to more than {EXPANSION_MAX} times "
+                "its size; if you trust the archive, unpack it first"
             )
 
 

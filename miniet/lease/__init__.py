@@ -38,11 +38,11 @@ changes.
   empty and no lease has an expiry time.
 - No lease has a TTL below the minimum.
 
-**Memory**, all of it allocated here: per lease a `Lease`, its id and
-time, an entry in the map by id, and on the primary a heap element with its slot and its
-map entry; per lease with keys a set; per key one copy of the key, a slot in that set
-and an entry in the map by key. The heap element of a revoked lease stays until it is
-the earliest one, so `heap_element_count` may be above `lease_count`. CPython's sets and
+**Memory.** Each lease takes a `Lease` object, an entry in the map by ID and, on the
+primary, a heap element with its map entry. A lease with keys also has a set. Each
+attached key takes one copy of the key, a slot in that set and an entry in the map by
+key. The heap element of a revoked lease stays until it reaches the top of the
+heap, so `heap_element_count` may be above `lease_count`. CPython's sets and
 dicts shrink only when they are rebuilt; Go's maps never shrink.
 
 **Differences from etcd.** No goroutine and no lock: the caller calls `take_expired`

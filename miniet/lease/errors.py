@@ -40,4 +40,4 @@ class NotPrimaryError(RequestError):
     """This member is not the leader, so it cannot renew leases. Ask the leader."""
 
     def __init__(self) -> None:
-        super().__init__("not the primary lessor")
+        super().__init__("this member is not the primary lessor (the leader)")

@@ -114,10 +114,16 @@ class LeaseQueue:
     def _check(self) -> None:
         for position, element in enumerate(self._heap):
             if element.position != position:
-                raise InvariantError(f"element at {position} says {element.position}")
+                raise InvariantError(
+                    f"the lease heap element at position {position} records position "
+                    f"{element.position}"
+                )
             parent = self._heap[(position - 1) >> 1] if position else element
             if parent.time_s > element.time_s:
-                raise InvariantError(f"element at {position} is before its parent")
+                raise InvariantError(
+                    "the lease heap is out of order: the element at position "
+                    f"{position} expires before its parent"
+                )
 
     def __repr__(self) -> str:
         return f"<LeaseQueue elements={len(self)}>"
@@ -175,10 +181,16 @@ class LeaseExpiredNotifier:
     def _check(self) -> None:
         self._queue._check()
         if len(self._elements) != len(self._queue):
-            raise InvariantError(f"{len(self._elements)} in the map, not {len(self)}")
+            raise InvariantError(
+                f"the lease map has {len(self._elements)} elements, but the expiry "
+                f"heap has {len(self)}"
+            )
         for lease_id, element in self._elements.items():
             if element.lease_id != lease_id:
-                raise InvariantError(f"lease {lease_id:#x} finds {element.lease_id:#x}")
+                raise InvariantError(
+                    f"lease {lease_id:#x} maps to the heap element of lease "
+                    f"{element.lease_id:#x}"
+                )
 
     def __repr__(self) -> str:
         return f"<LeaseExpiredNotifier elements={len(self)}>"

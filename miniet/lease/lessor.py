@@ -152,7 +152,9 @@ class Lessor:
             raise LeaseNotFoundError(lease_id)
         if keys := lease.sorted_keys():
             if self.range_deleter is None:
-                raise InvariantError("revoke before the range deleter was set")
+                raise InvariantError(
+                    "a lease was revoked before the lessor's range deleter was set"
+                )
             self.range_deleter.delete_keys(keys)
             # Each deletion detached its key. Detach keys that did not exist, too.
             for key in lease.sorted_keys():
@@ -391,33 +393,57 @@ class Lessor:
         held: dict[bytes, Lease] = {}
         for lease_id, lease in self._leases.items():
             if lease.id != lease_id or lease.ttl_s < self._min_ttl_s:
-                raise InvariantError(f"{lease!r} under id {lease_id:#x}")
+                raise InvariantError(
+                    f"{lease!r} is stored under ID {lease_id:#x}, but has another ID "
+                    "or a TTL below the minimum"
+                )
             if lease._keys == set():
-                raise InvariantError(f"{lease!r} keeps an empty set")
+                raise InvariantError(
+                    f"{lease!r} has no keys, but its key set was not freed"
+                )
             for key in lease.sorted_keys():
                 if held.setdefault(key, lease) is not lease:
-                    raise InvariantError(f"{key!r} is held by two leases")
+                    raise InvariantError(f"key {key!r} is attached to two leases")
             self._check_time(lease)
         if held != self._holder_of_key:
-            raise InvariantError("the two maps of keys differ")
+            raise InvariantError(
+                "the key-to-lease map does not match the leases' key sets"
+            )
         if self._keyed_lease_count != len({lease.id for lease in held.values()}):
-            raise InvariantError(f"wrong keyed lease count {self._keyed_lease_count}")
+            raise InvariantError(
+                f"the count of leases with keys is wrong: {self._keyed_lease_count}"
+            )
         if self._attached_key_bytes != sum(map(len, held)):
-            raise InvariantError(f"wrong size of keys {self._attached_key_bytes}")
+            raise InvariantError(
+                "the total size of keys attached to leases is wrong: "
+                f"{self._attached_key_bytes} bytes"
+            )
         if self._lease_count_max < len(self._leases):
-            raise InvariantError(f"wrong lease maximum {self._lease_count_max}")
+            raise InvariantError(
+                f"the peak lease count {self._lease_count_max} is below the current "
+                "count"
+            )
         if self._attached_key_count_max < len(held):
-            raise InvariantError(f"wrong key maximum {self._attached_key_count_max}")
+            raise InvariantError(
+                f"the peak count of leased keys, {self._attached_key_count_max}, is "
+                "below the current count"
+            )
         if not self._is_primary and (self._notifier or self._checkpoint_heap):
-            raise InvariantError("a heap is in use, but this is not the primary")
+            raise InvariantError(
+                "the expiry or checkpoint heap is not empty on a non-primary lessor"
+            )
 
     def _check_time(self, lease: Lease) -> None:
         time_s = self._notifier.time_of(lease.id)
         if self._is_primary:
             if time_s is None or time_s < lease.expiry_s or lease.expiry_s == inf:
-                raise InvariantError(f"{lease!r} has wrong heap time {time_s}")
+                raise InvariantError(
+                    f"{lease!r} has an invalid time in the expiry heap: {time_s}"
+                )
         elif lease.expiry_s != inf:
-            raise InvariantError(f"{lease!r} has time, but this is not the primary")
+            raise InvariantError(
+                f"{lease!r} has an expiry time on a non-primary lessor"
+            )
 
     def __repr__(self) -> str:
         primary = "primary " if self._is_primary else ""

@@ -144,7 +144,7 @@ class Observer:
                 raise ObserveError("the observer was removed from the cluster")
             if not own.isLearner:
                 raise ObserveError(
-                    "the observer was promoted to a voter, so it stopped"
+                    "the observer stopped because it was promoted to a voter"
                 )
         return self._server.capture()
 
@@ -210,8 +210,9 @@ class Observer:
                     raise
                 if is_needed and not attempt:
                     logger.error(
-                        "The observer is a voter and its removal failed (%s). It keeps "
-                        "running and retries for %.0f s; killing it may lose quorum.",
+                        "The observer is a voter and could not remove itself (%s). "
+                        "The observer keeps running and retries for %.0f s. Do not "
+                        "kill it: the cluster could lose quorum.",
                         error,
                         limit_s,
                     )
@@ -222,7 +223,10 @@ class Observer:
         request = rpc_pb2.MemberListRequest()
         listed = client.call("Cluster/MemberList", request, rpc_pb2.MemberListResponse)
         if listed.header.cluster_id != entry.cluster_id:
-            raise ClientError(f"{client.endpoint} belongs to another cluster")
+            raise ClientError(
+                f"{client.endpoint} now belongs to a different cluster than the one "
+                "that the observer joined"
+            )
         own = _own(listed.members, entry)
         self._is_voter = own is not None and not own.isLearner
         return own

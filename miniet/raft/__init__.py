@@ -43,17 +43,17 @@ What a driver does with a Ready
     `messages` of others   Send them now. etcd first applies committed membership
                            changes, if there are any. Of several `APP_RESP` to one
                            node the last is enough.
-    `snapshot`             Replace the state by it.
+    `snapshot`             Replace the applied state with the snapshot.
     `committed_entries`    Apply them, each membership change also here.
     `read_states`          Serve the reads when their index is applied.
     ====================== =========================================================
 
-    A `SNAP` message only means that a follower needs a snapshot. Send one of the state
-    applied by now, and call `report_snapshot`. A new member ignores a snapshot from
-    before it was added, and the leader would send the same one forever. Do not compact
-    the log meanwhile, or the follower needs the next snapshot immediately.
-    `step` trusts members. Before it, drop messages that are not from the connection's
-    member, and `APP` messages whose `LogSlice` is not valid.
+    A `SNAP` message only means that a follower needs a snapshot. Send a snapshot of the
+    applied state, and call `report_snapshot`. Do not send an older snapshot: a new
+    member ignores one from before it was added. Do not compact the log during the
+    transfer, or the follower immediately needs another snapshot.
+    `step` trusts its input. Before calling it, drop messages that are not from the
+    connection's member, and `APP` messages whose `LogSlice` is not valid.
 
 Invariants
     applied <= applying <= committed <= last index.

@@ -76,7 +76,7 @@ class RaftConfig:
 
     def __post_init__(self) -> None:
         if not 0 < self.id < APPLY_THREAD:
-            raise ValueError(f"not a node id: {self.id}")
+            raise ValueError(f"{self.id} is not a valid raft node ID")
         if not 0 < self.heartbeat_ticks < self.election_ticks:
             raise ValueError(
                 f"heartbeat_ticks ({self.heartbeat_ticks}) must be positive and below"
@@ -87,8 +87,10 @@ class RaftConfig:
                 "ready_committed_bytes_max and inflight_messages_max must be positive"
             )
         if min(self.applied, self.message_bytes_max, self.uncommitted_bytes_max) < 0:
-            raise ValueError("applied and limits of bytes cannot be negative")
+            raise ValueError(
+                "the applied index and the byte limits must not be negative"
+            )
         if self.inflight_bytes_max and self.inflight_bytes_max < self.message_bytes_max:
             raise ValueError("inflight_bytes_max must not be below message_bytes_max")
         if self.lease_based_reads and not self.check_quorum:
-            raise ValueError("lease_based_reads needs check_quorum")
+            raise ValueError("lease_based_reads requires check_quorum to be enabled")

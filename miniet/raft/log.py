@@ -397,9 +397,17 @@ class RaftLog:
     def _check(self) -> None:
         self.unstable._check()
         if not self.applied <= self.applying <= self.committed <= self.last_index():
-            raise RaftInvariantError(f"indexes out of order: {self!r}")
+            raise RaftInvariantError(
+                "the raft log violates applied <= applying <= committed <= last "
+                f"index: {self!r}"
+            )
         if self.unstable.snapshot is None:
             if self.applying + 1 < self.storage.first_index():
-                raise RaftInvariantError(f"unapplied entries are compacted: {self!r}")
+                raise RaftInvariantError(
+                    f"raft entries were compacted before they were applied: {self!r}"
+                )
             if self.unstable.offset > self.storage.last_index() + 1:
-                raise RaftInvariantError(f"gap below the unstable entries: {self!r}")
+                raise RaftInvariantError(
+                    "the raft log has a gap between its stable and unstable entries: "
+                    f"{self!r}"
+                )

@@ -213,15 +213,21 @@ class MemoryStorage:
     def _check(self) -> None:
         offset = self._entries[0].index
         if self._entries[0].data:
-            raise RaftInvariantError("the dummy entry has data")
+            raise RaftInvariantError(
+                "the dummy entry at the start of the raft log has data"
+            )
         if [entry.index for entry in self._entries] != list(
             range(offset, offset + len(self._entries))
         ):
-            raise RaftInvariantError("indexes of stored entries have a gap")
+            raise RaftInvariantError(
+                "the indexes of the stored raft entries have a gap"
+            )
         if payload_bytes(self._entries) != self._payload_bytes:
             raise RaftInvariantError(
-                f"payload of stored entries is {payload_bytes(self._entries)} bytes,"
-                f" counted {self._payload_bytes}"
+                f"the stored raft entries have {payload_bytes(self._entries)} bytes "
+                f"of payload, but the counter is {self._payload_bytes}"
             )
         if self._snapshot.index > self.last_index():
-            raise RaftInvariantError("the snapshot lies behind the last entry")
+            raise RaftInvariantError(
+                "the raft snapshot's index is greater than the last entry's index"
+            )

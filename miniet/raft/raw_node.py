@@ -370,7 +370,7 @@ class RawNode:
             )
         handout = self._handout
         if handout is None:
-            raise RaftInvariantError("Advance without a Ready")
+            raise RaftInvariantError("Advance was called without a pending Ready")
         self._handout = None
         # Before `stable_to`, which drops the entries whose terms are needed here.
         for message in handout.own_messages:
@@ -496,5 +496,6 @@ class RawNode:
         handed_out = 0 if handout is None else handout.encoded_bytes
         if self._allow_unstable and log.applying_bytes != handed_out:
             raise RaftInvariantError(
-                f"{log.applying_bytes} bytes being applied, {handed_out} handed out"
+                f"the raft log counts {log.applying_bytes} bytes as being applied, "
+                f"but the last Ready contained {handed_out}"
             )

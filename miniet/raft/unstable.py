@@ -177,12 +177,24 @@ class Unstable:
     def _check(self) -> None:
         end = self.offset + len(self.entries)
         if [entry.index for entry in self.entries] != list(range(self.offset, end)):
-            raise RaftInvariantError("unstable entries are not where their indexes say")
+            raise RaftInvariantError(
+                "the indexes of the unstable raft entries are not consecutive from "
+                "the offset"
+            )
         if not self.offset <= self.offset_in_progress <= end:
-            raise RaftInvariantError(f"in progress out of bounds: {self!r}")
+            raise RaftInvariantError(
+                f"the in-progress offset is outside the unstable raft entries: {self!r}"
+            )
         if self.snapshot is not None and self.snapshot.index >= self.offset:
-            raise RaftInvariantError("the unstable snapshot covers unstable entries")
+            raise RaftInvariantError(
+                "the unstable raft snapshot overlaps the unstable entries"
+            )
         if self.snapshot is None and self.snapshot_in_progress:
-            raise RaftInvariantError("no snapshot, but it is in progress")
+            raise RaftInvariantError(
+                "a raft snapshot is marked as in progress, but none exists"
+            )
         if payload_bytes(self.entries) != self.payload_bytes:
-            raise RaftInvariantError(f"payload of unstable entries: {self!r}")
+            raise RaftInvariantError(
+                "the payload counter does not match the unstable raft entries: "
+                f"{self!r}"
+            )

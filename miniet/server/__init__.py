@@ -7,7 +7,7 @@
                                  ├────► LogStore on a thread: write, fsync
                                  └────► PeerNetwork ◄──► other members, if there are any
 
-Subpackages, lowest layer first; each imports only lower ones.
+The subpackages are listed from the lowest layer up; each imports only lower layers.
 
     settings     flags, variables and files -> `Config`
     rpc          the table of gRPC methods, error codes, call counters
@@ -22,12 +22,12 @@ Subpackages, lowest layer first; each imports only lower ones.
 `cluster` finds the other members and opens the peer port. `web` assembles the HTTP
 routes, `serve` runs a server as a process, `log_lines` formats its log.
 
-Copies of a large value. Two of them exist because each component allocates what it
-keeps, so that traced memory can be attributed.
+A large value is copied at each arrow below. Raft and the watchers each allocate their
+own copy, so that tracemalloc attributes the memory to the component that keeps it.
 
-    put      socket -> chunk -> frames -> request -> log entry (raft keeps it) -> pair
-             (watchers keep it) -> page; the log file is written from the log entry
-    range    page -> response -> socket
+    put      socket -> read buffer -> HTTP/2 frames -> request -> raft entry (kept by
+             raft, written to the WAL) -> key-value pair (kept by watchers) -> database
+    range    database -> response -> socket
 
 A service lists its methods as rows: path, message types, parser, handler, encoder. The
 handler gets the call and the request and returns a result; the transport encodes the
@@ -42,8 +42,8 @@ gets etcd's code and text from `rpc_errors`.
 
 Memory: a `ClientProtocol` for each gRPC connection; an `OpenCall` and its
 running handler for each open call; the unfinished request and the unsent response for
-each HTTP/1.1 connection; the last reading while memory is traced. The components keep
-everything else.
+each HTTP/1.1 connection; the last capture while memory is traced. Other packages own
+all other memory.
 """
 
 import os

@@ -150,8 +150,8 @@ def gather(
         commit = commit_beyond(reader.path, reader.offset)
         if commit > last_index and not reader.has_grown():
             raise reader.damaged(
-                f"not a torn write: a later record shows that entry {last_index + 1} "
-                "was committed"
+                "the WAL is damaged, not torn by a crash: a later record shows that "
+                f"entry {last_index + 1} was committed"
             ) from torn
     finally:
         records.close()

@@ -5,7 +5,8 @@ from typing import Final
 from miniet.errors import DataError
 
 REPLACE_MEMBER: Final = (
-    "restore the data directory from a backup, or remove the member and add it again"
+    "remove the member and add it again if its cluster still has quorum; otherwise "
+    "restore the data directory from a backup"
 )
 
 

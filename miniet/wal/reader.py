@@ -195,5 +195,5 @@ class RecordReader:
             f"torn write: {message}",
             path=str(self.path),
             offset=self.offset,
-            remedy="repair truncates the file there and keeps a copy",
+            remedy="the next startup truncates the file here and keeps a copy",
         )

@@ -142,7 +142,7 @@ def read_snapshot(path: Path) -> Snapshot:
             elif number == 2 and isinstance(value, memoryview):
                 data = value
         if not crc or not data:
-            raise ValueError("the CRC or the data is missing")
+            raise ValueError("the snapshot record has no CRC or no data")
         if crc32c(data) != crc:
             raise ValueError("CRC mismatch: the contents are damaged")
         return decode_snapshot(data)

@@ -372,13 +372,16 @@ class Wal:
     ) -> None:
         """Refuse entries and states that could be written but not read again."""
         if hard_state is not None and not hard_state.is_empty and hard_state.term == 0:
-            raise InvariantError(f"hard state of term 0: {hard_state}")
+            raise InvariantError(
+                f"cannot write a hard state with term 0 to the WAL: {hard_state}"
+            )
         if not entries:
             return
         first, last = entries[0].index, entries[-1].index
         if first > self._last_index + 1 or last - first != len(entries) - 1:
             raise InvariantError(
-                f"entries {first} to {last} ({len(entries)}) after {self._last_index}"
+                f"cannot append {len(entries)} entries with indexes {first} to {last} "
+                f"after WAL index {self._last_index}: indexes must be consecutive"
             )
         for entry in entries:
             if not entry.data and (reason := check_entry_form(entry)):
@@ -478,4 +481,6 @@ class Wal:
 
     def _expect(self, what: str, kept: object, found: object) -> None:
         if kept != found:
-            raise InvariantError(f"{what} is {kept}, the records say {found}")
+            raise InvariantError(
+                f"the WAL's {what} is {kept} in memory, but {found} in its records"
+            )

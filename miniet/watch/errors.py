@@ -11,7 +11,9 @@ class WatcherStateError(InvariantError):
     """A watcher's state was changed in a way that `TRANSITIONS` does not allow."""
 
     def __init__(self, state: str, change: str) -> None:
-        super().__init__(f'watcher state "{state}" does not allow "{change}"')
+        super().__init__(
+            f'a watcher in state "{state}" does not allow the transition "{change}"'
+        )
         self.state = state
         self.change = change
 

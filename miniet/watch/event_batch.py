@@ -124,4 +124,7 @@ class EventBatch:
             or self.byte_count != sum(len(event.encoded) for event in self.events)
             or (self.more_revision and self.more_revision <= revisions[-1])
         ):
-            raise InvariantError(f"{self!r} has wrong counts or order: {revisions}")
+            raise InvariantError(
+                f"{self!r} has wrong counters, or its revisions are out of order: "
+                f"{revisions}"
+            )

@@ -148,10 +148,16 @@ class IntervalTree(Generic[Value]):
         """Verify the order, priorities and greatest ends of all nodes."""
         nodes = list(_in_order(self._root))
         if len(nodes) != self._size:
-            raise InvariantError(f"{len(nodes)} ranges, counted {self._size}")
+            raise InvariantError(
+                f"the interval tree has {len(nodes)} ranges, but its counter is "
+                f"{self._size}"
+            )
         for before, after in pairwise(nodes):
             if not before.sorts_before(after.begin, after.end):
-                raise InvariantError(f"out of order: {before.begin!r}, {after.begin!r}")
+                raise InvariantError(
+                    f"the interval tree is out of order: {before.begin!r} precedes "
+                    f"{after.begin!r}"
+                )
         _check_subtree(self._root)
 
 
@@ -213,7 +219,7 @@ def _remove(
 
 
 def _no_such_range(begin: bytes, end: bytes | None) -> InvariantError:
-    return InvariantError(f"no such range: {begin!r}, {end!r}")
+    return InvariantError(f"the interval tree has no range from {begin!r} to {end!r}")
 
 
 def _join(
@@ -237,8 +243,14 @@ def _check_subtree(node: _Node[Value] | None) -> None:
     for child in (node.left, node.right):
         _check_subtree(child)
         if child is not None and child.priority > node.priority:
-            raise InvariantError(f"{child.begin!r} outranks its parent {node.begin!r}")
+            raise InvariantError(
+                f"interval tree node {child.begin!r} has a higher priority than its "
+                f"parent {node.begin!r}"
+            )
     known = node.end_max
     node.renew_end_max()
     if node.end_max != known:
-        raise InvariantError(f"greatest end below {node.begin!r}: {known!r}")
+        raise InvariantError(
+            f"interval tree node {node.begin!r} caches a wrong maximum range end: "
+            f"{known!r}"
+        )

@@ -263,7 +263,9 @@ class Outbox:
                 continue
             responses += len(queued.watch_ids)
             if not queued.watch_ids:
-                raise InvariantError(f"{queued!r} has no watchers")
+                raise InvariantError(
+                    f"the queued watch response {queued!r} has no watchers"
+                )
             if queued.batch is not None:
                 queued.batch._check()
         if (
@@ -271,6 +273,12 @@ class Outbox:
             or responses != self._response_count
             or responses > self._responses_max
         ):
-            raise InvariantError(f"{self!r} has wrong counts: {controls} controls")
+            raise InvariantError(
+                f"the counters of {self!r} do not match its queue, which has "
+                f"{controls} control responses"
+            )
         if self._progress_requested and not self.behind_count:
-            raise InvariantError(f"{self!r} did not answer a progress request")
+            raise InvariantError(
+                f"a progress request is still pending in {self!r}, although all "
+                "watchers are synced"
+            )

@@ -58,4 +58,7 @@ class TickSchedule:
 
     def _check(self) -> None:
         if {due: stream for stream, due in self._due_of.items()} != self._streams:
-            raise InvariantError(f"{self!r} has {len(self._streams)} ticks")
+            raise InvariantError(
+                f"{self!r} does not match its {len(self._streams)} scheduled progress "
+                "notifications"
+            )

@@ -158,8 +158,17 @@ class Undelivered:
         }
         for name, value in expected.items():
             if getattr(self, name) != value:
-                raise InvariantError(f"{name} is {value}, not {getattr(self, name)}")
+                raise InvariantError(
+                    f"the watch counter {name} should be {value}, but is "
+                    f"{getattr(self, name)}"
+                )
         if any(batch.holder_count != count for batch, count in holders.items()):
-            raise InvariantError("batches are held more or less often than they wait")
+            raise InvariantError(
+                "an event batch's reference count does not match the responses that "
+                "hold it"
+            )
         if sum(event.holder_count for event in held) != len(events):
-            raise InvariantError("events are held by more or less batches than wait")
+            raise InvariantError(
+                "a watch event's reference count does not match the batches that "
+                "hold it"
+            )

@@ -328,7 +328,9 @@ class WatchStream:
         watchers = list(self.watchers())
         behind_count = sum(watcher.is_behind for watcher in watchers)
         if behind_count != self._outbox.behind_count:
-            raise InvariantError(f"{self!r}: {behind_count} watchers are behind")
+            raise InvariantError(
+                f"{self!r} has {behind_count} lagging watchers, but its counter differs"
+            )
         for watch_id, watcher in self._watchers.items():
             if watcher.watch_id != watch_id or watcher.outbox is not self._outbox:
                 raise InvariantError(f"{watcher!r} does not belong to {self!r}")

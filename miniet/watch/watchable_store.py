@@ -426,9 +426,15 @@ class WatchableStore:
         self._places._check(watchers)
         compacted = sum(w.state is WatcherState.COMPACTED for w in watchers)
         if compacted != self._places.compacted_count:
-            raise InvariantError(f"{compacted} watchers are compacted")
+            raise InvariantError(
+                f"{compacted} watchers are in the compacted state, but the counter "
+                "differs"
+            )
         if self._told_revision > self.current_revision:
-            raise InvariantError(f"watchers got future revision {self._told_revision}")
+            raise InvariantError(
+                f"watchers were notified of revision {self._told_revision}, which is "
+                "beyond the current revision"
+            )
         queued = [queued for stream in self._ticks for queued in stream.queued()]
         alike = [q for q in queued if isinstance(q, QueuedResponses)]
         batches = [q.batch for q in alike for _ in q.watch_ids]

@@ -103,7 +103,7 @@ class WatcherPlaces:
 
     def _add_victim(self, watcher: Watcher, batch: EventBatch | None) -> None:
         if batch is None:
-            raise InvariantError(f"{watcher!r} has no batch to keep")
+            raise InvariantError(f"{watcher!r} became a victim without an event batch")
         self.victims.setdefault(watcher.outbox, {})[watcher] = batch
         self.victim_count += 1
         self._undelivered.enter_victims(batch)
@@ -130,23 +130,39 @@ class WatcherPlaces:
             WatcherState.VICTIM: [w for kept in self.victims.values() for w in kept],
         }
         if sum(map(len, places.values())) != len(live):
-            raise InvariantError(f"{self!r} for {len(live)} watchers")
+            raise InvariantError(
+                f"the groups of {self!r} do not add up to the {len(live)} live watchers"
+            )
         for state, found in places.items():
             if set(found) != {w for w in live if w.state is state}:
-                raise InvariantError(f"{len(found)} watchers among the {state.value}")
+                raise InvariantError(
+                    f"the {state.value} group ({len(found)} watchers) does not match "
+                    "the watchers in that state"
+                )
         if self.range_watcher_count != sum(1 for w in live if w.range_end):
-            raise InvariantError(f"{self.range_watcher_count} watchers of ranges")
+            raise InvariantError(
+                f"the count of range watchers is wrong: {self.range_watcher_count}"
+            )
         if self.key_bytes != sum(len(w.key) + len(w.range_end) for w in live):
-            raise InvariantError(f"{self.key_bytes} bytes of keys")
+            raise InvariantError(
+                f"the total size of watched keys is wrong: {self.key_bytes} bytes"
+            )
         self._check_victims()
 
     def _check_victims(self) -> None:
         if self.victim_count != sum(len(kept) for kept in self.victims.values()):
-            raise InvariantError(f"{self.victim_count} victims")
+            raise InvariantError(
+                f"the count of victim watchers is wrong: {self.victim_count}"
+            )
         for outbox, kept in self.victims.items():
             for watcher, batch in kept.items():
                 batch._check()
                 if watcher.outbox is not outbox or not batch:
-                    raise InvariantError(f"{watcher!r} keeps {batch!r}")
+                    raise InvariantError(
+                        f"the victim {watcher!r} is on the wrong stream, or its "
+                        f"{batch!r} is empty"
+                    )
                 if watcher.min_revision <= batch.events[-1].mod_revision:
-                    raise InvariantError(f"{watcher!r} would get {batch!r} twice")
+                    raise InvariantError(
+                        f"{watcher!r} would receive the events of {batch!r} twice"
+                    )

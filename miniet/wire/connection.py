@@ -143,7 +143,9 @@ class Connection:
             return
         session.sent()
         if stream.has_sent_headers:
-            raise InvariantError(f"a second response on {stream}")
+            raise InvariantError(
+                f"the server tried to send a second response on {stream}"
+            )
         if session.sender.respond(stream, message):
             session.finished(stream)
         else:

@@ -127,7 +127,9 @@ class Sender:
         Memory: keeps the caller's bytes of waiting messages until they are sent.
         """
         if stream.trailers is not None:
-            raise InvariantError(f"a message after the end of stream {stream}")
+            raise InvariantError(
+                f"the server tried to send a message after the end of stream {stream}"
+            )
         if not stream.has_sent_headers:
             stream.has_sent_headers = True
             self.headers(stream.stream_id, RESPONSE_BLOCK, END_HEADERS)

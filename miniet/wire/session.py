@@ -96,7 +96,7 @@ class Session:
         if not self._idle_frames.spend(self.now_s):
             raise PeerError(
                 ErrorCode.ENHANCE_YOUR_CALM,
-                "the client sent too many frames that do not advance a request",
+                "the client sent too many HTTP/2 frames that carry no request data",
             )
 
     def spend_reset(self) -> None:

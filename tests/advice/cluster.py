@@ -104,7 +104,7 @@ class Cluster(Patient):
             etcd.stop()
             shutil.rmtree(etcd.data_dir)
         elif verb == "Start":
-            if "command prints" in rest:
+            if "member add` printed" in rest:
                 etcd.flags = (*etcd.flags, *_flags_of(self._printed))
             etcd.spawn()
             wait_answering(etcd)

@@ -104,7 +104,7 @@ def test_without_a_majority_there_is_no_leader_and_a_start_does_not_wait(
     first.kill()
     second.kill()
     third.kill()
-    with pytest.raises(miniet.NotRunningError, match="a majority is down"):
+    with pytest.raises(miniet.NotRunningError, match="its members is down"):
         _ = cluster.leader
     first.start()
     second.start()

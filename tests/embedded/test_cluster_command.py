@@ -58,10 +58,10 @@ def test_it_tells_each_event_in_a_line_and_ends_all_by_ctrl_c(tmp_path: Path) ->
         flags = Path(f"/proc/{pid}/cmdline").read_text().split("\0")
         assert flags[flags.index("--snapshot-count") + 1] == "100"
         read_until(process, "ETCDCTL_ENDPOINTS=127.0.0.1")
-        read_until(process, r"one leads in term \d+")
+        read_until(process, r"one is the leader in term \d+")
         process.stdin.write("stop one\n")
         read_until(process, "one is stopped")
-        read_until(process, "there is no leader")
+        read_until(process, "the cluster has no leader")
         process.stdin.write("halt\n")
         read_until(process, "type an action .stop, start, .* and a member .one")
         process.stdin.write("start one\n")
@@ -76,7 +76,8 @@ def test_flag_that_differs_between_members_is_refused() -> None:
     result = CliRunner().invoke(main, ["cluster", "--listen-client-urls=http://x"])
     assert result.exit_code == 1
     assert result.stderr == (
-        "miniet: the cluster sets --listen-client-urls for each member; remove it\n"
+        "miniet: the cluster sets --listen-client-urls for each member; "
+        "do not pass this flag\n"
     )
 
 

@@ -139,7 +139,7 @@ def test_blocking_client_refuses_its_servers_loop():
 
 
 def test_cluster_explains_wrong_arguments():
-    with pytest.raises(miniet.ConfigError, match="only Server takes tls="):
+    with pytest.raises(miniet.ConfigError, match="does not accept tls="):
         miniet.Cluster(3, tls=True)
     with pytest.raises(miniet.ConfigError, match="flags must be a list"):
         miniet.Cluster(3, flags="--snapshot-count=5")

@@ -8,9 +8,9 @@
     json_writer  messages -> JSON
     gateway      the routes, and how a request becomes a call
 
-The gateway calls the same rows as the gRPC transport does, with the same limits and
-counters, so no handler knows about JSON. A method that `paths` names is served as soon
-as a service has its row. Imports `rpc` and `http`.
+The gateway calls the same handlers as the gRPC transport, with the same limits and
+counters, so no handler deals with JSON. A method that is listed in `paths` is served if
+a service implements it. Imports `rpc` and `http`.
 
 A streaming method returns one JSON object for each message, `{"result": ...}` and
 a newline, in a chunk of its own, because some clients parse chunk by chunk. The request

@@ -306,7 +306,9 @@ def _status(error: Exception, calls: MethodCalls) -> Status:
         return calls.status_of(error)
     if isinstance(error, TimeoutError):
         return Status(*_EXPIRED)
-    logger.error("a handler failed method=%s", calls.method.path, exc_info=error)
+    logger.error(
+        "a JSON gateway handler failed method=%s", calls.method.path, exc_info=error
+    )
     return Status(Code.UNKNOWN, f"Unexpected {type(error).__name__}: {error}")
 
 

@@ -55,7 +55,8 @@ class MemoryCollector(Collector):
         counts = gauges.counts
         payload = GaugeMetricFamily(
             "miniet_memory_payload_bytes",
-            "Client data that a component holds on the heap, without overhead.",
+            "Bytes of client data that a component holds on the heap, excluding "
+            "overhead.",
             labels=("component",),
         )
         for component in Component:

@@ -144,7 +144,7 @@ ROWS: tuple[tuple[str, str, str, str], ...] = (
         "mvcc_db_total_size_in_bytes",
         GAUGE,
         "backend.size_bytes",
-        "Allocated size of the backend, free pages included.",
+        "Allocated size of the database in bytes, including free pages.",
     ),
     (
         "debugging_mvcc_db_total_size_in_bytes",
@@ -156,7 +156,7 @@ ROWS: tuple[tuple[str, str, str, str], ...] = (
         "mvcc_db_total_size_in_use_in_bytes",
         GAUGE,
         "backend.size_in_use_bytes",
-        "Size of the backend without its free pages.",
+        "Size of the database in bytes, excluding free pages.",
     ),
     (
         "mvcc_db_open_read_transactions",
@@ -204,7 +204,7 @@ ROWS: tuple[tuple[str, str, str, str], ...] = (
         "mvcc_txn_total",
         COUNTER,
         "store.txn_total",
-        "Transactions of more than one operation.",
+        "Transactions with more than one operation.",
     ),
     (
         "debugging_mvcc_txn_total",
@@ -229,7 +229,7 @@ ROWS: tuple[tuple[str, str, str, str], ...] = (
         "debugging_mvcc_total_put_size_in_bytes",
         GAUGE,
         "store.put_size_bytes_total",
-        "Bytes of all keys and values put.",
+        "Total size in bytes of the keys and values written by puts.",
     ),
     (
         "debugging_mvcc_db_compaction_keys_total",

@@ -16,8 +16,8 @@ _REASONS = {
     "/debug/": "The only debug endpoint is /debug/memory.",
     "/config/": "Set the log level at startup with --log-level.",
     "/members/": "This path is served on the peer port (--listen-peer-urls).",
-    "/livez/": "The emulated release does not have this check; use /health.",
-    "/readyz/": "The emulated release does not have this check; use /health.",
+    "/livez/": "The emulated etcd release lacks this health check; use /health.",
+    "/readyz/": "The emulated etcd release lacks this health check; use /health.",
 }
 """By the first directory of the path."""
 

@@ -102,7 +102,10 @@ class StatusPages:
 
     async def _capture(self, request: Request) -> Response:
         if self._engine.auth.is_enabled:
-            text = "authentication is on: log in and call /miniet.Memory/Capture"
+            text = (
+                "authentication is enabled; log in and call the gRPC method "
+                "/miniet.Memory/Capture instead"
+            )
             return json_response({"error": text}, HTTPStatus.FORBIDDEN)
         try:
             return json_response((await self._memory.capture()).to_json())

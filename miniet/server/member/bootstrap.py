@@ -386,7 +386,7 @@ def _open_log(
                 raise DataError(
                     "the database file is missing, but a raft snapshot exists",
                     path=os.fspath(database),
-                    remedy="restore this file or the whole data directory",
+                    remedy="restore the database file or the whole data directory",
                 )
         except BaseException:
             wal.close()

@@ -69,7 +69,7 @@ class IncomingStream:
             begun_s, url = loop.time(), self._urls.current
             try:
                 await self._listen(url)
-                reason: object = "the stream was closed"
+                reason: object = "the raft stream was closed"
             except OSError as error:
                 self._urls.failed(url)
                 reason = error

@@ -89,7 +89,7 @@ class Peer:
         self._sent_bytes += stream.sent_bytes
         if self._outgoing.get(kind) is stream:
             del self._outgoing[kind]
-            self.activity.failed("the peer closed a stream")
+            self.activity.failed("the peer closed a raft stream")
         if stream.queued_count:
             self._failures_total += stream.queued_count
             self._context.member.report_unreachable(self._member_id)

@@ -142,8 +142,11 @@ Check = Callable[[Call], object]
 class Unchecked(Enum):
     """Why nobody checks the caller of a method before its handler runs."""
 
-    PUBLIC = "everybody may call it, even without a login"
-    BY_REQUEST = "the request decides who may: its handler, or the log, checks that"
+    PUBLIC = "any client may call the method without authentication"
+    BY_REQUEST = (
+        "permissions depend on the request, and are checked by the handler or when "
+        "the raft entry is applied"
+    )
 
 
 def unary(

@@ -139,7 +139,8 @@ class AuthService(Service):
             if request.hashedPassword:  # etcd 3.4 would set an empty password
                 raise CallError(
                     Code.FAILED_PRECONDITION,
-                    "hashedPassword requires cluster version 3.5; send password",
+                    "hashedPassword requires cluster version 3.5 or later; send the "
+                    "password field instead",
                 )
             await self._hash(request)
         result = await self._propose(call, AuthKind.USER_CHANGE_PASSWORD, request)

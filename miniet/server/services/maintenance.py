@@ -30,7 +30,7 @@ _TRANSFER_PAUSE_S = 0.05
 _BATCH_BLOBS_MAX = 16
 _BATCH_S_MAX = 0.001
 
-MEMORY_ONLY = "miniet: memory-only, nothing is kept when the server stops"
+MEMORY_ONLY = "miniet: memory-only mode; all data is lost when the server stops"
 
 
 class MaintenanceService(Service):

@@ -1,7 +1,7 @@
 """Sockets, gRPC and HTTP/1.1: turn a client's bytes into calls, and results into bytes.
 
-    listening        open the listening sockets, where clients can wait for the server
-    port             accept connections; tell gRPC from HTTP/1.1 by the first bytes
+    listening        open the listening sockets, which queue clients during startup
+    port             accept connections; distinguish gRPC from HTTP/1.1
     tls              load certificates, and reload them when they change
     clients          the open connections: their limit and shutdown
     wire_server      serve the table of methods over gRPC

@@ -30,7 +30,7 @@ def import_x509(flag: str) -> Any:
         from cryptography import x509
     except ImportError:
         raise ConfigError(
-            f"{flag} needs cryptography: pip install cryptography"
+            f"{flag} needs the cryptography package: pip install cryptography"
         ) from None
     return x509
 

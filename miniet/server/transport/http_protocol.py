@@ -198,7 +198,7 @@ class HttpProtocol(asyncio.Protocol):
             if error is None:
                 return
             # uvloop raises if its transport was closed from outside.
-            logger.error("a response failed error=%r", error)
+            logger.error("failed to send an HTTP response error=%r", error)
         self._answering = None
         if not self._transport.is_closing():  # the client has not left
             self._transport.abort()
@@ -250,7 +250,7 @@ class HttpProtocol(asyncio.Protocol):
         except TimeoutError:
             return Response(b"", status=HTTPStatus.SERVICE_UNAVAILABLE)
         except Exception:
-            logger.exception("a request failed path=%s", request.path)
+            logger.exception("failed to handle an HTTP request path=%s", request.path)
             return Response(b"", status=HTTPStatus.INTERNAL_SERVER_ERROR)
 
     def _send_whole(self, response: Response, method: str) -> None:
@@ -288,7 +288,9 @@ class HttpProtocol(asyncio.Protocol):
                     await self._can_write.wait()
                     self._stop_deadline()
             except Exception:
-                logger.exception("a response failed after its first bytes were sent")
+                logger.exception(
+                    "an HTTP response failed after its first bytes were sent"
+                )
                 self._transport.abort()  # shows the client that the body is incomplete
                 return
         self._write(b"0\r\n\r\n" if takes_chunks else b"")

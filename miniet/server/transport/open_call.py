@@ -256,4 +256,4 @@ class OpenCall:
         if not isinstance(error, Exception):
             raise error  # such as KeyboardInterrupt, which must end the process
         path = self._calls.method.path
-        logger.error("a handler failed method=%s", path, exc_info=error)
+        logger.error("a gRPC handler failed method=%s", path, exc_info=error)

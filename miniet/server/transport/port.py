@@ -257,7 +257,10 @@ class Port:
             tls = self._tls if each.url.startswith("https:") else None
             self._listeners += [_Listener(found, tls) for found in each.sockets]
             if tls is None and each.url.startswith("https:"):
-                raise StartError(f"cannot serve {each.url} without a certificate")
+                raise StartError(
+                    f"cannot serve {each.url} without a certificate; set --cert-file "
+                    "and --key-file"
+                )
 
     def start(
         self,

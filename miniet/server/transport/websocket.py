@@ -146,7 +146,11 @@ class WebSocketProtocol(asyncio.Protocol):
         if call.cancelled():
             code = CloseCode.GOING_AWAY
         elif error := call.exception():
-            logger.error("request failed path=%s", self._request.path, exc_info=error)
+            logger.error(
+                "failed to handle a WebSocket request path=%s",
+                self._request.path,
+                exc_info=error,
+            )
             code = CloseCode.INTERNAL_ERROR
         if self._socket.state is State.OPEN:
             self._socket.send_close(code)

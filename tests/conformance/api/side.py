@@ -26,7 +26,7 @@ Story = dict[tuple[int, int], list[rpc_pb2.WatchResponse]]
 # begins in the past: when that one has been told, all others have.
 SENTINEL, LATE_SENTINEL = 1_000_000, 1_000_001
 
-MEMORY_ONLY = "miniet: memory-only, nothing is kept when the server stops"
+MEMORY_ONLY = "miniet: memory-only mode; all data is lost when the server stops"
 
 _START_SECONDS_MAX = 20.0
 

@@ -103,7 +103,7 @@ def test_watch_stream_lives_on_when_its_requests_have_ended(
 def test_refused_watcher_is_an_error(client: EtcdClient) -> None:
     same = rpc_pb2.WatchCreateRequest(key=b"a", watch_id=7)
     stream = client.watch([same, same])
-    with pytest.raises(ClientError, match="watcher was refused"):
+    with pytest.raises(ClientError, match="refused to create a watcher"):
         stream.wait_created()
     stream.cancel()
 

@@ -67,7 +67,7 @@ def test_counts_are_those_of_the_load(etcd: RealEtcd) -> None:
 def test_counts_from_afar_are_near_and_say_what_they_rest_on(etcd: RealEtcd) -> None:
     seen = from_afar(etcd)
     check(seen.counts, rel=0.02)
-    assert seen.estimated["raft_payload_bytes"].startswith("all that was put")
+    assert seen.estimated["raft_payload_bytes"].startswith("the total size of all puts")
 
 
 def test_server_without_pages_and_process_still_has_its_status(
@@ -89,7 +89,7 @@ def test_log_after_a_restart_is_what_was_read_back(etcd: RealEtcd) -> None:
         # figure may be twice too high, and says so; it is a sample, too.
         seen = from_afar(etcd)
         assert seen.counts.raft_payload_bytes > 0.75 * LARGE_PUTS * LARGE_BYTES
-        assert "after the start" in seen.estimated["raft_payload_bytes"]
+        assert "after startup" in seen.estimated["raft_payload_bytes"]
 
 
 def test_configuration_file_tells_the_flags(tmp_path: Path) -> None:

@@ -156,8 +156,8 @@ def test_damaged_log_is_told_by_file_offset_and_remedy(
     offset = int(line.partition("(offset ")[2].partition(")")[0])
     assert middle - 6000 < offset <= middle
     assert line.endswith(
-        "; restore the data directory from a backup, "
-        "or remove the member and add it again"
+        "; remove the member and add it again if its cluster still has quorum; "
+        "otherwise restore the data directory from a backup"
     )
 
 

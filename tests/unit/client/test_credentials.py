@@ -49,7 +49,7 @@ def test_file_at_fault_is_named(tmp_path: Path) -> None:
         "/no/file: No such file": Credentials(cacert="/no/file"),
         f"{text} contains no certificate": Credentials(cacert=str(text)),
         "needs both --cert and --key": Credentials(cert=files.cert),
-        "are not a certificate and its key": Credentials(
+        "are not a PEM certificate and its private key": Credentials(
             cert=files.cert, key=files.client_key
         ),
     }.items():

@@ -22,7 +22,7 @@ def told(events: Events, *sights: Sight) -> list[str]:
 
 def test_first_look_tells_only_the_leader() -> None:
     events = Events()
-    assert told(events, sight("one"), sight("two")) == ["one leads in term 2"]
+    assert told(events, sight("one"), sight("two")) == ["one is the leader in term 2"]
     assert told(events, sight("one"), sight("two")) == []
 
 
@@ -32,10 +32,10 @@ def test_stop_election_and_start_are_told_in_turn() -> None:
     stopped = sight("one", state="stopped")
     assert told(events, stopped, sight("two"), sight("three")) == [
         "one is stopped",
-        "there is no leader",
+        "the cluster has no leader",
     ]
     assert told(events, stopped, sight("two", leader=2, term=3)) == [
-        "two leads in term 3"
+        "two is the leader in term 3"
     ]
     assert told(events, sight("one", leader=2, term=3), sight("two", 2, 3)) == [
         "one is running"
@@ -45,7 +45,7 @@ def test_stop_election_and_start_are_told_in_turn() -> None:
 def test_leader_of_an_older_term_is_not_believed() -> None:
     events = Events()
     assert told(events, sight("one", 1, 2), sight("two", 2, 3)) == [
-        "two leads in term 3"
+        "two is the leader in term 3"
     ]
 
 

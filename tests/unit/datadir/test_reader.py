@@ -145,7 +145,7 @@ def test_directory_without_rights_is_told_in_a_line(data_dir: Path) -> None:
     os.seteuid(65534)
     try:
         with pytest.raises(
-            NoDataError, match=r"permission denied; read it as the user"
+            NoDataError, match=r"permission denied; run miniet as the user"
         ):
             read(data_dir)
     finally:

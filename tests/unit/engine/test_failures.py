@@ -55,7 +55,7 @@ def test_a_refusal_after_the_first_write_is_a_failure() -> None:
     rig = EngineRig().started()
     rig.backend.batch_tx.writes_left = 1
     rig.backend.batch_tx.failure = RequestError("too late")
-    with pytest.raises(InvariantError, match="after its first write"):
+    with pytest.raises(InvariantError, match="already changed the store"):
         rig.propose(RequestKind.TXN, TWO_PUTS)
     with pytest.raises(InvariantError, match="partially applied"):
         rig.backend.commit()

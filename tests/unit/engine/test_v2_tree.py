@@ -75,7 +75,7 @@ def test_a_member_is_read_from_a_raft_snapshot(membership: Membership) -> None:
     data = encode_members(membership, 5)
     assert member_in_snapshot(data, MEMBER.member_id) == MEMBER
     for other in (data, b"{}", b"[]", b""):
-        with pytest.raises(ValueError, match="no member 7"):
+        with pytest.raises(ValueError, match="member 7 is missing"):
             member_in_snapshot(other, 7)
 
 

@@ -41,4 +41,4 @@ def test_log_is_worked_out_from_the_applied_index(case: tuple[Any, ...]) -> None
 def test_rule_says_what_it_rests_on() -> None:
     assert rule("3.4", {"snapshot-count": "777"}).basis == "--snapshot-count=777"
     assert rule("3.4").basis == "the default of --snapshot-count (100,000)"
-    assert rule("3.6").basis == "etcd 3.6 compacting its log every 100 entries"
+    assert rule("3.6").basis == "etcd 3.6's raft log compaction interval (100 entries)"

@@ -61,7 +61,7 @@ def test_sum_of_all_puts_is_the_log(case: tuple[Any, ...]) -> None:
     found = estimate_payload(counts, page, heap(1))
     assert found is not None
     assert found[0] == pytest.approx(expected, rel=0.001)
-    assert found[1] == "all that was put"
+    assert found[1] == "the total size of all puts"
 
 
 @pytest.mark.parametrize("raft_mib", [None, 80])
@@ -84,7 +84,7 @@ def test_log_of_a_restarted_server_is_what_its_heap_holds() -> None:
     found = estimate_payload(counts, page, heap(300))
     assert found is not None
     assert found[0] == pytest.approx(290 * MIB, rel=0.1)
-    assert found[1] == "the live heap, less the other components"
+    assert found[1] == "the live Go heap, minus the other components"
 
 
 def test_restart_is_not_hidden_by_txns_of_many_puts() -> None:

@@ -180,7 +180,8 @@ ROWS = [
         counts=IDLE,
         kind="abandoned-observer",
         stake_bytes=None,
-        steps=f"{CTL} member remove 2",
+        steps=f"{CTL} member remove 2\nOn the host that ran the observer, delete its "
+        "directory $TMPDIR/miniet-observe-* (TMPDIR defaults to /var/tmp).",
         rest={
             "health": health(
                 ONE, replace(TWO_AWAY, name="miniet-observe", is_learner=True)

@@ -117,7 +117,7 @@ def test_backup_comes_first_and_the_leader_is_defragmented_last():
 def test_unverified_client_url_is_never_a_target():
     found = advice("no-space", members(7, None, 7), NOSPACE, counts=HISTORY)
     assert {step.arguments[1] for step in found} == {"--endpoints=db:2379"}
-    assert "all members healthy" in found[2].precondition
+    assert "all members are healthy" in found[2].precondition
 
 
 def test_member_of_unknown_state_is_not_reported_as_down():

@@ -449,7 +449,7 @@ def test_a_handler_with_a_bug_ends_its_call_alone(
     with caplog.at_level(logging.ERROR):
         on_loop(test)
     [record] = caplog.records
-    assert record.getMessage() == f"a handler failed method={PATH}"
+    assert record.getMessage() == f"a gRPC handler failed method={PATH}"
     assert record.exc_info
     assert isinstance(record.exc_info[1], ValueError)
 
