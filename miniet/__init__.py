@@ -5,8 +5,9 @@ import miniet
 with miniet.Server() as etcd:
     ...  # connect any etcd v3 client to etcd.endpoint
 
-Public names are imported when they are first used. pytest imports this package at every
-start, for its plugin, and importing grpcio and the server takes a third of a second.
+Public names and the subpackages `client` and `evidence` are imported on first use,
+because pytest loads this package for its plugin on every run, and importing grpcio and
+the server takes a third of a second.
 """
 
 from importlib import import_module
@@ -17,6 +18,8 @@ from miniet.deprecated import keep_old_modules
 from miniet.version import MINIET_VERSION
 
 if TYPE_CHECKING:
+    from miniet import client as client
+    from miniet import evidence as evidence
     from miniet.cluster.cluster import Cluster
     from miniet.doctor.api import diagnose
     from miniet.embedded.async_server import AsyncServer
@@ -62,9 +65,12 @@ _MODULES = {
     "miniet.server.rpc.statistics": ("ServerStatistics",),
 }
 _MODULE_OF = {name: module for module, names in _MODULES.items() for name in names}
+_SUBPACKAGES = ("client", "evidence")
 
 
 def __getattr__(name: str) -> object:
+    if name in _SUBPACKAGES:
+        return import_module(f"miniet.{name}")
     if name not in _MODULE_OF:
         raise AttributeError(f"module 'miniet' has no attribute '{name}'")
     value = getattr(import_module(_MODULE_OF[name]), name)
@@ -73,4 +79,4 @@ def __getattr__(name: str) -> object:
 
 
 def __dir__() -> list[str]:
-    return sorted({*globals(), *__all__})
+    return sorted({*globals(), *__all__, *_SUBPACKAGES})
