@@ -2,7 +2,7 @@
 
 import os
 import platform
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from itertools import groupby
 from operator import attrgetter
 from typing import NoReturn
@@ -26,15 +26,15 @@ class ServeCommand(click.Command):
     """Run a server with etcd's flags, ETCD_* variables, ports and defaults.
 
     Every flag has an environment variable: --data-dir is ETCD_DATA_DIR. Setting
-    both is an error.
+    both a flag and its variable is an error.
 
     etcd flags that are not listed here are accepted if they make no difference to
     miniet, such as --backend-bbolt-freelist-type. A flag that enables a missing
     feature, such as --memory-mlock, is rejected with the reason.
 
     Without --emulate, existing data keeps its cluster version, and the flags and
-    metrics of older etcd releases remain available. With it, older data is
-    upgraded to that release.
+    metrics of older etcd releases remain available. With --emulate, older data
+    is upgraded to the emulated release.
     """
 
     def __init__(self) -> None:
@@ -42,7 +42,6 @@ class ServeCommand(click.Command):
             "serve",
             callback=_serve,
             help=self.__doc__,
-            short_help="Run an etcd v3 server.",
             params=[_option(flag) for flag in FIELD_OF_FLAG],
         )
 
@@ -68,14 +67,17 @@ class ServeCommand(click.Command):
         """Write the flags under etcd's headings."""
         for section, flags in groupby(FIELD_OF_FLAG, key=attrgetter("section")):
             with formatter.section(section):
-                formatter.write_dl([_help_record(flag) for flag in flags])
+                formatter.write_dl([row for flag in flags for row in _help_rows(flag)])
         with formatter.section("Configuration file"):
             text = "Read etcd's settings from a YAML file instead of flags."
             formatter.write_dl([("--config-file FILE", text)])
         with formatter.section("Help"):
             formatter.write_dl(
                 [
-                    ("--version", "Show the versions and exit."),
+                    (
+                        "--version",
+                        "Show the etcd, miniet and Python versions and exit.",
+                    ),
                     ("-h, --help", "Show this message and exit."),
                 ]
             )
@@ -109,10 +111,12 @@ def _option(flag: Flag) -> click.Option:
     return click.Option([f"--{name}" for name in flag.names], help=flag.help)
 
 
-def _help_record(flag: Flag) -> tuple[str, str]:
-    default = f" [{flag.default_text}]" if flag.default_text else ""
+def _help_rows(flag: Flag) -> Iterator[tuple[str, str]]:
+    default = f" [default: {flag.default_text}]" if flag.default_text else ""
     value = "[=BOOL]" if flag.kind is BOOL else f" {flag.kind.metavar}"
-    return f"--{flag.name}{value}", flag.help + default
+    yield f"--{flag.name}{value}", flag.help + default
+    for alias in flag.names[1:]:
+        yield f"--{alias}{value}", "Older name of the flag above."
 
 
 def _version_text(release: Release) -> str:

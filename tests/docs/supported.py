@@ -5,12 +5,13 @@ import urllib.request
 from collections.abc import Iterable, Iterator, Mapping
 
 import miniet
-from miniet.releases import CURRENT, release_of
+from miniet.releases import CURRENT, Release, release_of
 from miniet.server.settings.by_release import has_flag
 from miniet.server.settings.command_line import FLAG_OF_NAME, KINDS
 from miniet.server.settings.flags import OWN_SECTION
 from miniet.server.settings.other_flags import OTHER_FLAGS
 
+_IN_NO_ETCD = {"experimental-max-learners"}
 _HEAD = f"""\
 # Supported calls and flags
 
@@ -21,7 +22,8 @@ See also the [differences from etcd](compatibility.md#differences).
 - **yes**: works as in etcd.
 - **ignored**: accepted, but has no effect in miniet.
 - **off only**: rejected if it enables the feature.
-- Empty: that etcd release does not have it.
+- **miniet only**: miniet accepts this spelling, but that etcd release rejects it.
+- Empty: neither that etcd release nor its emulation has the call or flag.
 """
 
 
@@ -38,9 +40,7 @@ def page() -> str:
 def _flags() -> Mapping[str, Iterable[str]]:
     own = {name for name, flag in FLAG_OF_NAME.items() if flag.section == OWN_SECTION}
     return {
-        f"`--{name}`": [
-            _mark(name) * has_flag(release_of(line), name) for line in CURRENT
-        ]
+        f"`--{name}`": [_mark(name, release_of(line)) for line in CURRENT]
         for name in sorted(KINDS)
         if name not in own
     }
@@ -59,7 +59,11 @@ def _calls(line: str) -> Iterator[str]:
             yield f"{service}/{method}"
 
 
-def _mark(name: str) -> str:
+def _mark(name: str, release: Release) -> str:
+    if not has_flag(release, name):
+        return ""
+    if name in _IN_NO_ETCD or not release.has_flag(name):
+        return "miniet only"
     other = OTHER_FLAGS.get(name)
     if other is None:
         return "yes"

@@ -106,5 +106,8 @@ def feature_gates(text: str, release: Release) -> dict[str, bool]:
                 gates[gate] = is_open
     for name in _GATES_NOT_HERE:
         if gates.get(name):
-            raise ConfigError(f"feature gate {name} is not supported by miniet")
+            raise ConfigError(
+                f"feature gate {name} is not supported by miniet; remove it from "
+                "--feature-gates"
+            )
     return gates

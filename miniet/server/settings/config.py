@@ -94,7 +94,8 @@ class Config(Settings):
                 scheme = url.partition(":")[0]
                 if scheme not in schemes:
                     raise ConfigError(
-                        f"--{flag_name}: {scheme} is not supported by miniet ({url})"
+                        f"--{flag_name}: {scheme} is not supported by miniet ({url}); "
+                        "use http or https"
                     )
                 try:
                     check_binding(url)

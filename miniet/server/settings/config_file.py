@@ -105,7 +105,9 @@ def _load(path: str) -> dict[Any, Any]:
         text = " ".join(str(error).split())
         raise ConfigError(f"{path} is not YAML: {text}") from error
     if not isinstance(document, dict | None):
-        raise ConfigError(f"{path} must have a line `name: value` for each setting")
+        raise ConfigError(
+            f"{path} must be a YAML mapping, with one `name: value` line per setting"
+        )
     return document or {}
 
 
@@ -119,7 +121,10 @@ def _entries(document: Mapping[Any, Any]) -> Iterator[tuple[str, str, Any]]:
             for inner, text in value.items():
                 if key.startswith("client") and inner == "allowed-cn" and text:
                     # etcd has no flag for it; without it, others would be let in.
-                    raise ConfigError(f"{key}.{inner} is not supported by miniet")
+                    raise ConfigError(
+                        f"{key}.{inner} is not supported by miniet; restrict clients "
+                        "with allowed-hostname instead"
+                    )
                 yield f"{key}.{inner}", _MAPS[key].get(inner, ""), text
         elif value is not None:
             raise ConfigError(f"{key} must be a map of settings")

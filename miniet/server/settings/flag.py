@@ -30,7 +30,7 @@ class Flag:
     """One setting on the command line."""
 
     names: tuple[str, ...]
-    """Names without dashes. The help shows the first; other releases use the others."""
+    """Names without dashes. The first is etcd 3.6's; the others are older names."""
     kind: Kind
     default_text: str
     """The default as a user would write it."""
@@ -39,7 +39,7 @@ class Flag:
 
     @property
     def name(self) -> str:
-        """The name that the help shows."""
+        """The flag's main name."""
         return self.names[0]
 
 
@@ -66,7 +66,7 @@ def setting(
     """Declare a field of `Settings`.
 
     Args:
-        names: separated by blanks; the help shows the first.
+        names: separated by spaces, the main name first.
         derived: the field's default is None, and `Config` derives the value;
             `default_text` describes it for the help.
     """
@@ -185,8 +185,8 @@ def _parse_release(text: str) -> str:
     return text
 
 
-RELEASE = Kind("|".join(CURRENT), _parse_release, _check_release)
-"""A release that miniet can answer as; a patch release, too, as `3.5.13`."""
+RELEASE = Kind("VERSION", _parse_release, _check_release)
+"""A release that miniet can emulate, such as `3.5` or `3.5.13`."""
 TEXT = Kind("TEXT", str, _check_text)
 BOOL = Kind("BOOL", _parse_bool, _check_bool)
 UINT = _integer("N", 0, 2**64 - 1)

@@ -55,7 +55,7 @@ class Settings:
         derived=True,
     )
     snapshot_catchup_entries: int = _member(
-        "experimental-snapshot-catchup-entries snapshot-catchup-entries",
+        "snapshot-catchup-entries experimental-snapshot-catchup-entries",
         UINT,
         "5000",
         "Raft entries kept in memory after a snapshot, for slow followers.",
@@ -88,7 +88,7 @@ class Settings:
         "listen-peer-urls",
         URLS,
         "http://localhost:2380",
-        "URLs to listen on for peers; opened once the cluster has a second member.",
+        "URLs to listen on for peers, once the cluster has a second member.",
     )
     listen_client_urls: tuple[str, ...] = _member(
         "listen-client-urls",
@@ -109,7 +109,8 @@ class Settings:
         "quota-backend-bytes",
         INT,
         "2147483648",
-        "Database size that raises the NOSPACE alarm; 0 = default, negative = none.",
+        "Database size that raises the NOSPACE alarm; 0 = default, negative = no "
+        "quota.",
     )
     backend_batch_interval_s: float = _member(
         "backend-batch-interval",
@@ -171,7 +172,7 @@ class Settings:
         "initial-advertise-peer-urls",
         URLS,
         "http://localhost:2380",
-        "URLs that peers use to reach this member; they determine its ID.",
+        "URLs that peers use to reach this member; the member ID is derived from them.",
     )
     initial_cluster: str | None = _cluster(
         "initial-cluster",
@@ -200,7 +201,7 @@ class Settings:
         "Reject membership changes that could lose quorum.",
     )
     max_learners: int = _cluster(
-        "experimental-max-learners max-learners",
+        "max-learners experimental-max-learners",
         INT,
         "1",
         "Maximum number of learners in the cluster.",
@@ -247,7 +248,7 @@ class Settings:
         "trusted-ca-file",
         TEXT,
         "",
-        "CA certificate (PEM) for verifying clients; makes a certificate mandatory.",
+        "CA certificate (PEM) for verifying clients; requires client certificates.",
     )
 
     client_crl_file: str = _security(
@@ -260,7 +261,7 @@ class Settings:
         "client-cert-allowed-hostname",
         TEXT,
         "",
-        "Comma-separated hostnames; a client certificate must be valid for one.",
+        "Comma-separated hostnames; a client certificate must match one of them.",
     )
     auto_tls: bool = _security(
         "auto-tls",
@@ -327,17 +328,17 @@ class Settings:
         "peer-cert-allowed-cn",
         TEXT,
         "",
-        "Comma-separated common names (CN); a peer certificate must have one.",
+        "Comma-separated common names (CN); a peer certificate must match one of them.",
     )
     peer_cert_allowed_hostname: str = _security(
         "peer-cert-allowed-hostname",
         TEXT,
         "",
-        "Comma-separated hostnames; a peer certificate must be valid for one.",
+        "Comma-separated hostnames; a peer certificate must match one of them.",
     )
     peer_skip_client_san_verification: bool = _security(
-        "experimental-peer-skip-client-san-verification "
-        "peer-skip-client-san-verification",
+        "peer-skip-client-san-verification "
+        "experimental-peer-skip-client-san-verification",
         BOOL,
         "false",
         "Accept a peer certificate that does not match the peer's address.",
@@ -382,7 +383,7 @@ class Settings:
         "metrics",
         choice("basic", "extensive"),
         "basic",
-        "Level of detail; `extensive` adds gRPC latency histograms.",
+        "Level of detail of /metrics; `extensive` adds gRPC latency histograms.",
     )
     listen_metrics_urls: tuple[str, ...] = _observation(
         "listen-metrics-urls",
@@ -413,30 +414,30 @@ class Settings:
         "log-format",
         choice("json", "console"),
         "json; console in 3.4",
-        "`json` writes one object per line, `console` writes text.",
+        "Log format: `json` writes one object per line, `console` writes text.",
         derived=True,
     )
 
     compaction_batch_limit: int = _experimental(
-        "experimental-compaction-batch-limit compaction-batch-limit",
+        "compaction-batch-limit experimental-compaction-batch-limit",
         INT,
         "1000",
         "Maximum number of revisions deleted per compaction batch; 0 = default.",
     )
     compaction_sleep_interval_s: float = _experimental(
-        "experimental-compaction-sleep-interval compaction-sleep-interval",
+        "compaction-sleep-interval experimental-compaction-sleep-interval",
         DURATION,
         "10ms",
         "Pause between compaction batches.",
     )
     watch_progress_notify_interval_s: float = _experimental(
-        "experimental-watch-progress-notify-interval watch-progress-notify-interval",
+        "watch-progress-notify-interval experimental-watch-progress-notify-interval",
         DURATION,
         "10m",
         "Interval of progress notifications for idle watchers that request them.",
     )
     warning_apply_duration_s: float = _experimental(
-        "experimental-warning-apply-duration warning-apply-duration",
+        "warning-apply-duration experimental-warning-apply-duration",
         DURATION,
         "100ms",
         "Apply latency above which a request counts as slow in the metrics.",
@@ -460,7 +461,7 @@ class Settings:
         "Compare data hashes with the peers at startup, before serving clients.",
     )
     corrupt_check_time_s: float = _experimental(
-        "experimental-corrupt-check-time corrupt-check-time",
+        "corrupt-check-time experimental-corrupt-check-time",
         DURATION,
         "0s",
         "Interval between cluster-wide corruption checks; 0 = disabled.",
@@ -472,7 +473,7 @@ class Settings:
         "Periodically compare the members' compaction hashes to detect corruption.",
     )
     compact_hash_check_time_s: float = _experimental(
-        "experimental-compact-hash-check-time compact-hash-check-time",
+        "compact-hash-check-time experimental-compact-hash-check-time",
         DURATION,
         "1m",
         "Interval between compaction hash checks.",
@@ -482,7 +483,7 @@ class Settings:
         "force-new-cluster",
         BOOL,
         "false",
-        "Remove all other members and keep this member's data, after quorum loss.",
+        "Recover from quorum loss: start a one-member cluster from this member's data.",
     )
     unsafe_no_fsync: bool = _unsafe(
         "unsafe-no-fsync",
@@ -501,7 +502,7 @@ class Settings:
         "emulate",
         RELEASE,
         Implied(DEFAULT_RELEASE),
-        "The etcd release to emulate: its API, flags, metrics and raft log.",
+        "The etcd release to emulate: 3.4 to 3.7, or a patch release such as 3.5.14.",
     )
     profile: str = _own(
         "profile", RELEASE, Implied(DEFAULT_RELEASE), "Deprecated: use --emulate."
@@ -510,7 +511,7 @@ class Settings:
         "transport",
         choice("miniet", "grpcio"),
         Implied("miniet"),
-        "Deprecated and ignored.",
+        "Deprecated: this flag has no effect, so remove it.",
     )
     memory_trace: bool = _own(
         "memory-trace",

@@ -131,7 +131,12 @@ _unused(
 )
 _unused(BOOL, "experimental-txn-mode-write-with-shared-buffer")
 _unused(BOOL, "socket-reuse-address")  # always on, as in Go
-_refused("socket-reuse-port", BOOL, False, "give each server its own port")
+_refused(
+    "socket-reuse-port",
+    BOOL,
+    False,
+    "SO_REUSEPORT is not implemented; give each server its own port",
+)
 _refused(
     "next-cluster-version-compatible",
     BOOL,

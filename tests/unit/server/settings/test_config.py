@@ -279,7 +279,8 @@ REFUSALS: list[tuple[dict[str, Any], str]] = [
     ),
     (
         {"listen_client_urls": ("unixs://sock:9",)},
-        "--listen-client-urls: unixs is not supported by miniet (unixs://sock:9)",
+        "--listen-client-urls: unixs is not supported by miniet (unixs://sock:9); use "
+        "http or https",
     ),
     (
         {"listen_client_urls": ("unix:///sock",), "emulate": "3.4"},

@@ -111,8 +111,8 @@ def test_unknown_keys_are_ignored_with_a_warning(tmp_path: Path) -> None:
         ("discovery-config: {token: x}", "discovery-token is not supported"),
         ("listen-client-urls: nonsense", "URL scheme must be http, https, unix"),
         ("name: [x", "etcd.yaml is not YAML: "),
-        ("abc", "must have a line `name: value` for each setting"),
-        ("- a", "must have a line `name: value` for each setting"),
+        ("abc", "must be a YAML mapping, with one `name: value` line per setting"),
+        ("- a", "must be a YAML mapping, with one `name: value` line per setting"),
     ],
 )
 def test_mistake_in_a_file_is_refused(tmp_path: Path, text: str, reason: str) -> None:
