@@ -14,12 +14,14 @@ COMMANDS = {
     "predict": "Estimate etcd's memory usage for a workload.",
     "doctor": "Diagnose high memory usage, OOM kills and outages.",
     "record": "Record memory over time, to diagnose a spike or leak later.",
-    "view": "Show the diagnosis live in a browser, and try other settings.",
+    "view": "Show a live diagnosis in a browser, and compare settings.",
     "keys": "Show disk and memory usage by key prefix.",
-    "lab": "Run an experiment on etcd's memory and report what it shows.",
-    "observe": "Join a cluster as a learner; show what its traffic costs.",
+    "lab": "Run experiments on etcd's memory usage.",
+    "observe": "Join a cluster as a learner to count its keys and writes.",
 }
-"""Modules of this package and their help lines; each module has a `command`."""
+"""Modules of this package, each with a `command`, and the commands' short help.
+
+The text is kept here so that `miniet --help` imports no command."""
 
 
 class _Commands(click.Group):
@@ -39,6 +41,7 @@ class _Commands(click.Group):
         if cmd_name not in COMMANDS:
             return None
         command: click.Command = import_module(f"{__package__}.{cmd_name}").command
+        command.short_help = COMMANDS[cmd_name]
         return command
 
     def format_commands(
@@ -54,7 +57,7 @@ class _Commands(click.Group):
     __version__, prog_name="miniet", message=f"%(prog)s %(version)s ({build_name()})"
 )
 def main() -> None:
-    """A real etcd v3 server in Python whose memory is visible.
+    """An etcd v3 server in Python, with tools to diagnose etcd's memory usage.
 
-    With etcd flags and no command, as in `miniet --data-dir=DIR`, it runs `serve`.
+    Given etcd flags and no command, as in `miniet --data-dir=DIR`, miniet runs `serve`.
     """

@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 
 import click
 
+from miniet.cli.bounds import hide_bounds
 from miniet.cli.reading import (
     credentials_options,
     give_up,
@@ -47,15 +48,15 @@ class _Answer:
     notes: Sequence[str] = ()
 
 
-@click.command("keys", short_help="Show storage and memory usage by key prefix.")
+@click.command("keys")
 @target_argument
 @wal_dir_option
 @click.option(
     "--prefix-depth",
-    type=click.IntRange(1, DEPTH_MAX),
+    type=hide_bounds(click.IntRange(1, DEPTH_MAX)),
     metavar="N",
     help=(
-        "Group keys by their first N path segments: 3 gives "
+        f"Group keys by their first N path segments (1 to {DEPTH_MAX}): 3 gives "
         "/registry/events/default/. By default, the depth adapts to the data."
     ),
 )
@@ -158,7 +159,7 @@ def _fetch(endpoint: str, credentials: Credentials, tally: PrefixTally) -> _Answ
             f"Downloading a snapshot of {size(total)} to {file.name}. Set TMPDIR to "
             "use another disk."
         )
-        with progress("Fetching") as advance:
+        with progress("Downloading") as advance:
             for part in client.snapshot():
                 file.write(part.blob)
                 advance(total - part.remaining_bytes, total)
@@ -200,17 +201,18 @@ def _cost(capture: Capture) -> str:
     keys = "the keys" if "key_count" in capture.unseen else counted(count, "key")
     said = f"Reading {keys} in small pages"
     if count * _KEY_S > 5:
-        said += f", which takes about {duration(count * _KEY_S)}"
+        said += f"; this takes about {duration(count * _KEY_S)}"
     if release_of(capture.profile).reads_values_for_keys:
         held = size(capture.counts.backend_in_use_bytes)
-        said += f"; the server also reads their values, up to {held}"
+        said += f". The server also reads their values from its database, up to {held}"
     return f"{said}."
 
 
 def _reading_notes(reading: KeyReading, took_s: float) -> Iterator[str]:
     yield (
-        f"{counted(reading.key_count, 'key')} at revision {number(reading.revision)}, "
-        f"read in {duration(took_s)} with {counted(reading.request_count, 'request')}."
+        f"Read {counted(reading.key_count, 'key')} at revision "
+        f"{number(reading.revision)} in {duration(took_s)} with "
+        f"{counted(reading.request_count, 'request')}."
     )
     if reading.compacted_count:
         yield (

@@ -11,6 +11,7 @@ from rich.console import Console
 from rich.progress import BarColumn, MofNCompleteColumn, TextColumn
 from rich.progress import Progress as Bars
 
+from miniet.cli.bounds import hide_bounds
 from miniet.cli.html_report import save_report
 from miniet.cli.reading import give_up
 from miniet.cli.signals import exit_on_signals
@@ -67,7 +68,7 @@ def _progress_line() -> Iterator[Progress]:
         yield ProgressLine(bars)
 
 
-@click.group(short_help="Run an experiment on etcd's memory.")
+@click.group()
 def command() -> None:
     """Run experiments on etcd's memory usage.
 
@@ -84,7 +85,8 @@ def list_scenarios() -> None:
         [
             (
                 name,
-                f"{scenario.QUESTION} ({scenario.need(1.0).times(scenario.MEMBERS)})",
+                f"{scenario.QUESTION} (needs "
+                f"{scenario.need(1.0).times(scenario.MEMBERS)})",
             )
             for name, scenario in SCENARIOS.items()
         ]
@@ -98,13 +100,21 @@ def list_scenarios() -> None:
     "--target",
     default="embedded",
     show_default=True,
-    help="Where to run: `embedded` starts miniet servers, the path of an etcd binary "
-    "starts etcd servers, and an endpoint uses a running server.",
+    help=(
+        "Server to run the experiment on: `embedded` starts miniet servers, the path "
+        "of an etcd binary starts etcd servers, and an endpoint uses a running server."
+    ),
 )
-@click.option("--pid", type=int, help="PID of the running server, to read its RSS.")
+@click.option(
+    "--pid",
+    type=int,
+    metavar="PID",
+    help="Process ID of the server at the --target endpoint, to read its RSS.",
+)
 @click.option(
     "--scale",
     type=float,
+    metavar="FACTOR",
     default=1.0,
     show_default=True,
     help="Workload multiplier; 0.1 runs a tenth of the workload.",
@@ -113,22 +123,29 @@ def list_scenarios() -> None:
     "--emulate",
     "--profile",
     type=click.Choice(CURRENT),
-    help="The etcd release to emulate and predict; --profile is deprecated. "
-    f"[default: {ARTICLE_RELEASE}; only with --target=embedded]",
+    help=(
+        "etcd release to emulate and predict for; requires --target=embedded. "
+        f"--profile is a deprecated alias. [default: {ARTICLE_RELEASE}]"
+    ),
 )
 @click.option(
     "--members",
-    type=click.IntRange(1),
-    help="Cluster size; all members run on this machine. [default: 1, and 3 for "
-    "slow-follower]",
+    type=hide_bounds(click.IntRange(1)),
+    metavar="N",
+    help=(
+        "Number of cluster members; all run on this machine. [default: 1, and 3 for "
+        "slow-follower]"
+    ),
 )
 @click.option(
     "--idle",
     type=Duration(unit_s=60, least=None),
     default=0.0,
     metavar="MINUTES",
-    help="For case-study: wait this long at the end, to measure the memory returned "
-    "to the OS.",
+    help=(
+        "Idle time at the end of case-study, to measure how much memory the server "
+        "returns to the OS."
+    ),
 )
 @click.option(
     "--out",
@@ -140,7 +157,9 @@ def list_scenarios() -> None:
     is_flag=True,
     help="Do not ask before compacting or defragmenting a running server.",
 )
-@click.option("--verbose", "-v", is_flag=True, help="Also print all tables.")
+@click.option(
+    "--verbose", "-v", is_flag=True, help="Also print the tables of measurements."
+)
 def run_one(
     name: str,
     target: str,
@@ -218,7 +237,8 @@ def _ask(scenario: Scenario, endpoint: str) -> None:
     )
     if scenario.DISTURBS:
         click.confirm(
-            f"It {scenario.DISTURBS} of the whole server. Continue?",
+            f"The experiment also {scenario.DISTURBS}, which affects the whole "
+            "server. Continue?",
             abort=True,
             err=True,
         )

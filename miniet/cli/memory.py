@@ -27,6 +27,10 @@ from miniet.report.pages import capture_page, growth_page
 from miniet.terminal import escape
 
 _WATCH_S = 2.0
+_TRACING = {
+    "on": "Tracing is now on. Puts are slower until you pass --trace off.",
+    "off": "Tracing is now off.",
+}
 
 
 class _Group(click.Group):
@@ -86,7 +90,7 @@ def command() -> None:
     flag_value=str(_WATCH_S),
     callback=_seconds,
     metavar="[DURATION]",
-    help=f"Refresh at this interval until Ctrl-C [default: {_WATCH_S:g}].",
+    help=f"Refresh the report at this interval until Ctrl-C. [default: {_WATCH_S:g}s]",
 )
 @click.option(
     "--trace",
@@ -106,15 +110,18 @@ def show(
     trace: str | None,
     as_json: bool,
 ) -> None:
-    """Report the memory usage of TARGET: an endpoint, or files of one member."""
+    """Report the memory usage of TARGET: an endpoint, or one member's data files."""
     reader = Reader(sources, pid, credentials, wal_dir)
     if trace and is_path(reader.target):
-        raise click.UsageError("--trace needs the endpoint of a miniet server.")
+        raise click.UsageError(
+            "--trace needs the endpoint of a miniet server, not a path."
+        )
     if trace:
         try:
             set_tracing(reader.target, trace == "on", credentials=credentials)
         except ClientError as error:
             give_up(error)
+        click.echo(_TRACING[trace], err=True)
     page = _json_page if as_json else _text_page
     if watch is None:
         click.echo(page(reader), nl=False)
@@ -152,10 +159,10 @@ def capture(
         reading.save(file)
     except OSError as error:
         give_up(error)
-    click.echo(escape(f"{reading.product} captured to {file}"))
+    click.echo(escape(f"Saved a memory capture of {reading.product} to {file}."))
 
 
-@command.command("diff", short_help="Compare two captures.")
+@command.command("diff", short_help="Compare two memory captures.")
 @click.argument("a", type=click.Path(path_type=Path))
 @click.argument("b", type=click.Path(path_type=Path))
 def diff(a: Path, b: Path) -> None:

@@ -1,4 +1,4 @@
-"""`miniet predict`: the memory of a Go etcd under a load, or with given counts."""
+"""`miniet predict`: the memory of etcd under a workload, or with given counts."""
 
 import json
 from collections.abc import Callable, Container, Iterator, Mapping
@@ -8,6 +8,7 @@ from typing import Any, Self
 
 import click
 
+from miniet.cli.bounds import hide_bounds
 from miniet.cli.reading import (
     Reader,
     credentials_options,
@@ -47,25 +48,29 @@ from miniet.report.pages import file_notes
 
 _HELP = {
     "puts": "Number of puts, spread evenly over the keys.",
-    "keys": "Distinct keys [1].",
-    "key_size": "Size of each key in bytes [16].",
-    "value_size": "Size of each value in bytes [128].",
-    "puts_per_txn": "Puts per transaction [1].",
-    "in_flight": "Concurrent requests [1].",
-    "snapshot_count": "Entries between raft snapshots [the release's default].",
-    "catch_up": "Raft log entries kept for slow followers [5000].",
-    "quota_backend_bytes": "Database size limit [2GiB].",
-    "leases": "Number of leases; the keys are attached to them.",
-    "connections": "Client connections [1].",
-    "streams": "Watch streams [one per connection, if there are watchers].",
+    "keys": "Number of distinct keys. [default: 1]",
+    "key_size": "Size of each key in bytes. [default: 16]",
+    "value_size": "Size of each value in bytes. [default: 128]",
+    "puts_per_txn": "Number of puts per transaction. [default: 1]",
+    "in_flight": "Number of concurrent write requests. [default: 1]",
+    "snapshot_count": (
+        "Number of entries between raft snapshots. [default: depends on the release]"
+    ),
+    "catch_up": "Number of raft log entries kept for slow followers. [default: 5000]",
+    "quota_backend_bytes": "Database size limit. [default: 2GiB]",
+    "leases": "Number of leases to attach the keys to.",
+    "connections": "Number of client connections. [default: 1]",
+    "streams": (
+        "Number of watch streams. [default: one per connection, if there are watchers]"
+    ),
     "watchers": "Number of watchers that each watch one key.",
     "range_watchers": "Number of watchers that each watch a prefix.",
-    "ranges": "Concurrent range requests that each read all keys.",
-    "deletes": "Keys deleted in one request.",
-    "compact": "Compact at the latest revision.",
-    "defragment": "Defragment.",
-    "restart": "Stop the server and start it on the same data.",
-    "rest": "Stay idle, and report after 1 and after 6 minutes.",
+    "ranges": "Number of concurrent range requests that each read all keys.",
+    "deletes": "Number of keys to delete, in one request.",
+    "compact": "Compact the history at the latest revision.",
+    "defragment": "Defragment the database.",
+    "restart": "Restart the server on the same data.",
+    "rest": "Also predict memory usage after 1 and 6 idle minutes.",
 }
 """Help text of each setting of a workload."""
 
@@ -91,30 +96,39 @@ def _workload_options(function: Callable[..., None]) -> Callable[..., None]:
     return function
 
 
-@click.command("predict", short_help="Predict etcd's memory usage and limit.")
+@click.command("predict")
 @click.option(
     "--emulate",
     "--profile",
     metavar="VERSION",
-    help=("etcd release, 3.3 to 3.7, such as 3.5.14 [3.6]. --profile is deprecated."),
+    help=(
+        "etcd release to predict for: 3.3 to 3.7, or a patch release such as 3.5.14. "
+        "--profile is a deprecated alias. [default: 3.6]"
+    ),
 )
 @click.option(
     "--gogc",
-    type=click.IntRange(1, 2**31 - 1),
+    type=hide_bounds(click.IntRange(1, 2**31 - 1)),
     metavar="N",
-    help="Value of etcd's GOGC variable [100].",
+    help="Value of etcd's GOGC variable. [default: 100]",
 )
 @click.option(
     "--madvdontneed",
-    type=click.IntRange(0, 1),
+    type=hide_bounds(click.IntRange(0, 1)),
     metavar="0|1",
-    help="Value of madvdontneed in etcd's GODEBUG [the release's default].",
+    help=(
+        "Value of madvdontneed in etcd's GODEBUG variable; with 0, freed heap stays "
+        "in RSS until the kernel needs it. [default: depends on the release]"
+    ),
 )
 @click.option(
     "--members",
-    type=click.IntRange(1, 7),
+    type=hide_bounds(click.IntRange(1, 7)),
     metavar="N",
-    help="Cluster size [1, or the size of the examined cluster].",
+    help=(
+        "Number of cluster members, 1 to 7. [default: 1, or the size of the examined "
+        "cluster]"
+    ),
 )
 @click.option(
     "--workload",
@@ -128,7 +142,10 @@ def _workload_options(function: Callable[..., None]) -> Callable[..., None]:
     "counts_file",
     type=click.Path(path_type=Path),
     metavar="FILE",
-    help="Predict from a saved capture, or from counts in JSON.",
+    help=(
+        "Predict from a file saved by `miniet memory capture`, or from a JSON object "
+        "like that file's `counts`."
+    ),
 )
 @click.option(
     "--server",
@@ -140,7 +157,9 @@ def _workload_options(function: Callable[..., None]) -> Callable[..., None]:
     "--data",
     "path",
     metavar="PATH",
-    help="Predict the startup on a data directory or snapshot file.",
+    help=(
+        "Predict memory usage after startup from this data directory or snapshot file."
+    ),
 )
 @click.option(
     "--limit",
@@ -150,10 +169,13 @@ def _workload_options(function: Callable[..., None]) -> Callable[..., None]:
 )
 @click.option(
     "--listing-clients",
-    type=Count(0, 2**31 - 1),
+    type=hide_bounds(Count(0, 2**31 - 1)),
     default=1,
     metavar="N",
-    help="With --limit: clients that concurrently list all keys and values [1].",
+    help=(
+        "Number of clients that concurrently list all keys and values; used by "
+        "--limit. [default: 1]"
+    ),
 )
 @click.option("--json", "as_json", is_flag=True, help="Print JSON.")
 @wal_dir_option
@@ -184,8 +206,9 @@ def command(
     miniet predict --server localhost:2379 --limit --listing-clients 3
     miniet predict --data /var/lib/etcd --limit
 
-    Workload steps run in the order of the options below, except that leases are granted
-    first. Each prediction has a low, a likely and a high value.
+    The options from --puts onward describe a workload. Its steps are simulated in the
+    order listed, except that leases are granted first. Each prediction has a low, a
+    likely and a high value.
 
     Exit status: 0 on success, 2 on error.
     """
@@ -196,7 +219,8 @@ def command(
         sources = (counts_file, server, path, given or workload_file)
         if sum(map(bool, sources)) > 1:
             raise ValueError(
-                "choose only one of --counts, --server, --data and a workload"
+                "choose only one of --counts, --server, --data and the workload "
+                "options, such as --puts"
             )
         subject: _Load | _Captured
         if server:
@@ -218,11 +242,11 @@ def command(
         give_up(error)
     name = subject.profile.name
     if wants_limit:
-        title = f"The memory limit of {subject.title}"
+        title = f"Memory limit for {subject.title}"
         page = limit_page(title, limit, listing_clients=listing_clients)
         document = {"profile": name, "limit": to_json(limit)}
     else:
-        page = forecast_page(subject.title.replace("a", "A", 1), forecasts)
+        page = forecast_page(f"Predicted memory of {subject.title}", forecasts)
         document = {"profile": name, "stages": to_json(forecasts)}
     _show(subject, page, document, as_json=as_json)
 
@@ -282,7 +306,7 @@ class _Load:
 
     @property
     def title(self) -> str:
-        return f"a Go etcd {self.profile.name} under this load"
+        return f"etcd {self.profile.name} under this workload"
 
     def forecasts(self) -> Iterator[Forecast]:
         model = GoModel.of_flags(self.profile, self.flags, peer_count=self.peer_count)
@@ -337,7 +361,7 @@ class _Captured:
 
     @property
     def title(self) -> str:
-        return f"a Go etcd {self.profile.name} with the counts of {self.source}"
+        return f"etcd {self.profile.name} with the contents of {self.source}"
 
     def forecasts(self) -> Iterator[Forecast]:
         yield Forecast(

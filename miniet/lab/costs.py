@@ -43,20 +43,21 @@ class Cost:
         )
 
     def __str__(self) -> str:
-        """Return the known sizes: `164 B in etcd, 345 B in miniet`."""
-        parts = [self.in_go] if self.in_go else []
-        if self.booked is not None:
-            parts.append(f"{number(self.booked)} B in miniet")
-        return ", ".join(parts)
+        """Return the known sizes: `about 164 B in etcd (345 B in miniet)`."""
+        if self.booked is None:
+            return self.in_go
+        traced = f"{number(self.booked)} B in miniet"
+        return f"{self.in_go} ({traced})" if self.in_go else traced
 
     @property
     def in_go(self) -> str:
-        """The sizes for etcd: `164 B in etcd (measured: 165 B)`."""
+        """The sizes for etcd: `about 164 B in etcd (measured: 165 B)`."""
         if self.predicted is None:
             return ""
         measured = self.measured
         seen = "" if measured is None else f" (measured: {number(measured)} B)"
-        return f"{number(self.predicted)} B in etcd{seen}"
+        about = "about " if self.predicted else ""
+        return f"{about}{number(self.predicted)} B in etcd{seen}"
 
 
 def cost_table(
@@ -68,9 +69,9 @@ def cost_table(
         heads: headings of the two names before each cost.
     """
     columns = {
-        "Go, predicted": [cost.predicted for _, _, cost in rows],
+        "etcd, predicted": [cost.predicted for _, _, cost in rows],
         "etcd, measured": [cost.measured for _, _, cost in rows],
-        "Python": [cost.booked for _, _, cost in rows],
+        "miniet, traced": [cost.booked for _, _, cost in rows],
     }
     known = {
         name: [size for size in sizes if size is not None]
@@ -78,7 +79,8 @@ def cost_table(
         if None not in sizes
     }
     note = (
-        "etcd, measured: the live heap minus the prediction for all other components."
+        "The measured value is etcd's live heap minus the prediction for all other "
+        "components."
     )
     names = [(first, second) for first, second, _ in rows]
     return Table(
@@ -95,7 +97,10 @@ def untraced(costs: Iterable[Cost]) -> tuple[str, ...]:
     """Return a sentence if the costs have no traced bytes from Python."""
     if any(cost.booked is not None for cost in costs):
         return ()
-    return ("Python memory: tracemalloc is not enabled on this server.",)
+    return (
+        "Python memory was not measured, because tracemalloc is not enabled on this "
+        "server.",
+    )
 
 
 def cost_of(

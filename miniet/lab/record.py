@@ -1,4 +1,4 @@
-"""`Record`: the stages of one member, each with what is predicted for a Go etcd."""
+"""`Record`: the stages of one member, each with what is predicted for etcd."""
 
 from collections.abc import Mapping
 from dataclasses import replace

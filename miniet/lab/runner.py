@@ -17,6 +17,7 @@ from miniet.lab.machine import Need
 from miniet.lab.subject import Progress, Subject, SubjectContext
 from miniet.lab.target import Embedded, Setup, Target
 from miniet.releases import ARTICLE_RELEASE
+from miniet.report.labels import field_label
 from miniet.report.run import Run, Table, Variant
 from miniet.server.errors import StartError
 
@@ -199,16 +200,11 @@ def _unseen(variants: Sequence[Variant]) -> Iterator[str]:
     estimated: dict[str, dict[str, None]] = {}
     for capture in captures:
         for name, basis in capture.estimated.items():
-            estimated.setdefault(basis, {})[_words(name)] = None
+            estimated.setdefault(basis, {})[field_label(name)] = None
     for basis, names in estimated.items():
         yield f"Estimated from {basis}: {', '.join(names)}."
     unseen = dict.fromkeys(
-        _words(name) for capture in captures for name in capture.unseen
+        field_label(name) for capture in captures for name in capture.unseen
     )
     if unseen:
         yield f"Not reported by etcd: {', '.join(unseen)}."
-
-
-def _words(field: str) -> str:
-    """Return the name of a field of `Counts` with spaces."""
-    return field.replace("_", " ")

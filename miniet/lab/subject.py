@@ -15,6 +15,7 @@ from miniet.lab.record import Record
 from miniet.lab.target import Server, Servers, Setup
 from miniet.memory.capture import Capture
 from miniet.memory.timeline import Timeline
+from miniet.report.labels import stage_label
 from miniet.report.run import Variant
 
 SETTLE_S = 0.15
@@ -232,7 +233,7 @@ class Subject:
         Returns:
             the capture of the first member.
         """
-        self._context.progress.begin(f"{self.name}: {name}", None)
+        self._context.progress.begin(f"{self.name}: {stage_label(name)}", None)
         if settle:
             time.sleep(SETTLE_S)
         captures = []

@@ -161,7 +161,7 @@ class Binary:
         release = self._release
         needs_flag = any(flag.startswith(CATCH_UP_FLAG) for flag in setup.flags)
         if needs_flag and release is not None and not release.catch_up_flag:
-            return f"etcd {release.name} has no {CATCH_UP_FLAG}"
+            return f"etcd {release.name} has no {CATCH_UP_FLAG} flag"
         return ""
 
     @renamed_arguments(profile="emulate")

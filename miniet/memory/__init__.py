@@ -10,8 +10,8 @@
 `accounts` splits RSS into rows that add up to it, and `compare` diffs two captures.
 
 Terms: *payload* is client data that is still stored; *mapped* is the resident part of
-the database file; *baseline* is RSS before the first request; *remainder* is RSS that
-no other row explains.
+the database file; *baseline* is RSS before the first request; *unexplained* is RSS that
+no other row accounts for.
 
 This package reads a component by its name and by the fields of its statistics. It
 imports no component.

@@ -16,7 +16,7 @@ class Account:
 
     name: str
     bytes: int
-    """Only the remainder may be negative; `note` then has the reason."""
+    """Only the unexplained row may be negative; `note` then has the reason."""
     note: str = ""
     """What the row consists of."""
 
@@ -25,7 +25,7 @@ def accounts(capture: Capture) -> tuple[Account, ...]:
     """Split the resident memory into rows that add up to it exactly.
 
     For miniet the rows are its components, if tracing is on; for a real etcd they are
-    the parts of Go's heap. The last row is the remainder: all that no other row names.
+    the parts of Go's heap. The last row, `unexplained`, is all remaining RSS.
 
     Returns:
         () for a process on another machine.
@@ -35,14 +35,14 @@ def accounts(capture: Capture) -> tuple[Account, ...]:
         return ()
     rows = list(_named(capture, process))
     rest = process.resident_bytes - sum(row.bytes for row in rows)
-    return (*rows, Account("remainder", rest, _remainder_note(capture, rest)))
+    return (*rows, Account("unexplained", rest, _remainder_note(capture, rest)))
 
 
 def _named(capture: Capture, process: ProcessMemory) -> Iterator[Account]:
     if capture.baseline is not None:
         yield Account(
             "baseline",
-            # The row of the mapped backend pages counts the baseline's pages too.
+            # The row of the mapped database file counts the baseline's pages too.
             capture.baseline.resident_bytes - (capture.baseline.mapped_bytes or 0),
             "interpreter, libraries and earlier allocations",
         )
@@ -52,7 +52,7 @@ def _named(capture: Capture, process: ProcessMemory) -> Iterator[Account]:
         yield from _go_accounts(capture.go, process)
     if process.mapped_bytes is not None:
         yield Account(
-            "mapped backend pages",
+            "mapped database file",
             process.mapped_bytes,
             "page cache that the kernel can reclaim",
         )
@@ -62,8 +62,12 @@ def _traced_accounts(traced: Traced) -> Iterator[Account]:
     for component in Component:
         booked_bytes = traced.bytes_by_component.get(component, 0)
         yield Account(component.label, booked_bytes, "attributed by tracemalloc")
-    yield Account("other traced", traced.other_bytes, "not attributed to a component")
-    yield Account("tracer", traced.tracer_bytes, "tables of tracemalloc itself")
+    yield Account(
+        "other Python objects",
+        traced.other_bytes,
+        "traced, but not attributed to a component",
+    )
+    yield Account("tracemalloc", traced.tracer_bytes, "overhead of tracing")
 
 
 def _go_accounts(go: GoMemory, process: ProcessMemory) -> Iterator[Account]:
@@ -71,27 +75,36 @@ def _go_accounts(go: GoMemory, process: ProcessMemory) -> Iterator[Account]:
         "Go heap in use", go.heap_in_use_bytes, ("live objects and uncollected garbage")
     )
     yield Account(
-        "Go heap idle",
+        "Go freed heap",
         go.heap_idle_bytes - go.heap_released_bytes,
         "free, but not yet returned to the OS",
     )
     if process.lazy_free_bytes:
         yield Account(
-            "Go heap given back",
+            "Go released heap",
             process.lazy_free_bytes,
             "MADV_FREE pages, reclaimed only under memory pressure",
         )
-    yield Account("Go stacks", go.stack_in_use_bytes, "goroutines")
+    yield Account("Go stacks", go.stack_in_use_bytes, "goroutine stacks")
 
 
 def _remainder_note(capture: Capture, rest: int) -> str:
     if capture.go is not None:
-        return "program code and Go runtime metadata" if rest >= 0 else _GO_NOT_TOUCHED
+        return (
+            "mostly program code and Go runtime metadata"
+            if rest >= 0
+            else _GO_NOT_TOUCHED
+        )
     if rest < 0:
-        return "negative because other rows reuse freed baseline memory"
+        return (
+            "negative because the components reuse memory that is also counted in the "
+            "baseline"
+        )
     if capture.traced is None:
-        return "tracing is off: all components, native memory, free space"
-    return "native memory (gRPC, LMDB, protobuf), free space inside the heap"
+        return "includes all components, because tracing is off"
+    return "native memory (LMDB, protobuf) and free space inside the Python heap"
 
 
-_GO_NOT_TOUCHED = "negative because Go also counts pages that are not resident"
+_GO_NOT_TOUCHED = (
+    "negative because Go's statistics also count pages that are not resident"
+)

@@ -23,7 +23,8 @@ component that keeps it, and the count that shows it:
 - raft makes the messages to other members; the server queues them. Their entries are
   the log's own.
 
-tracemalloc does not see native memory. It is in the remainder or in the mapped pages:
+tracemalloc does not see native memory. Reports list it as `unexplained` or as the
+mapped database file:
 
 - LMDB's pages: committed ones in the map, uncommitted ones on its own heap
   (`backend_uncommitted_bytes`).
@@ -60,7 +61,7 @@ class SharedPayload:
 
     what: str
     made_by: Component
-    """The component that the data is booked to."""
+    """The component that the data is attributed to."""
     kept_by: Component
     seen_in: str = ""
     """Field of `Counts` that tells how much data it is; empty if there is none."""
@@ -68,23 +69,26 @@ class SharedPayload:
 
 SHARED = (
     SharedPayload(
-        "pairs of a txn's answer",
+        "key-value pairs in a txn response",
         Component.MVCC,
         Component.SERVER,
         "response_in_flight_bytes",
     ),
-    SharedPayload("events being sent", Component.WATCH, Component.SERVER),
+    SharedPayload("watch events being sent", Component.WATCH, Component.SERVER),
     SharedPayload(
-        "revisions of waiting events",
+        "revision numbers of queued watch events",
         Component.MVCC,
         Component.WATCH,
         "held_event_count",
     ),
     SharedPayload(
-        "answers owed", Component.SERVER, Component.ENGINE, "calls_in_flight"
+        "callbacks of pending requests",
+        Component.SERVER,
+        Component.ENGINE,
+        "calls_in_flight",
     ),
     SharedPayload(
-        "messages to other members",
+        "raft messages queued for peers",
         Component.RAFT,
         Component.SERVER,
         "peer_queued_count",
@@ -94,7 +98,7 @@ SHARED = (
 
 
 def owner_of(frames: Sequence[Frame]) -> tuple[Component, Frame] | None:
-    """Find the component to which a block is booked, and the line in it.
+    """Find the component to which a block is attributed, and the line in it.
 
     Args:
         frames: innermost first.

@@ -94,12 +94,13 @@ class Capture:
         """
         if not isinstance(document, dict) or document.get("format") != FORMAT:
             raise ValueError(
-                "this is not a capture; create one with `miniet memory capture`"
+                "this is not a capture file; create one with `miniet memory capture`"
             )
         version = document.get("version")
         if version != VERSION:
             raise ValueError(
-                f"unsupported capture version {version}; expected version {VERSION}"
+                f"unsupported capture version {version}; expected version {VERSION}. "
+                "Read the file with the miniet release that wrote it"
             )
         head = {"format", "version"}
         return records.from_json(
@@ -127,6 +128,9 @@ class Capture:
         except json.JSONDecodeError as error:
             raise ValueError(f"{path}: the file is not JSON: {error}") from error
         except UnicodeDecodeError as error:
-            raise ValueError(f"{path}: not JSON: it is a binary file") from error
+            raise ValueError(
+                f"{path}: not JSON: it is a binary file; create a capture with "
+                "`miniet memory capture`"
+            ) from error
         except ValueError as error:
             raise ValueError(f"{path}: {error}") from error

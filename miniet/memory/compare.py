@@ -60,13 +60,16 @@ def compare(a: Capture, b: Capture) -> Growth:
     """Return what has changed from `a` to `b`."""
     notes = []
     if a.product != b.product:
-        notes.append(f"the server versions differ: {a.product}, {b.product}")
+        notes.append(
+            f"the captures are from different server versions, {a.product} and "
+            f"{b.product}"
+        )
     before = a.traced
     if b.traced is None:
         if b.go is None:  # nobody traces a real etcd
             notes.append(
-                "tracing was off in the second capture, "
-                "so growth by component is unavailable"
+                "tracing was off in the second capture, so growth by component is "
+                "unavailable; start tracing with `miniet memory ENDPOINT --trace on`"
             )
     elif before is None or before.since_s != b.traced.since_s:
         # Tracing was restarted: the first capture's bytes belong to other blocks.

@@ -23,7 +23,7 @@ class Component(StrEnum):
 
 _LABELS = {
     Component.RAFT: "raft log",
-    Component.MVCC: "treeIndex",
+    Component.MVCC: "key index",
     Component.BACKEND: "backend",
     Component.LEASE: "leases",
     Component.WATCH: "watchers",
@@ -34,7 +34,7 @@ _LABELS = {
 
 
 class GoComponent(StrEnum):
-    """A component of a Go etcd's heap; the value is its key in JSON.
+    """A component of etcd's Go heap; the value is its key in JSON.
 
     A component that miniet has too has the same key there.
     """
@@ -57,7 +57,7 @@ class GoComponent(StrEnum):
 
 _GO_LABELS = {
     GoComponent.CONNECTIONS: "connections",
-    GoComponent.REQUESTS: "responses in flight",
+    GoComponent.REQUESTS: "range responses",
     GoComponent.FIXED: "empty server",
 }
 

@@ -163,7 +163,10 @@ class Counts:
             raise ValueError("counts must be a JSON object that maps names to numbers")
         unknown = document.keys() - {spec.name for spec in fields(cls)}
         if unknown:
-            raise ValueError(f"unknown counts: {', '.join(sorted(unknown))}")
+            raise ValueError(
+                f"unknown counts: {', '.join(sorted(unknown))}; use the names under "
+                "`counts` in the output of `miniet memory --json`"
+            )
         for name, value in document.items():
             if type(value) is not int:
                 raise ValueError(f"{name} is not a whole number: {value!r}")

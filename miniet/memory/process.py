@@ -43,7 +43,7 @@ class ProcessMemory:
     to. They count here even if the file is in a file system in memory (memory-only
     servers)."""
     lazy_free_bytes: int | None = None
-    """Pages given back with MADV_FREE that still count as resident."""
+    """Pages released with MADV_FREE that still count as resident."""
     peak_resident_bytes: int | None = None
     """Highest resident memory since the start or the last `reset_peak`."""
 

@@ -98,6 +98,6 @@ class Timeline:
         inside = [p.capture for p in self.points if begin_s <= p.time_s <= end_s]
         if not inside:
             raise ValueError(
-                f"the timeline has no point between {begin_s:g} s and {end_s:g} s"
+                f"the timeline has no samples between {begin_s:g} s and {end_s:g} s"
             )
         return compare(inside[0], inside[-1])

@@ -101,7 +101,10 @@ def _reading() -> Callable[[], Traced]:
     The returned function runs ten times as fast if tracing is switched off before.
     """
     if not tracemalloc.is_tracing():
-        raise TracingError("memory tracing is off; turn it on before reading traces")
+        raise TracingError(
+            "memory tracing is off; call set_tracing(True) or pass --trace on before "
+            "reading traces"
+        )
     frame_count = tracemalloc.get_traceback_limit()
     # Read these first: copying the traces takes memory, which would count here.
     _, peak_bytes = tracemalloc.get_traced_memory()
@@ -192,7 +195,10 @@ def read_traced_apart(seconds_max: float = _APART_S_MAX) -> Traced:
         OSError: the system cannot start another process.
     """
     if not tracemalloc.is_tracing():
-        raise TracingError("memory tracing is off; turn it on before reading traces")
+        raise TracingError(
+            "memory tracing is off; call set_tracing(True) or pass --trace on before "
+            "reading traces"
+        )
     if not _can_fork():
         return read_traced()
     receiver, sender = os.pipe()

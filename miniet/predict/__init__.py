@@ -1,4 +1,4 @@
-"""Predict the memory of a Go etcd from counts alone.
+"""Predict etcd's memory usage from counts of its entries, keys, leases and watchers.
 
     Counts ──► live heap per component ──► live heap ──► heap in use ──► RSS
                size classes, slices        sum            GC, spans       mapped pages,

@@ -28,7 +28,7 @@ here: they come and go, and a steady member has none."""
 
 
 def predict_capture(capture: Capture, *, peer_count: int | None = None) -> Prediction:
-    """Predict the memory of a Go etcd with the counts and flags of a capture.
+    """Predict the memory of etcd with the counts and flags of a capture.
 
     Args:
         peer_count: other members of its cluster; None for those that the capture names.

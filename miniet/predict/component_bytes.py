@@ -1,4 +1,4 @@
-"""Bytes of a component in a Go etcd: predicted, or measured by its heap profile."""
+"""Bytes of a component in etcd: predicted, or measured by its heap profile."""
 
 from collections.abc import Sequence
 
@@ -8,7 +8,7 @@ from miniet.predict.prediction import Band, Prediction
 
 
 def go_bytes(prediction: Prediction | None, component: Component) -> Band | None:
-    """Return the predicted bytes of a component in a Go etcd."""
+    """Return the predicted bytes of a component in etcd."""
     return predicted_bytes(prediction, COUNTERPARTS[component])
 
 

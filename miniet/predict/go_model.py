@@ -187,7 +187,10 @@ class GoModel:
     def _notes(self, unknown: Sequence[str]) -> Iterator[str]:
         if unknown:
             names = ", ".join(GoComponent(key).label for key in unknown)
-            yield f"Unavailable: {names}. Live heap and RSS are lower bounds."
+            yield (
+                f"No data is available for {names}, so the predicted live heap and "
+                "RSS are lower bounds."
+            )
         if self._profile.note:
             yield self._profile.note
 

@@ -1,4 +1,4 @@
-"""`Prediction`: what a Go etcd with given counts would hold."""
+"""`Prediction`: what etcd with given counts would hold."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass

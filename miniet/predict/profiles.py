@@ -82,8 +82,8 @@ def _unmeasured(release: Release) -> str:
             return ""
     near = [other.name for other in measured if other.minor == release.minor]
     return (
-        f"etcd {release.name} itself was not measured. The model uses its source code "
-        f"and measurements of {' and '.join(near) or measured[0].name}."
+        f"etcd {release.name} itself was not measured. The prediction is based on its "
+        f"source code and on measurements of {' and '.join(near) or measured[0].name}."
     )
 
 

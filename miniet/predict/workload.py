@@ -111,7 +111,10 @@ class Workload:
         kinds = {name: type(value) for name, value in asdict(cls()).items()}
         for name, value in document.items():
             if name not in kinds:
-                raise ValueError(f"unknown workload setting: {name}")
+                raise ValueError(
+                    f"unknown workload setting: {name}; see the options in `miniet "
+                    "predict --help`"
+                )
             if kinds[name] is int and isinstance(value, str):
                 parse = parse_size if name.endswith(SIZES) else parse_count
                 try:

@@ -1,6 +1,7 @@
-"""Tables of bytes by component: in Python, and in a Go etcd, measured and predicted."""
+"""Tables of bytes by component: in Python, and in etcd, measured and predicted."""
 
 from collections.abc import Sequence
+from dataclasses import replace
 
 from miniet.memory.capture import Capture, Source
 from miniet.memory.components import Component, GoComponent
@@ -15,9 +16,9 @@ from miniet.report.sheet import Column, Scale, Sheet
 from miniet.units import MIB, percent
 
 _BAND = (
-    Column(name="low", group="Go etcd, predicted"),
-    Column(name="likely", group="Go etcd, predicted"),
-    Column(name="high", group="Go etcd, predicted"),
+    Column(name="low", group="etcd, predicted"),
+    Column(name="likely", group="etcd, predicted"),
+    Column(name="high", group="etcd, predicted"),
 )
 _Row = tuple[str, int | None, int | None, Band | None]
 """Name; then sizes: Python, traced; Go, measured; Go, predicted."""
@@ -29,7 +30,7 @@ def component_sheet(capture: Capture, prediction: Prediction | None) -> Sheet:
     rows = [_component_row(component, capture, prediction) for component in Component]
     rows.append(
         (
-            "everything else",
+            "other",
             traced.other_bytes if traced else None,
             measured_bytes(capture, (GoComponent.FIXED,)),
             predicted_bytes(prediction, (GoComponent.FIXED,)),
@@ -48,18 +49,18 @@ def component_sheet(capture: Capture, prediction: Prediction | None) -> Sheet:
         )
     )
     scale = Scale.of(_sizes(rows))
-    return Sheet(
+    sheet = Sheet(
         title=f"Heap usage by component, {scale.unit}",
         columns=(
             Column(name="component", is_text=True),
-            Column(name="traced", group="Python"),
-            Column(name="profile", group="Go etcd"),
+            Column(name="traced", group="miniet"),
+            Column(name="profile", group="etcd heap"),
             *_BAND,
         ),
         rows=_cells(rows, scale),
         has_total=True,
-        note=_tracing_note(capture) if capture.go is None else "",
     )
+    return replace(sheet, note=_tracing_note(capture, sheet))
 
 
 def process_of_go_sheet(capture: Capture, prediction: Prediction) -> Sheet:
@@ -74,7 +75,7 @@ def process_of_go_sheet(capture: Capture, prediction: Prediction) -> Sheet:
             prediction.heap_in_use,
         ),
         (
-            "mapped pages of the backend",
+            "mapped database file",
             None,
             process.mapped_bytes if process else None,
             prediction.mapped,
@@ -89,7 +90,7 @@ def process_of_go_sheet(capture: Capture, prediction: Prediction) -> Sheet:
     scale = Scale.of(_sizes(rows))
     errors = [error_text(measured, band) for _, _, measured, band in rows]
     return Sheet(
-        title=f"Process memory of Go etcd {prediction.profile}, {scale.unit}",
+        title=f"Process memory of etcd {prediction.profile}, {scale.unit}",
         columns=(
             Column(name="", is_text=True),
             Column(name="traced"),
@@ -146,7 +147,7 @@ def _cells(rows: Sequence[_Row], scale: Scale) -> list[list[str]]:
             scale.cell(traced),
             scale.cell(measured),
             *(
-                scale.cell(getattr(band, end) if band else None)
+                scale.estimate(getattr(band, end) if band else None)
                 for end in ("low", "likely", "high")
             ),
         ]
@@ -154,13 +155,21 @@ def _cells(rows: Sequence[_Row], scale: Scale) -> list[list[str]]:
     ]
 
 
-def _tracing_note(capture: Capture) -> str:
+def _tracing_note(capture: Capture, sheet: Sheet) -> str:
     traced = capture.traced
     if not (capture.source is Source.SERVER and capture.product.startswith("miniet")):
         return ""
     if traced is None:
-        return "Tracing is off. Use --trace on to measure Python memory by component."
+        return (
+            "This table shows only predictions for etcd. Tracing is off; pass --trace "
+            "on to measure miniet's own memory by component."
+        )
+    if all(column.name != "traced" for column in sheet.without_empty_columns().columns):
+        return (
+            "This table shows only predictions for etcd. Tracing is on, but miniet has "
+            "allocated almost nothing since tracing began."
+        )
     return (
-        f"Covers allocations since tracing began, with {traced.frame_count} stack "
-        "frames each."
+        "Tracing is on. The traced column covers miniet's allocations since tracing "
+        f"began, with {traced.frame_count} stack frames each."
     )

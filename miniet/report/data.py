@@ -32,8 +32,8 @@ def from_json(document: Any) -> Run:
         raise ValueError("this is not a run.json file from `miniet lab run`")
     if document.get("version") != VERSION:
         raise ValueError(
-            f"unsupported run version {document.get('version')}; expected "
-            f"version {VERSION}"
+            f"unsupported run version {document.get('version')}; expected version "
+            f"{VERSION}. Read the file with the miniet release that wrote it"
         )
     fields = {k: part for k, part in document.items() if k not in ("format", "version")}
     return records.from_json(Run, fields)

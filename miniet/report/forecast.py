@@ -1,4 +1,4 @@
-"""Write a page about the predicted memory of a Go etcd under a described load."""
+"""Write a page about the predicted memory of etcd under a workload."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
@@ -8,14 +8,14 @@ from miniet.memory.counts import Counts
 from miniet.predict import Band, Prediction
 from miniet.releases import Release, release_of
 from miniet.report.document import Block, Document, Paragraph
+from miniet.report.labels import stage_label
 from miniet.report.sheet import Column, Scale, Sheet
-from miniet.units import counted, size
+from miniet.units import counted, rough_size, size
 
 SMALL_SHARE = 0.01
 """Components below this share of the live heap at every stage are summed up."""
 _SERVER = (GoComponent.WAL, GoComponent.FIXED)
 """Components that are the same in every etcd; the page shows their sum."""
-_SHORT = {GoComponent.REQUESTS: "responses"}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -62,8 +62,8 @@ def dominant(forecast: Forecast) -> str:
     key = ranked[0]
     share = parts[key].likely / max(1, forecast.prediction.live_heap.likely)
     return (
-        f"{forecast.name.capitalize()}: most of the live heap is {key.label}, "
-        f"{size(parts[key].likely)} or {share:.0%}. {_reason(key, forecast)}"
+        f"Largest part of the live heap at the end: {key.label}, about "
+        f"{rough_size(parts[key].likely)} ({share:.0%}). {_reason(key, forecast)}"
     )
 
 
@@ -73,10 +73,12 @@ def remainder(forecast: Forecast) -> str:
     resident, live = prediction.resident, prediction.live_heap
     garbage = resident.likely - live.likely - prediction.mapped.likely
     return (
-        f"Predicted RSS is about {size(resident.likely)} (range {size(resident.low)} "
-        f"to {size(resident.high)}): {size(live.likely)} of live heap, "
-        f"{size(prediction.mapped.likely)} of mapped database pages, and "
-        f"{size(max(0, garbage))} of garbage, retained free heap, stacks and code."
+        f"Predicted RSS is about {rough_size(resident.likely)} (range "
+        f"{rough_size(resident.low)} to {rough_size(resident.high)}): "
+        f"{rough_size(live.likely)} of live heap, "
+        f"{rough_size(prediction.mapped.likely)} for the mapped database file, and "
+        f"{rough_size(max(0, garbage))} for Go garbage, Go freed heap, the program "
+        "and its runtime."
     )
 
 
@@ -89,15 +91,16 @@ def _log_reason(counts: Counts, release: Release) -> str:
     )
     if every := release.memory_snapshot_count:
         rule = (
-            f". Every {every} entries it is truncated to the length set by "
-            f"--{release.catch_up_flag}; --snapshot-count has no effect on it."
+            f". Every {every} entries, etcd truncates the log to the length set by "
+            f"--{release.catch_up_flag}; --snapshot-count has no effect on that "
+            "length."
         )
     else:
         rule = (
-            " until the next raft snapshot. A lower --snapshot-count truncates it "
-            "sooner, down to the entries kept for slow followers."
+            " until the next raft snapshot. A lower --snapshot-count truncates the "
+            "log sooner, down to the entries kept for slow followers."
         )
-    return f"{kept}{rule} Compaction and defragmentation free none of it."
+    return f"{kept}{rule} Compaction and defragmentation do not shrink the raft log."
 
 
 def _reason(key: GoComponent, forecast: Forecast) -> str:
@@ -107,34 +110,36 @@ def _reason(key: GoComponent, forecast: Forecast) -> str:
             return _log_reason(counts, release_of(forecast.prediction.profile))
         case GoComponent.MVCC:
             return (
-                f"It indexes {counted(counts.index_key_count, 'key')} with "
+                f"The key index holds {counted(counts.index_key_count, 'key')} with "
                 f"{counted(counts.index_revision_count, 'revision')}. Compaction "
-                "frees deleted keys. The revision lists of live keys shrink only "
-                "when they are reallocated or the server restarts."
+                "frees deleted keys. The revision lists of live keys shrink only when "
+                "they are reallocated or the server restarts."
             )
         case GoComponent.BACKEND:
             return (
-                "Write buffers retain the largest batch, and the list of free "
-                "database pages uses heap. Compaction followed by defragmentation "
-                "reduces it."
+                "The backend's write buffers stay as large as the largest batch, and "
+                "bbolt's freelist is on the heap. Compact and then defragment to "
+                "shrink the freelist."
             )
         case GoComponent.LEASE:
             return (
-                f"{counted(counts.lease_count, 'lease')} with "
+                f"The server holds {counted(counts.lease_count, 'lease')} with "
                 f"{counted(counts.attached_key_count, 'key')}. Sharing one lease "
-                "among many keys uses about a third of the memory. The lease maps "
-                "shrink only at a restart."
+                "among many keys uses about a third as much memory as one lease per "
+                "key. The lease maps shrink only at a restart."
             )
         case GoComponent.WATCH:
             return (
-                f"{counted(counts.watcher_count, 'watcher')} on "
-                f"{counted(counts.stream_count, 'stream')}. A watcher of a prefix "
-                "costs as much as one or two of single keys."
+                f"The server has {counted(counts.watcher_count, 'watcher')} on "
+                f"{counted(counts.stream_count, 'stream')}. One prefix watcher uses "
+                "as much memory as one or two single-key watchers, so watch a prefix "
+                "instead of many keys."
             )
         case GoComponent.CONNECTIONS:
             return (
-                f"{counted(counts.connection_count, 'connection')}. Reuse one client "
-                "in each process, or put etcd's gRPC proxy in front of the server."
+                f"The server has {counted(counts.connection_count, 'connection')}. "
+                "Reuse one client in each process, or put etcd's gRPC proxy in front "
+                "of the server."
             )
         case GoComponent.REQUESTS:
             return (
@@ -143,7 +148,10 @@ def _reason(key: GoComponent, forecast: Forecast) -> str:
                 "limit."
             )
         case _:
-            return "This is the baseline of every etcd."
+            return (
+                "Every etcd needs this memory, even with no data, so there is nothing "
+                "to reduce."
+            )
 
 
 def _components(forecasts: Sequence[Forecast]) -> Sheet:
@@ -156,15 +164,15 @@ def _components(forecasts: Sequence[Forecast]) -> Sheet:
         most = max(forecast.prediction.components[key].likely for forecast in forecasts)
         (shown if most >= SMALL_SHARE * largest else summed).append(key)
     groups: list[tuple[str, tuple[GoComponent, ...]]]
-    groups = [(_SHORT.get(key, key.label), (key,)) for key in shown]
-    groups += [("others", tuple(summed)), ("server", _SERVER)]
+    groups = [(key.label, (key,)) for key in shown]
+    groups += [("other", tuple(summed)), ("baseline", _SERVER)]
     scale = Scale.of([largest])
     rows = []
     for forecast in forecasts:
         parts = forecast.prediction.components
         cells = [sum(parts[key].likely for key in keys) for _, keys in groups]
         cells.append(forecast.prediction.live_heap.likely)
-        rows.append([forecast.name, *map(scale.cell, cells)])
+        rows.append([stage_label(forecast.name), *map(scale.estimate, cells)])
     return Sheet(
         title=f"Predicted live heap by component, {scale.unit}",
         columns=[
@@ -184,7 +192,7 @@ def _process(forecasts: Sequence[Forecast]) -> Sheet:
     scale = Scale.of(resident.high for _, _, resident in bands)
     names = [(group, end) for group in ("live heap", "RSS") for end in Band.__slots__]
     columns = [Column(name=end, group=group) for group, end in names]
-    columns.insert(3, Column(name="mapped"))
+    columns.insert(3, Column(name="file", group="mapped"))
     rows = []
     for forecast, (live, mapped, resident) in zip(forecasts, bands, strict=True):
         cells = [
@@ -192,7 +200,7 @@ def _process(forecasts: Sequence[Forecast]) -> Sheet:
             mapped.likely,
             *(resident.low, resident.likely, resident.high),
         ]
-        rows.append([forecast.name, *map(scale.cell, cells)])
+        rows.append([stage_label(forecast.name), *map(scale.estimate, cells)])
     return Sheet(
         title=f"Predicted process memory, {scale.unit}",
         columns=[Column(name="stage", is_text=True), *columns],

@@ -5,7 +5,9 @@ from dataclasses import fields
 
 from miniet.memory.capture import Capture
 from miniet.memory.compare import Change, ComponentGrowth, Growth
+from miniet.memory.components import GoComponent
 from miniet.memory.go_memory import GoMemory
+from miniet.report.labels import field_label
 from miniet.report.sheet import Column, Sheet
 from miniet.units import KIB, counted, number, signed_size, size
 
@@ -17,14 +19,14 @@ lines are summed up."""
 
 def growth_sheets(before: Capture, after: Capture, growth: Growth) -> Iterator[Sheet]:
     """Yield tables of what has changed; a table is empty if nothing has."""
+    yield _components(growth)
+    for component in growth.components:
+        yield _lines(component)
     yield _changes("Counts that changed", growth.counts)
     yield _changes("Process memory", growth.process)
     if before.go and after.go:
         yield _changes("Go heap", _go_changes(before.go, after.go))
         yield _changes("Go heap profile by component", _profile(before.go, after.go))
-    yield _components(growth)
-    for component in growth.components:
-        yield _lines(component)
 
 
 def _go_changes(before: GoMemory, after: GoMemory) -> list[Change]:
@@ -64,7 +66,7 @@ def _lines(growth: ComponentGrowth) -> Sheet:
         columns=(
             Column(name="line", is_text=True),
             Column(name="growth"),
-            Column(name="blocks"),
+            Column(name="allocations"),
         ),
         rows=rows,
     )
@@ -84,10 +86,18 @@ def _changes(title: str, changes: Sequence[Change]) -> Sheet:
 
 
 def _change(change: Change) -> Sequence[str]:
-    name, before, after = change.name, change.before, change.after
-    if "bytes" in name.split("_"):
+    name, before, after = _label(change.name), change.before, change.after
+    if "bytes" in change.name.split("_"):
         return name, size(before), size(after), signed_size(change.growth)
     return name, number(before), number(after), _signed(change.growth)
+
+
+def _label(name: str) -> str:
+    """Return the label of a field, or of a heap profile's `<component>_bytes`."""
+    component = name.removesuffix("_bytes")
+    if component in list(GoComponent):
+        return GoComponent(component).label
+    return field_label(name)
 
 
 def _components(growth: Growth) -> Sheet:
@@ -102,7 +112,7 @@ def _components(growth: Growth) -> Sheet:
     ]
     if growth.other_growth_bytes:
         other = signed_size(growth.other_growth_bytes)
-        rows.append(("unattributed", "-", "-", other))
+        rows.append(("other", "-", "-", other))
     return Sheet(
         title="Python memory by component (tracemalloc)",
         columns=(

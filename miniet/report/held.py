@@ -35,17 +35,18 @@ def _raft(counts: Counts) -> str:
     if not counts.raft_entry_count:
         return ""
     cut = (
-        f"last snapshot at {number(counts.raft_snapshot_index)}"
+        f"last snapshot at index {number(counts.raft_snapshot_index)}"
         if counts.raft_snapshot_index
         else "no snapshot yet"
     )
     unstable = (
-        f"; {number(counts.raft_unstable_count)} not yet durable"
+        f"; {number(counts.raft_unstable_count)} not yet written to the WAL"
         if counts.raft_unstable_count
         else ""
     )
     sent = (
-        f"; {size(counts.raft_inflight_bytes)} sent to followers, not acknowledged"
+        f"; {size(counts.raft_inflight_bytes)} sent to followers but not yet "
+        "acknowledged"
         if counts.raft_inflight_bytes
         else ""
     )
@@ -63,7 +64,7 @@ def _index(counts: Counts) -> str:
     return (
         f"{counted(counts.index_key_count, 'key')}, "
         f"{counted(counts.index_revision_count, 'revision')}"
-        + (f"; {number(deleted)} deleted, not compacted" if deleted > 0 else "")
+        + (f"; {number(deleted)} deleted but not yet compacted" if deleted > 0 else "")
     )
 
 
@@ -77,7 +78,7 @@ def _backend(counts: Counts) -> str:
         else ""
     )
     return (
-        f"file of {size(counts.backend_size_bytes)}, "
+        f"database file of {size(counts.backend_size_bytes)}, "
         f"{size(counts.backend_in_use_bytes)} in use, {size(free)} free{waiting}"
     )
 
@@ -95,12 +96,12 @@ def _watchers(counts: Counts) -> str:
     if not counts.watcher_count and not counts.stream_count:
         return ""
     slow = (
-        f"; {number(counts.slow_watcher_count)} behind"
+        f"; {number(counts.slow_watcher_count)} slow"
         if counts.slow_watcher_count
         else ""
     )
     waiting = (
-        f", {counted(counts.pending_event_count, 'event')} waiting"
+        f", {counted(counts.pending_event_count, 'event')} queued"
         if counts.pending_event_count
         else ""
     )
@@ -111,7 +112,7 @@ def _watchers(counts: Counts) -> str:
 
 
 def _wal(counts: Counts) -> str:
-    return "records to be written" if counts.wal_pending_bytes else ""
+    return "records not yet written to disk" if counts.wal_pending_bytes else ""
 
 
 def _server(counts: Counts) -> str:
@@ -121,12 +122,16 @@ def _server(counts: Counts) -> str:
     if counts.calls_in_flight:
         parts.append(f"{counted(counts.calls_in_flight, 'call')} in flight")
     if counts.range_response_bytes_max:
-        parts.append(f"largest range so far {size(counts.range_response_bytes_max)}")
+        parts.append(
+            f"largest range response so far {size(counts.range_response_bytes_max)}"
+        )
     if counts.peer_queued_count:
         waiting = counted(counts.peer_queued_count, "message")
         parts.append(f"{waiting} queued for peers")
     if counts.peer_snapshot_count:
-        parts.append(f"{counted(counts.peer_snapshot_count, 'database')} being sent")
+        parts.append(
+            f"{counted(counts.peer_snapshot_count, 'snapshot')} being sent to peers"
+        )
     return ", ".join(parts)
 
 

@@ -8,7 +8,7 @@ from miniet.predict.limit import Situation
 from miniet.releases import release_of
 from miniet.report.document import Block, Command, Document, Paragraph
 from miniet.report.sheet import Column, Scale, Sheet
-from miniet.units import MIB, counted, size
+from miniet.units import MIB, counted, rough_size, size
 
 STREAMED = " or use RangeStream"
 _NAMES = {
@@ -48,8 +48,8 @@ def releases_sheet(limits: Sequence[MemoryLimit]) -> Sheet:
     rows = []
     for limit in limits:
         live = {need.situation: need.live_bytes for need in limit.needs}
-        cells = (live[Situation.RESTART], live[Situation.LOAD], limit.limit_bytes)
-        rows.append([f"etcd {limit.profile}", *map(scale.cell, cells)])
+        cells = map(scale.estimate, (live[Situation.RESTART], live[Situation.LOAD]))
+        rows.append([f"etcd {limit.profile}", *cells, scale.cell(limit.limit_bytes)])
     return Sheet(
         title=f"Memory needed to serve this data, {scale.unit}",
         columns=[
@@ -82,7 +82,7 @@ def _needs(limit: MemoryLimit, listing_clients: int) -> Sheet:
         title=f"Peak memory that the kernel cannot reclaim, {scale.unit}",
         columns=[Column(name="when", is_text=True), Column(name="live memory")],
         rows=[
-            [_name(need.situation, listing_clients), scale.cell(need.live_bytes)]
+            [_name(need.situation, listing_clients), scale.estimate(need.live_bytes)]
             for need in limit.needs
         ],
     )
@@ -99,26 +99,28 @@ def _name(situation: Situation, listing_clients: int) -> str:
 def _remarks(limit: MemoryLimit) -> Iterator[str]:
     if limit.compacting_saved_bytes:
         yield (
-            f"Save {size(limit.compacting_saved_bytes)} by always compacting before "
-            "you defragment."
+            f"The member needs about {rough_size(limit.compacting_saved_bytes)} less "
+            "if you always compact before you defragment."
         )
     if limit.paging_saved_bytes:
         streams = release_of(limit.profile).streams_ranges
         yield (
-            f"Save {size(limit.paging_saved_bytes)} if clients paginate lists (a few "
-            f"hundred keys per page){STREAMED if streams else ''}."
+            f"The member needs about {rough_size(limit.paging_saved_bytes)} less if "
+            "clients paginate lists (a few hundred keys per "
+            f"page){STREAMED if streams else ''}."
         )
     for saving in limit.savings:
         flags = " ".join(f"--{name}={value}" for name, value in saving.flags.items())
         yield (
-            f"The member needs {size(saving.saved_bytes)} less with {flags}, once new "
-            "writes have truncated the log. A follower that falls further behind is "
-            "sent the whole database."
+            f"The member needs about {rough_size(saving.saved_bytes)} less with "
+            f"{flags}, once new writes have truncated the raft log. A follower that "
+            "lags by more entries than the log keeps is sent the whole database."
         )
     if limit.go_limit_bytes is not None:
         yield (
-            f"Without GOMEMLIMIT the limit must be {size(limit.without_go_limit_bytes)}"
-            ": Go then lets its heap double before it collects garbage."
+            "Without GOMEMLIMIT, the container limit must be "
+            f"{limit.without_go_limit_bytes // MIB} MiB, because Go then lets its "
+            "heap double before it collects garbage."
         )
     yield (
         f"The database file ({size(limit.file_bytes)}) uses the page cache, which "
@@ -129,9 +131,12 @@ def _remarks(limit: MemoryLimit) -> Iterator[str]:
     if limit.longest_log is not None and limit.longest_log not in limit.needs:
         yield (
             "The raft log is still growing. At the current entry size, live memory "
-            f"will reach {size(limit.longest_log.live_bytes)}; recalculate the limit "
-            "then."
+            f"will reach about {rough_size(limit.longest_log.live_bytes)}; "
+            "recalculate the limit then."
         )
     if limit.unknown:
         names = ", ".join(GoComponent(key).label for key in limit.unknown)
-        yield f"Unavailable, and not included: {names}."
+        yield (
+            "The limit does not cover these components, for which no data is "
+            f"available: {names}."
+        )

@@ -43,7 +43,7 @@ def observed_page(
         page = keys_page(keys, title="", profile=capture.profile)
         blocks += [Heading("Usage by key prefix"), *page.blocks]
     blocks += [
-        Heading("The learner's copy"),
+        Heading("Data replicated to the learner"),
         held_sheet(replace(capture, process=None)),
         Paragraph(
             "The learner has no clients, and its raft log may lack entries from before "
@@ -56,11 +56,14 @@ def observed_page(
 def _headline(ledger: Ledger | None) -> str:
     for entry in ledger.entries if ledger else ():
         if entry.part is Part.UNEXPLAINED:
-            return f"{size(entry.size_bytes)} is unexplained; run miniet doctor."
+            return (
+                f"{size(entry.size_bytes)} of the member's memory is unexplained; run "
+                "`miniet doctor` for details."
+            )
         if entry.part.is_live:
             label = entry.part.label
             return f"Largest live component: {label}, {size(entry.size_bytes)}."
-    return "The member's memory usage could not be read; miniet doctor shows why."
+    return "The member's memory usage could not be read; `miniet doctor` shows why."
 
 
 def _write_rate(first: Capture, capture: Capture) -> str:

@@ -18,6 +18,7 @@ from miniet.report.document import (
 )
 from miniet.report.growth import growth_sheets
 from miniet.report.held import held_sheet
+from miniet.report.labels import field_label
 from miniet.report.process import process_sheet
 from miniet.report.run import Run
 from miniet.report.stages import stage_sheets, table_sheet
@@ -58,8 +59,8 @@ def growth_page(before: Capture, after: Capture) -> Document:
         *(Paragraph(f"Note: {note}.") for note in growth.notes),
     ]
     if not (growth.counts or growth.process or growth.components):
-        blocks.insert(1, Paragraph("Nothing has changed."))
-    return Document(f"Growth in {growth.seconds:,.1f} s", blocks)
+        blocks.insert(1, Paragraph("Nothing has changed between the two captures."))
+    return Document(f"Memory growth over {growth.seconds:,.1f} s", blocks)
 
 
 def file_notes(capture: Capture) -> Iterator[str]:
@@ -103,7 +104,7 @@ def run_details(run: Run) -> Iterator[Block]:
         yield Heading("Results")
         yield from map(table_sheet, run.tables)
     if run.not_shown:
-        yield Heading("Not shown")
+        yield Heading("Not measured")
         yield from map(Paragraph, run.not_shown)
     yield Heading("To reproduce")
     yield Command(run.command)
@@ -129,13 +130,13 @@ def _doubts(capture: Capture) -> Iterator[str]:
     """Say which figures of a capture are estimated, and which are missing."""
     by_basis: dict[str, list[str]] = {}
     for name, basis in capture.estimated.items():
-        by_basis.setdefault(basis, []).append(name)
+        by_basis.setdefault(basis, []).append(field_label(name))
     for basis, names in by_basis.items():
         yield f"Estimated from {basis}: {', '.join(names)}."
     if capture.unseen:
         yield (
-            f"Unavailable and treated as 0: {counted(len(capture.unseen), 'count')} "
-            "(listed under `unseen` in --json)."
+            f"This report assumes 0 for {counted(len(capture.unseen), 'metric')} that "
+            "could not be read; see `unseen` in the --json output."
         )
     if capture.process is None and capture.files is None:
         yield "Process memory is unavailable. For a server on this host, pass --pid."

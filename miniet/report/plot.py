@@ -15,6 +15,7 @@ from miniet.doctor.parts import Part
 from miniet.errors import MinietError
 from miniet.memory.components import Component
 from miniet.predict.prediction import Band
+from miniet.report.labels import stage_label
 from miniet.report.palette import COLOURS
 from miniet.report.run import Run, Variant
 from miniet.report.series import Moment, component_growth, moments
@@ -109,7 +110,7 @@ def _resident(variants: Sequence[Variant]) -> Canvas:
         panel.set_xlim(times[0], times[-1] or 1)
         levels = _mark_stages(panel, [point for point in points if point.stage])
         panel.set_title(variant.name, pad=6 + 11 * levels)
-        panel.set_ylabel("resident, MiB")
+        panel.set_ylabel("RSS, MiB")
         panel.yaxis.set_major_formatter(_thousands)
     # Only now: setting a limit fixes the top too, and all panels share it.
     panels[-1].set_ylim(bottom=0)
@@ -158,7 +159,9 @@ def _prediction(variants: Sequence[Variant]) -> Canvas:
             if stage.capture.process:
                 resident = stage.capture.process.resident_bytes / MIB
                 panel.plot(resident, place, "o", color=_MEASURED, markersize=6)
-        panel.set_yticks(range(len(stages)), [stage.name for stage in stages])
+        panel.set_yticks(
+            range(len(stages)), [stage_label(stage.name) for stage in stages]
+        )
         panel.invert_yaxis()
         panel.set_title(variant.name)
     panel = panels[-1]
@@ -167,10 +170,10 @@ def _prediction(variants: Sequence[Variant]) -> Canvas:
     panel.set_xlim(begin * 0.8, end)
     panel.xaxis.set_major_formatter(_thousands)
     panel.xaxis.set_minor_formatter(_minor_label)
-    panel.set_xlabel("resident, MiB (log)")
+    panel.set_xlabel("RSS, MiB (log scale)")
     is_go = any(stage.capture.go for stages in rows for stage in stages)
     measured = "etcd, measured" if is_go else "miniet, measured"
-    bands = [(_BAND, "Go etcd, low to high"), (_LIKELY, "likely")]
+    bands = [(_BAND, "etcd, predicted range"), (_LIKELY, "etcd, likely value")]
     _legend(canvas, [*bands, (_MEASURED, measured)])
     return canvas
 

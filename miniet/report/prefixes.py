@@ -1,6 +1,7 @@
 """Write a page about the keys that take most of an etcd's disk and memory."""
 
 from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import replace
 
 from miniet.doctor.case import FLOOR_BYTES
 from miniet.evidence.model import KeyFacts, KeySize
@@ -31,8 +32,8 @@ _RESOURCES = {
         "normal, and their history is compacted automatically."
     ),
     "secrets": (
-        "Helm stores 10 revisions of each release as Secrets. If those are the "
-        "cause, lower its --history-max."
+        "Helm stores 10 revisions of each release as Secrets. If Helm's Secrets are "
+        "the cause, lower helm's --history-max."
     ),
     "configmaps": "Look for ConfigMaps that jobs create and never delete.",
     "replicasets": (
@@ -80,7 +81,9 @@ def keys_page(
     if keys is not None:
         sampled = "" if keys.is_exact else " among the sampled values"
         blocks.append(
-            _key_sheet("Hottest keys, by bytes rewritten", keys.hottest, "mean value")
+            _key_sheet(
+                "Most rewritten keys, by bytes written", keys.hottest, "mean value"
+            )
         )
         blocks.append(_key_sheet(f"Largest keys{sampled}", keys.largest, "value"))
     blocks += map(Paragraph, [*_doubts(table), *notes])
@@ -122,17 +125,17 @@ def _verdict(table: PrefixTable) -> Iterator[str]:
     elif share >= _LARGE_SHARE:
         yield f"{first.prefix} holds {held}: {_kinds(first.counts)}."
     else:
-        yield f"No prefix dominates. The largest, {first.prefix}, has {held}."
+        yield f"No prefix dominates. The largest, {first.prefix}, holds {held}."
     if first.main_part:
-        yield f"Most of that is in {first.main_part}."
+        yield f"Most of that data is under {first.main_part}."
     if first.counts.payload_bytes >= FLOOR_BYTES:
         yield _advice(first)
 
 
 def _kinds(counts: PrefixCounts) -> str:
     kinds = {
-        "live": _live_bytes(counts),
-        "history": counts.old_revision_bytes,
+        "of live data": _live_bytes(counts),
+        "of history": counts.old_revision_bytes,
         "in the raft log": counts.log_bytes,
     }
     return ", ".join(f"{size(held)} {kind}" for kind, held in kinds.items() if held)
@@ -168,10 +171,10 @@ def _sheet(table: PrefixTable, profile: str) -> Sheet:
     sees_log = "log_bytes" not in table.unseen
     index = [_index_bytes(counts, profile) for _, counts in lines]
     scale = Scale.of([*index, table.total.payload_bytes])
-    return Sheet(
+    sheet = Sheet(
         title="",
         columns=(
-            Column(name=f"below {root}" if root else "prefix", is_text=True),
+            Column(name=f"prefix under {root}" if root else "prefix", is_text=True),
             Column(name="keys"),
             Column(name="leased"),
             Column(name="live", group=scale.unit),
@@ -187,17 +190,22 @@ def _sheet(table: PrefixTable, profile: str) -> Sheet:
                 scale.cell(_live_bytes(counts)),
                 scale.cell(counts.old_revision_bytes),
                 scale.cell(counts.log_bytes if sees_log else None),
-                scale.cell(held),
+                scale.estimate(held),
             )
             for (prefix, counts), held in zip(lines, index, strict=True)
         ],
         has_total=len(lines) > 1,
-        note=(
-            "live, history: current and old key-value pairs in the database. "
-            + ("raft log: recent writes kept in memory. " if sees_log else "")
-            + f"index: predicted size of the in-memory key index of etcd {profile}."
-        ),
     )
+    meanings = {
+        "leased": "keys attached to a lease",
+        "live": "current key-value pairs in the database",
+        "history": "old revisions not yet compacted",
+        "raft log": "recent writes kept in memory",
+        "index": f"predicted size of the in-memory key index in etcd {profile}",
+    }
+    shown = (column.name for column in sheet.without_empty_columns().columns)
+    notes = (f"{name}: {meanings[name]}." for name in shown if name in meanings)
+    return replace(sheet, note=" ".join(notes))
 
 
 def _lines(table: PrefixTable) -> tuple[str, list[tuple[str, PrefixCounts]]]:
@@ -213,7 +221,7 @@ def _lines(table: PrefixTable) -> tuple[str, list[tuple[str, PrefixCounts]]]:
             other.add(counts)
         count = len(hidden) + table.other_count
         lines.append((counted(count, "smaller prefix", "smaller prefixes"), other))
-    return root, [*lines, ("all", table.total)] if len(lines) > 1 else lines
+    return root, [*lines, ("total", table.total)] if len(lines) > 1 else lines
 
 
 def _live_bytes(counts: PrefixCounts) -> int:
@@ -221,7 +229,7 @@ def _live_bytes(counts: PrefixCounts) -> int:
 
 
 def _index_bytes(counts: PrefixCounts, profile: str) -> int:
-    """Return the predicted memory of a Go etcd's index for the counted keys."""
+    """Return the predicted memory of etcd's index for the counted keys."""
     keys = counts.key_count + counts.deleted_key_count
     prediction = GoModel(profile_of(profile)).step(
         Counts(

@@ -15,7 +15,7 @@ class Stage:
     """`loaded`, `compacted`."""
     capture: Capture
     prediction: Prediction | None = None
-    """The predicted memory of a Go etcd with the same counts."""
+    """The predicted memory of etcd with the same counts."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -9,6 +9,7 @@ from miniet.evidence.model import Evidence
 from miniet.memory.capture import Capture
 from miniet.memory.components import Component
 from miniet.predict import Band
+from miniet.report.labels import stage_label
 from miniet.report.run import Variant
 
 
@@ -34,7 +35,7 @@ def moments(variant: Variant) -> list[Moment]:
         Moment(
             s.capture.time_s,
             s.capture,
-            s.name,
+            stage_label(s.name),
             s.prediction.resident if s.prediction else None,
         )
         for s in variant.stages

@@ -73,3 +73,9 @@ class Scale:
         if size is None:
             return "-"
         return f"{size / self.bytes:,.{self.digits}f}" if size else "0"
+
+    def estimate(self, size: int | None) -> str:
+        """Return a predicted size like `cell`, with at most 3 significant digits."""
+        if size is None or abs(size) < 99.95 * self.bytes:
+            return self.cell(size)
+        return f"{float(f'{size / self.bytes:.3g}'):,.0f}"

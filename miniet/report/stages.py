@@ -10,6 +10,7 @@ from miniet.memory.counts import Counts
 from miniet.memory.process import ProcessMemory
 from miniet.predict.prediction import Prediction
 from miniet.report.costs import error_text
+from miniet.report.labels import stage_label
 from miniet.report.run import Stage, Table, Variant
 from miniet.report.sheet import Column, Scale, Sheet
 from miniet.units import number
@@ -27,12 +28,12 @@ def stage_sheets(variant: Variant) -> list[Sheet]:
         _memory_sheet(stages),
         _accounts_sheet(stages),
         _parts_sheet(
-            "Go live heap by component, from the heap profile",
+            "etcd live heap by component, from the heap profile",
             stages,
             [_profile(stage.capture) for stage in stages],
         ),
         _parts_sheet(
-            "Go live heap by component, predicted",
+            "etcd live heap by component, predicted",
             stages,
             [_predicted(stage.prediction) for stage in stages],
         ),
@@ -75,19 +76,19 @@ def _counts_sheet(stages: Sequence[Stage]) -> Sheet:
     columns = [
         ("raft log", "entries", counted(lambda counts: counts.raft_entry_count)),
         ("raft log", unit, sized(lambda counts: counts.raft_payload_bytes)),
-        ("treeIndex", "keys", counted(lambda counts: counts.index_key_count)),
-        ("treeIndex", "revs", counted(lambda counts: counts.index_revision_count)),
-        (f"backend, {unit}", "file", sized(lambda counts: counts.backend_size_bytes)),
+        ("key index", "keys", counted(lambda counts: counts.index_key_count)),
+        ("key index", "revisions", counted(lambda counts: counts.index_revision_count)),
+        (f"database, {unit}", "file", sized(lambda counts: counts.backend_size_bytes)),
         (
-            f"backend, {unit}",
+            f"database, {unit}",
             "in use",
             sized(lambda counts: counts.backend_in_use_bytes),
         ),
-        ("leases", "held", counted(lambda counts: counts.lease_count)),
+        ("leases", "count", counted(lambda counts: counts.lease_count)),
         ("leases", "keys", counted(lambda counts: counts.attached_key_count)),
         ("watch", "streams", counted(lambda counts: counts.stream_count)),
         ("watch", "watchers", counted(lambda counts: counts.watcher_count)),
-        ("watch", "behind", counted(lambda counts: counts.slow_watcher_count)),
+        ("watch", "slow", counted(lambda counts: counts.slow_watcher_count)),
         ("watch", "events", counted(lambda counts: counts.pending_event_count)),
     ]
     return _sheet("Contents", stages, columns)
@@ -106,24 +107,24 @@ def _memory_sheet(stages: Sequence[Stage]) -> Sheet:
         return [read(found) if found else None for found in predictions]
 
     sizes: list[tuple[str, str, list[int | None]]] = [
-        ("this process", "RSS", process(lambda found: found.resident_bytes)),
-        ("this process", "mapped", process(lambda found: found.mapped_bytes)),
-        ("this process", "peak", process(lambda found: found.peak_resident_bytes)),
-        ("Go live heap", "measured", live),
-        ("Go live heap", "predicted", predicted(lambda go: go.live_heap.likely)),
-        ("Go RSS, predicted", "low", predicted(lambda go: go.resident.low)),
-        ("Go RSS, predicted", "high", predicted(lambda go: go.resident.high)),
+        ("server process", "RSS", process(lambda found: found.resident_bytes)),
+        ("server process", "mapped", process(lambda found: found.mapped_bytes)),
+        ("server process", "peak", process(lambda found: found.peak_resident_bytes)),
+        ("etcd live heap", "measured", live),
+        ("etcd live heap", "predicted", predicted(lambda go: go.live_heap.likely)),
+        ("etcd RSS, predicted", "low", predicted(lambda go: go.resident.low)),
+        ("etcd RSS, predicted", "high", predicted(lambda go: go.resident.high)),
     ]
     scale = Scale.of(size for _, _, column in sizes for size in column).whole()
     columns = [
-        (group, name, [scale.cell(size) for size in column])
+        (group, name, list(map(_writer(scale, f"{group} {name}"), column)))
         for group, name, column in sizes
     ]
     errors = [
         error_text(measured, found.live_heap if found else None)
         for measured, found in zip(live, predictions, strict=True)
     ]
-    columns.insert(5, ("Go live heap", "error", errors))
+    columns.insert(5, ("etcd live heap", "error", errors))
     return _sheet(f"Memory usage, {scale.unit}", stages, columns)
 
 
@@ -138,7 +139,7 @@ def _accounts_sheet(stages: Sequence[Stage]) -> Sheet:
         return sheet
     return replace(
         sheet,
-        note="Tracing was off, so the remainder includes all components.",
+        note="Tracing was off, so the unexplained row includes all components.",
     )
 
 
@@ -164,24 +165,29 @@ def _parts_sheet(
     A part that would show as 0 at every stage is left out.
     """
     scale = Scale.of(size for found in parts for size in found.values())
+    cell = _writer(scale, title)
     names = {name: None for found in parts for name in found}  # each once, in order
     rows = [
-        [_label(name), *(scale.cell(found.get(name)) for found in parts)]
-        for name in names
+        [_label(name), *(cell(found.get(name)) for found in parts)] for name in names
     ]
     rows = [row for row in rows if set(row[1:]) - {"0", "0.0", "-0.0", "-"}]
     if rows:
-        sums = [scale.cell(sum(found.values()) or None) for found in parts]
+        sums = [cell(sum(found.values()) or None) for found in parts]
         rows.append([total, *sums])
     return Sheet(
         title=f"{title}, {scale.unit}",
         columns=[
             Column(name="part", is_text=True),
-            *(Column(name=stage.name) for stage in stages),
+            *(Column(name=stage_label(stage.name)) for stage in stages),
         ],
         rows=rows,
         has_total=True,
     )
+
+
+def _writer(scale: Scale, heading: str) -> Callable[[int | None], str]:
+    """Return the function that formats the sizes under a heading."""
+    return scale.estimate if "predicted" in heading else scale.cell
 
 
 def _label(name: str) -> str:
@@ -193,7 +199,7 @@ def _sheet(
     title: str, stages: Sequence[Stage], columns: list[tuple[str, str, list[str]]]
 ) -> Sheet:
     rows = zip(
-        [stage.name for stage in stages],
+        [stage_label(stage.name) for stage in stages],
         *(cells for _, _, cells in columns),
         strict=True,
     )

@@ -79,7 +79,7 @@ def test_variant_that_an_etcd_cannot_have_is_left_out_with_the_reason() -> None:
     result = run(case_study, ETCD, 0.002)
     left_out = [text for text in result.not_shown if "was skipped" in text]
     assert "--emulate=3.6 applies only to miniet" in left_out[0]
-    assert "flag provided but not defined" in left_out[1]
+    assert "has no --snapshot-catchup-entries flag" in left_out[1]
     assert len(result.variants) == 2
 
 
@@ -120,10 +120,12 @@ def test_write_path_follows_one_put_and_books_what_python_pays(target: str) -> N
     assert put.index_revision_count == before.index_revision_count + 1
     assert "leaves 1 entry of 4,1" in result.verdict[0]
     assert stages_of(result)[-1] == "defragmented"
-    assert any("by 200 revisions: a tombstone each" in text for text in result.verdict)
+    assert any(
+        "by 200 revisions, one tombstone per key" in text for text in result.verdict
+    )
     if target == MINIET:
-        (text,) = (text for text in result.verdict if text.startswith("Python: "))
-        assert int(text.split()[1].replace(",", "")) > 4096
+        (text,) = (text for text in result.verdict if text.startswith("miniet retains"))
+        assert int(text.split()[2].replace(",", "")) > 4096
         assert ": raft log 4," in text
 
 
@@ -134,12 +136,12 @@ def test_expensive_range_shows_peaks_and_what_asking_for_less_saves(
 ) -> None:
     result = run(expensive_range, target, 0.05)
     peaks = {str(row[0]): row[1] for row in result.tables[0].rows}
-    assert peaks["8 at once"] >= peaks["1 at once"]  # type: ignore[operator]
-    assert peaks["4 at once, count_only"] < 10  # type: ignore[operator]
+    assert peaks["8 concurrent"] >= peaks["1 concurrent"]  # type: ignore[operator]
+    assert peaks["4 concurrent, count_only"] < 10  # type: ignore[operator]
     if target == MINIET:
         read = {str(row[0]): row[2] for row in result.tables[0].rows}
-        assert read["4 at once, keys_only"] == read["4 at once"] == 20
-        assert read["4 at once, count_only"] == 0
+        assert read["4 concurrent, keys_only"] == read["4 concurrent"] == 20
+        assert read["4 concurrent, count_only"] == 0
 
 
 class TestRunningServer:

@@ -25,6 +25,6 @@ def test_leases_and_keys_come_and_go(target: str) -> None:
         assert (revoked.lease_count, revoked.attached_key_count) == (0, 0)
         assert revoked.lease_count_max == LEASES
     (table,) = result.tables
-    assert ("Python" in table.columns) == (target == MINIET)
+    assert ("miniet, traced" in table.columns) == (target == MINIET)
     costs = {row[:2]: row[2] for row in table.rows}
-    assert 250 < int(costs["1 key per lease", "per lease granted"]) < 450
+    assert 250 < int(costs["1 key per lease", "per granted lease"]) < 450

@@ -274,8 +274,8 @@ def events_being_sent(member: DrivenMember) -> Callable[[], object]:
 
 
 SHARED_LOADS: dict[str, Load] = {
-    "pairs of a txn's answer": answered_pairs,
-    "events being sent": events_being_sent,
+    "key-value pairs in a txn response": answered_pairs,
+    "watch events being sent": events_being_sent,
 }
 SHARED = {shared.what: shared for shared in attribution.SHARED}
 

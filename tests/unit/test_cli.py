@@ -4,6 +4,7 @@ import subprocess
 import sys
 from pathlib import Path
 
+import click
 import pytest
 from click.testing import CliRunner, Result
 
@@ -65,7 +66,7 @@ def test_help_names_every_flag_within_80_columns(
     assert max(map(len, result.output.splitlines())) <= 80
     words = result.output.replace("[=", " ").split()
     for flag in FIELD_OF_FLAG:
-        assert f"--{flag.name}" in words
+        assert {f"--{name}" for name in flag.names} <= set(words)
     for section in {flag.section for flag in FIELD_OF_FLAG}:
         assert f"\n{section}:\n" in result.output
     assert served == []
@@ -78,6 +79,25 @@ def test_help_of_the_group_names_every_command() -> None:
         assert f"\n  {name} " in result.output
         assert invoke(name, "--help").exit_code == 0
     assert max(map(len, result.output.splitlines())) <= 80
+
+
+def test_serve_help_lists_the_current_flag_name_first() -> None:
+    words = invoke("serve", "--help").output.split()
+    name = "snapshot-catchup-entries"
+    assert words.index(f"--{name}") < words.index(f"--experimental-{name}")
+
+
+@pytest.mark.parametrize("name", COMMANDS)
+def test_short_help_matches_the_command_list(name: str) -> None:
+    assert main.get_command(click.Context(main), name).short_help == COMMANDS[name]
+
+
+@pytest.mark.parametrize("option", ["--members=8", "--gogc=0", "--listing-clients=-1"])
+def test_bounds_are_checked_but_not_shown(option: str) -> None:
+    assert "<=x" not in invoke("predict", "--help").output
+    result = invoke("predict", "--puts=1", option)
+    assert result.exit_code == 2
+    assert f"Invalid value for '{option.partition('=')[0]}'" in result.stderr
 
 
 def test_serve_runs_with_what_was_asked(served: list[Config]) -> None:

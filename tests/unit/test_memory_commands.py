@@ -58,7 +58,10 @@ def test_server_of_another_kind_is_told_from_none() -> None:
         listener.shutdown(socket.SHUT_RDWR)
         thread.join()
     assert result.exit_code == 2
-    assert result.stderr == f"miniet: {address} is not an etcd client port (no gRPC)\n"
+    assert result.stderr == (
+        f"miniet: {address} is not an etcd client port (no gRPC); "
+        "pass the client URL, usually on port 2379\n"
+    )
 
 
 def test_capture_of_nobody_leaves_no_file(nobody: str, tmp_path: Path) -> None:
@@ -82,7 +85,7 @@ def test_diff_shows_what_grew_between_two_files(tmp_path: Path) -> None:
         "memory", "diff", str(tmp_path / "a.json"), str(tmp_path / "b.json")
     )
     assert result.exit_code == 0
-    assert "raft_payload_bytes" in result.stdout
+    assert "raft log data" in result.stdout
     assert "+1000.0 MiB" in result.stdout
 
 
@@ -120,4 +123,4 @@ def test_capture_of_another_product_is_compared_with_a_note(tmp_path: Path) -> N
     result = invoke(
         "memory", "diff", str(tmp_path / "a.json"), str(tmp_path / "b.json")
     )
-    assert "the server versions differ" in result.stdout
+    assert "from different server versions" in result.stdout

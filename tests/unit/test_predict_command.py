@@ -38,10 +38,10 @@ def test_case_study_is_told_within_80_columns() -> None:
     assert max(map(len, result.output.splitlines())) <= 80
     words = " ".join(result.output.split())
     for said in (
-        "A Go etcd 3.4.23 under this load",
-        "After 6 min: most of the live heap is raft log, 1005.1 MiB or 100%.",
-        "Compaction and defragmentation free none of it.",
-        "RSS is about 1233.4 MiB (range",
+        "Predicted memory of etcd 3.4.23 under this workload",
+        "Largest part of the live heap at the end: raft log, about 0.98 GiB (100%).",
+        "Compaction and defragmentation do not shrink the raft log.",
+        "RSS is about 1.2 GiB (range",
     ):
         assert said in words
 
@@ -85,11 +85,14 @@ def test_3_4_9_keeps_what_it_has_freed() -> None:
 @pytest.mark.parametrize(
     ("words", "said"),
     [
-        (["--connections=1000", "--emulate=3.4"], "is connections, 99.9 MiB or 96%"),
-        (["--leases=100000"], "most of the live heap is leases"),
+        (
+            ["--connections=1000", "--emulate=3.4"],
+            "end: connections, about 100 MiB (96%)",
+        ),
+        (["--leases=100000"], "live heap at the end: leases"),
         (
             ["--puts=200000", "--keys=200000", "--puts-per-txn=100", "--emulate=3.4"],
-            "most of the live heap is treeIndex",
+            "live heap at the end: key index",
         ),
     ],
 )
@@ -113,7 +116,10 @@ def test_counts_may_be_bare_or_a_capture(tmp_path: Path) -> None:
     ).save(capture)
     for file, release in ((bare, "3.6.14"), (capture, "3.5.33")):
         result = predict(f"--counts={file}")
-        assert f"A Go etcd {release} with the counts of {file.name}" in result.output
+        assert (
+            f"Predicted memory of etcd {release} with the contents of {file.name}"
+            in result.output
+        )
         now = stages(f"--counts={file}")["now"]["components"]["connections"]
         named = stages(f"--counts={bare}", f"--emulate={release}")["now"]
         assert now == named["components"]["connections"]
@@ -159,7 +165,7 @@ def test_mistake_is_answered_with_a_line(words: list[str], said: str) -> None:
 @pytest.mark.parametrize(
     ("text", "said"),
     [
-        ("{", "this is not JSON"),
+        ("{", "the file is not JSON"),
         ("[]", "counts must be a JSON object"),
         ('{"keys": 1}', "unknown counts: keys"),
         ('{"key_count": -1}', "key_count must not be negative: -1"),
@@ -206,11 +212,12 @@ def test_what_a_capture_does_not_know_is_said(tmp_path: Path) -> None:
         unseen=("raft_entry_count", "raft_payload_bytes"),
     ).save(file)
     assert (
-        "Note: Unavailable: raft log. Live heap" in predict(f"--counts={file}").output
+        "Note: No data is available for raft log, so the predicted live heap"
+        in predict(f"--counts={file}").output
     )
     limit = " ".join(predict(f"--counts={file}", "--limit").output.split())
     assert "a container memory limit of at least" in limit
-    assert "Unavailable, and not included: raft log." in limit
+    assert "for which no data is available: raft log." in limit
 
 
 def test_limit_is_given_in_place_of_a_forecast() -> None:
@@ -236,14 +243,17 @@ def test_rule_of_the_log_is_that_of_the_release() -> None:
         " ".join(predict("--puts=20000", "--value-size=16KiB", profile).output.split())
         for profile in ("--emulate=3.5", "--emulate=3.7")
     )
-    assert "A lower --snapshot-count truncates it sooner" in old
-    assert "Every 100 entries it is truncated" in new
+    assert "A lower --snapshot-count truncates the log sooner" in old
+    assert "Every 100 entries, etcd truncates the log" in new
     assert "--snapshot-catchup-entries; --snapshot-count has no effect" in new
 
 
 @pytest.mark.parametrize("version", ["3.3.27", "3.5.33", "3.7"])
 def test_any_release_may_be_asked_for(version: str) -> None:
-    assert f"A Go etcd {version}" in predict("--puts=1", f"--emulate={version}").output
+    assert (
+        f"Predicted memory of etcd {version}"
+        in predict("--puts=1", f"--emulate={version}").output
+    )
 
 
 def test_files_of_a_member_stand_for_a_load(tmp_path: Path) -> None:
@@ -254,8 +264,8 @@ def test_files_of_a_member_stand_for_a_load(tmp_path: Path) -> None:
     result = predict(f"--data={snapshot}")
     assert (result.exit_code, result.stderr) == (0, "")
     words = " ".join(result.output.split())
-    assert f"A Go etcd 3.6.14 with the counts of {snapshot}" in words
-    assert "Unavailable: " in words
+    assert f"Predicted memory of etcd 3.6.14 with the contents of {snapshot}" in words
+    assert "No data is available for " in words
     nothing = predict("--data=/nowhere/etcd")
     assert nothing.exit_code == 2
     assert nothing.stderr == "miniet: /nowhere/etcd: no such file or directory\n"

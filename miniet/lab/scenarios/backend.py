@@ -13,7 +13,7 @@ from miniet.lab.runner import Findings, Lab
 from miniet.lab.subject import Subject
 from miniet.lab.target import Setup
 from miniet.report.run import Stage, Table, Variant
-from miniet.units import MIB, size
+from miniet.units import MIB, rough_size, size
 
 NAME = "backend"
 QUESTION = (
@@ -89,7 +89,8 @@ def explain(variants: Sequence[Variant]) -> Findings:
     not_shown = []
     if any(_mapped(stage) is None for stage in variant.stages):
         not_shown.append(
-            "Resident memory: the server's process was not found; pass --pid."
+            "Resident memory was not measured, because the server's process was not "
+            "found. Pass --pid."
         )
     else:
         verdict += _of_go(variant)
@@ -105,13 +106,13 @@ def _of_loading(variant: Variant) -> Iterator[str]:
         return
     if after_load <= LITTLE_SHARE and after_read >= MOST_SHARE:
         yield (
-            f"Loading does not make the file resident: {_resident(loaded)}. Reading "
-            f"every key does: {_resident(read)}."
+            "Writing keys does not make the database file resident: "
+            f"{_resident(loaded)}. Reading every key does: {_resident(read)}."
         )
     else:
         yield (
-            f"After loading {_resident(loaded)}; after every key was read, "
-            f"{_resident(read)}."
+            f"After the keys were written, {_resident(loaded)}; after every key was "
+            f"read, {_resident(read)}."
         )
 
 
@@ -129,7 +130,7 @@ def _of_restarts(variant: Variant) -> Iterator[str]:
     )
     ends = f"{_resident(first)}, and after the second restart {_resident(again)}"
     if min(_share(first) or 0, _share(again) or 0) >= MOST_SHARE:
-        yield f"A restart makes the file resident: {ends}. {why}."
+        yield f"A restart makes the database file resident: {ends}. {why}."
     else:
         yield f"After a restart, {ends}."
 
@@ -149,7 +150,7 @@ def _of_deletion(variant: Variant) -> Iterator[str]:
     )
     yield (
         f"Deleting half of the keys and compacting frees {size(freed)} inside the "
-        f"file, which stays at {size(after.backend_size_bytes)}{stays}."
+        f"database file, which stays at {size(after.backend_size_bytes)}{stays}."
     )
 
 
@@ -157,7 +158,7 @@ def _of_defragmentation(variant: Variant) -> Iterator[str]:
     """Say what the defragmentation gave back, and what it needed while it ran."""
     before, after = (stage_of(variant, n) for n in ("compacted", "defragmented"))
     old, new = (s.capture.counts.backend_size_bytes for s in (before, after))
-    yield f"Defragmentation shrinks the file from {size(old)} to {size(new)}."
+    yield f"Defragmentation shrinks the database file from {size(old)} to {size(new)}."
     process, then = before.capture.process, after.capture.process
     if process is None or then is None or then.peak_resident_bytes is None:
         return
@@ -165,12 +166,13 @@ def _of_defragmentation(variant: Variant) -> Iterator[str]:
     whole = (process.mapped_bytes or 0) + more
     if more > LITTLE_SHARE * new:
         yield (
-            "Both files are resident during defragmentation: RSS peaked at "
-            f"{size(then.peak_resident_bytes)}, {size(more)} above the "
-            f"{size(process.resident_bytes)} before. Including the old file's pages, "
-            f"that is {whole / max(old, 1):.1f} times the old file size; an "
-            f"unfragmented file would peak at {1 + more / max(new, 1):.1f} times its "
-            f"size. Afterwards, {_resident(after)}."
+            "The old and the new database file are both resident during "
+            f"defragmentation: RSS rose by {size(more)}, from "
+            f"{size(process.resident_bytes)} to a peak of "
+            f"{size(then.peak_resident_bytes)}. That increase plus the old file's "
+            f"resident pages is {whole / max(old, 1):.1f} times the old file's size. "
+            "For a file without free pages, the factor would be "
+            f"{1 + more / max(new, 1):.1f}. Afterwards, {_resident(after)}."
         )
     else:
         yield (
@@ -190,16 +192,19 @@ def _of_go(variant: Variant) -> Iterator[str]:
         file_bytes = stage.capture.counts.backend_size_bytes
         if error > max(LITTLE_SHARE * file_bytes, MIB):
             differing.append(
-                f"{stage.name} {size(mapped)} where {size(predicted.mapped.likely)} is "
-                "predicted"
+                f"'{stage.name}' ({size(mapped)} measured, about "
+                f"{rough_size(predicted.mapped.likely)} predicted)"
             )
     if differing:
         yield (
-            "These stages differ from the prediction for etcd's bbolt: "
-            f"{'; '.join(differing)}."
+            "The resident part of the database file differs from the prediction for "
+            f"etcd at these stages: {'; '.join(differing)}."
         )
     else:
-        yield "Every stage matches the prediction for etcd's bbolt."
+        yield (
+            "At every stage, the resident part of the database file matches the "
+            "prediction for etcd."
+        )
 
 
 def _mapped(stage: Stage) -> int | None:
@@ -243,9 +248,11 @@ def _table(variant: Variant) -> Table:
         title="Database file, MiB",
         columns=("stage", *known),
         rows=tuple(zip(names, *known.values(), strict=True)),
-        note="mapped: resident pages of the file, which the kernel can reclaim. "
-        "predicted: mapped pages predicted for etcd. peak: peak RSS since "
-        "startup, reset before defragmentation.",
+        note=(
+            "mapped: resident pages of the file, which the kernel can reclaim. "
+            "predicted: the same value, predicted for etcd. peak: peak RSS since "
+            "startup, reset before defragmentation."
+        ),
     )
 
 

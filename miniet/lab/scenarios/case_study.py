@@ -27,8 +27,9 @@ from miniet.predict import GoModel, profile_of
 from miniet.predict.profiles import Profile
 from miniet.releases import CATCHUP_ENTRIES, release_of
 from miniet.report.document import Bar, BarChart, Document, Paragraph
+from miniet.report.labels import stage_label
 from miniet.report.run import Stage, Table, Variant
-from miniet.units import MIB, counted, duration, number, percent, size
+from miniet.units import MIB, counted, duration, number, percent, rough_size, size
 
 NAME = "case-study"
 QUESTION = (
@@ -171,10 +172,10 @@ def _rss(stage: Stage) -> str:
     if capture.go is not None and capture.process is not None:
         rss = f"RSS is {size(capture.process.resident_bytes)}"
     elif stage.prediction is not None:
-        rss = f"predicted RSS is {size(stage.prediction.resident.likely)}"
+        rss = f"predicted RSS is about {rough_size(stage.prediction.resident.likely)}"
     else:
         return ""
-    return f" With garbage and freed heap, etcd's {rss}."
+    return f" Including Go garbage and freed heap, etcd's {rss}."
 
 
 def _members(variants: Sequence[Variant]) -> Iterator[str]:
@@ -183,13 +184,13 @@ def _members(variants: Sequence[Variant]) -> Iterator[str]:
     logs = [stage.capture.counts.raft_payload_bytes for stage in stages]
     if min(logs) > (1 - NOTICED_SHARE) * max(logs):
         held = (
-            f"Each of the {len(logs)} members holds the same, {size(sum(logs))} in "
-            "total"
+            f"Each of the {len(logs)} members holds the same raft log, "
+            f"{size(sum(logs))} in total"
         )
     else:
-        held = f"The members hold {', '.join(map(size, logs))}"
+        held = f"The members' raft logs hold {', '.join(map(size, logs))}"
     yield (
-        f"{held}: every member keeps the whole log, so that any of them can become "
+        f"{held}. Every member keeps the whole log, so that any member can become "
         "leader and catch up a slow follower."
     )
 
@@ -200,7 +201,7 @@ def _story(variant: Variant) -> Iterator[str]:
     yield _cause(variant)
     revisions = counted(loaded.index_revision_count, "revision")
     yield (
-        f"Compaction shrank treeIndex from {revisions} to "
+        f"Compaction shrank the key index from {revisions} to "
         f"{number(end.index_revision_count)}, and defragmentation shrank the database "
         f"file from {size(loaded.backend_size_bytes)} to "
         f"{size(end.backend_size_bytes)}. Neither affects the raft log. "
@@ -210,8 +211,8 @@ def _story(variant: Variant) -> Iterator[str]:
         back = counts_of(variant, "restarted")
         if back.raft_payload_bytes > FREED_SHARE * end.raft_payload_bytes:
             yield (
-                "A restart does not help: the log is read back from the WAL, "
-                f"{_log(back)}."
+                f"A restart does not help: the server reloads {_log(back)} from the "
+                "WAL into the raft log."
             )
     yield from _of_go(variant, stage)
     yield from _measured(variant)
@@ -219,22 +220,22 @@ def _story(variant: Variant) -> Iterator[str]:
 
 def _cut(capture: Capture) -> str:
     """Say when this release cuts the log."""
-    last = f"the last {number(catchup_entries(capture))} stay for followers that are "
+    kept = f"the last {number(catchup_entries(capture))} entries for slow followers"
     if every := release_of(capture.profile).memory_snapshot_count:
         return (
-            f"It is truncated every {number(every)} entries, regardless of "
-            f"--snapshot-count, and {last}behind ({CATCH_UP_FLAG})."
+            f"etcd truncates the log every {number(every)} entries, regardless of "
+            f"--snapshot-count, and keeps {kept} ({CATCH_UP_FLAG})."
         )
     return (
-        "It is truncated only when raft takes a snapshot, after more than "
+        "etcd truncates the log only at a raft snapshot, after more than "
         f"{number(snapshot_count(capture))} entries (--snapshot-count), and even then "
-        f"{last}behind (catch-up entries)."
+        f"keeps {kept} (the catch-up entries)."
     )
 
 
 def _log(counts: Counts) -> str:
     entries = counted(counts.raft_entry_count, "entry", "entries")
-    return f"{entries} with {size(counts.raft_payload_bytes)}"
+    return f"{entries} ({size(counts.raft_payload_bytes)})"
 
 
 def _of_go(variant: Variant, stage: Stage) -> Iterator[str]:
@@ -244,10 +245,11 @@ def _of_go(variant: Variant, stage: Stage) -> Iterator[str]:
     live, rss = stage.prediction.live_heap, stage.prediction.resident
     log, release = stage.prediction.components["raft"].likely, stage.prediction.profile
     yield (
-        f"The predicted RSS of etcd {release} is {size(rss.likely)} "
-        f"({size(rss.low)} to {size(rss.high)}). The raft log is {size(log)}, "
-        f"{log / rss.likely:.0%}, and the whole live heap is {size(live.likely)}. The "
-        "rest is garbage, freed heap not yet returned to the OS, and the binary. "
+        f"The predicted RSS of etcd {release} is about {rough_size(rss.likely)} "
+        f"(range {rough_size(rss.low)} to {rough_size(rss.high)}). The raft log takes "
+        f"about {rough_size(log)} ({log / rss.likely:.0%} of RSS), and the whole live "
+        f"heap about {rough_size(live.likely)}. The rest is garbage, freed heap not "
+        "yet returned to the OS, and the binary. "
         + " ".join(_when_idle(variant, profile) for profile in _profiles(stage.capture))
     )
 
@@ -267,8 +269,10 @@ def _when_idle(variant: Variant, profile: Profile) -> str:
         else "returns freed pages to the OS (MADV_DONTNEED)"
     )
     return (
-        f"After {_IDLE_MINUTES[-1]} idle minutes, etcd {profile.name} is predicted at "
-        f"{size(_idle_predictions(variant, profile)[-1])}: its Go runtime {reason}."
+        f"After {_IDLE_MINUTES[-1]} idle minutes, the predicted RSS of etcd "
+        f"{profile.name} is about "
+        f"{rough_size(_idle_predictions(variant, profile)[-1])}, because its Go "
+        f"runtime {reason}."
     )
 
 
@@ -288,14 +292,16 @@ def _measured(variant: Variant) -> Iterator[str]:
                 else ""
             )
             yield (
-                f"Measured when {stage.name}: {size(measured)} of live heap{of_it}; "
-                f"predicted {size(predicted)} ({percent(predicted / measured - 1)})."
+                f"At stage '{stage_label(stage.name)}', the measured live heap was "
+                f"{size(measured)}{of_it}; the prediction was about "
+                f"{rough_size(predicted)} ({percent(predicted / measured - 1)})."
             )
         elif capture.process is not None and stage.name in _TOLD:
             low, high = prediction.resident.low, prediction.resident.high
             yield (
-                f"Measured when {stage.name}: {size(capture.process.resident_bytes)} "
-                f"RSS; predicted {size(low)} to {size(high)}."
+                f"At stage '{stage_label(stage.name)}', the measured RSS was "
+                f"{size(capture.process.resident_bytes)}; the prediction was "
+                f"{rough_size(low)} to {rough_size(high)}."
             )
     yield from _given_back(variant)
 
@@ -319,8 +325,9 @@ def _given_back(variant: Variant) -> Iterator[str]:
         )
     if lazy > NOTICED_SHARE * resident:
         yield (
-            f"Of the {size(resident)}, {size(lazy)} are freed heap that Go has "
-            "released with MADV_FREE: resident until the kernel runs short of memory."
+            f"Of the {size(resident)} of RSS, {size(lazy)} is freed heap that Go has "
+            "released with MADV_FREE. Those pages stay resident until the kernel runs "
+            "short of memory."
         )
 
 
@@ -334,19 +341,23 @@ def _others(first: Variant, others: Sequence[Variant]) -> Iterator[str]:
         # If all entries stay for catching up, a cut removes only the first.
         if end.raft_first_index > 2 and freed > 0.01 * whole.raft_payload_bytes:
             yield (
-                f"With {variant.name} the log ends with {_log(end)}, {size(freed)} "
-                f"less: each snapshot truncates it to {catchup} "
+                f"In variant '{variant.name}', the raft log finally holds "
+                f"{_log(end)}, which is {size(freed)} less than in variant "
+                f"'{first.name}'. Each snapshot truncates the log to {catchup} "
                 f"entries.{_kept_by_allocator(capture, freed)}"
             )
         elif end.raft_snapshot_index:
             yield (
-                f"With {variant.name} a snapshot at index "
-                f"{number(end.raft_snapshot_index)} freed nothing: the log holds "
-                f"{_log(end)}, no more entries than the {catchup} that stay for "
-                "catching up."
+                f"In variant '{variant.name}', the snapshot at index "
+                f"{number(end.raft_snapshot_index)} freed nothing: the raft log holds "
+                f"{_log(end)}, and etcd always keeps the last {catchup} entries for "
+                "slow followers."
             )
         else:
-            yield f"With {variant.name} no snapshot was due: the log holds {_log(end)}."
+            yield (
+                f"In variant '{variant.name}', no snapshot was due, so the raft log "
+                f"still holds {_log(end)}."
+            )
 
 
 def _kept_by_allocator(capture: Capture, freed: int) -> str:
@@ -362,8 +373,8 @@ def _kept_by_allocator(capture: Capture, freed: int) -> str:
         return ""
     return (
         " Of the freed memory, miniet's process still has up to "
-        f"{size(min(kept, freed))} resident: Python's allocator keeps it for new "
-        "values, as Go's does for a while."
+        f"{size(min(kept, freed))} resident: Python's allocator keeps freed memory "
+        "for reuse, as Go's does for a few minutes."
     )
 
 
@@ -379,19 +390,19 @@ def _remedy(variants: Sequence[Variant]) -> str:
     if fixed := _fixed(variants):
         return (
             f"Fix: --snapshot-count={snapshot_count(fixed)} "
-            f"{CATCH_UP_FLAG}={catchup_entries(fixed)}. A follower that lags further "
-            "then gets a full snapshot. The second flag needs etcd 3.6, or 3.5.14 "
-            "with the --experimental- prefix; on older releases, write smaller "
-            "values."
+            f"{CATCH_UP_FLAG}={catchup_entries(fixed)}. A follower more than "
+            f"{catchup_entries(fixed)} entries behind is then sent the whole "
+            "database. The second flag needs etcd 3.6 (--experimental- prefix in "
+            "3.5.14); on older releases, write smaller values."
         )
     end = counts_of(variants[0], "defragmented")
     mean = end.raft_payload_bytes / max(end.raft_entry_count, 1)
     tried = "No tested setting freed the log. " if variants[1:] else ""
     return (
-        f"{tried}With {number(CATCHUP_ENTRIES)} catch-up entries the log may keep "
-        f"{size(mean * CATCHUP_ENTRIES)} of these values. Write smaller values, or "
-        f"lower --snapshot-count and {CATCH_UP_FLAG} (etcd 3.6; experimental from "
-        "3.5.14)."
+        f"{tried}With {number(CATCHUP_ENTRIES)} catch-up entries of this size, the "
+        f"raft log can keep about {rough_size(mean * CATCHUP_ENTRIES)}. Write smaller "
+        f"values, or lower --snapshot-count and {CATCH_UP_FLAG} (etcd 3.6; "
+        "experimental from 3.5.14)."
     )
 
 
@@ -404,9 +415,9 @@ def _later(variant: Variant) -> Iterator[Table]:
     columns = [_idle_predictions(variant, profile) for profile in profiles]
     yield Table(
         title="Predicted RSS of an idle etcd after defragmentation",
-        columns=("minutes", *(f"etcd {each.name}, MiB" for each in profiles)),
+        columns=("idle minutes", *(f"etcd {each.name}, MiB" for each in profiles)),
         rows=tuple(
-            (minutes, *(round(column[row] / MIB) for column in columns))
+            (minutes, *(_rough_mib(column[row]) for column in columns))
             for row, minutes in enumerate(_IDLE_MINUTES)
         ),
         note="Go forces a garbage collection after 2 minutes without one; its "
@@ -428,25 +439,30 @@ def _ends(variants: Sequence[Variant]) -> Iterator[Table]:
                 round(counts.raft_payload_bytes / MIB, 1),
                 counts.raft_snapshot_index,
                 round(counts.backend_size_bytes / MIB, 1),
-                round(predicted / MIB),
+                _rough_mib(predicted),
             )
         )
     yield Table(
-        title="Variants after defragmentation",
+        title="Results of each variant after defragmentation",
         columns=(
             "variant",
             "log entries",
             "log, MiB",
             "last snapshot",
-            "backend, MiB",
-            "Go RSS, MiB",
+            "database, MiB",
+            "predicted RSS, MiB",
         ),
         rows=tuple(rows),
     )
 
 
+def _rough_mib(size_bytes: int) -> int:
+    """Return a predicted size in MiB, with at most 3 significant digits."""
+    return round(float(f"{size_bytes / MIB:.3g}"))
+
+
 def _idle_predictions(variant: Variant, profile: Profile) -> list[int]:
-    """Predict the RSS of a Go etcd after the stages, for each of `_IDLE_MINUTES`."""
+    """Predict the RSS of etcd after the stages, for each of `_IDLE_MINUTES`."""
     model = GoModel(profile)
     for stage in variant.stages:
         sizes = [model.step(stage.capture.counts).resident.likely]

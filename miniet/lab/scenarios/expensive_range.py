@@ -13,8 +13,9 @@ from miniet.lab.machine import GIB, Need
 from miniet.lab.runner import Findings, Lab
 from miniet.lab.subject import Subject
 from miniet.lab.target import Setup
+from miniet.report.labels import stage_label
 from miniet.report.run import Stage, Table, Variant
-from miniet.units import MIB, counted, size
+from miniet.units import MIB, counted, rough_size, size
 
 NAME = "expensive-range"
 QUESTION = (
@@ -58,7 +59,7 @@ def need(scale: float) -> Need:
 
 def run(lab: Lab) -> None:
     keys = lab.scaled(KEYS)
-    for subject in lab.subjects([Setup("ranges")]):
+    for subject in lab.subjects([Setup("requests")]):
         pairs = ((subject.key(f"big-{n:04d}"), bytes(VALUE_BYTES)) for n in range(keys))
         subject.put_all(pairs, total=keys, in_flight=4)
         subject.stage(_LOADED)
@@ -123,14 +124,14 @@ def _growth(variant: Variant) -> Iterator[str]:
             f"With a {size(reply)} response, the peak RSS of {base.capture.product} "
             f"rises by {size(alone)} for {counted(few, 'client')} and by "
             f"{size(together)} for {most} concurrent clients. Each additional client "
-            f"costs {size(each)}, {each / reply:.1f} times its response."
+            f"costs {size(each)}, {each / reply:.1f} times the response size."
         )
     if base.capture.go is None:
         most = AT_ONCE[-1]
         yield (
             f"etcd needs {GO_TIMES:.0f} times the response size, because it holds "
-            "both the decoded key-value pairs and the encoded response: "
-            f"{size(GO_TIMES * most * reply)} for {counted(most, 'client')}."
+            "both the decoded key-value pairs and the encoded response: about "
+            f"{rough_size(GO_TIMES * most * reply)} for {counted(most, 'client')}."
         )
 
 
@@ -146,13 +147,17 @@ def _cheaper(variant: Variant) -> Iterator[str]:
         words = []
         if peak is not None and whole:
             words.append(
-                f"raises peak RSS by {size(peak)} ({peak / whole:.0%} of a full range)"
+                f"raises peak RSS by {size(peak)} ({peak / whole:.0%} of the increase "
+                "for full responses)"
             )
         read = _read_bytes(stage)
         if read is not None:
             words.append(f"reads {size(read / CLIENTS)} of values for each client")
         if words:
-            yield f"{name}, {counted(CLIENTS, 'client')}: {' and '.join(words)}."
+            yield (
+                f"With {counted(CLIENTS, 'concurrent client')}, a range request with "
+                f"{name} {' and '.join(words)}."
+            )
     if base.capture.go is None:
         yield from _keys_only_in_go(variant)
 
@@ -163,11 +168,11 @@ def _keys_only_in_go(variant: Variant) -> Iterator[str]:
     read = _read_bytes(stage_of(variant, f"{CLIENTS} at once, keys_only"))
     if whole and read and read > 0.9 * whole:
         yield (
-            "keys_only shrinks the response but still reads every value. miniet "
-            "skips values in place, whereas etcd copies them first: with "
-            f"{counted(CLIENTS, 'client')} and 100 MiB, the heap of etcd 3.4.23 grew "
-            f"by {GO_KEYS_ONLY_MIB} MiB, {GO_KEYS_ONLY_MIB / GO_WHOLE_MIB:.0%} of its "
-            "growth for full responses."
+            "keys_only shrinks the response but still reads every value. miniet skips "
+            "values in place, whereas etcd copies them first: with "
+            f"{counted(CLIENTS, 'client')} and a 100 MiB range, the heap of etcd "
+            f"3.4.23 grew by {GO_KEYS_ONLY_MIB} MiB, "
+            f"{GO_KEYS_ONLY_MIB / GO_WHOLE_MIB:.0%} of its growth for full responses."
         )
 
 
@@ -180,7 +185,7 @@ def _peaks(variant: Variant) -> Table:
         peak, read = _above(base, stage), _read_bytes(stage)
         rows.append(
             (
-                stage.name,
+                stage_label(stage.name),
                 "-" if peak is None else round(peak / MIB),
                 "-" if read is None else round(read / MIB),
                 round(stage.capture.counts.response_in_flight_bytes_max / MIB),
@@ -188,7 +193,7 @@ def _peaks(variant: Variant) -> Table:
         )
     return Table(
         title="Memory usage of range requests",
-        columns=("ranges", "RSS growth, MiB", "values read, MiB", "in flight, MiB"),
+        columns=("requests", "RSS growth, MiB", "values read, MiB", "in flight, MiB"),
         rows=tuple(rows),
         note="RSS growth: peak RSS minus the RSS before the requests. In flight: peak "
         "total size of concurrent responses.",

@@ -123,7 +123,10 @@ def _of_revoking(variant: Variant) -> Iterator[str]:
     left = counts_of(variant, "revoked")
     before = counts_of(variant, "started")
     if left.lease_count > before.lease_count:
-        yield f"{counted(left.lease_count, 'lease')} were left after revoking."
+        yield (
+            f"The server still had {counted(left.lease_count, 'lease')} after the "
+            "experiment revoked its own, so the freed memory was not calculated."
+        )
         return
     kept = _of_lease(variant, "revoked")
     queued = counted(left.lease_heap_element_count, "revoked lease")
@@ -134,7 +137,8 @@ def _of_revoking(variant: Variant) -> Iterator[str]:
         reasons.append(f"{queued} stay in the expiry queue until their TTL ends")
     yield (
         f"With {variant.name}, revoking all {number(_lease_count(variant))} leases "
-        f"leaves {kept} per lease{': ' if reasons else ''}{', and '.join(reasons)}."
+        f"leaves {kept} per "
+        f"lease{', because ' if reasons else ''}{', and '.join(reasons)}."
     )
 
 
@@ -168,8 +172,8 @@ def _table(variants: Sequence[Variant]) -> Table:
     rows = []
     for variant in variants:
         rows += [
-            (variant.name, "per lease granted", _of_lease(variant, "granted")),
-            (variant.name, "per key attached", _of_key(variant)),
-            (variant.name, "left per lease revoked", _of_lease(variant, "revoked")),
+            (variant.name, "per granted lease", _of_lease(variant, "granted")),
+            (variant.name, "per attached key", _of_key(variant)),
+            (variant.name, "retained per revoked lease", _of_lease(variant, "revoked")),
         ]
-    return cost_table("Lease memory, bytes", ("load", "item"), rows)
+    return cost_table("Lease memory, bytes", ("variant", "item"), rows)

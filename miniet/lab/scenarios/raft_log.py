@@ -31,6 +31,7 @@ PUTS_PER_STAGE = 2_000
 SNAPSHOT_COUNT = 5_000
 
 _KEY = "foo"
+_NAMING = "Each variant is named after its value size and its flags."
 
 
 @dataclass(frozen=True, slots=True)
@@ -95,7 +96,7 @@ def explain(variants: Sequence[Variant]) -> Findings:
     """Say when the log was cut, and what an entry costs."""
     verdict = [text for variant in variants for text in _life(variant)]
     return Findings(
-        verdict=[*verdict, *_cost(variants)],
+        verdict=[*verdict, _NAMING, *_cost(variants)],
         tables=[_costs(variants)],
     )
 
@@ -110,20 +111,21 @@ def _life(variant: Variant) -> Iterator[str]:
         if after.raft_first_index > before.raft_first_index + 1
     ]
     capture = variant.stages[-1].capture
-    every = f"snapshots are due every {number(snapshot_count(capture))} entries"
+    every = f"every {number(snapshot_count(capture))} entries"
     if not cuts:
         yield (
-            f"{variant.name}: the log was never truncated. {every.capitalize()}, and "
-            f"all {_log(held[-1])} are still in memory."
+            f"In variant '{variant.name}', the raft log was never truncated. "
+            f"Snapshots are due {every}, and all {_log(held[-1])} are still in memory."
         )
         return
     in_memory = release_of(capture.profile).memory_snapshot_count
-    oftener = f", in memory every {number(in_memory)}" if in_memory else ""
+    oftener = f"every {number(in_memory)} entries" if in_memory else ""
     least = min(cuts, key=lambda counts: counts.raft_entry_count)
     yield (
-        f"{variant.name}: {every}{oftener}, and retain "
-        f"{number(catchup_entries(capture))} catch-up entries. The log held up to "
-        f"{_log(most)}; the minimum after truncation was {_log(least)}."
+        f"In variant '{variant.name}', the server truncates the raft log "
+        f"{oftener or every} and keeps the last {number(catchup_entries(capture))} "
+        f"entries for slow followers. The log held up to {_log(most)}; the minimum "
+        f"after truncation was {_log(least)}."
     )
 
 
@@ -138,7 +140,7 @@ def _cost(variants: Sequence[Variant]) -> Iterator[str]:
     if rows:
         first = max(rows, key=lambda row: row[2] / row[1])
         last = min(rows, key=lambda row: row[2] / row[1])
-        other = f", one with {number(last[1])} takes {number(last[2])}"
+        other = f", and an entry with {number(last[1])} bytes takes {number(last[2])}"
         yield (
             f"An entry with {number(first[1])} bytes of data takes {number(first[2])} "
             f"bytes in etcd{other if last != first else ''}. Go rounds each "
@@ -172,8 +174,10 @@ def _costs(variants: Sequence[Variant]) -> Table:
         rows.append((name, data, taken, f"{taken / max(data, 1) - 1:.0%}"))
     return Table(
         title="Bytes per raft entry",
-        columns=("variant", "data", "in etcd", "overhead"),
+        columns=("variant", "payload", "in etcd", "overhead"),
         rows=tuple(rows),
-        note="Predicted at the stage with the most entries, including the slice of "
-        "entry headers.",
+        note=(
+            "Sizes in etcd are predicted for the stage with the most entries, and "
+            "include the slice of entry headers."
+        ),
     )

@@ -18,12 +18,12 @@ from miniet.lab.target import CATCH_UP_FLAG, Setup
 from miniet.memory.capture import Capture
 from miniet.releases import CATCHUP_ENTRIES
 from miniet.report.run import Table, Variant
-from miniet.units import KIB, MIB, counted, number, size
+from miniet.units import KIB, MIB, counted, size
 
 NAME = "slow-follower"
 QUESTION = (
-    "A follower is down during writes. When can it catch up from the raft log, and "
-    "how much memory does a snapshot transfer use otherwise?"
+    "When can a follower that was down catch up from the leader's raft log, and how "
+    "much memory does a snapshot transfer use when it cannot?"
 )
 DISTURBS = ""
 MEMBERS = 3
@@ -129,7 +129,7 @@ def explain(variants: Sequence[Variant]) -> Findings:
     returns = [each for found in _by_setup(variants) for each in _returns(*found)]
     verdict = [_answer(returns)]
     for setup, found in groupby(returns, lambda each: each.setup):
-        verdict.append(f"{setup}: {' '.join(map(_story, found))}")
+        verdict.append(f"In variant '{setup}': {' '.join(map(_story, found))}")
     return Findings(verdict=[*verdict, _price(returns)], tables=[_table(returns)])
 
 
@@ -167,8 +167,8 @@ def _answer(returns: Sequence[_Return]) -> str:
         )
     return (
         "The leader truncates its raft log even while a follower is down, retaining "
-        "only the catch-up entries. A follower that missed more receives a snapshot "
-        "of the whole database."
+        "only the catch-up entries. A follower that missed more entries than that "
+        "receives a snapshot of the whole database."
     )
 
 
@@ -176,16 +176,17 @@ def _story(each: _Return) -> str:
     """Say what the leader kept at the end of an absence, and what it sent then."""
     log = each.leader.counts
     held = (
-        f"After {counted(each.missed, 'missed entry', 'missed entries')} the leader's "
-        f"log held {number(log.raft_entry_count)} ({size(log.raft_payload_bytes)})"
+        f"The follower missed {counted(each.missed, 'entry', 'entries')}, and the "
+        f"leader's raft log held {counted(log.raft_entry_count, 'entry', 'entries')} "
+        f"({size(log.raft_payload_bytes)})"
     )
     received = size(each.follower.counts.peer_received_bytes_total)
     if not each.needs_database:
-        return f"{held}; the follower caught up from the log and received {received}."
+        return f"{held}. The follower caught up from the log and received {received}."
     growth = each.leader_growth_bytes
     cost = "" if growth is None else f", and the leader's memory grew by {size(growth)}"
     return (
-        f"{held}, too few: the follower needed a snapshot and received "
+        f"{held}. That was too few, so the follower needed a snapshot and received "
         f"{received}{cost}."
     )
 
@@ -230,7 +231,11 @@ def _table(returns: Sequence[_Return]) -> Table:
             "follower",
         ),
         rows=tuple(rows),
-        note="missed: entries written during the outage. log: entries in the leader's "
-        "log. leader: RSS growth during catch-up, MiB. follower: peak RSS since "
-        "its restart, MiB. Both exclude the mapped database file.",
+        note=(
+            "missed: entries written during the outage. log: entries in the leader's "
+            "raft log. sent, MiB: what the leader sent to the follower, and its size. "
+            "leader: the leader's RSS growth during catch-up, in MiB. follower: the "
+            "follower's peak RSS since its restart, in MiB. Both RSS values exclude "
+            "the mapped database file."
+        ),
     )

@@ -14,6 +14,7 @@ from miniet.lab.runner import Findings, Lab
 from miniet.lab.subject import Subject
 from miniet.lab.target import Setup
 from miniet.memory.components import Component
+from miniet.report.labels import stage_label
 from miniet.report.run import Table, Variant
 from miniet.units import counted, number
 
@@ -179,7 +180,7 @@ def _of_deletion(variant: Variant) -> Iterator[str]:
         return
     kept = (
         f"Deleting all {number(_key_count(variant))} keys frees no index memory and "
-        f"adds a tombstone to each: {deleted} per key"
+        f"adds a tombstone to each, so a key then takes {deleted}"
     )
     left = counts_of(variant, "compacted").index_key_count
     left -= counts_of(variant, "started").index_key_count
@@ -188,7 +189,7 @@ def _of_deletion(variant: Variant) -> Iterator[str]:
     else:
         yield (
             f"{kept}. The next compaction removes the keys, leaving "
-            f"{_cost(variant, 'compacted')}."
+            f"{_cost(variant, 'compacted')} per key."
         )
 
 
@@ -203,16 +204,17 @@ def _of_history(variant: Variant) -> Iterator[str]:
     )
     if _is_same(loaded.predicted, compacted.predicted):
         yield (
-            "In etcd, compaction does not shrink a live key: it reslices the "
-            "revisions and keeps the backing "
+            "In etcd, compaction does not shrink a live key's index entry: etcd "
+            "reslices the key's revision list and keeps the backing "
             f"array{_agrees(loaded, compacted)}.{_shrinks_here(loaded, compacted)}"
         )
     more, grown = (_cost(variant, name) for name in (MORE, ONE_MORE))
     if _is_same(compacted.predicted, more.predicted) and _is_less(grown, more):
         yield (
-            f"The array is freed when it must grow. The next {FREE_SLOTS} puts per "
-            f"key fit its spare capacity, so a key stays at {more.in_go}; put number "
-            f"{FREE_SLOTS + 1} reallocates it, leaving {grown.in_go}."
+            "etcd frees a key's revision array only when the array must grow. The "
+            f"next {FREE_SLOTS} puts per key fit in the spare capacity, so a key "
+            f"stays at {more.in_go}; put number {FREE_SLOTS + 1} reallocates the "
+            f"array, leaving {grown.in_go}."
         )
     if has_stage(variant, "restarted"):
         again, restarted = (
@@ -251,8 +253,11 @@ def _agrees(before: Cost, after: Cost) -> str:
     if before.measured is None or after.measured is None:
         return ""
     if _is_same(before.measured, after.measured):
-        return ", as measured"
-    return f", though {number(before.measured - after.measured)} B less were measured"
+        return ", which the measurement confirms"
+    return (
+        ", although the measured size fell by "
+        f"{number(before.measured - after.measured)} B per key"
+    )
 
 
 def _shrinks_here(before: Cost, after: Cost) -> str:
@@ -265,14 +270,14 @@ def _shrinks_here(before: Cost, after: Cost) -> str:
             f"{number(after.booked)} B: the remaining revisions are copied into a new "
             "array."
         )
-    return " It does not shrink in miniet either."
+    return " The index entry does not shrink in miniet either."
 
 
 def _table(variants: Sequence[Variant]) -> Table:
     rows = [
-        (variant.name, stage.name, _cost(variant, stage.name))
+        (variant.name, stage_label(stage.name), _cost(variant, stage.name))
         for variant in variants
         for stage in variant.stages[1:]
     ]
     title = "Index memory per key in bytes, including the key itself"
-    return cost_table(title, ("keys", "stage"), rows)
+    return cost_table(title, ("variant", "stage"), rows)

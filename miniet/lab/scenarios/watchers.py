@@ -19,7 +19,7 @@ from miniet.memory.components import COUNTERPARTS, Component
 from miniet.predict import profile_of
 from miniet.predict.process import stacks
 from miniet.report.run import Stage, Table, Variant
-from miniet.units import counted, number, size
+from miniet.units import counted, number, rough_size, size
 
 NAME = "watchers"
 QUESTION = (
@@ -51,10 +51,10 @@ its own key, with 1,000 watchers per stream."""
 CATCHING_UP_TIMES = 2
 """Catching up costs memory if RSS rises by this many times the memory held before."""
 
-PREDICTED = "Go, predicted, heap and stacks"
+PREDICTED = "etcd, predicted, heap and stacks"
 HERE_GO = "this etcd, heap and stacks"
 RSS = "this server, RSS"
-TRACED_ROW = "this server, traced by Python"
+TRACED_ROW = "this server, traced by tracemalloc"
 
 _KINDS = (Component.WATCH, Component.SERVER)
 _PARTS = [part for kind in _KINDS for part in COUNTERPARTS[kind]]
@@ -222,15 +222,16 @@ def _of_fits(fits: Mapping[str, Fit]) -> Iterator[str]:
     go = fits.get(HERE_GO) or fits.get(PREDICTED)
     if go is not None:
         how = "measured" if HERE_GO in fits else "predicted"
+        costs = [f"about {number(float(f'{cost:.3g}'))} B" for cost in go.weights]
         times = [
             f"{weight / known:.1f}"
             for weight, known in zip(go.weights, PUBLISHED[1:], strict=True)
         ]
         yield (
-            f"In etcd a connection costs {_bytes(go, 0)}, a watch stream "
-            f"{_bytes(go, 1)} and a watcher {_bytes(go, 2)}, heap and stacks together "
-            f"({how}). That is {times[0]}, {times[1]} and {times[2]} times the 17 KB, "
-            "18 KB and 350 B in etcd's documentation."
+            f"In etcd a connection costs {costs[0]}, a watch stream {costs[1]} and a "
+            f"watcher {costs[2]}, counting heap and stacks ({how}). These costs are "
+            f"{times[0]}, {times[1]} and {times[2]} times the 17 KB, 18 KB and 350 B "
+            "in etcd's documentation."
         )
     resident = fits.get(RSS)
     if resident is not None:
@@ -247,26 +248,30 @@ def _bytes(found: Fit, position: int) -> str:
 def _of_backlog(variant: Variant) -> Iterator[str]:
     counts = counts_of(variant, "lagging")
     if not counts.slow_watcher_count:
-        yield f"No watcher fell behind by {number(_events(variant))} events."
+        yield (
+            f"No watcher became slow, even after {number(_events(variant))} unread "
+            "events."
+        )
         return
     lag = cost_of(variant, "lagging", _KINDS, since="watching")
     held = max(counts.held_event_bytes, lag.predicted or 0, lag.measured or 0)
     yield (
-        f"{counted(counts.slow_watcher_count, 'watcher')} that did not read fell "
-        f"{number(_events(variant))} events behind. While they lag, "
-        f"{number(counts.pending_event_count)} events are queued in their streams, "
-        f"sharing {counted(counts.held_event_count, 'distinct event')} of "
-        f"{size(counts.held_event_bytes)}{_in_go(lag)}. Later events are only in the "
-        "database."
+        f"{counted(counts.slow_watcher_count, 'watcher')} whose clients stopped "
+        f"reading fell {number(_events(variant))} events behind. While they lag, "
+        f"{number(counts.pending_event_count)} events are queued in their streams. "
+        f"The queues share {counted(counts.held_event_count, 'distinct event')}, "
+        f"which take {size(counts.held_event_bytes)}{_in_go(lag)}. Later events are "
+        "only in the database."
     )
     yield from _of_catching_up(variant, held)
     late = counts_of(variant, "from the start")
     cost = cost_of(variant, "from the start", _KINDS, since="watching")
     if late.pending_event_count > counts.pending_event_count:
         yield (
-            "A watcher that starts at the oldest revision and does not read queues "
-            f"more than all of those together: {number(late.pending_event_count)} "
-            f"events, up to {number(HISTORY_EVENTS)} in each response, "
+            "One watcher that starts at the oldest revision, and whose client does "
+            "not read, queues more than all the slow watchers together: "
+            f"{number(late.pending_event_count)} events, up to "
+            f"{number(HISTORY_EVENTS)} in each response. These events take "
             f"{size(late.held_event_bytes)}{_in_go(cost)}."
         )
 
@@ -278,9 +283,8 @@ def _of_catching_up(variant: Variant, held: int) -> Iterator[str]:
         return
     more = after.peak_resident_bytes - before.resident_bytes
     peak = (
-        "while the watchers caught up, RSS peaked at "
-        f"{size(after.peak_resident_bytes)}, {size(more)} above the "
-        f"{size(before.resident_bytes)} before"
+        f"while the watchers caught up, RSS rose by {size(more)}, from "
+        f"{size(before.resident_bytes)} to a peak of {size(after.peak_resident_bytes)}"
     )
     if more > CATCHING_UP_TIMES * held:
         yield (
@@ -300,7 +304,7 @@ def _in_go(cost: Cost) -> str:
     if cost.predicted is None:
         return ""
     measured = "" if cost.measured is None else f", measured: {size(cost.measured)}"
-    return f" (predicted for etcd: {size(cost.predicted)}{measured})"
+    return f" (predicted for etcd: about {rough_size(cost.predicted)}{measured})"
 
 
 def _table(fits: dict[str, Fit]) -> Table:
@@ -314,7 +318,10 @@ def _table(fits: dict[str, Fit]) -> Table:
         title="Bytes per connection, stream and watcher",
         columns=("source", "connection", "stream", "watcher", "worst error"),
         rows=tuple(rows),
-        note="Least-squares fit of relative errors; the worst error is that of a "
-        "single stage. Stages are named connections x streams per connection x "
-        "watchers per stream. etcd's RSS includes garbage.",
+        note=(
+            "The costs are a least-squares fit over all stages. worst error: the "
+            "fit's largest relative error at any stage. Each stage's name has the "
+            "form connections x streams per connection x watchers per stream. etcd's "
+            "RSS includes garbage."
+        ),
     )

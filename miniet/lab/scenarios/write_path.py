@@ -12,6 +12,7 @@ from miniet.lab.runner import Findings, Lab
 from miniet.lab.target import Setup
 from miniet.memory.components import COUNTERPARTS, Component
 from miniet.memory.counts import Counts
+from miniet.report.labels import stage_label
 from miniet.report.run import Stage, Table, Variant
 from miniet.units import KIB, counted, number, size
 
@@ -26,9 +27,9 @@ VALUE_BYTES = 4 * KIB
 _COUNTS: tuple[tuple[str, str, Callable[[Counts], int]], ...] = (
     ("raft log", "entries", lambda counts: counts.raft_entry_count),
     ("raft log", "bytes of data", lambda counts: counts.raft_payload_bytes),
-    ("treeIndex", "keys", lambda counts: counts.index_key_count),
-    ("treeIndex", "bytes of keys", lambda counts: counts.index_key_bytes),
-    ("treeIndex", "revisions", lambda counts: counts.index_revision_count),
+    ("key index", "keys", lambda counts: counts.index_key_count),
+    ("key index", "bytes of keys", lambda counts: counts.index_key_bytes),
+    ("key index", "revisions", lambda counts: counts.index_revision_count),
     ("backend", "uncommitted records", lambda counts: counts.backend_uncommitted_count),
     ("backend", "uncommitted bytes", lambda counts: counts.backend_uncommitted_bytes),
     ("backend", "bytes of pages in use", lambda counts: counts.backend_in_use_bytes),
@@ -89,22 +90,21 @@ def _one(variant: Variant) -> Iterator[str]:
     yield (
         f"One put of {size(VALUE_BYTES)} leaves "
         f"{counted(entries, 'entry', 'entries')} of {number(data)} bytes in the raft "
-        f"log, {counted(keys, 'key')} and {counted(revisions, 'revision')} in "
-        "treeIndex, which stores no values, and a key-value pair in the database "
-        "file."
+        f"log, {counted(keys, 'key')} and {counted(revisions, 'revision')} in the key "
+        "index (which stores no values), and a key-value pair in the database file."
     )
     if put.backend_uncommitted_bytes:
         committed = counts_of(variant, "committed")
         yield (
-            f"Right after the put {size(put.backend_uncommitted_bytes)} waited for "
-            f"the backend's next commit, {size(committed.backend_uncommitted_bytes)} "
-            "a moment later. From then on only the raft log keeps the value in "
-            "memory."
+            f"Right after the put, {size(put.backend_uncommitted_bytes)} was waiting "
+            "for the next database commit; a moment later, "
+            f"{size(committed.backend_uncommitted_bytes)} was. After the commit, only "
+            "the raft log keeps the value in memory."
         )
     if not put.raft_unstable_count and "raft_unstable_count" not in unseen:
         yield (
-            "The unstable log and the WAL buffer hold the entry only until it is "
-            "written, which happens before the response."
+            "Raft's unstable log and the WAL buffer hold the entry only until it is "
+            "written to disk, which happens before the server responds."
         )
 
 
@@ -115,13 +115,13 @@ def _many(variant: Variant) -> Iterator[str]:
     per_put = _per_put(before, many)
     python = {name: booked for name, booked, _ in per_put if booked}
     go = {name: predicted for name, _, predicted in per_put if predicted}
-    for who, sizes in (("Python", python), ("etcd (predicted)", go)):
+    for who, sizes in (("miniet", python), ("etcd (predicted)", go)):
         if sizes:
             parts = sorted(sizes.items(), key=lambda item: -item[1])
-            said = ", ".join(f"{name} {number(part)}" for name, part in parts[:4])
+            said = "; ".join(f"{name} {number(part)}" for name, part in parts[:4])
             yield (
-                f"{who}: {number(sum(sizes.values()))} bytes retained per put, "
-                f"averaged over {number(puts)} puts: {said}."
+                f"{who} retains {number(sum(sizes.values()))} bytes per put, averaged "
+                f"over {number(puts)} puts. The largest parts, in bytes: {said}."
             )
 
 
@@ -133,20 +133,23 @@ def _end(variant: Variant) -> Iterator[str]:
     more = deleted.index_revision_count - many.index_revision_count
     if more > 0:
         yield (
-            "Deleting all keys makes treeIndex larger, by "
-            f"{counted(more, 'revision')}: a tombstone each. Compaction removes keys, "
-            "revisions and tombstones."
+            "Deleting all keys makes the key index larger by "
+            f"{counted(more, 'revision')}, one tombstone per key. Compaction removes "
+            "keys, revisions and tombstones."
         )
     yield (
-        f"At the end treeIndex has {counted(end.index_revision_count, 'revision')}, "
-        f"the backend is {size(end.backend_size_bytes)}, and the raft log has "
-        f"{counted(end.raft_entry_count, 'entry', 'entries')} with "
-        f"{size(end.raft_payload_bytes)}: deletion, compaction and defragmentation do "
-        "not shrink it."
+        "At the end, the key index has "
+        f"{counted(end.index_revision_count, 'revision')}, the database is "
+        f"{size(end.backend_size_bytes)}, and the raft log has "
+        f"{counted(end.raft_entry_count, 'entry', 'entries')} "
+        f"({size(end.raft_payload_bytes)}). Deletion, compaction and defragmentation "
+        "do not shrink the raft log."
         if end.raft_payload_bytes >= many.raft_payload_bytes
-        else f"At the end the raft log has {size(end.raft_payload_bytes)}, "
-        f"{size(many.raft_payload_bytes - end.raft_payload_bytes)} less: a "
-        "snapshot truncated it."
+        else (
+            f"At the end, the raft log holds {size(end.raft_payload_bytes)}, which is "
+            f"{size(many.raft_payload_bytes - end.raft_payload_bytes)} less than "
+            "after the puts, because a snapshot truncated the log."
+        )
     )
 
 
@@ -193,7 +196,7 @@ def _growth(variant: Variant) -> Table:
             rows.append((f"{component}, {what}", *changes))
     return Table(
         title="Growth since before the first put",
-        columns=("component", *(stage.name for stage in later)),
+        columns=("component", *(stage_label(stage.name) for stage in later)),
         rows=tuple(rows),
     )
 
@@ -203,6 +206,6 @@ def _bytes(variant: Variant) -> Table:
     rows = [row for row in _per_put(before, many) if any(row[1:])]
     return Table(
         title="Bytes retained per put",
-        columns=("component", "Python, traced", "Go, predicted"),
+        columns=("component", "miniet, traced", "etcd, predicted"),
         rows=tuple(rows),
     )

@@ -37,8 +37,10 @@ def test_prediction_is_made_from_what_a_server_holds(served: Served) -> None:
     words = ["predict", "--server", served.endpoint, "--emulate", "3.6"]
     page = CliRunner().invoke(main, words)
     assert page.exit_code == 0, page.output
-    assert f"A Go etcd 3.6.14 with the counts of {served.endpoint}" in page.stdout
-    assert "most of the live heap is raft log, 30." in page.stdout
+    assert (
+        f"memory of etcd 3.6.14 with the contents of {served.endpoint}" in page.stdout
+    )
+    assert "live heap at the end: raft log, about 30 MiB" in page.stdout
 
 
 def test_page_has_all_three_witnesses_in_80_columns(served: Served) -> None:
@@ -48,7 +50,7 @@ def test_page_has_all_three_witnesses_in_80_columns(served: Served) -> None:
         "Contents",
         "Heap usage by component",
         "Resident memory (RSS)",
-        "Process memory of Go etcd 3.6.14",
+        "Process memory of etcd 3.6.14",
     ):
         assert title in page
     assert max(map(len, page.splitlines())) <= 80
@@ -63,8 +65,9 @@ def test_json_is_a_capture_with_its_prediction(served: Served) -> None:
 
 @pytest.mark.traced
 def test_tracing_is_switched_on_and_off_again(served: Served) -> None:
-    page = memory(served.endpoint, "--trace", "on").stdout
-    assert "since tracing began" in page
+    result = memory(served.endpoint, "--trace", "on")
+    assert result.stderr.startswith("Tracing is now on.")
+    assert "since tracing began" in " ".join(result.stdout.split())
     page = memory(served.endpoint, "--trace", "off").stdout
     assert "Tracing is off" in page
 

@@ -64,18 +64,21 @@ def verdict(found: Variant) -> str:
 
 def test_loading_is_said_to_leave_the_file_out_and_reading_to_bring_it_in() -> None:
     text = verdict(run())
-    assert "Loading does not make the file resident: 2.0 MiB of 118.0 MiB" in text
+    assert (
+        "Writing keys does not make the database file resident: 2.0 MiB of 118.0 MiB"
+        in text
+    )
     assert "Reading every key does: 118.0 MiB of 118.0 MiB" in text
 
 
 def test_loading_that_brought_the_file_in_is_said_to_have_done_so() -> None:
     text = verdict(run(loaded=118))
     assert "does not make" not in text
-    assert "After loading 118.0 MiB of 118.0 MiB are resident" in text
+    assert "After the keys were written, 118.0 MiB of 118.0 MiB are resident" in text
 
 
 def test_start_that_maps_all_of_it_is_explained_by_the_product() -> None:
-    assert "A restart makes the file resident" in verdict(run())
+    assert "A restart makes the database file resident" in verdict(run())
     assert "MAP_POPULATE" in verdict(run())
     assert "LMDB does not preload" in verdict(run("miniet 1"))
 
@@ -92,26 +95,26 @@ def test_server_that_was_not_restarted_is_not_spoken_of() -> None:
 
 def test_deletion_and_compaction_are_said_to_leave_the_file() -> None:
     text = verdict(run())
-    assert "frees 58.0 MiB inside the file, which stays at 118.0 MiB" in text
+    assert "frees 58.0 MiB inside the database file, which stays at 118.0 MiB" in text
 
 
 def test_defragmentation_peaks_with_the_old_file_and_the_new_one() -> None:
     text = verdict(run())
     assert "from 118.0 MiB to 59.0 MiB" in text
-    assert "peaked at 514.0 MiB, 104.0 MiB above the 410.0 MiB before" in text
-    assert "1.9 times the old file size; an unfragmented file would" in text
-    assert "at 2.8 times its size" in text
+    assert "rose by 104.0 MiB, from 410.0 MiB to a peak of 514.0 MiB" in text
+    assert "1.9 times the old file's size. For a file without free pages" in text
+    assert "the factor would be 2.8" in text
 
 
 def test_defragmentation_without_a_peak_is_not_said_to_have_one() -> None:
     quiet = with_stage(run(), "defragmented", peak_resident_bytes=411 * MIB)
-    assert "Both files" not in verdict(quiet)
+    assert "both resident" not in verdict(quiet)
     assert "an increase of 1.0 MiB" in verdict(quiet)
 
 
 def test_pages_unlike_those_of_bbolt_are_named() -> None:
     text = verdict(run("miniet 1", defragmented=1))
-    assert "defragmented 1.0 MiB where 59.0 MiB is predicted" in text
+    assert "'defragmented' (1.0 MiB measured, about 59 MiB predicted)" in text
 
 
 def test_process_that_is_not_known_is_a_gap() -> None:
@@ -125,7 +128,8 @@ def test_process_that_is_not_known_is_a_gap() -> None:
     )
     findings = backend.explain([blind])
     assert findings.not_shown == (
-        "Resident memory: the server's process was not found; pass --pid.",
+        "Resident memory was not measured, because the server's process was not "
+        "found. Pass --pid.",
     )
     assert "resident" not in "\n".join(findings.verdict)
     (table,) = findings.tables

@@ -70,8 +70,8 @@ def test_log_that_kept_the_puts_is_named_with_its_figures() -> None:
     text = verdict(study())
     assert "The raft log is the cause" in text
     assert "the database is 1.0 MiB" in text
-    assert "1,000 entries with 1000.0 MiB" in text
-    assert "treeIndex from 1,000 revisions to 1" in text
+    assert "1,000 entries (1000.0 MiB)" in text
+    assert "key index from 1,000 revisions to 1" in text
     assert "1100.0 MiB to 1.0 MiB" in text
 
 
@@ -94,7 +94,7 @@ def test_reason_names_the_flags_in_force(
 ) -> None:
     text = verdict(study(**flags))
     assert f"after more than {count} entries (--snapshot-count)" in text
-    assert f"the last {catchup} stay" in text
+    assert f"the last {catchup} entries for slow followers" in text
 
 
 def test_restart_is_said_not_to_help_only_if_the_log_came_back() -> None:
@@ -105,7 +105,7 @@ def test_restart_is_said_not_to_help_only_if_the_log_came_back() -> None:
 
 def test_half_of_what_go_shows_is_the_log_and_the_rest_goes_by_itself() -> None:
     (text,) = (part for part in case_study.explain([study()]).verdict if "Go" in part)
-    share = int(text.partition("%")[0].rpartition(" ")[2])
+    share = int(text.partition("%")[0].rpartition("(")[2])
     assert 35 < share < 65
     assert "MADV_DONTNEED" in text
     assert "MADV_FREE" in text
@@ -122,14 +122,14 @@ def test_idle_rss_shrinks_with_current_go_but_not_with_go_1_12() -> None:
 
 def test_snapshot_that_freed_nothing_is_told_with_what_stays() -> None:
     text = verdict(study(), study("often", snapshot=501))
-    assert "With often a snapshot at index 501 freed nothing" in text
-    assert "no more entries than the 5,000 that stay" in text
+    assert "'often', the snapshot at index 501 freed nothing" in text
+    assert "always keeps the last 5,000 entries" in text
 
 
 def test_snapshot_that_took_the_first_entry_alone_freed_nothing() -> None:
     """As etcd does where there are fewer entries than stay."""
     text = verdict(study(entries=25), study("often", 24, snapshot=22, first=2))
-    assert "With often a snapshot at index 22 freed nothing" in text
+    assert "'often', the snapshot at index 22 freed nothing" in text
 
 
 def test_snapshot_that_freed_is_told_with_how_much() -> None:
@@ -137,8 +137,9 @@ def test_snapshot_that_freed_is_told_with_how_much() -> None:
         "few", 100, snapshot=900, snapshot_count="500", snapshot_catchup_entries="100"
     )
     text = verdict(study(), few)
-    assert "With few the log ends with 100 entries with 100.0 MiB, 900.0 MiB less" in (
-        text
+    assert (
+        "'few', the raft log finally holds 100 entries (100.0 MiB), which is 900.0 "
+        "MiB less" in (text)
     )
     assert "Fix: --snapshot-count=500 --snapshot-catchup-entries=100." in text
 
@@ -168,13 +169,13 @@ def test_freed_memory_that_the_process_kept_is_told(
 
 
 def test_variant_without_a_snapshot_says_so() -> None:
-    assert "With same no snapshot was due" in verdict(study(), study("same"))
+    assert "'same', no snapshot was due" in verdict(study(), study("same"))
 
 
 def test_nothing_is_recommended_that_freed_nothing() -> None:
     text = verdict(study(), study("often", snapshot=501))
     assert "No tested setting freed" in text
-    assert "may keep 5000.0 MiB" in text
+    assert "can keep about 4.9 GiB" in text
     assert "Fix" not in text
     assert "No tested" not in verdict(study())
 
@@ -195,9 +196,11 @@ def test_real_etcd_is_held_against_the_prediction() -> None:
         "garbage collected": measured,
     }
     text = verdict(variant("default", collected))
-    assert "Measured when garbage collected: 1012.0 MiB of live heap" in text
+    assert "'garbage collected', the measured live heap was 1012.0 MiB" in text
     assert "1007.8 MiB of it in the raft log" in text
-    assert "Measured when defragmented: 2025.0 MiB RSS; predicted 1" in text
+    assert (
+        "'defragmented', the measured RSS was 2025.0 MiB; the prediction was 1" in text
+    )
     assert "1500" not in text
 
 
@@ -219,7 +222,7 @@ def test_what_a_real_etcd_gave_back_by_itself_is_told_as_measured(
     }
     text = verdict(variant("default", stages))
     assert ("800.0 MiB of garbage and freed heap to the OS" in text) == gone
-    assert ("Of the 1990.0 MiB, 800.0 MiB are freed heap" in text) == lazy
+    assert ("Of the 1990.0 MiB of RSS, 800.0 MiB is freed heap" in text) == lazy
     assert ("in 6 min" in text) == gone
 
 
@@ -269,5 +272,5 @@ def test_members_that_hold_the_same_are_summed_up() -> None:
         for name in ("infra2", "infra1", "infra3")
     ]
     text = verdict(*members)
-    assert "Each of the 3 members holds the same, 3000.0 MiB in total" in text
-    assert "With default, infra1" not in text
+    assert "Each of the 3 members holds the same raft log, 3000.0 MiB in total" in text
+    assert "In variant 'default, infra1" not in text

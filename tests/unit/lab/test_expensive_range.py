@@ -41,12 +41,15 @@ def test_each_further_client_is_told_in_replies() -> None:
     text = verdict(ranges())
     assert "miniet 1 rises by 250.0 MiB for 1 client" in text
     assert "by 1650.0 MiB for 8 concurrent" in text
-    assert "Each additional client costs 200.0 MiB, 2.0 times its response" in text
+    assert "Each additional client costs 200.0 MiB, 2.0 times the response size" in text
 
 
 def test_keys_only_is_shown_to_read_all_values() -> None:
     text = verdict(ranges())
-    assert "keys_only, 4 clients: raises peak RSS by 200.0 MiB (24% of a full" in text
+    assert (
+        "4 concurrent clients, a range request with keys_only raises peak RSS by "
+        "200.0 MiB (24% of" in text
+    )
     assert "reads 25.0 MiB of values for each client" in text
 
 
@@ -68,8 +71,8 @@ def test_go_s_twice_is_told_beside_miniet_only() -> None:
 def test_peaks_are_those_above_what_was_held() -> None:
     (table,) = expensive_range.explain([ranges()]).tables
     assert [row[:2] for row in table.rows][:2] == [
-        ("1 at once", 250),
-        ("2 at once", 450),
+        ("1 concurrent", 250),
+        ("2 concurrent", 450),
     ]
     assert len(table.rows) == len(WHOLE | LESS)
 
@@ -82,4 +85,7 @@ def test_without_the_process_only_what_was_read_is_told() -> None:
     }
     text = verdict(variant("ranges", stages))
     assert "peaks" not in text
-    assert "keys_only, 4 clients: reads 25.0 MiB of values for each client" in text
+    assert (
+        "4 concurrent clients, a range request with keys_only reads 25.0 MiB of "
+        "values for each client" in text
+    )

@@ -56,15 +56,19 @@ def test_lease_and_key_cost_what_is_predicted_for_each() -> None:
     text = verdict(run())
     lease = predicted(run(), "granted")
     key = predicted(run(), "attached", "granted")
-    assert f"A lease takes {lease} B in etcd." in text
-    assert f"an attached key takes {key} B in etcd, in addition to its index" in text
+    assert f"A lease takes about {lease} B in etcd." in text
+    assert (
+        f"an attached key takes about {key} B in etcd, in addition to its index" in text
+    )
 
 
 def test_python_s_bytes_stand_beside_it() -> None:
     text = verdict(run(booked=(3_180_000, 6_210_000, 890_000)))
-    assert "B in etcd, 318 B in miniet." in text
-    assert "B in etcd, 303 B in miniet, in addition" in text
-    assert f"leaves {predicted(run(), 'revoked')} B in etcd, 89 B in miniet" in text
+    assert "B in etcd (318 B in miniet)." in text
+    assert "B in etcd (303 B in miniet), in addition" in text
+    assert (
+        f"leaves about {predicted(run(), 'revoked')} B in etcd (89 B in miniet)" in text
+    )
 
 
 def test_what_stays_of_revoked_leases_is_explained() -> None:
@@ -77,14 +81,14 @@ def test_what_stays_of_revoked_leases_is_explained() -> None:
 
 def test_leases_that_were_not_revoked_are_counted() -> None:
     text = verdict(run(left=3))
-    assert "3 leases were left after revoking" in text
+    assert "still had 3 leases after the experiment revoked its own" in text
     assert "never shrink" not in text
 
 
 def test_table_has_a_row_for_each_cost() -> None:
     (table,) = leases.explain([run()]).tables
     assert [row[1] for row in table.rows] == [
-        "per lease granted",
-        "per key attached",
-        "left per lease revoked",
+        "per granted lease",
+        "per attached key",
+        "retained per revoked lease",
     ]

@@ -28,20 +28,23 @@ def test_cut_is_found_and_told_with_the_most_and_the_least() -> None:
     logs = [held(1, n, snapshot_count="50") for n in (40, 80)]
     logs += [held(61, 90, snapshot_count="50"), held(71, 140, snapshot_count="50")]
     (text, *_) = raft_log.explain([life("small", logs)]).verdict
-    assert text.startswith("small: snapshots are due every 50 entries, and retain")
+    assert text.startswith(
+        "In variant 'small', the server truncates the raft log every 50 entries and "
+        "keeps"
+    )
     assert "held up to 80 entries (7.8 KiB)" in text
     assert "minimum after truncation was 30 entries" in text
 
 
 def test_log_that_only_grew_was_not_cut() -> None:
     (text, *_) = raft_log.explain([life("big", [held(1, 10), held(1, 20)])]).verdict
-    assert "big: the log was never truncated" in text
+    assert "'big', the raft log was never truncated" in text
     assert "all 20 entries" in text
 
 
 def test_first_snapshot_that_cuts_one_entry_is_no_cut() -> None:
     (text, *_) = raft_log.explain([life("big", [held(1, 10), held(2, 20)])]).verdict
-    assert "the log was never truncated" in text
+    assert "the raft log was never truncated" in text
 
 
 def test_entry_costs_go_more_than_its_data_and_small_ones_most() -> None:

@@ -45,18 +45,24 @@ def verdict(*variants: Variant) -> str:
 def test_entries_that_sufficed_are_said_to() -> None:
     text = verdict(*pair("default", 20_000))
     assert text.startswith("No snapshot was needed")
-    assert "After 10,000 missed entries the leader's log held 11,010" in text
+    assert "missed 10,000 entries, and the leader's raft log held 11,010" in text
     assert "needed a snapshot" not in text
 
 
 def test_database_is_told_with_its_cost_for_the_leader() -> None:
     text = verdict(*pair("default", 5_000))
     assert text.startswith("The leader truncates its raft log")
-    assert "default: After 1,000 missed entries the leader's log held 1,010" in text
-    assert "from the log and received 1.0 MiB. After 10,000 missed entries" in text
     assert (
-        "held 5,000 (4.9 MiB), too few: the follower needed a snapshot and received "
-        "9.8 MiB, and the leader's memory grew by 30.0 MiB." in text
+        "'default': The follower missed 1,000 entries, and the leader's raft log held "
+        "1,010" in text
+    )
+    assert (
+        "from the log and received 1.0 MiB. The follower missed 10,000 entries" in text
+    )
+    assert (
+        "held 5,000 entries (4.9 MiB). That was too few, so the follower needed a "
+        "snapshot and received 9.8 MiB, and the leader's memory grew by 30.0 MiB."
+        in text
     )
 
 

@@ -72,7 +72,7 @@ def history(*, booked: tuple[int, int] | None = None, **fields: Any) -> Variant:
 def predicted(found: Variant, name: str) -> str:
     """Return what a key is predicted to take at a stage."""
     size = cost_of(found, name, [Component.MVCC]).per(KEYS).predicted
-    return f"{size:,} B in etcd"
+    return f"about {size:,} B in etcd"
 
 
 def verdict(*variants: Variant) -> str:
@@ -88,7 +88,10 @@ def test_key_is_said_to_cost_what_is_predicted() -> None:
 def test_deleted_keys_go_with_the_compaction() -> None:
     found = deleted()
     text = verdict(found)
-    assert f"a tombstone to each: {predicted(found, 'deleted')} per key" in text
+    assert (
+        f"a tombstone to each, so a key then takes {predicted(found, 'deleted')}"
+        in text
+    )
     assert "removes the keys, leaving 0 B in etcd" in text
 
 
@@ -102,14 +105,14 @@ def test_compaction_does_not_shrink_the_slices_of_a_live_key_in_go() -> None:
     text = verdict(history())
     assert "990,000 revisions from 10,000 live keys" in text
     assert "compaction does not shrink a live key" in text
-    assert "as measured" not in text
+    assert "measurement confirms" not in text
 
 
 def test_array_goes_with_the_put_that_makes_it_grow() -> None:
     found = history()
     text = verdict(found)
     assert f"stays at {predicted(found, MORE)}; put number 29" in text
-    assert f"reallocates it, leaving {predicted(found, ONE_MORE)}" in text
+    assert f"reallocates the array, leaving {predicted(found, ONE_MORE)}" in text
 
 
 def test_python_list_that_is_cut_is_said_to_shrink_only_if_it_did() -> None:
@@ -133,13 +136,15 @@ def measured(loaded_mib: float, compacted_mib: float) -> Variant:
 
 
 def test_real_etcd_that_agrees_is_a_witness() -> None:
-    assert "the backing array, as measured" in verdict(measured(25, 25))
+    assert "the backing array, which the measurement confirms" in verdict(
+        measured(25, 25)
+    )
 
 
 def test_real_etcd_that_does_not_agree_is_said_so() -> None:
     text = verdict(measured(25, 10))
-    assert "as measured" not in text
-    assert "1,573 B less were measured" in text  # 15 MiB of 10,000 keys
+    assert "measurement confirms" not in text
+    assert "measured size fell by 1,573 B" in text  # 15 MiB of 10,000 keys
 
 
 def test_small_index_is_not_measured_by_a_whole_heap() -> None:
@@ -157,11 +162,12 @@ def test_small_index_is_not_measured_by_a_whole_heap() -> None:
 
 def test_table_has_a_column_for_each_witness_that_is_there() -> None:
     (table,) = tree_index.explain([deleted()]).tables
-    assert table.columns == ("keys", "stage", "Go, predicted")
+    assert table.columns == ("variant", "stage", "etcd, predicted")
     assert [row[1] for row in table.rows] == ["loaded", "deleted", "compacted"]
 
 
 def test_missing_tracing_is_a_gap() -> None:
     assert tree_index.explain([deleted()]).not_shown == (
-        "Python memory: tracemalloc is not enabled on this server.",
+        "Python memory was not measured, because tracemalloc is not enabled on this "
+        "server.",
     )

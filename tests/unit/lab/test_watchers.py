@@ -90,16 +90,17 @@ def test_prediction_is_held_against_the_documented_costs() -> None:
     text = verdict(idle())
     assert "(predicted)" in text
     assert "times the 17 KB, 18 KB and 350 B" in text
-    assert "That is 7." in text
+    assert "These costs are 7." in text
 
 
 def test_measured_costs_of_a_real_etcd_come_before_the_prediction() -> None:
     text = verdict(idle(live=(34_000, 18_000, 700)))
     assert (
-        "a connection costs 34,000 B, a watch stream 18,000 B and a watcher 700 B"
+        "a connection costs about 34,000 B, a watch stream about 18,000 B and a "
+        "watcher about 700 B"
     ) in text
     assert "(measured)" in text
-    assert "is 2.0, 1.0 and 2.0 times the" in text
+    assert "are 2.0, 1.0 and 2.0 times the" in text
 
 
 def test_growth_of_the_process_is_said() -> None:
@@ -134,23 +135,24 @@ def test_process_that_is_not_known_has_no_row() -> None:
 
 def test_slow_watcher_costs_when_it_catches_up_not_while_it_lags() -> None:
     text = verdict(backlog())
-    assert "10 watchers that did not read fell 20,000 events behind" in text
+    assert "10 watchers whose clients stopped reading fell 20,000 events behind" in text
     assert (
-        "1,280 events are queued in their streams, sharing 128 distinct events" in text
+        "1,280 events are queued in their streams. The queues share 128 distinct events"
+        in text
     )
     assert "memory when it catches up, not while it lags" in text
-    assert "peaked at 220.0 MiB, 135.0 MiB above the 85.0 MiB before" in text
+    assert "rose by 135.0 MiB, from 85.0 MiB to a peak of 220.0 MiB" in text
 
 
 def test_catching_up_that_took_little_is_not_said_to_cost() -> None:
     text = verdict(backlog(peak_mib=86))
     assert "not while it lags" not in text
-    assert "peaked at 86.0 MiB, 1.0 MiB above" in text
+    assert "rose by 1.0 MiB, from 85.0 MiB to a peak of 86.0 MiB" in text
 
 
 def test_watchers_that_kept_up_are_not_called_slow() -> None:
     text = verdict(backlog(slow=0))
-    assert text == "No watcher fell behind by 20,000 events."
+    assert text == "No watcher became slow, even after 20,000 unread events."
 
 
 def test_watcher_from_the_start_is_named_if_more_waits_for_it() -> None:

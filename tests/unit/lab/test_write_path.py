@@ -64,11 +64,13 @@ def verdict(found: Variant) -> str:
 def test_one_put_is_followed_by_what_each_room_has_more() -> None:
     text = verdict(path())
     assert "leaves 1 entry of 4,128 bytes in the raft log, 1 key and 1 revision" in text
-    assert "4.0 KiB waited for the backend's next commit, 0 B a moment later" in text
+    assert (
+        "4.0 KiB was waiting for the next database commit; a moment later, 0 B" in text
+    )
 
 
 def test_commit_is_not_told_where_nothing_waited() -> None:
-    assert "next commit" not in verdict(path(waits=0))
+    assert "next database commit" not in verdict(path(waits=0))
 
 
 def test_rooms_that_pass_it_on_are_told_where_they_are_seen() -> None:
@@ -81,15 +83,16 @@ def test_rooms_that_pass_it_on_are_told_where_they_are_seen() -> None:
 def test_bytes_per_put_are_those_between_one_and_many() -> None:
     text = verdict(path())
     assert (
-        "Python: 4,600 bytes retained per put, averaged over 1,000 puts: raft log 4,300"
+        "miniet retains 4,600 bytes per put, averaged over 1,000 puts. The largest "
+        "parts, in bytes: raft log 4,300"
     ) in text
-    assert "etcd (predicted): " in text
+    assert "etcd (predicted) retains " in text
 
 
 def test_deleting_is_told_to_grow_the_index() -> None:
-    assert "makes treeIndex larger, by 1,001 revisions" in verdict(path())
+    assert "makes the key index larger by 1,001 revisions" in verdict(path())
 
 
 def test_log_that_stays_is_told_so_and_one_that_was_cut_too() -> None:
-    assert "do not shrink it" in verdict(path())
-    assert "a snapshot truncated it" in verdict(path(end_entries=100))
+    assert "do not shrink the raft log" in verdict(path())
+    assert "a snapshot truncated the log" in verdict(path(end_entries=100))

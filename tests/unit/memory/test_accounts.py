@@ -36,7 +36,7 @@ def test_rows_add_up_to_what_is_resident(made: Capture) -> None:
     assert made.process is not None
     rows = accounts(made)
     assert sum(row.bytes for row in rows) == made.process.resident_bytes
-    assert rows[-1].name == "remainder"
+    assert rows[-1].name == "unexplained"
     assert all(row.note for row in rows)
 
 
@@ -45,25 +45,25 @@ def test_every_component_is_a_row_while_tracing_is_on() -> None:
     assert {name: row.bytes for name, row in rows.items()} == {
         "baseline": 3_900,
         "raft log": 400,
-        "treeIndex": 0,
+        "key index": 0,
         "backend": 0,
         "leases": 0,
         "watchers": 0,
         "WAL buffers": 0,
         "engine": 0,
         "connections, requests": 100,
-        "other traced": 7,
-        "tracer": 60,
-        "mapped backend pages": 500,
-        "remainder": 10_000 - 3_900 - 400 - 100 - 7 - 60 - 500,
+        "other Python objects": 7,
+        "tracemalloc": 60,
+        "mapped database file": 500,
+        "unexplained": 10_000 - 3_900 - 400 - 100 - 7 - 60 - 500,
     }
 
 
 def test_without_tracing_the_remainder_says_that_components_are_in_it() -> None:
     rows = by_name(capture())
-    assert list(rows) == ["baseline", "mapped backend pages", "remainder"]
-    assert rows["remainder"].bytes == 10_000 - 3_900 - 500
-    assert "tracing is off" in rows["remainder"].note
+    assert list(rows) == ["baseline", "mapped database file", "unexplained"]
+    assert rows["unexplained"].bytes == 10_000 - 3_900 - 500
+    assert "tracing is off" in rows["unexplained"].note
 
 
 def test_pages_of_the_file_are_not_counted_in_the_baseline_too() -> None:
@@ -71,14 +71,14 @@ def test_pages_of_the_file_are_not_counted_in_the_baseline_too() -> None:
         process=ProcessMemory(resident_bytes=4_000, mapped_bytes=100),
         baseline=ProcessMemory(resident_bytes=4_000, mapped_bytes=100),
     )
-    assert by_name(made)["remainder"].bytes == 0
+    assert by_name(made)["unexplained"].bytes == 0
 
 
 def test_a_negative_remainder_is_shown_with_its_reason() -> None:
     made = capture(process=ProcessMemory(resident_bytes=3_000))
-    remainder = by_name(made)["remainder"]
+    remainder = by_name(made)["unexplained"]
     assert remainder.bytes == -900
-    assert "freed baseline" in remainder.note
+    assert "also counted in the baseline" in remainder.note
 
 
 def test_a_real_etcd_has_the_parts_of_its_heap() -> None:
@@ -105,5 +105,5 @@ def test_of_this_process_what_was_allocated_is_found() -> None:
     finally:
         tracing.stop()
     rows = by_name(made)
-    assert rows["other traced"].bytes >= len(kept)
-    assert abs(rows["remainder"].bytes) < 8 << 20
+    assert rows["other Python objects"].bytes >= len(kept)
+    assert abs(rows["unexplained"].bytes) < 8 << 20

@@ -39,9 +39,13 @@ def test_components_are_keys_by_their_names() -> None:
 DAMAGES: dict[str, tuple[dict[str, Any], str]] = {
     "other file": (
         {"format": "run"},
-        "this is not a capture; create one with `miniet memory capture`",
+        "this is not a capture file; create one with `miniet memory capture`",
     ),
-    "version": ({"version": 2}, "unsupported capture version 2; expected version 1"),
+    "version": (
+        {"version": 2},
+        "unsupported capture version 2; expected version 1. Read the file with the "
+        "miniet release that wrote it",
+    ),
     "text for number": (
         {"process": {"resident_bytes": "1"}},
         "process.resident_bytes: expected a whole number, got '1'",

@@ -82,7 +82,8 @@ def test_without_tracing_there_is_no_growth_by_component_and_it_says_so() -> Non
     found = compare(capture(traced=traced(raft=400)), capture())
     assert found.components == ()
     assert found.notes == (
-        "tracing was off in the second capture, so growth by component is unavailable",
+        "tracing was off in the second capture, so growth by component is "
+        "unavailable; start tracing with `miniet memory ENDPOINT --trace on`",
     )
 
 
@@ -93,7 +94,10 @@ def test_nobody_misses_the_tracing_of_a_real_etcd() -> None:
 
 def test_different_products_are_compared_and_it_says_so() -> None:
     found = compare(capture(product="etcd 3.4.23"), capture())
-    assert "the server versions differ: etcd 3.4.23, miniet 0.1.0" in found.notes
+    assert (
+        "the captures are from different server versions, etcd 3.4.23 and miniet 0.1.0"
+        in found.notes
+    )
 
 
 def test_processes_on_other_machines_are_left_out() -> None:

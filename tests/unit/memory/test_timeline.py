@@ -102,7 +102,7 @@ def test_growth_is_between_the_points_of_a_time(
     growth = timeline.growth(0.5, 2.5)
     assert growth.process == (Change("resident_bytes", 5_000, 7_000),)
     assert growth.seconds == 1.0
-    with pytest.raises(ValueError, match="no point between 7 s and 9 s"):
+    with pytest.raises(ValueError, match="no samples between 7 s and 9 s"):
         timeline.growth(7, 9)
 
 

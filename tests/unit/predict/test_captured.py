@@ -63,7 +63,9 @@ def test_log_that_nobody_counted_is_taken_from_the_heap_profile() -> None:
 def test_log_that_nothing_shows_is_said_to_be_unknown() -> None:
     prediction = predict_capture(RESTARTED)
     assert prediction.unknown == (GoComponent.RAFT,)
-    assert prediction.notes[0].startswith("Unavailable: raft log. Live heap and RSS")
+    assert prediction.notes[0].startswith(
+        "No data is available for raft log, so the predicted live heap and RSS"
+    )
 
 
 def test_component_that_the_profile_does_not_show_is_small_not_unknown() -> None:

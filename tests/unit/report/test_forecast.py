@@ -36,7 +36,7 @@ def forecast(largest: GoComponent, mib: float = 100) -> Forecast:
 def test_component_that_dominates_is_named_and_explained(key: GoComponent) -> None:
     said = dominant(forecast(key))
     assert said.startswith(
-        f"Loaded: most of the live heap is {key.label}, 100.0 MiB or 93%. "
+        f"Largest part of the live heap at the end: {key.label}, about 100 MiB (93%). "
     )
     assert said.endswith(".")
 
@@ -49,14 +49,14 @@ def test_raft_log_is_explained_by_its_counts() -> None:
 
 def test_what_is_not_live_is_named() -> None:
     assert remainder(forecast(GoComponent.RAFT)) == (
-        "Predicted RSS is about 300.0 MiB (range 150.0 MiB to 600.0 MiB): 108.0 MiB "
-        "of live heap, 10.0 MiB of mapped database pages, and 182.0 MiB of garbage, "
-        "retained free heap, stacks and code."
+        "Predicted RSS is about 300 MiB (range 150 MiB to 600 MiB): 110 MiB of live "
+        "heap, 10 MiB for the mapped database file, and 180 MiB for Go garbage, Go "
+        "freed heap, the program and its runtime."
     )
 
 
 def test_small_components_are_summed_up_and_none_is_lost() -> None:
-    page = text.write(forecast_page("title", [forecast(GoComponent.RAFT, 1000)]))
+    page = text.write(forecast_page("title", [forecast(GoComponent.RAFT, 992)]))
     table = page.partition("The process")[0]
     assert "raft log" in table
     assert "leases" not in table

@@ -12,6 +12,6 @@ def test_what_a_leader_keeps_for_other_members_is_told() -> None:
     )
     rows = held_sheet(capture("", held, process(1, 0))).rows
     told = {row[0]: str(row[2]) for row in rows}
-    assert "3.0 MiB sent to followers, not acknowledged" in told["raft log"]
+    assert "3.0 MiB sent to followers but not yet acknowledged" in told["raft log"]
     sent = told["connections, requests"]
-    assert sent == "12 messages queued for peers, 1 database being sent"
+    assert sent == "12 messages queued for peers, 1 snapshot being sent to peers"

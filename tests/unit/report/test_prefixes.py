@@ -36,7 +36,7 @@ def _verdict(held: dict[bytes, dict[str, int]]) -> str:
         ({b"/registry/events/a/x": {"value_bytes": 5 * MIB}}, "--event-ttl"),
         (
             {b"/registry/secrets/a/x": {"value_bytes": 5 * MIB}},
-            "Most of that is in /registry/secrets/a/. Helm stores",
+            "Most of that data is under /registry/secrets/a/. Helm stores",
         ),
         (
             {b"%032x" % (n << 99): {"value_bytes": MIB} for n in range(9)},
@@ -44,7 +44,7 @@ def _verdict(held: dict[bytes, dict[str, int]]) -> str:
         ),
         (
             {b"/registry/r%d/x" % n: {"value_bytes": MIB} for n in range(9)},
-            "No prefix dominates. The largest, /registry/r0/, has 11 % of 9.0 MiB",
+            "No prefix dominates. The largest, /registry/r0/, holds 11 % of 9.0 MiB",
         ),
     ],
     ids=[
@@ -60,4 +60,6 @@ def test_verdict_names_the_prefix_and_what_makes_it_less(
 
 def test_small_store_gets_no_advice() -> None:
     verdict = _verdict({b"/a/x": {"value_bytes": MIB}})
-    assert verdict == ("/a/ holds 100 % of 1.0 MiB of keys and values: 1.0 MiB live.")
+    assert verdict == (
+        "/a/ holds 100 % of 1.0 MiB of keys and values: 1.0 MiB of live data."
+    )
