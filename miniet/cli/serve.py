@@ -115,7 +115,7 @@ def _help_rows(flag: Flag) -> Iterator[tuple[str, str]]:
     default = f" [default: {flag.default_text}]" if flag.default_text else ""
     value = "[=BOOL]" if flag.kind is BOOL else f" {flag.kind.metavar}"
     yield f"--{flag.name}{value}", flag.help + default
-    for alias in flag.names[1:]:
+    for alias in flag.aliases:
         yield f"--{alias}{value}", "Older name of the flag above."
 
 

@@ -67,7 +67,7 @@ def _server_flags():
     for section, flags in groupby(FIELD_OF_FLAG, key=attrgetter("section")):
         rows = [
             (
-                ", ".join(f"`--{name}`" for name in flag.names),
+                ", ".join(f"`--{name}`" for name in (flag.name, *flag.aliases)),
                 f"`{FIELD_OF_FLAG[flag]}`",
                 flag.default_text and f"`{flag.default_text}`",
                 flag.help,

@@ -30,7 +30,7 @@ class Flag:
     """One setting on the command line."""
 
     names: tuple[str, ...]
-    """Names without dashes. The first is etcd 3.6's; the others are older names."""
+    """Names without dashes. Captures record the last one, so keep the order."""
     kind: Kind
     default_text: str
     """The default as a user would write it."""
@@ -39,8 +39,14 @@ class Flag:
 
     @property
     def name(self) -> str:
-        """The flag's main name."""
-        return self.names[0]
+        """The flag's name in etcd 3.6."""
+        plain = (name for name in self.names if not name.startswith("experimental-"))
+        return next(plain, self.names[0])
+
+    @property
+    def aliases(self) -> tuple[str, ...]:
+        """The flag's older names."""
+        return tuple(name for name in self.names if name != self.name)
 
 
 class Implied(str):
@@ -66,7 +72,7 @@ def setting(
     """Declare a field of `Settings`.
 
     Args:
-        names: separated by spaces, the main name first.
+        names: separated by spaces.
         derived: the field's default is None, and `Config` derives the value;
             `default_text` describes it for the help.
     """

@@ -55,7 +55,7 @@ class Settings:
         derived=True,
     )
     snapshot_catchup_entries: int = _member(
-        "snapshot-catchup-entries experimental-snapshot-catchup-entries",
+        "experimental-snapshot-catchup-entries snapshot-catchup-entries",
         UINT,
         "5000",
         "Raft entries kept in memory after a snapshot, for slow followers.",
@@ -201,7 +201,7 @@ class Settings:
         "Reject membership changes that could lose quorum.",
     )
     max_learners: int = _cluster(
-        "max-learners experimental-max-learners",
+        "experimental-max-learners max-learners",
         INT,
         "1",
         "Maximum number of learners in the cluster.",
@@ -337,8 +337,8 @@ class Settings:
         "Comma-separated hostnames; a peer certificate must match one of them.",
     )
     peer_skip_client_san_verification: bool = _security(
-        "peer-skip-client-san-verification "
-        "experimental-peer-skip-client-san-verification",
+        "experimental-peer-skip-client-san-verification "
+        "peer-skip-client-san-verification",
         BOOL,
         "false",
         "Accept a peer certificate that does not match the peer's address.",
@@ -419,25 +419,25 @@ class Settings:
     )
 
     compaction_batch_limit: int = _experimental(
-        "compaction-batch-limit experimental-compaction-batch-limit",
+        "experimental-compaction-batch-limit compaction-batch-limit",
         INT,
         "1000",
         "Maximum number of revisions deleted per compaction batch; 0 = default.",
     )
     compaction_sleep_interval_s: float = _experimental(
-        "compaction-sleep-interval experimental-compaction-sleep-interval",
+        "experimental-compaction-sleep-interval compaction-sleep-interval",
         DURATION,
         "10ms",
         "Pause between compaction batches.",
     )
     watch_progress_notify_interval_s: float = _experimental(
-        "watch-progress-notify-interval experimental-watch-progress-notify-interval",
+        "experimental-watch-progress-notify-interval watch-progress-notify-interval",
         DURATION,
         "10m",
         "Interval of progress notifications for idle watchers that request them.",
     )
     warning_apply_duration_s: float = _experimental(
-        "warning-apply-duration experimental-warning-apply-duration",
+        "experimental-warning-apply-duration warning-apply-duration",
         DURATION,
         "100ms",
         "Apply latency above which a request counts as slow in the metrics.",
@@ -461,7 +461,7 @@ class Settings:
         "Compare data hashes with the peers at startup, before serving clients.",
     )
     corrupt_check_time_s: float = _experimental(
-        "corrupt-check-time experimental-corrupt-check-time",
+        "experimental-corrupt-check-time corrupt-check-time",
         DURATION,
         "0s",
         "Interval between cluster-wide corruption checks; 0 = disabled.",
@@ -473,7 +473,7 @@ class Settings:
         "Periodically compare the members' compaction hashes to detect corruption.",
     )
     compact_hash_check_time_s: float = _experimental(
-        "compact-hash-check-time experimental-compact-hash-check-time",
+        "experimental-compact-hash-check-time compact-hash-check-time",
         DURATION,
         "1m",
         "Interval between compaction hash checks.",
