@@ -14,7 +14,6 @@ from miniet.cli.reading import (
     sources_argument,
     wal_dir_option,
 )
-from miniet.cli.target import access_flags
 from miniet.cli.types import Count, Size
 from miniet.client import Credentials
 from miniet.doctor.diagnosis import diagnose
@@ -109,7 +108,7 @@ def _report(
 ) -> MemberReport:
     access = ""
     if member.endpoint:
-        access = access_flags(credentials, credentials.endpoint(member.endpoint))
+        access = credentials.login_flags(credentials.endpoint(member.endpoint))
     diagnosis = diagnose(member, access=access, listing_clients=listing_clients)
     return MemberReport(member, diagnosis)
 

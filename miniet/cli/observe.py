@@ -13,7 +13,7 @@ import click
 from miniet import commands
 from miniet.cli.reading import Forecast, credentials_options, give_up
 from miniet.cli.signals import exit_on_signals, without_ctrl_c
-from miniet.cli.target import access_flags, choose_endpoint, is_path, targets
+from miniet.cli.target import choose_endpoint, is_path, targets
 from miniet.cli.types import Duration
 from miniet.client import ClientError, Credentials, EtcdClient
 from miniet.commands import Etcdctl, Placeholder, ShellCommand
@@ -129,7 +129,7 @@ def command(
         with EtcdClient(endpoint, credentials=credentials) as client:
             plan = plan_of(client, peer_url)
         observer.check(plan, force=force)
-        etcdctl = Etcdctl.parse(access_flags(credentials, client.endpoint))
+        etcdctl = Etcdctl.parse(credentials.login_flags(client.endpoint))
         click.echo(_announcement(plan, etcdctl, credentials), err=True)
         if not yes:
             click.confirm("Join?", abort=True, err=True)

@@ -142,7 +142,7 @@ class Reader:
         """Flags that every etcdctl command needs for this server; empty for files."""
         if is_path(self.target):
             return ""
-        return self._credentials.access(self._credentials.endpoint(self.target), {})
+        return self._credentials.login_flags(self._credentials.endpoint(self.target))
 
     def read(self, label: str = "") -> tuple[Capture, Prediction]:
         """Take a capture; if that fails, print the reason and exit with status 2."""

@@ -14,8 +14,7 @@ from rich.console import Console
 from rich.progress import Progress
 
 from miniet.client import ClientError, Credentials, EtcdClient
-from miniet.client.endpoint import Endpoint, split_endpoints, without_userinfo
-from miniet.commands import ASK_PASSWORD, has_other_password
+from miniet.client.endpoint import split_endpoints, without_userinfo
 from miniet.evidence import EvidenceError, collect
 from miniet.evidence.model import Kind
 from miniet.evidence.sources import is_path
@@ -24,7 +23,6 @@ from miniet.memory.prefixes import PrefixTally
 from miniet.terminal import escape
 
 __all__ = [
-    "access_flags",
     "choose_endpoint",
     "drop_userinfo",
     "is_path",
@@ -113,13 +111,6 @@ def choose_endpoint(target: str, credentials: Credentials) -> str:
             print_notes([f"Using {endpoint}, the first endpoint that responded."])
             return endpoint
     raise ClientError("; ".join(errors), "UNAVAILABLE")
-
-
-def access_flags(credentials: Credentials, endpoint: Endpoint) -> str:
-    """Return the flags with which printed commands log in as miniet did."""
-    flags = credentials.access(endpoint, {})
-    is_stale = has_other_password(credentials.user, credentials.password)
-    return f"{flags} {ASK_PASSWORD}" if is_stale else flags
 
 
 def read_files(

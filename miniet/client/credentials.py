@@ -9,6 +9,7 @@ from pathlib import Path
 
 from miniet.client.endpoint import Endpoint, has_scheme
 from miniet.client.errors import ClientError
+from miniet.commands import ASK_PASSWORD, has_other_password
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -70,6 +71,12 @@ class Credentials:
         except OSError as error:  # also an SSLError, which does not name the file
             raise ClientError(self._unreadable(error)) from error
         return context
+
+    def login_flags(self, endpoint: Endpoint) -> str:
+        """Return the flags with which printed commands log in as miniet did."""
+        flags = self.access(endpoint, {})
+        is_stale = has_other_password(self.user, self.password)
+        return f"{flags} {ASK_PASSWORD}" if is_stale else flags
 
     def access(
         self, endpoint: Endpoint, environment: Mapping[str, str] = os.environ

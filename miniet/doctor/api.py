@@ -40,5 +40,5 @@ def diagnose(
         raise TypeError("pass endpoints and paths, or a single Evidence or Capture")
     access = ""
     if isinstance(evidence, Evidence) and evidence.endpoint:
-        access = credentials.access(credentials.endpoint(evidence.endpoint), {})
+        access = credentials.login_flags(credentials.endpoint(evidence.endpoint))
     return diagnosis.diagnose(evidence, access=access, listing_clients=listing_clients)
