@@ -71,7 +71,7 @@ def test_log_is_read_from_its_files(capture: Capture) -> None:
 def test_heap_and_process_are_of_one_time(capture: Capture) -> None:
     """What a collection lets go of is not left in the remainder."""
     rest = accounts(capture)[-1]
-    assert rest.name == "remainder"
+    assert rest.name == "unexplained"
     # The program's pages, 20 MiB, and the runtime's tables; what it gives back in
     # the milliseconds between the two readings makes it less.
     assert rest.bytes < 34 * MIB
@@ -124,5 +124,5 @@ def test_other_process_is_refused(etcd: RealEtcd, tmp_path: Path) -> None:
 
 
 def test_tracing_is_refused_in_a_line(etcd: RealEtcd) -> None:
-    with pytest.raises(ClientError, match="only miniet can trace"):
+    with pytest.raises(ClientError, match="works only on a miniet server"):
         set_tracing(etcd.client_url, on=True)
