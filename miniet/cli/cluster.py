@@ -8,6 +8,7 @@ from collections.abc import Iterable, Sequence
 
 import click
 
+from miniet.cli.bounds import hide_bounds
 from miniet.cli.signals import exit_on_signals
 from miniet.cluster.cluster import MINIET, Address, Cluster
 from miniet.cluster.events import Events, look
@@ -29,12 +30,11 @@ _ACTIONS = {
 
 @click.command(
     context_settings={"ignore_unknown_options": True},
-    short_help="Run a local multi-member cluster.",
     options_metavar="[OPTIONS] [ETCD FLAGS]",
 )
 @click.option(
     "--members",
-    type=click.IntRange(1, _MEMBERS_MAX),
+    type=hide_bounds(click.IntRange(1, _MEMBERS_MAX)),
     default=3,
     show_default=True,
     help="Number of cluster members.",

@@ -5,6 +5,7 @@ from pathlib import Path
 
 import click
 
+from miniet.cli.bounds import hide_bounds
 from miniet.cli.html_report import html_option, save_report
 from miniet.cli.prometheus import prometheus_options
 from miniet.cli.reading import (
@@ -26,7 +27,7 @@ from miniet.report.html.diagnosis import diagnosis_page
 from miniet.units import MIB
 
 
-@click.command("doctor", short_help="Explain an etcd's memory usage, and what to fix.")
+@click.command("doctor")
 @prometheus_options
 @sources_argument
 @click.option(
@@ -44,7 +45,7 @@ from miniet.units import MIB
 @credentials_options
 @click.option(
     "--listing-clients",
-    type=Count(min=0),
+    type=hide_bounds(Count(min=0)),
     default=1,
     metavar="N",
     help="Size the advised memory limit for N clients that list all keys "

@@ -59,7 +59,7 @@ def _peer_options(command: Callable[..., Any]) -> Callable[..., Any]:
     return command
 
 
-@click.command("observe", short_help="Join a cluster as a learner and count its data.")
+@click.command("observe")
 @targets("endpoint")
 @click.option("--yes", is_flag=True, help="Join without asking for confirmation.")
 @click.option(

@@ -40,15 +40,16 @@ _OPTIONS: dict[str, dict[str, Any]] = {
     "since": {
         "type": _Period(least=1),
         "metavar": "DURATION",
-        "help": "Length of the period to read [24h].",
+        "help": "Length of the period to read. [default: 24h]",
     },
     "until": {
         "metavar": "TIME",
-        "help": "End of the period: 2025-03-01T04:00Z, or 2h for two hours ago [now].",
+        "help": "End of the period: 2025-03-01T04:00Z, or 2h for two hours ago. "
+        "[default: now]",
     },
     "selector": {
         "metavar": "LABELS",
-        "help": "Label matchers, such as 'job=\"etcd\"' [every etcd].",
+        "help": "Label matchers, such as 'job=\"etcd\"'. [default: every etcd]",
     },
     "prometheus-token-file": {"type": _FILE, "help": "Bearer token for Prometheus."},
     "prometheus-cacert": {"type": _FILE, "help": "CA certificate of Prometheus."},

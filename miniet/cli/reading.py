@@ -9,6 +9,7 @@ from typing import Any, NoReturn
 
 import click
 
+from miniet.cli.bounds import hide_bounds
 from miniet.cli.target import choose_endpoint, is_path, print_notes, progress, targets
 from miniet.client import NO_CREDENTIALS, ClientError, Credentials
 from miniet.errors import MinietError
@@ -25,7 +26,7 @@ target_argument = targets("target")
 sources_argument = targets("sources", many=True)
 pid_option = click.option(
     "--pid",
-    type=click.IntRange(min=1),
+    type=hide_bounds(click.IntRange(min=1)),
     metavar="N",
     help="Process ID of a local etcd, if it is not found automatically.",
 )

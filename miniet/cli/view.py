@@ -9,6 +9,7 @@ from typing import Any
 
 import click
 
+from miniet.cli.bounds import hide_bounds
 from miniet.cli.prometheus import prometheus_options
 from miniet.cli.reading import (
     credentials_options,
@@ -32,7 +33,7 @@ from miniet.view.server import ViewServer
 _POLL_S = 5
 
 
-@click.command("view", short_help="Show the diagnosis live in a browser.")
+@click.command("view")
 @prometheus_options
 @sources_argument
 @click.option("--cluster", is_flag=True, help="Also read the other members.")
@@ -44,7 +45,7 @@ _POLL_S = 5
 )
 @click.option(
     "--port",
-    type=click.IntRange(0, 65535),
+    type=hide_bounds(click.IntRange(0, 65535)),
     default=0,
     metavar="N",
     help="Port on 127.0.0.1 to listen on [any free one].",
@@ -55,7 +56,7 @@ _POLL_S = 5
     type=Duration(),
     default=10,
     metavar="DURATION",
-    help="Pause between readings of an endpoint, from 1s to 1h [10s].",
+    help="Pause between readings of an endpoint, from 1s to 1h. [default: 10s]",
 )
 @click.option("--open", "opens", is_flag=True, help="Open the page in a browser.")
 @pid_option

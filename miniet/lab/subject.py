@@ -18,9 +18,9 @@ from miniet.memory.timeline import Timeline
 from miniet.report.labels import stage_label
 from miniet.report.run import Variant
 
-SETTLE_S = 0.15
-"""Wait before a stage is read. The backend commits every 100 ms, and its uncommitted
-pairs would add to the figures of the stage."""
+SETTLE_S = 0.25
+"""Wait before a stage is read. The backend commits every 100 ms, and miniet reports
+the new file size one interval later."""
 TXN_PUTS = 100
 """Puts in one txn while loading; by default a server takes up to 128."""
 _POINT_PERIOD_S = 0.5

@@ -250,7 +250,7 @@ def _doubts(table: PrefixTable) -> Iterator[str]:
     said = [f"{', '.join(words)} (from {basis})" for basis, words in by_basis.items()]
     doubts = [f"Estimated: {', '.join(said)}."] if said else []
     if unseen := dict.fromkeys(_WORDS[name] for name in table.unseen):
-        doubts.append(f"Unavailable: {', '.join(unseen)}.")
+        doubts.append(f"This source does not show {' or '.join(unseen)}.")
     if doubts:
         yield " ".join(doubts)
 
@@ -260,8 +260,8 @@ _WORDS = {
     "key_bytes": "keys",
     "value_bytes": "value sizes",
     "leased_key_count": "leased keys",
-    "deleted_key_count": "history of deleted keys",
-    "deleted_key_bytes": "history of deleted keys",
+    "deleted_key_count": "the history of deleted keys",
+    "deleted_key_bytes": "the history of deleted keys",
     "old_revision_count": "history",
     "old_revision_bytes": "history",
     "log_entry_count": "the raft log",
