@@ -20,8 +20,8 @@ def _protect_other_files(
         with path.open("rb") as file:
             if file.read(len(_DOCTYPE)) not in (b"", _DOCTYPE):
                 raise click.BadParameter(
-                    f"{escape(str(path))} exists and is not HTML; name the report's "
-                    "file, as in --html report.html."
+                    f"{escape(str(path))} is not HTML and will not be overwritten; "
+                    "give --html an output file, as in --html report.html."
                 )
     return path
 

@@ -48,7 +48,7 @@ _POLL_S = 5
     type=hide_bounds(click.IntRange(0, 65535)),
     default=0,
     metavar="N",
-    help="Port on 127.0.0.1 to listen on [any free one].",
+    help="Port to listen on, at 127.0.0.1. [default: any free port]",
 )
 @click.option(
     "--interval",

@@ -73,7 +73,7 @@ def split_heap(facts: Facts) -> Heap:
     if len(rooms) == 1 and _is_convincing(facts, rooms[0], rest):
         part, more = suspects[0].part, suspects[0].size_bytes
         size = more + (claims[part].size_bytes if part in claims else 0)
-        basis = "heap size and traffic"
+        basis = "the otherwise unexplained heap, and the traffic"
         claims[part] = Entry(part, size, Method.ESTIMATED, basis)
         rest, suspects = rest - more, ()
     unexplained = Entry(Part.UNEXPLAINED, rest, Method.ESTIMATED, "")

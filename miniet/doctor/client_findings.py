@@ -70,14 +70,15 @@ def slow_watchers(case: Case) -> Finding | None:
             f"Watchers that were behind were sent about {replayed} of events."
             if case.facts.replayed_bytes > FLOOR_BYTES
             else "",
-            "For a watcher that is behind, etcd decodes its history every 100 ms.",
+            "While a watcher lags, etcd decodes the missed revisions every 100 ms.",
             _client_hosts(case),
         ),
         steps=[
             *_list_clients(case),
             by_hand(
-                "Restart or fix the clients that do not read their watches. After a "
-                "long gap, a client should read the keys again and watch from there."
+                "Restart or fix the clients that do not read their watch events. A "
+                "client that is far behind should read the keys again, then watch "
+                "from the revision of that read."
             ),
         ],
     )

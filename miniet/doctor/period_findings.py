@@ -92,7 +92,10 @@ def _kill(period: Period) -> Iterator[Finding]:
     rss = size(ledger.total_bytes)
     evidence = [kill.evidence, f"RSS was {rss} in the last sample{limit}."]
     if (unsure_s := kill.before_s - kill.after_s) >= 1:
-        evidence.append(f"The kill may have been up to {duration(unsure_s)} later.")
+        evidence.append(
+            f"The kill may have happened up to {duration(unsure_s)} after the time "
+            "shown."
+        )
     if len(period.kills) > 1:
         evidence.append(
             f"This happened at least {len(period.kills)} times, most recently at "

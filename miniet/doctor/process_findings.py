@@ -116,7 +116,9 @@ def freed_heap(case: Case) -> Finding | None:
         return None
     steps = [by_hand("Size the memory limit for the peak.")]
     if len(spike.suspects) != 1 and case.evidence.log is None:
-        steps.append(by_hand("Add etcd's log to this command to see its large reads."))
+        steps.append(
+            by_hand("To see large reads, also pass etcd's log to miniet doctor.")
+        )
     price = "Go returns freed heap to the OS within about five minutes."
     if facts.keeps_released_heap:
         steps += change_settings(case, {"GODEBUG": "madvdontneed=1"})
@@ -182,5 +184,5 @@ def tracing(case: Case) -> Finding | None:
         at_stake_bytes=traced.tracer_bytes,
         basis="tables of tracemalloc",
         steps=[run(case.ctl.miniet("memory", "--trace", "off"))],
-        price="Memory is then no longer measured by component.",
+        price="With tracing off, miniet does not measure memory by component.",
     )

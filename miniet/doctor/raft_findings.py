@@ -53,16 +53,18 @@ def raft_log(case: Case) -> Finding | None:
             burst := burst_bytes(case, shorter.count_max)
         ) > 2 * each * shorter.count_max:
             price += (
-                f" A burst of the largest writes can still take {rough_size(burst)}."
+                " If the largest writes fill the log, it can still take "
+                f"{rough_size(burst)}."
             )
         if facts.peer_count:
-            price += " A follower that falls behind that log needs a full snapshot."
+            price += " A follower that lags by more entries needs a full snapshot."
     if 2 * remaining > usage.size_bytes or not steps:
         steps.append(by_hand(_write_less(case)))
     if remaining > 0.75 * usage.size_bytes or not shorter.settings:
         remaining = TARGET_BYTES // 2
         price = (
-            "Settings only stop further growth. To free this memory, change the client."
+            "etcd's settings can only stop the raft log from growing. Shrinking it "
+            "needs the change in the client."
         )
     return usage.finding(
         "raft-log",

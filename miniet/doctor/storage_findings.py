@@ -35,7 +35,11 @@ def history(case: Case) -> Finding | None:
     old, held = facts.old_revision_count, facts.history_bytes
     is_exact = case.evidence.keys is not None and case.evidence.keys.is_exact
     confidence = Confidence.CERTAIN if is_exact else Confidence.LIKELY
-    basis = "database pages" if facts.has_key_sizes else "database pages, at mean sizes"
+    basis = (
+        "database pages"
+        if facts.has_key_sizes
+        else "database pages, from the mean size of a revision"
+    )
     steps = _drop_history(case)
     index = round(facts.heap_factor * _REVISION_BYTES * old)
     # Without compaction, history only grows, so it need not be half of the file yet.
@@ -45,7 +49,7 @@ def history(case: Case) -> Finding | None:
         held = _hidden_history_bytes(case)
         if not held:
             return None
-        confidence, basis = Confidence.POSSIBLE, "database pages, at most"
+        confidence, basis = Confidence.POSSIBLE, "database pages; an upper bound"
         steps = [
             run(
                 case.ctl.miniet("keys"),
@@ -132,7 +136,7 @@ def many_keys(case: Case) -> Finding | None:
     if not is_large(case, resident):
         return None
     mapped = _mapped(case, facts.live_data_bytes)
-    basis = "index and mapped pages, if all keys were deleted"
+    basis = "index and mapped pages that deleting all keys would free"
     return Usage(held + mapped, resident + mapped, usage.confidence, basis).finding(
         "keys",
         f"The index of all keys takes {size(held)}",
@@ -160,7 +164,12 @@ def deleted_keys(case: Case) -> Finding | None:
         return None
     steps = make_room(case)
     if not facts.old_revision_count and case.release.keeps_deletes_at_compaction:
-        steps = [by_hand("Compact again after the next write.")]
+        steps = [
+            by_hand(
+                "Compact again after the next write: this release keeps the keys that "
+                "were deleted at the compaction revision."
+            )
+        ]
     elif not facts.old_revision_count:
         steps = restart(case)
     usage = Usage(
@@ -252,7 +261,8 @@ def _drop_history(case: Case) -> list[Step]:
         return [
             by_hand(
                 "Fix the client that rewrites these keys. kube-apiserver already "
-                "compacts regularly; defragment once it has dropped this history."
+                "compacts regularly; defragment after its next compaction has "
+                "removed these revisions."
             )
         ]
     return [*_start(case), *make_room(case)]

@@ -86,7 +86,7 @@ def usage_of(case: Case, part: Part) -> Usage | None:
             resident += factor * suspect.size_bytes / rank
             if confidence is Confidence.POSSIBLE:
                 held += suspect.size_bytes
-                basis = "at most, if it holds the unexplained memory"
+                basis = "an upper bound, if the unexplained memory belongs to this part"
     spike = spike_bytes(case, part)
     if confidence is Confidence.POSSIBLE and spike > resident:
         held, confidence, basis = spike, Confidence.LIKELY, "peak of Go's heap"
@@ -115,7 +115,10 @@ def spike_bytes(case: Case, part: Part) -> int:
 def settle(case: Case) -> list[Step]:
     """Return the step that shows what the present sources do not."""
     if case.is_miniet:
-        effect = "Tracing attributes new allocations, and slows puts severalfold."
+        effect = (
+            "Tracing shows which component allocates, but makes puts several times "
+            "slower."
+        )
         return [run(case.ctl.miniet("memory", "--trace", "on"), side_effect=effect)]
     fetch = case.ctl.curl("/debug/pprof/heap?gc=1", "heap.pb.gz")
     if case.facts.profiled:

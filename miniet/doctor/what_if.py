@@ -244,7 +244,10 @@ class _Projection:
         yield self.profile.note
         grows_forever = not scenario.retention_s and not _is_compacted(self.case)
         if not scenario.retention_s and not grows_forever:
-            yield "The history is compacted, but the sources do not show the retention."
+            yield (
+                "Compaction runs, but the sources do not show how much history it "
+                "retains."
+            )
         if scenario.writes_per_s is None or not scenario.retention_s:
             yield "Set both write rate and retention to predict the history size."
         elif scenario.retention_s == _retention_s(self.case):

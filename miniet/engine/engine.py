@@ -399,7 +399,7 @@ class Engine:
         """Run the first step of work during which nothing else may change the state."""
         if self._work is not None:
             raise InvariantError(
-                "exclusive work was started while the state machine was busy"
+                "cannot start an exclusive operation while another one is running"
             )
         self._work = Work(steps)
         self._raft.pause_apply()

@@ -81,8 +81,8 @@ def check_cluster_version(known: str, release: Release) -> None:
         raise DataError(
             f"cluster cannot be downgraded (current version: {release.name} "
             f"is lower than determined cluster version: {newer.line})",
-            remedy=f"start with --emulate={newer.line}; "
-            "to downgrade, then run `etcdctl downgrade enable`",
+            remedy=f"start with --emulate={newer.line}; to downgrade, run `etcdctl "
+            "downgrade enable` once the member is up",
         )
 
 

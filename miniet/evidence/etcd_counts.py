@@ -239,7 +239,7 @@ def _add_log(seen: SeenCounts, server: EtcdView, heap: LiveHeap | None) -> None:
     else:
         saves = "etcd_debugging_snap_save_total_duration_seconds_count"
         start = rule.guess(applied, server.metrics.get(saves))
-        basis = f"the applied index and {rule.basis}"
+        basis = f"the applied raft index, combined with {rule.basis}"
         entries = max(last - start.first_index + 1, 0)
     seen.add(
         {

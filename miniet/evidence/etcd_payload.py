@@ -143,7 +143,9 @@ def estimate_payload(
     payload = _plausible(payload, by_mean, counts, metrics, heap)
     if payload == by_mean:
         return by_mean, "the mean size of puts"
-    return max(payload, 0), f"the mean size of puts, corrected by {heap.basis}"
+    return max(
+        payload, 0
+    ), f"the mean size of puts, adjusted to agree with {heap.basis}"
 
 
 def _plausible(

@@ -176,7 +176,10 @@ def _configuration(ranked: Sequence[Evidence], notes: list[str]) -> Configuratio
                 settings[name] = new if old.form is Form.REPORTED else old
             elif name in TUNING and part.log is None:
                 used = f"{old.value} from {old.origin}" if old else "the default"
-                notes.append(f"{new.origin} sets {name}={new.value}; using {used}.")
+                notes.append(
+                    f"{new.origin} sets {name}={new.value}, but another source "
+                    f"differs; this report uses {used}."
+                )
         # With all flags of the running process known, a file cannot add any.
         is_running = bool(part.process or part.log)
         is_settled |= is_running and part.configuration.is_complete

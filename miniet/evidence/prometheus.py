@@ -46,7 +46,7 @@ _HINTS = {
     400: "check --selector",
     401: "pass --prometheus-token-file, or a user and password in the URL",
     403: "check the permissions of the token or user",
-    404: "pass the URL that precedes /api/v1",
+    404: "pass the base URL of Prometheus, without /api/v1",
 }
 
 

@@ -11,7 +11,8 @@ class CompactedError(RequestError):
 
     def __init__(self, revision: int, compact_revision: int) -> None:
         super().__init__(
-            f"revision {revision} is compacted; the oldest is {compact_revision}"
+            f"revision {revision} is compacted; the oldest readable revision is "
+            f"{compact_revision}"
         )
         self.revision = revision
         self.compact_revision = compact_revision

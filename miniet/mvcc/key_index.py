@@ -63,7 +63,10 @@ Match: TypeAlias = tuple[Found, bytes]
 
 def _not_above(revisions: Revisions, main: int, sub: int) -> InvariantError:
     newest_main, newest_sub = _unpack_from(revisions, NEWEST)
-    return InvariantError(f"put at {main}.{sub} after {newest_main}.{newest_sub}")
+    return InvariantError(
+        f"revision {main}.{sub} is not newer than the key's latest revision, "
+        f"{newest_main}.{newest_sub}"
+    )
 
 
 def _count_up_to(revisions: Revisions, at: int) -> int:
@@ -212,7 +215,9 @@ class KeyIndex:
                 newest one.
         """
         if not self.revisions:
-            raise InvariantError(f"deletion at {main}.{sub} of a deleted key")
+            raise InvariantError(
+                f"cannot delete a deleted key at revision {main}.{sub}"
+            )
         packed = revision_key(main, sub)
         if self.revisions[NEWEST:] >= packed:
             raise _not_above(self.revisions, main, sub)

@@ -186,7 +186,9 @@ class TreeIndex:
         """
         entry = self._entries.get(key)
         if entry is None:
-            raise InvariantError(f"deletion at {main}.{sub} of an unknown key")
+            raise InvariantError(
+                f"cannot delete an unknown key at revision {main}.{sub}"
+            )
         entry.tombstone(main, sub)
         self.newest_main = main
         self._note_deleted(entry.key, main)

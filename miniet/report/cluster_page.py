@@ -207,8 +207,8 @@ def members_sheet(members: Sequence[MemberReport]) -> Sheet:
             *(Column(name=m.name) for m in members),
         ],
         rows=rows,
-        note="Parts of RSS and its peak may be estimates. Parts below 1 % and settings "
-        "that are equal on all members are omitted.",
+        note="The RSS breakdown and the peak RSS may be estimates. Parts below 1 % "
+        "and settings that are equal on all members are omitted.",
     )
 
 
@@ -231,7 +231,7 @@ def shared_limit(members: Sequence[MemberReport]) -> Iterator[Block]:
     if len(clusters) > 1 and any(len(cluster) == 1 for cluster in clusters):
         yield Paragraph(
             "Give members of the same cluster the highest of their limits, because "
-            "clients and leadership move."
+            "client load and leadership can move to any member."
         )
 
 
@@ -244,7 +244,10 @@ def _limit_text(cluster: Sequence[MemberReport]) -> Iterator[str]:
         most.diagnosis.limits[0], listing_clients=most.diagnosis.listing_clients
     )
     if others := ", ".join(member.name for member in cluster if member is not most):
-        text += f" Give {others} the same limit, because clients and leadership move."
+        text += (
+            f" Give {others} the same limit, because client load and leadership can "
+            "move to any member."
+        )
     yield f"On {most.name}: {text}"
 
 

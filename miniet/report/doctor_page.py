@@ -162,7 +162,10 @@ def limit_blocks(capture: Capture, diagnosis: Diagnosis) -> list[Block]:
     if is_reported or full > 2 * diagnosis.ledger.total_bytes:
         text += " This assumes that writes like the recent ones fill the raft log."
         if not is_reported:
-            text += " To shorten the log, lower the snapshot and catch-up counts."
+            text += (
+                " To shorten the log, lower --snapshot-count and, from etcd 3.6 on, "
+                "--snapshot-catchup-entries."
+            )
     if 0 < (present := diagnosis.ledger.limit_bytes or 0) < limit.limit_bytes:
         text += f" The present limit of {size(present)} is too low for that."
     if reduced := diagnosis.limit_after_remedies:

@@ -18,7 +18,7 @@ _FIELDS = {
     "index_key_bytes": "size of the keys in the key index",
     "index_generation_count": "generations in the key index",
     "index_revision_count": "revisions in the key index",
-    "index_cut_revision_count": "revisions compacted from live keys",
+    "index_cut_revision_count": "revisions of live keys removed by compaction",
     "index_compacted_revision_count": "revisions left by the last compaction",
     "compaction_keep_count": "revisions kept by the running compaction",
     "current_revision": "current revision",

@@ -130,9 +130,9 @@ def _remarks(limit: MemoryLimit) -> Iterator[str]:
     )
     if limit.longest_log is not None and limit.longest_log not in limit.needs:
         yield (
-            "The raft log is still growing. At the current entry size, live memory "
-            f"will reach about {rough_size(limit.longest_log.live_bytes)}; "
-            "recalculate the limit then."
+            "The raft log is still growing. Once it is full of entries of the "
+            "current size, live memory will reach about "
+            f"{rough_size(limit.longest_log.live_bytes)}; recalculate the limit then."
         )
     if limit.unknown:
         names = ", ".join(GoComponent(key).label for key in limit.unknown)

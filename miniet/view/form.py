@@ -149,7 +149,7 @@ def _release_control(case: Case, scenario: Scenario) -> dict[str, Any]:
     return {
         "name": "release",
         "label": "etcd release",
-        "hint": "Default settings follow the release",
+        "hint": "Unset flags take the defaults of this release",
         "stops": sorted(names, key=lambda name: [*map(int, name.split("."))]),
         "text": scenario.release,
         "isChoice": True,
@@ -180,9 +180,9 @@ def _limit_advice(case: Case, scenario: Scenario, outcome: Outcome) -> Iterator[
     seen = max(case.ledger.peak_bytes or 0, case.ledger.total_bytes, *sampled)
     if seen > outcome.limit.limit_bytes:
         yield (
-            f"Do not lower the memory limit yet: the member has already used "
-            f"{size(seen)}, more than this scenario covers. The following holds only "
-            "after the cause of that usage is fixed."
+            "Do not lower the memory limit yet: the member has already used "
+            f"{size(seen)}, which exceeds the limit for this scenario. Apply the "
+            "advice below only after you fix the cause of that usage."
         )
     yield limit_verdict(outcome.limit, listing_clients=scenario.list_count)
 

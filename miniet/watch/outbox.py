@@ -274,8 +274,8 @@ class Outbox:
             or responses > self._responses_max
         ):
             raise InvariantError(
-                f"the counters of {self!r} do not match its queue, which has "
-                f"{controls} control responses"
+                f"the watch send queue {self!r} is over its limit or miscounts its "
+                f"responses, of which {controls} carry no events"
             )
         if self._progress_requested and not self.behind_count:
             raise InvariantError(

@@ -169,10 +169,10 @@ def _of_defragmentation(variant: Variant) -> Iterator[str]:
             "The old and the new database file are both resident during "
             f"defragmentation: RSS rose by {size(more)}, from "
             f"{size(process.resident_bytes)} to a peak of "
-            f"{size(then.peak_resident_bytes)}. That increase plus the old file's "
-            f"resident pages is {whole / max(old, 1):.1f} times the old file's size. "
-            "For a file without free pages, the factor would be "
-            f"{1 + more / max(new, 1):.1f}. Afterwards, {_resident(after)}."
+            f"{size(then.peak_resident_bytes)}. Together, the two files took "
+            f"{whole / max(old, 1):.1f} times the old file's size. If the old file "
+            f"had no free pages, that factor would be {1 + more / max(new, 1):.1f}. "
+            f"Afterwards, {_resident(after)}."
         )
     else:
         yield (

@@ -216,7 +216,8 @@ class Settings:
         "advertise-client-urls",
         URLS,
         "http://localhost:2379",
-        "URLs that clients use to reach this member; set with --listen-client-urls.",
+        "URLs that clients use to reach this member; required with "
+        "--listen-client-urls.",
         derived=True,
     )
     auto_compaction_mode: str = _cluster(
@@ -248,7 +249,7 @@ class Settings:
         "trusted-ca-file",
         TEXT,
         "",
-        "CA certificate (PEM) for verifying clients; requires client certificates.",
+        "CA certificate (PEM) for clients; if set, each must present a certificate.",
     )
 
     client_crl_file: str = _security(

@@ -75,7 +75,7 @@ def test_heap_corrects_the_mean_of_a_whole_life(raft_mib: int | None) -> None:
     found = estimate_payload(counts, page, heap(92, raft_mib))
     assert found is not None
     assert found[0] == pytest.approx(KEPT * 16_384, rel=0.2)
-    assert "corrected by" in found[1]
+    assert "adjusted to agree with" in found[1]
 
 
 def test_log_of_a_restarted_server_is_what_its_heap_holds() -> None:

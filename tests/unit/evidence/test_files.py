@@ -117,7 +117,10 @@ def test_manifest_corrects_the_raft_estimate_of_a_scrape():
 def test_logged_setting_wins_over_an_edited_file():
     evidence = read(texts.TEXT_LOG, "snapshot-count: 5\n")
     assert evidence.capture.flags["snapshot-count"] == "10000"
-    assert "file1 sets snapshot-count=5; using 10000 from file0." in evidence.notes
+    assert (
+        "file1 sets snapshot-count=5, but another source differs; "
+        "this report uses 10000 from file0."
+    ) in evidence.notes
 
 
 @pytest.mark.parametrize(
