@@ -203,6 +203,8 @@ class Release:
     """A member can join without a vote; 3.3 would give it one."""
     tells_space_in_use: bool = False
     """Status has `dbSizeInUse` and `raftAppliedIndex`."""
+    reads_v2_facts: bool = True
+    """A request to the v2 store in the log is applied; later, it causes a panic."""
     writes_v2_facts: bool = True
     """Members' names and the cluster version enter the log as requests to the v2 store;
     later, as internal requests, which 3.4 cannot read."""
@@ -310,6 +312,15 @@ class Release:
     def cluster_version(self) -> str:
         """Version of a cluster in which all members are of this release: `3.5.0`."""
         return f"3.{self.minor}.0"
+
+    @property
+    def apply_rules(self) -> tuple[bool, ...]:
+        """The rules in which members must agree to apply every entry alike."""
+        return (
+            self.validates_permission_ranges,
+            self.authorizes_nested_txns,
+            self.authorizes_txn_put_options,
+        )
 
     @property
     def previous_cluster_version(self) -> str:
@@ -462,6 +473,7 @@ _CHANGES = (
             ),
             "alarm_texts_end_in_blank": False,
             "auth_status_needs_root": False,
+            "reads_v2_facts": False,
             "advertises_sockets": True,
         },
     ),

@@ -86,6 +86,30 @@ def check_cluster_version(known: str, release: Release) -> None:
         )
 
 
+def check_peer_version(version: str, release: Release) -> None:
+    """Warn of a member that applies entries differently; ignore an unknown version.
+
+    Raises:
+        DataError: that member would crash on the entries that `release` writes.
+    """
+    try:
+        peer = release_of(version)
+    except ValueError:
+        return
+    if release.writes_v2_facts and not peer.reads_v2_facts:
+        raise DataError(
+            f"another member runs etcd {peer.name}, which cannot read the raft entries "
+            f"of etcd {release.line}",
+            remedy=f"start with --emulate={peer.name}",
+        )
+    if peer.apply_rules != release.apply_rules:
+        logger.warning(
+            "another member checks permissions differently, so the data can diverge "
+            "if authentication is enabled; start with --emulate=%s",
+            peer.name,
+        )
+
+
 class Versions:
     """Knows the versions, and which of them the leader must change.
 

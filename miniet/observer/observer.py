@@ -5,7 +5,6 @@ import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
-from itertools import count
 from pathlib import Path
 from typing import Any, TypeVar
 from urllib.parse import urlsplit
@@ -169,7 +168,7 @@ class Observer:
             self._client.close()
         is_removed = False
         try:
-            self._remove(entry)
+            was_member = self._remove(entry)
             is_removed = True
         finally:
             if self._server is not None:
@@ -178,7 +177,7 @@ class Observer:
                 entry.remove()
             else:
                 entry.close()
-        return True
+        return was_member or self._server is not None
 
     def _add(self, entry: Entry) -> Sequence[Any]:
         try:
@@ -190,16 +189,17 @@ class Observer:
                 self._entry = None
             raise
 
-    def _remove(self, entry: Entry) -> None:
-        """Remove an observer's member from the cluster, if it was added."""
+    def _remove(self, entry: Entry) -> bool:
+        """Remove an observer's member from the cluster; return False if it has none."""
 
-        def remove(client: EtcdClient) -> None:
+        def remove(client: EtcdClient) -> bool:
             own = self._find(client, entry)
             if own is not None:
                 client.remove_member(own.ID)
+            return own is not None
 
-        started_s = time.monotonic()
-        for attempt in count():
+        started_s, attempt = time.monotonic(), 0
+        while True:
             try:
                 return self._ask(remove)
             except ClientError as error:
@@ -216,6 +216,7 @@ class Observer:
                         error,
                         limit_s,
                     )
+            attempt += 1
             time.sleep(_RETRY_S)
 
     def _find(self, client: EtcdClient, entry: Entry) -> Any | None:

@@ -10,8 +10,11 @@ Source: etcd v3.6.14 server/etcdserver/bootstrap.go, api/membership/cluster.go
 
 from pathlib import Path
 
+from miniet.engine.versions import check_cluster_version
+from miniet.errors import DataError
 from miniet.pb import etcdserver_pb2
 from miniet.peer import Identity
+from miniet.releases import Release
 from miniet.server.errors import ConfigError, StartError
 from miniet.server.member.bootstrap import BuiltMember
 from miniet.server.member.cluster_member import ClusterMember
@@ -19,7 +22,12 @@ from miniet.server.member.data_checks import DataChecks
 from miniet.server.member.driver import Driver
 from miniet.server.member.leader_calls import LeaderCalls
 from miniet.server.member.observer_member import OBSERVER_PATHS, ObserverMember
-from miniet.server.peers.joining import ExistingCluster, ask_members, ask_versions
+from miniet.server.peers.joining import (
+    ExistingCluster,
+    MemberVersions,
+    ask_members,
+    ask_versions,
+)
 from miniet.server.peers.network import PeerNetwork
 from miniet.server.peers.tls import peer_tls_of
 from miniet.server.settings.config import Config
@@ -147,8 +155,20 @@ async def ids_of_new_member(
         if name != config.name:
             versions = await ask_versions(urls, tls)
             if versions is not None and versions.cluster:
+                _check_joinable(config.release, versions)
                 return joined
     raise StartError("incompatible with current running cluster")
+
+
+def _check_joinable(release: Release, versions: MemberVersions) -> None:
+    """Refuse a newer cluster, whose version this member would lower or not reopen."""
+    try:
+        check_cluster_version(versions.cluster, release)
+    except DataError:
+        raise StartError(
+            f"incompatible with current running cluster: its version is "
+            f"{versions.cluster}; start with --emulate={versions.server}"
+        ) from None
 
 
 def _find_own(config: Config, existing: ExistingCluster) -> etcdserver_pb2.Metadata:

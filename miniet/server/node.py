@@ -167,6 +167,12 @@ class Node:
             self.client_urls = self.metrics_urls = ()
             self._is_started = self._is_serving = False
 
+    @property
+    def cluster_version(self) -> str:
+        """The release line that all members support, such as `3.6`."""
+        self._check_running()
+        return self._member.engine.versions.oldest.line
+
     def statistics(self) -> ServerStatistics:
         """Count what each component holds at this moment.
 

@@ -117,8 +117,8 @@ async def _serve(server: "Node", listening: Sequence[Listening]) -> int:
         return 0
     gc.freeze()  # modules and the loaded data stay, so collections can skip them
     # Scripts wait for the words of these lines, which are etcd's.
-    release, name = server.config.release, server.config.name
-    logger.info("enabled capabilities for version cluster-version=%s", release.line)
+    version, name = server.cluster_version, server.config.name
+    logger.info("enabled capabilities for version cluster-version=%s", version)
     logger.info("published local member to cluster through raft name=%s", name)
     logger.info("ready to serve client requests")
     logger.info(

@@ -6,7 +6,7 @@ driver ◄── messages, databases ──────────────�
 
 import asyncio
 import json
-from collections.abc import Coroutine, Iterator, Sequence
+from collections.abc import Coroutine, Iterable, Iterator, Sequence
 from http import HTTPStatus
 from itertools import chain
 from pathlib import Path
@@ -17,6 +17,8 @@ from miniet.backend import (
     BoltSnapshot,
     ReadTx,
 )
+from miniet.engine.versions import check_peer_version
+from miniet.errors import DataError
 from miniet.raft import Message, MessageType, Snapshot
 from miniet.server.errors import LostEntriesError
 from miniet.server.member.driver import Driver
@@ -76,6 +78,7 @@ class ClusterMember(PeerAnswers):
         self._was_primary = self._is_stopped = False
         self._leads_now = asyncio.Event()
         self._has_leader = asyncio.Event()
+        self._checked_versions: set[str] = set()
         self._tasks: set[asyncio.Task[None]] = set()
 
     def start(self, network: Network, *, hurries: bool) -> None:
@@ -90,7 +93,7 @@ class ClusterMember(PeerAnswers):
         self._driver.link = self
         self._tell_members()
         self._engine.versions.expect_peers()
-        self.spawn(self._watch_versions())
+        self.spawn(self._run_versions())
         if hurries:
             self.spawn(self._hurry_election())
 
@@ -234,9 +237,15 @@ class ClusterMember(PeerAnswers):
 
     # ---- the versions of the members
 
+    async def _run_versions(self) -> None:
+        try:
+            await self._learn_versions()
+            await self._watch_versions()
+        except DataError as error:
+            self._driver.fail(error)
+
     async def _watch_versions(self) -> None:
         """As leader, keep the cluster version at what all members support."""
-        await self._learn_versions()
         while True:
             try:
                 async with asyncio.timeout(_VERSIONS_PERIOD_S):
@@ -246,7 +255,7 @@ class ClusterMember(PeerAnswers):
             self._leads_now.clear()
             if not self._engine.lessor.is_primary:
                 continue
-            pages = await asyncio.gather(*map(self._versions_of, self.others()))
+            pages = await self._ask_versions(self.others())
             found = [server for server, _ in pages]
             if self._engine.lessor.is_primary:
                 self._engine.step_versions(found)
@@ -261,13 +270,20 @@ class ClusterMember(PeerAnswers):
         while engine.versions.awaits_peers:
             # A new member knows the leader before it knows the membership.
             peers = {engine.leader_id, *self.others()} - {0, self._own_id}
-            pages = await asyncio.gather(*map(self._versions_of, peers))
+            pages = await self._ask_versions(peers)
             if any(server for server, _ in pages):
                 engine.versions.hear(chain.from_iterable(pages))
             else:
                 await asyncio.sleep(_HURRY_PAUSE_S)
         engine.step_publication()
         self._driver.wake()
+
+    async def _ask_versions(self, peers: Iterable[int]) -> list[tuple[str, str]]:
+        pages = await asyncio.gather(*map(self._versions_of, peers))
+        for version in sorted({server for server, _ in pages} - self._checked_versions):
+            self._checked_versions.add(version)
+            check_peer_version(version, self._engine.config.release)
+        return pages
 
     async def _versions_of(self, member_id: int) -> tuple[str, str]:
         """Return a member's server and cluster version; empty without a response."""

@@ -1,6 +1,7 @@
 """The service `etcdserverpb.KV`."""
 
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 from typing import Any, Final
 
@@ -11,8 +12,9 @@ from miniet.engine.request_codec import (
     read_put,
     txn_request,
 )
-from miniet.engine.requests import PutRequest, RequestKind
+from miniet.engine.requests import PutRequest, RequestKind, TxnRequest
 from miniet.engine.results import DeleteRangeResult, OpResult, PutResult, TxnResult
+from miniet.errors import RequestError
 from miniet.mvcc import RangeResult, ReadTxn
 from miniet.pb import rpc_pb2
 from miniet.server.member.driver import Driver
@@ -145,11 +147,8 @@ class KvService(Service):
                 partial(txn.execute_steps, record, store, lessor, self._release)
             )
         else:
-            if self._auth.is_enabled and not self._release.authorizes_txn_put_options:
-                # This release checks too little at apply; see `engine.authorization`.
-                await self._driver.read_point()
-                identity = self._callers.identity(call)
-                self._engine.authorization.check_operation(identity, record)
+            if self._auth.is_enabled:
+                await self._authorize_early(call, record)
             result = await self._driver.propose(
                 RequestKind.TXN,
                 request.SerializeToString(),
@@ -157,6 +156,21 @@ class KvService(Service):
                 self._callers.identity(call),
             )
         return await self._encode_large(result) if is_large(result) else result
+
+    async def _authorize_early(self, call: Call, record: TxnRequest) -> None:
+        """Keep a txn out of the log if some releases would deny it and others not.
+
+        Older releases check too little at apply; see `engine.authorization`.
+        """
+        check = self._engine.authorization.check_operation
+        if self._release.authorizes_txn_put_options:
+            if not self._engine.has_peers:
+                return
+            with suppress(RequestError):  # a denial may rest on stale permissions
+                check(self._callers.identity(call), record)
+                return
+        await self._driver.read_point()
+        check(self._callers.identity(call), record)
 
     async def compact(
         self, call: Call, request: rpc_pb2.CompactionRequest

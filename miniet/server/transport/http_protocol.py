@@ -198,7 +198,8 @@ class HttpProtocol(asyncio.Protocol):
             if error is None:
                 return
             # uvloop raises if its transport was closed from outside.
-            logger.error("failed to send an HTTP response error=%r", error)
+            if not self._transport.is_closing():
+                logger.error("failed to send an HTTP response error=%r", error)
         self._answering = None
         if not self._transport.is_closing():  # the client has not left
             self._transport.abort()

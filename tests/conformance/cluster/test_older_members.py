@@ -1,10 +1,15 @@
-"""A miniet without `--emulate` proposes nothing that would crash an etcd 3.4."""
+"""A miniet of the wrong release neither crashes etcd members nor changes them."""
+
+import json
+from urllib.request import urlopen
 
 import pytest
 
-from tests.conformance.cluster.cluster import Cluster
-from tests.conformance.cluster.node import ETCD, MINIET, Kind
+from miniet.pb import auth_pb2, rpc_pb2
+from tests.conformance.cluster.cluster import Cluster, retried
+from tests.conformance.cluster.node import ETCD, MINIET, Kind, Node
 from tests.support.api_client import ApiClient
+from tests.support.served import wait_until
 
 OLD, DEFAULT = Kind(ETCD, "3.4"), Kind(MINIET, "")
 
@@ -38,3 +43,55 @@ def test_join_and_newer_requests(tmp_path):
             refusal = client.refusal("Downgrade", action="ENABLE", version="3.3")
             assert refusal.code == "INVALID_ARGUMENT"
         assert_all_serve(cluster)
+
+
+def test_a_denied_txn_is_not_applied_by_a_more_lenient_member(tmp_path):
+    cluster = Cluster(tmp_path, [OLD, DEFAULT], election_ms=1000)
+    old, new = cluster.nodes
+    with cluster, ApiClient(old.endpoint) as etcd, ApiClient(new.endpoint) as client:
+        etcd.call("RoleAdd", name="writer")
+        write = auth_pb2.Permission(permType="WRITE", key=b"k")
+        etcd.call("RoleGrantPermission", name="writer", perm=write)
+        for name in ("root", "writer"):
+            etcd.call("UserAdd", name=name, password="pw")
+            etcd.call("UserGrantRole", user=name, role=name)
+        etcd.call("AuthEnable")
+        etcd.log_in("root", "pw")
+        client.log_in("writer", "pw")
+        put = rpc_pb2.RequestOp(request_put={"key": b"k", "prev_kv": True})
+        assert client.refusal("Txn", success=[put]).code == "PERMISSION_DENIED"
+        assert not etcd.everything().kvs
+        assert "start with --emulate=3.4." in new.server.log
+
+
+@pytest.mark.parametrize("release", ["3.5", "3.7"])
+def test_a_newer_cluster_is_refused(tmp_path, release):
+    """3.5 is joined; 3.7, which has no version yet, is founded with this member."""
+    newer = Kind(ETCD, release)
+    if not newer.is_here:
+        pytest.skip(f"etcd {release} is not installed")
+    is_founder = release == "3.7"
+    kinds = [newer, newer, Kind(MINIET, "3.4")]
+    cluster = Cluster(tmp_path, kinds if is_founder else kinds[:2], election_ms=1000)
+    node = cluster.nodes.pop() if is_founder else Node("late", kinds[2], tmp_path)
+    with cluster, ApiClient(cluster.nodes[0].endpoint) as client:
+        if not is_founder:
+            wait_until(lambda: has_version(cluster.nodes, release), "a version", 30)
+            retried(client, "MemberAdd", peerURLs=[node.peer_url], isLearner=True)
+            assert_all_serve(cluster)
+            node.configure([*cluster.nodes, node], "existing")
+        node.server.spawn()
+        try:
+            advice = f"start with --emulate={release}."
+            wait_until(lambda: advice in node.log, "miniet refuses", 30)
+        finally:
+            node.server.kill()
+        assert_all_serve(cluster)
+
+
+def has_version(nodes, release):
+    for node in nodes:
+        with urlopen(f"http://{node.endpoint}/version") as page:
+            if json.load(page)["etcdcluster"] != f"{release}.0":
+                return False
+    return True
