@@ -123,7 +123,8 @@ def _ranges(old: Facts, new: Facts, least: float) -> Cause | None:
 
 
 def _defragmentation(old: Facts, new: Facts) -> Cause | None:
-    if new.defragment_count > old.defragment_count:
+    is_running = new.total("etcd_disk_defrag_inflight") > 0
+    if is_running or new.defragment_count > old.defragment_count:
         return Cause(Part.BUFFERS, "The database was defragmented.")
     return None
 

@@ -201,7 +201,7 @@ def _upper_bounds(facts: Facts) -> Iterator[tuple[Part, float]]:
     if facts.evidence.context.embedded_in:
         yield Part.HOST_PROGRAM, _UNBOUNDED
     if facts.has_large_reads:
-        yield Part.RANGES, fitted.READ_COPIES * facts.range_bytes
+        yield Part.RANGES, fitted.READ_COPIES * facts.range_bytes_max
     if not facts.is_log_read:
         is_replayed = facts.is_restarted and facts.applied_count < facts.full_log_count
         most = facts.full_log_count * MAX_REQUEST_BYTES

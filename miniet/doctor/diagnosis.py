@@ -94,6 +94,8 @@ class Diagnosis:
     limit_after_remedies: ReducedLimit | None = None
     listing_clients: int = 1
     """Concurrent full listings that the limits cover."""
+    knows_recent_writes: bool = False
+    """Whether the limits rest on the newest writes, and not only on a mean size."""
     notes: Sequence[str] = ()
     """The deployment context, and what was skipped or assumed."""
     product: str = ""
@@ -145,13 +147,15 @@ def diagnose(
     case = period.present
     findings, not_judged = _run_rules(case)
     findings = list(_without_repeats(sorted(over_time(period, findings), key=_rank)))
+    logs = [each.cause.full_log_bytes for each in period.episodes if each.cause]
+    full_log = max(logs, default=0)
     peak, limits = max(
-        ((each, limits_of(each, listing_clients)) for each in period.peaks),
+        ((each, limits_of(each, listing_clients, full_log)) for each in period.peaks),
         key=lambda pair: [limit.limit_bytes for limit in pair[1]],
     )
     reduced = None
     if limits:
-        reduced = reduced_limit(peak, findings, limits[0], listing_clients)
+        reduced = reduced_limit(peak, findings, limits[0], listing_clients, full_log)
     return Diagnosis(
         findings=findings,
         not_judged=not_judged,
@@ -159,6 +163,7 @@ def diagnose(
         limits=limits,
         limit_after_remedies=reduced,
         listing_clients=listing_clients,
+        knows_recent_writes=bool(full_log or peak.facts.recent_entry_bytes),
         notes=[*_context(case, findings), *period.notes(), *evidence.notes],
         product=case.capture.product,
         source=case.capture.source,
@@ -219,6 +224,14 @@ def _context(case: Case, findings: Sequence[Finding]) -> Iterator[str]:
             "etcdctl's maintenance and membership commands need the root role. If "
             "your etcd user lacks it, run them as a user that has it."
         )
+    scrapes, health = case.evidence.metrics, case.capture.health
+    if scrapes and not (health and health.members):
+        peers = scrapes[-1].by_label("etcd_network_active_peers", "Remote")
+        if lost := sorted(peer for peer, is_active in peers.items() if not is_active):
+            yield (
+                "The member has lost its connection to these peers, which are down, "
+                f"unreachable or removed: {', '.join(lost)}."
+            )
     if context.kubernetes:
         yield f"This etcd stores a Kubernetes cluster: {context.kubernetes}."
     if context.embedded_in:

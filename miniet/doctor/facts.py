@@ -360,19 +360,28 @@ class Facts:
     @cached_property
     def has_large_reads(self) -> bool:
         """Whether the log, the profile or the mean response shows large ranges."""
-        if self._profiled.response_bytes_max >= LARGE_RESPONSE_BYTES:
+        largest = self._profiled.response_bytes_max
+        if self.logged_ranges or largest >= LARGE_RESPONSE_BYTES:
             return True
         usual = max(_LARGE_MEAN_BYTES * self.calls("Range"), self.replayed_bytes)
-        return bool(self.logged_ranges) or self.range_bytes > usual
+        # A profile records every allocation of several MiB, so it outranks the mean.
+        return not largest and self.range_bytes > usual
 
     @cached_property
     def range_bytes(self) -> int:
         """Bytes sent to clients that watch events and backups do not explain."""
+        return self._range_bytes(values_per_event=2)  # with the previous value
+
+    @property
+    def range_bytes_max(self) -> int:
+        """The same if no watcher asks for previous values."""
+        return self._range_bytes(values_per_event=1)
+
+    def _range_bytes(self, values_per_event: int) -> int:
         if not self.calls("Range") + self.calls("RangeStream"):
             return 0
-        each = min(self.mean_put_bytes, self.mean_record_bytes)
-        # An event may carry the previous value too.
-        events = 2 * each * self.total("etcd_debugging_mvcc_events_total")
+        each = values_per_event * min(self.mean_put_bytes, self.mean_record_bytes)
+        events = each * self.total("etcd_debugging_mvcc_events_total")
         headers = 40 * self.total("grpc_server_msg_sent_total")
         backups = self.calls("Snapshot") * self.counts.backend_size_bytes
         return max(

@@ -43,10 +43,15 @@ class ReducedLimit:
     """The kinds of these findings."""
 
 
-def limits_of(case: Case, listing_clients: int = 1) -> list[MemoryLimit]:
+def limits_of(
+    case: Case, listing_clients: int = 1, full_log_bytes: int = 0
+) -> list[MemoryLimit]:
     """Return the limit without any fix; for files, one for each release that fits.
 
     The list is empty if the evidence does not show the member's contents and usage.
+
+    Args:
+        full_log_bytes: a raft log full of the writes that a time series has shown.
     """
     if not case.knows("backend_in_use_bytes"):
         return []
@@ -59,21 +64,26 @@ def limits_of(case: Case, listing_clients: int = 1) -> list[MemoryLimit]:
     elif not case.facts.setting("snapshot-count"):
         flags = {**case.capture.flags, "snapshot-count": str(case.facts.snapshot_count)}
         captures = [replace(case.capture, flags=flags)]
+    observed = _observed(case, full_log_bytes)
     return [
-        limit_of(capture, listing_clients=listing_clients, observed=_observed(case))
+        limit_of(capture, listing_clients=listing_clients, observed=observed)
         for capture in captures
     ]
 
 
 def reduced_limit(
-    case: Case, findings: Sequence[Finding], present: MemoryLimit, listing_clients: int
+    case: Case,
+    findings: Sequence[Finding],
+    present: MemoryLimit,
+    listing_clients: int,
+    full_log_bytes: int = 0,
 ) -> ReducedLimit | None:
     """Return the limit after the fixes, if it is clearly below the `present` one."""
     sure = (f for f in findings if f.confidence is not Confidence.POSSIBLE)
     fixed = {_FREED_BY[f.kind]: f.kind for f in sure if f.kind in _FREED_BY}
     if not fixed or not case.is_running:
         return None
-    facts, ledger, observed = case.facts, case.ledger, _observed(case)
+    facts, ledger, observed = case.facts, case.ledger, _observed(case, full_log_bytes)
     if facts.has_large_reads and Part.RANGES not in fixed and not ledger.spike:
         return None  # their peak is hidden in the heap that the fixes would free
     counts, settings = case.capture.counts, {"snapshot-count": facts.snapshot_count}
@@ -116,12 +126,14 @@ def _is_lasting(part: Part) -> bool:
     return is_held and part not in (Part.RAFT_LOG, Part.RANGES)
 
 
-def _observed(case: Case) -> Observed:
+def _observed(case: Case, full_log_bytes: int) -> Observed:
     facts, ledger = case.facts, case.ledger
     recent = round(ALLOCATION_FACTOR * facts.recent_entry_bytes)
     return Observed(
         other_bytes=total(e for e in ledger.entries if _is_lasting(e.part)),
-        entry_bytes=max(entry_bytes(case), recent),
+        entry_bytes=max(
+            entry_bytes(case), recent, full_log_bytes // facts.full_log_count
+        ),
         data_bytes=facts.live_data_bytes,
         spike_bytes=heap_peak_bytes(facts) if ledger.spike else 0,
         peak_resident_bytes=ledger.peak_bytes or ledger.resident_bytes or 0,

@@ -18,8 +18,8 @@ _SLACK = 1.2
 """How far a busy heap exceeds the collector's goal, through fragmentation."""
 _ARENA_BYTES = 64 * MIB
 """Old Go releases map heap in steps of this size, without touching it."""
-_RESTORE_CHUNK_RECORDS = 10_000
-"""At startup, etcd decodes this many records ahead of the index that it builds."""
+_BATCH_RECORDS = 10_000
+"""Startup and defragmentation hold copies of this many records at a time."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,7 +53,8 @@ def spike_of(facts: Facts, heap: Heap) -> Spike | None:
         log = total(entry for entry in heap.entries if entry.part is Part.RAFT_LOG)
         lasting += max(0, log * facts.full_log_count // facts.log_count - log)
     peak, needed = heap_peak_bytes(facts), facts.heap_factor * lasting
-    needed = max(needed, lasting + _startup_bytes(facts))
+    if facts.is_restarted:
+        needed = max(needed, lasting + _batch_bytes(facts))
     if peak - _SLACK * needed < SPIKE_BYTES_MIN:
         return None
     size = round(peak - needed)
@@ -67,24 +68,29 @@ def spike_of(facts: Facts, heap: Heap) -> Spike | None:
     return Spike(size, suspects, min(size, round(writes)))
 
 
-def _startup_bytes(facts: Facts) -> int:
-    """Return the heap that loading the database took at startup."""
-    if not facts.is_restarted:
-        return 0
-    records = min(facts.counts.index_revision_count, _RESTORE_CHUNK_RECORDS)
+def _batch_bytes(facts: Facts) -> int:
+    records = min(facts.counts.index_revision_count, _BATCH_RECORDS)
     return records * facts.mean_record_bytes
 
 
-def _are_ranges_shown(facts: Facts, size: int, writes: float) -> bool:
-    """Return whether the evidence prefers large ranges to a burst of writes.
+def _defragmentation_bytes(facts: Facts) -> float:
+    """Return the largest spike of a past defragmentation; 0 if there was none."""
+    if not facts.defragment_count:
+        return 0
+    return 2 * facts.heap_factor * _batch_bytes(facts)
 
-    Paginated lists add up to many bytes too, so their total decides only if a full
-    raft log of ordinary values is too small for the spike.
+
+def _are_ranges_shown(facts: Facts, size: int, writes: float) -> bool:
+    """Return whether the evidence prefers large ranges to routine causes.
+
+    Paginated lists add up to many bytes too, so their total decides only if the spike
+    is too large for a defragmentation or a full raft log of ordinary values.
     """
     if fitted.READ_COPIES * facts.concurrent_range_bytes >= SPIKE_BYTES_MIN:
         return True
     burst = facts.heap_factor * facts.full_log_count * facts.mean_record_bytes
-    return facts.has_large_reads and 2 * min(writes, burst) < size
+    routine = max(min(writes, burst), _defragmentation_bytes(facts))
+    return facts.has_large_reads and 2 * routine < size
 
 
 def _upper_bounds(
@@ -96,7 +102,8 @@ def _upper_bounds(
         yield Part.WATCH_BACKLOG, heap_peak_bytes(facts)
     elif facts.replayed_bytes > facts.range_bytes:
         yield Part.WATCH_BACKLOG, 2 * factor * facts.replayed_bytes
-    read = fitted.READ_COPIES * max(facts.range_bytes, facts.concurrent_range_bytes)
+    sent = max(facts.range_bytes_max, facts.concurrent_range_bytes)
+    read = fitted.READ_COPIES * sent
     sorts = sum(group.count for group in facts.logged_ranges if group.is_sorted)
     read = max(read, allocated[Part.RANGES], sorts * counts.backend_in_use_bytes)
     are_ranges_shown = _are_ranges_shown(facts, size, writes)
@@ -105,8 +112,7 @@ def _upper_bounds(
     if facts.v2_write_count and facts.raft_snapshots:
         # Each raft snapshot clones the v2 store and encodes it as JSON.
         yield Part.V2_STORE, 4 * factor * (facts.written_bytes - counts.put_bytes_total)
-    if facts.defragment_count:
-        yield Part.BUFFERS, 2 * factor * counts.backend_size_bytes
+    yield Part.BUFFERS, _defragmentation_bytes(facts)
     yield Part.RAFT_LOG, writes
     if not are_ranges_shown:
         # A range that returns only keys still decodes all values.

@@ -71,6 +71,7 @@ def raft_log(case: Case) -> Finding | None:
         f"The raft log holds {usage.amount} of recent writes",
         evidence=(
             _growth(case, each),
+            _assumed_defaults(case),
             _writer(case),
             "Compaction and defragmentation do not shrink the raft log.",
         ),
@@ -162,6 +163,17 @@ def _growth(case: Case, each: int) -> str:
     return (
         f"{text} etcd keeps up to {number(facts.full_log_count)} entries, which would "
         f"take about {rough_size(each * facts.full_log_count)} at {size(each)} each."
+    )
+
+
+def _assumed_defaults(case: Case) -> str:
+    facts = case.facts
+    is_known = facts.is_log_read or facts.profiled or facts.setting(_CATCH_UP)
+    if is_known or not case.release.catch_up_flag:
+        return ""
+    return (
+        f"This estimate assumes the default of {number(CATCHUP_ENTRIES)} catch-up "
+        "entries; if you have lowered it, also pass etcd's log or configuration."
     )
 
 

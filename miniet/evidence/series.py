@@ -66,7 +66,7 @@ METRICS = (
     *_family(
         "etcd_disk",
         "wal_write_bytes_total backend_commit_duration_seconds_count "
-        "backend_defrag_duration_seconds_count",
+        "backend_defrag_duration_seconds_count defrag_inflight",
     ),
     *_family(
         "etcd_network",

@@ -23,6 +23,11 @@ _MOSTLY_MAPPED = (
     "Most of RSS is the database file in the page cache. The kernel reclaims that "
     "under pressure, so it does not cause an OOM kill."
 )
+_FULL_LOG = " This assumes that writes like the recent ones fill the raft log."
+_FULL_LOG_OF_MEAN = (
+    " This assumes a full raft log of entries of the present mean size, and is too low "
+    "if large writes continue; on the member's host, miniet reads their sizes."
+)
 _VERDICTS = {
     Confidence.CERTAIN: "{}.",
     Confidence.LIKELY: "{} (likely).",
@@ -160,7 +165,7 @@ def limit_blocks(capture: Capture, diagnosis: Diagnosis) -> list[Block]:
     full = max(need.live_bytes for need in limit.needs if need.situation in steady)
     is_reported = any(finding.kind == "raft-log" for finding in diagnosis.findings)
     if is_reported or full > 2 * diagnosis.ledger.total_bytes:
-        text += " This assumes that writes like the recent ones fill the raft log."
+        text += _FULL_LOG if diagnosis.knows_recent_writes else _FULL_LOG_OF_MEAN
         if not is_reported:
             text += (
                 " To shorten the log, lower --snapshot-count and, from etcd 3.6 on, "

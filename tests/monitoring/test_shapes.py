@@ -138,6 +138,7 @@ def test_write_loop_is_found_after_hours_of_small_writes():
     found = diagnose(lambda now: Load(value_bytes=50_000 if now > END - 600 else 1200))
     assert kinds(found)[0] == "raft-log"
     assert found.ledger.size(Part.RAFT_LOG) > 500 * MIB
+    assert found.limits[0].limit_bytes > 105_000 * 50_000  # a full log of such writes
 
 
 def test_database_growth_predicts_the_quota_and_is_no_leak():

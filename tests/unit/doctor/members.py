@@ -26,6 +26,7 @@ METRICS = {
     "revoked": ("etcd_debugging_lease_revoked_total", 0),
     "v2_writes": ('etcd_debugging_store_writes_total{action="set"}', 3),
     "snapshots": ("etcd_debugging_snap_save_total_duration_seconds_count", 0),
+    "defrags": ("etcd_disk_backend_defrag_duration_seconds_count", 0),
     "wal": ("etcd_disk_wal_write_bytes_total", MIB),
     "received": ("etcd_network_client_grpc_received_bytes_total", MIB),
     "sent": ("etcd_network_client_grpc_sent_bytes_total", MIB),

@@ -7,6 +7,7 @@ import pytest
 import miniet
 from miniet.doctor.facts import Facts
 from miniet.evidence.heap_profiles import parse_text
+from miniet.evidence.model import HeapProfile, HeapStack
 from miniet.units import MIB
 from tests.unit.doctor.members import causes, first, read, scraped
 
@@ -66,3 +67,32 @@ def test_small_responses_do_not_hide_the_largest_in_a_profile():
         f"0: 0 [900: 90000] @ 0x1\n{frame}\n0: 0 [2: {80 * MIB}] @ 0x1\n{frame}"
     )
     assert Facts(replace(scraped(), heap=heap)).concurrent_range_bytes == 40 * MIB
+
+
+def test_a_defragmentation_is_not_blamed_on_pages():
+    data = PAGINATING | {"db": 100, "keys": 8000, "puts": 8000, "released": 330}
+    assert first(scraped(**data)).kind == "large-ranges"
+    assert "defragmentation" in first(scraped(**data, defrags=1)).evidence[1]
+
+
+def test_a_profile_of_small_pages_outranks_the_mean_response():
+    evidence = scraped(**PAGINATING)
+    page = HeapStack(
+        frames=["etcdserverpb.(*RangeResponse).Marshal"],
+        allocated_bytes=500 * MIB,
+        allocated_count=500,
+    )
+    assert Facts(evidence).has_large_reads
+    assert not Facts(replace(evidence, heap=HeapProfile(stacks=[page]))).has_large_reads
+
+
+def test_watch_traffic_does_not_rule_ranges_out():
+    writes = {"puts": 6000, "put_bytes": 600 * MIB, "events": 6000, "responses": 6000}
+    evidence = scraped(**writes, db=800, sent=1100 * MIB, released=900)
+    suspects = miniet.diagnose(evidence).ledger.spike.suspects
+    assert "ranges" in [suspect.part for suspect in suspects]
+
+
+def test_a_scrape_notes_a_lost_peer():
+    text = 'etcd_server_has_leader 1\netcd_network_active_peers{Remote="ab"} 0\n'
+    assert any("removed: ab." in note for note in miniet.diagnose(read(text)).notes)
