@@ -1,8 +1,10 @@
 """Gateway calls over a WebSocket."""
 
+import asyncio
 import json
 
 import pytest
+from websockets.asyncio.client import connect as connect_async
 from websockets.exceptions import ConnectionClosed, InvalidStatus
 from websockets.sync import client as websockets
 
@@ -15,8 +17,7 @@ from tests.support.tls_files import Files
 
 
 def connect(server, path, **options):
-    scheme = "wss" if "ssl" in options else "ws"
-    url = f"{scheme}://{server.endpoint}/v3/{path}"
+    url = f"ws://{server.endpoint}/v3/{path}"
     return websockets.connect(url, proxy=None, max_size=None, **options)
 
 
@@ -48,16 +49,23 @@ def test_keep_alive(server):
 
 
 def test_watch_ends_with_its_client_or_its_server(tmp_path):
+    """The threaded client can hang in a TLS 1.3 handshake, so this uses asyncio's."""
     files = Files(tmp_path / "tls")
-    with miniet.Server(config=files.config()) as etcd:
-        with connect(etcd, "watch", ssl=files.context()) as socket:
-            ask(socket, create_request={"key": b64("w")})
+
+    async def check(etcd):
+        url = f"wss://{etcd.endpoint}/v3/watch"
+        async with connect_async(url, ssl=files.context(), proxy=None) as socket:
+            await socket.send(json.dumps({"create_request": {"key": b64("w")}}))
+            await socket.recv()
             assert etcd.statistics().watch.watcher_count == 1
         wait_until(lambda: not etcd.statistics().watch.watcher_count, "no watcher")
-        with connect(etcd, "watch", ssl=files.context()) as socket:
-            etcd.stop()
+        async with connect_async(url, ssl=files.context(), proxy=None) as socket:
+            await asyncio.to_thread(etcd.stop)
             with pytest.raises(ConnectionClosed, match="going away"):
-                socket.recv(10)
+                await socket.recv()
+
+    with miniet.Server(config=files.config()) as etcd:
+        asyncio.run(check(etcd))
 
 
 def test_token_comes_from_the_subprotocol_or_a_cookie():

@@ -102,8 +102,8 @@ def test_defragmentation_peaks_with_the_old_file_and_the_new_one() -> None:
     text = verdict(run())
     assert "from 118.0 MiB to 59.0 MiB" in text
     assert "rose by 104.0 MiB, from 410.0 MiB to a peak of 514.0 MiB" in text
-    assert "1.9 times the old file's size. For a file without free pages" in text
-    assert "the factor would be 2.8" in text
+    assert "1.9 times the old file's size. If the old file had no free pages" in text
+    assert "that factor would be 2.8" in text
 
 
 def test_defragmentation_without_a_peak_is_not_said_to_have_one() -> None:
