@@ -62,12 +62,14 @@ def etcd_factory(
 
     For example: `etcd_factory(tls=True, users={"app": "secret"}, emulate="3.5")`.
     """
+    created = request.node.stash.setdefault(_CREATED, [])
     with ExitStack() as servers:
+        servers.callback(created.clear)  # pytest keeps the stash for the whole session
 
         def start(*arguments: Any, **settings: Any) -> "miniet.Server":
             server = _new_server(request.config, *arguments, **settings)
             servers.enter_context(server)
-            request.node.stash.setdefault(_CREATED, []).append(server)
+            created.append(server)
             if measure := request.node.stash.get(_MEASURE, None):
                 measure(server)
             return server

@@ -113,7 +113,9 @@ def test_without_quorum(kind):
                 assert status(member, "Range", stale) == "OK"
                 found = status(member, metadata=[("hasleader", "true")])
                 assert found == "UNAVAILABLE etcdserver: no leader"
-            assert status(member, timeout=1).startswith("DEADLINE_EXCEEDED")
+            # etcd resets the stream at the deadline, which can overtake the client.
+            reset = ("CANCELLED",) if kind == "etcd" else ()
+            assert status(member, timeout=1).startswith(("DEADLINE_EXCEEDED", *reset))
             # A known difference, once the server's own request timeout has passed.
             assert status(member) == (
                 "DEADLINE_EXCEEDED context deadline exceeded"

@@ -28,7 +28,10 @@ def test_file_is_resident_once_read_and_after_a_start(target: str) -> None:
     resident = before.capture.process and before.capture.process.resident_bytes
     assert peak
     assert resident
-    assert peak > resident + 0.4 * FILE_BYTES
+    if target == MINIET:  # it holds one batch of the new file at a time
+        assert resident <= peak < resident + FILE_BYTES
+    else:
+        assert peak > resident + 0.4 * FILE_BYTES
 
 
 def mapped(variant: Variant, name: str) -> float:

@@ -1,8 +1,8 @@
 """`backend`: how much of the backend's file is in use, and how much is resident?
 
 Writing does not make the database file resident. Reading does, and so does every
-startup (bbolt maps the file with MAP_POPULATE). During defragmentation, both the old
-and the new file are resident.
+startup (bbolt maps the file with MAP_POPULATE). While etcd defragments, both the old
+and the new file are resident; miniet writes the new file in small batches.
 """
 
 from collections.abc import Iterator, Sequence
@@ -164,7 +164,7 @@ def _of_defragmentation(variant: Variant) -> Iterator[str]:
         return
     more = then.peak_resident_bytes - process.resident_bytes
     whole = (process.mapped_bytes or 0) + more
-    if more > LITTLE_SHARE * new:
+    if more > LITTLE_SHARE * new and after.capture.product.startswith("etcd"):
         yield (
             "The old and the new database file are both resident during "
             f"defragmentation: RSS rose by {size(more)}, from "

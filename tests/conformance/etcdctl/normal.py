@@ -37,6 +37,7 @@ _REPLACEMENTS = [
         (r'"(DBSize|DBSizeInUse|Size)" : \d+', r'"\1" : SIZE'),
         (r"\d+(\.\d+)? [kM]?B\b", "SIZE"),
         (r"(Member|cluster) +", r"\1 "),  # ids are padded to 16 digits
+        (r"  alarm:", " alarm:"),  # Go's protobuf text varies its spaces by build
         # Members come sorted by id, and that of a new one is made from the time.
         (r'(ETCD_INITIAL_CLUSTER)=".*"', r"\1=MEMBERS"),
         # The client's locks and elections have leases of their own.
