@@ -96,6 +96,7 @@ def main() -> None:
         results[name] = _run(name, workload, rounds[name])
         _show(results[name])
     document = {"machine": machine, "rounds": rounds, "results": results}
+    arguments.output.parent.mkdir(parents=True, exist_ok=True)
     arguments.output.write_text(json.dumps(document, indent=1) + "\n")
     print(f"\nwritten to {arguments.output}")
     _plot(results, arguments.output.with_suffix(".png"))

@@ -31,6 +31,7 @@ def measure(target: str, directory: Path) -> dict[str, float]:
     block = "".join(lines).encode()
     repeats, count = -(-_LOG_BYTES // len(block)), len(lines)
     path = directory / "etcd.log"
+    path.parent.mkdir()
     with path.open("wb") as file:
         file.writelines([block] * repeats)
     arguments = [sys.executable, "-c", _READ, str(path), str(repeats * count)]
