@@ -20,6 +20,7 @@ from pathlib import Path
 import pytest
 from hypothesis import HealthCheck, settings
 
+import miniet
 from miniet.compiled import INTERPRETED_VARIABLE, is_compiled
 
 # As `miniet.server` says it, but tests import grpcio first: see there.
@@ -179,3 +180,19 @@ def _is_left_out(item: pytest.Item, compiled: bool) -> bool:
 def interpreted(monkeypatch: pytest.MonkeyPatch) -> None:
     """Let the processes that a test starts run interpreted: they are to be traced."""
     monkeypatch.setenv(INTERPRETED_VARIABLE, "1")
+
+
+# The plugin's servers last for the session. Here they end with each module, because
+# tracemalloc would attribute their threads' allocations to later tests.
+
+
+@pytest.fixture(scope="module")
+def etcd_server():
+    with miniet.Server(listen_peer_urls="http://127.0.0.1:0") as server:
+        yield server
+
+
+@pytest.fixture(scope="module")
+def _etcd_cluster():
+    with miniet.Cluster(3) as cluster:
+        yield cluster

@@ -105,6 +105,8 @@ def observing(client: EtcdClient) -> Iterator[subprocess.Popen[str]]:
         stderr=subprocess.DEVNULL,
         text=True,
         env=os.environ | {"PYTHONUNBUFFERED": "1"},
+        # A background job ignores SIGQUIT, and a child would inherit that.
+        preexec_fn=lambda: signal.signal(signal.SIGQUIT, signal.SIG_DFL),
     ) as process:
         assert process.stdout is not None
         try:
