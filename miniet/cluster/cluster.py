@@ -27,7 +27,9 @@ from miniet.system import unsupported
 if TYPE_CHECKING:
     from miniet.client import EtcdClient
 
-MINIET = (sys.executable, "-m", "miniet", "serve")
+MINIET = (sys.executable, "-P", str(Path(__file__).parents[1] / "__main__.py"), "serve")
+"""The command of a member. `-P` keeps the working directory out of `sys.path`: a
+project's `secrets.py` or `queue.py` must not replace the standard module."""
 ELECTION_S_MAX = 20.0
 """Longest wait for a leader. Elections take a second or two; a machine may be busy."""
 _POLL_S = 0.02
