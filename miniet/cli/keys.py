@@ -19,7 +19,7 @@ from miniet.cli.target import choose_endpoint, is_path, progress, read_files
 from miniet.client import Credentials, EtcdClient
 from miniet.errors import MinietError
 from miniet.evidence import read_capture
-from miniet.evidence.key_pages import KeyReader, KeyReading
+from miniet.evidence.endpoint.key_pages import KeyReader, KeyReading
 from miniet.evidence.key_sizes import KeyTally
 from miniet.evidence.model import KeyFacts
 from miniet.memory.capture import Capture, Source

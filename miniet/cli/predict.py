@@ -22,7 +22,7 @@ from miniet.client import Credentials
 from miniet.doctor.case import Case
 from miniet.doctor.limit import limits_of
 from miniet.errors import MinietError
-from miniet.evidence.documents import load_json
+from miniet.evidence.formats.documents import load_json
 from miniet.memory.capture import FORMAT, Capture
 from miniet.memory.counts import Counts
 from miniet.memory.records import to_json

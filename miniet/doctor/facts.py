@@ -7,7 +7,7 @@ from functools import cached_property
 
 from miniet.doctor.heap_owners import PART_OF, Attribution, attribute
 from miniet.doctor.parts import Part
-from miniet.evidence.etcd_payload import DELETE_TOTAL
+from miniet.evidence.endpoint.etcd_payload import DELETE_TOTAL
 from miniet.evidence.model import Evidence, KeySize, RequestGroup
 from miniet.memory.counts import Counts
 from miniet.memory.go_numbers import go_integer

@@ -10,8 +10,8 @@ from collections import Counter
 from dataclasses import dataclass, field
 
 from miniet.doctor.parts import Part
-from miniet.evidence.go_profile import component_of
 from miniet.evidence.model import HeapProfile, HeapStack
+from miniet.evidence.profiles.components import component_of
 from miniet.memory.components import GoComponent
 
 _BY_ANY_FRAME = {

@@ -22,7 +22,7 @@ from miniet.doctor.moments import OPEN_ENDED, Run, explained, runs_of
 from miniet.doctor.parts import Part
 from miniet.doctor.timeline import Event, EventKind, Forecast, Point, Timeline
 from miniet.evidence import series
-from miniet.evidence.health import parse_alarms
+from miniet.evidence.endpoint.health import parse_alarms
 from miniet.evidence.metrics import MetricSample
 from miniet.evidence.model import History
 from miniet.units import counted, duration, size, utc

@@ -6,11 +6,13 @@
 Each source becomes a partial `Evidence` (see `model`). `members` decides which parts
 belong together, `merge` combines them, and `derived` fills in the `Capture`.
 
-    live    a running server: etcd_server, etcd_process, host, health, key_pages
-    files   folders, archives and stdin; kinds are detected by content
-              stored      data directories and snapshots
-              documents   scrapes, heap_profiles, logs, manifests, status
-    series  metrics over time: prometheus, query_range, recorder, recording
+    endpoint  a running server
+    node      its process and cgroup
+    disk      files, folders, archives and data directories
+    formats   saved scrapes, manifests and status tables
+    logfiles  logs
+    profiles  Go heap profiles
+    history   metrics over time: Prometheus and recordings
 
 A real etcd does not count its own structures. `etcd_counts` derives the counts, exactly
 where it can; `Capture.estimated` and `Capture.unseen` name the rest.
@@ -19,10 +21,11 @@ Collection only reads. Evidence holds key names and client addresses, but no val
 credentials. Only databases and WALs need Unix-only modules, which are imported on use.
 """
 
-from miniet.evidence.capture import read_capture, set_tracing
+from miniet.deprecated import keep_old_names
+from miniet.evidence.endpoint.capture import read_capture, set_tracing
 from miniet.evidence.errors import EvidenceError
+from miniet.evidence.history.prometheus import Prometheus
 from miniet.evidence.model import Evidence
-from miniet.evidence.prometheus import Prometheus
 from miniet.evidence.sources import collect, collect_members
 
 __all__ = [
@@ -34,3 +37,5 @@ __all__ = [
     "read_capture",
     "set_tracing",
 ]
+
+keep_old_names(globals())

@@ -8,13 +8,13 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from typing import Any
 
+from miniet.evidence.endpoint.etcd_counts import SeenCounts, count
+from miniet.evidence.endpoint.etcd_server import EtcdView
+from miniet.evidence.endpoint.go_heap import go_memory
+from miniet.evidence.endpoint.health import parse_alarms
 from miniet.evidence.errors import EvidenceError
-from miniet.evidence.etcd_counts import SeenCounts, count
 from miniet.evidence.etcd_flags import Settings
-from miniet.evidence.etcd_server import EtcdView
-from miniet.evidence.go_heap import go_memory
-from miniet.evidence.health import parse_alarms
-from miniet.evidence.logs import ALARM_EVENTS
+from miniet.evidence.logfiles.digest import ALARM_EVENTS
 from miniet.evidence.metrics import Metrics
 from miniet.evidence.model import Evidence, MemberStatus
 from miniet.evidence.series import ALARM

@@ -8,7 +8,7 @@ from typing import Any, TypeVar
 
 from miniet.evidence.derived import with_capture
 from miniet.evidence.etcd_flags import TUNING, effective
-from miniet.evidence.log_requests import combined
+from miniet.evidence.logfiles.slow_requests import combined
 from miniet.evidence.metrics import STARTED, MetricSample
 from miniet.evidence.model import (
     Configuration,

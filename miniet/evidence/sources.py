@@ -8,14 +8,14 @@ from typing import Any
 
 from miniet.client import ClientError
 from miniet.client.endpoint import split_endpoints
+from miniet.evidence.disk.files import read_path
+from miniet.evidence.endpoint.live import read_endpoint
 from miniet.evidence.errors import EvidenceError
-from miniet.evidence.files import read_path
-from miniet.evidence.live import read_endpoint
+from miniet.evidence.history.prometheus import Prometheus, read_prometheus
 from miniet.evidence.members import describe, group_by_member
 from miniet.evidence.merge import merge
 from miniet.evidence.model import Evidence
 from miniet.evidence.options import Options
-from miniet.evidence.prometheus import Prometheus, read_prometheus
 
 Source = str | os.PathLike[str] | Prometheus
 

@@ -24,9 +24,9 @@ import click
 
 from miniet.client import EtcdClient, watcher_of
 from miniet.evidence import read_capture
-from miniet.evidence.etcd_counts import count
-from miniet.evidence.etcd_server import EtcdServer
-from miniet.evidence.go_heap import read_heap
+from miniet.evidence.endpoint.etcd_counts import count
+from miniet.evidence.endpoint.etcd_server import EtcdServer
+from miniet.evidence.endpoint.go_heap import read_heap
 from miniet.memory.counts import Counts
 from miniet.predict import GoModel, profile_of
 from tests.support.binaries import find_binary

@@ -14,8 +14,9 @@ import miniet
 from miniet.cli.group import main
 from miniet.client import ClientError, Credentials, EtcdClient
 from miniet.cluster.ports import free_ports
-from miniet.evidence import Evidence, EvidenceError, collect, collect_members, live
-from miniet.evidence.pages import Pages
+from miniet.evidence import Evidence, EvidenceError, collect, collect_members
+from miniet.evidence.endpoint import live
+from miniet.evidence.endpoint.pages import Pages
 from tests.support.binaries import find_binary
 from tests.support.real_etcd import ETCD, RealEtcd
 from tests.support.tls_files import HTTPS

@@ -12,9 +12,9 @@ import yaml
 from miniet.client import EtcdClient
 from miniet.cluster.ports import free_ports
 from miniet.evidence import read_capture
-from miniet.evidence.etcd_counts import SeenCounts, count
-from miniet.evidence.etcd_server import EtcdServer
-from miniet.evidence.go_heap import read_heap
+from miniet.evidence.endpoint.etcd_counts import SeenCounts, count
+from miniet.evidence.endpoint.etcd_server import EtcdServer
+from miniet.evidence.endpoint.go_heap import read_heap
 from miniet.evidence.metrics import Metrics
 from miniet.memory.counts import Counts
 from tests.support.binaries import find_binary

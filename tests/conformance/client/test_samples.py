@@ -3,7 +3,7 @@
 import pytest
 
 from miniet.client import EtcdClient
-from miniet.evidence.samples import lease_keys, mean_key_bytes
+from miniet.evidence.endpoint.samples import lease_keys, mean_key_bytes
 
 
 @pytest.fixture

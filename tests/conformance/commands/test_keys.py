@@ -12,8 +12,8 @@ from click.testing import CliRunner
 
 from miniet.cli.group import main
 from miniet.client import EtcdClient
-from miniet.evidence import key_pages
-from miniet.evidence.key_pages import KeyReader, KeyReading
+from miniet.evidence.endpoint import key_pages
+from miniet.evidence.endpoint.key_pages import KeyReader, KeyReading
 from miniet.memory.prefixes import PrefixTally
 from miniet.releases import release_of
 from tests.conformance.api.conftest import NEEDS_ETCD

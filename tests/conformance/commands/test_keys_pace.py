@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from miniet.client import EtcdClient
-from miniet.evidence.key_pages import KeyReader
+from miniet.evidence.endpoint.key_pages import KeyReader
 from miniet.memory.prefixes import PrefixTally
 from miniet.releases import release_of
 from tests.conformance.api.conftest import NEEDS_ETCD

@@ -6,8 +6,8 @@ import pytest
 
 import miniet
 from miniet.doctor.facts import Facts
-from miniet.evidence.heap_profiles import parse_text
 from miniet.evidence.model import HeapProfile, HeapStack
+from miniet.evidence.profiles.parser import parse_text
 from miniet.units import MIB
 from tests.unit.doctor.members import causes, first, read, scraped
 

@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from miniet.evidence.etcd_payload import LiveHeap, estimate_payload
+from miniet.evidence.endpoint.etcd_payload import LiveHeap, estimate_payload
 from miniet.evidence.metrics import Metrics
 from miniet.memory.components import GoComponent
 from miniet.memory.counts import Counts

@@ -11,15 +11,10 @@ from pathlib import Path
 
 import pytest
 
-from miniet.evidence import (
-    Evidence,
-    EvidenceError,
-    collect,
-    collect_members,
-    documents,
-    logs,
-    streams,
-)
+from miniet.evidence import Evidence, EvidenceError, collect, collect_members
+from miniet.evidence.disk import streams
+from miniet.evidence.formats import documents
+from miniet.evidence.logfiles import digest
 from tests.unit.evidence import texts
 from tests.unit.evidence.texts import HEAP, LOG, POD, SCRAPE
 
@@ -200,7 +195,7 @@ def test_rotated_logs_and_the_kernel_log_add_up():
 
 
 def test_long_log_samples_only_small_reads(monkeypatch):
-    monkeypatch.setattr(logs, "DETAILED_LINES_MAX", 1)
+    monkeypatch.setattr(digest, "DETAILED_LINES_MAX", 1)
     evidence = read(
         LOG + texts.listing(40, size=9999) * 50 + texts.listing(41, size=10**4)
     )

@@ -2,7 +2,7 @@
 
 import pytest
 
-from miniet.evidence.go_profile import GoProfile, component_of
+from miniet.evidence.profiles.components import GoProfile, component_of
 from miniet.memory.components import GoComponent
 
 ETCD = "go.etcd.io/etcd/"

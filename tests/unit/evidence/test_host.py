@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from miniet.evidence.host import read_cgroup, read_sockets
+from miniet.evidence.node.host import read_cgroup, read_sockets
 
 V1 = {
     "7/cgroup": "4:memory:/docker/etcd\n0::/",

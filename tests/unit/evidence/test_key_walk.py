@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from miniet.evidence.key_walk import KeyWalk
+from miniet.evidence.endpoint.key_walk import KeyWalk
 
 _KUBERNETES = [
     b"/registry/%s/ns-%02d/%s-%05d" % (resource, space, resource[:3], name)

@@ -10,6 +10,7 @@ from typing import Any, Self
 
 from miniet.client.errors import ClientError
 from miniet.client.etcd import EtcdClient
+from miniet.evidence.endpoint.pages import Pages
 from miniet.evidence.etcd_flags import (
     GO_VARIABLES,
     Settings,
@@ -17,10 +18,9 @@ from miniet.evidence.etcd_flags import (
     told_by_server,
     variables_in_force,
 )
-from miniet.evidence.etcd_process import EtcdProcess, find_process
 from miniet.evidence.metrics import Metrics
 from miniet.evidence.model import Form
-from miniet.evidence.pages import Pages
+from miniet.evidence.node.etcd_process import EtcdProcess, find_process
 from miniet.releases import Release, release_of
 
 

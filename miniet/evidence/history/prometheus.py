@@ -20,11 +20,12 @@ from urllib.error import HTTPError
 from urllib.parse import unquote, urlencode, urlsplit
 
 from miniet.client.credentials import NO_CREDENTIALS, Credentials
-from miniet.evidence import query_range, series
+from miniet.evidence import series
 from miniet.evidence.errors import EvidenceError, LimitError
+from miniet.evidence.history import query_range
+from miniet.evidence.history.query_range import Labels, Row, Target, samples_of
 from miniet.evidence.metrics import STARTED, MetricSample
 from miniet.evidence.model import Evidence
-from miniet.evidence.query_range import Labels, Row, Target, samples_of
 from miniet.evidence.series import RESIDENT, time_of
 from miniet.units import utc
 

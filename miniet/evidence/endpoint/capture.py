@@ -6,8 +6,8 @@ from dataclasses import replace
 from miniet.client.credentials import NO_CREDENTIALS, Credentials
 from miniet.client.errors import ClientError
 from miniet.client.etcd import EtcdClient
-from miniet.evidence.etcd_reader import read_etcd
-from miniet.evidence.health import read_health
+from miniet.evidence.endpoint.etcd_reader import read_etcd
+from miniet.evidence.endpoint.health import read_health
 from miniet.memory.capture import Capture
 from miniet.pb import memory_pb2
 

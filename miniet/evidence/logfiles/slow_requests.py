@@ -7,9 +7,9 @@ from dataclasses import replace
 from functools import lru_cache
 from typing import Any
 
+from miniet.evidence.endpoint.samples import common_prefix
 from miniet.evidence.key_sizes import key_text, prefix_of
 from miniet.evidence.model import RequestGroup
-from miniet.evidence.samples import common_prefix
 
 GROUPS_MAX = 200
 _TRACKED_MAX = 20_000

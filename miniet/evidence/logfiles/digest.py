@@ -15,7 +15,7 @@ from typing import Any
 
 from miniet.evidence.errors import EvidenceError
 from miniet.evidence.etcd_flags import Settings
-from miniet.evidence.log_requests import Requests
+from miniet.evidence.logfiles.slow_requests import Requests
 from miniet.evidence.model import (
     Evidence,
     Form,

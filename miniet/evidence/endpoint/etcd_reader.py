@@ -7,10 +7,10 @@ are unknown.
 import time
 
 from miniet.client.etcd import EtcdClient
-from miniet.evidence.etcd_counts import count
-from miniet.evidence.etcd_server import EtcdServer
-from miniet.evidence.go_heap import read_heap
-from miniet.evidence.health import read_health
+from miniet.evidence.endpoint.etcd_counts import count
+from miniet.evidence.endpoint.etcd_server import EtcdServer
+from miniet.evidence.endpoint.go_heap import read_heap
+from miniet.evidence.endpoint.health import read_health
 from miniet.memory.capture import Capture
 from miniet.memory.go_memory import GoMemory
 from miniet.memory.process import ProcessMemory, read_process, reset_peak

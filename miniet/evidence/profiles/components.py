@@ -11,8 +11,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Self
 
-from miniet.evidence.heap_profiles import parse_text
 from miniet.evidence.model import HeapProfile
+from miniet.evidence.profiles.parser import parse_text
 from miniet.memory.components import GoComponent
 
 # Every frame is compared with the rules in this order. In 3.4, 3.5 and 3.6 the names

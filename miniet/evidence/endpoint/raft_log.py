@@ -16,7 +16,7 @@ from pathlib import Path
 
 from miniet.errors import MinietError
 from miniet.evidence.etcd_flags import CATCH_UP
-from miniet.evidence.etcd_process import EtcdProcess, exact_start_of
+from miniet.evidence.node.etcd_process import EtcdProcess, exact_start_of
 from miniet.releases import CATCHUP_ENTRIES, Release
 
 _BATCH_ENTRIES = 256

@@ -5,7 +5,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from typing import Any
 
-from miniet.evidence.health import parse_alarms
+from miniet.evidence.endpoint.health import parse_alarms
 from miniet.evidence.model import Evidence, Identity, Kind, MemberStatus
 from miniet.evidence.text import mappings
 

@@ -20,12 +20,12 @@ from pathlib import Path
 from typing import IO
 
 from miniet.errors import DataError
-from miniet.evidence.documents import DOCUMENT_BYTES_MAX, heap_part, read_text
+from miniet.evidence.disk.streams import Meter, Stream
 from miniet.evidence.errors import EvidenceError, LimitError, UnsupportedError
-from miniet.evidence.heap_profiles import parse_binary
+from miniet.evidence.formats.documents import DOCUMENT_BYTES_MAX, heap_part, read_text
 from miniet.evidence.model import Evidence, Kind, Origin
 from miniet.evidence.options import Options
-from miniet.evidence.streams import Meter, Stream
+from miniet.evidence.profiles.parser import parse_binary
 from miniet.evidence.text import encoding_of
 
 FILES_MAX = 2000
@@ -228,7 +228,7 @@ class _Reader:
 
     def _data(self, path: Path) -> Evidence:
         try:
-            from miniet.evidence.stored import read_data
+            from miniet.evidence.disk.stored import read_data
         except ModuleNotFoundError as error:
             raise ValueError(
                 f"reading a database needs Linux, macOS or WSL ({error})"

@@ -24,7 +24,7 @@ from typing import Any
 
 from miniet.client.errors import ClientError
 from miniet.client.etcd import EtcdClient
-from miniet.evidence.key_walk import KeyWalk
+from miniet.evidence.endpoint.key_walk import KeyWalk
 from miniet.memory.prefixes import PrefixTally
 from miniet.pb import kv_pb2, rpc_pb2
 from miniet.releases import Release

@@ -3,7 +3,7 @@
 exact        keys, backend size and size in use, puts, leases, watchers, streams,
              slow watchers, pending events, calls in flight; connections if the
              process can be read, the raft log if its files can be read
-estimated    connections and the raft log otherwise (`etcd_log`, `etcd_payload`);
+estimated    connections and the raft log otherwise (`raft_log`, `etcd_payload`);
              revisions in the index, lengths of keys, keys of leases, the last
              commit
 unseen       all other counts: events in streams, responses in flight, ...
@@ -13,16 +13,16 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, fields
 
 from miniet.client.errors import ClientError
-from miniet.evidence.etcd_log import LogRule, log_on_disk
-from miniet.evidence.etcd_payload import (
+from miniet.evidence.endpoint.etcd_payload import (
     DELETE_TOTAL,
     PUT_TOTAL,
     LiveHeap,
     estimate_payload,
 )
-from miniet.evidence.etcd_server import EtcdServer, EtcdView
+from miniet.evidence.endpoint.etcd_server import EtcdServer, EtcdView
+from miniet.evidence.endpoint.raft_log import LogRule, log_on_disk
+from miniet.evidence.endpoint.samples import lease_keys, mean_key_bytes
 from miniet.evidence.metrics import Metrics
-from miniet.evidence.samples import lease_keys, mean_key_bytes
 from miniet.memory.counts import Counts
 from miniet.memory.go_memory import GoMemory
 from miniet.memory.go_numbers import go_integer

@@ -8,8 +8,8 @@ from typing import Any
 
 from miniet.client.errors import ClientError
 from miniet.client.etcd import EtcdClient
+from miniet.evidence.endpoint.pages import Pages
 from miniet.evidence.metrics import Metrics, MetricSample
-from miniet.evidence.pages import Pages
 from miniet.memory.health import Alarm, DataHash, Health, Member
 from miniet.pb import rpc_pb2
 

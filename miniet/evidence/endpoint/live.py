@@ -15,13 +15,14 @@ from google.protobuf.json_format import MessageToDict
 from miniet.client import ClientError, EtcdClient
 from miniet.client.endpoint import Endpoint
 from miniet.commands import command
-from miniet.evidence.capture import own_capture
-from miniet.evidence.etcd_process import start_of
-from miniet.evidence.etcd_reader import capture_etcd
-from miniet.evidence.etcd_server import EtcdServer, scrape
-from miniet.evidence.go_heap import go_memory, read_profile
-from miniet.evidence.host import read_cgroup, read_sockets
-from miniet.evidence.key_pages import Budget, KeyReader
+from miniet.evidence.endpoint.capture import own_capture
+from miniet.evidence.endpoint.etcd_reader import capture_etcd
+from miniet.evidence.endpoint.etcd_server import EtcdServer, scrape
+from miniet.evidence.endpoint.go_heap import go_memory, read_profile
+from miniet.evidence.endpoint.key_pages import Budget, KeyReader
+from miniet.evidence.endpoint.pages import Pages
+from miniet.evidence.formats.scrapes import parse_scrapes
+from miniet.evidence.formats.status import status_of
 from miniet.evidence.key_sizes import KeyTally
 from miniet.evidence.metrics import Metrics, MetricSample
 from miniet.evidence.model import (
@@ -32,10 +33,9 @@ from miniet.evidence.model import (
     Origin,
     ProcessFacts,
 )
+from miniet.evidence.node.etcd_process import start_of
+from miniet.evidence.node.host import read_cgroup, read_sockets
 from miniet.evidence.options import Options
-from miniet.evidence.pages import Pages
-from miniet.evidence.scrapes import parse_scrapes
-from miniet.evidence.status import status_of
 
 FILE_SCAN_BYTES_MAX = 2 << 30
 FILE_SCAN_REVISIONS_MAX = 1_000_000
@@ -204,7 +204,7 @@ def _with_files(evidence: Evidence, server: EtcdServer, options: Options) -> Evi
     """Add what the backend and the WAL of a local process show."""
     if server.process is None or (snap := server.process.snap_directory) is None:
         return evidence
-    from miniet.evidence.stored import read_keys, read_wal
+    from miniet.evidence.disk.stored import read_keys, read_wal
 
     counts = evidence.capture.counts
     if wal := server.process.wal_directory:

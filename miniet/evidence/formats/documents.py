@@ -8,10 +8,12 @@ from itertools import chain
 from pathlib import Path
 from typing import Any, TextIO
 
-from miniet.evidence import heap_profiles, manifests, query_range, recording, status
-from miniet.evidence.logs import read_log
+from miniet.evidence.formats import manifests, status
+from miniet.evidence.formats.scrapes import parse_scrapes
+from miniet.evidence.history import query_range, recording
+from miniet.evidence.logfiles.digest import read_log
 from miniet.evidence.model import FORMAT, Evidence, HeapProfile, Identity, Kind, Origin
-from miniet.evidence.scrapes import parse_scrapes
+from miniet.evidence.profiles.parser import parse_text, parse_top
 from miniet.evidence.text import clean, encoding_of, json_documents
 from miniet.memory import capture
 
@@ -106,9 +108,7 @@ def _parse(raw: str, name: str) -> list[Evidence]:
         return [part.with_notes(note) if invalid else part for part in parts]
     # A pasted terminal session may hold several of these.
     parts += parse_scrapes(text, name)
-    parts += heap_part(
-        heap_profiles.parse_text(text, name) or heap_profiles.parse_top(text, name)
-    )
+    parts += heap_part(parse_text(text, name) or parse_top(text, name))
     parts += status.parse_status_text(text, name)
     parts += manifests.parse_described(text, name)
     parts += read_log(_lines(_reopened(text)), name)

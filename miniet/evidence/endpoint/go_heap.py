@@ -1,11 +1,11 @@
 """Reads a real etcd's heap from its metrics and, with --enable-pprof, its profile."""
 
-from miniet.evidence.etcd_server import EtcdServer
-from miniet.evidence.go_profile import GoProfile
-from miniet.evidence.heap_profiles import parse_text
+from miniet.evidence.endpoint.etcd_server import EtcdServer
+from miniet.evidence.endpoint.pages import Pages
 from miniet.evidence.metrics import Metrics
 from miniet.evidence.model import HeapProfile
-from miniet.evidence.pages import Pages
+from miniet.evidence.profiles.components import GoProfile
+from miniet.evidence.profiles.parser import parse_text
 from miniet.memory.go_memory import GoMemory
 
 _PATH = "/debug/pprof/heap"

@@ -16,12 +16,11 @@ from pathlib import Path
 
 from miniet.client import ClientError, Credentials, EtcdClient
 from miniet.evidence import series
+from miniet.evidence.endpoint.etcd_server import EtcdServer
+from miniet.evidence.endpoint.health import parse_alarms
+from miniet.evidence.endpoint.pages import Pages
 from miniet.evidence.errors import EvidenceError
-from miniet.evidence.etcd_process import find_process
-from miniet.evidence.etcd_server import EtcdServer
-from miniet.evidence.health import parse_alarms
-from miniet.evidence.heap_profiles import parse_text
-from miniet.evidence.host import read_cgroup, read_sockets
+from miniet.evidence.history.recording import RecordingFile
 from miniet.evidence.metrics import (
     STARTED,
     MetricSample,
@@ -30,8 +29,9 @@ from miniet.evidence.metrics import (
     split_series,
 )
 from miniet.evidence.model import Context, Detail, Gap, HeapProfile, ProcessFacts
-from miniet.evidence.pages import Pages
-from miniet.evidence.recording import RecordingFile
+from miniet.evidence.node.etcd_process import find_process
+from miniet.evidence.node.host import read_cgroup, read_sockets
+from miniet.evidence.profiles.parser import parse_text
 from miniet.evidence.series import RESIDENT, time_of
 from miniet.memory.records import to_json
 from miniet.units import MIB, size

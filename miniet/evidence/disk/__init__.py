@@ -1,0 +1,6 @@
+"""Opens what is saved: files, folders, archives, stdin and data directories.
+
+files    walks a source and detects the kind of each file by its content
+streams  byte streams, and the limits on what archives expand to
+stored   a member's backend and WAL
+"""

@@ -1,0 +1,5 @@
+"""Reads Go heap profiles.
+
+parser      binary profiles, `?debug=1` text and the output of `pprof top`
+components  sums a profile by etcd component
+"""
