@@ -2,5 +2,6 @@
 
 monitor   reads the members repeatedly and keeps their recent history
 form      the what-if controls: text in, prediction out
-server    HTTP; it sees only finished diagnoses, so no request reaches etcd
+local     HTTP on loopback, closed to other users and web sites
+server    the routes; they see only finished diagnoses, so no request reaches etcd
 """

@@ -1,14 +1,16 @@
 """Write a `Page` as one HTML file that loads nothing from the network."""
 
-import json
-from base64 import b64encode
-from hashlib import sha256
-from importlib.resources import files
 from string import Template
 from typing import Any
 
 from miniet.report.doctor_page import ledger_chart
 from miniet.report.html.blocks import escape, prose, write_blocks
+from miniet.report.html.bundle import (
+    content_policy,
+    read_asset,
+    script_elements,
+    script_json,
+)
 from miniet.report.html.chart_data import track_json
 from miniet.report.html.page import Badge, Card, Page
 from miniet.report.palette import COLOURS
@@ -30,7 +32,7 @@ def write_page(page: Page, *, is_served: bool = False, refresh_s: float = 0) -> 
     names = ["common.js", "ledger.js", "timeline.js", "report.js"]
     if is_served:
         names += ["what_if.js", "live.js"]
-    scripts = [_asset(name) for name in names]
+    scripts = [read_asset(name) for name in names]
     if _has_chart(page, bool(refresh_s)) and (plotly := _plotly()):
         scripts.append(plotly)  # last, so that the ledger appears without delay
     data = {
@@ -43,16 +45,16 @@ def write_page(page: Page, *, is_served: bool = False, refresh_s: float = 0) -> 
         "refreshSeconds": refresh_s,
     }
     latest = [track.timeline.points[-1].ledger for track in page.tracks]
-    return Template(_asset("report.html")).substitute(
+    return Template(read_asset("report.html")).substitute(
         _regions(page),
         title=escape(page.headline),
-        policy=_policy(scripts, is_served=is_served),
-        style=_asset("report.css"),
+        policy=content_policy(scripts, is_served=is_served),
+        style=read_asset("report.css"),
         static_ledgers=write_blocks(ledger_chart(e) for e in latest if e.entries),
         chart_warning=escape(chart_warning(page, is_live=bool(refresh_s))),
         version=MINIET_VERSION,
-        data=json.dumps(data, separators=(",", ":")).replace("<", "\\u003c"),
-        scripts="\n".join(f"<script>{script}</script>" for script in scripts),
+        data=script_json(data),
+        scripts=script_elements(scripts),
     )
 
 
@@ -77,21 +79,6 @@ def _plotly() -> str:
     except ImportError:
         return ""
     return str(get_plotlyjs())
-
-
-def _asset(name: str) -> str:
-    return (files(__package__) / "assets" / name).read_text("utf-8")
-
-
-def _policy(scripts: list[str], *, is_served: bool) -> str:
-    """Return a Content Security Policy that allows these scripts and no other host."""
-    digests = (b64encode(sha256(each.encode()).digest()).decode() for each in scripts)
-    allowed = " ".join(f"'sha256-{digest}'" for digest in digests)
-    return (
-        f"default-src 'none'; script-src {allowed}; style-src 'unsafe-inline'; "
-        "img-src data:; base-uri 'none'; form-action 'none'"
-        + ("; connect-src 'self'" if is_served else "")
-    )
 
 
 def _regions(page: Page) -> dict[str, str]:
