@@ -14,3 +14,22 @@ def prefix_range(prefix: bytes) -> tuple[bytes, bytes]:
     """Return the `key` and `range_end` that select all keys with a prefix."""
     stem = prefix.rstrip(b"\xff")
     return prefix or b"\0", stem[:-1] + bytes([stem[-1] + 1]) if stem else b"\0"
+
+
+def key_text(key: bytes, bytes_max: int = 256) -> str:
+    r"""Return a key as one line of printable text.
+
+    Bytes that are not printable UTF-8 become `\xff`, and a backslash becomes `\\`. A
+    key longer than `bytes_max` loses its middle: `start...(900 bytes)...end`.
+    """
+    if len(key) > bytes_max:
+        half = bytes_max // 2
+        start, end = key_text(key[:half], half), key_text(key[-half:], half)
+        return f"{start}...({len(key) - 2 * half:,} bytes)...{end}"
+    text = key.decode(errors="surrogateescape").replace("\\", "\\\\")
+    if text.isprintable():
+        return text
+    return "".join(
+        char if char.isprintable() else "".join(f"\\x{b:02x}" for b in to_bytes(char))
+        for char in text
+    )

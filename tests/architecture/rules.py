@@ -43,8 +43,9 @@ MAY_IMPORT: dict[str, set[str]] = {
     | {"memory.capture", "memory.components", "memory.counts", "memory.go_numbers"},
     "doctor": LEAVES | {"client.credentials", "evidence", "memory", "predict"},
     "report": LEAVES | {"doctor", "evidence", "memory", "predict"},
-    "view": LEAVES | {"doctor", "evidence", "report"},
-    "client": LEAVES | {"pb"},
+    "inspection": LEAVES | COMPONENTS | {"datadir", "memory", "predict"},
+    "view": LEAVES | {"doctor", "evidence", "inspection", "report"},
+    "client": LEAVES | {"inspection.model", "pb"},
     "evidence": LEAVES
     | {"backend", "client", "datadir", "memory", "pb", "predict", "wal"},
     "datadir": LEAVES | {"backend", "engine", "memory", "mvcc", "raft", "wal"},
@@ -53,21 +54,25 @@ MAY_IMPORT: dict[str, set[str]] = {
     | {
         "client",
         "evidence",
+        "inspection",
         "memory.capture",
         "pb",
         "server.errors",
         "server.settings",
     },
     "lab": LEAVES
-    | {"client", "cluster", "evidence", "memory", "predict", "report", "server.errors"},
+    | {"client", "cluster", "evidence", "inspection", "memory", "predict", "report"}
+    | {"server.errors"},
     # A client that asks to be added, and then a server.
     "observer": LEAVES
     | {"client", "cluster.ports", "embedded", "evidence", "memory", "pb", "server"},
     "embedded": LEAVES
     | COMPONENTS
-    | {"client", "datadir", "memory", "pb", "predict", "server"},
+    | {"client", "datadir", "inspection", "memory", "pb", "predict", "server"},
     "wire": LEAVES,
-    "server": LEAVES | COMPONENTS | {"directories", "memory", "pb", "wire"},
+    "server": LEAVES
+    | COMPONENTS
+    | {"directories", "inspection", "memory", "pb", "wire"},
 }
 # Rule 2 inside the server: which rooms a room may import besides itself. `errors` is a
 # leaf there; the modules on top may import every room.

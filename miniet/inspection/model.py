@@ -1,0 +1,372 @@
+"""`Inspection`: the contents of a member's five structures, as bounded plain data.
+
+Each structure lists a few items, counts all of them, and has `omitted_count` for the
+items that match but are not listed. Values never appear, only their sizes.
+
+A change has the same `revision` and `key` in every structure that holds a copy of it.
+Keys are printable text, see `miniet.keys.key_text`. Lease IDs are hexadecimal, as
+etcdctl prints them.
+"""
+
+from dataclasses import dataclass
+from enum import StrEnum
+from typing import Any, Self
+
+from miniet.memory import records
+from miniet.memory.capture import Source
+
+FORMAT = "miniet inspection"
+VERSION = 1
+
+
+class Structure(StrEnum):
+    """The five structures; each value is a field of `Inspection`."""
+
+    RAFT_LOG = "raft_log"
+    INDEX = "index"
+    BACKEND = "backend"
+    LEASES = "leases"
+    WATCHERS = "watchers"
+
+    @property
+    def label(self) -> str:
+        """The name in reports."""
+        return _LABELS[self]
+
+
+_LABELS = {
+    Structure.RAFT_LOG: "raft log",
+    Structure.INDEX: "keyIndex",
+    Structure.BACKEND: "backend",
+    Structure.LEASES: "lease heap",
+    Structure.WATCHERS: "watchers",
+}
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Size:
+    """The memory of a whole structure, whichever key was selected."""
+
+    miniet_bytes: int
+    """Estimated from the counts, so it needs no tracing."""
+    etcd_bytes: int
+    """Predicted for etcd with the same contents."""
+
+
+# ---- raft log
+
+
+class Stage(StrEnum):
+    """How far a log entry has come."""
+
+    UNSTABLE = "unstable"
+    """Only in memory; not yet in the WAL."""
+    STABLE = "stable"
+    """In the WAL and in MemoryStorage; not known to be committed."""
+    COMMITTED = "committed"
+    """Durable on a quorum, and waiting to be applied."""
+    APPLIED = "applied"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Write:
+    """A put or a delete in a log entry."""
+
+    key: str
+    range_end: str = ""
+    """Empty unless a range is deleted."""
+    value_bytes: int | None = None
+    """None for a delete."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class LogEntry:
+    """One entry of the raft log."""
+
+    index: int
+    term: int
+    stage: Stage
+    kind: str
+    """`put`, `delete`, `txn`, `compact`, `lease grant`, `new leader`, ..."""
+    detail: str = ""
+    """The argument of a request that writes no key, such as a lease ID."""
+    writes: tuple[Write, ...] = ()
+    """For a txn, the writes of both branches: the log stores the whole request."""
+    omitted_write_count: int = 0
+    size_bytes: int
+    revision: int | None = None
+    """The revision that the entry created. None if it created none, or if that is
+    unknown: the log does not store revisions, so a restart forgets them."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RaftLog:
+    """MemoryStorage, followed by the unstable entries."""
+
+    size: Size
+    entry_count: int
+    """All entries, including unstable ones."""
+    unstable_count: int
+    payload_bytes: int
+    first_index: int
+    last_index: int
+    snapshot_index: int
+    """0 before the first raft snapshot."""
+    commit_index: int
+    applied_index: int
+    truncation_in: int
+    """Further entries after which the oldest entry is dropped from memory."""
+    entries: tuple[LogEntry, ...]
+    """The newest entries, oldest first."""
+    omitted_count: int
+
+
+# ---- index
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Revision:
+    """One change of a key. `sub` is its position in its transaction."""
+
+    revision: int
+    sub: int = 0
+    is_tombstone: bool = False
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Generation:
+    """One life of a key, from its creation to its tombstone."""
+
+    revisions: tuple[Revision, ...]
+    """Oldest first. A deleted key ends with an empty generation, as in etcd."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class KeyHistory:
+    """The keyIndex of one key."""
+
+    key: str
+    generations: tuple[Generation, ...]
+    """The generations of the newest revisions, oldest first."""
+    revision_count: int
+    omitted_count: int
+    """Older revisions that `generations` leaves out."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Index:
+    """The treeIndex."""
+
+    size: Size
+    key_count: int
+    """Live keys, and deleted keys that are not yet compacted."""
+    live_key_count: int
+    revision_count: int
+    keys: tuple[KeyHistory, ...]
+    """In key order: the keys of the listed backend records, then the first others."""
+    omitted_count: int
+
+
+# ---- backend
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Record:
+    """One record of the bucket `key`."""
+
+    revision: int
+    sub: int = 0
+    key: str
+    value_bytes: int | None
+    """None for a tombstone."""
+    lease: str = ""
+    is_live: bool
+    """Whether it is the key's current value."""
+    is_committed: bool = True
+    """False while it is only in the open write transaction."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Backend:
+    """The database file and its open write transaction."""
+
+    size: Size
+    """Resident pages and write buffers."""
+    format: str
+    """`LMDB` or `bbolt`."""
+    record_count: int
+    page_bytes: int
+    in_use_bytes: int
+    free_bytes: int
+    """Pages that new writes reuse and that defragmentation releases."""
+    resident_bytes: int | None
+    """Pages that count toward the process's RSS; None if unknown."""
+    uncommitted_count: int
+    """Puts and deletes in the open transaction, in all buckets."""
+    uncommitted_bytes: int
+    records: tuple[Record, ...]
+    """The newest records, oldest first."""
+    omitted_count: int
+
+
+# ---- leases
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Lease:
+    """A lease, or the heap element that a revoked lease has left behind."""
+
+    id: str
+    ttl_s: int
+    """As granted; 0 if revoked."""
+    expires_in_s: float | None
+    """None in files and on followers: only the leader has a heap."""
+    is_revoked: bool = False
+    key_count: int
+    keys: tuple[str, ...]
+    """Some of the attached keys, sorted."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Leases:
+    """The lessor and its expiry heap."""
+
+    size: Size
+    lease_count: int
+    heap_count: int
+    """Elements of the heap, including those of revoked leases."""
+    leases: tuple[Lease, ...]
+    """The next to expire comes first."""
+    omitted_count: int
+
+
+# ---- watchers
+
+
+class WatcherState(StrEnum):
+    """The group that a watcher is in."""
+
+    SYNCED = "synced"
+    """Gets each new event as it happens."""
+    UNSYNCED = "unsynced"
+    """Catches up by reading older revisions from the backend."""
+    VICTIM = "victim"
+    """Keeps a batch of events that did not fit into its stream's queue."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Event:
+    """An event that waits to be sent."""
+
+    revision: int
+    key: str
+    size_bytes: int
+    is_in_victim_batch: bool = False
+    """False: it is in the stream's queue."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Watcher:
+    """One watcher. The watchers of a stream share one queue of responses."""
+
+    stream: int
+    """Numbers the streams of this inspection from 1."""
+    id: int
+    """Unique within its stream."""
+    key: str
+    range_end: str = ""
+    """Empty for a single key or a prefix."""
+    is_prefix: bool = False
+    state: WatcherState
+    next_revision: int
+    """The first revision that is not yet queued for it."""
+    queued_count: int
+    """Responses in the stream's queue, for any of its watchers."""
+    queue_limit: int
+    event_count: int
+    """This watcher's waiting events: in the queue and in its victim batch."""
+    event_bytes: int
+    victim_event_count: int
+    events: tuple[Event, ...]
+    """The newest waiting events, oldest first."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Watchers:
+    """The watchable store."""
+
+    size: Size
+    stream_count: int
+    synced_count: int
+    unsynced_count: int
+    victim_count: int
+    event_count: int
+    """Distinct waiting events; watchers share them."""
+    event_bytes: int
+    watchers: tuple[Watcher, ...]
+    """Victims first, then unsynced, then synced watchers."""
+    omitted_count: int
+
+
+# ---- the whole
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Holder:
+    """A place that holds bytes of the selected keys."""
+
+    structure: Structure
+    count: int
+    what: str
+    """The count with its noun: `2 old revisions`."""
+    size_bytes: int
+    freed_by: str
+    """`compaction, then defragmentation`."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Inspection:
+    """What a member holds in its raft log, index, backend, lease heap and watchers."""
+
+    product: str
+    """`miniet 0.1.0`, `etcd 3.6`: the server, or the writer of the files."""
+    release: str
+    """The etcd release that the predictions are for."""
+    source: Source
+    revision: int
+    compact_revision: int
+    """0 before the first compaction."""
+    key: str | None = None
+    """The selected key or prefix; None if all keys are selected."""
+    is_prefix: bool = False
+    raft_log: RaftLog | None
+    """None for a snapshot file."""
+    index: Index
+    backend: Backend
+    leases: Leases
+    watchers: Watchers | None
+    """None for files."""
+    holders: tuple[Holder, ...] = ()
+    """The places that hold the selected keys; empty without a selection."""
+    notes: tuple[str, ...] = ()
+    """Sentences about what is assumed, damaged or incomplete."""
+
+    def to_json(self) -> dict[str, Any]:
+        """Return the inspection for `json.dumps`: format, version, and the fields."""
+        return {"format": FORMAT, "version": VERSION, **records.to_json(self)}
+
+    @classmethod
+    def from_json(cls, document: Any) -> Self:
+        """Make an inspection from what `to_json` returned.
+
+        Raises:
+            ValueError: the document is not an inspection of this version.
+        """
+        if not isinstance(document, dict) or document.get("format") != FORMAT:
+            raise ValueError("this is not the output of `miniet inspect --json`")
+        if document.get("version") != VERSION:
+            raise ValueError(
+                f"unsupported inspection version {document.get('version')!r}; use the "
+                "miniet release that wrote it"
+            )
+        return records.from_json(cls, document)
