@@ -37,6 +37,19 @@ def _write_directories():
         yield "snapshotted", client.state()
 
 
+def _write_evidence():
+    from miniet import evidence
+
+    with serve() as client:
+        client.fill()
+        document = evidence.collect(client.endpoint).to_json()
+        if cgroup := document["process"]["cgroup"]:
+            cgroup["path"] = "/"  # the real one would name this machine
+        Path("evidence.json").write_text(json.dumps(document) + "\n")
+        line = f"record {client.endpoint} -o recording.rec --interval=1s --for=4s"
+        assert outputs.run(line).exit_code == 0
+
+
 def _write_cluster():
     from miniet.cluster.cluster import Address
 
@@ -63,13 +76,16 @@ def main(name):
         states = dict(_write_directories())
         if hasattr(miniet, "Cluster"):
             states["cluster"] = _write_cluster()
+        if hasattr(miniet, "diagnose"):
+            _write_evidence()
         Path("states.json").write_text(json.dumps(states))
         assert outputs.run("lab run write-path --scale=0.01 --out=lab").exit_code == 0
         Path("lab/run.json").rename("run.json")
         for segment in list(Path().rglob("*.wal")):
             subprocess.run(["cp", "--sparse=always", segment, "sparse"], check=True)
             Path("sparse").replace(segment)
-        options = ["--sparse", "--numeric-owner", "--exclude=lab", "--exclude=*.log"]
+        excluded = [f"--exclude={each}" for each in ("lab", "*.log", "*.etcd")]
+        options = ["--sparse", "--numeric-owner", *excluded]
         subprocess.run(
             ["tar", *options, "-cJf", target / "data.tar.xz", "."], check=True
         )
