@@ -1,7 +1,36 @@
-"""`Clock`: the core gets the time from this object, never from the machine."""
+"""`Clock`: the core gets the time from this object, never from the machine.
 
-import time
+The rest of the server reads the machine's clocks with `monotonic` and `time` from this
+module. An embedded server shares its process with tests that replace the functions of
+the same names in `time`, with freezegun or a mock.
+"""
+
+import sys
+import time as _time
+from collections.abc import Callable
+from functools import partial
 from typing import Protocol
+
+monotonic: Callable[[], float]
+"""`time.monotonic`, unaffected by patches."""
+_realtime: Callable[[], float]
+
+if sys.platform == "win32":
+    monotonic, _realtime = _time.monotonic, _time.time
+else:
+    # On macOS, `time.monotonic` and event loops use CLOCK_UPTIME_RAW.
+    _MONOTONIC = getattr(_time, "CLOCK_UPTIME_RAW", _time.CLOCK_MONOTONIC)
+    monotonic = partial(_time.clock_gettime, _MONOTONIC)
+    _realtime = partial(_time.clock_gettime, _time.CLOCK_REALTIME)
+
+
+def time() -> float:
+    """Return `time.time()`, unaffected by patches."""
+    # time-machine also replaces the C function behind `clock_gettime`.
+    hatch = getattr(sys.modules.get("time_machine"), "escape_hatch", None)
+    if hatch is not None and hatch.is_travelling():
+        return float(hatch.time.time())
+    return _realtime()
 
 
 class Clock(Protocol):
@@ -19,8 +48,8 @@ class Clock(Protocol):
 class SystemClock:
     """The machine's clocks."""
 
-    monotonic_s = staticmethod(time.monotonic)
-    unix_s = staticmethod(time.time)
+    monotonic_s = staticmethod(monotonic)
+    unix_s = staticmethod(time)
 
 
 class ManualClock:

@@ -23,7 +23,7 @@ from hypothesis import HealthCheck, settings
 import miniet
 from miniet.compiled import INTERPRETED_VARIABLE, is_compiled
 
-# As `miniet.server` says it, but tests import grpcio first: see there.
+# Tests fork beside open channels, and no forked child uses gRPC.
 os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
 
 NOT_COMPILED = {

@@ -1,11 +1,12 @@
 """`Committer`: begins and ends LMDB's write transactions, perhaps on a thread."""
 
-import time
 from collections.abc import Callable
 from concurrent.futures import Executor, Future, ThreadPoolExecutor
 from typing import Any, Final
 
 import lmdb
+
+from miniet.clock import monotonic
 
 _EARLY_BYTES: Final = 8 << 20
 _LARGE_BYTES: Final = 512 << 10
@@ -98,6 +99,6 @@ def _begin(env: lmdb.Environment) -> "lmdb.Transaction[memoryview]":
 def _commit(
     txn: "lmdb.Transaction[memoryview]", env: lmdb.Environment
 ) -> "tuple[float, lmdb.Transaction[memoryview]]":
-    started_s = time.perf_counter()
+    started_s = monotonic()
     txn.commit()
-    return time.perf_counter() - started_s, _begin(env)
+    return monotonic() - started_s, _begin(env)

@@ -3,6 +3,8 @@
 So `miniet serve` starts without the libraries that the reports need.
 """
 
+import os
+
 from miniet.cli import group
 from miniet.cli.group import COMMANDS as COMMANDS
 from miniet.deprecated import keep_old_names
@@ -17,6 +19,9 @@ def overview() -> str:
 
 def run() -> None:
     """Run the program `miniet`."""
+    # No command uses gRPC in a forked child. With this setting, an embedded server can
+    # fork to read its memory traces without blocking its clients.
+    os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
     group.main(prog_name="miniet")
 
 

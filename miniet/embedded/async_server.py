@@ -3,6 +3,7 @@
 import asyncio
 import threading
 import tracemalloc
+from asyncio.tasks import sleep
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from datetime import timedelta
@@ -298,7 +299,7 @@ class AsyncServer(Node):
             self._disconnect_clients()
         await self._faults.clear()
         await self._grpc.end_streams()
-        await asyncio.sleep(0)  # a cancelled lock request deletes its key
+        await sleep(0)  # a cancelled lock request deletes its key
         await time_travel.settle(self._driver)
         try:
             self._member.engine.reset()

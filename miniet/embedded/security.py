@@ -4,10 +4,10 @@ import secrets
 from collections.abc import Mapping
 from pathlib import Path
 
+from miniet.directories import TemporaryDirectory
 from miniet.embedded.data import RootClient
 from miniet.pb import auth_pb2, rpc_pb2
 from miniet.server.errors import ConfigError
-from miniet.server.member.bootstrap import TemporaryDirectory
 from miniet.server.rpc.rpc_errors import CallError
 
 

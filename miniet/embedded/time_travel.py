@@ -1,10 +1,10 @@
 """Moves a server's clock, and runs the periodic work that becomes due."""
 
-import asyncio
-import time
+from asyncio.tasks import sleep
 from math import inf
 from numbers import Real
 
+from miniet.clock import monotonic, time
 from miniet.engine.requests import RequestKind
 from miniet.server.errors import ConfigError
 from miniet.server.member.driver import Driver
@@ -29,14 +29,14 @@ class MovableClock:
 
     def reset(self) -> None:
         """Return to the system's date. Monotonic time never goes back."""
-        self._epoch_s = time.time() - self.monotonic_s()
+        self._epoch_s = time() - self.monotonic_s()
 
     def advance(self, seconds: float) -> None:
         self._offset_ns += round(seconds * _NS)
 
     def monotonic_s(self) -> float:
         offset_s = self._offset_ns * _TICKS_PER_S // _NS / _TICKS_PER_S
-        return offset_s + (0 if self._is_frozen else time.monotonic())
+        return offset_s + (0 if self._is_frozen else monotonic())
 
     def unix_s(self) -> float:
         return self._epoch_s + self.monotonic_s()
@@ -81,5 +81,5 @@ async def settle(driver: Driver) -> None:
         await driver.propose(RequestKind.ALARM, b"")
     while engine.store.compaction_pending:
         await driver.read_point()  # raises if the server stops
-        await asyncio.sleep(_POLL_S)
+        await sleep(_POLL_S)
     await driver.wait_idle()

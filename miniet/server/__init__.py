@@ -45,12 +45,3 @@ running handler for each open call; the unfinished request and the unsent respon
 each HTTP/1.1 connection; the last capture while memory is traced. Other packages own
 all other memory.
 """
-
-import os
-import sys
-
-if "grpc" not in sys.modules:
-    # By default, grpcio restarts its threads in every forked child, with the parent's
-    # sockets. The child that reads memory traces does not need them. A program that
-    # uses gRPC in a forked child can set the variable itself before it imports grpcio.
-    os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")

@@ -1,20 +1,19 @@
 """`Node`: assembles a member, its services and its ports on an event loop."""
 
 import asyncio
-import os
 import random
 from collections.abc import Callable, Sequence
 from contextlib import AsyncExitStack
 from functools import partial
 from pathlib import Path
-from tempfile import TemporaryDirectory
 from typing import TYPE_CHECKING, Self
 from urllib.parse import urlsplit
 
 from miniet.clock import Clock, SystemClock
 from miniet.compiled import CompiledError
+from miniet.directories import TemporaryDirectory
 from miniet.pb import etcdserver_pb2
-from miniet.server.errors import ConfigError, NotRunningError, StartError
+from miniet.server.errors import NotRunningError, StartError
 from miniet.server.member.bootstrap import build_member, has_log
 from miniet.server.member.driver import Driver
 from miniet.server.member.leader_calls import LeaderCalls
@@ -37,6 +36,8 @@ from miniet.server.services.memory import MemoryService
 from miniet.server.services.range_stream import RangeStreamService
 from miniet.server.services.watch import WatchService
 from miniet.server.settings.config import Config
+from miniet.server.settings.keywords import DataDir as DataDir
+from miniet.server.settings.keywords import data_dir_of
 from miniet.server.transport.clients import Clients
 from miniet.server.transport.listening import Listening, listen
 from miniet.server.transport.own_certificate import with_own_certificate
@@ -61,8 +62,6 @@ if TYPE_CHECKING:
 
 _STOP_GRACE_S = 1.0
 
-DataDir = str | os.PathLike[str]
-
 
 class Node:
     """A complete server; `miniet serve` runs one, and `AsyncServer` extends it.
@@ -86,7 +85,7 @@ class Node:
         self.config = config
         self._timer_clock = timer_clock
         self._seed = seed
-        self.data_dir = _data_dir_of(data_dir, config)
+        self.data_dir = data_dir_of(data_dir, config)
         self.client_urls: tuple[str, ...] = ()
         """URLs for clients, with the real ports; empty while the server is stopped."""
         self.metrics_urls: tuple[str, ...] = ()
@@ -187,7 +186,8 @@ class Node:
 
         While tracing is on, a forked process attributes allocations to components.
         That takes seconds for millions of them, and the server keeps responding. If
-        the program imported grpcio before miniet, there is no fork and requests wait.
+        the program uses grpcio with its fork support on, which is the default, there is
+        no fork and requests wait.
 
         Args:
             label: a description that is stored in the capture.
@@ -446,19 +446,3 @@ class Node:
             *MemoryService(self._memory_reader, Callers(driver.engine)).methods(),
         ]
         return [*methods, *concurrency_methods(methods)]
-
-
-def _data_dir_of(data_dir: DataDir | None, config: Config) -> DataDir | None:
-    """Return the data directory, or None for a memory-only server.
-
-    Raises:
-        ConfigError: `config` has a WAL directory that would stay unused.
-    """
-    if data_dir is not None or config.memory_only:
-        return data_dir
-    if config.wal_dir and not config.data_dir:
-        raise ConfigError(
-            f"wal_dir={config.wal_dir!r} is set without a data directory, so nothing "
-            "would be stored; set data_dir too"
-        )
-    return config.data_dir or None

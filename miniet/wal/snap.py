@@ -7,12 +7,12 @@ Source: etcd v3.4.9 etcdserver/api/snap/snapshotter.go.
 
 import os
 import re
-import time
 from collections.abc import Callable, Collection
 from pathlib import Path
 from typing import Final
 
 from miniet.checksum import crc32c
+from miniet.clock import monotonic
 from miniet.directories import DIRECTORY_MODE, sync_directory
 from miniet.protowire import fields, varint
 from miniet.raft.codec import decode_snapshot, encode_snapshot
@@ -122,10 +122,10 @@ class SnapshotFiles:
     def _sync_file(self, fd: int) -> None:
         if not self._sync:
             return
-        start = time.perf_counter()
+        start = monotonic()
         sync_data(fd)
         if self._on_fsync is not None:
-            self._on_fsync(time.perf_counter() - start)
+            self._on_fsync(monotonic() - start)
 
 
 def read_snapshot(path: Path) -> Snapshot:

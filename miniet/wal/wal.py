@@ -5,13 +5,13 @@ Source: etcd v3.4.9 wal/wal.go.
 
 import os
 import shutil
-import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
 from miniet.checksum import crc32c
+from miniet.clock import monotonic
 from miniet.directories import DIRECTORY_MODE, make_directory, sync_directory
 from miniet.errors import InvariantError
 from miniet.raft.codec import (
@@ -412,10 +412,10 @@ class Wal:
     def _sync_tail(self) -> None:
         if not self._sync:
             return
-        start = time.perf_counter()
+        start = monotonic()
         sync_data(self._segments[-1].fd)
         self._fsync_count += 1
-        self.last_sync_s = time.perf_counter() - start
+        self.last_sync_s = monotonic() - start
         if self._on_fsync is not None:
             self._on_fsync(self.last_sync_s)
 

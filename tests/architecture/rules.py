@@ -53,6 +53,8 @@ MAY_IMPORT: dict[str, set[str]] = {
     "cluster": LEAVES
     | {
         "client",
+        "directories",
+        "embedded",
         "evidence",
         "inspection",
         "memory.capture",
@@ -68,7 +70,16 @@ MAY_IMPORT: dict[str, set[str]] = {
     | {"client", "cluster.ports", "embedded", "evidence", "memory", "pb", "server"},
     "embedded": LEAVES
     | COMPONENTS
-    | {"client", "datadir", "inspection", "memory", "pb", "predict", "server"},
+    | {
+        "client",
+        "datadir",
+        "directories",
+        "inspection",
+        "memory",
+        "pb",
+        "predict",
+        "server",
+    },
     "wire": LEAVES,
     "server": LEAVES
     | COMPONENTS

@@ -14,7 +14,7 @@ import pytest
 from miniet.compiled import INTERPRETED_VARIABLE
 
 _CAPTURE = """
-import {first}, os, sys, threading
+import os, sys, threading
 import miniet
 from miniet.memory import tracing
 from miniet.memory.components import Component
@@ -48,7 +48,7 @@ _COUNT_THREADS = """
 """
 
 
-def run(code: str) -> "subprocess.CompletedProcess[str]":
+def run(code: str, **variables: str) -> "subprocess.CompletedProcess[str]":
     environment = {**os.environ, "PYTHONPATH": ".", INTERPRETED_VARIABLE: "1"}
     environment.pop("GRPC_ENABLE_FORK_SUPPORT", None)
     return subprocess.run(
@@ -56,7 +56,7 @@ def run(code: str) -> "subprocess.CompletedProcess[str]":
         capture_output=True,
         text=True,
         cwd=Path(__file__).parents[2],
-        env=environment,
+        env=environment | variables,
         check=False,
     )
 
@@ -64,10 +64,10 @@ def run(code: str) -> "subprocess.CompletedProcess[str]":
 @pytest.mark.skipif(not hasattr(os, "fork"), reason="needs a fork")
 @pytest.mark.skipif(not Path("/proc/self/task").exists(), reason="needs Linux's /proc")
 def test_child_has_no_thread_of_grpcio_and_nothing_is_said() -> None:
-    ended = run(_CAPTURE.format(first="miniet.server") + _COUNT_THREADS)
+    ended = run(_CAPTURE + _COUNT_THREADS, GRPC_ENABLE_FORK_SUPPORT="0")
     assert (ended.returncode, ended.stdout, ended.stderr) == (0, "1 thread", "")
 
 
-def test_where_grpcio_came_first_traces_are_read_all_the_same() -> None:
-    ended = run(_CAPTURE.format(first="grpc"))
+def test_traces_are_read_while_grpcio_has_fork_support() -> None:
+    ended = run(_CAPTURE)
     assert (ended.returncode, ended.stderr) == (0, "")

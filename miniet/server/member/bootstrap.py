@@ -14,21 +14,18 @@ The directory may be that of a real etcd: see `takeover`.
 import mmap
 import os
 import random
-import shutil
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
-from tempfile import mkdtemp
 from typing import Any
-from weakref import finalize
 
 from google.protobuf.message import DecodeError
 
 from miniet.auth import Tokens
 from miniet.backend import Backend
 from miniet.clock import Clock
-from miniet.directories import make_directory, sync_directory
+from miniet.directories import TemporaryDirectory, make_directory, sync_directory
 from miniet.engine import Engine, EngineConfig
 from miniet.engine.compactor import Compactor, PeriodicCompactor, RevisionCompactor
 from miniet.engine.membership import Member
@@ -48,7 +45,6 @@ from miniet.server.member.tokens import tokens_of
 from miniet.server.rpc.recorders import CallMetrics, Durations
 from miniet.server.rpc.statistics import NetworkStatistics, ServerStatistics
 from miniet.server.settings.config import Config
-from miniet.system import memory_directory
 from miniet.terminal import get_logger
 from miniet.wal import (
     SnapshotFiles,
@@ -77,7 +73,7 @@ class BuiltMember:
     engine: Engine
     backend: Backend
     log: LogStore
-    temporary_directory: "TemporaryDirectory | None"
+    temporary_directory: TemporaryDirectory | None
     """Files of a memory-only member; removed when the process ends, or earlier."""
     call_metrics: CallMetrics
     """Counts of client calls; the transport writes them."""
@@ -457,25 +453,3 @@ def _read_log(
     at = WalSnapshot(snapshot.index, snapshot.term) if snapshot else WalSnapshot()
     wal, contents = open_wal(directory, at)
     return wal, contents, snapshot
-
-
-class TemporaryDirectory:
-    """The directory of a memory-only member, in `/dev/shm` if `size_bytes` fit there.
-
-    It is removed by `cleanup`, or when this process ends. `tempfile.TemporaryDirectory`
-    does not fit: a forked child that ends would remove the directory of its parent.
-
-    Docker's `/dev/shm` has only 64 MB. A size of None is unlimited, and never fits.
-
-    name: the path.
-    """
-
-    def __init__(self, size_bytes: int | None = None) -> None:
-        parent = None if size_bytes is None else memory_directory(size_bytes)
-        self.name = mkdtemp(prefix="miniet-", dir=parent)
-        self.cleanup = finalize(self, _remove_directory, self.name, os.getpid())
-
-
-def _remove_directory(path: str, owner_pid: int) -> None:
-    if os.getpid() == owner_pid:
-        shutil.rmtree(path, ignore_errors=True)

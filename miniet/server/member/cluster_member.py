@@ -6,6 +6,7 @@ driver ◄── messages, databases ──────────────�
 
 import asyncio
 import json
+from asyncio.tasks import sleep
 from collections.abc import Coroutine, Iterable, Iterator, Sequence
 from http import HTTPStatus
 from itertools import chain
@@ -233,7 +234,7 @@ class ClusterMember(PeerAnswers):
             if len(connected) > 1:
                 self._engine.advance_election()
                 return
-            await asyncio.sleep(_HURRY_PAUSE_S)
+            await sleep(_HURRY_PAUSE_S)
 
     # ---- the versions of the members
 
@@ -274,7 +275,7 @@ class ClusterMember(PeerAnswers):
             if any(server for server, _ in pages):
                 engine.versions.hear(chain.from_iterable(pages))
             else:
-                await asyncio.sleep(_HURRY_PAUSE_S)
+                await sleep(_HURRY_PAUSE_S)
         engine.step_publication()
         self._driver.wake()
 

@@ -10,13 +10,14 @@ turns; long reads share the remaining time through a `Pacer`.
 """
 
 import asyncio
+from asyncio.tasks import sleep
 from collections.abc import Callable, Coroutine
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
-from time import monotonic, time
 from typing import Any, Final, TypeVar
 
 from miniet.auth import Identity
+from miniet.clock import monotonic, time
 from miniet.engine import Engine
 from miniet.engine.errors import StoppedError
 from miniet.engine.requests import AnyKind, Request
@@ -326,7 +327,7 @@ class Driver:
         while self.engine.applied_index < index:
             if self._is_stopped:
                 raise StoppedError
-            await asyncio.sleep(_APPLIED_POLL_S)
+            await sleep(_APPLIED_POLL_S)
             await self.wait_idle()
 
     async def hash_kv(self, revision: int) -> KvHash:
@@ -387,7 +388,7 @@ class Driver:
         self.kick_watchers()
         # Callers of `wait_idle` run before the next long entry can begin.
         self._idle.set()
-        await asyncio.sleep(0)
+        await sleep(0)
         return True
 
     async def _gather(self) -> None:
@@ -402,7 +403,7 @@ class Driver:
             until_s = self._loop.time() + _GATHER_S_MAX
             quiet_rounds = 0
             while quiet_rounds < _GATHER_QUIET_ROUNDS and self._loop.time() < until_s:
-                await asyncio.sleep(0)
+                await sleep(0)
                 quiet_rounds = quiet_rounds + 1 if self._proposed_total == seen else 0
                 seen = self._proposed_total
         self._has_large = False
@@ -471,8 +472,8 @@ class Driver:
                 if self.link is not None and engine.is_leader:
                     # Let the messages leave before the event loop is busy: in one
                     # round their streams write them, in the next they are sent.
-                    await asyncio.sleep(0)
-                    await asyncio.sleep(0)
+                    await sleep(0)
+                    await sleep(0)
                 engine.begin_apply(ready)
                 await durable
 
@@ -498,7 +499,7 @@ class Driver:
 
     async def _every(self, period_s: float, step: Callable[[], None]) -> None:
         while True:
-            await asyncio.sleep(period_s)
+            await sleep(period_s)
             step()
 
     def _tick(self) -> None:
@@ -545,7 +546,7 @@ class Driver:
                 if self.engine.store.is_compacting_index:
                     await self._wait_turn()
                 else:
-                    await asyncio.sleep(self._compaction_pause_s)
+                    await sleep(self._compaction_pause_s)
                 await self.wait_idle()
             total_ms = (monotonic() - begun_s) * 1000
             self._durations.compaction_total_ms.observe(total_ms)

@@ -8,6 +8,7 @@ server/etcdserver/server.go (PromoteMember).
 """
 
 import asyncio
+from asyncio.tasks import sleep
 from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
 from typing import Final, TypeVar
@@ -213,4 +214,4 @@ class LeaderCalls:
             except _AskAgain:
                 if loop.time() >= until_s:
                     raise RequestTimeoutError from None
-                await asyncio.sleep(_PAUSE_S)
+                await sleep(_PAUSE_S)

@@ -2,9 +2,9 @@
 
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from time import monotonic
 from typing import Protocol
 
+from miniet.clock import monotonic
 from miniet.raft import Entry, HardState, Snapshot
 from miniet.wal import SnapshotFiles, Wal, WalStatistics, purge
 

@@ -11,7 +11,7 @@ snapshot, so the file stays until that index is applied; only another complete d
 of the same index may take its place.
 """
 
-import asyncio
+from asyncio.tasks import sleep
 from contextlib import closing
 from functools import partial
 from pathlib import Path
@@ -63,7 +63,7 @@ class ReceivedDatabases:
             try:
                 self._backend.replace(_path(self._backend.path, index))
             except BackendBusyError:
-                await asyncio.sleep(_BUSY_PAUSE_S)
+                await sleep(_BUSY_PAUSE_S)
             else:
                 return
 

@@ -1,6 +1,7 @@
 """`IncomingStream`: messages from a member, in the answer to a GET request of ours."""
 
 import asyncio
+from asyncio.tasks import sleep
 from typing import Final
 
 from miniet.peer import (
@@ -75,7 +76,7 @@ class IncomingStream:
                 reason = error
             self._activity.failed(reason)
             self._log(url, str(reason))
-            await asyncio.sleep(max(0.0, begun_s + _PAUSE_S - loop.time()))
+            await sleep(max(0.0, begun_s + _PAUSE_S - loop.time()))
 
     def _log(self, url: str, error: str) -> None:
         """Log a failure, but not each of its repetitions."""

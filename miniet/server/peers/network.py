@@ -1,6 +1,7 @@
 """`PeerNetwork`: the other members, and which connection a message to them takes."""
 
 import asyncio
+from asyncio.tasks import sleep
 from collections.abc import (
     AsyncGenerator,
     Callable,
@@ -251,7 +252,7 @@ class PeerNetwork:
 
     async def _every(self, period_s: float, step: Callable[[], None]) -> None:
         while True:
-            await asyncio.sleep(period_s)
+            await sleep(period_s)
             step()
 
     def _beat(self) -> None:

@@ -3,9 +3,9 @@
 import asyncio
 from collections.abc import AsyncGenerator, Mapping
 from functools import partial
-from time import monotonic
 from typing import Final
 
+from miniet.clock import monotonic
 from miniet.peer import AppendWriter, MessageWriter, StreamKind
 from miniet.raft import Message, MessageType
 from miniet.server.peers.activity import Activity

@@ -5,11 +5,11 @@ messages.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from time import monotonic
 from typing import Any
 
 from google.protobuf.message import DecodeError
 
+from miniet.clock import monotonic
 from miniet.errors import RequestError
 from miniet.releases import Release
 from miniet.server.rpc.method import Kind, Method

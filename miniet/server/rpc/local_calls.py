@@ -6,6 +6,7 @@ is validated, checked and answered like a call from outside.
 """
 
 import asyncio
+from asyncio.tasks import sleep
 from collections import deque
 from collections.abc import (
     AsyncGenerator,
@@ -111,7 +112,7 @@ class LocalStream:
 
     async def receive(self) -> Any | None:
         """Return the next request, or None after the last one."""
-        await asyncio.sleep(0)  # other clients are served between two requests
+        await sleep(0)  # other clients are served between two requests
         return await self._receive()
 
     async def send(self, result: Any) -> None:

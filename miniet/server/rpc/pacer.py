@@ -1,6 +1,7 @@
 """`Pacer`: interleaves the steps of long requests with the rest of the event loop."""
 
 import asyncio
+from asyncio.tasks import sleep
 from typing import TypeVar
 
 from miniet.steps import Steps, Work
@@ -13,7 +14,7 @@ _PAUSE_S = 0.0
 
 async def pause() -> None:
     """Let the event loop poll its sockets and run everything that is ready."""
-    await asyncio.sleep(_PAUSE_S)
+    await sleep(_PAUSE_S)
 
 
 class Pacer:

@@ -2,8 +2,8 @@
 
 from collections.abc import Callable
 from functools import partial
-from time import time
 
+from miniet.clock import time
 from miniet.engine.conf_changes import (
     addition_of_member,
     removal_of_member,

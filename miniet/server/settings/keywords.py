@@ -1,5 +1,6 @@
 """Settings as keyword arguments of `Server` and `Cluster`."""
 
+import os
 from collections.abc import Iterator, Mapping
 from dataclasses import fields, replace
 from difflib import get_close_matches
@@ -8,6 +9,8 @@ from typing import Any
 from miniet.server.errors import ConfigError
 from miniet.server.settings.config import FIELD_OF_FLAG, Config
 from miniet.server.settings.flag import DURATION
+
+DataDir = str | os.PathLike[str]
 
 _DEFAULTS = {spec.name: spec.default for spec in fields(Config)}
 
@@ -48,3 +51,19 @@ def as_flags(settings: Mapping[str, Any]) -> Iterator[str]:
             value = ",".join(value)
         name = next(filter(config.release.has_flag, flag.names), flag.name)
         yield f"--{name}={value}"
+
+
+def data_dir_of(data_dir: DataDir | None, config: Config) -> DataDir | None:
+    """Return the data directory, or None for a memory-only server.
+
+    Raises:
+        ConfigError: `config` has a WAL directory that would stay unused.
+    """
+    if data_dir is not None or config.memory_only:
+        return data_dir
+    if config.wal_dir and not config.data_dir:
+        raise ConfigError(
+            f"wal_dir={config.wal_dir!r} is set without a data directory, so nothing "
+            "would be stored; set data_dir too"
+        )
+    return config.data_dir or None

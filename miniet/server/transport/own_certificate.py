@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
 
+from miniet.clock import time
 from miniet.server.settings.config import Config
 from miniet.server.transport.client_certificates import import_x509
 
@@ -63,7 +64,7 @@ def _make(x509: Any, hosts: list[str], validity_years: int) -> tuple[bytes, byte
 
     key = ec.generate_private_key(ec.SECP521R1())
     name = x509.Name([x509.NameAttribute(x509.NameOID.ORGANIZATION_NAME, "etcd")])
-    now = datetime.now(UTC)
+    now = datetime.fromtimestamp(time(), UTC)
     validity_years = min(validity_years, 9999 - now.year)  # X.509's last year
     certificate = (
         x509.CertificateBuilder()
