@@ -68,3 +68,9 @@ def duration(seconds: float) -> str:
 def utc(time_s: float) -> str:
     """Return seconds since 1970 as `2025-03-01 04:00:00 UTC`."""
     return time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(time_s))
+
+
+def listed(shown: list[str], total: int, separator: str = ", ") -> str:
+    """Join the first items of a longer list: `a, b, +998 more`."""
+    more = [f"+{total - len(shown):,} more"] if total > len(shown) else []
+    return separator.join(shown + more)

@@ -17,6 +17,7 @@ from miniet.backend.errors import (
     BackendFailedError,
     BackendFullError,
 )
+from miniet.backend.extents import Extents
 from miniet.backend.files import (
     DAMAGE,
     close_locked,
@@ -36,6 +37,7 @@ from miniet.directories import sync_directory
 from miniet.errors import DataError, InvariantError, MinietError
 from miniet.schema import BUCKETS
 from miniet.steps import Steps, finish
+from miniet.units import size
 
 
 class Backend:
@@ -112,7 +114,8 @@ class Backend:
 
     def __repr__(self) -> str:
         return (
-            f"<Backend {self._size_bytes} bytes, {self._size_in_use_bytes} in use, "
+            f"<Backend {size(self._size_bytes)}, "
+            f"{size(self._size_in_use_bytes)} in use, "
             f"{self._batch_tx.operation_count} operations uncommitted>"
         )
 
@@ -349,6 +352,24 @@ class Backend:
     def path(self) -> Path:
         """The file."""
         return self._path
+
+    @property
+    def is_committing(self) -> bool:
+        """Whether a commit runs in the background, so that a read would block."""
+        return self._committer.is_busy
+
+    def record_count(self, bucket: bytes) -> int:
+        """Return the number of pairs in a bucket, with uncommitted changes."""
+        self._require_usable()
+        assert self._txn is not None
+        count: int = self._txn.stat(self._databases[bucket])["entries"]
+        return count
+
+    def extents(self, bucket: bytes) -> Extents:
+        """Return a reader of a bucket's committed values that maps no pages."""
+        if self._fd is None:
+            raise self._closed_error()
+        return Extents(self._fd, str(self._path), bucket)
 
     def forget_reads(self) -> None:
         """Start counting `read_bytes_total` from 0.

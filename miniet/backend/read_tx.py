@@ -157,6 +157,21 @@ class Reader:
         except lmdb.Error as error:
             raise self._on_error(error) from error
 
+    def last_keys(self, bucket: bytes, limit: int) -> list[bytes]:
+        """Return the last keys, the very last one first, without reading the values."""
+        try:
+            keys = self._cursor(self._databases[bucket]).iterprev(values=False)
+            return [key.tobytes() for key in islice(keys, limit)]
+        except lmdb.Error as error:
+            raise self._on_error(error) from error
+
+    def peek(self, bucket: bytes, key: bytes) -> memoryview | None:
+        """Like `get`, but not counted in `read_bytes`: no client asked for it."""
+        read_bytes = self.read_bytes
+        value = self.get(bucket, key)
+        self.read_bytes = read_bytes
+        return value
+
     def _cursor_at(
         self, bucket: bytes, start: bytes
     ) -> "lmdb.Cursor[memoryview] | None":

@@ -32,6 +32,7 @@ from miniet.engine.conf_changes import (
     replayed_change,
 )
 from miniet.engine.config import APPLY_LAG_MAX, EngineConfig
+from miniet.engine.entry_revisions import EntryRevisions
 from miniet.engine.errors import NoSpaceError, TooManyRequestsError
 from miniet.engine.leadership import Leadership
 from miniet.engine.lease_expiry import LeaseExpiry
@@ -124,6 +125,8 @@ class Engine:
         # Copied from the last Ready, so that reading them costs nothing.
         self._hard_state, self._conf_state = raft_storage.initial_state()
         self._campaign_pending = False
+        self._entry_revisions = EntryRevisions()
+        self._holds_wal = self._holds_apply = self._holds_commit = False
 
     def _build_consensus(self, rng: Random, compactor: Compactor | None) -> None:
         """Create raft and the components that depend on it."""
@@ -187,6 +190,7 @@ class Engine:
         """
         self._state.restore()
         self._replayed_index = self._consistent_index.value
+        self._entry_revisions.forget(self._replayed_index)
         self._applied_index = self._snapshots.disk_index
         self._consistent_index.check_log(
             self._applied_index, self._raft_storage.last_index()
@@ -333,6 +337,10 @@ class Engine:
             context = self.request_ids.next().to_bytes(8, "big")
             self._read_points.ask(context)
             self._raft.read_index(context)
+        if self._holds_wal and self._raft.unstable_entries:
+            return None
+        if self._holds_apply:
+            self._raft.pause_apply()
         if not self._raft.has_ready():
             if not self._campaign_pending or self._work is not None:
                 return None
@@ -373,6 +381,7 @@ class Engine:
         # changes there. It may be higher if an etcd sends it soon after its restart.
         index = max(self._consistent_index.value, snapshot.index)
         self._consistent_index.value = self._replayed_index = index
+        self._entry_revisions.forget(index)
         self._applied_index = snapshot.index
         self._snapshots.disk_index = snapshot.index
         self._conf_state = snapshot.conf_state
@@ -460,6 +469,7 @@ class Engine:
     def _apply_steps(self, entries: list[Entry]) -> Steps[None]:
         for entry in entries:
             is_new = entry.index > self._replayed_index
+            revision = self.store.current_revision
             if entry.type == CONF_CHANGE:
                 self._apply_conf_change(decode_conf_change(entry.data), is_new)
             elif not entry.data:
@@ -472,6 +482,8 @@ class Engine:
                 self._consistent_index.value = entry.index
                 self._consistent_index.term = entry.term
                 self._consistent_index.conf_state = self._conf_state
+                if self.store.current_revision == revision:
+                    self._entry_revisions.skip(entry.index)
 
     def _begin_term(self, term: int) -> None:
         """Start to serve when the empty entry that begins a leader's term is applied.
@@ -558,7 +570,7 @@ class Engine:
 
     def step_commit(self) -> None:
         """Commit the backend if a commit is due."""
-        if self._work is None:
+        if self._work is None and not self._holds_commit:
             self.backend.step_commit(self._clock.monotonic_s())
 
     # ---- raft snapshots
@@ -602,6 +614,25 @@ class Engine:
         self._snapshots.end_sending(is_sent=is_sent)
         self._raft.report_snapshot(member_id, is_sent=is_sent)
 
+    # ---- looking inside
+
+    @property
+    def unstable_entries(self) -> list[Entry]:
+        """The entries that are not yet in the WAL; do not change the list."""
+        return self._raft.unstable_entries
+
+    def revision_of(self, index: int) -> int | None:
+        """Return the revision that an applied entry created; None: none, or unknown."""
+        return self._entry_revisions.revision_of(
+            index, self._applied_index, self.store.current_revision
+        )
+
+    def hold(self, *, wal: bool, apply: bool, commit: bool) -> None:
+        """Stop writes before the WAL, before the apply, or before a periodic commit."""
+        if self._holds_apply and not apply and self._work is None:
+            self._raft.resume_apply()
+        self._holds_wal, self._holds_apply, self._holds_commit = wal, apply, commit
+
     # ---- memory-only servers
 
     def reset(self) -> None:
@@ -612,6 +643,7 @@ class Engine:
         """
         is_primary = self.lessor.is_primary
         self._state.reset()
+        self._entry_revisions.forget(self._applied_index)
         self._lease_expiry.reset()
         self._renewals.reset()
         if is_primary:

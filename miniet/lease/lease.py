@@ -1,5 +1,6 @@
 """`Lease`: the TTL of one lease, and the keys attached to it."""
 
+from itertools import islice
 from math import inf
 from typing import Final
 
@@ -45,6 +46,10 @@ class Lease:
     def sorted_keys(self) -> list[bytes]:
         """Return the attached keys in byte order."""
         return sorted(self._keys or ())
+
+    def some_keys(self, limit: int) -> list[bytes]:
+        """Return up to `limit` attached keys, sorted, without visiting the others."""
+        return sorted(islice(self._keys or (), limit))
 
     def sorted_keys_steps(self) -> Steps[list[bytes]]:
         """Sort the keys that are attached now, in steps."""

@@ -6,8 +6,10 @@ keep-alive, and the heap would grow.
 """
 
 from collections.abc import Iterable
+from heapq import heappop, heappush
 
 from miniet.errors import InvariantError
+from miniet.units import listed
 
 
 class QueueElement:
@@ -19,6 +21,9 @@ class QueueElement:
         self.lease_id = lease_id
         self.time_s = time_s  # monotonic clock
         self.position = position  # Invariant: this element's position in the heap
+
+    def __repr__(self) -> str:
+        return f"<QueueElement lease {self.lease_id:#x} at {self.time_s:.1f} s>"
 
 
 class LeaseQueue:
@@ -41,6 +46,18 @@ class LeaseQueue:
     def peek(self) -> QueueElement | None:
         """Return the earliest element, or None if the heap is empty."""
         return self._heap[0] if self._heap else None
+
+    def earliest(self, limit: int) -> list[QueueElement]:
+        """Return the first elements by time, without visiting the others."""
+        heap = self._heap
+        found: list[QueueElement] = []
+        candidates = [(heap[0].time_s, 0)] if heap else []
+        while candidates and len(found) < limit:
+            position = heappop(candidates)[1]
+            found.append(heap[position])
+            for child in heap[2 * position + 1 : 2 * position + 3]:
+                heappush(candidates, (child.time_s, child.position))
+        return found
 
     def push(self, lease_id: int, time_s: float) -> QueueElement:
         """Add an element. Cost: O(log n)."""
@@ -126,7 +143,8 @@ class LeaseQueue:
                 )
 
     def __repr__(self) -> str:
-        return f"<LeaseQueue elements={len(self)}>"
+        shown = [f"{e.lease_id:#x} at {e.time_s:.1f} s" for e in self.earliest(3)]
+        return f"<LeaseQueue {listed(shown, len(self)) or 'empty'}>"
 
 
 class LeaseExpiredNotifier:
@@ -164,6 +182,10 @@ class LeaseExpiredNotifier:
         """Return the earliest (lease id, time), or None if there is none."""
         element = self._queue.peek()
         return None if element is None else (element.lease_id, element.time_s)
+
+    def earliest(self, limit: int) -> list[int]:
+        """Return the lease ids of the first elements by time."""
+        return [element.lease_id for element in self._queue.earliest(limit)]
 
     def unregister(self) -> None:
         """Drop the earliest element; there must be one."""

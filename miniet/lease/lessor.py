@@ -1,7 +1,8 @@
 """`Lessor`: grants, renews and revokes leases, and tells which have expired."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from heapq import heappop, heappush
+from itertools import islice
 from math import ceil, inf
 from typing import Final
 
@@ -19,9 +20,23 @@ from miniet.lease.lease_queue import LeaseExpiredNotifier
 from miniet.lease.ports import LeaseStore, RangeDeleter
 from miniet.lease.promotion import REVOKE_RATE, spread_pile_ups
 from miniet.lease.statistics import LeaseStatistics
+from miniet.units import listed
 
 CHECKPOINT_BATCH: Final = 1000
 """Leases per checkpoint proposal."""
+
+
+class _NoStore:
+    """A `LeaseStore` that keeps nothing."""
+
+    def save(self, lease_id: int, ttl_s: int, remaining_ttl_s: int) -> None:
+        pass
+
+    def delete(self, lease_id: int) -> None:
+        pass
+
+    def load(self) -> Iterator[tuple[int, int, int]]:
+        return iter(())
 
 
 class Lessor:
@@ -33,7 +48,8 @@ class Lessor:
 
     Args:
         clock: only its monotonic time is used.
-        store: keeps granted leases across restarts; read only by `restore`.
+        store: keeps granted leases across restarts; read only by `restore`. None:
+            leases are kept in memory only.
         min_ttl_s: shorter TTLs are raised to this one.
         checkpoint_interval_s: time between two checkpoints of a lease; a lease with
             less time left gets none.
@@ -47,7 +63,7 @@ class Lessor:
     def __init__(
         self,
         clock: Clock,
-        store: LeaseStore,
+        store: LeaseStore | None = None,
         *,
         min_ttl_s: int = 2,
         checkpoint_interval_s: float = 300.0,
@@ -56,7 +72,7 @@ class Lessor:
         expired_retry_interval_s: float = 7.0,
     ) -> None:
         self._now_s: Callable[[], float] = clock.monotonic_s
-        self._store = store
+        self._store: LeaseStore = _NoStore() if store is None else store
         self._min_ttl_s = min_ttl_s
         self._checkpoint_interval_s = checkpoint_interval_s
         self._checkpoints = checkpoints
@@ -229,6 +245,23 @@ class Lessor:
     def leases(self) -> list[Lease]:
         """Return all leases, the next to expire first; if not primary, as granted."""
         return sorted(self._leases.values(), key=lambda lease: lease.expiry_s)
+
+    def next_ids(self, limit: int) -> list[int]:
+        """Return the first ids in the expiry heap, which may include revoked leases.
+
+        Only the primary has a heap; other members return the first leases granted.
+        """
+        if self._is_primary:
+            return self._notifier.earliest(limit)
+        return list(islice(self._leases, limit))
+
+    def expires_in_s(self, lease_id: int) -> float | None:
+        """Return the seconds until a lease expires; None if it is not in the heap."""
+        time_s = self._notifier.time_of(lease_id)
+        if time_s is None:
+            return None
+        lease = self._leases.get(lease_id)
+        return (time_s if lease is None else lease.expiry_s) - self._now_s()
 
     def time_to_live(
         self, lease_id: int, keys: bool
@@ -447,7 +480,14 @@ class Lessor:
 
     def __repr__(self) -> str:
         primary = "primary " if self._is_primary else ""
+        shown = []
+        for lease_id in self.next_ids(3):
+            left_s = self.expires_in_s(lease_id)
+            when = "" if left_s is None else f" in {left_s:.0f} s"
+            when = when if lease_id in self._leases else " revoked"
+            shown.append(f"{lease_id:#x}{when}")
+        total = max(len(self._leases), len(self._notifier))
         return (
-            f"<Lessor {primary}leases={len(self._leases)} "
-            f"keys={len(self._holder_of_key)} heap={len(self._notifier)}>"
+            f"<Lessor {primary}keys={len(self._holder_of_key)}:"
+            f" {listed(shown, total) or 'no leases'}>"
         )

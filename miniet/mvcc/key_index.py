@@ -34,6 +34,7 @@ from functools import partial
 from typing import Final, TypeAlias
 
 from miniet.errors import InvariantError
+from miniet.keys import key_text
 from miniet.mvcc.revision import TOMBSTONE_MARK, revision_key
 
 _FORMAT: Final = struct.Struct(">QxQ")  # of `revision_key`
@@ -78,6 +79,16 @@ def _count_up_to(revisions: Revisions, at: int) -> int:
     return bisect_left(offsets, (at + 1,), key=partial(_unpack_from, revisions))
 
 
+def _brief(revisions: Revisions, mark: str = "") -> str:
+    """Return the newest revisions as `[+97 older 99 100 100.1]`, for a repr."""
+    newest = _FORMAT.iter_unpack(revisions[4 * NEWEST :])
+    shown = [f"{main}.{sub}" if sub else str(main) for main, sub in newest]
+    older = len(revisions) // REVISION_BYTES - len(shown)
+    if older:
+        shown.insert(0, f"+{older:,} older")
+    return f"[{' '.join(shown)}{mark}]"
+
+
 @dataclass(slots=True)
 class Generation:
     """One life of a key, from its first put to its deletion, if it is deleted.
@@ -96,6 +107,12 @@ class Generation:
         self.created_main = created_main
         self.version = version
         self.revisions = revisions
+
+    def __repr__(self) -> str:
+        return (
+            f"<Generation {_brief(self.revisions)}"
+            f" created={self.created_main} version={self.version}>"
+        )
 
     @property
     def dropped_count(self) -> int:
@@ -130,10 +147,12 @@ class KeyIndex:
         self._closed: list[Generation] | bytes | None = None
 
     def __repr__(self) -> str:
-        return (
-            f"<KeyIndex key_bytes={len(self.key)}"
-            f" generations={self.generation_count} revisions={self.revision_count}>"
-        )
+        *closed, newest = self.generations()
+        shown = [_brief(each.revisions, "(tombstone)") for each in closed[-2:]]
+        if len(closed) > 2:
+            shown.insert(0, f"+{len(closed) - 2:,} older")
+        shown.append(_brief(newest.revisions))
+        return f"<KeyIndex {key_text(self.key, 48)} {' '.join(shown)}>"
 
     @property
     def closed(self) -> list[Generation] | None:

@@ -11,6 +11,7 @@ from enum import IntEnum
 from typing import Final
 
 from miniet.deprecated import keep_old_names
+from miniet.keys import key_text
 from miniet.protowire import read_varint, signed64, varint
 
 # Tags: field number times eight, plus the wire type.
@@ -63,7 +64,7 @@ class Event:
 
     def __repr__(self) -> str:
         return (
-            f"<Event {self.type.name} key_bytes={len(self.key)}"
+            f"<Event {self.type.name} {key_text(self.key, 48)}"
             f" mod_revision={self.mod_revision} kv_bytes={len(self.kv)}>"
         )
 

@@ -17,6 +17,7 @@ from typing import Final
 from sortedcontainers import SortedList
 
 from miniet.errors import InvariantError
+from miniet.keys import key_text
 from miniet.mvcc.key_index import (
     NEWEST,
     REVISION_BYTES,
@@ -28,6 +29,7 @@ from miniet.mvcc.key_index import (
 from miniet.mvcc.key_log import KeyLog
 from miniet.mvcc.revision import TOMBSTONE_MARK, revision_key
 from miniet.steps import Steps, finish, step_items
+from miniet.units import listed
 
 _LOGGED_PER_ITEM: Final = 16
 """Checking this many elements of a `KeyLog` takes as long as visiting one key."""
@@ -94,9 +96,10 @@ class TreeIndex:
         return len(self._entries)
 
     def __repr__(self) -> str:
+        keys = [key_text(key, 24) for key in self._keys[:3]]
         return (
-            f"<TreeIndex keys={len(self._entries)} live={self.live_count}"
-            f" revisions={self.revision_count}>"
+            f"<TreeIndex live={self.live_count} revisions={self.revision_count}:"
+            f" {listed(keys, len(self._entries)) or 'empty'}>"
         )
 
     def entry(self, key: bytes) -> KeyIndex | None:
@@ -274,6 +277,10 @@ class TreeIndex:
             start, end, inclusive=(True, False), reverse=reverse
         )
         return keys
+
+    def key_count_in(self, key: bytes, range_end: bytes) -> int:
+        """Count the keys that `walk` would yield, live or deleted. Cost: O(log n)."""
+        return _count_between(self._keys, key, _end_of(key, range_end))
 
     def count_steps(self, key: bytes, range_end: bytes, at: int) -> Steps[int]:
         """Count the keys in a range that existed at main revision `at`.

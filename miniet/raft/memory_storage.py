@@ -11,6 +11,7 @@ from miniet.raft.errors import (
 from miniet.raft.messages import ConfState, Entry, HardState, Snapshot
 from miniet.raft.ports import StorageStatistics
 from miniet.raft.sizes import limit_size, payload_bytes
+from miniet.units import listed, size
 
 
 class MemoryStorage:
@@ -36,10 +37,13 @@ class MemoryStorage:
         self._payload_bytes = 0
 
     def __repr__(self) -> str:
+        count = len(self._entries) - 1
+        shown = [
+            f"{each.index} ({size(len(each.data))})" for each in self._entries[1:4]
+        ]
         return (
-            f"<MemoryStorage [{self.first_index()}, {self.last_index()}]"
-            f" payload_bytes={self._payload_bytes}"
-            f" snapshot_index={self._snapshot.index}>"
+            f"<MemoryStorage {size(self._payload_bytes)}"
+            f" snapshot={self._snapshot.index}: {listed(shown, count) or 'empty'}>"
         )
 
     def initial_state(self) -> tuple[HardState, ConfState]:

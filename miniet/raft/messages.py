@@ -10,6 +10,8 @@ from dataclasses import dataclass
 from enum import IntEnum
 from typing import Final
 
+from miniet.units import size
+
 NO_NODE: Final = 0
 """The node id that means "none": no leader is known, or no vote was given."""
 
@@ -55,6 +57,10 @@ class Entry:
         self.index = index
         self.type = type
         self.data = data
+
+    def __repr__(self) -> str:
+        kind = "" if self.type == _NORMAL else " conf change"
+        return f"<Entry {self.index} term={self.term}{kind} {size(len(self.data))}>"
 
 
 @dataclass(slots=True, frozen=True)

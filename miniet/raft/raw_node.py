@@ -447,6 +447,11 @@ class RawNode:
     # Seen from outside
 
     @property
+    def unstable_entries(self) -> list[Entry]:
+        """The entries that are not yet known to be durable; do not change the list."""
+        return self._raft.log.unstable.entries
+
+    @property
     def term(self) -> int:
         """The current term."""
         return self._raft.term

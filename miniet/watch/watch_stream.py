@@ -108,6 +108,11 @@ class WatchStream:
         return self._outbox.accepts_requests
 
     @property
+    def outbox(self) -> Outbox:
+        """The queue of responses, for inspection; do not change it."""
+        return self._outbox
+
+    @property
     def has_output(self) -> bool:
         """Whether `take` would return any responses."""
         return bool(self._outbox)

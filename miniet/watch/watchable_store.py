@@ -121,7 +121,16 @@ class WatchableStore:
         """Whether `step_backlog` has work."""
         return bool(self._undelivered.backlog)
 
+    @property
+    def places(self) -> WatcherPlaces:
+        """The synced watchers, unsynced watchers and victims; do not change them."""
+        return self._places
+
     # Streams
+
+    def streams(self) -> list[WatchStream]:
+        """Return the open streams, oldest first."""
+        return list(self._ticks)
 
     def new_stream(self, on_output: Callable[[], None]) -> WatchStream:
         """Open a stream.

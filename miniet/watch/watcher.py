@@ -21,6 +21,7 @@ from enum import Enum
 from types import MappingProxyType
 from typing import Final
 
+from miniet.keys import key_text
 from miniet.mvcc import Event, EventType
 from miniet.watch.errors import WatcherStateError
 from miniet.watch.event_batch import EventBatch
@@ -120,8 +121,10 @@ class Watcher:
         self.state = WatcherState.NEW
 
     def __repr__(self) -> str:
+        end = f"..{key_text(self.range_end, 24)}" if self.range_end else ""
         return (
-            f"Watcher(id {self.watch_id}, {self.state.value}"
+            f"Watcher(id {self.watch_id} on {key_text(self.key, 24)}{end},"
+            f" {self.state.value}"
             f" from revision {self.min_revision})"
         )
 

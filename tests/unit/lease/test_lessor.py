@@ -566,11 +566,11 @@ def test_errors_carry_what_they_speak_of() -> None:
     assert issubclass(LeaseExpiredError, LeaseNotFoundError)
 
 
-def test_repr_shows_sizes_not_contents() -> None:
+def test_repr_shows_the_next_leases_to_expire() -> None:
     bench = Bench()
     bench.lessor.grant(1, 600)
     bench.lessor.attach(1, b"k")
-    assert repr(bench.lessor) == "<Lessor primary leases=1 keys=1 heap=1>"
+    assert repr(bench.lessor) == "<Lessor primary keys=1: 0x1 in 600 s>"
 
 
 @pytest.mark.parametrize(

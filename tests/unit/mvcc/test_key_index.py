@@ -239,5 +239,6 @@ def test_compaction_frees_the_numbers_it_drops() -> None:
     entry._check()
 
 
-def test_repr_shows_sizes_not_contents() -> None:
-    assert repr(worked_example()) == "<KeyIndex key_bytes=1 generations=3 revisions=6>"
+def test_repr_shows_the_key_and_its_generations() -> None:
+    text = "<KeyIndex k [3 5 8(tombstone)] [10 12.1 15(tombstone)] []>"
+    assert repr(worked_example()) == text

@@ -107,6 +107,6 @@ def test_decoded_pair_does_not_live_on_the_buffer() -> None:
     assert pair == KeyValue(b"b", 3, 3, 1, b"2")
 
 
-def test_event_shows_sizes_not_contents() -> None:
-    event = Event(EventType.PUT, b"secret", 5, 3, b"secret secret")
-    assert repr(event) == "<Event PUT key_bytes=6 mod_revision=5 kv_bytes=13>"
+def test_event_repr_shows_the_key_but_no_value() -> None:
+    event = Event(EventType.PUT, b"key", 5, 3, b"secret secret")
+    assert repr(event) == "<Event PUT key mod_revision=5 kv_bytes=13>"

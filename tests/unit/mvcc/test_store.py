@@ -104,9 +104,9 @@ def test_statistics_count_what_the_index_holds() -> None:
     assert (counts.current_revision, counts.finished_compact_revision) == (5, -1)
 
 
-def test_reprs_are_one_line_of_sizes() -> None:
+def test_reprs_show_no_values() -> None:
     store = new_store()
-    put(store, b"secret", b"secret")
+    put(store, b"key", b"secret")
     store.compact(2)
     for thing in (store, store.index, store.read(), store.prepare_hash(0)):
         assert repr(thing).startswith(f"<{type(thing).__name__} ")

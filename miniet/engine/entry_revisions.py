@@ -1,0 +1,36 @@
+"""`EntryRevisions`: which revision each recent log entry created, for inspection.
+
+An entry creates one revision or none. So it is enough to remember the entries that
+created none, and count back from the current revision. Puts cost no memory here.
+"""
+
+from collections import deque
+from typing import Final
+
+_REMEMBERED: Final = 256
+
+
+class EntryRevisions:
+    """The indexes of the last applied entries that created no revision."""
+
+    def __init__(self) -> None:
+        self._skipped: deque[int] = deque()
+        self._known_after = 0
+
+    def skip(self, index: int) -> None:
+        """Note that the entry at `index` created no revision."""
+        if len(self._skipped) == _REMEMBERED:
+            self._known_after = self._skipped.popleft()
+        self._skipped.append(index + 0)  # a new int: the entry's belongs to raft
+
+    def forget(self, index: int) -> None:
+        """Note that the revisions of the entries up to `index` are unknown."""
+        self._skipped.clear()
+        self._known_after = index
+
+    def revision_of(self, index: int, applied_index: int, revision: int) -> int | None:
+        """Return the revision of an entry, given the current index and revision."""
+        if not self._known_after < index <= applied_index or index in self._skipped:
+            return None
+        skipped = len([each for each in self._skipped if each > index])
+        return revision - (applied_index - index - skipped)
