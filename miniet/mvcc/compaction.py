@@ -20,12 +20,13 @@ from miniet.mvcc.records import Record
 from miniet.mvcc.revision import is_deletion_at, parse_revision_key, revision_key
 from miniet.mvcc.tree_index import TreeIndex
 from miniet.schema import KEY_BUCKET, META_BUCKET
+from miniet.steps import step_bytes, step_items
 
-INDEX_STEP_KEYS: Final = 2_000
-"""Index keys visited per step. A key takes 1 to 5 microseconds."""
+_KEYS_PER_ITEM: Final = 2
+"""Compacting this many index keys, at 1 to 5 microseconds each, counts as one item."""
 
-_HASHED_BYTES_MAX: Final = 8 << 20
-"""A batch that reads the values to hash them ends early at this size."""
+_HASH_SPEEDUP: Final = 4
+"""A batch that hashes values may read this many times the bytes of another step."""
 
 
 def write_mark(tx: BatchTx, mark: bytes, revision: int) -> None:
@@ -95,8 +96,9 @@ class CompactionJob:
     def step_index(self, index: TreeIndex) -> None:
         """Compact the next keys of the index."""
         if self._index_position is not None:
+            limit = _KEYS_PER_ITEM * step_items()
             self._index_position = index.compact(
-                self.revision, self._keep, self._index_position, INDEX_STEP_KEYS
+                self.revision, self._keep, self._index_position, limit
             )
 
     def step_records(self, tx: BatchTx, limit: int) -> bool:
@@ -110,10 +112,9 @@ class CompactionJob:
             views = tx.keys(KEY_BUCKET, self._start, end, limit)
             keys = [view.tobytes() for view in views]
         else:
-            records, size = tx.batch(
-                KEY_BUCKET, self._start, end, limit, _HASHED_BYTES_MAX
-            )
-            if size >= _HASHED_BYTES_MAX:
+            bytes_max = _HASH_SPEEDUP * step_bytes()
+            records, size = tx.batch(KEY_BUCKET, self._start, end, limit, bytes_max)
+            if size >= bytes_max:
                 limit = len(records)
             keys = [record[0].tobytes() for record in records]
             self.hash = add_records(self.hash, self._hashed(keys, records))

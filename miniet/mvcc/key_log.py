@@ -9,16 +9,17 @@ from bisect import bisect_right
 from collections.abc import Sized
 from typing import Final
 
-_LENGTH_MIN: Final = 1024
-_LENGTH_MAX: Final = 65_536
-"""Searching a log of this length takes about one step."""
+from miniet.steps import step_items
+
+_LENGTH_PER_ITEM: Final = 64
+"""Limits the length, so that searching the whole log takes about one step."""
 
 
 class KeyLog:
     """Keys with the main revision at which they were logged, oldest first.
 
     A full log drops its older half. Its capacity is a quarter of the size of the index,
-    within the bounds above, because a small index is quick to scan.
+    because a small index is quick to scan, but from 1,024 to 65,536 elements.
 
     Memory: 16 bytes per element, at most 1 MiB; the keys belong to the index.
 
@@ -29,7 +30,7 @@ class KeyLog:
 
     def __init__(self, index: Sized) -> None:
         self._index = index
-        self._capacity = _LENGTH_MIN
+        self._capacity = step_items()
         self._keys: list[bytes] = []
         self._revisions = array("q")
         self.complete_after = 0
@@ -51,7 +52,8 @@ class KeyLog:
                 self._make_room()
 
     def _make_room(self) -> None:
-        self._capacity = max(_LENGTH_MIN, min(len(self._index) // 4, _LENGTH_MAX))
+        length_max = _LENGTH_PER_ITEM * step_items()
+        self._capacity = max(step_items(), min(len(self._index) // 4, length_max))
         if len(self._keys) > self._capacity:
             self.forget(self._revisions[-self._capacity // 2])
 

@@ -3,9 +3,9 @@ from itertools import pairwise
 import pytest
 
 from miniet.mvcc import CompactedError, FutureRevisionError, RangeResult, Store
-from miniet.mvcc.compaction import INDEX_STEP_KEYS
 from miniet.mvcc.revision import revision_key
 from miniet.schema import META_BUCKET
+from miniet.steps import step_items
 from tests.support.memory_backend import MemoryBackend
 from tests.support.stores import (
     compact,
@@ -148,7 +148,7 @@ def test_batch_limit_bounds_the_records_of_a_step(store: Store) -> None:
 def test_index_part_is_stepped_too() -> None:
     store = new_store()
     with store.write() as txn:
-        for number in range(INDEX_STEP_KEYS + 1):
+        for number in range(2 * step_items() + 1):
             txn.put(b"%d" % number, b"")
     store.compact(2)
     steps = 1
