@@ -32,6 +32,25 @@ CHANGES = st.lists(st.one_of(SIMPLE_PUTS, SIMPLE_PUTS, DELETES), max_size=4)
 HISTORY = st.lists(CHANGES, min_size=1, max_size=3)
 """Transactions, one after the other."""
 
+BURSTS = st.builds(
+    lambda key, count: [[Put(key, b"%d" % number)] for number in range(count)],
+    KEYS,
+    st.sampled_from([33, 32, 31, 30, 45, 16, 3]),
+)
+"""Transactions that overwrite one key; above 31, its revisions are a `bytearray`."""
+LIVES = st.builds(
+    lambda key, count: [[Put(key, b"1")], [DeleteRange(key)]] * count,
+    KEYS,
+    st.integers(1, 3),
+)
+"""Transactions that create and delete one key, which gives it several generations."""
+MANY_KEYS = st.builds(
+    lambda count, size: [[Put(b"b/%02d" % n, bytes(size)) for n in range(count)]],
+    st.integers(3, 20),
+    st.sampled_from([1, 1, 3000]),
+)
+"""One transaction with more keys, or more bytes, than a small step handles."""
+
 
 def _maybe(strategy: st.SearchStrategy[Any]) -> st.SearchStrategy[Any]:
     """Draw 0 for "not asked for" more often than not."""

@@ -1,51 +1,83 @@
-"""What a compaction promises, each promise by its name, for any history."""
+"""What a compaction guarantees, for any history.
 
-from collections.abc import Iterator
+The first tests each state one property. They compact a generated history once, and
+check the property between all steps of the compaction, often after a crash there.
+The memory properties run on a real server. The state machines at the end interleave
+compactions with everything else.
+
+The oracle is `tests/support/model.py`, which keeps every change in a dictionary, and
+the rule in `tests/support/retained.py`. Neither imports miniet.
+
+`make compaction-mutants` checks that this file alone catches planted bugs.
+"""
+
 from dataclasses import dataclass, replace
-from typing import Any
+from itertools import chain
 
 import pytest
-from hypothesis import given
+from hypothesis import example, given
 from hypothesis import strategies as st
+from hypothesis.stateful import run_state_machine_as_test
 
-from miniet.mvcc import CompactedError, Store
+from miniet.mvcc import CompactedError, FutureRevisionError, Store
 from miniet.releases import Release
 from tests.property.machines import effort
-from tests.property.strategies import CHANGES
-from tests.support.memory_backend import MemoryBackend
+from tests.property.store_machine import REACHED, LmdbMachine, MemoryMachine
+from tests.property.strategies import BURSTS, CHANGES, HISTORY, LIVES, MANY_KEYS
 from tests.support.model import Model
 from tests.support.model_api import DeleteRange, Put, Txn
 from tests.support.model_bridge import key_value
 from tests.support.retained import retained_by_key, retained_counts, retained_names
+from tests.support.small_steps import small_steps
 from tests.support.stores import (
     ETCD_3_4,
     ETCD_3_6,
     decoded,
     everything,
-    finish_compactions,
     new_store,
     stored_revisions,
 )
+from tests.support.watch_rig import Rig
 
-BATCH_LIMITS = st.integers(1, 5)
+
+@dataclass(frozen=True)
+class Case:
+    """A history of transactions, compacted `back` revisions before its end."""
+
+    history: list[list[Put | DeleteRange]]
+    back: int = 0
+    batch_limit: int = 1
+    release: Release = ETCD_3_6
+
+    def __repr__(self):
+        fields = f"{self.history}, {self.back}, {self.batch_limit}"
+        return f"Case({fields}, ETCD_3_{4 if self.release is ETCD_3_4 else 6})"
+
+    def written(self):
+        """Return a store with the history, not compacted yet."""
+        run = Run(self, new_store(release=self.release), Model())
+        for changes in self.history:
+            run.write(changes)
+        run.revision = max(run.model.revision - self.back, 0)
+        return run
+
+    def compacting(self):
+        """Return the store just after it has accepted the compaction."""
+        run = self.written()
+        run.compact(run.revision)
+        return run
 
 
 @dataclass
-class Case:
-    """A store and its model with a history, and a revision to compact it at."""
+class Run:
+    """A store and its model."""
 
+    case: Case
     store: Store
     model: Model
-    revision: int
-    release: Release = ETCD_3_4
+    revision: int = 0
 
-    @property
-    def rule(self) -> tuple[Model, int, bool]:
-        """What the functions of `retained` ask for."""
-        keeps_deletes = self.release.keeps_deletes_at_compaction
-        return self.model, self.revision, keeps_deletes
-
-    def write(self, changes: list[Put | DeleteRange]) -> None:
+    def write(self, changes):
         self.model.txn(Txn(success=tuple(changes)))
         with self.store.write() as txn:
             for change in changes:
@@ -54,35 +86,54 @@ class Case:
                 else:
                     txn.delete_range(change.key, change.range_end)
 
-    def compact(self) -> None:
-        """Have the compaction accepted; nothing is done yet."""
-        self.model.compact(self.revision)
-        self.store.compact(self.revision)
+    def compact(self, revision):
+        self.revision = revision
+        self.model.compact(revision)
+        self.store.compact(revision)
+
+    def steps(self):
+        """Run the compaction; yield before its first step and after each step."""
+        yield
+        # Each step visits at least one key or record, so it must end by then.
+        for _ in range(2 * len(self.model.changes()) + 2):
+            with small_steps(1):
+                is_more = self.store.step_compaction(self.case.batch_limit)
+            yield
+            if not is_more:
+                return
+        pytest.fail("the compaction does not end")
+
+    def finished(self):
+        for _ in self.steps():
+            pass
+        self.store._check()
+        return self
+
+    def crashed(self):
+        """Return a second store, started on what the first has committed."""
+        backend = self.store.backend.crashed()
+        return replace(self, store=new_store(backend, release=self.case.release))
+
+    def crashes(self):
+        """Yield a restarted store for a crash at each point of the compaction."""
+        for _ in self.steps():
+            yield self.crashed()
+        self.store.backend.commit()
+        yield self.crashed()
 
     @property
-    def readable_revisions(self) -> range:
-        return range(max(self.revision, 1), self.model.revision + 1)
+    def rule(self):
+        """The arguments of the functions in `retained`."""
+        return self.model, self.revision, self.store.keeps_deletes
 
-    def readable(self) -> list[Any]:
-        """Return what every reader at the compaction's revision or above sees."""
+    def check_reads(self):
+        """Compare each revision that is not compacted with the model."""
         view = self.store.read()
-        return [
-            decoded(view.range(everything(at)).kvs) for at in self.readable_revisions
-        ]
+        for at in range(max(self.revision, 1), self.model.revision + 1):
+            expected = [key_value(pair) for pair in self.model.pairs(at)]
+            assert decoded(view.range(everything(at)).kvs) == expected
 
-    def expected(self) -> list[Any]:
-        return [
-            [key_value(pair) for pair in self.model.pairs(at)]
-            for at in self.readable_revisions
-        ]
-
-    def reopened(self) -> "Case":
-        """Return the case after a crash that loses what was not committed."""
-        assert isinstance(self.store.backend, MemoryBackend)
-        store = new_store(self.store.backend.crashed(), release=self.release)
-        return replace(self, store=store)
-
-    def left(self) -> dict[str, Any]:
+    def contents(self):
         """Return everything that a compaction leaves, in comparable form."""
         store = self.store
         return {
@@ -94,7 +145,7 @@ class Case:
                 for entry in store.index.entries()
             },
             "bucket": stored_revisions(store),
-            "records": [
+            "marks": [
                 (bytes(key), bytes(value))
                 for key, value in store.batch_tx.range(b"meta", b"")
             ],
@@ -108,132 +159,254 @@ class Case:
         }
 
 
-@st.composite
-def cases(draw: st.DrawFn) -> Case:
-    release = draw(st.sampled_from((ETCD_3_4, ETCD_3_6)))
-    case = Case(new_store(release=release), Model(), 0, release)
-    for changes in draw(st.lists(CHANGES, min_size=2, max_size=10)):
-        case.write(changes)
-    now = case.model.revision
-    case.revision = draw(st.one_of(st.just(now), st.integers(0, now)))
-    case.store.backend.commit()
-    return case
+HISTORIES = st.lists(
+    st.one_of(HISTORY, HISTORY, HISTORY, LIVES, BURSTS, MANY_KEYS),
+    min_size=1,
+    max_size=4,
+).map(lambda parts: [*chain(*parts)])
+CASES = st.builds(
+    Case,
+    HISTORIES,
+    back=st.sampled_from([0, 0, 0, 1, 1, 2, 3, 5, 33]),
+    batch_limit=st.sampled_from([1, 2, 3, 5, 20]),
+    release=st.sampled_from((ETCD_3_6, ETCD_3_4)),
+)
+
+# Boundaries that every run must try, whatever else Hypothesis generates.
+ENDS_IN_A_DELETION = Case([[Put(b"a")], [Put(b"b")], [DeleteRange(b"a")]])
+DELETES_AND_PUTS_AGAIN = Case([[Put(b"a")], [DeleteRange(b"a"), Put(b"a")]])
+LONG_HISTORY = Case([[Put(b"a", b"%d" % n)] for n in range(33)], batch_limit=20)
 
 
-def steps(store: Store, batch_limit: int) -> Iterator[int]:
-    """Number the states between the steps of the compactions, the first included."""
-    number = 0
-    yield number
-    while store.step_compaction(batch_limit):
-        number += 1
-        yield number
-    yield number + 1
+# ---- reads
 
 
-@effort(50)
-@given(cases(), BATCH_LIMITS)
-def test_what_a_reader_at_or_above_the_compact_revision_sees_never_changes(
-    case: Case, batch_limit: int
-) -> None:
-    assert case.readable() == case.expected()
-    case.compact()
-    for _ in steps(case.store, batch_limit):
-        assert case.readable() == case.expected()
+@effort(40)
+@given(CASES)
+@example(LONG_HISTORY)
+@example(DELETES_AND_PUTS_AGAIN)
+def test_reads_at_or_above_the_compact_revision_never_change(case):
+    run = case.compacting()
+    for _ in run.steps():
+        run.check_reads()
 
 
-@effort(50)
-@given(cases(), BATCH_LIMITS)
-def test_readers_below_the_compact_revision_are_refused_from_its_acceptance_on(
-    case: Case, batch_limit: int
-) -> None:
-    case.compact()
-    for _ in steps(case.store, batch_limit):
-        for below in range(1, case.revision):
+@effort(25)
+@given(CASES)
+def test_reads_below_the_compact_revision_fail_as_soon_as_it_is_accepted(case):
+    run = case.compacting()
+    for _ in run.steps():
+        for below in range(1, run.revision):
             with pytest.raises(CompactedError) as refused:
-                case.store.read().range(everything(below))
-            assert refused.value.compact_revision == case.revision
+                run.store.read().range(everything(below))
+            assert refused.value.compact_revision == run.revision
+
+
+@effort(25)
+@given(CASES)
+def test_compacted_and_future_revisions_are_rejected_without_effect(case):
+    run = case.compacting().finished()
+    before = run.contents()
+    with pytest.raises(CompactedError):
+        run.store.compact(run.revision)
+    with pytest.raises(FutureRevisionError):
+        run.store.compact(run.model.revision + 1)
+    assert not run.store.step_compaction()
+    assert run.contents() == before
+
+
+@effort(30)
+@given(CASES, st.lists(CHANGES, min_size=1, max_size=4))
+def test_writes_between_the_steps_are_kept(case, writes):
+    run = case.compacting()
+    for _, changes in zip(run.steps(), writes, strict=False):
+        run.write(changes)
+        run.store._check()
+    run.finished().check_reads()
+    assert stored_revisions(run.store) == retained_names(*run.rule)
+
+
+# ---- what is retained
 
 
 @effort(50)
-@given(cases())
-def test_generations_shrink_exactly_by_the_rule(case: Case) -> None:
-    case.compact()
-    finish_compactions(case.store)
-    generations = {
-        entry.key: [life.pairs() for life in entry.generations()]
-        for entry in case.store.index.entries()
-    }
-    expected: dict[bytes, list[list[tuple[int, int]]]] = {}
-    for key, history in retained_by_key(*case.rule).items():
-        lives: list[list[tuple[int, int]]] = [[]]
+@given(CASES)
+@example(ENDS_IN_A_DELETION)
+def test_generations_shrink_exactly_by_the_rule(case):
+    run = case.compacting().finished()
+    expected = {}
+    for key, history in retained_by_key(*run.rule).items():
+        generations = expected[key] = [[]]
         for change in history:
-            lives[-1].append((change.revision, change.sub))
+            generations[-1].append((change.revision, change.sub))
             if change.is_deletion:
-                lives.append([])
-        expected[key] = lives
-    assert generations == expected
+                generations.append([])
+    assert expected == {
+        entry.key: [each.pairs() for each in entry.generations()]
+        for entry in run.store.index.entries()
+    }
 
 
 @effort(50)
-@given(cases(), BATCH_LIMITS)
-def test_retained_counts_are_those_that_the_model_predicts(
-    case: Case, batch_limit: int
-) -> None:
-    case.compact()
-    deleted_before = len(stored_revisions(case.store))
-    finish_compactions(case.store, batch_limit)
-    statistics = case.store.statistics()
-    for name, count in vars(retained_counts(*case.rule)).items():
+@given(CASES)
+def test_retained_records_and_counts_are_those_of_the_model(case):
+    run = case.compacting().finished()
+    statistics = run.store.statistics()
+    for name, count in vars(retained_counts(*run.rule)).items():
         assert getattr(statistics, name) == count, name
-    left = retained_names(*case.rule)
-    assert stored_revisions(case.store) == left
-    assert statistics.compaction_deleted_total == deleted_before - len(left)
+    left = retained_names(*run.rule)
+    assert stored_revisions(run.store) == left
+    assert statistics.compaction_deleted_total == len(run.model.changes()) - len(left)
     assert statistics.index_compacted_revision_count == len(left)
     assert (statistics.compaction_count, statistics.compaction_keep_count) == (0, 0)
 
 
-@effort(50)
-@given(cases(), BATCH_LIMITS, st.integers(0, 12))
-def test_compaction_interrupted_anywhere_and_resumed_leaves_the_same(
-    case: Case, batch_limit: int, interrupted_at: int
-) -> None:
-    case.compact()
-    through = case.reopened()
-    finish_compactions(through.store, 1000)
-    for number in steps(case.store, batch_limit):
-        if number == interrupted_at:
-            break
-    case = case.reopened()
-    assert case.readable() == case.expected()
-    finish_compactions(case.store, batch_limit)
-    assert case.left() == through.left()
-    assert case.readable() == case.expected()
+# ---- crashes
 
 
-@effort(40)
-@given(cases(), BATCH_LIMITS)
-def test_finished_compaction_leaves_the_same_after_a_restart(
-    case: Case, batch_limit: int
-) -> None:
-    case.compact()
-    finish_compactions(case.store, batch_limit)
-    before = case.left()
-    case.store.backend.commit()
-    case = case.reopened()
-    assert case.left() == before
-    assert not case.store.compaction_pending
+@effort(30)
+@given(CASES)
+@example(ENDS_IN_A_DELETION)
+@example(DELETES_AND_PUTS_AGAIN)
+def test_compaction_resumes_after_a_crash_at_any_step_with_the_same_result(case):
+    expected = case.compacting().finished().contents()
+    for restarted in case.compacting().crashes():
+        assert restarted.finished().contents() == expected
+    restarted.check_reads()
 
 
-@effort(40)
-@given(cases(), BATCH_LIMITS, st.lists(CHANGES, min_size=1, max_size=4))
-def test_writes_between_the_steps_are_spared(
-    case: Case, batch_limit: int, writes: list[list[Put | DeleteRange]]
-) -> None:
-    case.compact()
-    for changes in writes:
-        case.write(changes)
-        case.store.step_compaction(batch_limit)
-        case.store._check()
-    finish_compactions(case.store, batch_limit)
-    assert case.readable() == case.expected()
-    assert stored_revisions(case.store) == retained_names(*case.rule)
+@effort(30)
+@given(CASES)
+@example(replace(ENDS_IN_A_DELETION, release=ETCD_3_4))
+def test_revision_never_decreases_after_a_crash(case):
+    """etcd issue 17780: the compaction had deleted the newest record, a tombstone."""
+    for restarted in case.compacting().crashes():
+        assert restarted.store.current_revision == restarted.model.revision
+
+
+# ---- watchers
+
+
+def check_watch_from_the_compact_revision(run):
+    client = Rig(release=run.case.release, store=run.store, model=run.model).client()
+    client.create(b"\0", b"\0", start_revision=max(run.revision, 1))
+    client.drain()
+    assert client.changes(0) == client.expected(client.heard[0])
+
+
+@effort(25)
+@given(CASES)
+@example(ENDS_IN_A_DELETION)
+def test_watcher_from_the_compact_revision_gets_its_deletions(case):
+    """etcd issue 18089: the compaction dropped a tombstone at its own revision."""
+    case = replace(case, release=ETCD_3_6, history=[*map(one_per_key, case.history)])
+    run = case.compacting()
+    for _ in run.steps():
+        check_watch_from_the_compact_revision(run)
+
+
+@effort(25)
+@given(CASES)
+@example(ENDS_IN_A_DELETION)
+def test_watcher_from_the_compact_revision_gets_its_deletions_after_a_crash(case):
+    """etcd issue 19179: a restart did not index a tombstone whose puts were deleted."""
+    case = replace(case, release=ETCD_3_6, history=[*map(one_per_key, case.history)])
+    for restarted in case.compacting().crashes():
+        check_watch_from_the_compact_revision(restarted.finished())
+
+
+def one_per_key(changes):
+    """Cut a transaction so that it changes no key twice, as etcd's API requires."""
+    if all(isinstance(change, Put) for change in changes):
+        return list({change.key: change for change in changes}.values())
+    return [change for change in changes if isinstance(change, DeleteRange)]
+
+
+# ---- memory
+
+
+def serve(etcd, history):
+    """Write a history to an empty server; return its client and the model."""
+    etcd.reset()
+    client, model = etcd.client(), Model()
+    for change in chain(*history):
+        if isinstance(change, Put):
+            change = replace(change, value=change.value.ljust(2000))
+            client.put(change.key, change.value)
+        else:
+            client.delete(change.key, change.range_end)
+        model.txn(Txn(success=(change,)))
+    return client, model
+
+
+@effort(15)
+@given(history=HISTORIES, burst=BURSTS)
+def test_compaction_shrinks_the_index_but_never_the_raft_log_or_the_file(
+    etcd_server, history, burst
+):
+    client, model = serve(etcd_server, history + burst)
+    client.compact(1)  # deletes nothing, but commits: the file now has every write
+    before = etcd_server.capture().counts
+    client.compact(model.revision)
+    after = etcd_server.capture().counts
+    left = retained_counts(model, model.revision, keeps_deletes=True)
+    assert before.index_revision_count > after.index_revision_count
+    assert after.index_revision_count == left.index_revision_count
+    assert after.raft_first_index == before.raft_first_index
+    assert after.raft_payload_bytes > before.raft_payload_bytes
+    assert after.backend_size_bytes >= before.backend_size_bytes
+
+
+@effort(15)
+@given(history=HISTORIES, burst=BURSTS)
+def test_defragmentation_shrinks_only_the_file(etcd_server, history, burst):
+    client, model = serve(etcd_server, history + burst)
+    client.compact(model.revision)
+    before, data = etcd_server.capture().counts, etcd_server.dump(b"")
+    client.defragment()
+    after = etcd_server.capture().counts
+    assert after.backend_size_bytes < before.backend_size_bytes
+    assert after.index_revision_count == before.index_revision_count
+    assert after.index_key_bytes == before.index_key_bytes
+    assert after.raft_entry_count == before.raft_entry_count
+    assert after.raft_payload_bytes == before.raft_payload_bytes
+    assert etcd_server.dump(b"") == data
+
+
+# ---- everything at once
+
+SITUATIONS = {
+    # Each representation of a key's history that a compaction must shorten.
+    "newest generation in bytes",
+    "newest generation in bytearray",
+    "closed generations in NoneType",
+    "closed generations in bytes",
+    "closed generations in list",
+    "only a tombstone left",
+    "key removed",
+    # Both sides of the index's thresholds.
+    "index compacted in several steps",
+    "count from the key logs",
+    "count by scan",
+    # What happens at the same time.
+    "repeated compaction",
+    "overlapping compactions",
+    "write during a compaction",
+    "restart during a compaction",
+    "compaction waits for an open read",
+    "watcher behind a compaction",
+}
+
+
+@pytest.mark.parametrize(
+    ("machine", "examples", "further_situations"),
+    [
+        (MemoryMachine, 80, set()),
+        (LmdbMachine, 60, {"defragmentation during a compaction"}),
+    ],
+    ids=["memory", "lmdb"],
+)
+def test_any_interleaving_matches_the_model(machine, examples, further_situations):
+    REACHED.clear()
+    run_state_machine_as_test(machine, settings=effort(examples, steps=20))
+    assert set(REACHED) == SITUATIONS | further_situations

@@ -9,9 +9,8 @@ here is what must hold when all is quiet.
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
-from miniet.mvcc import EventType
 from tests.property.machines import effort
-from tests.support.watch_rig import Change, Client, Heard, Rig
+from tests.support.watch_rig import Client, Rig
 
 KEYS = st.sampled_from([b"a", b"ab", b"b", b"c"])
 ENDS = st.sampled_from([b"", b"", b"\x00", b"b", b"ab"])
@@ -142,33 +141,7 @@ class WatchDelivery(RuleBasedStateMachine):
         assert self.rig.watch.statistics().held_event_count == 0
         for client in self.clients:
             self.check_previous(client)
-            for heard in client.heard.values():
-                self.check_heard(client, heard)
-
-    def check_heard(self, client: Client, heard: Heard) -> None:
-        got = [change.plain for change in heard.changes]
-        expected = client.expected(heard)
-        if heard.start_revision in self.compactions:
-            # Deletions of that revision are gone, unless it came too late.
-            got = self.without_first_deletions(heard, got)
-            expected = self.without_first_deletions(heard, expected)
-        if heard.compact_revision is None:
-            assert got == expected
-            heard.complete_to = self.rig.store.current_revision
-            return
-        assert got == expected[: len(got)]
-        assert heard.compact_revision in self.compactions
-        assert heard.start_revision <= heard.compact_revision
-        # Whoever had everything before a compaction cannot be refused for it.
-        assert heard.compact_revision > heard.complete_to
-
-    @staticmethod
-    def without_first_deletions(heard: Heard, changes: list[Change]) -> list[Change]:
-        return [
-            change
-            for change in changes
-            if change.revision > heard.start_revision or change.type == EventType.PUT
-        ]
+            client.check_complete()
 
     def check_previous(self, client: Client) -> None:
         """A previous pair is the right one; without a compaction it is there."""

@@ -16,7 +16,6 @@ lease: `expired` names those whose time is over, `revoke` ends one.
 What a compaction may leave is in `tests.support.retained`.
 """
 
-import copy
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field, replace
 from math import ceil
@@ -84,7 +83,12 @@ class Model:
 
     def copy(self) -> "Model":
         """Return a state of its own, to be led elsewhere."""
-        return copy.deepcopy(self)
+        return replace(
+            self,
+            histories={key: list(each) for key, each in self.histories.items()},
+            compactions=list(self.compactions),
+            leases={id: replace(lease) for id, lease in self.leases.items()},
+        )
 
     @property
     def compact_revision(self) -> int:

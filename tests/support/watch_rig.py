@@ -5,7 +5,7 @@ from random import Random
 from typing import Any
 
 from miniet.clock import ManualClock
-from miniet.mvcc import EventType, KeyValue
+from miniet.mvcc import EventType, KeyValue, Store
 from miniet.protowire import fields
 from miniet.releases import Release
 from miniet.watch import (
@@ -50,13 +50,20 @@ def decode(encoded: bytes) -> Change:
 class Rig:
     """The parts put together, and the model of the store: every change ever made."""
 
-    def __init__(self, *, release: Release = ETCD_3_4, **limits: Any) -> None:
+    def __init__(
+        self,
+        *,
+        release: Release = ETCD_3_4,
+        store: Store | None = None,
+        model: Model | None = None,
+        **limits: Any,
+    ) -> None:
         self.clock = ManualClock()
-        self.store = new_store(release=release)
+        self.store = store or new_store(release=release)
         self.watch = WatchableStore(
             self.store, self.clock, Random(3), release, **limits
         )
-        self.model = Model()
+        self.model = model or Model()
 
     def write(self, changes: dict[bytes, bytes | None]) -> int:
         """Put the values, delete where the value is None; one transaction."""
@@ -135,6 +142,14 @@ class Heard:
         )
 
 
+def _without_first_deletions(heard: Heard, changes: list[Change]) -> list[Change]:
+    return [
+        change
+        for change in changes
+        if change.revision > heard.start_revision or change.type == EventType.PUT
+    ]
+
+
 class Client:
     """One stream and its reader, who checks the guarantees as responses come."""
 
@@ -193,6 +208,26 @@ class Client:
             Change(change.revision, change.key, change.value)
             for change in self.rig.model.wanted(heard.watch)
         ]
+
+    def check_complete(self) -> None:
+        """After `drain`, each watcher has all its events or a compaction notice."""
+        compactions = self.rig.model.compactions
+        for heard in self.heard.values():
+            got = [change.plain for change in heard.changes]
+            expected = self.expected(heard)
+            if heard.start_revision in compactions and not self.rig.store.keeps_deletes:
+                # Deletions of that revision are gone, unless it came too late.
+                got = _without_first_deletions(heard, got)
+                expected = _without_first_deletions(heard, expected)
+            if heard.compact_revision is None:
+                assert got == expected
+                heard.complete_to = self.rig.store.current_revision
+                continue
+            assert got == expected[: len(got)]
+            assert heard.compact_revision in compactions
+            assert heard.start_revision <= heard.compact_revision
+            # Whoever had everything before a compaction cannot be refused for it.
+            assert heard.compact_revision > heard.complete_to
 
     def _hear(self, response: WatchResponse) -> None:
         if response.created:
