@@ -14,6 +14,7 @@
 #
 #   make oracle   compare miniet with etcd on random commands for 10 minutes
 #   make mutants  mutation testing of the core
+#   make compaction-mutants   check that test_compaction.py alone catches planted bugs
 #   make soak     check for leaks and lost events under 20 minutes of mixed load
 #   make simulate 10 minutes of deterministic simulation with injected faults
 #   make hostile  malformed input, floods and slow clients, compared with etcd
@@ -52,7 +53,7 @@ COMPILED_SOURCE := .venv-compiled/source
 # Options for a target, as in `make oracle ARGS="--seconds 60"`; try ARGS=--help.
 ARGS ?=
 
-.PHONY: docs demo test test-compiled compiler lint bench bench-large wheel large protos clean oracle mutants soak simulate hostile advice incidents incidents-over-time crash cluster installs embedded clients
+.PHONY: docs demo test test-compiled compiler lint bench bench-large wheel large protos clean oracle mutants compaction-mutants soak simulate hostile advice incidents incidents-over-time crash cluster installs embedded clients
 
 demo: $(INSTALLED)
 	@$(BIN)/miniet lab run case-study --out demo $(ARGS)
@@ -108,6 +109,9 @@ oracle: $(INSTALLED)
 
 mutants: $(INSTALLED)
 	@$(BIN)/python -m tests.mutations $(ARGS)
+
+compaction-mutants: $(INSTALLED)
+	@$(BIN)/python -m tests.mutations --compaction $(ARGS)
 
 soak: $(INSTALLED)
 	@$(BIN)/python -m tests.soak --out soak $(ARGS)

@@ -4,6 +4,7 @@
     python -m tests.mutations --only mvcc/version  those whose name begins so
     python -m tests.mutations --list               what there is, nothing run
     python -m tests.mutations --random 50 --seed 7 generic ones, drawn by a seed
+    python -m tests.mutations --compaction         see `compaction.py`
 
 A *mutation* is a piece of text in one file and the text put in its place. It is
 made in a copy of the tree, in a temporary directory; the working tree is only

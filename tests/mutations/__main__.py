@@ -17,6 +17,7 @@ from rich.progress import (
 )
 from rich.table import Table
 
+from tests.mutations import compaction
 from tests.mutations.generic import draw
 from tests.mutations.mutation import Mutation
 from tests.mutations.runner import Job, Outcome, Runner, Verdict, jobs_of
@@ -51,6 +52,11 @@ def _parser() -> argparse.ArgumentParser:
     parser.add_argument("--only", nargs="+", metavar="NAME", help="as names begin")
     parser.add_argument("--list", action="store_true", help="show them, run none")
     parser.add_argument("--random", type=int, metavar="N", help="generic ones instead")
+    parser.add_argument(
+        "--compaction",
+        action="store_true",
+        help="those of the compaction paths instead",
+    )
     parser.add_argument("--seed", type=int, default=7, help="that draws them")
     parser.add_argument("--jobs", type=int, default=AT_ONCE, help="runs at a time")
     return parser
@@ -58,6 +64,9 @@ def _parser() -> argparse.ArgumentParser:
 
 def _chosen(options: argparse.Namespace) -> list[Mutation]:
     every = draw(options.random, options.seed) if options.random else MUTATIONS
+    if options.compaction:
+        found = compaction.mutations()
+        every = [each for each in found if each.breaks not in compaction.HARMLESS]
     if options.only is None:
         return list(every)
     return [m for m in every if m.name.startswith(tuple(options.only))]

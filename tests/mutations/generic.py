@@ -1,9 +1,9 @@
 """Generic mutations of the core, found in its syntax trees and drawn by a seed.
 
-Four kinds: a comparison is flipped to its neighbour, a number becomes one more, a
-condition is negated, a statement is left out. Left alone is what says nothing about
-behaviour: `_check` and `__repr__`, annotations, asserts, what an error says, lines
-of raft's log.
+Five kinds: a comparison is flipped to its neighbour, a number becomes one more, a
+condition is negated, a statement is left out, and an operator or a truth value is
+swapped for its opposite. Left alone is what says nothing about behaviour: `_check` and
+`__repr__`, annotations, asserts, what an error says, lines of raft's log.
 """
 
 import ast
@@ -20,7 +20,7 @@ PACKAGES = ("raft", "mvcc", "lease", "watch", "wal", "backend", "engine")
 
 # Tests beyond the package's own unit tests.
 _FURTHER_TESTS = {
-    "mvcc": ("tests/property/test_mvcc_store.py",),
+    "mvcc": ("tests/property/test_compaction.py",),
     "watch": ("tests/property/test_watch_delivery.py",),
     "raft": ("tests/conformance/raft",),
 }
@@ -35,6 +35,12 @@ _FLIPPED: dict[type[ast.cmpop], type[ast.cmpop]] = {
     ast.IsNot: ast.Is,
     ast.In: ast.NotIn,
     ast.NotIn: ast.In,
+}
+_SWAPPED: dict[type[ast.AST], type[ast.AST]] = {
+    ast.And: ast.Or,
+    ast.Or: ast.And,
+    ast.Add: ast.Sub,
+    ast.Sub: ast.Add,
 }
 _SKIPPED_FILES = {"__init__.py", "errors.py", "ports.py", "statistics.py"}
 _SKIPPED_FUNCTIONS = {"__repr__", "describe", "_log", "_info", "_log_start"}
@@ -56,7 +62,7 @@ def draw(count: int, seed: int, root: Path = ROOT) -> list[Mutation]:
     """Draw `count` of all generic mutations; the same ones for the same seed."""
     places = find_all(root)
     drawn = Random(seed).sample(places, min(count, len(places)))
-    return [_mutation(root, place) for place in drawn]
+    return [mutation_at(root, place) for place in drawn]
 
 
 @cache
@@ -74,7 +80,8 @@ def _walk(root: Path) -> Iterator[Place]:
                     yield Place(path, number, *change)
 
 
-def _mutation(root: Path, place: Place) -> Mutation:
+def mutation_at(root: Path, place: Place) -> Mutation:
+    """Return the mutation of one place."""
     node, path = place.node, place.path
     text = path.read_text()
     lines = text.splitlines(keepends=True)
@@ -144,7 +151,14 @@ def _of_statement(node: ast.stmt) -> Iterator[tuple[ast.expr | ast.stmt, str, st
     if isinstance(node, ast.If | ast.While):
         yield node.test, "negate", f"not ({ast.unparse(node.test)})"
     is_effect = isinstance(node, ast.Expr) and isinstance(node.value, ast.Call)
-    if is_effect or isinstance(node, ast.AugAssign | ast.Delete | ast.Break):
+    is_store = isinstance(node, ast.Assign) and isinstance(
+        node.targets[0], ast.Attribute
+    )
+    if (
+        is_effect
+        or is_store
+        or isinstance(node, ast.AugAssign | ast.Delete | ast.Break)
+    ):
         yield node, "drop", "pass"
 
 
@@ -156,5 +170,11 @@ def _of_expression(node: ast.expr) -> Iterator[tuple[ast.expr, str, str]]:
             yield node, "flip", f"({ast.unparse(flipped)})"
     elif isinstance(node, ast.Constant) and type(node.value) is int:
         yield node, "off by one", str(node.value + 1)
+    elif isinstance(node, ast.Constant) and type(node.value) is bool:
+        yield node, "swap", str(not node.value)
+    elif isinstance(node, ast.BoolOp | ast.BinOp) and type(node.op) in _SWAPPED:
+        swapped = copy.deepcopy(node)
+        swapped.op = _SWAPPED[type(node.op)]()
+        yield node, "swap", f"({ast.unparse(swapped)})"
     elif isinstance(node, ast.IfExp):
         yield node.test, "negate", f"(not ({ast.unparse(node.test)}))"

@@ -26,6 +26,7 @@ import hypothesis.stateful  # noqa: F401
 import lmdb  # noqa: F401
 import pytest
 import sortedcontainers  # noqa: F401
+from hypothesis import Phase, settings
 
 from tests.mutations.mutation import ROOT, Mutation
 
@@ -195,6 +196,15 @@ class _Run:
             self._code = -signal.SIGKILL
 
 
+class _NoShrinking:
+    """A pytest plugin: any failing example will do, and minimizing one takes long."""
+
+    def pytest_sessionstart(self) -> None:
+        phases = [Phase.explicit, Phase.generate]
+        settings.register_profile("mutations", settings(), phases=phases)
+        settings.load_profile("mutations")
+
+
 def _become_pytest(tree: Path, log_path: Path, tests: Sequence[str]) -> NoReturn:
     """Run the tests in this process, a fork, and end it."""
     code: int = _NOT_RUN
@@ -225,7 +235,8 @@ def _become_pytest(tree: Path, log_path: Path, tests: Sequence[str]) -> NoReturn
                 *("-W", "ignore::pytest.PytestAssertRewriteWarning"),
                 f"--basetemp={tree / _SCRATCH}",
                 *tests,
-            ]
+            ],
+            plugins=[_NoShrinking()],
         )
         sys.stdout.flush()
     finally:

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.mutations import compaction
 from tests.mutations.generic import draw, find_all
 from tests.mutations.mutation import ROOT, Mutation
 from tests.mutations.runner import Job, Outcome, Runner, Verdict, jobs_of, read_verdict
@@ -47,8 +48,16 @@ def test_equal_seeds_draw_equal_mutations() -> None:
         assert mutation.mutated(text) != text
 
 
+def test_compaction_mutants_still_apply_to_the_source() -> None:
+    mutations = compaction.mutations()  # KeyError if a listed function is gone
+    for mutation in compaction.ETCD_BUGS:
+        ast.parse(mutation.mutated((ROOT / mutation.file).read_text()))
+    assert len(mutations) > 100
+    assert set(compaction.HARMLESS) <= {each.breaks for each in mutations}
+
+
 def test_generic_mutations_are_of_all_kinds() -> None:
-    kinds = {"flip", "negate", "off by one", "drop"}
+    kinds = {"flip", "negate", "off by one", "drop", "swap"}
     assert {place.kind for place in find_all()} == kinds
 
 

@@ -1,0 +1,93 @@
+"""Mutations that `tests/property/test_compaction.py` must catch without other tests.
+
+They are three bugs that etcd has had, one that only long histories show, and every
+generic mutation of the functions that a compaction runs.
+"""
+
+import ast
+from dataclasses import replace
+from functools import partial
+
+from tests.mutations.generic import find_all, mutation_at
+from tests.mutations.mutation import ROOT, Mutation
+
+_TESTS = ("tests/property/test_compaction.py",)
+_bug = partial(Mutation, tests=_TESTS)
+
+ETCD_BUGS = (
+    _bug(
+        name="mvcc/etcd-17780",
+        breaks="the revision decreases after a crash during a compaction",
+        file="miniet/mvcc/store.py",
+        old="max(restored.last_revision, finished, scheduled)",
+        new="max(restored.last_revision, finished)",
+    ),
+    _bug(
+        name="mvcc/etcd-18089",
+        breaks="a watcher misses a deletion at the compaction revision",
+        file="miniet/mvcc/key_index.py",
+        old="keep.add(bytes(oldest) + TOMBSTONE_MARK)",
+        new="pass",
+    ),
+    _bug(
+        name="mvcc/etcd-19179",
+        breaks="it misses that deletion after a crash during the compaction",
+        file="miniet/mvcc/restore.py",
+        old="elif index.keeps_deletes:",
+        new="elif False:",
+    ),
+    _bug(
+        name="mvcc/long-history",
+        breaks="a key with more than 31 revisions loses its current value",
+        file="miniet/mvcc/key_index.py",
+        old="count = _count_up_to(revisions, at) - 1",
+        new="count = _count_up_to(revisions, at) - isinstance(revisions, bytes)",
+    ),
+)
+
+FUNCTIONS = {
+    "compaction.py": (
+        "write_mark __init__ is_index_done step_index step_records _hashed"
+    ),
+    "key_index.py": "_count_up_to closed is_empty compact _is_put_again",
+    "key_log.py": "forget",
+    "restore.py": "read_marks _read_mark",
+    "store.py": (
+        "compact compaction_pending is_compacting_index _is_pinned step_compaction "
+        "_known_hash _load_steps"
+    ),
+    "tree_index.py": "compact restore_tombstone",
+}
+"""The functions of `miniet/mvcc` that accept, run or resume a compaction."""
+
+HARMLESS: dict[str, str] = {}
+"""Mutations that change neither a result nor what is retained, with the reason."""
+
+
+def mutations() -> list[Mutation]:
+    """Return the planted bugs and all generic mutations, also the harmless ones."""
+    found = list(ETCD_BUGS)
+    for file, names in FUNCTIONS.items():
+        path = ROOT / "miniet" / "mvcc" / file
+        functions: dict[str, list[range]] = {}
+        for node in ast.walk(ast.parse(path.read_text())):
+            if isinstance(node, ast.FunctionDef):
+                lines = range(node.lineno, (node.end_lineno or 0) + 1)
+                functions.setdefault(node.name, []).append(lines)
+        name_at = {
+            line: name
+            for name in names.split()
+            for lines in functions[name]
+            for line in lines
+        }
+        source = path.read_text().splitlines()
+        for place in find_all():
+            if place.path == path and place.node.lineno in name_at:
+                # Without a line number, so that `HARMLESS` survives other edits.
+                mutation = mutation_at(ROOT, place)
+                line = mutation.new.splitlines()[place.node.lineno - 1].strip()
+                if line == "pass":
+                    line = f"without {source[place.node.lineno - 1].strip()}"
+                breaks = f"{name_at[place.node.lineno]}: {line}"
+                found.append(replace(mutation, breaks=breaks, tests=_TESTS))
+    return found
