@@ -24,17 +24,22 @@ _OPTIONS: list[tuple[str, Any]] = [
 ]
 
 
-def open_channel(endpoint: Endpoint, credentials: Credentials) -> grpc.Channel:
+def open_channel(
+    endpoint: Endpoint, credentials: Credentials, *, has_fixed_window: bool = False
+) -> grpc.Channel:
     """Prepare a channel; its first call connects.
 
+    Args:
+        has_fixed_window: keep the flow-control window at 64 KiB. By default, gRPC
+            enlarges it to several MiB on a fast connection.
     Raises:
         ClientError: a certificate file cannot be read. Without verification, also: the
             server's certificate cannot be fetched.
     """
+    options = [*_OPTIONS, ("grpc.http2.bdp_probe", 0)] if has_fixed_window else _OPTIONS
     if not endpoint.is_tls:
-        return grpc.insecure_channel(endpoint.address, options=_OPTIONS)
+        return grpc.insecure_channel(endpoint.address, options=options)
     credentials.tls()  # raises a clear error if a file is wrong
-    options = _OPTIONS
     trusted: bytes | None
     if credentials.insecure_skip_tls_verify:
         trusted, name = _shown_certificate(endpoint, credentials)

@@ -59,7 +59,7 @@ class EtcdClient:
         self.credentials = credentials
         self.endpoint = credentials.endpoint(endpoint)
         self._timeout_s = timeout_s
-        self._opened: grpc.Channel | None = open_channel(self.endpoint, credentials)
+        self._opened: grpc.Channel | None = self._open()
         self._lock = threading.Lock()
         self._metadata: tuple[tuple[str, str], ...] = ()  # the user's token
 
@@ -82,8 +82,11 @@ class EtcdClient:
     def _channel(self) -> grpc.Channel:
         with self._lock:
             if self._opened is None:
-                self._opened = open_channel(self.endpoint, self.credentials)
+                self._opened = self._open()
             return self._opened
+
+    def _open(self) -> grpc.Channel:
+        return open_channel(self.endpoint, self.credentials)
 
     def sibling(self, url: str, *, timeout_s: float = TIMEOUT_S) -> "EtcdClient":
         """Return a client for a URL that this server advertised.

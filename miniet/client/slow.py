@@ -1,0 +1,30 @@
+"""`SlowClient`: a client whose unread responses stay in the server."""
+
+from collections.abc import Callable
+from typing import Any
+
+import grpc
+
+from miniet.client.channel import open_channel
+from miniet.client.etcd import EtcdClient
+from miniet.pb import rpc_pb2
+
+
+class SlowClient(EtcdClient):
+    """Accepts only 64 KiB per call before the program reads it.
+
+    This reproduces a client that is busy, or behind a slow network.
+    """
+
+    def send_range(self, request: rpc_pb2.RangeRequest) -> Callable[[], Any]:
+        """Send a range request; return a function that reads the RangeResponse."""
+        # gRPC reads a unary response immediately, but a stream only on demand.
+        responses = self._channel.unary_stream(
+            "/etcdserverpb.KV/Range",
+            request_serializer=rpc_pb2.RangeRequest.SerializeToString,
+            response_deserializer=rpc_pb2.RangeResponse.FromString,
+        )(request, metadata=self._metadata)
+        return lambda: self._answer("KV/Range", lambda: next(responses))
+
+    def _open(self) -> grpc.Channel:
+        return open_channel(self.endpoint, self.credentials, has_fixed_window=True)
