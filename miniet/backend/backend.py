@@ -208,7 +208,9 @@ class Backend:
         if self._env is not None:
             if self._txn is not None:
                 self._committer.abort(self._txn)
-            self._env.close()
+            # Otherwise the last read transaction closes it, by dropping its reference.
+            if not self._open_read_txs:
+                self._env.close()
             reader_table(self._path).unlink(missing_ok=True)
         self._env = None
         self._txn = None
@@ -430,12 +432,13 @@ class Backend:
     def replace(self, path: Path) -> None:
         """Discard all data and use the file at `path`, which gets this file's name.
 
+        Open read transactions keep reading the old file, which stays mapped and keeps
+        its disk space until the last of them is closed.
+
         Raises:
-            BackendBusyError: a read transaction is open; nothing was changed.
             OSError: the file cannot be opened; nothing was changed.
         """
         self._require_usable()
-        self._require_no_read_tx("cannot replace the database")
         fd = open_locked(path)
         path.rename(self._path)
         self._switch_to(fd)

@@ -11,18 +11,14 @@ snapshot, so the file stays until that index is applied; only another complete d
 of the same index may take its place.
 """
 
-from asyncio.tasks import sleep
 from contextlib import closing
 from functools import partial
 from pathlib import Path
-from typing import Final
 
-from miniet.backend import Backend, BackendBusyError, import_bolt_file, open_tree_file
+from miniet.backend import Backend, import_bolt_file, open_tree_file
 from miniet.directories import sync_directory
 from miniet.schema import CONSISTENT_INDEX_KEY, META_BUCKET
 from miniet.server.rpc.workers import in_thread
-
-_BUSY_PAUSE_S: Final = 0.05
 
 
 class ReceivedDatabases:
@@ -58,14 +54,8 @@ class ReceivedDatabases:
         self._indexes.add(index)
 
     async def install(self, index: int) -> None:
-        """Make a database the backend's file, as soon as no thread reads that."""
-        while True:
-            try:
-                self._backend.replace(_path(self._backend.path, index))
-            except BackendBusyError:
-                await sleep(_BUSY_PAUSE_S)
-            else:
-                return
+        """Make a database the backend's file; open backups finish on the old one."""
+        self._backend.replace(_path(self._backend.path, index))
 
     def drop_up_to(self, applied_index: int) -> None:
         """Remove the databases that came twice or too late: raft will not use them."""

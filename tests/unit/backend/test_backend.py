@@ -596,6 +596,29 @@ def test_reset_makes_the_store_as_new(backend: Backend, path: Path) -> None:
     assert contents(backend.batch_tx) == {b"1": b"v"}
 
 
+@pytest.mark.skipif(sys.platform != "linux", reason="reads /proc/self/maps")
+def test_a_replaced_file_is_readable_and_mapped_until_its_last_reader_ends(backend):
+    def is_old_file_mapped():
+        return f"{backend.path} (deleted)" in Path("/proc/self/maps").read_text()
+
+    other = Backend(backend.path.with_name("other"), quota_bytes=0)
+    other.open()
+    for each, value in ((backend, b"old"), (other, b"new")):
+        each.batch_tx.put(KEY_BUCKET, b"k", value)
+        each.commit()
+    other.close()
+    first, second = backend.read_tx(), backend.read_tx()
+    backend.replace(other.path)
+    first.close()
+    assert (contents(second), contents(backend.batch_tx)) == (
+        {b"k": b"old"},
+        {b"k": b"new"},
+    )
+    assert is_old_file_mapped()
+    second.close()
+    assert not is_old_file_mapped()
+
+
 def test_reset_refuses_while_a_read_tx_is_open(backend: Backend) -> None:
     with backend.read_tx(), pytest.raises(BackendBusyError):
         backend.reset()

@@ -11,8 +11,10 @@ from miniet.cluster.ports import free_ports
 from miniet.engine import Engine
 from miniet.peer import Identity, encode_message, encode_snapshot_head
 from miniet.raft import ConfState, Message, MessageType, Snapshot
+from miniet.schema import META_BUCKET
 from miniet.server.member.cluster_member import ClusterMember
 from miniet.server.peers.client import request
+from miniet.steps import step_items
 from tests.support.api_client import ApiClient
 from tests.support.raft_member import wait_until
 from tests.support.stores import pairs
@@ -118,12 +120,32 @@ def test_a_damaged_database_is_refused_and_spares_the_one_that_waits(
     tmp_path: Path, database: bytes
 ) -> None:
     async def claim(follower: Follower) -> None:
-        reader = follower.engine.backend.read_tx()  # the switch waits for its end
-        assert await follower.post(database) == 204
-        status = await follower.post(bytes(len(database)))
-        reader.close()
+        statuses = []
+
+        def maintenance():  # the switch waits for its end
+            while len(statuses) < 2:
+                yield step_items()
+
+        busy = asyncio.create_task(follower.server._driver.run_exclusive(maintenance()))
+        await wait_until(lambda: follower.engine.is_applying)
+        statuses.append(await follower.post(database))
+        statuses.append(await follower.post(bytes(len(database))))
+        await busy
         await follower.wait_installed()
-        assert (status, follower.databases) == (500, [])
+        assert (statuses, follower.databases) == ([204, 500], [])
+
+    run(claim, tmp_path)
+
+
+def test_a_stalled_backup_does_not_delay_the_leaders_snapshot(tmp_path, database):
+    async def claim(follower):
+        backend = follower.engine.backend
+        backend.batch_tx.put(META_BUCKET, b"marker", b"old")
+        backend.commit()
+        with backend.read_tx() as backup:
+            await follower.post(database)
+            await follower.wait_installed()
+            assert backup.get(META_BUCKET, b"marker") == b"old"
 
     run(claim, tmp_path)
 
