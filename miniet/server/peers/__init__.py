@@ -15,6 +15,7 @@
     pages          the routes of the peer port
     snapshots      send and receive databases
     client         an HTTP/1.1 client for peers
+    pool           reused connections for forwarded requests
     joining        the requests of a member that is starting
     tls            peer certificates
 
@@ -30,9 +31,10 @@ the member that owns the connection.
 Memory per peer: two streams of at most 4,096 queued messages, 512 of them with entries,
 which they share with the raft log; 64 queued posts; and per stream, 64 KiB of unsent
 data and one incomplete frame. A snapshot in transit takes 1 MiB. The URLs of up to 32
-unknown senders are kept.
+unknown senders are kept. Forwarded requests use up to 64 further connections, which are
+closed after 4 to 8 s without use.
 
-Differences from etcd: single requests do not reuse connections. Link heartbeats are
+Differences from etcd: posted messages do not reuse connections. Link heartbeats are
 omitted while messages flow. Snapshots have a Content-Length instead of chunks. A
 stalled snapshot transfer, which blocks log truncation, is aborted after 30 s; etcd
 waits indefinitely.

@@ -1,4 +1,4 @@
-"""`Exchange`: one HTTP/1.1 request to another member, on a connection of its own.
+"""`Exchange`: an HTTP/1.1 connection to another member, one request at a time.
 
 exchange = await connect(url, tls, begin)    # begin(head) returns who takes the body
 exchange.send_head("GET", path, headers)
@@ -38,7 +38,7 @@ class Head:
 
 
 class Exchange(asyncio.Protocol):
-    """A connection to another member with one request and its answer.
+    """A connection to another member with one request and its answer at a time.
 
     Args:
         host: host and port of the member, for the request's head.
@@ -52,19 +52,29 @@ class Exchange(asyncio.Protocol):
     """
 
     def __init__(self, host: str, begin: Callable[[Head], TakeBody]) -> None:
+        self._host = host
+        self._can_write = asyncio.Event()
+        self._can_write.set()
+        self.restart(begin)
+
+    def restart(self, begin: Callable[[Head], TakeBody]) -> None:
+        """Prepare for the next request; the connection must be new or reusable."""
         loop = asyncio.get_running_loop()
         self.head: asyncio.Future[Head] = loop.create_future()
         self.done: asyncio.Future[None] = loop.create_future()
         for future in (self.head, self.done):
             # asyncio complains about an error that nobody has read; this reads it.
             future.add_done_callback(_read_error)
-        self._host = host
         self._begin = begin
         self._parser = httptools.HttpResponseParser(self)
         self._headers: dict[str, str] = {}
         self._overhead_bytes = 0
-        self._can_write = asyncio.Event()
-        self._can_write.set()
+        self._keeps_alive = False
+
+    @property
+    def is_reusable(self) -> bool:
+        """Whether the response is complete and the peer keeps the connection open."""
+        return self._keeps_alive and not self._transport.is_closing()
 
     def send_head(self, method: str, path: str, headers: Mapping[str, str]) -> None:
         """Send the request line and the headers.
@@ -102,6 +112,7 @@ class Exchange(asyncio.Protocol):
 
     def connection_lost(self, error: Exception | None) -> None:
         self._can_write.set()
+        self._keeps_alive = False
         self._fail(
             error or ConnectionResetError("the connection to the peer was closed")
         )
@@ -115,7 +126,8 @@ class Exchange(asyncio.Protocol):
 
     def data_received(self, data: bytes) -> None:
         if self.head.cancelled() or self.done.done():
-            return  # nobody waits for more; the caller is about to close the connection
+            self._keeps_alive = False
+            return  # nobody waits for more; the caller will close the connection
         self._overhead_bytes += len(data)
         try:
             self._parser.feed_data(data)
@@ -152,6 +164,7 @@ class Exchange(asyncio.Protocol):
 
     def on_message_complete(self) -> None:
         if not self.done.done():
+            self._keeps_alive = self._parser.should_keep_alive()
             self.done.set_result(None)
 
 
@@ -235,17 +248,28 @@ async def request(
     Raises:
         OSError: no answer within 7 s.
     """
-    answer = _Body(ANSWER_BYTES_MAX)
-    exchange = await connect(url, tls, lambda head: answer.take)
+    exchange = await connect(url, tls, lambda head: len)
     try:
-        framing = {"Connection": "close"}
-        if body or method == "POST":
-            framing["Content-Length"] = str(len(body))
-        exchange.send_head(method, path, framing | dict(headers))
-        async with asyncio.timeout(ANSWER_S_MAX):
-            await exchange.send(body)
-            head = await exchange.head
-            await exchange.done
+        closing = {"Connection": "close"}
+        return await round_trip(exchange, method, path, closing | dict(headers), body)
     finally:
         exchange.close()
-    return head, bytes(answer.data)
+
+
+async def round_trip(
+    exchange: Exchange, method: str, path: str, headers: Mapping[str, str], body: bytes
+) -> tuple[Head, bytes]:
+    """Run `request` on a new or reusable connection, and leave that open."""
+    if exchange.done.done() and not exchange.is_reusable:
+        raise ConnectionResetError("the connection to the peer was closed")
+    answer = _Body(ANSWER_BYTES_MAX)
+    exchange.restart(lambda head: answer.take)
+    framing = {"Content-Length": str(len(body))} if body or method == "POST" else {}
+    exchange.send_head(method, path, framing | dict(headers))
+    async with asyncio.timeout(ANSWER_S_MAX):
+        await exchange.send(body)
+        head = await exchange.head
+        await exchange.done
+    received = bytes(answer.data)
+    answer.data.clear()  # an idle connection still refers to it
+    return head, received

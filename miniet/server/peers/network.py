@@ -17,7 +17,6 @@ from miniet.peer import Identity, StreamKind
 from miniet.raft import Message
 from miniet.server.member.ports import NO_HEADERS, Answer, Member, SnapshotSource
 from miniet.server.peers.activity import Activity
-from miniet.server.peers.client import request
 from miniet.server.peers.context import Context, Urls
 from miniet.server.peers.pages import PeerPages
 from miniet.server.peers.peer import Peer
@@ -202,10 +201,12 @@ class PeerNetwork:
         peer = self._peers.get(member_id)
         failure = OSError(f"member {member_id:x} has no peer URL")
         own = {"X-Etcd-Cluster-ID": f"{self._context.identity.cluster_id:x}"}
-        for url in () if peer is None else peer.urls.all:
+        if peer is None:
+            raise failure
+        for url in peer.urls.all:
             try:
-                head, answer = await request(
-                    url, self._context.tls(), method, path, own | dict(headers), body
+                head, answer = await peer.pool.request(
+                    url, method, path, own | dict(headers), body
                 )
             except OSError as error:
                 failure = error
@@ -262,3 +263,4 @@ class PeerNetwork:
     def _probe(self) -> None:
         for peer in self._peers.values():
             self._spawn(self._tasks, peer.probe())
+            peer.pool.close_unused()

@@ -13,6 +13,7 @@ from miniet.server.peers.client import request
 from miniet.server.peers.context import Context, Urls
 from miniet.server.peers.incoming import IncomingStream
 from miniet.server.peers.outgoing import OutgoingStream
+from miniet.server.peers.pool import ConnectionPool
 from miniet.server.peers.posts import Posts
 from miniet.server.rpc.statistics import PeerStatistics
 
@@ -38,6 +39,7 @@ class Peer:
         self._member_id = member_id
         self.urls = Urls(peer_urls)
         self.activity = Activity(member_id)
+        self.pool = ConnectionPool(context.tls)
         self._posts = Posts(context, member_id, self.urls, self.activity)
         self._outgoing: dict[StreamKind, OutgoingStream] = {}
         self._incoming = [
@@ -62,6 +64,7 @@ class Peer:
         for task in self._tasks:
             task.cancel()
         self._posts.close()
+        self.pool.close()
         for stream in self._outgoing.values():
             stream.close()
 
