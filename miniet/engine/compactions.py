@@ -33,33 +33,34 @@ class Compactions:
         self._proposals = proposals
         self._compactor = compactor
         self._batch_limit = batch_limit
-        # Accepted physical compactions, in order: the callback and its result.
-        self._waiting: deque[tuple[Answer, CompactionResult]] = deque()
+        # Accepted physical compactions, in order: revision, callback and result.
+        self._waiting: deque[tuple[int, Answer, CompactionResult]] = deque()
 
     def answer_when_done(self, request_id: int, result: CompactionResult) -> None:
         """Answer a physical compaction only when it is finished.
 
         There is no timeout: as in etcd, only the client's deadline counts.
         """
-        self._waiting.append((self._proposals.take(request_id), result))
+        answer = self._proposals.take(request_id)
+        self._waiting.append((self._store.compact_revision, answer, result))
 
     def stop(self) -> None:
         """Answer all waiting clients with an error, because the server stops."""
         while self._waiting:
-            answer, _ = self._waiting.popleft()
+            _, answer, _ = self._waiting.popleft()
             answer(StoppedError())
 
     def step(self) -> bool:
         """Run one batch; return True if there is more to do."""
         # The periodic commit runs on a thread; one per batch would block the loop.
-        if self._store.step_compaction(self._batch_limit, commit=False):
-            return True
-        if self._waiting:
+        is_more = self._store.step_compaction(self._batch_limit, commit=False)
+        # Do not wait for later compactions: new ones may keep arriving.
+        finished, waiting = self._store.finished_compact_revision, self._waiting
+        while waiting and (waiting[0][0] <= finished or not is_more):
             self._backend.commit()
-            while self._waiting:
-                answer, result = self._waiting.popleft()
-                answer(result)
-        return False
+            _, answer, result = waiting.popleft()
+            answer(result)
+        return is_more
 
     def step_automatic(self, *, is_leader: bool) -> None:
         """Propose a compaction if one is due."""

@@ -143,3 +143,19 @@ def test_without_a_compactor_nothing_is_compacted() -> None:
     rig.engine.step_auto_compaction()
     rig.run()
     assert rig.engine.store.compact_revision == -1
+
+
+def test_a_physical_compaction_does_not_wait_for_later_ones():
+    rig = rig_with_history()
+    first, second = (
+        rig.ask(
+            RequestKind.COMPACTION,
+            rpc_pb2.CompactionRequest(revision=at, physical=True),
+        )
+        for at in (5, 8)
+    )
+    while rig.engine.store.compact_revision < 8:
+        rig.turn()
+    while not first:
+        rig.engine.step_compaction()
+    assert (rig.engine.store.finished_compact_revision, second) == (5, [])
