@@ -107,11 +107,6 @@ class Authorization:
         for key in self._keys_to_check(identity, lease_id):
             self._access.check_write(identity, key)
 
-    def check_lease_reads(self, identity: Identity | None, lease_id: int) -> None:
-        """Refuse if the user may not read all keys of a lease."""
-        for key in self._keys_to_check(identity, lease_id):
-            self._access.check_read(identity, key)
-
     def _keys_to_check(self, identity: Identity | None, lease_id: int) -> list[bytes]:
         """Return the keys of a lease; none for `root`, who may have very many."""
         lease = self._lessor.lookup(lease_id)

@@ -34,6 +34,7 @@ from miniet.engine.conf_changes import (
 from miniet.engine.config import APPLY_LAG_MAX, EngineConfig
 from miniet.engine.entry_revisions import EntryRevisions
 from miniet.engine.errors import NoSpaceError, TooManyRequestsError
+from miniet.engine.leader_checks import LeaderChecks
 from miniet.engine.leadership import Leadership
 from miniet.engine.lease_expiry import LeaseExpiry
 from miniet.engine.log_snapshots import LogSnapshots
@@ -58,6 +59,7 @@ from miniet.engine.state import State
 from miniet.engine.statistics import EngineStatistics
 from miniet.engine.waiters import Answer
 from miniet.errors import InvariantError, RequestError
+from miniet.lease import NotPrimaryError
 from miniet.raft import (
     ConfChange,
     Entry,
@@ -71,7 +73,7 @@ from miniet.raft import (
     SoftState,
     decode_conf_change,
 )
-from miniet.steps import Steps, Work
+from miniet.steps import Steps, Work, finish
 
 
 class Engine:
@@ -155,6 +157,7 @@ class Engine:
             request_bytes_max=config.max_request_bytes,
         )
         self._read_points = ReadPoints(config.request_timeout_s)
+        self._leader_checks = LeaderChecks(clock, config.request_timeout_s)
         self._renewals = Renewals(state.lessor, self._proposals)
         self._queued_revokes = QueuedRevokes(storage)
         self._lease_expiry = LeaseExpiry(state.lessor, self._proposals)
@@ -216,6 +219,7 @@ class Engine:
         """Answer all waiting requests with an error, and refuse all new requests."""
         self._proposals.stop()
         self._read_points.stop()
+        self._leader_checks.stop()
         self._renewals.stop()
         self._compactions.stop()
 
@@ -319,6 +323,19 @@ class Engine:
         """
         self._renewals.renew(lease_id, answer)
 
+    def confirm_leadership(self, answer: ReadAnswer) -> None:
+        """Call `answer(None)` when a quorum has confirmed this member as its leader.
+
+        By then, `committed_index` covers every entry that was committed anywhere before
+        this call. If the lessor is not primary, the answer is `NotPrimaryError`.
+        """
+        if not self.lessor.is_primary:
+            answer(NotPrimaryError())
+        elif self._conf_state.all_voters == (self.config.member.member_id,):
+            answer(None)
+        else:
+            self._leader_checks.add(answer)
+
     def is_revoke_queued(self, lease_id: int) -> bool:
         """Return whether a lease's revocation is committed, but not yet applied."""
         applied, committed = self._applied_index, self.committed_index
@@ -335,7 +352,10 @@ class Engine:
         # Without a leader, raft would drop the read request.
         while self._read_points.is_asking_due and self._leadership.leader_id:
             context = self.request_ids.next().to_bytes(8, "big")
-            self._read_points.ask(context)
+            self._raft.read_index(self._read_points.ask(context))
+        if self._leader_checks.is_asking_due:
+            context = self.request_ids.next().to_bytes(8, "big")
+            self._leader_checks.ask(context)
             self._raft.read_index(context)
         if self._holds_wal and self._raft.unstable_entries:
             return None
@@ -355,6 +375,7 @@ class Engine:
             self._lead(ready.soft_state)
         for read_state in ready.read_states:
             self._read_points.confirm(read_state)
+            self._leader_checks.confirm(read_state.context)
         if ready.messages:
             ready.messages = self.peers.sort_out(ready.messages)
         return ready
@@ -461,6 +482,7 @@ class Engine:
             self._read_points.leader_changed()
         if led and not self._leadership.is_leader:
             self.lessor.demote()
+            self._leader_checks.demoted()
             self._renewals.demoted()
             self._proposals.demoted()
         if state.lead and not self._leadership.is_leader:
@@ -473,9 +495,9 @@ class Engine:
             if entry.type == CONF_CHANGE:
                 self._apply_conf_change(decode_conf_change(entry.data), is_new)
             elif not entry.data:
-                self._begin_term(entry.term)
+                yield from self._begin_term_steps(entry.term)
             elif is_new:
-                yield 1
+                yield 1 + self.watch.take_cost()  # of the previous entry
                 yield from self._apply_request(entry)
             self._applied_index = entry.index
             if is_new:
@@ -485,15 +507,18 @@ class Engine:
                 if self.store.current_revision == revision:
                     self._entry_revisions.skip(entry.index)
 
-    def _begin_term(self, term: int) -> None:
+    def _begin_term_steps(self, term: int) -> Steps[None]:
         """Start to serve when the empty entry that begins a leader's term is applied.
 
         All entries from earlier terms are applied then. Later empty entries are
         ignored: raft writes them in place of refused membership changes.
         """
+        yield from self.lessor.stop_timers_steps()
         if not self.is_leader or term != self.term or self.lessor.is_primary:
             return
-        self.lessor.promote(self.config.election_timeout_s)
+        yield from self.lessor.promote_steps(self.config.election_timeout_s)
+        if not self.is_leader or term != self.term:
+            return
         if not self.has_peers:
             self.versions.hear(())
         self._publication.lead()
@@ -541,11 +566,17 @@ class Engine:
         """Advance raft's clock by one heartbeat interval; answer timed-out requests."""
         self._raft.tick()
         self._proposals.expire(self._applying_id)
-        self._read_points.tick(self._clock.monotonic_s())
+        now_s = self._clock.monotonic_s()
+        self._read_points.tick(now_s)
+        self._leader_checks.tick(now_s)
 
     def step_leases(self) -> None:
         """As leader, find expired leases, propose checkpoints; call every 500 ms."""
-        self._lease_expiry.step()
+        finish(self.lease_steps())
+
+    def lease_steps(self) -> Steps[None]:
+        """Run `step_leases` in steps."""
+        yield from self._lease_expiry.collect_steps()
         checkpoints = self.lessor.take_checkpoints()
         if checkpoints:
             self._proposals.propose_own(LeaseCheckpointRequest(checkpoints))

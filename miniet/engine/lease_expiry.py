@@ -8,6 +8,7 @@ from miniet.engine.requests import LeaseRevokeRequest
 from miniet.engine.results import ApplyResult, LeaseRevokeResult
 from miniet.errors import RequestError
 from miniet.lease import LeaseNotFoundError, Lessor
+from miniet.steps import Steps
 
 REVOKES_IN_FLIGHT_MAX: Final = 16
 
@@ -35,9 +36,10 @@ class LeaseExpiry:
         """Whether expired leases wait for a proposal or for its result."""
         return bool(self._waiting or self._in_flight)
 
-    def step(self) -> None:
-        """Note which leases have expired; call this every 500 ms."""
-        self._waiting.extend(self._lessor.take_expired())
+    def collect_steps(self) -> Steps[None]:
+        """Note which leases have expired; run this every 500 ms."""
+        expired = yield from self._lessor.take_expired_steps()
+        self._waiting.extend(expired)
 
     def reset(self) -> None:
         """Forget the leases that wait for a proposal."""

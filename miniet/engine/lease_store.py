@@ -6,6 +6,7 @@ from miniet.engine.ports import EngineBackend
 from miniet.errors import DataError
 from miniet.protowire import fields, signed64, varint
 from miniet.schema import LEASE_BUCKET
+from miniet.steps import step_items
 
 
 class BackendLeaseStore:
@@ -30,7 +31,7 @@ class BackendLeaseStore:
         self._backend.batch_tx.delete(LEASE_BUCKET, _key(lease_id))
 
     def load(self) -> Iterator[tuple[int, int, int]]:
-        for key, value in self._backend.batch_tx.range(LEASE_BUCKET, b""):
+        for key, value in self._records():
             try:
                 numbers = dict(fields(value))
                 lease_id, ttl_s, left_s = (_int(numbers.get(n, 0)) for n in (1, 2, 3))
@@ -41,8 +42,21 @@ class BackendLeaseStore:
                 yield lease_id, ttl_s, left_s
             except (ValueError, TypeError) as error:
                 raise DataError(
-                    f"lease {bytes(key).hex()} in the backend cannot be read: {error}"
+                    f"lease {key.hex()} in the backend cannot be read: {error}"
                 ) from error
+
+    def _records(self) -> Iterator[tuple[bytes, bytes]]:
+        """Yield copies of all records; no cursor is open at a yield."""
+        start = b""
+        while True:
+            found = self._backend.batch_tx.range(
+                LEASE_BUCKET, start, None, step_items()
+            )
+            records = [(bytes(key), bytes(value)) for key, value in found]
+            if not records:
+                return
+            yield from records
+            start = records[-1][0] + b"\0"
 
 
 def _key(lease_id: int) -> bytes:

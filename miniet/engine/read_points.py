@@ -40,8 +40,8 @@ class ReadPoints:
         self._timeout_s = timeout_s
         self._waiting = _Question([])
         self._asked: dict[bytes, _Question] = {}
-        # Questions without an answer, to be asked again.
-        self._unanswered: list[_Question] = []
+        # Contexts in `_asked` that must be sent again.
+        self._unanswered: list[bytes] = []
         self._confirmed: list[tuple[int, list[ReadAnswer]]] = []
         self._stopped = False
         self.failed_total = 0
@@ -59,13 +59,17 @@ class ReadPoints:
         else:
             self._waiting.readers.append(answer)
 
-    def ask(self, context: bytes) -> None:
-        """Note that raft is asked, with `context`, for readers that wait now."""
+    def ask(self, context: bytes) -> bytes:
+        """Return the context to ask raft with: this new one, or one to repeat.
+
+        A repeated request keeps its context, so that a late response to the first one
+        still counts. Otherwise no read would succeed while round trips are slow.
+        """
         if self._unanswered:
-            self._asked[context] = self._unanswered.pop()
-        else:
-            self._asked[context] = self._waiting
-            self._waiting = _Question([])
+            return self._unanswered.pop()
+        self._asked[context] = self._waiting
+        self._waiting = _Question([])
+        return context
 
     def confirm(self, read_state: ReadState) -> None:
         """Note raft's answer: the read index for the readers of one request."""
@@ -99,13 +103,15 @@ class ReadPoints:
         for context, question in list(self._asked.items()):
             if self._is_late(question, now_s):
                 del self._asked[context]
+                if context in self._unanswered:
+                    self._unanswered.remove(context)
                 self._fail([question], RequestTimeoutError)
             elif question.asked_s is None:
                 question.asked_s = now_s
             elif now_s - question.asked_s >= ASK_AGAIN_S:
-                del self._asked[context]
                 question.asked_s = None
-                self._unanswered.append(question)
+                if context not in self._unanswered:
+                    self._unanswered.append(context)
 
     def _is_late(self, question: _Question, now_s: float) -> bool:
         if question.begun_s is None:
@@ -114,10 +120,9 @@ class ReadPoints:
 
     def leader_changed(self) -> None:
         """Refuse the readers for whom the former leader was asked."""
-        if self._asked or self._unanswered:
-            questions = [*self._asked.values(), *self._unanswered]
-            self._asked, self._unanswered = {}, []
-            self._fail(questions, LeaderChangedError)
+        questions = list(self._asked.values())
+        self._asked, self._unanswered = {}, []
+        self._fail(questions, LeaderChangedError)
 
     def _fail(
         self, questions: Iterable[_Question], error: Callable[[], RequestError]
@@ -131,12 +136,7 @@ class ReadPoints:
         """Answer all readers with an error, because the server stops."""
         self._stopped = True
         confirmed = [_Question(readers) for _, readers in self._confirmed]
-        questions = [
-            self._waiting,
-            *self._asked.values(),
-            *self._unanswered,
-            *confirmed,
-        ]
+        questions = [self._waiting, *self._asked.values(), *confirmed]
         self._waiting, self._asked, self._confirmed = _Question([]), {}, []
         self._unanswered = []
         for question in questions:

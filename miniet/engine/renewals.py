@@ -29,6 +29,8 @@ class Renewals:
         """Renew a lease; see `Engine.renew`."""
         if self._stopped:
             answer(StoppedError())
+        elif not self._lessor.is_primary:
+            answer(NotPrimaryError())
         elif self._lessor.lookup(lease_id) is None:
             answer(0)
         elif self._lessor.needs_checkpoint_reset(lease_id):
@@ -54,8 +56,6 @@ class Renewals:
         except LeaseExpiredError:
             # Answer later: when the client gets the answer, the keys must be deleted.
             self._waiting.setdefault(lease_id, []).append(answer)
-        except NotPrimaryError as error:
-            answer(error)
 
     def revoked(self, lease_id: int) -> None:
         """Answer the renewals that wait for this lease, if it no longer exists."""

@@ -101,16 +101,16 @@ class State:
         Raises:
             DataError: the backend has data that cannot be read.
         """
-        self._restore_all_but_keys()
+        self._restore_metadata()
+        # Restore the leases first, because the store attaches keys to them.
+        self.lessor.restore()
         self.store.restore()
 
-    def _restore_all_but_keys(self) -> None:
+    def _restore_metadata(self) -> None:
         self.consistent_index.restore()
         self.membership.restore()
         self.versions.restore()
         self.alarms.restore()
-        # Restore the leases first, because the store attaches keys to them.
-        self.lessor.restore()
         self.auth.restore()
 
     def replaced(self) -> Steps[None]:
@@ -119,17 +119,17 @@ class State:
         Watchers resume after the last revision that they received.
 
         Returns:
-            The steps that load the keys; run the first one immediately.
+            The steps that load the leases and keys; run the first one immediately.
         Raises:
             DataError: the backend has data that cannot be read.
         """
-        self._restore_all_but_keys()
+        self._restore_metadata()
         self.access.reset()
         return self._load_keys_steps()
 
     def _load_keys_steps(self) -> Steps[None]:
         try:
-            yield from self.store.restore_steps()
+            yield from self.store.restore_steps(leases=self.lessor.restore_steps())
         except BaseException:
             # Reads that waited for the load must not see an incomplete store.
             self.store.is_poisoned = True

@@ -35,7 +35,7 @@ changes.
 - A key is attached to at most one lease, and both maps agree on it.
 - On the primary, every lease has exactly one heap element. Its time is the lease's
   expiry, or later while the lease waits to be revoked. On other members, both heaps are
-  empty and no lease has an expiry time.
+  empty and no lease has an expiry time, once the steps of a demotion have run.
 - No lease has a TTL below the minimum.
 
 **Memory.** Each lease takes a `Lease` object, an entry in the map by ID and, on the

@@ -5,7 +5,6 @@ standard library's `heapq` cannot move elements: it would need a new element for
 keep-alive, and the heap would grow.
 """
 
-from collections.abc import Iterable
 from heapq import heappop, heappush
 
 from miniet.errors import InvariantError
@@ -87,16 +86,9 @@ class LeaseQueue:
         if element.position == position:
             self._sift_up(element)
 
-    def fill(self, pairs: Iterable[tuple[int, float]]) -> list[QueueElement]:
-        """Replace all elements by new ones for these (lease id, time) pairs.
-
-        A sorted list is a valid heap, and sorting is fast because it runs in C.
-        """
-        self._heap = [QueueElement(lease_id, time_s, 0) for lease_id, time_s in pairs]
-        self._heap.sort(key=lambda element: element.time_s)
-        for position, element in enumerate(self._heap):
-            element.position = position
-        return self._heap.copy()
+    def pop_last(self) -> QueueElement:
+        """Remove and return the element that is cheapest to remove. Cost: O(1)."""
+        return self._heap.pop()
 
     def _sift_up(self, element: QueueElement) -> None:
         heap, time_s, position = self._heap, element.time_s, element.position
@@ -191,9 +183,13 @@ class LeaseExpiredNotifier:
         """Drop the earliest element; there must be one."""
         del self._elements[self._queue.pop().lease_id]
 
-    def fill(self, pairs: Iterable[tuple[int, float]]) -> None:
-        """Replace all elements by these (lease id, time) pairs, one per lease."""
-        self._elements = {e.lease_id: e for e in self._queue.fill(pairs)}
+    def unregister_last(self) -> int:
+        """Drop any one element in O(1); return its lease id. There must be one."""
+        lease_id = self._queue.pop_last().lease_id
+        del self._elements[lease_id]
+        if not self._elements:
+            self._elements = {}  # a dict does not shrink
+        return lease_id
 
     def time_of(self, lease_id: int) -> float | None:
         """Return the time at which to check the lease; None if it has no element."""

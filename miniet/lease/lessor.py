@@ -18,8 +18,9 @@ from miniet.lease.errors import (
 from miniet.lease.lease import LEASE_TTL_S_MAX, Lease
 from miniet.lease.lease_queue import LeaseExpiredNotifier
 from miniet.lease.ports import LeaseStore, RangeDeleter
-from miniet.lease.promotion import REVOKE_RATE, spread_pile_ups
+from miniet.lease.promotion import REVOKE_RATE, first_expiries
 from miniet.lease.statistics import LeaseStatistics
+from miniet.steps import Sorter, Steps, Work, drain, finish
 from miniet.units import listed
 
 CHECKPOINT_BATCH: Final = 1000
@@ -87,13 +88,18 @@ class Lessor:
         self._renewed_total = 0
         self._expired_total = 0
         self._is_primary = False
+        # Incremented by `demote`, so that work in steps can notice one.
+        self._demotions_total = 0
+        # Whether the steps of a promotion or demotion are unfinished.
+        self._is_changing_role = False
         self._clear()
 
     def _clear(self) -> None:
         self._leases: dict[int, Lease] = {}
         self._holder_of_key: dict[bytes, Lease] = {}
         # Invariant: on the primary, one element for each lease, at its expiry, or later
-        # while the lease waits to be revoked. Empty on other members.
+        # while the lease waits to be revoked. On other members, only the leases with an
+        # element have an expiry: see `stop_timers_steps`.
         self._notifier = LeaseExpiredNotifier()
         # A heapq of (time, lease id). Empty if this is not the primary.
         self._checkpoint_heap: list[tuple[float, int]] = []
@@ -109,15 +115,27 @@ class Lessor:
         No lease expires before `promote`. The key store attaches the keys later, in its
         own `restore`.
         """
+        finish(self.restore_steps())
+
+    def restore_steps(self) -> Steps[None]:
+        """Run `restore` in steps."""
+        leases, holders = self._leases, self._holder_of_key
         self.reset()
+        while holders:  # freeing everything in one step would take too long
+            holders.popitem()
+            yield 1
+        while leases:
+            leases.popitem()
+            yield 1
         for lease_id, ttl_s, remaining_ttl_s in self._store.load():
             lease = Lease(lease_id, max(ttl_s, self._min_ttl_s), remaining_ttl_s)
             self._leases[lease.id] = lease
-        self._lease_count_max = len(self._leases)
+            self._lease_count_max = len(self._leases)
+            yield 1
 
     def reset(self) -> None:
         """Forget all leases and keys, and stop being primary; the store keeps them."""
-        self._is_primary = False
+        self.demote()
         self._clear()
 
     # ---- applied from the log, on every member
@@ -178,7 +196,7 @@ class Lessor:
         del self._leases[lease_id]
         self._store.delete(lease_id)
         self._revoked_total += 1
-        if lease.has_expired(self._now_s()):
+        if self._is_primary and lease.has_expired(self._now_s()):
             self._expired_total += 1
 
     def checkpoint(self, lease_id: int, remaining_ttl_s: int) -> None:
@@ -244,7 +262,18 @@ class Lessor:
 
     def leases(self) -> list[Lease]:
         """Return all leases, the next to expire first; if not primary, as granted."""
-        return sorted(self._leases.values(), key=lambda lease: lease.expiry_s)
+        return finish(self.leases_steps())
+
+    def leases_steps(self) -> Steps[list[Lease]]:
+        """Run `leases` in steps, for the leases that exist at the first one."""
+        return self._sorted_steps(lambda lease: lease.expiry_s)
+
+    def _sorted_steps(self, key: Callable[[Lease], float]) -> Steps[list[Lease]]:
+        sorter = Sorter(key)
+        for batch in drain(list(self._leases.values())):
+            sorter.add(batch)
+            yield len(batch)
+        return (yield from sorter.merge_steps())
 
     def next_ids(self, limit: int) -> list[int]:
         """Return the first ids in the expiry heap, which may include revoked leases.
@@ -293,27 +322,46 @@ class Lessor:
         Args:
             extend_s: one election timeout, for clients that could not renew while
                 there was no leader.
-        Cost: O(n log n) for n leases; 0.7 s for 300,000 leases.
         """
-        self._is_primary = True
+        finish(self.promote_steps(extend_s))
+
+    def promote_steps(self, extend_s: float) -> Steps[None]:
+        """Run `promote` in steps; apply no entries meanwhile. `demote` cancels it."""
+        self.demote()
+        demotions = self._demotions_total
+        yield from self.stop_timers_steps()
+        leases = yield from self._sorted_steps(lambda lease: lease.full_ttl_s)
         now_s = self._now_s()
-        for lease in self._leases.values():
-            lease.refresh(now_s, extend_s)
-        spread_pile_ups(self.leases(), now_s, extend_s)
-        self._checkpoint_heap.clear()
-        for lease in self._leases.values():
+        expiries = first_expiries(leases, now_s + extend_s)
+        for lease in leases:
+            if demotions != self._demotions_total:
+                return
+            self._is_changing_role = True
+            lease.expiry_s = next(expiries)
+            self._notifier.register_or_update(lease.id, lease.expiry_s)
             self._schedule_checkpoint(lease, now_s)
-        self._notifier.fill(
-            (lease.id, lease.expiry_s) for lease in self._leases.values()
-        )
+            yield 1
+        if demotions == self._demotions_total:
+            self._is_primary, self._is_changing_role = True, False
 
     def demote(self) -> None:
-        """Stop being primary: leases no longer expire here and cannot be renewed."""
-        self._is_primary = False
-        for lease in self._leases.values():
-            lease.stop()
-        self._notifier = LeaseExpiredNotifier()
+        """Stop being primary: leases no longer expire here and cannot be renewed.
+
+        This runs only the first of the `stop_timers_steps`; run the others soon.
+        """
+        self._is_primary, self._is_changing_role = False, True
+        self._demotions_total += 1
         self._checkpoint_heap.clear()
+        Work(self.stop_timers_steps()).step()
+
+    def stop_timers_steps(self) -> Steps[None]:
+        """Unless primary, empty the expiry heap and remove the leases' expiry times."""
+        while self._notifier and not self._is_primary:
+            lease = self._leases.get(self._notifier.unregister_last())
+            if lease is not None:
+                lease.stop()
+            yield 1
+        self._is_changing_role = False
 
     def needs_checkpoint_reset(self, lease_id: int) -> bool:
         """Say whether `checkpoint(lease_id, 0)` must be applied before `renew`.
@@ -355,20 +403,27 @@ class Lessor:
 
         Cost: O(log n) for each lease returned or element dropped.
         """
-        now_s = self._now_s()
+        return finish(self.take_expired_steps(limit))
+
+    def take_expired_steps(self, limit: int = REVOKE_RATE // 2) -> Steps[list[int]]:
+        """Run `take_expired` in steps; there may be any number of revoked leases."""
+        now_s, demotions = self._now_s(), self._demotions_total
         retry_s = now_s + self._expired_retry_interval_s
         expired: list[int] = []
-        while len(expired) < limit and (first := self._notifier.peek()) is not None:
-            lease_id, time_s = first
-            lease = self._leases.get(lease_id)
-            if lease is None:
-                self._notifier.unregister()
-                continue
-            if time_s > now_s:
+        while self._is_primary and len(expired) < limit:
+            first = self._notifier.peek()
+            if first is None:
                 break
-            self._notifier.register_or_update(lease_id, retry_s)
-            expired.append(lease_id)
-        return expired
+            lease_id, time_s = first
+            if lease_id not in self._leases:
+                self._notifier.unregister()
+                yield 1
+            elif time_s > now_s:
+                break
+            else:
+                self._notifier.register_or_update(lease_id, retry_s)
+                expired.append(lease_id)
+        return expired if demotions == self._demotions_total else []
 
     def take_checkpoints(self, limit: int = CHECKPOINT_BATCH) -> list[tuple[int, int]]:
         """Return the checkpoints to propose now, as (lease id, remaining seconds).
@@ -381,7 +436,7 @@ class Lessor:
         now_s = self._now_s()
         due: list[tuple[int, int]] = []
         heap = self._checkpoint_heap
-        while heap and len(due) < limit and heap[0][0] <= now_s:
+        while self._is_primary and heap and len(due) < limit and heap[0][0] <= now_s:
             _, lease_id = heappop(heap)
             lease = self._leases.get(lease_id)
             if lease is None or lease.has_expired(now_s):
@@ -461,7 +516,8 @@ class Lessor:
                 f"the peak count of leased keys, {self._attached_key_count_max}, is "
                 "below the current count"
             )
-        if not self._is_primary and (self._notifier or self._checkpoint_heap):
+        may_have_heaps = self._is_primary or self._is_changing_role
+        if not may_have_heaps and (self._notifier or self._checkpoint_heap):
             raise InvariantError(
                 "the expiry or checkpoint heap is not empty on a non-primary lessor"
             )
@@ -473,10 +529,8 @@ class Lessor:
                 raise InvariantError(
                     f"{lease!r} has an invalid time in the expiry heap: {time_s}"
                 )
-        elif lease.expiry_s != inf:
-            raise InvariantError(
-                f"{lease!r} has an expiry time on a non-primary lessor"
-            )
+        elif lease.expiry_s != inf and time_s is None:
+            raise InvariantError(f"{lease!r} has an expiry time, but no heap element")
 
     def __repr__(self) -> str:
         primary = "primary " if self._is_primary else ""

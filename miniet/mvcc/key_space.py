@@ -23,8 +23,8 @@ class KeySpace:
     on_changes: called at the end of each transaction that changed something, with its
         main revision and its events. The function may keep the events, but not change
         them.
-    prepare_changes: replaces `on_changes` for a transaction with more events than one
-        step can handle. It receives the events before their revision is published, and
+    prepare_changes: replaces `on_changes` for a transaction with several events that
+        runs in steps. It receives the events before their revision is published, and
         returns a function to call right afterwards.
     is_loading: `Store.restore_steps` is running; nothing can be read or written.
     keeps_deletes: deletions at `compact_revision` are still there for watchers.

@@ -328,18 +328,23 @@ class Store(KeySpace):
         """
         finish(self.restore_steps(bulk=True))
 
-    def restore_steps(self, *, bulk: bool = False) -> Steps[None]:
+    def restore_steps(
+        self, *, bulk: bool = False, leases: Steps[None] | None = None
+    ) -> Steps[None]:
         """Run `restore` in steps; the store `is_loading` meanwhile.
 
         Response headers keep the previous current revision until the last step.
 
         Args:
             bulk: sort all keys at the end, which is faster but makes one long step.
+            leases: steps that restore the lessor, if it is not restored yet.
         """
         previous, revision = self.index, self.current_revision
         self.reset()
         self.current_revision, self.is_loading = revision, True
         try:
+            if leases is not None:
+                yield from leases
             yield from previous.free_steps()
             if bulk:
                 self.index.begin_bulk_load()

@@ -23,7 +23,7 @@ from miniet.mvcc.range_query import RangeQuery, RangeReader, RangeResult
 from miniet.mvcc.records import read_pairs
 from miniet.mvcc.revision import revision_key
 from miniet.schema import KEY_BUCKET
-from miniet.steps import Steps, finish, step_items
+from miniet.steps import Steps, finish
 
 _PUT: Final = EventType.PUT
 _DELETE: Final = EventType.DELETE
@@ -328,9 +328,12 @@ class WriteTxn(ReadTxn):
                 lessor.detach(held_by, key)
 
     def prepare_end_steps(self) -> Steps[None]:
-        """Hand over many events in steps, so that `end` is quick; call this last."""
+        """Hand over the events in steps, so that `end` is quick; call this last.
+
+        Even a few events are long work if they have many watchers.
+        """
         prepare = self._store.prepare_changes
-        if prepare is not None and len(self._changes) > step_items():
+        if prepare is not None and len(self._changes) > 1:
             events = map(self._event_of, self._changes)
             self._deliver = yield from prepare(self.revision + 1, events)
 

@@ -1,6 +1,6 @@
 """`Undelivered`: counts of all events that wait in streams or with victims."""
 
-from collections import Counter
+from collections import Counter, deque
 from typing import Final
 
 from miniet.errors import InvariantError
@@ -11,6 +11,11 @@ _EVENTS_PER_ITEM: Final = 16
 """Counting this many events is one item of a step."""
 
 
+def exceeds_step(event_count: int) -> bool:
+    """Return whether counting this many events takes more than one step."""
+    return event_count > step_items() * _EVENTS_PER_ITEM
+
+
 class Undelivered:
     """Counts and sizes of the events in all outboxes and with all victims.
 
@@ -18,13 +23,14 @@ class Undelivered:
     and `victim_` counts, which tell how much there is to send. It is counted only once
     in the `held_` counts, which tell how much memory it takes.
 
-    For a very large batch, `step_backlog` updates the `held_` counts shortly afterwards
-    and frees the events.
+    For a very large batch, and for all batches while `defers` is set, `step_backlog`
+    updates the `held_` counts shortly afterwards. It also frees a very large batch.
     """
 
     __slots__ = (
         "backlog",
         "control_count",
+        "defers",
         "events_total",
         "held_event_bytes",
         "held_event_count",
@@ -46,7 +52,8 @@ class Undelivered:
         self.held_event_count = 0
         self.held_event_bytes = 0
         self.events_total = 0
-        self.backlog: list[Work[None]] = []
+        self.defers = False
+        self.backlog: deque[Work[None]] = deque()
 
     def enter_queue(self, batch: EventBatch) -> None:
         """Count a batch that was put into a stream's outbox."""
@@ -86,10 +93,10 @@ class Undelivered:
     def step_backlog(self) -> None:
         """Run one step of the oldest postponed update, if there is one."""
         if self.backlog and self.backlog[0].step():
-            del self.backlog[0]
+            self.backlog.popleft()
 
     def _hold(self, batch: EventBatch) -> None:
-        if len(batch.events) > step_items() * _EVENTS_PER_ITEM:
+        if self.defers or exceeds_step(len(batch.events)):
             self.backlog.append(Work(self._hold_steps(batch.events)))
         else:
             self._hold_events(batch.events)
@@ -110,7 +117,7 @@ class Undelivered:
         batch.holder_count -= count
         if batch.holder_count:
             return
-        if len(batch.events) > step_items() * _EVENTS_PER_ITEM:
+        if exceeds_step(len(batch.events)):
             self.backlog.append(Work(self._release_steps(batch.events)))
         else:
             self._release_events(batch.events)

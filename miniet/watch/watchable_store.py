@@ -19,7 +19,7 @@ from miniet.watch.event_batch import WATCHERS_PER_ITEM, EventBatch, WatchEvent
 from miniet.watch.outbox import Outbox, QueuedResponses
 from miniet.watch.statistics import WatchStatistics
 from miniet.watch.tick_schedule import TickSchedule
-from miniet.watch.undelivered import Undelivered
+from miniet.watch.undelivered import Undelivered, exceeds_step
 from miniet.watch.watch_stream import WatchStream
 from miniet.watch.watcher import Watcher, WatcherChange, WatcherState
 from miniet.watch.watcher_group import WatcherGroup
@@ -91,6 +91,7 @@ class WatchableStore:
         self._told_revision = 0
         # Watchers that became synced during `_prepare_steps`; None at other times.
         self._latecomers: list[Watcher] | None = None
+        self._notified_count = 0  # see `take_cost`
         store.on_changes = self.notify
         store.prepare_changes = self._prepare_steps
 
@@ -195,6 +196,11 @@ class WatchableStore:
             self._add_to_batches(event, batches)
         self._send_batches(revision, batches)
 
+    def take_cost(self) -> int:
+        """Return the step items that notifying watchers took since the last call."""
+        count, self._notified_count = self._notified_count, 0
+        return count // WATCHERS_PER_ITEM
+
     def _add_to_batches(self, event: Event, batches: dict[Watcher, EventBatch]) -> int:
         """Add an event to its synced watchers' batches; return how many watch it."""
         shared: WatchEvent | None = None
@@ -210,10 +216,13 @@ class WatchableStore:
         return len(watchers)
 
     def _send_batches(self, revision: int, batches: dict[Watcher, EventBatch]) -> None:
+        self._notified_count += len(batches)
+        self._undelivered.defers = exceeds_step(sum(map(len, batches.values())))
         for watcher, batch in batches.items():
             is_synced = watcher.state is WatcherState.SYNCED
             if is_synced and not watcher.send(revision, batch):
                 self._make_victim(watcher, revision, batch)
+        self._undelivered.defers = False
 
     def _prepare_steps(
         self, revision: int, events: Iterable[Event]
@@ -240,6 +249,7 @@ class WatchableStore:
         watchers = self._places.synced.watchers_of(event.key)
         if not watchers:
             return
+        self._notified_count += len(watchers)
         wanting = [watcher for watcher in watchers if watcher.wants(event)]
         if not wanting:
             return
@@ -319,9 +329,10 @@ class WatchableStore:
         history = self._store.read_events(begin, current)
         unread = yield from catch_up.read_steps(history, current)
         for watcher in ahead:
+            batch = catch_up.batch_of(watcher)
+            yield len(batch or ()) // WATCHERS_PER_ITEM
             if watcher.min_revision >= unread or watcher.state is WatcherState.CANCELED:
                 continue
-            batch = catch_up.batch_of(watcher)
             watcher.min_revision = (batch and batch.more_revision) or unread
             if batch and not watcher.send(current, batch):
                 self._move(watcher, WatcherChange.NO_ROOM, batch)

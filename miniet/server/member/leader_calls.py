@@ -3,6 +3,10 @@
 Lease renewals and promotions do not go through the log, so a follower sends them to the
 leader's peer port, again and again until the request times out.
 
+A leader may have been replaced without knowing it, for example while its disk hangs. So
+every response about a lease, including "not found", waits until a quorum has confirmed
+the leader.
+
 Source: etcd v3.6.14 server/etcdserver/v3_server.go (LeaseRenew, LeaseTimeToLive),
 server/etcdserver/server.go (PromoteMember).
 """
@@ -19,6 +23,7 @@ from miniet.engine.errors import (
     LearnerNotReadyError,
     MemberNotFoundError,
     MemberNotLearnerError,
+    NoLeaderError,
     NotLeaderError,
     RequestTimeoutError,
 )
@@ -66,14 +71,11 @@ class LeaderCalls:
     async def renew(self, lease_id: int) -> int:
         """Renew a lease; return its TTL in seconds, 0 if the lease does not exist."""
         if self.network is None:
-            return await self.renew_here(lease_id)
+            return await self._renew_locally(lease_id)
 
         async def ask() -> int:
             if self._engine.lessor.is_primary:
-                try:
-                    return await self.renew_here(lease_id)
-                except NotPrimaryError:
-                    raise _AskAgain from None
+                return await self.renew_here(lease_id)
             body = rpc_pb2.LeaseKeepAliveRequest(ID=lease_id).SerializeToString()
             status, answer = await self._ask_leader("/leases", body)
             if status == _NOT_FOUND:
@@ -83,20 +85,32 @@ class LeaderCalls:
         return await self._until_answered(ask)
 
     async def renew_here(self, lease_id: int) -> int:
-        """Renew a lease as leader.
+        """Renew a lease as the leader of a cluster.
+
+        A later leader is elected after the quorum's confirmation, and so after the
+        request arrived. It gives every lease its full TTL, which covers this renewal.
 
         Raises:
-            NotPrimaryError: this member does not lead, or not any more.
+            NotPrimaryError: this member is not the leader, or no longer.
         """
-        if self.network is not None and (
-            self._engine.lessor.lookup(lease_id) is None
-            or self._engine.is_revoke_queued(lease_id)
+        engine = self._engine
+        lease = engine.lessor.lookup(lease_id)
+        # Renew first, so that the lease does not expire during a slow confirmation.
+        ttl_s = await self._renew_locally(lease_id)
+        await self._driver.call(engine.confirm_leadership)
+        if (
+            lease is None
+            or lease is not engine.lessor.lookup(lease_id)
+            or engine.is_revoke_queued(lease_id)
         ):
             # A faster follower may have acknowledged the grant or the revocation.
             # Other leases must not wait, or they could expire.
             await self._driver.wait_applied()
-        ttl_s: int = await self._driver.call(partial(self._engine.renew, lease_id))
+            return await self._renew_locally(lease_id)
         return ttl_s
+
+    def _renew_locally(self, lease_id: int) -> Awaitable[int]:
+        return self._driver.call(partial(self._engine.renew, lease_id))
 
     async def time_to_live(
         self, lease_id: int, with_keys: bool
@@ -123,10 +137,16 @@ class LeaderCalls:
     async def time_to_live_here(
         self, lease_id: int, with_keys: bool
     ) -> tuple[int, int, list[bytes]] | None:
-        """Return the result of `time_to_live` from this member's lessor."""
-        if with_keys:
-            await self._driver.wait_idle()  # a running delete has detached some keys
+        """Return the result of `time_to_live` as leader.
+
+        Raises:
+            NotPrimaryError: this member is not the leader, or no longer.
+        """
+        await self._driver.call(self._engine.confirm_leadership)
+        await self._driver.wait_applied()
         lessor = self._engine.lessor
+        if not lessor.is_primary:
+            raise NotPrimaryError
         lease, found = lessor.lookup(lease_id), lessor.time_to_live(lease_id, False)
         if lease is None or found is None or not with_keys:
             return found
@@ -204,14 +224,18 @@ class LeaderCalls:
         """Call `ask` until it has an answer.
 
         Raises:
-            RequestTimeoutError: no leader answered in time.
+            NoLeaderError: the request timed out while there was no leader.
+            RequestTimeoutError: the leader did not respond in time.
         """
         loop = asyncio.get_running_loop()
         until_s = loop.time() + self._engine.config.request_timeout_s
         while True:
             try:
                 return await ask()
-            except _AskAgain:
-                if loop.time() >= until_s:
+            except (_AskAgain, NotPrimaryError):
+                if loop.time() < until_s:
+                    await sleep(_PAUSE_S)
+                elif self._engine.leader_id:
                     raise RequestTimeoutError from None
-                await sleep(_PAUSE_S)
+                else:
+                    raise NoLeaderError from None

@@ -64,10 +64,10 @@ class PeerAnswers:
 
     async def lease_time_to_live(self, lease_id: int, with_keys: bool) -> Answer:
         """Answer `/leases/internal`; the body is a `LeaseInternalResponse`."""
-        await self._driver.wait_applied()
-        if not self._engine.lessor.is_primary:
-            return HTTPStatus.BAD_REQUEST, b"not a primary lessor\n"
-        found = await self._leader_calls.time_to_live_here(lease_id, with_keys)
+        try:
+            found = await self._leader_calls.time_to_live_here(lease_id, with_keys)
+        except RequestError as error:
+            return HTTPStatus.BAD_REQUEST, f"{text_of(error)}\n".encode()
         if found is None:
             return _NO_LEASE
         remaining_s, granted_s, keys = found

@@ -42,8 +42,15 @@ def response_steps(header: bytes, result: OpResult) -> Steps[bytes]:
 def watch_response_steps(header: bytes, response: WatchResponse) -> Steps[bytes]:
     """Encode a response to a single watcher."""
     head = convert.watch_responses(header, replace(response, events=()))
-    events = yield from _repeated_steps(convert.EVENTS, response.events)
-    return (yield from _join_steps(head + events))
+    return (yield from append_repeated_steps(head, convert.EVENTS, response.events))
+
+
+def append_repeated_steps(
+    head: list[bytes], tag: bytes, items: Sequence[bytes]
+) -> Steps[bytes]:
+    """Encode a message: the parts in `head`, then a repeated field with this tag."""
+    parts = yield from _repeated_steps(tag, items)
+    return (yield from _join_steps(head + parts))
 
 
 def _parts_steps(header: bytes, result: OpResult) -> Steps[list[bytes]]:

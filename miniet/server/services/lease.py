@@ -1,13 +1,33 @@
 """The service `etcdserverpb.Lease`."""
 
+from collections.abc import Callable
+from functools import partial
+from typing import Final
+
+from miniet.auth import Identity
 from miniet.engine.quota import LEASE_GRANT_COST_BYTES
 from miniet.engine.requests import RequestKind
+from miniet.lease import Lease
 from miniet.pb import rpc_pb2
+from miniet.protowire import varint
 from miniet.server.member.driver import Driver
 from miniet.server.member.leader_calls import LeaderCalls
 from miniet.server.rpc.method import Call, Method, Stream, Unchecked, streaming, unary
+from miniet.server.rpc.pipelining import respond_concurrently
 from miniet.server.rpc.recorders import Durations
+from miniet.server.services.convert import FIELD_2
+from miniet.server.services.large_responses import append_repeated_steps
 from miniet.server.services.service import Service
+from miniet.steps import Steps, drain
+
+_RENEWALS_MAX: Final = 256
+"""Renewals of one stream that are in progress concurrently."""
+
+# Tags of `LeaseStatus.ID` and `LeaseTimeToLiveResponse.keys`.
+_ID: Final = b"\x08"
+_KEYS: Final = b"\x2a"
+
+_CheckKey = Callable[[Identity | None, bytes], None]
 
 
 class LeaseService(Service):
@@ -26,8 +46,13 @@ class LeaseService(Service):
         return [
             unary("/etcdserverpb.Lease/LeaseGrant", Unchecked.BY_REQUEST, self.grant),
             unary("/etcdserverpb.Lease/LeaseRevoke", user, self.revoke),
-            unary("/etcdserverpb.Lease/LeaseTimeToLive", user, self.time_to_live),
-            unary("/etcdserverpb.Lease/LeaseLeases", user, self.leases),
+            unary(
+                "/etcdserverpb.Lease/LeaseTimeToLive",
+                user,
+                self.time_to_live,
+                encode=bytes,
+            ),
+            unary("/etcdserverpb.Lease/LeaseLeases", user, self.leases, encode=bytes),
             streaming(
                 "/etcdserverpb.Lease/LeaseKeepAlive",
                 Unchecked.BY_REQUEST,
@@ -64,47 +89,82 @@ class LeaseService(Service):
 
     async def time_to_live(
         self, call: Call, request: rpc_pb2.LeaseTimeToLiveRequest
-    ) -> rpc_pb2.LeaseTimeToLiveResponse:
+    ) -> bytes:
         """Return the remaining time of a lease; -1 if the lease does not exist."""
-        await self._driver.wait_applied()
-        identity = self._callers.identity(call)
-        if request.keys:
-            self._engine.authorization.check_lease_reads(identity, request.ID)
+        found = await self._leader_calls.time_to_live(request.ID, request.keys)
         answer = rpc_pb2.LeaseTimeToLiveResponse(
             header=self._header(), ID=request.ID, TTL=-1
         )
-        found = await self._leader_calls.time_to_live(request.ID, request.keys)
+        keys: list[bytes] = []
         if found is not None:
-            remaining_s, granted_s, keys = found
-            answer.TTL, answer.grantedTTL = remaining_s, granted_s
-            answer.keys.extend(keys)
-        return answer
+            answer.TTL, answer.grantedTTL, keys = found
+        head: bytes = answer.SerializeToString()
+        if not keys:
+            return head
+        # Check the leader's keys, which this member may not have applied yet.
+        identity = self._callers.check_user(call)
+        access = self._engine.access
+        if not access.is_root(identity):
+            await self._driver.run(_check_steps(access.check_read, identity, keys))
+        return await self._driver.run(append_repeated_steps([head], _KEYS, keys))
 
-    async def leases(
-        self, call: Call, request: rpc_pb2.LeaseLeasesRequest
-    ) -> rpc_pb2.LeaseLeasesResponse:
-        """List all leases, soonest to expire first."""
-        identity = self._callers.identity(call)
-        leases = []
-        for lease in self._engine.lessor.leases():
-            self._engine.authorization.check_lease_reads(identity, lease.id)
-            leases.append(rpc_pb2.LeaseStatus(ID=lease.id))
-        return rpc_pb2.LeaseLeasesResponse(header=self._header(), leases=leases)
+    async def leases(self, call: Call, request: rpc_pb2.LeaseLeasesRequest) -> bytes:
+        """List all leases, soonest to expire first; as in etcd, from local state."""
+        return await self._driver.read(lambda _: self._leases_steps(call))
+
+    def _leases_steps(self, call: Call) -> Steps[bytes]:
+        access, identity = self._engine.access, self._callers.check_user(call)
+        is_root = access.is_root(identity)
+        head = rpc_pb2.LeaseLeasesResponse(header=self._header()).SerializeToString()
+        statuses: list[bytes] = []
+        leases = yield from self._engine.lessor.leases_steps()
+        for batch in drain(leases):
+            statuses += [_ID + varint(lease.id) for lease in batch]
+            yield len(batch)
+            if not is_root:
+                for lease in batch:
+                    yield from _check_lease_steps(access.check_read, identity, lease)
+        return (yield from append_repeated_steps([head], FIELD_2, statuses))
 
     async def keep_alive(
         self,
         stream: Stream[rpc_pb2.LeaseKeepAliveRequest, rpc_pb2.LeaseKeepAliveResponse],
     ) -> None:
         """Renew the lease of each request, in order; TTL 0: the lease is gone."""
+        if self._leader_calls.network is not None:
+            # Each renewal waits for a round of heartbeats; concurrent ones share it.
+            renew = partial(self._renew, stream)
+            await respond_concurrently(stream, renew, _RENEWALS_MAX)
+            return
         while (request := await stream.receive()) is not None:
-            # Make the header before the renewal: a success must not show a revision at
-            # which the lease is already gone.
-            header = self._header()
-            lease_id = request.ID
-            if self._auth.is_enabled:
-                identity = self._callers.check_user(stream)
-                self._engine.authorization.check_lease_writes(identity, lease_id)
-            ttl_s = await self._leader_calls.renew(lease_id)
-            await stream.send(
-                rpc_pb2.LeaseKeepAliveResponse(header=header, ID=lease_id, TTL=ttl_s)
-            )
+            await stream.send(await self._renew(stream, request))
+
+    async def _renew(
+        self, call: Call, request: rpc_pb2.LeaseKeepAliveRequest
+    ) -> rpc_pb2.LeaseKeepAliveResponse:
+        # Make the header before the renewal: a success must not show a revision at
+        # which the lease is already gone.
+        header = self._header()
+        if self._auth.is_enabled:
+            access, identity = self._engine.access, self._callers.check_user(call)
+            lease = self._engine.lessor.lookup(request.ID)
+            if lease is not None and not access.is_root(identity):
+                steps = _check_lease_steps(access.check_write, identity, lease)
+                await self._driver.run(steps)
+        ttl_s = await self._leader_calls.renew(request.ID)
+        return rpc_pb2.LeaseKeepAliveResponse(header=header, ID=request.ID, TTL=ttl_s)
+
+
+def _check_lease_steps(
+    check: _CheckKey, identity: Identity | None, lease: Lease
+) -> Steps[None]:
+    keys = yield from lease.sorted_keys_steps()
+    yield from _check_steps(check, identity, keys)
+
+
+def _check_steps(
+    check: _CheckKey, identity: Identity | None, keys: list[bytes]
+) -> Steps[None]:
+    for key in keys:
+        check(identity, key)
+        yield 1

@@ -19,6 +19,10 @@ from miniet.watch import WatchCreate, WatchResponse, WatchStream
 _RESPONSES_MAX = 128
 _EVENT_BYTES_MAX = 12 * 1024
 
+# All streams together take about one step's worth of events per event loop iteration.
+# After that, responses with more events than this wait for their turn.
+_EVENTS_PER_ITEM = 4
+
 _Result = WatchResponse | bytes
 """A response, or a large one that is already encoded."""
 
@@ -30,6 +34,7 @@ class WatchService(Service):
         super().__init__(driver)
         # Large responses in preparation; their streams send nothing else meanwhile.
         self._preparing: dict[WatchStream, asyncio.Task[list[bytes]]] = {}
+        self._taken_count = 0  # events of larger responses in this iteration
 
     def methods(self) -> list[Method]:
         """Return the rows of this service."""
@@ -83,10 +88,16 @@ class WatchService(Service):
                 return []
             self._driver.kick_watchers()
             return self._preparing.pop(watch_stream).result()
-        # Previous values cannot be read while the store is loading.
-        events_max = 0 if self._engine.store.is_loading else step_items()
+        events_max = step_items()
+        if self._engine.store.is_loading:
+            events_max = 0  # previous values cannot be read now
+        elif self._taken_count > events_max * _EVENTS_PER_ITEM:
+            events_max = _EVENTS_PER_ITEM
         answers = watch_stream.take(_RESPONSES_MAX, _EVENT_BYTES_MAX, events_max)
         if answers:
+            for answer in answers:
+                if len(answer.events) > _EVENTS_PER_ITEM:
+                    self._count_taken(len(answer.events))
             self._driver.kick_watchers()
         elif watch_stream.has_output:
             task = asyncio.create_task(self._driver.run(self._take_steps(watch_stream)))
@@ -94,7 +105,16 @@ class WatchService(Service):
             self._preparing[watch_stream] = task
         return answers
 
+    def _count_taken(self, event_count: int) -> None:
+        if not self._taken_count:
+            asyncio.get_running_loop().call_soon(self._reset_taken)
+        self._taken_count += event_count
+
+    def _reset_taken(self) -> None:
+        self._taken_count = 0
+
     def _take_steps(self, watch_stream: WatchStream) -> Steps[list[bytes]]:
+        yield step_items()  # wait for a turn first: many streams may begin together
         encoded: list[bytes] = []
         responses = yield from watch_stream.take_steps()
         for response in responses:

@@ -92,14 +92,14 @@ MUTATIONS = (
         file="miniet/engine/state.py",
         name="engine/leases-after-keys",
         breaks="a start restores keys before their leases",
-        old="        self._restore_all_but_keys()\n        self.store.restore()\n",
-        new="        self.store.restore()\n        self._restore_all_but_keys()\n",
+        old="        self.lessor.restore()\n        self.store.restore()\n",
+        new="        self.store.restore()\n        self.lessor.restore()\n",
     ),
     _engine(
         name="engine/promote-without-extension",
         breaks="leases get no time for the election",
-        old="self.lessor.promote(self.config.election_timeout_s)",
-        new="self.lessor.promote(0)",
+        old="self.lessor.promote_steps(self.config.election_timeout_s)",
+        new="self.lessor.promote_steps(0)",
     ),
     _index(
         name="engine/index-not-saved",

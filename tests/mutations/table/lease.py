@@ -53,14 +53,14 @@ MUTATIONS = (
     _lessor(
         name="lease/promote-extension",
         breaks="a new leader gives no time for the election",
-        old="            lease.refresh(now_s, extend_s)\n        spread",
-        new="            lease.refresh(now_s)\n        spread",
+        old="first_expiries(leases, now_s + extend_s)",
+        new="first_expiries(leases, now_s)",
     ),
     _lessor(
         name="lease/promote-heap",
         breaks="a new leader does not look at the leases it takes over",
-        old="(lease.id, lease.expiry_s) for lease in",
-        new="(lease.id, lease.expiry_s + 60) for lease in",
+        old="lease.expiry_s)\n            self._schedule_checkpoint",
+        new="lease.expiry_s + 60)\n            self._schedule_checkpoint",
     ),
     _lessor(
         name="lease/demote-keeps-time",
@@ -133,8 +133,8 @@ MUTATIONS = (
     _queue(
         name="lease/heap-move-up",
         breaks="an element that becomes earlier stays where it is",
-        old="            self._sift_up(element)\n\n    def fill",
-        new="            pass\n\n    def fill",
+        old="            self._sift_up(element)\n\n    def pop_last",
+        new="            pass\n\n    def pop_last",
     ),
     _lease(
         name="lease/expiry-boundary",

@@ -123,12 +123,8 @@ def follower_reads_before_it_has_applied() -> Iterator[None]:
 
 @in_clusters
 def new_leader_ends_leases_early() -> Iterator[None]:
-    original = Lessor.promote
-
-    def promote(self: Lessor, extend_s: float) -> None:
-        original(self, -1.5)
-
-    with patch.object(Lessor, "promote", promote):
+    original = Lessor.promote_steps
+    with patch.object(Lessor, "promote_steps", lambda self, _: original(self, -1.5)):
         yield
 
 

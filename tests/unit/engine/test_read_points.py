@@ -124,3 +124,16 @@ def test_a_read_at_the_start_of_a_term_sees_what_was_acknowledged_before() -> No
     again.engine.read(lambda error: seen.append(again.engine.store.current_revision))
     again.run()
     assert seen == [2]
+
+
+def test_a_late_response_counts_although_the_request_was_repeated():
+    points = ReadPoints(7.0)
+    answers = add(points)
+    points.ask(b"1")
+    points.tick(0.0)
+    points.tick(1.0)
+    assert points.is_asking_due
+    assert points.ask(b"2") == b"1"
+    points.confirm(ReadState(5, b"1"))
+    points.release(5)
+    assert answers == [None]

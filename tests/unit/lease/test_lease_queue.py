@@ -43,14 +43,13 @@ def test_of_two_equal_children_the_left_one_goes_up() -> None:
     assert [lease_id for lease_id, _ in drain(notifier)] == [1, 2, 3, 4]
 
 
-def test_fill_replaces_everything() -> None:
+def test_unregister_last_keeps_the_heap_valid() -> None:
     notifier = LeaseExpiredNotifier()
-    notifier.register_or_update(9, 0.0)
-    notifier.fill([(1, 3.0), (2, 1.0), (3, 2.0)])
+    for lease_id, time_s in [(1, 3.0), (2, 1.0), (3, 2.0)]:
+        notifier.register_or_update(lease_id, time_s)
+    assert notifier.unregister_last() == 3
     notifier._check()
-    assert notifier.time_of(9) is None
-    assert notifier.time_of(3) == 2.0
-    assert drain(notifier) == [(2, 1.0), (3, 2.0), (1, 3.0)]
+    assert drain(notifier) == [(2, 1.0), (1, 3.0)]
 
 
 def test_check_sees_an_element_before_its_parent() -> None:
@@ -75,7 +74,8 @@ def test_notifier_agrees_with_a_dict(
 ) -> None:
     notifier = LeaseExpiredNotifier()
     model = dict(filled)
-    notifier.fill(model.items())
+    for lease_id, time_s in filled:
+        notifier.register_or_update(lease_id, time_s)
     for step in steps:
         first = notifier.peek()
         assert (first is None) == (not model)
