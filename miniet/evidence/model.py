@@ -144,8 +144,9 @@ class LogEvent:
 
     kind: str
     """`start`, `stop`, `oom`, `compaction`, `defragment`, `snapshot`,
-    `log_compaction`, `snapshot_sent`, `no_space`, `corrupt`, `no_space_cleared`,
-    `corrupt_cleared`, `election`, `watch_send_failed` or `token_deleted`."""
+    `log_compaction`, `log_compaction_skipped`, `snapshot_sent`, `no_space`, `corrupt`,
+    `no_space_cleared`, `corrupt_cleared`, `election`, `watch_send_failed` or
+    `token_deleted`."""
     time_s: float | None = None
     value: int | None = None
     """Revision of a compaction, index of a snapshot or log compaction, member ID
@@ -219,6 +220,18 @@ class Cgroup:
     peak_bytes: int | None = None
     oom_kill_count: int | None = None
     process_count: int | None = None
+    is_limit_shared: bool = False
+    """The limit is an ancestor's, such as the one for all pods of the node."""
+    high_bytes: int | None = None
+    """Lowest `memory.high`, above which the kernel throttles the processes."""
+    anonymous_bytes: int | None = None
+    shmem_bytes: int | None = None
+    """Shared memory and files on tmpfs."""
+    unevictable_bytes: int | None = None
+    active_file_bytes: int | None = None
+    inactive_file_bytes: int | None = None
+    kernel_bytes: int | None = None
+    """Kernel structures and socket buffers."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -242,6 +255,10 @@ class ProcessFacts:
     data_dir: str = ""
     cgroup: Cgroup | None = None
     sockets: Sequence[ClientSockets] = ()
+    tmpfs_bytes: int | None = None
+    """Size of the database, snapshot and WAL files that are stored in memory."""
+    locked_bytes: int | None = None
+    """Size of the mappings that are locked in memory, as by `--memory-mlock`."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -9,7 +9,7 @@ Source: Linux v6.1 Documentation/filesystems/proc.rst, net/ipv4/tcp_ipv4.c.
 import os
 import re
 import subprocess
-from collections.abc import Collection, Iterator
+from collections.abc import Callable, Collection, Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -66,11 +66,19 @@ def read_process(
         return _read_elsewhere(pid)
     folder = _PROC / str(pid or "self")
     try:
-        status = _sums(folder.joinpath("status").read_text())
+        return parse_process(
+            lambda name: os.fsdecode(folder.joinpath(name).read_bytes()),
+            None if mapped_path is None else os.path.realpath(mapped_path),
+        )
     except (FileNotFoundError, ProcessLookupError):
         raise ProcessLookupError(f"there is no process {pid}") from None
+
+
+def parse_process(read: Callable[[str], str], mapped_path: str | None) -> ProcessMemory:
+    """Like `read_process`, given a function that reads a file of `/proc/PID`."""
+    status = _sums(read("status"))
     try:
-        return _read_maps(folder, mapped_path, status.get("VmHWM"))
+        return _read_maps(read, mapped_path, status.get("VmHWM"))
     except (PermissionError, FileNotFoundError):
         # The process belongs to another user, who lets others read `status` only, or
         # the kernel has no `smaps_rollup`.
@@ -124,7 +132,7 @@ def _established_ports(sockets: list[str]) -> Iterator[int]:
 
 
 def _read_maps(
-    folder: Path, mapped_path: str | os.PathLike[str] | None, peak: int | None
+    read: Callable[[str], str], mapped_path: str | None, peak: int | None
 ) -> ProcessMemory:
     """Add up the process's mappings: the counters in `status` lag behind.
 
@@ -132,10 +140,10 @@ def _read_maps(
     """
     mapped = None
     if mapped_path is None:
-        text = folder.joinpath("smaps_rollup").read_text()
+        text = read("smaps_rollup")
     else:
-        text = os.fsdecode(folder.joinpath("smaps").read_bytes())
-        mapped = _resident_bytes_of(text, os.path.realpath(mapped_path))
+        text = read("smaps")
+        mapped = _resident_bytes_of(text, mapped_path)
     sums = _sums(text)
     resident, anonymous = sums.get("Rss", 0), sums.get("Anonymous", 0)
     return ProcessMemory(

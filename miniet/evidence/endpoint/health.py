@@ -31,6 +31,8 @@ def read_health(
     Args:
         status: the server's own StatusResponse.
         metrics: the server's metrics; by default they are fetched when needed.
+    Raises:
+        ClientError: the server is a proxy, whose responses mix several processes.
     """
     alarms = tuple(_alarms(client, status))
     members = _members(client, status)
@@ -76,6 +78,11 @@ def _members(client: EtcdClient, status: Any) -> Sequence[Member]:
         listed = client.members()
     except ClientError:
         return ()
+    if any(not entry.ID for entry in listed):  # a proxy lists itself, without an ID
+        raise ClientError(
+            f"{client.endpoint.address} is a gRPC proxy, not an etcd member; pass the "
+            "client URL of a member behind it"
+        )
 
     def examine(entry: Any) -> Member:
         member = Member(

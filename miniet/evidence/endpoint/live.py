@@ -34,7 +34,7 @@ from miniet.evidence.model import (
     ProcessFacts,
 )
 from miniet.evidence.node.etcd_process import start_of
-from miniet.evidence.node.host import read_cgroup, read_sockets
+from miniet.evidence.node.host import read_facts
 from miniet.evidence.options import Options
 
 FILE_SCAN_BYTES_MAX = 2 << 30
@@ -170,14 +170,7 @@ def _process_facts(server: EtcdServer) -> ProcessFacts | None:
     process = server.process
     if process is None:
         return None
-    return ProcessFacts(
-        pid=process.pid,
-        program=process.program,
-        started_s=start_of(process.pid),
-        data_dir=process.data_dir,
-        cgroup=read_cgroup(process.pid),
-        sockets=read_sockets(process.pid, server.client_ports),
-    )
+    return read_facts(process, server.client_ports, start_of(process.pid))
 
 
 def _context(server: EtcdServer, *, is_miniet: bool) -> Context:

@@ -57,6 +57,10 @@ _EVENTS = {
     "saved snapshot": ("snapshot", "snapshot-index"),
     "saved snapshot to disk": ("snapshot", "snapshot-index"),
     "compacted Raft logs": ("log_compaction", "compact-index"),
+    "skip compaction since there is an inflight snapshot": (
+        "log_compaction_skipped",
+        "",
+    ),
     "sent merged snapshot": ("snapshot_sent", ""),
     "received signal; shutting down": ("stop", ""),
     "failed to send watch response to gRPC stream": ("watch_send_failed", ""),
@@ -69,6 +73,7 @@ _TEXT_EVENT = re.compile(
     r"|finished defragmenting the storage(?P<defragment>)"
     r"|saved snapshot at index (?P<snapshot>\d+)"
     r"|compacted raft log at (?P<log_compaction>\d+)"
+    r"|skip compaction since there is an inflight(?P<log_compaction_skipped>)"
     r"|database snapshot \[[^\]]*\] sent out(?P<snapshot_sent>)"
     r"|received \w+ signal, shutting down(?P<stop>)"
     r"|failed to send watch response(?P<watch_send_failed>)"

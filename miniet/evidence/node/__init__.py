@@ -1,5 +1,7 @@
 """Reads what the operating system knows about a member.
 
-etcd_process  finds the process; its memory, arguments and data directory
-host          its memory cgroup and its sockets
+access        reads the files of this machine
+etcd_process  finds the process; its arguments and data directory
+host          its memory cgroup, its files on tmpfs and its clients
+sockets       the kernel's tables of TCP sockets
 """

@@ -1,26 +1,26 @@
 """Finds the process of a real etcd, and reads what the system tells about it.
 
-The process is found by the port on which it listens and by the time of its start, which
-`/metrics` tells. With a proxy, or a published port of a container, another process
-listens on the port, so only the time helps.
+The process is found by the address on which it listens and by the start time that
+`/metrics` reports. With a proxy, or a published port of a container, another process
+listens on the address, so only the time helps, and only if no other etcd shares it.
 """
 
 import os
 import socket
 import time
 from collections.abc import Iterator, Mapping
-from contextlib import suppress
 from dataclasses import dataclass, field
-from operator import itemgetter
-from pathlib import Path
+from pathlib import Path, PurePosixPath
 from typing import Self
 
 from miniet.client.endpoint import Endpoint
 from miniet.client.errors import ClientError
+from miniet.evidence.node.access import LOCAL, PROC, Node
+from miniet.evidence.node.sockets import LISTEN, tcp_sockets
 
-_PROC = Path("/proc")
+_PROC = Path(PROC)
 _BACKEND = "/member/snap/db"
-_LISTEN = "0A"  # TCP_LISTEN of Linux's include/net/tcp_states.h, in hex
+_ANY_ADDRESS = {"0.0.0.0", "::"}
 _SAME_S = 0.05
 """Two start times that differ by less belong to the same process: the times are given
 in hundredths of a second."""
@@ -31,7 +31,7 @@ include the time of the boot, which is rounded to seconds."""
 
 @dataclass(frozen=True, slots=True)
 class EtcdProcess:
-    """An etcd process on this machine."""
+    """An etcd process on this machine, or in the collector's copy of a host."""
 
     pid: int
     words: tuple[str, ...] = ()
@@ -42,24 +42,25 @@ class EtcdProcess:
     """Path of the mapped backend file; None if the process belongs to another user."""
     program: str = ""
     """Name of the program: `etcd`, or one that embeds it, such as `k3s-server`."""
+    node: Node = field(default=LOCAL, repr=False, compare=False)
 
     @classmethod
-    def read(cls, pid: int) -> Self:
+    def read(cls, pid: int, node: Node = LOCAL) -> Self:
         """Read a process.
 
         Raises:
             ClientError: the process does not exist, or has no backend file open.
         """
-        folder = _PROC / str(pid)
+        folder = PROC / str(pid)
         try:
-            words = tuple(_words(folder / "cmdline")[1:])
-            program = (folder / "comm").read_text(errors="replace").strip()
+            words = tuple(_words(node.read(folder / "cmdline"))[1:])
+            program = _printable(node.read(folder / "comm")).strip()
         except OSError as error:
             raise ClientError(
                 f"process {pid} cannot be read: {error.strerror}"
             ) from error
         try:
-            maps = (folder / "maps").read_text(errors="replace").splitlines()
+            maps = _printable(node.read(folder / "maps")).splitlines()
             paths = [line.partition("/")[2] for line in maps if line.endswith(_BACKEND)]
             if not paths:
                 raise ClientError(
@@ -67,21 +68,54 @@ class EtcdProcess:
                     "check --pid"
                 )
             variables = dict(
-                text.partition("=")[::2] for text in _words(folder / "environ")
+                text.partition("=")[::2]
+                for text in _words(node.read(folder / "environ"))
             )
         except OSError:  # another user's process shows only its command line
-            return cls(pid, words, program=program)
-        return cls(pid, words, variables, f"/{paths[0]}", program)
+            return cls(pid, words, program=program, node=node)
+        return cls(pid, words, variables, f"/{paths[0]}", program, node)
+
+    @property
+    def folder(self) -> PurePosixPath:
+        """The directory of the process in `/proc`."""
+        return PROC / str(self.pid)
+
+    def outside(self, path: str) -> PurePosixPath:
+        """Return where a path of the process is found from outside its container."""
+        is_absolute = path.startswith("/")
+        return self.folder / ("root" if is_absolute else "cwd") / path.lstrip("/")
 
     def listens_on(self, port: int) -> bool | None:
         """Tell whether this process listens on `port`; None if that is unknown."""
-        folder = _PROC / str(self.pid)
         try:
-            opened = set(_open_files(folder))
-            sockets = list(_sockets_listening(folder, port))
+            return bool(self._hosts_at(port))
         except OSError:
             return None
-        return any(f"socket:[{inode}]" in opened for inode in sockets)
+
+    def serves(self, endpoint: Endpoint) -> bool | None:
+        """Return whether connections from here to `endpoint` reach this process.
+
+        Returns:
+            None if that is unknown. False also if they reach it through a proxy.
+        """
+        try:
+            hosts = self._hosts_at(endpoint.port)
+            own, theirs = (
+                self.node.link(at / "ns/net") for at in (PROC / "self", self.folder)
+            )
+        except OSError:
+            return None
+        return own == theirs and bool(
+            hosts & (_ANY_ADDRESS | _local_addresses(endpoint.host))
+        )
+
+    def _hosts_at(self, port: int) -> set[str]:
+        opened = set(self.node.links(self.folder / "fd"))
+        return {
+            each.local_host
+            for each in tcp_sockets(self.node, self.pid, LISTEN, [port])
+            if f"socket:[{each.inode}]" in opened
+        }
 
     def read_text(self, path: str) -> str | None:
         """Return the text of a file in the process's container; None if not allowed.
@@ -90,17 +124,15 @@ class EtcdProcess:
             path: a path on the process's command line; may be relative to the directory
                 in which the process was started.
         """
-        folder = _PROC / str(self.pid)
-        place = folder / "root" / path[1:] if path[:1] == "/" else folder / "cwd" / path
         try:
-            return place.read_text(errors="replace")
+            return _printable(self.node.read(self.outside(path)))
         except OSError:
             return None
 
     def absolute(self, path: str) -> str:
         """Resolve a path against the process's working directory, if that is known."""
         try:
-            return os.path.join(os.readlink(_PROC / str(self.pid) / "cwd"), path)
+            return os.path.join(self.node.link(self.folder / "cwd"), path)
         except OSError:
             return path
 
@@ -114,19 +146,23 @@ class EtcdProcess:
         """Directory of the backend and the snapshots; None if it cannot be read."""
         if self.backend_path is None:
             return None
-        path = _PROC / str(self.pid) / "root" / self.backend_path[1:]
+        path = Path(self.outside(self.backend_path))
         return path.parent if os.access(path, os.R_OK) else None
+
+    @property
+    def wal_path(self) -> str | None:
+        """An open WAL segment as the process sees it; None if it is unknown."""
+        try:
+            opened = self.node.links(self.folder / "fd")
+        except OSError:
+            return None
+        return next((path for path in opened if path.endswith(".wal")), None)
 
     @property
     def wal_directory(self) -> Path | None:
         """Directory of the log, also with `--wal-dir`; None if it cannot be read."""
-        folder = _PROC / str(self.pid)
-        try:
-            opened = list(_open_files(folder))
-        except OSError:
-            return None
-        paths = (folder / "root" / path[1:] for path in opened if path.endswith(".wal"))
-        return next((path.parent for path in paths), None)
+        path = self.wal_path
+        return Path(self.outside(path)).parent if path else None
 
 
 def find_process(
@@ -145,8 +181,8 @@ def find_process(
     """
     if pid is not None:
         return _checked(EtcdProcess.read(pid), endpoint, started_s)
-    is_here = endpoint.is_local or _is_here(endpoint.host)
-    return _search(endpoint.port, started_s) if is_here else None
+    is_here = endpoint.is_local or _local_addresses(endpoint.host)
+    return _search(endpoint, started_s) if is_here else None
 
 
 def _checked(
@@ -156,27 +192,25 @@ def _checked(
     message = f"process {process.pid} is not the server at {endpoint.address}"
     if _start_gap_s(process.pid, started_s) >= _OTHER_S:
         raise ClientError(message)
-    if process.listens_on(endpoint.port) is False:
-        # With a proxy, no etcd listens on this port. If another etcd does, that is the
-        # server.
-        other = _search(endpoint.port, started_s)
-        if other is not None and other.listens_on(endpoint.port):
+    if process.serves(endpoint) is False:
+        # With a proxy, no etcd listens there. If another etcd does, that is the server.
+        other = _search(endpoint, started_s)
+        if other is not None and other.serves(endpoint):
             raise ClientError(
                 f"{message}: process {other.pid} is listening on that port"
             )
     return process
 
 
-def _search(port: int, started_s: float | None) -> EtcdProcess | None:
-    """Find the etcd that listens on `port`, or else the etcd started at `started_s`."""
-    found = [
-        (not process.listens_on(port), _start_gap_s(process.pid, started_s), process)
-        for process in _etcds(started_s)
-    ]
-    if not found:
+def _search(endpoint: Endpoint, started_s: float | None) -> EtcdProcess | None:
+    """Find the etcd that serves `endpoint`, or else the only one that can."""
+    found = list(_etcds(started_s))
+    if serving := next((each for each in found if each.serves(endpoint)), None):
+        return serving
+    if started_s is None or not found:
         return None
-    is_elsewhere, _, process = min(found, key=itemgetter(0, 1))
-    return None if is_elsewhere and started_s is None else process
+    gaps = [_start_gap_s(each.pid, started_s) for each in found]
+    return found[gaps.index(min(gaps))] if gaps.count(min(gaps)) == 1 else None
 
 
 def start_of(pid: int, booted_s: float | None = None) -> float | None:
@@ -233,36 +267,27 @@ def _start_gap_s(
     return 0.0 if started_s is None or own_s is None else abs(own_s - started_s)
 
 
-def _is_here(host: str) -> bool:
-    """Tell whether `host` is this machine: only its own addresses can be bound."""
+def _local_addresses(host: str) -> set[str]:
+    """Resolve `host` to addresses of this machine: only those can be bound."""
     try:
         places = socket.getaddrinfo(host, 0, type=socket.SOCK_DGRAM)
     except OSError:
-        return False
+        return set()
+    found = set()
     for family, kind, protocol, _, address in places:
         try:
             with socket.socket(family, kind, protocol) as end:
                 end.bind(address)
         except OSError:
             continue
-        return True
-    return False
+        found.add(str(address[0]))
+    return found
 
 
-def _sockets_listening(folder: Path, port: int) -> Iterator[str]:
-    """Yield the inodes of sockets that listen on `port` in the process's network."""
-    for file in (folder / "net").glob("tcp*"):
-        for line in file.read_text().splitlines()[1:]:
-            cells = line.split()
-            if cells[3] == _LISTEN and int(cells[1].rpartition(":")[2], 16) == port:
-                yield cells[9]
+def _words(text: str) -> list[str]:
+    return _printable(text).split("\0")
 
 
-def _open_files(folder: Path) -> Iterator[str]:
-    for link in (folder / "fd").iterdir():
-        with suppress(FileNotFoundError):  # closed since the listing
-            yield os.readlink(link)
-
-
-def _words(file: Path) -> list[str]:
-    return [word.decode(errors="replace") for word in file.read_bytes().split(b"\0")]
+def _printable(text: str) -> str:
+    """Replace the bytes that are not UTF-8."""
+    return os.fsencode(text).decode(errors="replace")

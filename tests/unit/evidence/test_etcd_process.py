@@ -1,5 +1,7 @@
 """Which process a server is, as far as the system tells. Real etcds: conformance."""
 
+import os
+import socket
 import subprocess
 import sys
 import time
@@ -66,3 +68,10 @@ def test_exact_start_follows_a_file_written_just_before():
     before_s = time.time()
     with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as process:
         assert before_s - tick_s <= exact_start_of(process.pid) <= time.time()
+
+
+def test_process_must_listen_on_the_address_as_well_as_the_port():
+    with socket.create_server(("127.0.0.11", 0)) as server:
+        port, process = server.getsockname()[1], EtcdProcess(os.getpid())
+        assert process.serves(Endpoint("127.0.0.11", port))
+        assert process.serves(Endpoint("127.0.0.12", port)) is False

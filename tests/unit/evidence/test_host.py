@@ -11,6 +11,7 @@ from miniet.evidence.node.host import read_cgroup, read_sockets
 V1 = {
     "7/cgroup": "4:memory:/docker/etcd\n0::/",
     "self/mountinfo": "1 1 0:1 /docker/etcd {}/sys rw - cgroup cgroup rw,memory",
+    "sys/cgroup.procs": "7",
     "sys/memory.stat": "cache 1\nhierarchical_memory_limit 4096",
     "sys/memory.oom_control": "oom_kill_disable 0\noom_kill 2",
 }
@@ -19,20 +20,46 @@ V2 = {
     "self/mountinfo": "1 1 0:1 / {}/sys rw shared:4 - cgroup2 cgroup2 rw",
     "sys/pods/memory.max": "8192",
     "sys/pods/one/memory.max": "4096",
+    "sys/pods/one/etcd/cgroup.procs": "7",
     "sys/pods/one/etcd/memory.max": "max",
     "sys/pods/one/etcd/memory.events": "oom 5\noom_kill 2",
 }
 UNLIMITED = V1 | {"sys/memory.stat": "hierarchical_memory_limit 9223372036854771712"}
 
 
+def cgroup_of(files, folder):
+    for name, text in files.items():
+        (folder / name).parent.mkdir(parents=True, exist_ok=True)
+        (folder / name).write_text(text.format(folder))
+    return read_cgroup(7, folder)
+
+
+@pytest.mark.parametrize(
+    ("files", "is_shared"),
+    [
+        (V1 | {"sys/memory.limit_in_bytes": "4096"}, False),
+        (V1 | {"sys/memory.limit_in_bytes": "9223372036854771712"}, True),
+        (V2 | {"sys/pods/one/etcd/memory.max": "4096"}, False),
+        (V2, True),
+    ],
+)
+def test_limit_of_an_ancestor_is_shared(tmp_path, files, is_shared):
+    assert cgroup_of(files, tmp_path).is_limit_shared is is_shared
+
+
+@pytest.mark.parametrize("kernel", ["kernel 30\nslab 20", "slab 20\npagetables 10"])
+def test_usage_is_split_by_kind(tmp_path, kernel):
+    stat = f"anon 1\nshmem 2\ninactive_file 3\nsock 4\n{kernel}"
+    cgroup = cgroup_of(V2 | {"sys/pods/one/etcd/memory.stat": stat}, tmp_path)
+    assert (cgroup.anonymous_bytes, cgroup.shmem_bytes) == (1, 2)
+    assert (cgroup.inactive_file_bytes, cgroup.kernel_bytes) == (3, 34)
+
+
 @pytest.mark.parametrize(
     ("files", "limit"), [(V1, 4096), (V2, 4096), (UNLIMITED, None)]
 )
 def test_limit_includes_ancestors(tmp_path, files, limit):
-    for name, text in files.items():
-        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
-        (tmp_path / name).write_text(text.format(tmp_path))
-    cgroup = read_cgroup(7, tmp_path)
+    cgroup = cgroup_of(files, tmp_path)
     assert (cgroup.limit_bytes, cgroup.oom_kill_count) == (limit, 2)
     assert read_cgroup(8, tmp_path) is None
 
