@@ -1,5 +1,6 @@
 """The options that add a Prometheus server to a command's sources."""
 
+import re
 import time
 from collections.abc import Callable
 from contextlib import suppress
@@ -52,6 +53,11 @@ _OPTIONS: dict[str, dict[str, Any]] = {
         "help": "Label matchers, such as 'job=\"etcd\"'. [default: every etcd]",
     },
     "prometheus-token-file": {"type": _FILE, "help": "Bearer token for Prometheus."},
+    "prometheus-header": {
+        "metavar": "HEADER",
+        "multiple": True,
+        "help": "HTTP header, such as 'X-Scope-OrgID: TENANT'. May be repeated.",
+    },
     "prometheus-cacert": {"type": _FILE, "help": "CA certificate of Prometheus."},
     "prometheus-cert": {"type": _FILE, "help": "Client certificate for Prometheus."},
     "prometheus-key": {"type": _FILE, "help": "Private key of --prometheus-cert."},
@@ -64,7 +70,9 @@ def prometheus_options(command: Callable[..., Any]) -> Callable[..., Any]:
     @wraps(command)
     def run(*args: Any, sources: tuple[Any, ...], **options: Any) -> Any:
         values = {name: options.pop(name.replace("-", "_")) for name in _OPTIONS}
-        given = {name: value for name, value in values.items() if value is not None}
+        given = {
+            name: value for name, value in values.items() if value not in (None, ())
+        }
         if "prometheus" in given:
             sources = (*sources, _source(given))
         elif given:
@@ -89,6 +97,17 @@ def _source(given: dict[str, Any]) -> Prometheus:
         selector=given.get("selector", ""),
         token=token.decode(encoding_of(token) or "ascii", "replace").strip(),
         tls=Credentials(**tls),
+        headers=dict(map(_header, given.get("prometheus-header", ()))),
+    )
+
+
+def _header(text: str) -> tuple[str, str]:
+    """Parse `Name: value` or `Name=value`."""
+    if found := re.fullmatch(r"\s*([^:=\s]+)\s*[:=](.*)", text, re.DOTALL):
+        return found[1], found[2].strip()
+    raise click.BadParameter(
+        "use 'Name: value', such as 'X-Scope-OrgID: TENANT'.",
+        param_hint="--prometheus-header",
     )
 
 

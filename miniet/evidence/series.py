@@ -19,11 +19,16 @@ DATABASE = {
 HANDLED = "grpc_server_handled_total"
 """Has a series for each method and error code, nearly all of them zero."""
 TIME_S_MAX = 1e10
-# etcd does not export these four. They come from its container or its Status.
+ALARMS = "etcd_debugging_server_alarms"
+"""From 3.6 on. It is set when an alarm entry is applied, so a restart can lose it."""
+# etcd does not export these. They come from its container or its Status.
 LIMIT = "miniet_memory_limit_bytes"
 OOM_KILLS = "miniet_oom_kills_total"
 AFTER_OOM_KILL = "miniet_after_oom_kill"
 ALARM = "miniet_alarm"
+WORKING_SET = "miniet_container_working_set_bytes"
+USAGE = "miniet_container_usage_bytes"
+CONTAINER_RSS = "miniet_container_rss_bytes"
 
 
 def _family(prefix: str, names: str) -> list[str]:
@@ -33,6 +38,7 @@ def _family(prefix: str, names: str) -> list[str]:
 METRICS = (
     RESIDENT,
     STARTED,
+    ALARMS,
     *_family("process", "open_fds cpu_seconds_total"),
     *_family("go", "info goroutines gc_gogc_percent gc_gomemlimit_bytes"),
     *_family(
@@ -44,12 +50,13 @@ METRICS = (
     *_family(
         "etcd_server",
         "id version has_leader is_leader is_learner quota_backend_bytes "
-        "proposals_applied_total proposals_committed_total "
+        "proposals_applied_total proposals_committed_total proposals_pending "
         "apply_duration_seconds_count",
     ),
     *_family(
         "etcd_mvcc",
-        "put_total delete_total db_total_size_in_bytes db_total_size_in_use_in_bytes",
+        "put_total delete_total range_total db_total_size_in_bytes "
+        "db_total_size_in_use_in_bytes",
     ),
     *_family(
         "etcd_debugging_mvcc",
@@ -71,7 +78,8 @@ METRICS = (
     *_family(
         "etcd_network",
         "client_grpc_received_bytes_total client_grpc_sent_bytes_total active_peers "
-        "peer_received_bytes_total peer_sent_bytes_total",
+        "peer_received_bytes_total peer_sent_bytes_total "
+        "snapshot_send_inflights_total snapshot_send_success",
     ),
     "kubernetes_build_info",
 )
@@ -81,10 +89,10 @@ CALL_METRICS = _family(
 )
 METHODS = (
     "Range", "RangeStream", "Put", "Txn", "Watch", "Snapshot", "Authenticate",
-    "LeaseKeepAlive",
+    "LeaseKeepAlive", "DeleteRange",
 )  # fmt: skip
 KEPT = frozenset((*METRICS, *CALL_METRICS))
-_KEPT_LABELS = {"grpc_method", "server_id", "server_version", "op", "To"}
+_KEPT_LABELS = {"grpc_method", "server_id", "server_version", "op", "To", "alarm_type"}
 _COUNTERS = (
     "process_cpu_seconds_total",
     "go_memstats_alloc_bytes_total",
@@ -219,6 +227,14 @@ def _filled(
     if near is not sample and is_near and _is_same_process(near, sample):
         return replace(sample, series={**near.series, **sample.series})
     return sample
+
+
+def is_of_member(sample: MetricSample) -> bool:
+    """Return False for a program that only links etcd's server, such as its proxy.
+
+    Such a program exports the same metrics, but has no member ID and no database.
+    """
+    return bool(sample.get("etcd_server_id")) or sample.get(*DATABASE) != 0
 
 
 def identity_of(sample: MetricSample, instance: str = "") -> Identity:

@@ -25,7 +25,10 @@ from tests.support.tls_files import Files
 STEP, AT, END = 60, 20 * HOUR + 180, 2 * DAY
 POD = 'namespace="db",pod="etcd-0"'
 LIMITS = 'kube_pod_container_resource_limits{{container="{}",resource="{}"}}'
-KILLED = 'kube_pod_container_status_last_terminated_reason{reason="OOMKilled"}'
+KILLED = (
+    "kube_pod_container_status_last_terminated_reason"
+    '{container="etcd",reason="OOMKilled"}'
+)
 
 
 @pytest.fixture(autouse=True)

@@ -1,14 +1,16 @@
-"""A real Prometheus on loopback, with its own configuration and data."""
+"""A real Prometheus or VictoriaMetrics on loopback, with its own data."""
 
 import json
 import shutil
 import subprocess
 import time
 from contextlib import contextmanager
+from urllib.request import urlopen
 
 from miniet.cluster.ports import free_ports
 
 IS_INSTALLED = bool(shutil.which("prometheus") and shutil.which("promtool"))
+HAS_VICTORIA_METRICS = bool(shutil.which("victoria-metrics"))
 _START_S_MAX = 120
 
 
@@ -27,14 +29,57 @@ def prometheus(folder, *, targets=(), interval="1s", web=None):
         f"--web.listen-address={address}",
         f"--storage.tsdb.path={folder}/tsdb",
     ]
+    with _running(command, log, "Server is ready"):
+        yield f"{'https' if web else 'http'}://{address}"
+
+
+@contextmanager
+def victoria_metrics(folder, samples_by_labels):
+    """Serve past samples, given as for `backfill`, and yield the URL."""
+    address = f"127.0.0.1:{free_ports(1)[0]}"
+    command = [
+        "victoria-metrics",
+        f"-httpListenAddr={address}",
+        f"-storageDataPath={folder}/data",
+        "-retentionPeriod=100y",
+    ]
+    url, text = f"http://{address}", "".join(_lines(samples_by_labels, 1000))
+    with _running(command, folder / "log", "starting http server"):
+        _wait(lambda: _post(f"{url}/api/v1/import/prometheus", text))
+        # Imported series become searchable in the background.
+        count = len({line.rsplit(" ", 2)[0] for line in text.splitlines()})
+        search = 'match[]={job!=""}&start=1'
+        _wait(
+            lambda: (
+                _post(f"{url}/internal/force_flush", "")
+                and _post(f"{url}/api/v1/series", search).count("__name__") == count
+            )
+        )
+        yield url
+
+
+def _post(url, text):
+    try:
+        with urlopen(url, text.encode()) as response:
+            return response.read().decode() or "done"
+    except OSError:
+        return ""
+
+
+def _wait(is_done):
+    deadline = time.monotonic() + _START_S_MAX
+    while not is_done():
+        assert time.monotonic() < deadline
+        time.sleep(0.05)
+
+
+@contextmanager
+def _running(command, log, ready):
     with log.open("w") as file, subprocess.Popen(command, stderr=file) as process:
         try:
-            deadline = time.monotonic() + _START_S_MAX
-            while "Server is ready" not in log.read_text():
-                assert process.poll() is None, log.read_text()
-                assert time.monotonic() < deadline, log.read_text()
-                time.sleep(0.05)
-            yield f"{'https' if web else 'http'}://{address}"
+            _wait(lambda: ready in log.read_text() or process.poll() is not None)
+            assert process.poll() is None, log.read_text()
+            yield
         finally:
             process.kill()
 
@@ -43,18 +88,20 @@ def backfill(folder, samples_by_labels):
     """Store past samples, by target labels such as `job="etcd",instance="a"`."""
     text = folder / "backfill.txt"
     with text.open("w") as file:
-        for labels, samples in samples_by_labels.items():
-            names = {}
-            for sample in samples:
-                for name in sample.series.keys() - names.keys():
-                    metric, _, own = name.partition("{")
-                    names[name] = f"{metric}{{{labels}{',' + own if own else '}'}"
-                end = f" {sample.time_s}\n"
-                file.write(
-                    "".join(f"{names[k]} {n}{end}" for k, n in sample.series.items())
-                )
+        file.writelines(_lines(samples_by_labels, 1))
         file.write("# EOF\n")
     command = ["promtool", "tsdb", "create-blocks-from", "--max-block-duration=500h"]
     command += ["openmetrics", text, folder / "tsdb"]
     subprocess.run(command, check=True, capture_output=True)
     text.unlink()
+
+
+def _lines(samples_by_labels, units_per_s):
+    for labels, samples in samples_by_labels.items():
+        names = {}
+        for sample in samples:
+            for name in sample.series.keys() - names.keys():
+                metric, _, own = name.partition("{")
+                names[name] = f"{metric}{{{labels}{',' + own if own else '}'}"
+            end = f" {sample.time_s * units_per_s}\n"
+            yield "".join(f"{names[k]} {n}{end}" for k, n in sample.series.items())

@@ -14,16 +14,19 @@ from miniet.evidence.series import RESIDENT, time_of
 Labels = Mapping[str, str]
 CONTAINER_METRICS = {
     "container_spec_memory_limit_bytes": series.LIMIT,
+    "container_memory_working_set_bytes": series.WORKING_SET,
+    "container_memory_usage_bytes": series.USAGE,
+    "container_memory_rss": series.CONTAINER_RSS,
     "kube_pod_container_resource_limits": series.LIMIT,
     "kube_pod_container_status_last_terminated_reason": series.AFTER_OOM_KILL,
 }
 """Metrics of cAdvisor and kube-state-metrics, and the series that they become."""
 POD_LABELS = ("cluster", "namespace", "pod")
-_CONTAINER_LABELS = {"container": "etcd", "resource": "memory", "reason": "OOMKilled"}
+_CONTAINER_LABELS = {"resource": "memory", "reason": "OOMKilled"}
 _OWN_LABELS = {
     "__name__", "grpc_code", "grpc_method", "grpc_service", "grpc_type", "server_id",
     "server_version", "version", "op", "success", "action", "To", "From", "Local",
-    "Remote",
+    "Remote", "alarm_type",
 }  # fmt: skip
 """Labels that etcd sets. All others name the scrape target."""
 
@@ -49,6 +52,11 @@ class Target:
     labels: Labels
     samples: Sequence[MetricSample]
     history: History
+
+    @property
+    def is_member(self) -> bool:
+        """False for a proxy, or another program that exports etcd's metrics."""
+        return any(map(series.is_of_member, self.samples))
 
 
 def is_response(document: Mapping[str, Any]) -> bool:
@@ -100,16 +108,25 @@ def samples_of(rows: Iterable[Row]) -> list[MetricSample]:
             for time_s, value in row.values.items():
                 step = steps[time_s]
                 step[name] = step.get(name, 0.0) + value
-        elif row.name in CONTAINER_METRICS and all(
-            row.labels.get(key, text) == text for key, text in _CONTAINER_LABELS.items()
-        ):
+        elif _is_of_container(row):
             container.append(row)
-    for row in container:
+    # After a restart, the series of the old container lingers for minutes.
+    for row in sorted(container, key=lambda row: min(row.values)):
         for time_s in row.values.keys() & steps.keys():
             if row.values[time_s]:
                 steps[time_s][CONTAINER_METRICS[row.name]] = row.values[time_s]
     times = [time_s for time_s, step in steps.items() if RESIDENT in step] or steps
     return [MetricSample(series=steps[at], time_s=at) for at in sorted(times)]
+
+
+def _is_of_container(row: Row) -> bool:
+    """Exclude sidecars and, as it has no container label, the cgroup of the pod."""
+    get = row.labels.get
+    return (
+        row.name in CONTAINER_METRICS
+        and get("container", get("container_name")) == "etcd"
+        and all(get(key, text) == text for key, text in _CONTAINER_LABELS.items())
+    )
 
 
 def history_of(samples: Sequence[MetricSample], rows: Iterable[Row]) -> History:
@@ -141,6 +158,7 @@ def parse_responses(documents: Iterable[Any], name: str) -> list[Evidence]:
         pod = [row for row in containers if _is_same(row.labels, labels, POD_LABELS)]
         if samples := samples_of([*own, *pod]):
             targets.append(Target(labels, samples, history_of(samples, own)))
+    targets = [target for target in targets if target.is_member]
     if not targets:
         raise ValueError(
             f"the query result has no etcd metrics; query {RESIDENT} and the etcd_* "
