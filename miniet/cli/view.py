@@ -1,19 +1,16 @@
 """`miniet view`: serve the doctor's report live, with what-if predictions."""
 
-import threading
 import time
-import webbrowser
 from contextlib import suppress
 from functools import partial
 from typing import Any
 
 import click
 
-from miniet.cli.bounds import hide_bounds
+from miniet.cli.browser import announce, cannot_listen, open_option, port_option
 from miniet.cli.prometheus import prometheus_options
 from miniet.cli.reading import (
     credentials_options,
-    give_up,
     pid_option,
     read_members,
     sources_argument,
@@ -21,7 +18,6 @@ from miniet.cli.reading import (
 )
 from miniet.cli.types import Duration, Size
 from miniet.doctor.api import diagnose
-from miniet.errors import MinietError
 from miniet.evidence import collect_members
 from miniet.evidence.sources import is_path
 from miniet.report.html.diagnosis import diagnosis_page
@@ -43,13 +39,7 @@ _POLL_S = 5
     type=Size(MIB),
     help="The members' memory limit, if the sources do not show it.",
 )
-@click.option(
-    "--port",
-    type=hide_bounds(click.IntRange(0, 65535)),
-    default=0,
-    metavar="N",
-    help="Port to listen on, at 127.0.0.1. [default: any free port]",
-)
+@port_option
 @click.option(
     "--interval",
     "interval_s",
@@ -58,7 +48,7 @@ _POLL_S = 5
     metavar="DURATION",
     help="Pause between readings of an endpoint, from 1s to 1h. [default: 10s]",
 )
-@click.option("--open", "opens", is_flag=True, help="Open the page in a browser.")
+@open_option
 @pid_option
 @wal_dir_option
 @credentials_options
@@ -93,19 +83,13 @@ def command(
     try:
         server = ViewServer(lambda: monitor.latest, port=port, refresh_s=refresh_s)
     except OSError as error:
-        reason = f"cannot listen on 127.0.0.1:{port}: {error.strerror}"
-        give_up(MinietError(f"{reason}; choose another --port"))
+        cannot_listen(port, error)
     if warning := chart_warning(
         diagnosis_page(monitor.latest.members), is_live=is_live
     ):
         click.echo(warning, err=True)
     with suppress(KeyboardInterrupt), server:
-        click.echo("Open this URL in a browser. Press Ctrl-C to stop.", err=True)
-        click.echo(server.url)
-        if opens:  # some browsers return only when they are closed
-            threading.Thread(
-                target=webbrowser.open, args=[server.url], daemon=True
-            ).start()
+        announce(server.url, opens=opens)
         while True:
             time.sleep(interval_s)
             if is_live:
