@@ -265,8 +265,8 @@ ROWS: tuple[tuple[str, str, str, str], ...] = (
     (
         "debugging_mvcc_pending_events_total",
         GAUGE,
-        "watch.victim_event_count",
-        "Events waiting because a watch stream's queue is full.",
+        "watch.pending_event_count",
+        "Events that wait in the queues of watch streams.",
     ),
     (
         "disk_wal_write_bytes_total",
