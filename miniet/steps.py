@@ -31,6 +31,31 @@ _ITEM_BYTES: Final = 2048
 """Copying this many bytes counts as one item."""
 
 
+_observers: tuple[Callable[[], None], ...] = ()
+
+
+def checkpoint() -> None:
+    """Mark a point at which memory may be at a maximum, for tracing to find the peak.
+
+    Every yield of a step is one. Add one where a large temporary object is about to be
+    freed outside of steps.
+    """
+    for observer in _observers:
+        observer()
+
+
+def add_observer(observer: Callable[[], None]) -> None:
+    """Call `observer` at every checkpoint in the process; it must change no state."""
+    global _observers
+    _observers = (*_observers, observer)
+
+
+def remove_observer(observer: Callable[[], None]) -> None:
+    """Undo `add_observer`."""
+    global _observers
+    _observers = tuple(each for each in _observers if each != observer)
+
+
 def step_items() -> int:
     """Return the number of items in one step."""
     return _STEP_ITEMS
@@ -63,6 +88,7 @@ class Work(Generic[T]):
         try:
             while left > 0:
                 left -= next(steps)
+                checkpoint()
         except StopIteration as end:
             self.result = end.value
             return True

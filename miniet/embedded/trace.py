@@ -1,9 +1,20 @@
 """`MemoryTrace`: a tracemalloc diff of a block of code, by server component."""
 
+import tracemalloc
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager
+from functools import cached_property
+
+from miniet.memory import stacks
 from miniet.memory.capture import Capture
-from miniet.memory.compare import compare
+from miniet.memory.compare import Growth, compare, line_growth
 from miniet.memory.components import Component
+from miniet.memory.peak import PeakFinder
+from miniet.memory.traced import Traced
+from miniet.server.node import Node
 from miniet.units import KIB, signed_size
+
+_Row = tuple[str, str, str, str]
 
 _COUNTS = {
     Component.RAFT: {"raft_entry_count": ("entry", "entries")},
@@ -12,16 +23,24 @@ _COUNTS = {
         "index_revision_count": ("revision", "revisions"),
     },
     Component.LEASE: {"lease_count": ("lease", "leases")},
-    Component.WATCH: {"watcher_count": ("watcher", "watchers")},
+    Component.WATCH: {
+        "watcher_count": ("watcher", "watchers"),
+        "held_event_count": ("queued event", "queued events"),
+    },
     Component.SERVER: {"connection_count": ("connection", "connections")},
 }
+_ESTIMATE_NOTE = (
+    "~ Estimated from the counts: tracemalloc cannot see frees of memory allocated\n"
+    "  before tracing began. To measure them, call set_tracing(True) before writing."
+)
 
 
 class MemoryTrace:
-    """Memory that the server allocated in a block and still held at its end.
+    """How the server's memory changed during a block, and how high it rose.
 
     `print(trace)` shows a table, and `trace["raft"]` is one component's growth in
-    bytes. Allocations of the calling code and its client are left out.
+    bytes. Allocations of the calling code and its client are left out. All sizes are
+    relative to the start of the block.
 
     Attributes:
         before, after: the captures at both ends of the block.
@@ -30,19 +49,46 @@ class MemoryTrace:
     def __init__(self, before: Capture) -> None:
         self.before = before
         self.after: Capture | None = None
+        self._highest: stacks.Lines = {}
 
     @property
     def by_component(self) -> dict[Component, int]:
         """Growth in bytes of each component that changed, largest change first."""
-        if self.after is None:
-            raise RuntimeError("the trace is incomplete; read it after the with block")
-        changed = compare(self.before, self.after).components
-        return {each.component: each.growth_bytes for each in changed}
+        return {each.component: each.growth_bytes for each in self._growth().components}
 
     @property
     def total_bytes(self) -> int:
         """Growth of the server's Python heap."""
         return sum(self.by_component.values())
+
+    @property
+    def estimated(self) -> frozenset[Component]:
+        """Components that freed memory older than the trace; see `by_component`."""
+        changed = self._growth().components
+        return frozenset(each.component for each in changed if each.is_estimated)
+
+    @property
+    def peak_bytes(self) -> int:
+        """The highest growth of the server's Python heap during the block.
+
+        It is an upper bound if any component is `estimated`.
+        """
+        return sum(self.peak_by_component.values())
+
+    @property
+    def peak_by_component(self) -> dict[Component, int]:
+        """Growth of each component at the moment of the peak, largest first."""
+        sizes = {c: _total({c: lines}) for c, lines in self._peak_lines().items()}
+        return dict(sorted(sizes.items(), key=lambda item: -item[1]))
+
+    @cached_property
+    def snapshots(self) -> tuple[tracemalloc.Snapshot, tracemalloc.Snapshot]:
+        """The standard snapshots at both ends, of the server's whole process."""
+        before, after = (
+            stacks.unpack(traced.packed_snapshot, traced.frame_count)
+            for traced in map(_traced, (self.before, self._after()))
+        )
+        return before, after
 
     def __getitem__(self, name: str) -> int:
         for component in Component:
@@ -54,32 +100,105 @@ class MemoryTrace:
     def __repr__(self) -> str:
         if self.after is None:
             return "<MemoryTrace, incomplete>"
-        rows = [
-            (component.label, size, self._contents(component))
-            for component, size in self.by_component.items()
+        lines = [
+            f"{name:<22}{growth:>12}{peak:>15}  {note}".rstrip()
+            for name, growth, peak, note in self._rows()
         ]
-        noise_bytes = max(KIB, abs(self.total_bytes) // 100)
-        rows = [row for row in rows if row[2] or abs(row[1]) >= noise_bytes]
-        if other := self.total_bytes - sum(size for _, size, _ in rows):
-            rows.append(("other", other, ""))
-        rows.append(("Python heap", self.total_bytes, ""))
-        database = self._growth("backend_size_bytes")
-        rows.append(("database file", database, "memory-mapped, not on the heap"))
-        lines = [f"{'Component':<22}{'Growth':>11}  Contents"]
-        lines += (
-            f"{name:<22}{signed_size(size):>11}  {note}" for name, size, note in rows
-        )
-        return "\n".join(line.rstrip() for line in lines)
+        return "\n".join([*lines, _ESTIMATE_NOTE] if self.estimated else lines)
 
-    def _growth(self, count: str) -> int:
-        assert self.after is not None
-        return int(
-            getattr(self.after.counts, count) - getattr(self.before.counts, count)
-        )
+    def _rows(self) -> list[_Row]:
+        grown, peak = self.by_component, self.peak_by_component
+        estimated = self.estimated
+
+        def weight(component: Component) -> int:
+            return max(abs(grown.get(component, 0)), abs(peak.get(component, 0)))
+
+        def row(name: str, group: list[Component], note: str = "") -> _Row:
+            about, at_most = ("~ ", "<= ") if estimated & {*group} else ("", "")
+            growth, top = (sum(by.get(c, 0) for c in group) for by in (grown, peak))
+            return name, about + signed_size(growth), at_most + signed_size(top), note
+
+        noise_bytes = max(KIB, sum(map(weight, Component)) // 100)
+        ordered = sorted(Component, key=weight, reverse=True)
+        shown = [c for c in ordered if self._contents(c) or weight(c) >= noise_bytes]
+        others = [c for c in ordered if c not in shown and weight(c)]
+        database = signed_size(self._count_growth("backend_size_bytes"))
+        return [
+            ("Component", "Growth", "At peak", "Contents"),
+            *(row(c.label, [c], self._contents(c)) for c in shown),
+            *([row("other", others)] if others else []),
+            row("Python heap", ordered),
+            ("database file", database, "", "memory-mapped, not on the heap"),
+        ]
+
+    def _after(self) -> Capture:
+        if self.after is None:
+            raise RuntimeError("the trace is incomplete; read it after the with block")
+        return self.after
+
+    def _growth(self) -> Growth:
+        return compare(self.before, self._after())
+
+    def _peak_lines(self) -> stacks.Lines:
+        """Return the growth of each line at the peak, which may be at either end."""
+        start, end = _traced(self.before).lines, _traced(self._after()).lines
+        highest = max(start, end, self._highest, key=_total)
+        grown = {c: line_growth(start[c], highest[c]) for c in Component}
+        return {component: lines for component, lines in grown.items() if lines}
+
+    def _count_growth(self, count: str) -> int:
+        before, after = self.before.counts, self._after().counts
+        return int(getattr(after, count) - getattr(before, count))
 
     def _contents(self, component: Component) -> str:
         return ", ".join(
             f"{growth:+,} {one if abs(growth) == 1 else many}"
             for count, (one, many) in _COUNTS.get(component, {}).items()
-            if (growth := self._growth(count))
+            if (growth := self._count_growth(count))
         )
+
+
+@asynccontextmanager
+async def trace_memory(
+    server: Node, settle: Callable[[], Awaitable[None]]
+) -> AsyncIterator[MemoryTrace]:
+    """Trace a block. Run this in the server's process; the trace can be pickled.
+
+    Args:
+        settle: waits until the server is idle and has committed.
+    """
+
+    async def read() -> Capture:
+        await settle()
+        return await server.capture(with_snapshot=True)
+
+    await settle()
+    was_tracing = tracemalloc.is_tracing()
+    await server.set_tracing(True)
+    try:
+        trace = MemoryTrace(await read())
+        with PeakFinder() as peak:
+            yield trace
+            after = await read()
+        if (
+            after.traced is None
+            or after.traced.since_s != _traced(trace.before).since_s
+        ):
+            raise RuntimeError(
+                "tracing was turned off inside trace_memory(); keep tracing on until "
+                "the block ends"
+            )
+        trace.after, trace._highest = after, stacks.with_source(peak.lines())
+    finally:
+        if server.is_running and not was_tracing:
+            await server.set_tracing(False)
+
+
+def _traced(capture: Capture) -> Traced:
+    if capture.traced is None:
+        raise RuntimeError("the capture was taken while tracing was off")
+    return capture.traced
+
+
+def _total(lines: stacks.Lines) -> int:
+    return sum(line.bytes for found in lines.values() for line in found)

@@ -8,6 +8,8 @@
 - `ProcessMemory`: RSS, peak RSS and resident database pages, from the OS.
 
 `accounts` splits RSS into rows that add up to it, and `compare` diffs two captures.
+`peak` finds the components' highest moment, `estimate` covers memory that is older than
+the trace, and `stacks` builds standard `tracemalloc.Snapshot` objects.
 
 Terms: *payload* is client data that is still stored; *mapped* is the resident part of
 the database file; *baseline* is RSS before the first request; *unexplained* is RSS that

@@ -1,9 +1,10 @@
 """Find the component that a traced block belongs to, from the block's frames.
 
 The innermost frame inside the package of a component decides. All other frames are
-skipped: the standard library, libraries, `pb`, `memory`, `client`, `lab`, `cli`,
-tests, and the modules at miniet's root. So the nodes of a `SortedDict` count for
-the component that fills it. A block without such a frame is unattributed.
+skipped: the standard library, libraries, `pb`, `client`, `lab`, `cli`, tests, and
+the modules at miniet's root. So the nodes of a `SortedDict` count for the component
+that fills it. A block without such a frame is unattributed. So is a block that `memory`
+allocates: a measurement must not count for the server that takes it.
 
 A block thus counts for the package that allocated it. That package also keeps the
 block, because components follow two rules: copy incoming data that another component
@@ -32,6 +33,7 @@ mapped database file:
 - Lists and file buffers of the C libraries, and free space inside Python's heap.
 """
 
+import os
 from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import lru_cache
@@ -42,14 +44,16 @@ from miniet.memory.components import Component
 Frame = tuple[str, int]
 """File and line, as tracemalloc reports them."""
 
-_ROOT = Path(__file__).parents[2]
+ROOT = Path(__file__).parents[2]
+"""The directory that holds the `miniet` package."""
+_OWN_FOLDER = f"{Path(__file__).parent}{os.sep}"
 _PACKAGES = {component.value: component for component in Component} | {
     "auth": Component.ENGINE,  # tokens, and the permissions of active users
     "wire": Component.SERVER,  # connections and streams
     "peer": Component.SERVER,  # connections to other members
 }
 _FOLDERS = {
-    f"{_ROOT.joinpath('miniet', package)}{sep}": component
+    f"{ROOT.joinpath('miniet', package)}{sep}": component
     for package, component in _PACKAGES.items()
     for sep in ("/", "\\")
 }
@@ -109,7 +113,16 @@ def owner_of(frames: Sequence[Frame]) -> tuple[Component, Frame] | None:
         component = component_of(frame[0])
         if component is not None:
             return component, frame
+        if frame[0].startswith(_OWN_FOLDER):
+            break
     return None
+
+
+def is_measurement(frames: Sequence[Frame]) -> bool:
+    """Return whether this package allocated a block, to measure memory."""
+    return owner_of(frames) is None and any(
+        file.startswith(_OWN_FOLDER) for file, _ in frames
+    )
 
 
 @lru_cache(maxsize=4096)
@@ -123,4 +136,4 @@ def component_of(file: str) -> Component | None:
 
 def shown_path(file: str) -> str:
     """Return the path of a project file as reports show it: `miniet/raft/log.py`."""
-    return Path(file).relative_to(_ROOT).as_posix()
+    return Path(file).relative_to(ROOT).as_posix()

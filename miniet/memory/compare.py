@@ -1,11 +1,15 @@
 """`compare`: find what has grown between two captures, and on which source line."""
 
-from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, fields
+from collections.abc import Iterable
+from dataclasses import dataclass, fields, replace
 
 from miniet.memory.capture import Capture
 from miniet.memory.components import Component
+from miniet.memory.estimate import estimated_bytes, has_dropped_items
 from miniet.memory.traced import Line, Traced
+from miniet.units import KIB
+
+_NOISE_BYTES = 16 * KIB
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,11 +37,18 @@ class ComponentGrowth:
     lines: tuple[Line, ...]
     """Bytes and blocks by which each line has grown, negative if it has shrunk; the
     largest change in bytes comes first."""
+    untraced_freed_bytes: int = 0
+    """Freed memory that was older than the trace, estimated from the counts."""
 
     @property
     def growth_bytes(self) -> int:
         """The difference in bytes; negative if the component has shrunk."""
-        return self.after_bytes - self.before_bytes
+        return self.after_bytes - self.before_bytes - self.untraced_freed_bytes
+
+    @property
+    def is_estimated(self) -> bool:
+        """Whether `growth_bytes` includes an estimate."""
+        return self.untraced_freed_bytes > 0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -78,11 +89,20 @@ def compare(a: Capture, b: Capture) -> Growth:
             "tracing began after the first capture, so only later growth is shown"
         )
     components, other_growth_bytes = _traced_growth(before, b.traced)
+    if before is not None:
+        components = [_with_untraced_frees(each, a, b) for each in components]
+    components = [each for each in components if each.lines or each.is_estimated]
+    components.sort(key=lambda each: -abs(each.growth_bytes))
+    if estimated := [each.component.label for each in components if each.is_estimated]:
+        notes.append(
+            "memory that was allocated before tracing began has been freed, so the "
+            f"growth is estimated from the counts for: {'; '.join(estimated)}"
+        )
     return Growth(
         seconds=b.time_s - a.time_s,
         counts=_changes(a.counts, b.counts),
         process=_changes(a.process, b.process) if a.process and b.process else (),
-        components=components,
+        components=tuple(components),
         other_growth_bytes=other_growth_bytes,
         notes=tuple(notes),
     )
@@ -100,37 +120,60 @@ def _changes(a: object, b: object) -> tuple[Change, ...]:
 
 def _traced_growth(
     a: Traced | None, b: Traced | None
-) -> tuple[tuple[ComponentGrowth, ...], int]:
+) -> tuple[list[ComponentGrowth], int]:
     if b is None:
-        return (), 0
-    found = []
-    for component in Component:
-        lines = _line_growth(_lines(a, component), _lines(b, component))
-        if lines:
-            before = a.bytes_by_component.get(component, 0) if a else 0
-            after = b.bytes_by_component.get(component, 0)
-            found.append(ComponentGrowth(component, before, after, lines))
-    found.sort(key=lambda growth: -abs(growth.growth_bytes))
-    return tuple(found), b.other_bytes - (a.other_bytes if a else 0)
+        return [], 0
+    found = [
+        ComponentGrowth(
+            component,
+            a.bytes_by_component.get(component, 0) if a else 0,
+            b.bytes_by_component.get(component, 0),
+            line_growth(_lines(a, component), _lines(b, component)),
+        )
+        for component in Component
+    ]
+    return found, b.other_bytes - (a.other_bytes if a else 0)
+
+
+def _with_untraced_frees(
+    growth: ComponentGrowth, a: Capture, b: Capture
+) -> ComponentGrowth:
+    """Add the frees that the counts show and tracemalloc could not see."""
+    assert a.traced is not None
+    component, measured = growth.component, growth.growth_bytes
+    held = estimated_bytes(a.counts)[component]
+    expected = estimated_bytes(b.counts)[component] - held
+    # Items that are older than the trace: at most those that the trace lacks, and at
+    # most those that existed when it began.
+    untraced = held - growth.before_bytes
+    if a.traced.untraced_bytes is not None:
+        untraced = min(untraced, a.traced.untraced_bytes.get(component, 0))
+    freed = measured - expected
+    if 2 * untraced <= held:  # the measurement covers most items
+        freed = min(freed, untraced)
+    if has_dropped_items(component, a.counts, b.counts):
+        is_significant = freed > abs(measured) // 50
+    else:  # items may have been replaced, but a small gap is the estimate's error
+        is_significant = freed > measured // 2 + _NOISE_BYTES
+    if freed > 0 and is_significant:
+        return replace(growth, untraced_freed_bytes=freed)
+    return growth
 
 
 def _lines(traced: Traced | None, component: Component) -> Iterable[Line]:
     return traced.lines.get(component, ()) if traced else ()
 
 
-def _line_growth(a: Iterable[Line], b: Iterable[Line]) -> tuple[Line, ...]:
-    before, after = _by_place(a), _by_place(b)
-    grown = (
-        Line(
-            *place,
-            after.get(place, (0, 0))[0] - before.get(place, (0, 0))[0],
-            after.get(place, (0, 0))[1] - before.get(place, (0, 0))[1],
+def line_growth(a: Iterable[Line], b: Iterable[Line]) -> tuple[Line, ...]:
+    """Return the change of each line from `a` to `b`, the largest first."""
+    grown = {(line.file, line.line): line for line in b}
+    for old in a:
+        new = grown.get((old.file, old.line), Line(old.file, old.line, 0, 0))
+        grown[old.file, old.line] = replace(
+            new,
+            bytes=new.bytes - old.bytes,
+            blocks=new.blocks - old.blocks,
+            source=new.source or old.source,
         )
-        for place in before.keys() | after.keys()
-    )
-    changed = (line for line in grown if line.bytes or line.blocks)
+    changed = (line for line in grown.values() if line.bytes or line.blocks)
     return tuple(sorted(changed, key=lambda x: (-abs(x.bytes), x.file, x.line)))
-
-
-def _by_place(lines: Iterable[Line]) -> Mapping[tuple[str, int], tuple[int, int]]:
-    return {(line.file, line.line): (line.bytes, line.blocks) for line in lines}

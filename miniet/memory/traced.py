@@ -1,7 +1,7 @@
 """`Traced`: bytes that tracemalloc saw, by component and by source line."""
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from miniet.memory.components import Component
 
@@ -15,6 +15,8 @@ class Line:
     line: int
     bytes: int
     blocks: int
+    source: str = field(default="", compare=False)
+    """The text of the line; empty if it holds less than 1 KiB."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -32,11 +34,17 @@ class Traced:
     """Bytes attributed to no component: libraries and the interpreter itself."""
     other_blocks: int
     peak_bytes: int
-    """Highest sum of traced bytes since tracing began."""
+    """Highest sum of traced bytes since tracing began or the peak was reset. It covers
+    the whole process."""
     tracer_bytes: int
     """Size of tracemalloc's own tables; no other value includes them."""
     lines: Mapping[Component, tuple[Line, ...]]
     """Lines of each component, most bytes first."""
+    untraced_bytes: Mapping[Component, int] | None = None
+    """What each component already held when tracing began, estimated from its counts;
+    None if that is unknown. tracemalloc sees neither this memory nor its release."""
+    packed_snapshot: str = field(default="", repr=False)
+    """All blocks with their stacks, for `stacks.unpack`; empty unless requested."""
 
     @property
     def total_bytes(self) -> int:

@@ -15,18 +15,16 @@ import pickle
 import select
 import signal
 import sys
-import time
 import tracemalloc
 import warnings
-from _tracemalloc import _get_traces
-from collections import defaultdict
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from operator import attrgetter
-from typing import Any, NoReturn
+from typing import NoReturn
 
+from miniet.clock import monotonic, time
 from miniet.compiled import INTERPRETED_VARIABLE, CompiledError, is_compiled
-from miniet.memory.attribution import Frame, owner_of, shown_path
+from miniet.memory import stacks
 from miniet.memory.components import Component
 from miniet.memory.traced import Line, Traced
 
@@ -43,7 +41,7 @@ _CHILD_NICENESS = 10
 
 # When tracing began in this process. If Python was started with `-X tracemalloc`, this
 # is the time of this module's import.
-_since_s = time.time()
+_since_s = time()
 
 
 class TracingError(RuntimeError):
@@ -67,7 +65,7 @@ def start(frame_count: int = FRAME_COUNT) -> None:
                 f"{INTERPRETED_VARIABLE}=1"
             )
         tracemalloc.start(frame_count)
-        _since_s = time.time()
+        _since_s = time()
 
 
 def stop() -> None:
@@ -84,21 +82,23 @@ def is_tracing() -> bool:
     return tracemalloc.is_tracing()
 
 
-def read_traced() -> Traced:
+def read_traced(*, with_snapshot: bool = False) -> Traced:
     """Book every traced block to its component, in this process.
 
+    Args:
+        with_snapshot: also fill `Traced.packed_snapshot`.
     Raises:
         TracingError: tracing is off.
-    Memory: 150 bytes per block while it runs. Cost: ten seconds per million blocks,
-        with the GIL, because its own allocations are traced too.
+    Memory: 150 bytes per block while it runs. Cost: a second per million blocks, with
+        the GIL.
     """
-    return _reading()()
+    return _reading(with_snapshot)()
 
 
-def _reading() -> Callable[[], Traced]:
+def _reading(with_snapshot: bool) -> Callable[[], Traced]:
     """Copy the current traces; return a function that books them to components.
 
-    The returned function runs ten times as fast if tracing is switched off before.
+    The returned function runs faster if tracing is switched off before.
     """
     if not tracemalloc.is_tracing():
         raise TracingError(
@@ -109,20 +109,23 @@ def _reading() -> Callable[[], Traced]:
     # Read these first: copying the traces takes memory, which would count here.
     _, peak_bytes = tracemalloc.get_traced_memory()
     tracer_bytes = tracemalloc.get_tracemalloc_memory()
-    traces = _get_traces()
+    traces = stacks.current_traces()
 
     def book() -> Traced:
-        lines, other = _book(traces)
+        lines, other_bytes, other_blocks = stacks.attribute(
+            stacks.sizes_by_stack(traces)
+        )
         return Traced(
             since_s=_since_s,
             frame_count=frame_count,
             bytes_by_component=_sums(lines, attrgetter("bytes")),
             blocks_by_component=_sums(lines, attrgetter("blocks")),
-            other_bytes=other[0],
-            other_blocks=other[1],
+            other_bytes=other_bytes,
+            other_blocks=other_blocks,
             peak_bytes=peak_bytes,
             tracer_bytes=tracer_bytes,
-            lines=lines,
+            lines=stacks.with_source(lines),
+            packed_snapshot=stacks.pack(traces) if with_snapshot else "",
         )
 
     return book
@@ -134,50 +137,9 @@ def _sums(
     return {component: sum(map(figure, found)) for component, found in lines.items()}
 
 
-def _book(
-    traces: Iterable[tuple[Any, ...]],
-) -> tuple[dict[Component, tuple[Line, ...]], list[int]]:
-    """Sum up traces by component and line, most bytes first.
-
-    Blocks allocated at one place share one traceback object, so each place is
-    attributed only once.
-
-    Returns:
-        The lines of each component; [bytes, blocks] that belong to no component.
-    """
-    places: dict[int, list[Any]] = {}
-    for trace in traces:
-        size, frames = trace[1], trace[2]
-        place = places.get(id(frames))
-        if place is None:
-            places[id(frames)] = [size, 1, frames]
-        else:
-            place[0] += size
-            place[1] += 1
-    sums: dict[Component, dict[Frame, list[int]]] = {
-        component: defaultdict(lambda: [0, 0]) for component in Component
-    }
-    other = [0, 0]
-    for size, blocks, frames in places.values():
-        owner = owner_of(frames)
-        total = other if owner is None else sums[owner[0]][owner[1]]
-        total[0] += size
-        total[1] += blocks
-    lines = {
-        component: [
-            Line(shown_path(file), line, *total)
-            for (file, line), total in found.items()
-        ]
-        for component, found in sums.items()
-    }
-    by_size = attrgetter("bytes")
-    return {
-        component: tuple(sorted(found, key=by_size, reverse=True))
-        for component, found in lines.items()
-    }, other
-
-
-def read_traced_apart(seconds_max: float = _APART_S_MAX) -> Traced:
+def read_traced_apart(
+    seconds_max: float = _APART_S_MAX, *, with_snapshot: bool = False
+) -> Traced:
     """Do the work of `read_traced` in a forked process. Call this on a thread.
 
     Redis saves its data in the same way. Other threads stop only during the fork, while
@@ -185,11 +147,12 @@ def read_traced_apart(seconds_max: float = _APART_S_MAX) -> Traced:
     sees the memory as it was at the fork, and needs as much memory again as the traces.
 
     If a fork is not safe, this process reads the traces itself and other threads wait.
-    That is so on Windows, and in a program that imported grpcio before miniet could
-    tell grpcio to start no threads in children.
+    That is so on Windows, and in a program that uses grpcio with its fork support on.
+    Only miniet's commands turn that off.
 
     Args:
         seconds_max: time after which the child is killed.
+        with_snapshot: also fill `Traced.packed_snapshot`.
     Raises:
         TracingError: tracing is off, or the child failed or took too long.
         OSError: the system cannot start another process.
@@ -200,11 +163,11 @@ def read_traced_apart(seconds_max: float = _APART_S_MAX) -> Traced:
             "reading traces"
         )
     if not _can_fork():
-        return read_traced()
+        return read_traced(with_snapshot=with_snapshot)
     receiver, sender = os.pipe()
     try:
-        pid = _fork_reader(receiver, sender)
-        answer = _read_child(pid, receiver, time.monotonic() + seconds_max)
+        pid = _fork_reader(receiver, sender, with_snapshot)
+        answer = _read_child(pid, receiver, monotonic() + seconds_max)
     finally:
         os.close(receiver)
     traced: Traced = pickle.loads(answer)
@@ -219,15 +182,16 @@ def _can_fork() -> bool:
     return "grpc" not in sys.modules or grpc_follows in _GRPC_FALSE
 
 
-def _fork_reader(receiver: int, sender: int) -> int:
+def _fork_reader(receiver: int, sender: int, with_snapshot: bool) -> int:
     # Python warns of a fork while other threads run, because a lock that such a thread
     # holds stays locked in the child. This child takes only one shared lock, that of
     # the allocator, which the C library keeps usable. If the child hangs, it is killed.
-    warnings.filterwarnings("ignore", ".*fork", DeprecationWarning, __name__)
     try:
-        pid = os.fork()
+        with warnings.catch_warnings():
+            warnings.filterwarnings("ignore", ".*fork", DeprecationWarning, __name__)
+            pid = os.fork()
         if pid == 0:
-            _be_the_child(sender)
+            _be_the_child(sender, with_snapshot)
         return pid
     finally:
         os.close(sender)
@@ -239,7 +203,7 @@ def _read_child(pid: int, receiver: int, deadline_s: float) -> bytes:
     poll = select.poll()
     poll.register(receiver, select.POLLIN)
     chunks = []
-    while poll.poll(max(deadline_s - time.monotonic(), 0) * 1000):
+    while poll.poll(max(deadline_s - monotonic(), 0) * 1000):
         chunk = os.read(receiver, _READ_BYTES)
         if not chunk:
             break
@@ -260,7 +224,7 @@ def _read_child(pid: int, receiver: int, deadline_s: float) -> bytes:
     return b"".join(chunks)
 
 
-def _be_the_child(sender: int) -> NoReturn:
+def _be_the_child(sender: int, with_snapshot: bool) -> NoReturn:
     """Read the traces, send them pickled, and end without cleaning anything up."""
     exit_code = 1
     try:
@@ -272,8 +236,8 @@ def _be_the_child(sender: int) -> NoReturn:
             signal.signal(number, signal.SIG_DFL)
         _close_all_but(sender)
         os.nice(_CHILD_NICENESS)
-        book = _reading()
-        # With tracing on, the rest would be ten times as slow.
+        book = _reading(with_snapshot)
+        # With tracing on, the rest would be slower.
         tracemalloc.stop()
         answer = memoryview(pickle.dumps(book()))
         while answer:

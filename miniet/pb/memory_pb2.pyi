@@ -5,12 +5,14 @@ from typing import ClassVar as _ClassVar, Optional as _Optional
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class CaptureRequest(_message.Message):
-    __slots__ = ("label", "reset_peak")
+    __slots__ = ("label", "reset_peak", "with_snapshot")
     LABEL_FIELD_NUMBER: _ClassVar[int]
     RESET_PEAK_FIELD_NUMBER: _ClassVar[int]
+    WITH_SNAPSHOT_FIELD_NUMBER: _ClassVar[int]
     label: str
     reset_peak: bool
-    def __init__(self, label: _Optional[str] = ..., reset_peak: bool = ...) -> None: ...
+    with_snapshot: bool
+    def __init__(self, label: _Optional[str] = ..., reset_peak: bool = ..., with_snapshot: bool = ...) -> None: ...
 
 class CaptureResponse(_message.Message):
     __slots__ = ("json",)

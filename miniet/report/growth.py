@@ -106,7 +106,7 @@ def _components(growth: Growth) -> Sheet:
             found.component.label,
             size(found.before_bytes),
             size(found.after_bytes),
-            signed_size(found.growth_bytes),
+            ("about " if found.is_estimated else "") + signed_size(found.growth_bytes),
         )
         for found in growth.components
     ]

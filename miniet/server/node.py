@@ -17,7 +17,7 @@ from miniet.server.errors import NotRunningError, StartError
 from miniet.server.member.bootstrap import build_member, has_log
 from miniet.server.member.driver import Driver
 from miniet.server.member.leader_calls import LeaderCalls
-from miniet.server.member.tracing import TracingSwitch, read_baseline
+from miniet.server.member.tracing import TracingSwitch, read_memory
 from miniet.server.rpc.admission import admit
 from miniet.server.rpc.calls import MethodCalls, calls_by_path
 from miniet.server.rpc.method import Method
@@ -181,7 +181,9 @@ class Node:
         self._check_running()
         return self._member.statistics()
 
-    async def capture(self, label: str = "") -> "Capture":
+    async def capture(
+        self, label: str = "", *, with_snapshot: bool = False
+    ) -> "Capture":
         """Read the server's counts, its traced memory and the memory of the process.
 
         While tracing is on, a forked process attributes allocations to components.
@@ -191,12 +193,13 @@ class Node:
 
         Args:
             label: a description that is stored in the capture.
+            with_snapshot: fill `Traced.packed_snapshot`.
         Raises:
             NotRunningError: the server is not running.
             RequestError: the process that reads the traces failed.
         """
         self._check_running()
-        return await self._memory_reader().capture(label)
+        return await self._memory_reader().capture(label, with_snapshot=with_snapshot)
 
     async def set_tracing(self, on: bool) -> None:
         """Switch tracemalloc on or off; do nothing if it is already so.
@@ -261,7 +264,7 @@ class Node:
 
             joined = await ids_of_new_member(config, self._certificate_directory())
         self._ports = [each.port for each in listening]
-        await self._start_member(joined)
+        await self._start_member(joined, is_new=is_new)
         # Registered twice: a stop must end the calls while the member can still answer.
         self._to_stop.push_async_callback(self._grpc.stop, _STOP_GRACE_S)
         self._to_stop.push_async_callback(metrics.stop, _STOP_GRACE_S)
@@ -276,12 +279,13 @@ class Node:
             self._calls, partial(self._serve_http, only_status=False)
         )
         metrics.start(partial(self._serve_http, only_status=True))
-        backend = self._member.backend
-        read = partial(read_baseline, backend.path, backend.size_bytes)
-        self._baseline = asyncio.ensure_future(in_thread(read))
+        self._baseline = self._baseline or self._read_baseline()
         self.client_urls = self._listen_client_urls
         self.metrics_urls = self._listen_metrics_urls
         self._is_serving = True
+
+    def _read_baseline(self) -> "asyncio.Future[ProcessMemory | None]":
+        return asyncio.ensure_future(in_thread(partial(read_memory, None)))
 
     async def _wait_serving(self) -> None:
         await self._driver.wait_serving()
@@ -302,7 +306,14 @@ class Node:
             keepalive_timeout_s=config.grpc_keepalive_timeout_s,
         )
 
-    async def _start_member(self, joined: etcdserver_pb2.Metadata | None) -> None:
+    async def _start_member(
+        self, joined: etcdserver_pb2.Metadata | None, *, is_new: bool
+    ) -> None:
+        if not is_new or self._seed is not None:
+            # Before the data is loaded: the replayed raft log and the rebuilt index are
+            # not part of the baseline.
+            self._baseline = self._read_baseline()
+            await self._baseline
         config = self.config
         self._member = build_member(
             config,

@@ -13,6 +13,7 @@ from urllib.parse import urlsplit
 import pytest
 
 import miniet
+from miniet.doctor.parts import Part
 from miniet.memory import tracing
 from miniet.memory.components import Component
 from miniet.memory.counts import Counts
@@ -158,15 +159,23 @@ def test_what_a_cut_of_the_log_has_freed_is_gone_at_once(tmp_path: Path) -> None
             assert after_bytes - before_bytes < 30 * MIB
 
 
-def test_baseline_tells_what_of_the_file_a_restart_has_read(tmp_path: Path) -> None:
-    with miniet.Server(tmp_path) as etcd, ApiClient(etcd.endpoint) as client:
-        for number in range(20):
-            client.put(b"%d" % number, bytes(256 * KIB))
+def test_replayed_raft_log_is_not_part_of_the_baseline(tmp_path: Path) -> None:
+    with miniet.Server(tmp_path / "data") as etcd:
+        for _ in range(40):
+            etcd.client().put("k", bytes(MIB))
+    with ForkedServed(tmp_path / "data") as server:
+        ledger = miniet.diagnose(server.endpoint).ledger
+    sizes = {entry.part: entry.size_bytes for entry in ledger.entries}
+    assert sizes[Part.RAFT_LOG] == pytest.approx(40 * MIB, rel=0.1)
+
+
+@pytest.mark.traced
+def test_replayed_raft_log_is_attributed_to_the_raft_log(tmp_path: Path) -> None:
     with miniet.Server(tmp_path) as etcd:
-        baseline = etcd.capture().baseline
-    assert baseline is not None
-    assert baseline.mapped_bytes is not None
-    assert baseline.mapped_bytes > 20 * 256 * KIB
+        etcd.load({f"{n}": bytes(100 * KIB) for n in range(20)})
+    with miniet.Server(tmp_path, memory_trace=True) as etcd:
+        traced = etcd.capture().traced
+    assert traced.bytes_by_component[Component.RAFT] == pytest.approx(2000 * KIB, 0.05)
 
 
 def test_release_and_its_defaults_are_told() -> None:

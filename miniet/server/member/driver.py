@@ -29,7 +29,7 @@ from miniet.server.member.log_store import LogStore
 from miniet.server.member.ports import Link
 from miniet.server.rpc.pacer import Pacer, pause
 from miniet.server.rpc.recorders import Durations
-from miniet.steps import Steps, Work
+from miniet.steps import Steps, Work, checkpoint
 from miniet.terminal import get_logger
 
 logger = get_logger(__name__)
@@ -448,6 +448,7 @@ class Driver:
     async def _write_and_apply(self, ready: Ready) -> None:
         engine, log = self.engine, self._log
         log.append(ready.hard_state, ready.entries)
+        checkpoint()
         if not (ready.must_sync and log.is_durable):
             # If only the commit index changed, the next sync is soon enough.
             engine.begin_apply(ready)
@@ -540,6 +541,8 @@ class Driver:
         while True:
             await self._compaction.wait()
             self._compaction.clear()
+            if not self.engine.store.compaction_pending:
+                continue  # a turn has set the event during the last compaction
             begun_s = monotonic()
             await self.wait_idle()
             while self._compact_batch():

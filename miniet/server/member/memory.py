@@ -2,16 +2,18 @@
 
 import asyncio
 import os
-import time
+import tracemalloc
 from collections.abc import Collection, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import Protocol
 
+from miniet.clock import time
 from miniet.compiled import CompiledError
 from miniet.memory import tracing
 from miniet.memory.capture import Capture
 from miniet.memory.counts import Counts
+from miniet.memory.estimate import estimated_bytes
 from miniet.memory.process import ProcessMemory, connection_count, reset_peak
 from miniet.memory.traced import Traced
 from miniet.memory.tracing import TracingError
@@ -125,22 +127,26 @@ class MemoryReader:
         self._traced: Traced | None = None
         self._traced_time_s = 0.0
 
-    async def capture(self, label: str = "", *, new_peak: bool = False) -> Capture:
+    async def capture(
+        self, label: str = "", *, new_peak: bool = False, with_snapshot: bool = False
+    ) -> Capture:
         """Read counts, traced memory and the process; requests go on meanwhile.
 
         Args:
             label: what was done before the capture.
-            new_peak: reset the peak of the resident size after this reading.
+            new_peak: reset the peaks of RSS and traced bytes after this reading.
+            with_snapshot: fill `Traced.packed_snapshot`.
         Raises:
             CallError: the process that books the traced blocks failed.
         """
         async with self._reading:
             statistics = self._member.statistics()
-            time_s = time.time()
+            time_s = time()
             process, connections, traced = await in_thread(
-                partial(self._read, new_peak)
+                partial(self._read, new_peak, with_snapshot)
             )
             if traced is not None:
+                traced = replace(traced, untraced_bytes=self._switch.untraced_bytes)
                 self._traced, self._traced_time_s = traced, time_s
                 baseline = self._switch.baseline
             else:
@@ -172,7 +178,12 @@ class MemoryReader:
                 f"miniet: frame_count is {frame_count}; the limit is {FRAME_COUNT_MAX}",
             )
         async with self._reading:
-            work = partial(self._switch.set, on, frame_count, self._path)
+            connections = await in_thread(partial(connection_count, self._ports))
+            statistics = self._member.statistics()
+            counts = Counts.of(statistics, connection_count=connections or 0)
+            work = partial(
+                self._switch.set, on, frame_count, self._path, estimated_bytes(counts)
+            )
             try:
                 await in_thread(work)
             except CompiledError as error:
@@ -201,17 +212,23 @@ class MemoryReader:
         return read_memory(self._path), connection_count(self._ports)
 
     def _read(
-        self, new_peak: bool
+        self, new_peak: bool, with_snapshot: bool
     ) -> tuple[ProcessMemory | None, int | None, Traced | None]:
+        # The reading's own allocations must not count as a peak.
+        _, peak_bytes = tracemalloc.get_traced_memory()
         # Return freed memory to the kernel first, so that RSS does not include it.
         trim()
         process, connections = self._look()
         try:
-            traced = tracing.read_traced_apart() if tracing.is_tracing() else None
+            traced = None
+            if tracing.is_tracing():
+                traced = tracing.read_traced_apart(with_snapshot=with_snapshot)
+                traced = replace(traced, peak_bytes=max(peak_bytes, traced.total_bytes))
         except (TracingError, OSError) as error:
             raise CallError(
                 Code.INTERNAL, f"miniet: cannot read the memory traces: {error}"
             ) from error
         if new_peak:
             reset_peak()
+            tracemalloc.reset_peak()
         return process, connections, traced

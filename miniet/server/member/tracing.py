@@ -4,15 +4,15 @@
 """
 
 import os
+from collections.abc import Mapping
 from tracemalloc import is_tracing
 
 from miniet.memory import tracing
+from miniet.memory.components import Component
 from miniet.memory.process import ProcessMemory, read_process
 from miniet.terminal import get_logger
 
 logger = get_logger(__name__)
-
-_SMALL_FILE_BYTES = 1 << 18
 
 
 class TracingSwitch:
@@ -22,20 +22,30 @@ class TracingSwitch:
     already switched it on, this server uses it and has no baseline.
 
     baseline: memory of the process when this server switched tracing on, else None.
+    untraced_bytes: see `Traced.untraced_bytes`.
     """
 
     def __init__(self) -> None:
         self.baseline: ProcessMemory | None = None
+        # A server that starts under a trace has nothing that is older than the trace.
+        self.untraced_bytes: Mapping[Component, int] | None = (
+            {} if is_tracing() else None
+        )
         self._is_ours = False
 
     def set(
-        self, on: bool, frame_count: int = 0, path: os.PathLike[str] | None = None
+        self,
+        on: bool,
+        frame_count: int = 0,
+        path: os.PathLike[str] | None = None,
+        held_bytes: Mapping[Component, int] | None = None,
     ) -> None:
         """Switch on or off; do nothing if it is already so. May take 200 ms.
 
         Args:
             frame_count: frames kept per block; 0: `tracing.FRAME_COUNT`.
             path: the backend's file, for the baseline.
+            held_bytes: what the components hold now; None before they exist.
         Raises:
             CompiledError: miniet runs compiled, which cannot be traced.
         """
@@ -44,11 +54,11 @@ class TracingSwitch:
         if on:
             baseline = read_memory(path)
             tracing.start(frame_count or tracing.FRAME_COUNT)
-            self.baseline = baseline
+            self.baseline, self.untraced_bytes = baseline, held_bytes or {}
             logger.info("memory tracing enabled; requests are several times slower")
         else:
             tracing.stop()
-            self.baseline = None
+            self.baseline = self.untraced_bytes = None
             logger.info("memory tracing disabled")
         self._is_ours = on
 
@@ -56,16 +66,6 @@ class TracingSwitch:
         """Switch tracing off if this server switched it on."""
         if self._is_ours:
             self.set(False)
-
-
-def read_baseline(path: os.PathLike[str], size_bytes: int) -> ProcessMemory | None:
-    """Read the memory of this process before its first request.
-
-    Args:
-        path, size_bytes: the backend's file. The pages of a small file are not counted
-            apart, because the count varies by more than that.
-    """
-    return read_memory(path if size_bytes >= _SMALL_FILE_BYTES else None)
 
 
 def read_memory(path: os.PathLike[str] | None) -> ProcessMemory | None:

@@ -15,6 +15,7 @@ from miniet.releases import Release
 from miniet.server.rpc.method import Kind, Method
 from miniet.server.rpc.recorders import CallCounters, CallMetrics
 from miniet.server.rpc.rpc_errors import CallError, Code, Status, status_of
+from miniet.steps import checkpoint
 
 
 class MethodCalls:
@@ -95,6 +96,7 @@ class MethodCalls:
     def encode(self, result: Any) -> bytes:
         """Encode and count the result of a unary method."""
         response: bytes = self._encode(result)
+        checkpoint()
         counters, size = self._counters, len(response)
         counters.sent += 1
         if size > counters.sent_bytes_max:
@@ -107,6 +109,7 @@ class MethodCalls:
         responses: list[bytes] = []
         for result in results:
             responses += self._encode(result)
+        checkpoint()
         counters, sizes = self._counters, [*map(len, responses)]
         counters.sent += len(sizes)
         counters.sent_bytes_max = max(counters.sent_bytes_max, *sizes)

@@ -35,7 +35,11 @@ class MemoryService:
     ) -> memory_pb2.CaptureResponse:
         """Read counts, traced memory and the process in one capture."""
         reader = self._memory()
-        capture = await reader.capture(request.label, new_peak=request.reset_peak)
+        capture = await reader.capture(
+            request.label,
+            new_peak=request.reset_peak,
+            with_snapshot=request.with_snapshot,
+        )
         document = json.dumps(capture.to_json(), separators=(",", ":"))
         return memory_pb2.CaptureResponse(json=document.encode())
 

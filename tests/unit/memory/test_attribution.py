@@ -17,7 +17,6 @@ TRANSPARENT = [
     LIBRARY,
     TEST,
     (f"{HOME}/pb/rpc_pb2.py", 1),
-    (f"{HOME}/memory/capture.py", 1),
     (f"{HOME}/client/etcd.py", 1),
     (f"{HOME}/lab/runner.py", 1),
     (f"{HOME}/cli/serve.py", 1),
@@ -37,6 +36,10 @@ def test_the_innermost_frame_of_a_component_decides() -> None:
 def test_what_is_no_component_is_looked_through(frame: tuple[str, int]) -> None:
     assert owner_of([frame, MVCC]) == (Component.MVCC, MVCC)
     assert owner_of([frame]) is None
+
+
+def test_measurement_does_not_count_for_the_component_that_takes_it() -> None:
+    assert owner_of([LIBRARY, (f"{HOME}/memory/tracing.py", 1), MVCC]) is None
 
 
 @pytest.mark.parametrize("component", Component)

@@ -1,0 +1,72 @@
+"""Estimate miniet's Python memory from its counts, for what tracemalloc did not see.
+
+tracemalloc ignores the release of a block that is older than the trace. Without an
+estimate, a compaction would seem to make the index grow.
+
+The sizes are those of 64-bit CPython. `tests/memory/test_trace_accuracy.py` compares
+them with tracemalloc.
+"""
+
+from collections.abc import Mapping
+
+from miniet.memory.components import Component
+from miniet.memory.counts import Counts
+
+# Bytes per item, by field of `Counts`. Slots in hash tables are mostly left out,
+# because the tables do not shrink when items are removed.
+_ITEM_BYTES: Mapping[Component, Mapping[str, int]] = {
+    Component.RAFT: {"raft_entry_count": 137, "raft_payload_bytes": 1},
+    Component.MVCC: {
+        "index_key_count": 120,
+        "index_generation_count": 35,
+        "index_key_bytes": 1,
+        "index_revision_count": 17,
+    },
+    Component.LEASE: {
+        "lease_count": 90,
+        "lease_heap_element_count": 60,
+        "keyed_lease_count": 216,
+        "attached_key_count": 55,
+        "attached_key_bytes": 1,
+    },
+    Component.WATCH: {
+        "stream_count": 1000,
+        "watcher_count": 250,
+        "watcher_key_bytes": 1,
+        "held_event_count": 300,
+        "held_event_bytes": 1,
+    },
+    Component.SERVER: {
+        "connection_count": 5000,
+        "stream_count": 3000,
+        "response_in_flight_bytes": 1,
+    },
+}
+
+# Counts that rise when a component drops items, even if it gains more than it drops.
+_REMOVAL_MARKS = {
+    Component.RAFT: "raft_first_index",
+    Component.MVCC: "compact_revision",
+}
+
+
+def estimated_bytes(counts: Counts) -> dict[Component, int]:
+    """Return the Python memory of the items that each component holds."""
+    return {
+        component: sum(
+            size * getattr(counts, name)
+            for name, size in _ITEM_BYTES.get(component, {}).items()
+        )
+        for component in Component
+    }
+
+
+def has_dropped_items(component: Component, before: Counts, after: Counts) -> bool:
+    """Return whether the counts prove that a component has removed items."""
+    mark = _REMOVAL_MARKS.get(component)
+    if mark and getattr(after, mark) > getattr(before, mark):
+        return True
+    return any(
+        getattr(after, name) < getattr(before, name)
+        for name in _ITEM_BYTES.get(component, ())
+    )

@@ -1,0 +1,106 @@
+"""`PeakFinder`: find the moment at which the server's components held the most.
+
+tracemalloc's own peak is one number for the whole process. It includes the caller's
+copy of a response, and does not show who held the memory. So the server calls
+`steps.checkpoint` wherever its memory can be at a maximum, and the finder attributes
+all blocks there if the process has grown enough for a new peak.
+"""
+
+import time
+import tracemalloc
+from collections.abc import Mapping
+from threading import Lock
+from types import TracebackType
+from typing import Self
+
+from miniet import steps
+from miniet.memory.attribution import owner_of
+from miniet.memory.stacks import Lines, Stack, attribute, current_traces, sizes_by_stack
+
+# A sample takes about a microsecond per block, so a peak must exceed the last one by a
+# margin: the largest of these three. The result is too low by at most that margin.
+_MARGIN_SHARE = 0.03
+_MARGIN_BYTES_PER_BLOCK = 3
+_MARGIN_BYTES_MIN = 16 * 1024
+
+# Below its highest size, the process may grow because the server reuses memory that the
+# caller has freed. Samples that check this may take this much CPU time.
+_RECHECK_S = 1.0
+_RECHECK_SHARE = 0.25
+
+
+class PeakFinder:
+    """Watches the checkpoints of all servers in the process during a `with` block.
+
+    Tracing must be on. Servers pause while the finder takes a sample.
+    """
+
+    def __init__(self) -> None:
+        self._sampling = Lock()  # servers on several threads reach checkpoints
+        self._is_owned: dict[Stack, bool] = {}
+        self._peak: Mapping[Stack, list[int]] = {}
+        # Bytes of the components: at the start, and at the peak.
+        self._start_bytes = self._peak_bytes = 0
+        # Traced bytes of the process: the lowest since the last sample; the rise above
+        # that which could be a new peak; and the size that always deserves a sample.
+        self._low_bytes = self._rise_bytes = self._record_bytes = 0
+        self._began_s = time.process_time()
+        self._recheck_s = 0.0
+
+    def __enter__(self) -> Self:
+        self._sample(is_first=True)
+        steps.add_observer(self._check)
+        return self
+
+    def __exit__(
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        traceback: TracebackType | None,
+    ) -> None:
+        steps.remove_observer(self._check)
+
+    def lines(self) -> Lines:
+        """Return what each line of each component held at the peak."""
+        return attribute(self._peak)[0]
+
+    def _check(self) -> None:
+        traced_bytes = tracemalloc.get_traced_memory()[0]
+        if traced_bytes < self._low_bytes:
+            self._low_bytes = traced_bytes
+        if traced_bytes < self._low_bytes + self._rise_bytes:
+            return
+        if traced_bytes >= self._record_bytes:
+            self._sample()
+            return
+        allowed_s = _RECHECK_S + _RECHECK_SHARE * (time.process_time() - self._began_s)
+        if self._recheck_s < allowed_s:
+            began_s = time.thread_time()
+            self._sample()
+            self._recheck_s += time.thread_time() - began_s
+
+    def _sample(self, *, is_first: bool = False) -> None:
+        with self._sampling:
+            traces = current_traces()
+            block_count, sizes = len(traces), sizes_by_stack(traces)
+            del traces
+            held_bytes = self._held_bytes(sizes)
+            if is_first:
+                self._start_bytes = held_bytes
+            if held_bytes >= self._peak_bytes:
+                self._peak, self._peak_bytes = sizes, held_bytes
+            del sizes
+            margin_bytes = max(
+                round(_MARGIN_SHARE * (self._peak_bytes - self._start_bytes)),
+                _MARGIN_BYTES_PER_BLOCK * block_count,
+                _MARGIN_BYTES_MIN,
+            )
+            self._low_bytes = tracemalloc.get_traced_memory()[0]
+            self._rise_bytes = self._peak_bytes - held_bytes + margin_bytes
+            self._record_bytes = max(self._record_bytes, self._low_bytes + margin_bytes)
+
+    def _held_bytes(self, sizes: Mapping[Stack, list[int]]) -> int:
+        is_owned = self._is_owned
+        for stack in sizes.keys() - is_owned.keys():
+            is_owned[stack] = owner_of(stack) is not None
+        return sum(sum(blocks) for stack, blocks in sizes.items() if is_owned[stack])

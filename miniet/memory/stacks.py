@@ -1,0 +1,115 @@
+"""Group tracemalloc's raw traces by stack, attribute them, and pack them for transfer.
+
+`tracemalloc.Snapshot.statistics` takes ten seconds per million blocks, so this module
+works on the raw traces.
+"""
+
+import json
+import tracemalloc
+import zlib
+from base64 import b64decode, b64encode
+from _tracemalloc import _get_traces
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Mapping
+from dataclasses import replace
+from pathlib import Path
+from typing import cast
+
+from miniet.memory.attribution import ROOT, Frame, is_measurement, owner_of, shown_path
+from miniet.memory.components import Component
+from miniet.memory.traced import Line
+
+Stack = tuple[Frame, ...]
+"""Innermost frame first."""
+Trace = tuple[int, int, Stack, int]
+"""One block: its domain, its size, the recorded frames, and the depth of the stack."""
+Lines = Mapping[Component, tuple[Line, ...]]
+
+_QUOTED_BYTES_MIN = 1024
+
+
+def current_traces() -> list[Trace]:
+    """Return every traced block; the list itself is not traced."""
+    return cast(list[Trace], _get_traces())
+
+
+def sizes_by_stack(traces: Iterable[Trace]) -> dict[Stack, list[int]]:
+    """Return the sizes of the blocks that each stack allocated.
+
+    The loop allocates nothing per block, so it stays fast while tracing is on.
+    """
+    sizes: dict[Stack, list[int]] = defaultdict(list)
+    for trace in traces:
+        sizes[trace[2]].append(trace[1])
+    return sizes
+
+
+def attribute(sizes: Mapping[Stack, list[int]]) -> tuple[Lines, int, int]:
+    """Sum up blocks by component and line.
+
+    Returns:
+        The lines of each component, most bytes first; then the bytes and the number
+        of the blocks that belong to no component.
+    """
+    sums: dict[tuple[Component, Frame] | None, list[int]] = defaultdict(lambda: [0, 0])
+    for stack, blocks in sizes.items():
+        total = sums[owner_of(stack)]
+        total[0] += sum(blocks)
+        total[1] += len(blocks)
+    lines: dict[Component, list[Line]] = {component: [] for component in Component}
+    for owner, (size, count) in sorted(sums.items(), key=lambda item: -item[1][0]):
+        if owner is not None:
+            component, (file, line) = owner
+            lines[component].append(Line(shown_path(file), line, size, count))
+    other_bytes, other_blocks = sums[None]
+    return {c: tuple(found) for c, found in lines.items()}, other_bytes, other_blocks
+
+
+def with_source(lines: Lines) -> Lines:
+    """Add the source text to the lines that matter; a report may be read elsewhere."""
+    texts: dict[str, list[str]] = {}
+
+    def quoted(line: Line) -> Line:
+        if line.bytes < _QUOTED_BYTES_MIN or line.line < 1:
+            return line
+        try:
+            if line.file not in texts:
+                texts[line.file] = Path(ROOT, line.file).read_text("utf-8").split("\n")
+            return replace(line, source=texts[line.file][line.line - 1].strip())
+        except (OSError, IndexError):  # the installation has changed since startup
+            return line
+
+    return {component: tuple(map(quoted, found)) for component, found in lines.items()}
+
+
+def pack(traces: Iterable[Trace]) -> str:
+    """Encode traces as text, without the blocks that measuring itself allocated.
+
+    A snapshot file is a pickle, which a client must not accept from a server. This is
+    compressed JSON: for each stack, the number of blocks of each size.
+    """
+    groups: dict[tuple[int, Stack, int], list[tuple[int, int]]] = defaultdict(list)
+    for (domain, size, stack, depth), count in Counter(traces).items():
+        if not is_measurement(stack):
+            groups[domain, stack, depth].append((size, count))
+    document = json.dumps([(*place, blocks) for place, blocks in groups.items()])
+    return b64encode(zlib.compress(document.encode())).decode()
+
+
+def unpack(packed: str, frame_count: int) -> tracemalloc.Snapshot:
+    """Build a standard snapshot from the result of `pack`.
+
+    Raises:
+        ValueError: the text is damaged.
+    """
+    traces: list[Trace] = []
+    try:
+        for domain, frames, depth, blocks in json.loads(
+            zlib.decompress(b64decode(packed))
+        ):
+            stack = tuple((file, line) for file, line in frames)
+            for size, count in blocks:
+                traces += [(domain, size, stack, depth)] * count
+    except (ValueError, TypeError, zlib.error) as error:
+        raise ValueError(f"the tracemalloc snapshot is damaged: {error}") from error
+    return tracemalloc.Snapshot(tuple(traces), frame_count)
