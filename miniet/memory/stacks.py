@@ -7,8 +7,8 @@ works on the raw traces.
 import json
 import tracemalloc
 import zlib
-from base64 import b64decode, b64encode
 from _tracemalloc import _get_traces
+from base64 import b64decode, b64encode
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
