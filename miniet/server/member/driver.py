@@ -116,7 +116,6 @@ class Driver:
 
     def start(self) -> None:
         """Start the turns and the periodic work on the running event loop."""
-        engine = self.engine
         self._loop = asyncio.get_running_loop()
         self._serving = self._loop.create_future()
         # Start the thread now: a stop needs it, and Python starts none while it exits.
@@ -124,7 +123,7 @@ class Driver:
         self._spawn(self._turns())
         self._spawn(self._every(self._tick_s, self._tick))
         self._spawn(self._every(self._commit_interval_s, self._commit))
-        self._spawn(self._every(_LEASE_PERIOD_S, engine.step_leases))
+        self._spawn(self._expire_leases())
         self._spawn(self._every(_WATCH_PERIOD_S, self._watch_pass))
         self._spawn(self._every(_SLOW_PERIOD_S, self._slow_steps))
         self._spawn(self._every(_PURGE_PERIOD_S, self._log.purge))
@@ -357,25 +356,34 @@ class Driver:
     # ---- turns
 
     async def _turns(self) -> None:
+        # Maintenance and committed entries alternate, so that neither starves.
+        entries_are_next = False
         while True:
             await self._work.wait()
             self._work.clear()
             while True:
                 await self._gather()
-                while self._exclusive and not self.engine.is_applying:
-                    self.engine.begin_exclusive(_reporting(*self._exclusive.pop(0)))
+                if not self.engine.is_applying:
+                    if self._exclusive and not entries_are_next:
+                        self.engine.begin_exclusive(_reporting(*self._exclusive.pop(0)))
+                    entries_are_next = self.engine.is_applying
                 if (ready := self.engine.ready()) is not None:
                     await self._turn(ready)
-                elif not self.engine.is_applying:
+                elif not (self.engine.is_applying or self._exclusive):
                     break
                 if self.engine.is_applying and not await self._step_apply():
                     continue
                 if not self._serving.done() and self.engine.is_serving:
                     self._serving.set_result(None)
+                self._wake_compaction()
                 if self.engine.is_snapshot_due:
                     await self._snapshot()
-            if self.engine.store.compaction_pending:
-                self._compaction.set()
+            self._wake_compaction()
+
+    def _wake_compaction(self) -> None:
+        """Call this after every turn: under load, the turns never pause."""
+        if self.engine.store.compaction_pending:
+            self._compaction.set()
 
     async def _step_apply(self) -> bool:
         """Let others run, then do the engine's next step; True if it was the last."""
@@ -476,6 +484,9 @@ class Driver:
                     await sleep(0)
                     await sleep(0)
                 engine.begin_apply(ready)
+                # With one step per sync, long work would be as slow as the disk.
+                while engine.is_applying and not durable.done():
+                    await self._step_apply()
                 await durable
 
     async def _snapshot(self) -> None:
@@ -502,6 +513,11 @@ class Driver:
         while True:
             await sleep(period_s)
             step()
+
+    async def _expire_leases(self) -> None:
+        while True:
+            await sleep(_LEASE_PERIOD_S)
+            await self.run(self.engine.lease_steps())
 
     def _tick(self) -> None:
         self.engine.tick()

@@ -30,6 +30,7 @@ from miniet.server.member.driver import Driver, settle
 from miniet.server.member.log_store import MemoryLog
 from miniet.server.rpc.recorders import Durations
 from miniet.server.settings.config import Config
+from miniet.steps import step_items
 
 WAIT_S = 10
 
@@ -210,6 +211,54 @@ def test_reads_and_clockwork_go_on_while_the_disk_is_slow() -> None:
             await put
 
     run(claim, clock=clock)
+
+
+def test_a_compaction_runs_although_a_put_arrives_during_every_sync():
+    async def claim(rig):
+        driver, append = rig.driver, rig.log.append
+        revision = await rig.put()
+
+        def append_and_put(hard_state, entries):
+            append(hard_state, entries)
+            driver.engine.propose(RequestKind.PUT, b"\n\1k", lambda _: None)
+
+        rig.log.append = append_and_put
+        request = rpc_pb2.CompactionRequest(revision=revision, physical=True)
+        await driver.propose(RequestKind.COMPACTION, request.SerializeToString())
+        assert driver.engine.store.finished_compact_revision == revision
+
+    run(claim)
+
+
+def test_entries_are_applied_although_maintenance_is_always_queued():
+    async def claim(rig):
+        async def maintain():
+            while not put.done():
+                await rig.driver.run_exclusive(step_items() for _ in range(3))
+
+        put = asyncio.create_task(rig.put())
+        await asyncio.gather(maintain(), maintain(), maintain())
+        assert put.result() == 2
+
+    run(claim)
+
+
+def test_long_work_continues_while_the_log_syncs():
+    async def claim(rig):
+        def maintenance():
+            while rig.log.begun_count == flushes:
+                yield step_items()
+            yield from [step_items()] * 10
+
+        flushes = rig.log.begun_count
+        rig.log.may_go_on.clear()
+        put = asyncio.create_task(rig.put())
+        await rig.driver.run_exclusive(maintenance())
+        assert not put.done()
+        rig.log.may_go_on.set()
+        assert await put == 2
+
+    run(claim)
 
 
 def test_caller_who_left_does_not_disturb_the_others() -> None:
