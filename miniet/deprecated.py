@@ -30,7 +30,7 @@ MOVED_MODULES: dict[str, list[str]] = {
         "miniet.embedded.async_server",
         "miniet.server.node",
     ],
-    "miniet.server.server": ["miniet.embedded.server"],
+    "miniet.server.server": ["miniet.embedded.server", "miniet.embedded.async_server"],
     "miniet.server.bootstrap": ["miniet.server.member.bootstrap"],
     "miniet.server.calls": ["miniet.server.rpc.calls"],
     "miniet.server.clients": ["miniet.server.transport.clients"],

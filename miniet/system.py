@@ -13,6 +13,7 @@ import sys
 from contextlib import suppress
 from functools import cache
 from typing import Any
+from weakref import WeakSet
 
 try:
     import fcntl
@@ -189,6 +190,29 @@ def glibc() -> Any:
 
     library = ctypes.CDLL(None) if _is_linux() else None
     return library if hasattr(library, "malloc_trim") else None
+
+
+_unforked: "WeakSet[socket.socket]" = WeakSet()
+
+
+def keep_from_forks(own: socket.socket) -> socket.socket:
+    """Keep forked children from holding a socket open after this process closes it."""
+    _unforked.add(own)
+    return own
+
+
+def _release_in_child() -> None:
+    # The descriptors stay valid, because the child's objects still refer to them.
+    if descriptors := [each.fileno() for each in _unforked if each.fileno() >= 0]:
+        nothing = os.open(os.devnull, os.O_RDWR)
+        for fd in descriptors:
+            os.dup2(nothing, fd, inheritable=False)
+        os.close(nothing)
+    _unforked.clear()
+
+
+if hasattr(os, "register_at_fork"):  # not on Windows
+    os.register_at_fork(after_in_child=_release_in_child)
 
 
 def reserve_port(port: int) -> socket.socket:

@@ -13,7 +13,8 @@ from google.protobuf.message import Message
 
 from miniet import schema
 from miniet.backend import import_bolt_file, is_bolt_file, open_tree_file
-from miniet.errors import DataError
+from miniet.embedded.arguments import decode_pairs, encode_pairs
+from miniet.errors import DataError, RequestError
 from miniet.keys import prefix_range, to_bytes
 from miniet.pb import rpc_pb2
 from miniet.server.rpc.local_calls import LocalClient
@@ -48,14 +49,9 @@ class RootClient:
 
     async def load(self, data: Mapping[Any, str | bytes], lease: int) -> None:
         """Put each key in order. Types are checked before the first write."""
-        if not hasattr(data, "items"):
-            raise TypeError(
-                f"load() takes a mapping of keys to values, not {type(data).__name__}; "
-                "to restore a saved file, use Server(snapshot=path)"
-            )
         puts = [
-            rpc_pb2.PutRequest(key=to_bytes(key), value=to_bytes(value), lease=lease)
-            for key, value in data.items()
+            rpc_pb2.PutRequest(key=key, value=value, lease=lease)
+            for key, value in encode_pairs(data).items()
         ]
         for start in range(0, len(puts), _PUTS_IN_FLIGHT):
             batch = puts[start : start + _PUTS_IN_FLIGHT]
@@ -71,9 +67,31 @@ class RootClient:
         key, range_end = prefix_range(to_bytes(prefix))
         request = rpc_pb2.RangeRequest(key=key, range_end=range_end)
         found = (await self.call("KV/Range", request)).kvs
-        if isinstance(prefix, bytes):
-            return {kv.key: kv.value for kv in found}
-        return {_text(kv.key): _text(kv.value) for kv in found}
+        return decode_pairs({kv.key: kv.value for kv in found}, prefix)
+
+    async def delete(self, key: str | bytes, prefix: bool) -> int:
+        """Delete a key or a prefix, and return the number of deleted keys."""
+        key, range_end = prefix_range(to_bytes(key)) if prefix else (to_bytes(key), b"")
+        request = rpc_pb2.DeleteRangeRequest(key=key, range_end=range_end)
+        return int((await self.call("KV/DeleteRange", request)).deleted)
+
+    async def compact(self, revision: int | None) -> int:
+        """Compact up to a revision, by default the current one, and return it."""
+        if revision is None:
+            now = await self.call("KV/Range", rpc_pb2.RangeRequest(key=b"\0"))
+            revision = int(now.header.revision)
+        request = rpc_pb2.CompactionRequest(revision=revision, physical=True)
+        await self.call("KV/Compact", request)
+        return revision
+
+    async def can_log_in(self, name: str, password: str) -> bool:
+        """Return whether the server accepts this user and password."""
+        login = rpc_pb2.AuthenticateRequest(name=name, password=password)
+        try:
+            await self.call("Auth/Authenticate", login)
+        except RequestError:
+            return False
+        return True
 
     async def save(self, path: Path) -> None:
         """Write a snapshot; an existing file is replaced only by a complete one."""
@@ -125,7 +143,3 @@ def restore(snapshot: Path, database: Path) -> None:
         error.path = str(snapshot)
         error.remedy = "create a snapshot with `etcdctl snapshot save` or Server.save()"
         raise
-
-
-def _text(data: bytes) -> str:
-    return data.decode(errors="surrogateescape")

@@ -1,16 +1,20 @@
 """Faults that a test injects into one run of an embedded server."""
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
-from contextlib import asynccontextmanager
-from dataclasses import dataclass, replace
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
+from dataclasses import replace
 from difflib import get_close_matches
 from functools import partial
 from typing import Any
 
-from miniet.embedded.time_travel import check_seconds
+from miniet.embedded.arguments import to_seconds
+from miniet.embedded.recorder import Recorder
+from miniet.embedded.results import Failure as Failure
+from miniet.embedded.results import Recording
 from miniet.engine.errors import StoppedError
 from miniet.engine.requests import AlarmAction, AlarmType, RequestKind
+from miniet.errors import RequestError
 from miniet.pb import rpc_pb2
 from miniet.server.member.driver import Driver
 from miniet.server.rpc.calls import MethodCalls
@@ -32,22 +36,11 @@ _MESSAGES = {
 _GRPC_NAMES = {"Get": "Range", "Delete": "DeleteRange", "Transaction": "Txn"}
 
 
-@dataclass(eq=False)
-class Failure:
-    """An injected error. `count` is the number of calls that it has failed."""
-
-    method: str
-    code: Code
-    message: str
-    times: int | None
-    count: int = 0
-
-
 class Faults:
     """The active faults. They may overlap, and each may outlive `clear`.
 
-    Calls are intercepted from the first `slow` or `failing` on; until then, they pay
-    nothing.
+    Calls are intercepted from the first fault or recording that needs it; until then,
+    they pay nothing.
     """
 
     def __init__(
@@ -57,17 +50,25 @@ class Faults:
         self._calls = calls
         self._clients = clients
         self._is_intercepting = False
-        self._failures: dict[Failure, None] = {}
+        self._recorder = Recorder()
+        # For each failure, whether its calls run first.
+        self._failures: dict[Failure, bool] = {}
         # Seconds of each delay, by a future that is done when the delay is lifted.
         self._delays: dict[asyncio.Future[None], float] = {}
         self._outages: set[object] = set()
         self._alarms: set[object] = set()
         self._clear_count = 0
 
+    @property
+    def affects_connections(self) -> bool:
+        """Whether clients may have to reconnect after `clear`."""
+        return bool(self._outages)
+
     async def clear(self) -> None:
         """Undo all faults. Calls that are still delayed fail without running."""
         self._clear_count += 1
         self._failures.clear()
+        self._recorder.clear()
         while self._delays:
             self._delays.popitem()[0].cancel()
         self._outages.clear()
@@ -91,7 +92,7 @@ class Faults:
     @asynccontextmanager
     async def slow(self, seconds: float) -> AsyncIterator[None]:
         """Delay each new call."""
-        check_seconds(seconds)
+        seconds = to_seconds(seconds)
         self._intercept()
         lifted = asyncio.get_running_loop().create_future()
         self._delays[lifted] = seconds
@@ -103,30 +104,58 @@ class Faults:
 
     @asynccontextmanager
     async def failing(
-        self, method: str, code: str, times: int | None, message: str | None
+        self,
+        method: str,
+        code: str,
+        times: int | None,
+        message: str | None,
+        *,
+        is_applied: bool = False,
     ) -> AsyncIterator[Failure]:
-        """Fail new calls of a method."""
-        methods = {path.rpartition("/")[2] for path in self._calls}
+        """Fail new calls of a method, instead of running them or afterwards."""
         if not isinstance(method, str):
             raise TypeError(
-                f"failing() takes one method name, not {method!r}; nest one block for "
+                f"a fault takes one method name, not {method!r}; nest one block for "
                 "each method"
             )
-        if method not in methods:
-            name = _GRPC_NAMES.get(method.title(), method.title())
-            similar = get_close_matches(name, methods) or sorted(methods)
-            raise ValueError(f"unknown method {method!r}; try {', '.join(similar)}")
+        if not self._calls_of(method).is_unary and is_applied:
+            raise ValueError(
+                f"{method} is a stream; use black_hole() or drop_connections() to lose "
+                "its responses"
+            )
         if times is not None and not (isinstance(times, int) and times >= 0):
             raise ValueError(f"times must be an integer of at least 0, not {times!r}")
         status = _code_of(code)
         message = message or _MESSAGES.get(status, "miniet: injected failure")
         failure = Failure(method, status, message, times)
         self._intercept()
-        self._failures[failure] = None
+        self._failures[failure] = is_applied
         try:
             yield failure
         finally:
             self._failures.pop(failure, None)
+
+    def cancel_watches(self, reason: str) -> int:
+        """Cancel all watchers, and return their number; their streams stay open."""
+        if not isinstance(reason, str):
+            raise TypeError(f"reason must be a str, not {reason!r}")
+        watchers = [
+            (stream, watcher.watch_id)
+            for stream in self._driver.engine.watch.streams()
+            for watcher in stream.watchers()
+        ]
+        for stream, watch_id in watchers:
+            stream.cancel(watch_id, reason)
+        return len(watchers)
+
+    def recording(
+        self, methods: Sequence[str]
+    ) -> AbstractAsyncContextManager[Recording]:
+        """Record new calls of these methods, or of all."""
+        for method in methods:
+            self._calls_of(method)
+        self._intercept()
+        return self._recorder.recording(methods)
 
     @asynccontextmanager
     async def no_space(self) -> AsyncIterator[None]:
@@ -152,13 +181,23 @@ class Faults:
         )
         await self._driver.propose(RequestKind.ALARM, request.SerializeToString())
 
+    def _calls_of(self, method: str) -> MethodCalls:
+        """Look up a method by its name; raise `ValueError` with similar names."""
+        methods = {_name(path): calls for path, calls in self._calls.items()}
+        if not isinstance(method, str) or method not in methods:
+            name = str(method).title()
+            similar = get_close_matches(_GRPC_NAMES.get(name, name), methods)
+            names = ", ".join(similar or sorted(methods))
+            raise ValueError(f"unknown method {method!r}; try {names}")
+        return methods[method]
+
     def _intercept(self) -> None:
         if not self._is_intercepting:
             self._is_intercepting = True
             for path, calls in self._calls.items():
-                name = path.rpartition("/")[2]
                 method: Any = calls.method
-                handler = partial(self._handle, name, method.handler)
+                faulty = partial(self._handle, _name(path), method.handler)
+                handler = partial(self._recorder.handle, _name(path), calls, faulty)
                 calls.method = replace(method, handler=handler)
 
     async def _handle(
@@ -169,11 +208,17 @@ class Faults:
             await asyncio.wait([lifted], timeout=seconds)
         if clear_count != self._clear_count:
             raise StoppedError
-        for failure in self._failures:
-            if failure.method == method and failure.count != failure.times:
-                failure.count += 1
-                raise CallError(failure.code, failure.message)
-        return await handler(*arguments)
+        failure = next((each for each in self._failures if each.takes(method)), None)
+        if failure is None:
+            return await handler(*arguments)
+        if self._failures[failure]:
+            with suppress(RequestError):  # a rejection is lost too
+                await handler(*arguments)
+        raise CallError(failure.code, failure.message)
+
+
+def _name(path: str) -> str:
+    return path.rpartition("/")[2]
 
 
 def _code_of(code: str) -> Code:

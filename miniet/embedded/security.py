@@ -1,14 +1,17 @@
 """Generates certificates and creates users for an embedded server."""
 
 import secrets
-from collections.abc import Mapping
+from collections.abc import Collection, Iterator, Mapping
 from pathlib import Path
+from typing import TYPE_CHECKING, Any
 
 from miniet.directories import TemporaryDirectory
-from miniet.embedded.data import RootClient
-from miniet.pb import auth_pb2, rpc_pb2
 from miniet.server.errors import ConfigError
-from miniet.server.rpc.rpc_errors import CallError
+
+if TYPE_CHECKING:
+    from google.protobuf.message import Message
+
+_BCRYPT_COST_MIN = 4
 
 
 class Certificates:
@@ -38,39 +41,76 @@ class Certificates:
         issued.cert_chain_pems[0].write_to_path(self.cert)
         issued.private_key_pem.write_to_path(self.key)
 
-
-def with_root(users: Mapping[str, str] | None) -> dict[str, str]:
-    """Add the user `root`, which authentication requires, unless there are no users."""
-    if not users:
-        return {}
-    if not isinstance(users, Mapping) or not all(
-        text and isinstance(text, str) for pair in users.items() for text in pair
-    ):
-        raise ConfigError('users must map names to passwords: {"app": "secret"}')
-    return {"root": secrets.token_urlsafe(), **users}
+    def settings(self, *, is_mutual: bool) -> dict[str, str]:
+        """Return the settings of a server that uses these files."""
+        files = {"cert_file": self.cert, "key_file": self.key}
+        return files | {"trusted_ca_file": self.ca} if is_mutual else files
 
 
-async def enable_auth(root: RootClient, users: Mapping[str, str]) -> None:
-    """Give each user a role of the same name that may read and write all keys."""
-    all_keys = auth_pb2.Permission(permType="READWRITE", key=b"\0", range_end=b"\0")
-    for name, password in users.items():
-        for method, request in {
-            "RoleAdd": rpc_pb2.AuthRoleAddRequest(name=name),
-            "RoleGrantPermission": rpc_pb2.AuthRoleGrantPermissionRequest(
-                name=name, perm=all_keys
-            ),
-            "UserAdd": rpc_pb2.AuthUserAddRequest(name=name, password=password),
-            "UserGrantRole": rpc_pb2.AuthUserGrantRoleRequest(user=name, role=name),
-        }.items():
-            await root.call(f"Auth/{method}", request)
-    await root.call("Auth/AuthEnable", rpc_pb2.AuthEnableRequest())
+class Users:
+    """The argument `users`.
 
+    Attributes:
+        given: the passwords by name.
+        passwords: the same with `root`, which authentication requires, unless empty.
+        default: the user of `client()`.
+    """
 
-async def can_log_in(root: RootClient, name: str, password: str) -> bool:
-    """Return whether the server accepts this user and password."""
-    login = rpc_pb2.AuthenticateRequest(name=name, password=password)
-    try:
-        await root.call("Auth/Authenticate", login)
-    except CallError:
-        return False
-    return True
+    def __init__(self, given: Mapping[str, str] | None = None) -> None:
+        if given and not (
+            isinstance(given, Mapping)
+            and all(
+                each and isinstance(each, str) for each in (*given, *given.values())
+            )
+        ):
+            raise ConfigError('users must map names to passwords: {"app": "secret"}')
+        self.given = dict(given or {})
+        self.passwords = {"root": secrets.token_urlsafe(), **given} if given else {}
+        self.default = "root" if given else ""
+
+    def __bool__(self) -> bool:
+        return bool(self.given)
+
+    @property
+    def settings(self) -> dict[str, Any]:
+        """Default settings of a server with these users: logins should be fast."""
+        return {"bcrypt_cost": _BCRYPT_COST_MIN} if self else {}
+
+    def login(self, user: str | None, password: str | None) -> tuple[str, str]:
+        """Fill in the defaults of `Server.client`."""
+        user = self.default if user is None else user
+        return user, self.passwords.get(user, "") if password is None else password
+
+    def requests(self) -> Iterator[tuple[str, "Message"]]:
+        """Yield the calls that create the users and enable authentication.
+
+        Each user gets a role of the same name that may read and write all keys.
+        """
+        from miniet.pb import auth_pb2, rpc_pb2
+
+        keys = auth_pb2.Permission(permType="READWRITE", key=b"\0", range_end=b"\0")
+        for name, password in self.passwords.items():
+            yield from {
+                "Auth/RoleAdd": rpc_pb2.AuthRoleAddRequest(name=name),
+                "Auth/RoleGrantPermission": rpc_pb2.AuthRoleGrantPermissionRequest(
+                    name=name, perm=keys
+                ),
+                "Auth/UserAdd": rpc_pb2.AuthUserAddRequest(
+                    name=name, password=password
+                ),
+                "Auth/UserGrantRole": rpc_pb2.AuthUserGrantRoleRequest(
+                    user=name, role=name
+                ),
+            }.items()
+        yield "Auth/AuthEnable", rpc_pb2.AuthEnableRequest()
+
+    def adopt(self, accepted: Collection[str]) -> None:
+        """Use data that already has users; `accepted` are those who could log in."""
+        for name in self.given:
+            if name not in accepted:
+                raise ConfigError(
+                    "the existing data has authentication enabled, and rejects the "
+                    f"user {name!r} with this password; set users= to the existing "
+                    "users and their passwords"
+                )
+        self.default = "root" if "root" in accepted else next(iter(self.given))

@@ -1,8 +1,6 @@
 """Moves a server's clock, and runs the periodic work that becomes due."""
 
 from asyncio.tasks import sleep
-from math import inf
-from numbers import Real
 
 from miniet.clock import monotonic, time
 from miniet.engine.requests import RequestKind
@@ -42,17 +40,8 @@ class MovableClock:
         return self._epoch_s + self.monotonic_s()
 
 
-def check_seconds(seconds: object) -> None:
-    """Reject anything but a finite, non-negative number."""
-    if not isinstance(seconds, Real):
-        raise TypeError(f"seconds must be a number, not {seconds!r}")
-    if not 0 <= float(seconds) < inf:
-        raise ValueError(f"seconds must be finite and at least 0, not {seconds}")
-
-
 async def advance(driver: Driver, clock: MovableClock, seconds: float) -> None:
     """Move the clock, and return when all effects are visible to clients."""
-    check_seconds(seconds)
     engine = driver.engine
     if not engine.is_leader:
         raise ConfigError(
@@ -70,6 +59,14 @@ async def advance(driver: Driver, clock: MovableClock, seconds: float) -> None:
         engine.step_auto_compaction()
         await settle(driver)
     engine.watch.step_progress()
+    driver.kick_watchers()
+
+
+def advance_follower(driver: Driver, clock: MovableClock, seconds: float) -> None:
+    """Move the clock of a member that leaves leases and compaction to its leader."""
+    clock.advance(seconds)
+    driver.engine.auth.tokens.expire()
+    driver.engine.watch.step_progress()
     driver.kick_watchers()
 
 

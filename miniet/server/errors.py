@@ -19,6 +19,10 @@ class StartError(MinietError):
     """The server cannot start now, for example because an address is in use."""
 
 
+class UnsupportedError(MinietError):
+    """A real etcd was asked for something that only miniet can do."""
+
+
 class RemovedError(MinietError):
     """The member was removed from the cluster. Add a new one, without old data."""
 

@@ -149,7 +149,7 @@ class WatchStream:
         self._refuse_if_closed()
         self._answer(STREAM_WATCH_ID, created=True, canceled=True, reason=reason)
 
-    def cancel(self, watch_id: int) -> None:
+    def cancel(self, watch_id: int, reason: str = "") -> None:
         """Cancel a watcher and free its id; an unknown id gets no answer.
 
         Events that are already queued are still sent, before the answer.
@@ -159,7 +159,7 @@ class WatchStream:
         if watcher is not None:
             # Send the canceled answer first: if all other watchers are synced, removing
             # this one sends a progress answer, which must not seem to include it.
-            self._answer(watch_id, canceled=True)
+            self._answer(watch_id, canceled=True, reason=reason)
             self._host.remove_watchers((watcher,))
 
     def request_progress(self) -> None:

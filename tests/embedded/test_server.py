@@ -16,9 +16,9 @@ from pathlib import Path
 import pytest
 
 import miniet
+from miniet import directories
 from miniet.raft import MemoryStorage
 from miniet.releases import release_of
-from miniet.server.member import bootstrap
 from miniet.server.transport.listening import listen
 from tests.support.api_client import ApiClient
 from tests.support.served import wait_until
@@ -33,7 +33,7 @@ def temporary(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     def make_here(prefix: str, dir: str | None) -> str:
         return tempfile.mkdtemp(prefix=prefix, dir=directory)
 
-    monkeypatch.setattr(bootstrap, "mkdtemp", make_here)
+    monkeypatch.setattr(directories, "mkdtemp", make_here)
     return directory
 
 
@@ -251,7 +251,7 @@ def test_memory_only_start_that_fails_takes_its_directory_along(
         (Path(made) / "member").write_text("in the way")
         return made
 
-    monkeypatch.setattr(bootstrap, "mkdtemp", make_obstructed)
+    monkeypatch.setattr(directories, "mkdtemp", make_obstructed)
     with pytest.raises(miniet.StartError, match="member"):
         miniet.Server().start()
     assert list(temporary.iterdir()) == []
@@ -270,6 +270,7 @@ def test_log_that_cannot_be_written_fails_the_start(tmp_path: Path) -> None:
     code = """
 import resource, signal, sys
 import miniet
+from miniet import directories
 # No file may grow, or be written beyond its first bytes.
 signal.signal(signal.SIGXFSZ, signal.SIG_IGN)
 resource.setrlimit(resource.RLIMIT_FSIZE, (100, 100))
@@ -437,6 +438,7 @@ def test_server_never_stopped_is_stopped_with_the_process(tmp_path: Path) -> Non
     code = """
 import os, sys
 import miniet
+from miniet import directories
 servers = [miniet.Server(), miniet.Server(sys.argv[1])]
 for server in servers:
     server.start()

@@ -184,10 +184,10 @@ MUTATIONS = (
     _stream(
         name="watch/cancel-answer-late",
         breaks="progress is answered for a watcher before its end is",
-        old="            self._answer(watch_id, canceled=True)\n"
+        old="            self._answer(watch_id, canceled=True, reason=reason)\n"
         "            self._host.remove_watchers((watcher,))\n",
         new="            self._host.remove_watchers((watcher,))\n"
-        "            self._answer(watch_id, canceled=True)\n",
+        "            self._answer(watch_id, canceled=True, reason=reason)\n",
     ),
     _stream(
         name="watch/progress-of-unsynced",

@@ -1,0 +1,41 @@
+"""Checks the arguments of controls, and reduces them to built-in types."""
+
+from collections.abc import Mapping
+from datetime import timedelta
+from math import inf
+from numbers import Real
+from typing import Any, AnyStr
+
+from miniet.keys import to_bytes
+
+
+def to_seconds(seconds: object) -> float:
+    """Return a duration; reject anything but a finite, non-negative one."""
+    if isinstance(seconds, timedelta):
+        seconds = seconds.total_seconds()
+    if not isinstance(seconds, Real):
+        raise TypeError(f"seconds must be a number, not {seconds!r}")
+    if not 0 <= float(seconds) < inf:
+        raise ValueError(f"seconds must be finite and at least 0, not {seconds}")
+    return float(seconds)
+
+
+def encode_pairs(data: Mapping[Any, str | bytes]) -> dict[bytes, bytes]:
+    """Encode the argument of `load`; raise `TypeError` if any part has a wrong type."""
+    if not hasattr(data, "items"):
+        raise TypeError(
+            f"load() takes a mapping of keys to values, not {type(data).__name__}; "
+            "to restore a saved file, use Server(snapshot=path)"
+        )
+    return {to_bytes(key): to_bytes(value) for key, value in data.items()}
+
+
+def decode_pairs(found: dict[bytes, bytes], prefix: AnyStr) -> dict[AnyStr, AnyStr]:
+    """Return the result of `dump`, as strings of the prefix's type."""
+    if isinstance(prefix, bytes):
+        return found
+    return {_text(key): _text(value) for key, value in found.items()}
+
+
+def _text(data: bytes) -> str:
+    return data.decode(errors="surrogateescape")

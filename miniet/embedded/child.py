@@ -1,0 +1,117 @@
+"""The program of a child process: a `HostedServer` with a pipe as standard input.
+
+The first message sets it up. For a `Server`, that is its `Options`. A member of a
+cluster gets only whether its clock is frozen: it takes the flags of `miniet serve`, and
+starts, logs and stops as that command does. Each further message is a call.
+"""
+
+import asyncio
+import gc
+import os
+import pickle
+import socket
+import sys
+import traceback
+from typing import NoReturn
+
+from miniet.embedded.hosted import HostedServer
+from miniet.embedded.options import Options
+from miniet.embedded.own_clients import OwnClients
+from miniet.embedded.pipe import HEADER, encode
+from miniet.embedded.security import Users
+from miniet.server import serve
+from miniet.server.errors import NotRunningError
+from miniet.server.node import NEW_EVENT_LOOP
+from miniet.system import keep_from_forks, raise_open_files_limit
+
+
+class _ParentsClients(OwnClients):
+    """Notes each `disconnect`; the next reply makes the parent carry it out."""
+
+    def __init__(self) -> None:
+        super().__init__(Users(), None)
+        self._disconnects: list[bool] = []
+
+    def disconnect(self, is_outage: bool = False) -> None:
+        self._disconnects.append(is_outage)
+
+    def take(self) -> list[bool]:
+        taken, self._disconnects = self._disconnects, []
+        return taken
+
+
+class _Child(HostedServer):
+    def __init__(self, options: Options, pipe: socket.socket) -> None:
+        self._parents_clients = _ParentsClients()
+        super().__init__(options, self._parents_clients)
+        self._pipe = pipe
+
+    async def serve_parent(self) -> None:
+        """Run calls concurrently until the parent closes the pipe."""
+        reader, writer = await asyncio.open_connection(sock=self._pipe)
+        running: set[asyncio.Task[None]] = set()
+        try:
+            while True:
+                number, size = HEADER.unpack(await reader.readexactly(HEADER.size))
+                task = asyncio.create_task(
+                    self._reply(number, await reader.readexactly(size), writer)
+                )
+                running.add(task)
+                task.add_done_callback(running.discard)
+        except (asyncio.IncompleteReadError, ConnectionError):
+            pass
+        finally:
+            writer.close()
+
+    async def _reply(
+        self, number: int, request: bytes, writer: asyncio.StreamWriter
+    ) -> None:
+        take = self._parents_clients.take
+        try:
+            result = await self.dispatch(*pickle.loads(request))
+            reply = encode(number, (None, result, take()))
+        except asyncio.CancelledError:
+            stopped = NotRunningError("the server stopped during the call")
+            reply = _error_reply(number, stopped, take())
+        except Exception as error:
+            reply = _error_reply(number, error, take())
+        if not writer.is_closing():
+            writer.write(reply)
+
+
+def _error_reply(number: int, error: Exception, disconnects: list[bool]) -> bytes:
+    try:
+        reply = encode(number, (error, None, disconnects))
+        pickle.loads(reply[HEADER.size :])
+    except Exception:
+        text = "".join(traceback.format_exception(error))
+        return encode(number, (RuntimeError(text), None, disconnects))
+    return reply
+
+
+def _run_server(options: Options, pipe: socket.socket) -> NoReturn:
+    async def run() -> None:
+        server = _Child(options, pipe)
+        await server.serve_parent()
+        await server.shut_down()
+
+    gc.freeze()  # collections can skip the modules
+    gc.set_threshold(*serve.GC_THRESHOLDS)
+    raise_open_files_limit()
+    with asyncio.Runner(loop_factory=NEW_EVENT_LOOP) as runner:
+        runner.run(run())
+    sys.exit()
+
+
+def main() -> NoReturn:
+    """Read the setup from the pipe, and run the server."""
+    pipe = keep_from_forks(socket.socket(fileno=os.dup(0)))
+    with open(os.devnull, "rb") as nothing:
+        os.dup2(nothing.fileno(), 0)
+    _, size = HEADER.unpack(pipe.recv(HEADER.size, socket.MSG_WAITALL))
+    setup = pickle.loads(pipe.recv(size, socket.MSG_WAITALL))
+    _run_server(setup, pipe)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,126 @@
+"""`ChildLink`: reaches a server in a child process, which runs `child`."""
+
+import signal
+from contextlib import suppress
+from dataclasses import replace
+from functools import partial
+from typing import Any
+
+from miniet.embedded.launch import python_command
+from miniet.embedded.link import Link, ServerLink
+from miniet.embedded.options import Options
+from miniet.embedded.own_clients import OwnClients
+from miniet.embedded.process import Process, ProcessGroup
+from miniet.embedded.results import Live
+from miniet.server.errors import NotRunningError
+
+COMMAND = python_command("miniet.embedded.child")
+
+
+class ChildLink(Link):
+    """Sends calls through the pipe of a process; results and errors are copies.
+
+    Args:
+        name: what errors call the server.
+        setup: the first message; see `child`.
+    """
+
+    def __init__(
+        self, process: Process, clients: OwnClients, name: str, setup: object
+    ) -> None:
+        self._process = process
+        self._clients = clients
+        self._name = name
+        self._values: dict[int, Any] = {}  # of the open blocks
+        with suppress(OSError):  # the first call reports that the process has ended
+            process.pipe.send(setup)
+
+    @property
+    def is_open(self) -> bool:
+        return self._process.is_running
+
+    def call(self, name: str, /, *arguments: Any, **keywords: Any) -> Any:
+        return self._ask((name, arguments, keywords), None)
+
+    def probe(self, timeout_s: float, name: str, /, *arguments: Any) -> Any:
+        """Like `call`, but return None if the server is down or does not reply."""
+        with suppress(NotRunningError, TimeoutError):
+            return self._ask((name, arguments, {}), timeout_s)
+        return None
+
+    def call_or_queue(self, name: str, /, *arguments: Any) -> Any:
+        """Like `call`, but a paused server runs it when it resumes."""
+        if not self._process.is_paused:
+            return self.call(name, *arguments)
+        self._process.pipe.send((name, arguments, {}))
+        return None
+
+    def update_values(self) -> None:
+        """Fetch the values of open blocks, before the process stops responding."""
+        for block, value in [*self._values.items()]:
+            if isinstance(value, Live):
+                self._update(block)
+
+    def _ask(self, request: object, timeout_s: float | None) -> Any:
+        process = self._process
+        if process.is_paused and self.is_open:
+            raise NotRunningError(f"{self._name} is paused; call resume() first")
+        try:
+            if not self.is_open:
+                raise BrokenPipeError
+            error, result, disconnects = process.pipe.ask(request, timeout_s)
+        except TimeoutError:
+            raise
+        except OSError:
+            process.end(signal.SIGKILL)
+            raise NotRunningError(
+                f"the process of {self._name} has {process.ending}; call start()"
+            ) from None
+        if disconnects:
+            self._clients.disconnect(is_outage=any(disconnects))
+        if error is not None:
+            raise error
+        return result
+
+    def _value(self, block: int) -> Any:
+        value = self._values[block] = super()._value(block)
+        if isinstance(value, Live):
+            value.update = partial(self._update, block)
+        return value
+
+    def _update(self, block: int) -> None:
+        if (value := self._values.get(block)) is not None:
+            with suppress(NotRunningError):  # the last known state remains
+                vars(value).update(vars(self.call("read_block", block)))
+
+    def _exit(self, block: int, *, has_failed: bool) -> None:
+        value = self._values.pop(block, None)
+        final = self.call_or_queue("exit_block", block, has_failed, value is not None)
+        if final is not None:
+            vars(value).update(vars(final))
+
+
+class ServerProcess(ChildLink, ServerLink):
+    """The child process of a `Server`."""
+
+    def __init__(self, options: Options, clients: OwnClients) -> None:
+        self._group = ProcessGroup()
+        try:
+            process = Process(COMMAND, self._group.id, has_pipe=True)
+        except BaseException:
+            self._group.close()
+            raise
+        # The files of the certificates belong to this process.
+        setup = replace(options, certificates=None)
+        super().__init__(process, clients, "the server", setup)
+
+    def close(self) -> None:
+        try:
+            if self.is_open:
+                self._process.send_signal(signal.SIGCONT)
+                self.update_values()
+                with suppress(NotRunningError):
+                    self.call("shut_down")
+        finally:
+            self._process.end(signal.SIGKILL)
+            self._group.close()

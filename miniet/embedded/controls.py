@@ -1,0 +1,207 @@
+"""`Controls`: the blocking API that a `Server` and each member of a `Cluster` share.
+
+To add a control, implement it in `AsyncServer` and forward it here by name. Its
+arguments and its result must be picklable.
+"""
+
+from abc import ABC, abstractmethod
+from collections.abc import Iterator, Mapping
+from contextlib import AbstractContextManager, contextmanager
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, cast, overload
+
+from miniet.embedded.arguments import decode_pairs, encode_pairs
+from miniet.embedded.link import Link
+from miniet.embedded.results import Failure, Recording
+from miniet.keys import to_bytes
+from miniet.server.errors import NotRunningError
+from miniet.server.settings.keywords import DataDir
+
+if TYPE_CHECKING:
+    from miniet.embedded.trace import MemoryTrace
+    from miniet.memory.capture import Capture
+    from miniet.server.rpc.statistics import ServerStatistics
+
+
+class Controls(ABC):
+    """Data, faults and memory of one server."""
+
+    @abstractmethod
+    def _link(self) -> Link:
+        """Return the link to the server; raise `NotRunningError` without one."""
+
+    def statistics(self) -> "ServerStatistics":
+        """Return exact counts of what each component holds."""
+        return cast("ServerStatistics", self._link().call("statistics"))
+
+    def capture(self, label: str = "") -> "Capture":
+        """Return the counts, the process's memory and any traced memory."""
+        return cast("Capture", self._link().call("capture", label))
+
+    def set_tracing(self, on: bool) -> None:
+        """Turn tracemalloc on or off in the server's process, until reset or stop."""
+        self._link().call("set_tracing", on)
+
+    # ---- data
+
+    def load(self, data: Mapping[Any, str | bytes], *, lease: int = 0) -> None:
+        """Put each key of a mapping in order, with one revision per key.
+
+        Keys and values are `str` or `bytes`. Like the other data methods, this needs no
+        login, is not recorded, and bypasses every fault except `no_space`.
+
+        Raises:
+            RequestError: a put was rejected; other keys may have been written.
+        """
+        self._link().call("load", encode_pairs(data), lease=lease)
+
+    @overload
+    def dump(self, prefix: str = "") -> dict[str, str]: ...
+    @overload
+    def dump(self, prefix: bytes) -> dict[bytes, bytes]: ...
+    def dump(self, prefix: Any = "") -> dict[Any, Any]:
+        """Return the keys under a prefix with their values, in key order.
+
+        As with `os.listdir`, a `str` prefix returns `str`, and `bytes` returns `bytes`.
+        """
+        return decode_pairs(self._link().call("dump", to_bytes(prefix)), prefix)
+
+    def delete(self, key: str | bytes, *, prefix: bool = False) -> int:
+        """Delete a key, or all keys with a prefix; return how many were deleted."""
+        return int(self._link().call("delete", to_bytes(key), prefix=prefix))
+
+    def compact(self, revision: int | None = None) -> int:
+        """Discard the history before a revision, by default the current one.
+
+        Returns:
+            that revision.
+        Raises:
+            RequestError: the revision is already compacted, or is in the future.
+        """
+        return int(self._link().call("compact", revision))
+
+    def save(self, path: DataDir) -> None:
+        """Write a file for `Server(snapshot=path)` or `etcdutl snapshot restore`."""
+        self._link().call("save", Path(path).absolute())
+
+    # ---- faults; each lasts until its block ends, or until `reset` or `stop`
+
+    def unreachable(self) -> AbstractContextManager[None]:
+        """Drop current and new connections; gRPC clients see UNAVAILABLE.
+
+        The server keeps its data, and leases keep expiring.
+        """
+        return self._link().within("unreachable")
+
+    def slow(self, seconds: float) -> AbstractContextManager[None]:
+        """Delay each new call (in wall-clock seconds); open streams are unaffected."""
+        return self._link().within("slow", seconds)
+
+    def failing(
+        self,
+        method: str,
+        code: str = "UNAVAILABLE",
+        *,
+        times: int | None = None,
+        message: str | None = None,
+    ) -> AbstractContextManager[Failure]:
+        """Fail new calls of a method without running them.
+
+        With `as failure`, `failure.count` is the number of failed calls.
+
+        Args:
+            method: a gRPC method, such as `Put`, `Range`, `Txn` or `Watch`.
+            code: the name of a gRPC status code.
+            times: how many calls fail; by default, all.
+            message: defaults to a text that etcd sends with this code.
+        """
+        return self._link().within(
+            "failing", method, _name_of(code), times=times, message=message
+        )
+
+    def losing_responses(
+        self,
+        method: str,
+        code: str = "UNAVAILABLE",
+        *,
+        times: int | None = None,
+        message: str | None = None,
+    ) -> AbstractContextManager[Failure]:
+        """Run new calls of a method, but send an error instead of the response.
+
+        The client cannot tell this from `failing`, whose arguments it has. A client
+        that simply retries applies its write twice.
+        """
+        return self._link().within(
+            "losing_responses", method, _name_of(code), times=times, message=message
+        )
+
+    def no_space(self) -> AbstractContextManager[None]:
+        """Raise the NOSPACE alarm: puts and grants fail, reads and deletes work."""
+        return self._link().within("no_space")
+
+    def drop_connections(self) -> None:
+        """Drop all client connections once; open calls fail with UNAVAILABLE."""
+        self._link().call("drop_connections")
+
+    def cancel_watches(self, reason: str = "") -> int:
+        """Cancel every open watcher once, and return their number.
+
+        Each gets a response with `canceled` set and `reason` as its `cancel_reason`,
+        and then no more events. Its stream stays open.
+        """
+        return int(self._link().call("cancel_watches", reason))
+
+    def recording(self, *methods: str) -> AbstractContextManager[Recording]:
+        """Record the calls that begin during a block, including those that fail.
+
+            with etcd.recording("Put") as calls:
+                ...
+            assert [call.code for call in calls] == ["UNAVAILABLE", "OK"]
+
+        Args:
+            methods: the gRPC methods to record; by default, all.
+        """
+        return self._link().within("recording", *methods)
+
+    # ---- memory
+
+    def trace_memory(self) -> "AbstractContextManager[MemoryTrace]":
+        """Trace the server's allocations in a block, and their peak.
+
+            with etcd.trace_memory() as trace:
+                ...
+            print(trace)
+
+        tracemalloc slows down the server's process and covers all servers in it.
+
+        Raises:
+            RequestError: miniet is compiled, so tracemalloc cannot attribute memory.
+        """
+        return self._measuring("trace_memory")
+
+    def memory_budget(self, limit: str | int) -> AbstractContextManager[None]:
+        """Assert that a block's writes would grow a real etcd by at most `limit`.
+
+        Args:
+            limit: bytes, or a size such as `"20 MiB"`.
+        Raises:
+            AssertionError: the estimated growth exceeds `limit`. The message lists
+                the growth by component and key prefix.
+        """
+        return self._measuring("memory_budget", limit)
+
+    @contextmanager
+    def _measuring(self, name: str, *arguments: Any) -> Iterator[Any]:
+        link = self._link()
+        with link.within(name, *arguments) as value:
+            yield value
+            if not link.is_open:
+                raise NotRunningError(
+                    "the server stopped while its memory was measured"
+                )
+
+
+def _name_of(code: str) -> str:
+    """Accept `grpc.StatusCode` members, which a child would need grpcio for."""
+    return str(getattr(code, "name", code))

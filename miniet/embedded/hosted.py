@@ -1,0 +1,151 @@
+"""`HostedServer`: the `AsyncServer` at the far end of a `Link`."""
+
+import asyncio
+import tracemalloc
+from collections.abc import Mapping, Sequence
+from contextlib import AbstractAsyncContextManager
+from inspect import isawaitable
+from itertools import count
+from typing import Any
+
+from miniet.embedded import time_travel
+from miniet.embedded.async_server import AsyncServer
+from miniet.embedded.link import Listeners
+from miniet.embedded.options import Options
+from miniet.embedded.own_clients import OwnClients
+from miniet.embedded.security import Users
+from miniet.errors import RequestError
+from miniet.server.errors import StartError
+
+
+class HostedServer(AsyncServer):
+    """Adds what `Server` and `Cluster` need besides the public methods."""
+
+    def __init__(self, options: Options, clients: OwnClients) -> None:
+        self._prepare(options, clients)
+        self._starting: asyncio.Task[None] | None = None
+        self._blocks: dict[int, tuple[AbstractAsyncContextManager[Any], Any]] = {}
+        self._block_numbers = count()
+
+    async def dispatch(
+        self, name: str, arguments: Sequence[Any], keywords: Mapping[str, Any]
+    ) -> Any:
+        """Call a method by name."""
+        return await _result_of(getattr(self, name)(*arguments, **keywords))
+
+    # ---- lifecycle
+
+    async def start_up(self, previous: Listeners | None) -> tuple[Listeners, str]:
+        """Start on the ports of an earlier run; return them and the default user."""
+        if previous is not None:
+            self._listen_client_urls = previous.client_urls
+            self._listen_metrics_urls = previous.metrics_urls
+        starting = self._starting = asyncio.ensure_future(self.start())
+        await asyncio.wait([starting])
+        if starting.cancelled():
+            raise StartError("the server was stopped during startup")
+        starting.result()
+        listeners = Listeners(
+            client_urls=self.client_urls,
+            metrics_urls=self.metrics_urls,
+            host=self.host,
+            port=self.port,
+            endpoint=self.endpoint,
+        )
+        return listeners, self._users.default
+
+    async def shut_down(self) -> None:
+        """Stop, even during a startup that waits for other members."""
+        starting, self._starting = self._starting, None
+        if starting is not None and starting.cancel():
+            await asyncio.wait([starting])
+        try:
+            await self.stop()
+        finally:
+            self._blocks.clear()
+
+    def is_up(self) -> bool:
+        """Return `is_running`."""
+        return self.is_running
+
+    def is_tracing(self) -> bool:
+        """Return whether tracemalloc is on in the server's process."""
+        return tracemalloc.is_tracing()
+
+    # ---- blocks
+
+    async def enter_block(
+        self, name: str, arguments: Sequence[Any], keywords: Mapping[str, Any]
+    ) -> int:
+        """Enter the context that a method returns, and return its number."""
+        context = getattr(self, name)(*arguments, **keywords)
+        block = next(self._block_numbers)
+        self._blocks[block] = context, await context.__aenter__()
+        return block
+
+    def read_block(self, block: int) -> Any:
+        """Return the value of a block."""
+        return self._blocks[block][1]
+
+    async def call_block(self, block: int, name: str, *arguments: Any) -> Any:
+        """Call a method of a block's value."""
+        return await _result_of(getattr(self.read_block(block), name)(*arguments))
+
+    async def exit_block(self, block: int, has_failed: bool, wants_value: bool) -> Any:
+        """Exit a block, and optionally return its final value."""
+        context, value = self._blocks.pop(block)
+        if has_failed:
+            # A stand-in: KeyboardInterrupt or SystemExit would end the event loop.
+            await context.__aexit__(Exception, Exception(), None)
+        else:
+            await context.__aexit__(None, None, None)
+        return value if wants_value else None
+
+    # ---- a member of a cluster; no fault or login is in the way of these
+
+    def member_status(self) -> dict[str, int] | None:
+        """Return the fields of `MemberStatus`, or None during startup."""
+        if not self.is_running:
+            return None
+        engine = self._member.engine
+        return {
+            "member_id": engine.config.member.member_id,
+            "leader_id": engine.leader_id,
+            "term": engine.term,
+            "applied_index": engine.applied_index,
+        }
+
+    async def is_serving(self, timeout_s: float) -> bool:
+        """Return whether a linearizable read succeeds in time."""
+        if not self.is_running or not self._member.engine.leader_id:
+            return False
+        try:
+            await asyncio.wait_for(self._driver.read_point(), timeout_s)
+        except (RequestError, TimeoutError):
+            return False
+        return True
+
+    async def advance_member(self, seconds: float) -> None:
+        """Move the clock; only a leader has more to do."""
+        if not self.is_running:
+            self._movable_clock.advance(seconds)
+        elif self._member.engine.is_leader:
+            await self.advance(seconds)
+        else:
+            time_travel.advance_follower(self._driver, self._movable_clock, seconds)
+
+    async def restore_member(self) -> None:
+        """Undo faults and clock changes."""
+        self._movable_clock.reset()
+        if self.is_running:
+            await self._clear_faults()
+
+    async def add_users(self, users: Users) -> str:
+        """Create or check the cluster's `Users`, and return the default user."""
+        self._check_running()
+        await self._add_users(users)
+        return users.default
+
+
+async def _result_of(returned: Any) -> Any:
+    return await returned if isawaitable(returned) else returned

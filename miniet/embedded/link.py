@@ -1,0 +1,69 @@
+"""`Link`: how the blocking API reaches one run of a server."""
+
+from abc import ABC, abstractmethod
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+from typing import Any
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Listeners:
+    """Where a running server listens; see `Server` for the fields."""
+
+    client_urls: tuple[str, ...]
+    metrics_urls: tuple[str, ...]
+    host: str
+    port: int
+    endpoint: str
+
+
+class Link(ABC):
+    """Calls the methods of a `HostedServer` by name; any thread may use it."""
+
+    @property
+    @abstractmethod
+    def is_open(self) -> bool:
+        """Whether the server is there. In a forked child it never is."""
+
+    @abstractmethod
+    def call(self, name: str, /, *arguments: Any, **keywords: Any) -> Any:
+        """Call a method and return its result."""
+
+    @contextmanager
+    def block(self, name: str, /, *arguments: Any, **keywords: Any) -> Iterator[int]:
+        """Enter the context that a method returns; a stop exits it early.
+
+        Yields the number that stands for the block in further calls.
+        """
+        block = self.call("enter_block", name, arguments, keywords)
+        try:
+            yield block
+        except GeneratorExit:
+            raise  # abandoned; the garbage collector may be on the server's thread
+        except BaseException:
+            if self.is_open:
+                self._exit(block, has_failed=True)
+            raise
+        if self.is_open:
+            self._exit(block, has_failed=False)
+
+    @contextmanager
+    def within(self, name: str, /, *arguments: Any, **keywords: Any) -> Iterator[Any]:
+        """Like `block`, but yield the value of the context."""
+        with self.block(name, *arguments, **keywords) as block:
+            yield self._value(block)
+
+    def _value(self, block: int) -> Any:
+        return self.call("read_block", block)
+
+    def _exit(self, block: int, *, has_failed: bool) -> None:
+        self.call("exit_block", block, has_failed, False)
+
+
+class ServerLink(Link):
+    """A link that owns the thread or process at its far end."""
+
+    @abstractmethod
+    def close(self) -> None:
+        """Stop the server and release everything; raise the error if a write failed."""

@@ -1,0 +1,57 @@
+"""`OwnClients`: the clients that `client()` returns for one server or member."""
+
+import sys
+from typing import TYPE_CHECKING
+
+from miniet.embedded.security import Certificates, Users
+
+if TYPE_CHECKING:
+    from miniet.client.etcd import SharedClient
+
+
+class OwnClients:
+    """One client per login. They live in the test's process, wherever the server runs.
+
+    had_outage: whether connections were refused since the last `wait_out_backoff`.
+    """
+
+    def __init__(self, users: Users, certificates: Certificates | None) -> None:
+        self._users = users
+        self._certificates = certificates
+        self._clients: dict[tuple[str, str], SharedClient] = {}
+        self.had_outage = False
+
+    def get(self, url: str, user: str | None, password: str | None) -> "SharedClient":
+        """Return the client of a user; see `Server.client`."""
+        # Imported here because it brings grpcio along.
+        from miniet.client.credentials import Credentials
+        from miniet.client.etcd import SharedClient
+
+        login = self._users.login(user, password)
+        if login not in self._clients:
+            own = self._certificates
+            credentials = Credentials(
+                cacert=own.ca if own else "",
+                cert=own.cert if own else "",
+                key=own.key if own else "",
+                # The port is this program's own, whoever signed its certificate.
+                insecure_skip_tls_verify=not own and url.startswith("https:"),
+                user=login[0],
+                password=login[1],
+            )
+            self._clients[login] = SharedClient(url, credentials=credentials)
+        return self._clients[login]
+
+    def disconnect(self, is_outage: bool = False) -> None:
+        """Make the clients reconnect without waiting for gRPC's backoff."""
+        self.had_outage |= is_outage
+        for client in [*self._clients.values()]:
+            client.close()
+
+    def wait_out_backoff(self, url: str) -> None:
+        """After an outage, wait until the program's other clients can reconnect."""
+        if self.had_outage and url.startswith("http:") and "grpc" in sys.modules:
+            from miniet.client.channel import wait_out_backoff
+
+            wait_out_backoff(url.removeprefix("http://"))
+        self.had_outage = False

@@ -1,0 +1,135 @@
+"""Calls between a process and its child, over a socket pair.
+
+The pair has no address, so no other process can connect to it. That is what makes it
+safe to send pickles. Each message is a header with the number of the call and the size
+of the pickle, then the pickle. Calls may overlap, and replies come in any order.
+"""
+
+import io
+import pickle
+import selectors
+import socket
+import struct
+import threading
+from contextlib import suppress
+from itertools import count
+from typing import Any
+
+from miniet.errors import MinietError
+
+HEADER = struct.Struct("!QQ")
+_READ_BYTES = 1 << 16
+
+
+class _Pickler(pickle.Pickler):
+    def reducer_override(self, value: Any) -> Any:
+        # By default pickle calls an error's class with its `args`, which for most of
+        # miniet's errors are not the constructor's arguments.
+        if isinstance(value, MinietError):
+            return _new_error, (type(value), value.args), vars(value)
+        return NotImplemented
+
+
+def _new_error(kind: type[MinietError], arguments: tuple[Any, ...]) -> MinietError:
+    error = kind.__new__(kind)
+    error.args = arguments
+    return error
+
+
+def encode(number: int, value: object) -> bytes:
+    """Return the message with this value."""
+    body = io.BytesIO()
+    _Pickler(body).dump(value)
+    return HEADER.pack(number, body.tell()) + body.getvalue()
+
+
+class Pipe:
+    """The blocking end of the pair. It needs no thread: a waiting caller reads."""
+
+    def __init__(self, end: socket.socket) -> None:
+        end.settimeout(None)  # the program may have set a default
+        self._socket = end
+        self._numbers = count()
+        self._sending = threading.Lock()
+        self._received = bytearray()
+        self._changed = threading.Condition()
+        self._is_reading = False
+        # A key for each call that waits; the value is its reply, once that is here.
+        self._replies: dict[int, bytes | None] = {}
+
+    def send(self, request: object, number: int | None = None) -> None:
+        """Send a request without waiting for the reply."""
+        message = encode(next(self._numbers) if number is None else number, request)
+        with self._sending:
+            try:
+                self._socket.sendall(message, getattr(socket, "MSG_NOSIGNAL", 0))
+            except BaseException:  # no message can follow half of one
+                self.close()
+                raise
+
+    def ask(self, request: object, timeout_s: float | None = None) -> Any:
+        """Send a request and return the reply.
+
+        Raises:
+            TimeoutError: nothing arrived for `timeout_s`.
+            OSError: one end is closed.
+        """
+        number = next(self._numbers)
+        self._replies[number] = None
+        try:
+            self.send(request, number)
+            while (reply := self._replies[number]) is None:
+                self._read_or_wait(number, timeout_s)
+        finally:
+            with self._changed:
+                del self._replies[number]
+        return pickle.loads(reply)
+
+    def receive(self) -> tuple[int, bytes]:
+        """Return the number and the pickle of the next message."""
+        received = self._received
+        while True:
+            if len(received) >= HEADER.size:
+                number, size = HEADER.unpack_from(received)
+                if len(received) >= (end := HEADER.size + size):
+                    body = bytes(received[HEADER.size : end])
+                    del received[:end]
+                    return number, body
+            if not (data := self._socket.recv(_READ_BYTES)):
+                raise BrokenPipeError("the other process has closed the pipe")
+            received += data
+
+    def close(self) -> None:
+        """Close this end; calls that still wait fail."""
+        with suppress(OSError):
+            self._socket.shutdown(socket.SHUT_RDWR)
+        self._socket.close()
+
+    def _read_or_wait(self, number: int, timeout_s: float | None) -> None:
+        with self._changed:
+            if self._replies[number] is not None:
+                return
+            if self._is_reading:
+                if not self._changed.wait(timeout_s):
+                    raise TimeoutError
+                return
+            self._is_reading = True
+        try:
+            if timeout_s is not None and not self._received:
+                _wait_readable(self._socket, timeout_s)
+            answered, reply = self.receive()
+            with self._changed:
+                if answered in self._replies:  # else its caller has given up
+                    self._replies[answered] = reply
+        finally:
+            with self._changed:
+                self._is_reading = False
+                self._changed.notify_all()
+
+
+def _wait_readable(end: socket.socket, timeout_s: float) -> None:
+    # Not `settimeout`, which would also apply to another thread's `sendall`.
+    with selectors.DefaultSelector() as selector:
+        selector.register(end, selectors.EVENT_READ)
+        if not selector.select(timeout_s):
+            raise TimeoutError

@@ -1,0 +1,121 @@
+"""Child processes that end with this program, even if it is killed."""
+
+import os
+import signal
+import socket
+import subprocess
+from collections.abc import Mapping, Sequence
+from typing import IO
+
+from miniet.embedded.pipe import Pipe
+from miniet.server.errors import StartError
+from miniet.system import keep_from_forks
+
+STOP_S_MAX = 30.0
+_KILL_GROUP = ("/bin/sh", "-c", "read line; kill -9 0")
+
+
+class Process:
+    """A child process. In a forked copy of this program, it counts as ended.
+
+    pipe: for calls, if the child was started with one as its standard input.
+    is_paused: whether it was sent SIGSTOP and no SIGCONT.
+    """
+
+    def __init__(
+        self,
+        command: Sequence[str],
+        process_group: int,
+        *,
+        has_pipe: bool = False,
+        output: IO[bytes] | int | None = None,
+        environment: Mapping[str, str] | None = None,
+    ) -> None:
+        """Start the process; raise `StartError` if the program cannot run."""
+        self._owner_pid = os.getpid()
+        self.is_paused = False
+        # The user's ETCD_ variables are meant for another server.
+        inherited = {
+            name: value
+            for name, value in os.environ.items()
+            if not name.startswith(("ETCD_", "ETCDCTL_"))
+        }
+        ours, theirs = map(keep_from_forks, socket.socketpair())
+        self.pipe = Pipe(ours)
+        with theirs:
+            # gevent forks to start a program, and makes its sockets non-blocking.
+            stdin = os.dup(theirs.fileno())
+            try:
+                os.set_blocking(stdin, True)
+                self._popen = subprocess.Popen(
+                    command,
+                    stdin=stdin if has_pipe else subprocess.DEVNULL,
+                    stdout=output,
+                    stderr=output,
+                    env=inherited | dict(environment or {}),
+                    process_group=process_group,
+                )
+            except OSError as error:
+                self.pipe.close()
+                raise StartError(str(error)) from error
+            finally:
+                os.close(stdin)
+        self.pid = self._popen.pid
+
+    @property
+    def is_running(self) -> bool:
+        """Whether the process exists, even if it is paused."""
+        return self._popen.poll() is None and self._owner_pid == os.getpid()
+
+    @property
+    def ending(self) -> str:
+        """How the process ended, such as `ended by SIGKILL`."""
+        code = self._popen.poll() or 0
+        if code < 0:
+            return f"ended by {signal.Signals(-code).name}"
+        return f"ended with exit code {code}"
+
+    def send_signal(self, number: signal.Signals) -> None:
+        """Send a signal; do nothing if the process has ended."""
+        if self.is_running:
+            self._popen.send_signal(number)
+            if number in (signal.SIGSTOP, signal.SIGCONT):
+                self.is_paused = number == signal.SIGSTOP
+
+    def wait(self, timeout_s: float) -> bool:
+        """Return whether the process ends within `timeout_s`."""
+        try:
+            self._popen.wait(timeout_s)
+        except subprocess.TimeoutExpired:
+            return False
+        return True
+
+    def end(self, number: signal.Signals = signal.SIGTERM) -> None:
+        """Send a signal and wait; kill the process if it does not end in time."""
+        if self.is_running:
+            self.send_signal(number)
+            self.send_signal(signal.SIGCONT)  # a paused process does not see SIGTERM
+            if number == signal.SIGKILL or not self.wait(STOP_S_MAX):
+                self._popen.kill()
+                self._popen.wait()
+        self.pipe.close()
+
+
+class ProcessGroup:
+    """A process group that is killed when this program ends, however it ends.
+
+    Its leader waits for the end of a pipe that only this process holds. Ctrl-C does not
+    reach the group, so the program can stop its members in order.
+
+    id: for the `process_group` of a `Process`.
+    """
+
+    def __init__(self) -> None:
+        self._leader = Process(_KILL_GROUP, 0, has_pipe=True, output=subprocess.DEVNULL)
+        self.id = self._leader.pid
+
+    def close(self) -> None:
+        """Kill all processes of the group."""
+        if self._leader.is_running:
+            os.killpg(self.id, signal.SIGKILL)
+        self._leader.end(signal.SIGKILL)
