@@ -10,9 +10,9 @@ import click
 
 from miniet.cli.bounds import hide_bounds
 from miniet.cli.reading import (
-    Reader,
     credentials_options,
     give_up,
+    read_member,
     require_counts,
     wal_dir_option,
 )
@@ -20,8 +20,10 @@ from miniet.cli.target import drop_userinfo, read_files
 from miniet.cli.types import Count
 from miniet.client import Credentials
 from miniet.doctor.case import Case
-from miniet.doctor.limit import limits_of
+from miniet.doctor.diagnosis import diagnose
+from miniet.doctor.limit import Sizing
 from miniet.errors import MinietError
+from miniet.evidence import Evidence
 from miniet.evidence.formats.documents import load_json
 from miniet.memory.capture import FORMAT, Capture
 from miniet.memory.counts import Counts
@@ -37,6 +39,7 @@ from miniet.predict import (
     profile_of,
     under_release,
 )
+from miniet.predict.raft_log import WriteRate
 from miniet.predict.workload import SIZES
 from miniet.quantities import parse_size
 from miniet.releases import DEFAULT_RELEASE
@@ -177,6 +180,15 @@ def _workload_options(function: Callable[..., None]) -> Callable[..., None]:
         "--limit. [default: 1]"
     ),
 )
+@click.option(
+    "--write-rate",
+    type=hide_bounds(Count(0, 2**31 - 1)),
+    metavar="N",
+    help=(
+        "Highest number of writes per second; used by --limit for a cluster. "
+        "[default: from the server's metrics]"
+    ),
+)
 @click.option("--json", "as_json", is_flag=True, help="Print JSON.")
 @wal_dir_option
 @credentials_options
@@ -194,6 +206,7 @@ def command(
     credentials: Credentials,
     wants_limit: bool,
     listing_clients: int,
+    write_rate: int | None,
     as_json: bool,
     **settings: int | None,
 ) -> None:
@@ -223,19 +236,21 @@ def command(
                 "options, such as --puts"
             )
         subject: _Load | _Captured
-        if server:
-            server = drop_userinfo(server)
-            capture, _ = Reader(server, credentials=credentials).try_read()
-            subject = _Captured.of(capture, server, emulate, flags, peers)
-        elif path:
-            capture = read_files(path, wal_dir=wal_dir)
-            subject = _Captured.of(capture, path, emulate, flags, peers)
+        if source := drop_userinfo(server) if server else path:
+            # For a limit, read what `miniet doctor` reads.
+            evidence = read_member(
+                source if server or source == "-" else Path(source),
+                credentials=credentials,
+                wal_dir=wal_dir,
+                keys=wants_limit,
+            )
+            subject = _Captured.of(evidence, source, emulate, flags, peers)
         elif counts_file:
             subject = _read_counts(counts_file, emulate, flags, peers)
         else:
             subject = _Load.of(workload_file, given, emulate, flags, peers)
         if wants_limit:
-            limit = subject.limit(listing_clients)
+            limit, observed = subject.limits(listing_clients, write_rate)
         else:
             forecasts = list(subject.forecasts())
     except (ValueError, OSError, MinietError) as error:
@@ -243,8 +258,11 @@ def command(
     name = subject.profile.name
     if wants_limit:
         title = f"Memory limit for {subject.title}"
-        page = limit_page(title, limit, listing_clients=listing_clients)
+        page = limit_page(
+            title, limit, listing_clients=listing_clients, observed=observed
+        )
         document = {"profile": name, "limit": to_json(limit)}
+        document["limit_for_observed_workload"] = to_json(observed)
     else:
         page = forecast_page(f"Predicted memory of {subject.title}", forecasts)
         document = {"profile": name, "stages": to_json(forecasts)}
@@ -275,6 +293,16 @@ def _flags(gogc: int | None, madvdontneed: int | None) -> dict[str, str]:
     if madvdontneed is not None:
         flags["GODEBUG"] = f"madvdontneed={madvdontneed}"
     return flags
+
+
+def _write_rate(per_s: int | None, counts: Counts) -> WriteRate | None:
+    """Return a given rate, for writes of the size of those in the raft log."""
+    each = counts.raft_payload_bytes / max(1, counts.raft_entry_count)
+    return None if per_s is None else WriteRate(per_s, per_s * each)
+
+
+_Limits = tuple[MemoryLimit, MemoryLimit | None]
+"""The limits for the worst case and, of a running server, for its workload so far."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -320,22 +348,27 @@ class _Load:
                 needed_flags=stage.needed_flags,
             )
 
-    def limit(self, listing_clients: int) -> MemoryLimit:
+    def limits(self, listing_clients: int, write_rate: int | None) -> _Limits:
         *_, last = self.workload.stages(self.profile)
-        return memory_limit(
+        limit = memory_limit(
             last.counts,
             self.profile,
             listing_clients=listing_clients,
             flags=self.flags,
             peer_count=self.peer_count,
+            write_rate=_write_rate(write_rate, last.counts),
         )
+        return limit, None
 
 
 @dataclass(frozen=True, slots=True)
 class _Captured:
     """A prediction from the capture of a server or of files."""
 
+    evidence: Evidence
     capture: Capture
+    """That of the evidence, with the release and the variables of the options."""
+    variables: Mapping[str, str]
     source: str
     peer_count: int | None
     """None: the number in the capture."""
@@ -343,17 +376,18 @@ class _Captured:
     @classmethod
     def of(
         cls,
-        capture: Capture,
+        evidence: Evidence,
         source: str,
         name: str | None,
         flags: Mapping[str, str],
         peer_count: int | None,
     ) -> Self:
+        capture = evidence.capture
         require_counts(capture, source)
         if name is not None:
             capture = under_release(capture, name)
         capture = replace(capture, flags={**capture.flags, **flags})
-        return cls(capture, source, peer_count)
+        return cls(evidence, capture, flags, source, peer_count)
 
     @property
     def profile(self) -> Profile:
@@ -370,13 +404,34 @@ class _Captured:
             prediction=predict_capture(self.capture, peer_count=self.peer_count),
         )
 
-    def limit(self, listing_clients: int) -> MemoryLimit:
-        if self.capture.go is not None:  # a measured etcd: cover its observed peak
-            for limit in limits_of(Case(capture=self.capture), listing_clients):
-                return limit
-        return limit_of(
-            self.capture, listing_clients=listing_clients, peer_count=self.peer_count
+    def limits(self, listing_clients: int, write_rate: int | None) -> _Limits:
+        evidence, capture = self.evidence, self.capture
+        rate = _write_rate(write_rate, capture.counts)
+        if not capture.product:  # bare counts, of which nothing was measured
+            limit = limit_of(
+                capture,
+                listing_clients=listing_clients,
+                peer_count=self.peer_count,
+                write_rate=rate,
+            )
+            return limit, None
+        case = Case(capture=evidence.capture, collected=evidence)
+        if capture == evidence.capture and self.peer_count is None and rate is None:
+            diagnosis = diagnose(evidence, listing_clients=listing_clients)
+            if case.is_running and diagnosis.limits:
+                return diagnosis.limits[0], diagnosis.observed_limit
+        known = case.facts.replication
+        replication = replace(
+            known,
+            has_peers=known.has_peers
+            if self.peer_count is None
+            else self.peer_count > 0,
+            rate=rate or known.rate,
         )
+        sizing = Sizing(case, (), listing_clients, replication=replication)
+        is_same = capture.profile == evidence.capture.profile
+        release = "" if is_same else capture.profile
+        return sizing.for_release(release, self.variables), None
 
 
 def _read_counts(
@@ -385,7 +440,8 @@ def _read_counts(
     """Load a JSON file: a capture with its profile and flags, or only counts."""
     document = load_json(file)
     if isinstance(document, dict) and document.get("format") == FORMAT:
-        return _Captured.of(read_files(str(file)), file.name, name, flags, peer_count)
+        evidence = Evidence(capture=read_files(str(file)))
+        return _Captured.of(evidence, file.name, name, flags, peer_count)
     try:
         counts = Counts.from_json(document)
     except ValueError as error:
@@ -399,7 +455,7 @@ def _read_counts(
         counts=replace(counts, **implied),
         estimated=dict.fromkeys(implied, "the number of keys and leases"),
     )
-    return _Captured.of(capture, file.name, name, flags, peer_count)
+    return _Captured.of(Evidence(capture=capture), file.name, name, flags, peer_count)
 
 
 def _implied_by_keys(counts: Counts, given: Container[str]) -> dict[str, int]:

@@ -5,6 +5,7 @@ from collections.abc import Callable, Sequence
 from contextlib import nullcontext
 from dataclasses import replace
 from functools import wraps
+from pathlib import Path
 from typing import Any, NoReturn
 
 import click
@@ -179,6 +180,28 @@ class Reader:
             )
         print_notes(evidence.notes if is_first else ())
         return replace(evidence.capture, label=label or evidence.capture.label)
+
+
+def read_member(
+    source: str | Path, *, credentials: Credentials, **options: Any
+) -> Evidence:
+    """Run `collect` with a progress bar, and print its notes.
+
+    Raises:
+        MinietError: the source cannot be read.
+    """
+    if isinstance(source, str):
+        source = choose_endpoint(source, credentials)
+    with progress("Reading") as advance:
+        evidence = collect(
+            source,
+            credentials=credentials,
+            interval_s=0,
+            on_progress=advance,
+            **options,
+        )
+    print_notes(evidence.notes)
+    return evidence
 
 
 def read_members(

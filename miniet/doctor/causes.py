@@ -91,8 +91,7 @@ def _writes(old: Facts, new: Facts, least: float) -> Cause | None:
     added, displaced = min(count, new.full_log_count), 0
     if new.release.memory_snapshot_count or new.raft_snapshots > old.raft_snapshots + 1:
         displaced = max(0, old.log_count + added - new.full_log_count)
-    earlier = old.written_bytes // max(1, old.applied_count)
-    if added * each - displaced * earlier < least:
+    if added * each - displaced * old.mean_entry_bytes < least:
         return None
     text = (
         f"During the rise, the member applied {counted(count, 'write')} of "
@@ -107,11 +106,11 @@ def _writes(old: Facts, new: Facts, least: float) -> Cause | None:
 
 
 def _ranges(old: Facts, new: Facts, least: float) -> Cause | None:
-    read, running = new.range_bytes - old.range_bytes, _running_ranges(new)
+    read, running = new.range_bytes - old.range_bytes, new.open_calls("Range")
     calls = new.calls("Range") - old.calls("Range")
     unusual = read - _usual(old, new, old.range_bytes)
     # A response is counted only when it is complete, which an OOM kill prevents.
-    is_stuck = running >= _UNUSUAL * _running_ranges(old) + _STUCK_RANGES
+    is_stuck = running >= _UNUSUAL * old.open_calls("Range") + _STUCK_RANGES
     is_stuck &= running * new.counts.backend_in_use_bytes >= least
     if READ_COPIES * unusual < least and not is_stuck:
         return None
@@ -127,11 +126,6 @@ def _defragmentation(old: Facts, new: Facts) -> Cause | None:
     if is_running or new.defragment_count > old.defragment_count:
         return Cause(Part.BUFFERS, "The database was defragmented.")
     return None
-
-
-def _running_ranges(facts: Facts) -> int:
-    done = facts.evidence.metric("grpc_server_handled_total", grpc_method="Range")
-    return 0 if done is None else max(0, facts.calls("Range") - int(done))
 
 
 def _usual(old: Facts, new: Facts, total: int) -> float:

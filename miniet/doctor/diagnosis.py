@@ -15,7 +15,7 @@ from miniet.doctor import storage_findings as storage
 from miniet.doctor.case import Case, NotKnownError
 from miniet.doctor.finding import Confidence, Finding, Severity, Step
 from miniet.doctor.ledger import Ledger
-from miniet.doctor.limit import ReducedLimit, limits_of, reduced_limit
+from miniet.doctor.limit import ReducedLimit, Sizing, limit_too_low
 from miniet.doctor.period import Period
 from miniet.doctor.period_findings import over_time
 from miniet.doctor.raft_findings import raft_log
@@ -90,7 +90,9 @@ class Diagnosis:
     """For each rule that could not run: its subject, and the missing data."""
     ledger: Ledger = field(default_factory=Ledger)
     limits: Sequence[MemoryLimit] = ()
-    """The limit that holds without any fix; for files, one for each release."""
+    """The limit for the worst case without any fix; for files, one per release."""
+    observed_limit: MemoryLimit | None = None
+    """The limit for the workload that a running member has had so far."""
     limit_after_remedies: ReducedLimit | None = None
     listing_clients: int = 1
     """Concurrent full listings that the limits cover."""
@@ -113,6 +115,7 @@ class Diagnosis:
             "not_judged": dict(self.not_judged),
             "ledger": to_json(self.ledger),
             "memory_limits": to_json(self.limits),
+            "memory_limit_for_observed_workload": to_json(self.observed_limit),
             "memory_limit_after_remedies": to_json(self.limit_after_remedies),
             "notes": list(self.notes),
             "timeline": to_json(self.timeline),
@@ -149,21 +152,30 @@ def diagnose(
     findings = list(_without_repeats(sorted(over_time(period, findings), key=_rank)))
     logs = [each.cause.full_log_bytes for each in period.episodes if each.cause]
     full_log = max(logs, default=0)
-    peak, limits = max(
-        ((each, limits_of(each, listing_clients, full_log)) for each in period.peaks),
+    sizings = [
+        Sizing(peak, findings, listing_clients, full_log, case.facts.replication)
+        for peak in period.peaks
+    ]
+    sizing, limits = max(
+        ((each, each.worst_case()) for each in sizings),
         key=lambda pair: [limit.limit_bytes for limit in pair[1]],
     )
-    reduced = None
-    if limits:
-        reduced = reduced_limit(peak, findings, limits[0], listing_clients, full_log)
+    observed = None
+    if limits and case.is_running:
+        needs = (each.observed_workload() for each in sizings)
+        observed = max(needs, key=lambda limit: limit.limit_bytes)
+        is_reported = any(f.kind in ("memory-limit", "oom-kill") for f in findings)
+        if not is_reported and (finding := limit_too_low(case, observed)):
+            findings = sorted([*findings, finding], key=_rank)
     return Diagnosis(
         findings=findings,
         not_judged=not_judged,
         ledger=case.ledger,
         limits=limits,
-        limit_after_remedies=reduced,
+        observed_limit=observed,
+        limit_after_remedies=sizing.after_remedies(limits[0]) if limits else None,
         listing_clients=listing_clients,
-        knows_recent_writes=bool(full_log or peak.facts.recent_entry_bytes),
+        knows_recent_writes=bool(full_log or sizing.case.facts.recent_entry_bytes),
         notes=[*_context(case, findings), *period.notes(), *evidence.notes],
         product=case.capture.product,
         source=case.capture.source,
@@ -232,6 +244,11 @@ def _context(case: Case, findings: Sequence[Finding]) -> Iterator[str]:
                 "The member has lost its connection to these peers, which are down, "
                 f"unreachable or removed: {', '.join(lost)}."
             )
+    if case.is_running and case.ledger.resident_bytes and not case.facts.knows_release:
+        yield (
+            "No memory limit is advised, because it depends on the etcd release, which "
+            f"{'miniet does not know' if case.facts.version else 'no source shows'}."
+        )
     if context.kubernetes:
         yield f"This etcd stores a Kubernetes cluster: {context.kubernetes}."
     if context.embedded_in:

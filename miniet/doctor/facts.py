@@ -5,6 +5,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 from functools import cached_property
 
+from miniet.doctor import rates
 from miniet.doctor.heap_owners import PART_OF, Attribution, attribute
 from miniet.doctor.parts import Part
 from miniet.evidence.endpoint.etcd_payload import DELETE_TOTAL
@@ -13,7 +14,8 @@ from miniet.memory.counts import Counts
 from miniet.memory.go_numbers import go_integer
 from miniet.predict import profile_of
 from miniet.predict.go_model import parse_go_limit
-from miniet.releases import CATCHUP_ENTRIES
+from miniet.predict.raft_log import CATCH_UP, LogLength, Replication
+from miniet.releases import CATCHUP_ENTRIES, MAX_REQUEST_BYTES, release_of
 from miniet.units import MIB
 
 LARGE_RESPONSE_BYTES = 4 * MIB
@@ -58,6 +60,11 @@ class Facts:
         """Return how often clients called a gRPC method of this member."""
         return self.total("grpc_server_started_total", grpc_method=method)
 
+    def open_calls(self, method: str) -> int:
+        """Return how many calls of a gRPC method are in progress; 0 if unknown."""
+        done = self.evidence.metric("grpc_server_handled_total", grpc_method=method)
+        return 0 if done is None else max(0, self.calls(method) - int(done))
+
     def setting(self, name: str) -> str:
         """Return a flag or runtime variable; empty if it is unset or unknown."""
         written = self.evidence.configuration.settings.get(name)
@@ -70,6 +77,44 @@ class Facts:
     def is_exact(self, count: str) -> bool:
         """Return whether a field of `Counts` was read, not estimated."""
         return self.knows(count) and count not in self.capture.estimated
+
+    @cached_property
+    def version(self) -> str:
+        """The version as a source states it, such as `3.5`; empty if it is assumed."""
+        if self.is_miniet:
+            return self.release.name
+        stated = self.capture.product.removeprefix("etcd").strip()
+        return self.evidence.identity.version or stated
+
+    @property
+    def knows_release(self) -> bool:
+        """Whether the minor release is stated, and is one that miniet knows."""
+        return bool(self.version) and release_of(self.capture.profile).is_known
+
+    @cached_property
+    def catch_up_flag(self) -> str:
+        """The flag's name if the member is sure to accept it; otherwise empty."""
+        if self.is_miniet:
+            return CATCH_UP
+        if not self.knows_release:
+            return ""
+        has_patch = self.version.count(".") > 1
+        oldest = self.release if has_patch else release_of(f"{self.release.line}.0")
+        return oldest.catch_up_flag
+
+    @cached_property
+    def has_peers(self) -> bool:
+        """False only if a source shows that this member is alone.
+
+        A time series may have dropped the peer metrics. A whole scrape has them.
+        """
+        health, evidence = self.capture.health, self.evidence
+        if self.peer_count or (health and health.members):
+            return self.peer_count > 0
+        if evidence.metrics:
+            return not (evidence.history is None and self.version)
+        received = self.counts.peer_received_bytes_total
+        return received > 0 or not self.knows("peer_received_bytes_total")
 
     @cached_property
     def counts(self) -> Counts:
@@ -118,11 +163,12 @@ class Facts:
         return by_default or "madvdontneed=0" in debug
 
     @cached_property
-    def uptime_s(self) -> int:
-        """Time from startup to the last garbage collection; 0 if unknown."""
-        started = self.total("process_start_time_seconds")
-        collected = self.total("go_memstats_last_gc_time_seconds")
-        return max(0, collected - started) if started else 0
+    def uptime_s(self) -> float:
+        """Time since startup; 0 if unknown. Go's last collection dates a scrape."""
+        started = self.evidence.metric("process_start_time_seconds")
+        now_s = self.evidence.metric("go_memstats_last_gc_time_seconds")
+        now_s = now_s or next((s.time_s for s in self.evidence.metrics[-1:]), None)
+        return max(0.0, now_s - started) if started and now_s else 0.0
 
     @property
     def limit_bytes(self) -> int | None:
@@ -130,6 +176,22 @@ class Facts:
         process = self.evidence.process
         cgroup = process.cgroup.limit_bytes if process and process.cgroup else None
         return cgroup or self.evidence.configuration.memory_limit_bytes
+
+    @property
+    def tmpfs_bytes(self) -> int:
+        """The member's files on a file system in memory."""
+        process = self.evidence.process
+        return (process and process.tmpfs_bytes) or 0
+
+    @property
+    def locked_bytes(self) -> int:
+        """Pages of the database that --memory-mlock keeps in memory."""
+        process = self.evidence.process
+        names = ("memory-mlock", "experimental-memory-mlock")
+        is_set = any(self.setting(name) in ("true", "1") for name in names)
+        if process is None or process.locked_bytes is None:
+            return is_set * self.counts.backend_size_bytes
+        return process.locked_bytes
 
     @property
     def was_oom_killed(self) -> bool:
@@ -213,13 +275,36 @@ class Facts:
     @cached_property
     def catch_up_count(self) -> int:
         """Entries that remain in the raft log after a truncation."""
-        return go_integer(self.setting("snapshot-catchup-entries")) or CATCHUP_ENTRIES
+        return go_integer(self.setting(CATCH_UP)) or CATCHUP_ENTRIES
 
     @property
     def full_log_count(self) -> int:
         """Entries in the raft log right before a truncation."""
-        every = self.release.memory_snapshot_count or self.snapshot_count
-        return every + self.catch_up_count
+        return self.log_length.longest
+
+    @property
+    def log_length(self) -> LogLength:
+        """The length of the raft log under the present flags."""
+        return LogLength(self.release, self.snapshot_count, self.catch_up_count)
+
+    @property
+    def request_bytes_max(self) -> int:
+        """The largest request that the member accepts, which bounds a raft entry."""
+        return go_integer(self.setting("max-request-bytes")) or MAX_REQUEST_BYTES
+
+    @cached_property
+    def replication(self) -> Replication:
+        """What the member's followers need of its raft log."""
+        return Replication(
+            has_peers=self.has_peers,
+            database_bytes=self.counts.backend_size_bytes,
+            rate=rates.highest_rate(
+                self.evidence.metrics,
+                self.applied_count,
+                self.written_bytes,
+                self.uptime_s,
+            ),
+        )
 
     @property
     def is_log_read(self) -> bool:
@@ -241,6 +326,11 @@ class Facts:
         chunks = max(1, _RECENT_ENTRIES // wal.chunk_entry_count)
         count = min(wal.entry_count, chunks * wal.chunk_entry_count)
         return sum(wal.chunk_bytes[:chunks]) // count
+
+    @property
+    def mean_entry_bytes(self) -> int:
+        """Mean size of a raft entry since startup."""
+        return self.written_bytes // max(1, self.applied_count)
 
     @property
     def mean_put_bytes(self) -> int:
@@ -318,6 +408,11 @@ class Facts:
         kept = counts.current_revision - counts.compact_revision
         # kube-apiserver keeps between one and two intervals.
         return done > 1 and kept <= 3 * (self.write_count - kept) / done
+
+    @property
+    def open_backup_count(self) -> int:
+        """Snapshot streams that have started but not ended."""
+        return self.open_calls("Snapshot")
 
     @property
     def defragment_count(self) -> int:
@@ -428,7 +523,7 @@ class Facts:
         if self.setting("auth-token").startswith("jwt"):
             return 0
         ttl_s = go_integer(self.setting("auth-token-ttl")) or _TOKEN_TTL_S
-        return self.login_count * ttl_s // max(ttl_s, self.uptime_s)
+        return int(self.login_count * ttl_s / max(ttl_s, self.uptime_s))
 
     @cached_property
     def v2_write_count(self) -> int:

@@ -1,7 +1,7 @@
 """`Finding`: the result of a rule; `Step`: one action of its remedy."""
 
-from collections.abc import Sequence
-from dataclasses import dataclass, replace
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field, replace
 from enum import IntEnum, StrEnum
 
 from miniet.commands import ShellCommand, join
@@ -110,6 +110,8 @@ class Finding:
     confidence: Confidence = Confidence.CERTAIN
     resident_bytes: int = 0
     """The cause's effect on RSS at its peak, by which findings are ranked."""
+    flags: Mapping[str, int] = field(default_factory=dict, hash=False)
+    """The raft log flags that `steps` set, by name."""
 
     @property
     def command(self) -> str:

@@ -245,7 +245,7 @@ def _free_space(case: Case, raised: Sequence[Alarm]) -> tuple[list[Step], str]:
         )
         return [*larger, *clear(case, "Then clear the alarm:")], why
     steps = remedies.make_room(case)
-    after = "When every member is defragmented:" if steps[-1].precondition else ""
+    after = "When every member is defragmented:" if case.facts.has_peers else ""
     if not case.is_running:
         steps.insert(0, by_hand("Start the server if it is not running."))
     why = "If the alarm returns, live keys fill the quota: raise --quota-backend-bytes."

@@ -1,22 +1,29 @@
-"""The limit policy: a memory limit that holds for the load that was observed.
+"""The limit policy: memory limits for the observed workload and for the worst case.
 
-The limit covers the ledger's live memory with a full raft log of recent entries, and
-is never below the observed peak. A lower limit is given only together with the findings
+Both cover a restart, a defragmentation and, in a cluster, a snapshot send, and neither
+is below the observed peak. The worst case adds a raft log full of the newest writes,
+and clients that list all keys. A lower limit is given only together with the findings
 that must be fixed first.
 """
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from miniet.doctor.case import Case
 from miniet.doctor.claims import ALLOCATION_FACTOR, total
-from miniet.doctor.finding import Confidence, Finding
+from miniet.doctor.facts import Facts
+from miniet.doctor.finding import Confidence, Finding, by_hand
 from miniet.doctor.parts import Part
 from miniet.doctor.peak import heap_peak_bytes
-from miniet.doctor.raft_findings import burst_bytes, entry_bytes, shorter_log
+from miniet.doctor.raft_findings import advised_flags, burst_bytes, entry_bytes
+from miniet.memory.capture import Capture
+from miniet.memory.go_numbers import go_integer
 from miniet.predict import MemoryLimit, limit_of, under_release
+from miniet.predict.calibration import SEGMENT_BYTES
 from miniet.predict.limit import Observed
+from miniet.predict.raft_log import CATCH_UP, SNAPSHOT_COUNT, LogLength, Replication
 from miniet.releases import CURRENT, release_of
+from miniet.units import MIB, rough_size, size
 
 _FREED_BY = {
     "raft-log": Part.RAFT_LOG,
@@ -31,6 +38,9 @@ _FREED_BY = {
     "history": Part.MAPPED_FILE,
 }
 _WORTH_SHARE = 0.8
+_MAX_WALS = 5
+_PURGE_INTERVAL_S = 30
+"""etcd deletes WAL files beyond --max-wals this often."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,98 +53,184 @@ class ReducedLimit:
     """The kinds of these findings."""
 
 
-def limits_of(
-    case: Case, listing_clients: int = 1, full_log_bytes: int = 0
-) -> list[MemoryLimit]:
-    """Return the limit without any fix; for files, one for each release that fits.
+@dataclass(frozen=True, slots=True)
+class Sizing:
+    """Calculates the limits for one moment of a member."""
 
-    The list is empty if the evidence does not show the member's contents and usage.
+    case: Case
+    findings: Sequence[Finding] = ()
+    listing_clients: int = 1
+    full_log_bytes: int = 0
+    """A raft log full of the writes that a time series has shown."""
+    replication: Replication | None = None
+    """Replaces that of the moment, such as by the highest rate of a whole period."""
 
-    Args:
-        full_log_bytes: a raft log full of the writes that a time series has shown.
-    """
-    if not case.knows("backend_in_use_bytes"):
-        return []
-    if case.is_running and case.ledger.resident_bytes is None:
-        return []
-    captures = [case.capture]
-    if not case.is_running:
-        newer = (r for r in map(release_of, CURRENT) if r.minor >= case.release.minor)
-        captures = [under_release(case.capture, release.line) for release in newer]
-    elif not case.facts.setting("snapshot-count"):
-        flags = {**case.capture.flags, "snapshot-count": str(case.facts.snapshot_count)}
-        captures = [replace(case.capture, flags=flags)]
-    observed = _observed(case, full_log_bytes)
-    return [
-        limit_of(capture, listing_clients=listing_clients, observed=observed)
-        for capture in captures
-    ]
+    def worst_case(self) -> list[MemoryLimit]:
+        """Return the limit without any fix; for files, one for each release that fits.
 
+        The list is empty if the member's contents, usage or release are unknown.
+        """
+        case = self.case
+        if not case.knows("backend_in_use_bytes"):
+            return []
+        if not case.is_running:
+            newer = (
+                r for r in map(release_of, CURRENT) if r.minor >= case.release.minor
+            )
+            return [self.for_release(release.line) for release in newer]
+        is_known = case.ledger.resident_bytes is not None and case.facts.knows_release
+        return [self.for_release()] if is_known else []
 
-def reduced_limit(
-    case: Case,
-    findings: Sequence[Finding],
-    present: MemoryLimit,
-    listing_clients: int,
-    full_log_bytes: int = 0,
-) -> ReducedLimit | None:
-    """Return the limit after the fixes, if it is clearly below the `present` one."""
-    sure = (f for f in findings if f.confidence is not Confidence.POSSIBLE)
-    fixed = {_FREED_BY[f.kind]: f.kind for f in sure if f.kind in _FREED_BY}
-    if not fixed or not case.is_running:
-        return None
-    facts, ledger, observed = case.facts, case.ledger, _observed(case, full_log_bytes)
-    if facts.has_large_reads and Part.RANGES not in fixed and not ledger.spike:
-        return None  # their peak is hidden in the heap that the fixes would free
-    counts, settings = case.capture.counts, {"snapshot-count": facts.snapshot_count}
-    log_count = facts.full_log_count
-    if Part.RAFT_LOG in fixed:
-        shorter = shorter_log(case)
-        settings |= shorter.settings
-        log_count = shorter.count_max
-    each = burst_bytes(case, log_count) // max(1, log_count)
-    observed = replace(observed, entry_bytes=max(observed.entry_bytes, each))
-    if Part.MAPPED_FILE in fixed:
-        counts = replace(
-            counts,
-            backend_in_use_bytes=facts.live_data_bytes,
-            index_revision_count=counts.key_count,
-        )
-    flags = {name.removeprefix("experimental-"): str(n) for name, n in settings.items()}
-    freed = sum(ledger.size(part) for part in fixed if _is_lasting(part))
-    spike, spike_bytes = ledger.spike, observed.spike_bytes
-    if spike and spike.suspects and spike.suspects[0].part in fixed:
-        # Fixing a reader leaves whatever share of the spike the writers had.
-        spike_bytes = 0 if Part.RAFT_LOG in fixed else spike.write_bytes_max
-    limit = limit_of(
-        replace(case.capture, counts=counts, flags={**case.capture.flags, **flags}),
-        listing_clients=listing_clients,
-        observed=replace(
+    def for_release(
+        self, release: str = "", variables: Mapping[str, str] | None = None
+    ) -> MemoryLimit:
+        """Return the worst case under an etcd release, by default the member's own.
+
+        Args:
+            variables: Go's variables to change, such as GOGC.
+        """
+        capture, observed = self.case.capture, self._measurements()
+        if self.case.is_running:
+            capture = self._capture(self.case.facts.log_length)
+        if release:
+            capture = under_release(capture, release)
+            observed = replace(observed, advised_flags=None)
+        capture = replace(capture, flags={**capture.flags, **(variables or {})})
+        return self._limit(capture, observed, self.listing_clients)
+
+    def observed_workload(self) -> MemoryLimit:
+        """Return the limit for a running member's load so far."""
+        facts, ledger = self.case.facts, self.case.ledger
+        mean = ledger.size(Part.RAFT_LOG) // (facts.log_count or facts.catch_up_count)
+        observed = replace(self._measurements(), entry_bytes=mean, fills_log=False)
+        return self._limit(self._capture(facts.log_length), observed, 0)
+
+    def after_remedies(self, present: MemoryLimit) -> ReducedLimit | None:
+        """Return the limit after the fixes, if it is clearly below `present`."""
+        case, facts, ledger = self.case, self.case.facts, self.case.ledger
+        sure = (f for f in self.findings if f.confidence is not Confidence.POSSIBLE)
+        fixed = {_FREED_BY[f.kind]: f.kind for f in sure if f.kind in _FREED_BY}
+        if not fixed or not case.is_running:
+            return None
+        if facts.has_large_reads and Part.RANGES not in fixed and not ledger.spike:
+            return None  # their peak is hidden in the heap that the fixes would free
+        length = facts.log_length.with_flags(self._flags_of_findings())
+        capture, observed = self._capture(length), self._measurements()
+        if Part.MAPPED_FILE in fixed:
+            counts = replace(
+                capture.counts,
+                backend_in_use_bytes=facts.live_data_bytes,
+                index_revision_count=capture.counts.key_count,
+            )
+            capture = replace(capture, counts=counts)
+        freed = sum(ledger.size(part) for part in fixed if _is_lasting(part))
+        spike, spike_bytes = ledger.spike, observed.spike_bytes
+        if spike and spike.suspects and spike.suspects[0].part in fixed:
+            # Fixing a reader leaves whatever share of the spike the writers had.
+            spike_bytes = 0 if Part.RAFT_LOG in fixed else spike.write_bytes_max
+        each = burst_bytes(case, length.longest) // length.longest
+        observed = replace(
             observed,
             other_bytes=observed.other_bytes - freed,
+            entry_bytes=max(observed.entry_bytes, each),
             spike_bytes=spike_bytes,
             peak_resident_bytes=0,
-        ),
+        )
+        limit = self._limit(capture, observed, self.listing_clients)
+        if limit.lacks_write_rate:
+            return None
+        if limit.limit_bytes > _WORTH_SHARE * present.limit_bytes:
+            return None
+        return ReducedLimit(limit.limit_bytes, limit.go_limit_bytes, [*fixed.values()])
+
+    def _flags_of_findings(self) -> Mapping[str, int]:
+        return next((each.flags for each in self.findings if each.flags), {})
+
+    def _capture(self, length: LogLength) -> Capture:
+        flags = {
+            **self.case.capture.flags,
+            SNAPSHOT_COUNT: str(length.snapshot_count),
+            CATCH_UP: str(length.catch_up_count),
+        }
+        return replace(self.case.capture, flags=flags)
+
+    def _limit(self, capture: Capture, observed: Observed, lists: int) -> MemoryLimit:
+        facts = self.case.facts
+        replication = self.replication or facts.replication
+        return limit_of(
+            capture,
+            listing_clients=lists,
+            peer_count=replication.has_peers * max(1, facts.peer_count),
+            observed=observed,
+            write_rate=replication.rate,
+        )
+
+    def _measurements(self) -> Observed:
+        case, facts, ledger = self.case, self.case.facts, self.case.ledger
+        each = max(
+            entry_bytes(case),
+            round(ALLOCATION_FACTOR * facts.recent_entry_bytes),
+            self.full_log_bytes // facts.full_log_count,
+        )
+        return Observed(
+            other_bytes=total(e for e in ledger.entries if _is_lasting(e.part)),
+            entry_bytes=each,
+            data_bytes=facts.live_data_bytes,
+            spike_bytes=heap_peak_bytes(facts) if ledger.spike else 0,
+            peak_resident_bytes=ledger.peak_bytes or ledger.resident_bytes or 0,
+            pinned_bytes=pinned_bytes(facts),
+            advised_flags=self._flags_of_findings()
+            or advised_flags(case, self.replication),
+        )
+
+
+def limit_text(limit_bytes: int, go_limit_bytes: int | None) -> str:
+    """Return a limit with the variable that it requires."""
+    text = f"{limit_bytes // MIB} MiB"
+    return (
+        f"{text}, with GOMEMLIMIT={go_limit_bytes // MIB}MiB"
+        if go_limit_bytes
+        else text
     )
-    if limit.limit_bytes > _WORTH_SHARE * present.limit_bytes:
+
+
+def limit_too_low(case: Case, needed: MemoryLimit) -> Finding | None:
+    """Find a limit under which a routine event would kill the member."""
+    present = case.ledger.limit_bytes
+    if present is None or present >= needed.unreclaimable_bytes:
         return None
-    return ReducedLimit(limit.limit_bytes, limit.go_limit_bytes, list(fixed.values()))
+    advised = limit_text(needed.limit_bytes, needed.go_limit_bytes)
+    return Finding(
+        kind="limit-too-low",
+        title=f"The memory limit of {size(present)} is too low for this workload",
+        evidence=(
+            f"The member needs about {rough_size(needed.unreclaimable_bytes)} of "
+            f"unreclaimable memory {needed.largest.situation.label}.",
+        ),
+        steps=[by_hand(f"Raise the memory limit to at least {advised}.")],
+        price="",
+        confidence=Confidence.LIKELY,
+    )
+
+
+def pinned_bytes(facts: Facts) -> int:
+    """Return the most that files on tmpfs, or locked pages, will take."""
+    counts = facts.counts
+    if not facts.tmpfs_bytes:
+        return facts.locked_bytes
+    rate = facts.replication.rate
+    # etcd preallocates one more WAL file, and deletes none newer than its snapshot.
+    files = (go_integer(facts.setting("max-wals")) or _MAX_WALS) + 1
+    unsnapped = facts.snapshot_count * facts.mean_entry_bytes + 2 * SEGMENT_BYTES
+    wal = max(files * SEGMENT_BYTES, unsnapped)
+    wal += round(rate.bytes_per_s * _PURGE_INTERVAL_S) if rate else 0
+    # A defragmentation, or a received snapshot, writes a second database file.
+    second = (
+        counts.backend_size_bytes if facts.has_peers else counts.backend_in_use_bytes
+    )
+    return max(facts.tmpfs_bytes, wal + counts.backend_size_bytes) + second
 
 
 def _is_lasting(part: Part) -> bool:
     is_held = part.is_live or part is Part.UNEXPLAINED
     return is_held and part not in (Part.RAFT_LOG, Part.RANGES)
-
-
-def _observed(case: Case, full_log_bytes: int) -> Observed:
-    facts, ledger = case.facts, case.ledger
-    recent = round(ALLOCATION_FACTOR * facts.recent_entry_bytes)
-    return Observed(
-        other_bytes=total(e for e in ledger.entries if _is_lasting(e.part)),
-        entry_bytes=max(
-            entry_bytes(case), recent, full_log_bytes // facts.full_log_count
-        ),
-        data_bytes=facts.live_data_bytes,
-        spike_bytes=heap_peak_bytes(facts) if ledger.spike else 0,
-        peak_resident_bytes=ledger.peak_bytes or ledger.resident_bytes or 0,
-    )

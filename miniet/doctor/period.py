@@ -293,8 +293,7 @@ class Period:
 
 def _full_log_bytes(case: Case) -> int:
     facts = case.facts
-    mean = facts.written_bytes // max(1, facts.applied_count)
-    return max(mean, facts.recent_entry_bytes) * facts.full_log_count
+    return max(facts.mean_entry_bytes, facts.recent_entry_bytes) * facts.full_log_count
 
 
 def _restart_s(run: Run, following: Run) -> float:

@@ -1,35 +1,30 @@
 """The rule for a large raft log, and the settings that shorten it."""
 
-from dataclasses import dataclass
+from dataclasses import replace
 from math import prod
 
 from miniet.doctor.case import Case
+from miniet.doctor.claims import ALLOCATION_FACTOR
 from miniet.doctor.finding import Finding, by_hand
 from miniet.doctor.parts import Part
-from miniet.doctor.remedies import change_settings, floor
+from miniet.doctor.remedies import change_settings
 from miniet.doctor.usage import usage_of
+from miniet.predict.raft_log import (
+    CATCH_UP,
+    TARGET_BYTES,
+    LogLength,
+    Replication,
+    advise_flags,
+)
 from miniet.releases import CATCHUP_ENTRIES
-from miniet.units import MIB, counted, number, rough_size, size
+from miniet.units import MIB, counted, duration, number, rough_size, size
 
 LOG_BYTES_MIN = 48 * MIB
 """A smaller log is normal: kubeadm's 15,000 entries of 3 KiB take this much."""
-TARGET_BYTES = 32 * MIB
-"""The size of a full log with the advised settings."""
-SNAPSHOT_COUNT_MIN = 1_000
-"""The lowest useful --snapshot-count for releases that always keep 5,000 entries."""
-_CATCH_UP = "snapshot-catchup-entries"
 _HOT_SHARE = 0.3
-
-
-@dataclass(frozen=True, slots=True)
-class ShorterLog:
-    """Settings that shorten the raft log."""
-
-    settings: dict[str, int]
-    """Only those below the present values."""
-    count_min: int
-    count_max: int
-    """The log then cycles between these numbers of entries."""
+_ONLY_CLIENTS = (
+    "No safe setting shrinks the raft log; only smaller or fewer writes help."
+)
 
 
 def raft_log(case: Case) -> Finding | None:
@@ -38,35 +33,19 @@ def raft_log(case: Case) -> Finding | None:
     if usage is None or usage.size_bytes < LOG_BYTES_MIN:
         case.require("raft_entry_count")
         return None
-    each = entry_bytes(case)
-    shorter = shorter_log(case)
-    remaining = each * (shorter.count_min + shorter.count_max) // 2
-    steps = change_settings(case, shorter.settings) if shorter.settings else []
-    price = ""
-    if steps:
-        price = (
-            "After the restart, new writes shrink the log to at most "
-            f"{number(shorter.count_max)} entries "
-            f"(about {rough_size(each * shorter.count_max)})."
-        )
-        if (
-            burst := burst_bytes(case, shorter.count_max)
-        ) > 2 * each * shorter.count_max:
-            price += (
-                " If the largest writes fill the log, it can still take "
-                f"{rough_size(burst)}."
-            )
-        if facts.peer_count:
-            price += " A follower that lags by more entries needs a full snapshot."
-    if 2 * remaining > usage.size_bytes or not steps:
-        steps.append(by_hand(_write_less(case)))
-    if remaining > 0.75 * usage.size_bytes or not shorter.settings:
-        remaining = TARGET_BYTES // 2
-        price = (
-            "etcd's settings can only stop the raft log from growing. Shrinking it "
-            "needs the change in the client."
-        )
-    return usage.finding(
+    each, flags = entry_bytes(case), advised_flags(case)
+    shorter = facts.log_length.with_flags(flags)
+    remaining = each * (shorter.catch_up_count + shorter.longest) // 2
+    steps = change_settings(case, flags) if flags else []
+    price = _effect(case, shorter)
+    if 2 * remaining > usage.size_bytes or not flags:
+        advice = "Make the client write smaller values, or write them less often."
+        steps.append(by_hand(advice))
+    if remaining > 0.75 * usage.size_bytes or not flags:
+        remaining, price = TARGET_BYTES // 2, _ONLY_CLIENTS
+        if shorter.longest < facts.full_log_count:
+            price += " The flags above only limit its growth."
+    finding = usage.finding(
         "raft-log",
         f"The raft log holds {usage.amount} of recent writes",
         evidence=(
@@ -76,9 +55,10 @@ def raft_log(case: Case) -> Finding | None:
             "Compaction and defragmentation do not shrink the raft log.",
         ),
         steps=steps,
-        price=price,
+        price=f"{price} {_catch_up_reason(case, shorter)}".strip(),
         remaining_bytes=remaining,
     )
+    return finding if usage.candidate else replace(finding, flags=flags)
 
 
 def entry_bytes(case: Case) -> int:
@@ -87,7 +67,8 @@ def entry_bytes(case: Case) -> int:
     held = ledger.size(Part.RAFT_LOG)
     held += sum(s.size_bytes for s in ledger.suspects if s.part is Part.RAFT_LOG)
     mean = held // (facts.log_count or facts.catch_up_count)
-    return max(1, mean, facts.recent_entry_bytes)
+    most = round(ALLOCATION_FACTOR * facts.request_bytes_max)
+    return max(1, min(mean, most), facts.recent_entry_bytes)
 
 
 def burst_bytes(case: Case, count: int) -> int:
@@ -111,43 +92,60 @@ def burst_bytes(case: Case, count: int) -> int:
     return total
 
 
-def shorter_log(case: Case) -> ShorterLog:
-    """Choose settings that keep the log near `TARGET_BYTES`, within their floors."""
-    facts, every = case.facts, case.release.memory_snapshot_count
-    affordable = TARGET_BYTES // entry_bytes(case)
-    catch_up, least = facts.catch_up_count, SNAPSHOT_COUNT_MIN
-    if flag := _catch_up_flag(case):
-        wanted = affordable - every if every else affordable // 2
-        catch_up = min(catch_up, max(_round_down(wanted), floor(case, flag)))
-        least = floor(case, "snapshot-count")
-    # Where snapshots do not truncate the log, they still bound what a restart reads.
-    count = max(least, _round_down(affordable if every else affordable - catch_up))
-    count = min(count, facts.snapshot_count)
-    settings = {}
-    if count < facts.snapshot_count:
-        settings["snapshot-count"] = count
-    if catch_up < facts.catch_up_count:
-        settings[flag] = catch_up
-    return ShorterLog(settings, catch_up, catch_up + (every or count))
+def advised_flags(case: Case, replication: Replication | None = None) -> dict[str, int]:
+    """Return the flags that shorten the member's raft log as far as is safe."""
+    facts = case.facts
+    if facts.version and not facts.knows_release:
+        return {}  # a newer release may have dropped either flag
+    return advise_flags(
+        facts.log_length,
+        replication or facts.replication,
+        entry_bytes(case),
+        facts.catch_up_flag,
+    )
 
 
-def _round_down(count: int) -> int:
-    """Keep the first digit: 1,857 becomes 1,000."""
-    digits = str(max(0, count))
-    return int(digits[0].ljust(len(digits), "0"))
+def _effect(case: Case, shorter: LogLength) -> str:
+    full = entry_bytes(case) * shorter.longest
+    text = (
+        "After the restart, new writes shrink the log to at most "
+        f"{number(shorter.longest)} entries (about {rough_size(full)})."
+    )
+    if (burst := burst_bytes(case, shorter.longest)) > 2 * full:
+        text += (
+            " If the largest writes fill the log, it can still take "
+            f"{rough_size(burst)}."
+        )
+    return text
 
 
-def _catch_up_flag(case: Case) -> str:
-    return _CATCH_UP if case.is_miniet else case.release.catch_up_flag
-
-
-def _write_less(case: Case) -> str:
-    advice = "Make the client write smaller values, or write them less often."
-    if _catch_up_flag(case):
-        return advice
+def _catch_up_reason(case: Case, shorter: LogLength) -> str:
+    """Explain why the catch-up entries are not lower."""
+    facts, replication = case.facts, case.facts.replication
+    if not facts.catch_up_flag:
+        if facts.knows_release and not case.release.catch_up_flag:
+            return (
+                f"etcd {facts.version} always keeps the last "
+                f"{number(CATCHUP_ENTRIES)} entries; 3.5.14 and later have a flag for "
+                "that."
+            )
+        return (
+            "The flag for catch-up entries depends on the exact etcd version, which "
+            f"{'miniet does not know' if facts.version else 'no source shows'}."
+        )
+    if not replication.has_peers:
+        is_lowered = shorter.catch_up_count < facts.catch_up_count
+        return "Restore the catch-up entries before you add a member." * is_lowered
+    if replication.rate is None:
+        return (
+            "Fewer catch-up entries are safe only for a known write rate, which needs "
+            "process_start_time_seconds or a time series."
+        )
     return (
-        f"{advice} etcd {case.release.name} always keeps the last "
-        f"{number(CATCHUP_ENTRIES)} entries; 3.5.14 and later have a flag for that."
+        f"Keep at least {number(replication.catch_up_min or 0)} catch-up entries: a "
+        f"follower needs about {duration(replication.restart_s)} to restart, at up to "
+        f"{number(round(replication.rate.entries_per_s))} writes per second, and is "
+        "sent the whole database if it misses more."
     )
 
 
@@ -168,8 +166,8 @@ def _growth(case: Case, each: int) -> str:
 
 def _assumed_defaults(case: Case) -> str:
     facts = case.facts
-    is_known = facts.is_log_read or facts.profiled or facts.setting(_CATCH_UP)
-    if is_known or not case.release.catch_up_flag:
+    is_known = facts.is_log_read or facts.profiled or facts.setting(CATCH_UP)
+    if is_known or not facts.catch_up_flag:
         return ""
     return (
         f"This estimate assumes the default of {number(CATCHUP_ENTRIES)} catch-up "

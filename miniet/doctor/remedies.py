@@ -5,6 +5,7 @@
   `localhost:2379` may be another cluster.
 - A backup precedes every step that discards data.
 - Members are defragmented and restarted one at a time, the leader last.
+- No member is defragmented while a snapshot stream is open.
 """
 
 import time
@@ -17,7 +18,7 @@ from miniet.doctor.finding import Step, by_hand, run, run_at_server
 from miniet.doctor.setting_forms import setting_steps
 from miniet.memory.health import Member
 from miniet.releases import QUOTA_BYTES
-from miniet.units import MIB
+from miniet.units import MIB, counted
 
 QUOTA_SHARE = 0.8
 """Share of the quota at which the doctor warns. etcd's own alert fires at 95 %, which
@@ -90,28 +91,13 @@ def larger_quota(case: Case) -> list[Step]:
     return change_settings(case, {"quota-backend-bytes": larger})
 
 
-def floor(case: Case, name: str) -> int:
-    """Return the lowest value to advise for a setting.
-
-    Every raft snapshot forces a commit and an fsync. With few catch-up entries, a
-    follower that pauses briefly is sent the whole database. A low GOGC costs CPU time.
-    """
-    if name.endswith("snapshot-catchup-entries"):
-        return 10 if _is_alone(case) else 100
-    return {"snapshot-count": 100, "GOGC": 25}.get(name, 0)
-
-
 def change_settings(case: Case, settings: Mapping[str, int | str]) -> list[Step]:
-    """Restart the members with new settings; numbers are raised to their `floor`.
+    """Restart the members with new settings.
 
     Args:
         settings: by flag name (`snapshot-count`) or runtime variable (`GOGC`).
     """
-    floored = {
-        name: max(value, floor(case, name)) if isinstance(value, int) else value
-        for name, value in settings.items()
-    }
-    *steps, last = setting_steps(case.evidence.configuration, floored)
+    *steps, last = setting_steps(case.evidence.configuration, settings)
     restarting = _restart_order(case) or "Restart the server to apply the change."
     return [*steps, replace(last, side_effect=restarting)]
 
@@ -199,20 +185,34 @@ def _defragment_online(case: Case) -> list[Step]:
         "a second copy of its data."
     )
     words = ("defrag", timeout_flag(case))
-    if _is_alone(case):
-        return [run(case.ctl(*words), side_effect=effect)]
-    voters = _voters(case)
+    voters, check = _voters(case), _no_backup(case)
     endpoints = [endpoint_of(case, member) for member in voters]
-    if voters and all(endpoints):
-        return [
+    if _is_alone(case):
+        steps = [run(case.ctl(*words), side_effect=effect)]
+    elif voters and all(endpoints):
+        steps = [
             run(case.ctl.at(endpoint)(*words), member=member.label, side_effect=effect)
             for member, endpoint in zip(voters, endpoints, strict=True)
         ]
-    order = (
-        "When all members are healthy, run this command with each member's endpoint, "
-        f"one at a time, {_leader_last(case)}."
-    )
-    return [run(case.ctl(*words), precondition=order, side_effect=effect)]
+    else:
+        steps = [run(case.ctl(*words), side_effect=effect)]
+        check += (
+            " When all members are healthy, run this command with each member's "
+            f"endpoint, one at a time, {_leader_last(case)}."
+        )
+    return [replace(steps[0], precondition=check), *steps[1:]]
+
+
+def _no_backup(case: Case) -> str:
+    """Return the precondition of a defragmentation, which waits for all readers."""
+    if count := case.facts.open_backup_count:
+        first = (
+            f"This member has {counted(count, 'open snapshot stream')}. Wait for that "
+            "backup to end, or stop its client"
+        )
+    else:
+        first = "Make sure that no backup or snapshot transfer is running"
+    return f"{first}: a defragmentation would block the member until it ends."
 
 
 def timeout_flag(case: Case) -> str:

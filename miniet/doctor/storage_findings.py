@@ -25,7 +25,11 @@ _REVISION_BYTES = 22
 """A revision in the key index, with the spare capacity of its array."""
 _KEY_BYTES = 170
 """A key in the index, without its name."""
-_AUTO_COMPACTION = "To compact automatically, set auto-compaction-retention to 1h."
+_AUTO_COMPACTION = (
+    "To compact automatically, set auto-compaction-mode to periodic and "
+    "auto-compaction-retention to 1h."
+)
+"""The mode is essential: in revision mode, etcd reads 1h as 3.6e12 revisions."""
 
 
 def history(case: Case) -> Finding | None:
@@ -280,7 +284,21 @@ def _prevention(case: Case) -> str:
     retention = case.facts.setting("auto-compaction-retention")
     if retention in ("", "0", "0s"):
         return _AUTO_COMPACTION
-    return f"To keep less history, lower auto-compaction-retention (now {retention})."
+    mode = case.facts.setting("auto-compaction-mode")
+    if mode == "revision" and not retention.isdecimal():
+        return (
+            f"In revision mode, etcd reads auto-compaction-retention={retention} as "
+            "billions of revisions and never compacts. Set auto-compaction-mode to "
+            "periodic."
+        )
+    return (
+        f"To keep less history, lower auto-compaction-retention (now {retention}). It "
+        + (
+            "counts revisions, because auto-compaction-mode is revision."
+            if mode == "revision"
+            else "is a duration if auto-compaction-mode is periodic, the default."
+        )
+    )
 
 
 def _last_compaction(case: Case) -> str:

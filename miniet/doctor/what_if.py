@@ -11,13 +11,16 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import cached_property
 
+from miniet.doctor import rates
 from miniet.doctor.case import Case
 from miniet.doctor.finding import How, Step, by_hand
 from miniet.doctor.heap_owners import PART_OF
 from miniet.doctor.ledger import Ledger
+from miniet.doctor.limit import pinned_bytes
 from miniet.doctor.parts import Entry, Method, Part
 from miniet.doctor.raft_findings import entry_bytes
-from miniet.doctor.remedies import change_settings, floor
+from miniet.doctor.remedies import change_settings
+from miniet.evidence.endpoint.etcd_payload import DELETE_TOTAL, PUT_TOTAL
 from miniet.evidence.model import Form
 from miniet.memory.counts import Counts
 from miniet.memory.go_numbers import go_integer
@@ -27,11 +30,17 @@ from miniet.predict.go_model import parse_go_limit
 from miniet.predict.go_sizes import size_class
 from miniet.predict.limit import LEARNT_ENTRIES, Observed, Situation
 from miniet.predict.planned_member import pair_bytes, request_bytes
+from miniet.predict.raft_log import (
+    CATCH_UP,
+    SNAPSHOT_COUNT,
+    SNAPSHOT_COUNT_MIN,
+    LogLength,
+    WriteRate,
+)
 from miniet.quantities import format_seconds, parse_seconds
 from miniet.releases import CATCHUP_ENTRIES, MAX_REQUEST_BYTES, QUOTA_BYTES, release_of
 from miniet.units import duration, size
 
-_CATCH_UP = "snapshot-catchup-entries"
 _HOUR_S = 3600
 _WEEK_S = 7 * 24 * _HOUR_S
 _APISERVER_INTERVAL_S = 300
@@ -87,7 +96,7 @@ def present_scenario(case: Case, release: str = "") -> Scenario:
     return Scenario(
         release=target.name,
         value_bytes=_write_bytes(case),
-        writes_per_s=facts.write_count / facts.uptime_s if facts.uptime_s else None,
+        writes_per_s=_writes_per_s(case),
         retention_s=_retention_s(case),
         data_bytes=facts.live_data_bytes,
         snapshot_count=target.snapshot_count if is_default else facts.snapshot_count,
@@ -116,6 +125,24 @@ def _write_bytes(case: Case) -> int:
     if facts.log_count >= LEARNT_ENTRIES and case.ledger.size(Part.RAFT_LOG):
         return entry_bytes(case)
     return max(1, facts.mean_put_bytes or facts.mean_record_bytes)
+
+
+def _writes_per_s(case: Case) -> float | None:
+    """Prefer the recent samples to the mean since startup."""
+    facts, samples = case.facts, case.evidence.metrics
+    if (puts := rates.recent_rate(samples, *PUT_TOTAL)) is not None:
+        return puts + (rates.recent_rate(samples, *DELETE_TOTAL) or 0)
+    return facts.write_count / max(1, facts.uptime_s) if facts.uptime_s else None
+
+
+def _write_rate(case: Case, scenario: Scenario) -> WriteRate | None:
+    """Return the rate that a follower restart must survive in a scenario."""
+    typed, seen = scenario.writes_per_s, case.facts.replication.rate
+    if typed is None or (seen and typed == _writes_per_s(case)):
+        if seen is None or scenario.value_bytes == _write_bytes(case):
+            return seen
+        typed = seen.entries_per_s
+    return WriteRate(typed, typed * scenario.value_bytes)
 
 
 def _retention_s(case: Case) -> float | None:
@@ -150,8 +177,8 @@ class _Projection:
         is_same = scenario.release == case.facts.release.name
         self.profile = case.facts.profile if is_same else profile_of(scenario.release)
         release = self.profile.release
-        every = release.memory_snapshot_count or scenario.snapshot_count
-        self.log_count = every + scenario.catch_up_count
+        length = LogLength(release, scenario.snapshot_count, scenario.catch_up_count)
+        self.log_count = length.longest
         self.entry_bytes = self.put_bytes = scenario.value_bytes
         if scenario.value_bytes == _write_bytes(case):
             self.put_bytes = case.facts.mean_put_bytes or self.put_bytes
@@ -207,13 +234,16 @@ class _Projection:
             flags={
                 "GOGC": str(round(100 * self.garbage_share)),
                 "snapshot-count": str(self.scenario.snapshot_count),
-                _CATCH_UP: str(self.scenario.catch_up_count),
+                CATCH_UP: str(self.scenario.catch_up_count),
             },
             observed=Observed(
                 other_bytes=self.lasting.total(),
                 entry_bytes=self.entry_bytes,
                 data_bytes=self.scenario.data_bytes,
+                pinned_bytes=pinned_bytes(self.facts),
             ),
+            peer_count=max(self.facts.peer_count, self.facts.has_peers),
+            write_rate=_write_rate(self.case, self.scenario),
         )
 
     def ledger(self) -> Ledger:
@@ -294,7 +324,7 @@ def _steps(case: Case, scenario: Scenario) -> Iterator[Step]:
             f"First move to etcd {release.name}, one minor release at a time."
         )
         for name in sorted(_written_settings(case)):
-            if name.endswith(_CATCH_UP) and name != release.catch_up_flag:
+            if name.endswith(CATCH_UP) and name != release.catch_up_flag:
                 yield by_hand(f"Remove --{name} when you change the release.")
                 case = _without_setting(case, name)
                 if release.catch_up_flag:
@@ -317,19 +347,33 @@ def _steps(case: Case, scenario: Scenario) -> Iterator[Step]:
 def _raft_settings(
     case: Case, present: Scenario, scenario: Scenario
 ) -> Iterator[tuple[str, int]]:
-    flag = release_of(scenario.release).catch_up_flag
-    for name, old, new in (
-        ("snapshot-count", present.snapshot_count, scenario.snapshot_count),
-        (flag, present.catch_up_count, scenario.catch_up_count),
+    facts, release = case.facts, release_of(scenario.release)
+    is_same = release == facts.release and not facts.is_miniet
+    flag = facts.catch_up_flag if is_same else release.catch_up_flag
+    needed = replace(facts.replication, rate=_write_rate(case, scenario)).catch_up_min
+    for name, old, new, least in (
+        (
+            SNAPSHOT_COUNT,
+            present.snapshot_count,
+            scenario.snapshot_count,
+            SNAPSHOT_COUNT_MIN,
+        ),
+        (flag, present.catch_up_count, scenario.catch_up_count, needed),
     ):
         if new == old:
             continue
         if not name:
             raise ValueError(
-                f"etcd {scenario.release} has no flag for catch-up entries"
+                "the flag for catch-up entries depends on the exact etcd version"
+                if release.catch_up_flag
+                else f"etcd {scenario.release} has no flag for catch-up entries"
             )
-        if new < (least := floor(case, name)):
-            raise ValueError(f"--{name}={new} is unsafe; use at least {least}")
+        if least is None and new < old:
+            raise ValueError(f"set the write rate before you lower --{name}")
+        if least and new < min(least, old):
+            raise ValueError(
+                f"--{name}={new} is unsafe; use at least {min(least, old)}"
+            )
         yield name, new
 
 

@@ -14,6 +14,7 @@ Every result is a `Band` with a low, a likely and a high value.
     live_heap     counts -> bytes, one function per component
     process       live heap -> heap in use, mapped pages, RSS
     go_model      `GoModel`: the complete model, advanced one capture at a time
+    raft_log      its length under given flags, and the lowest safe flags
     limit         the container memory limit that a member needs
     captured      the model for a `Capture`, in which some counts may be unknown
     planned_member, workload   the counts that a workload would produce

@@ -13,6 +13,7 @@ from miniet.predict.go_model import GoModel
 from miniet.predict.limit import MemoryLimit, Observed, memory_limit
 from miniet.predict.prediction import Prediction
 from miniet.predict.profiles import profile_of
+from miniet.predict.raft_log import WriteRate
 from miniet.releases import release_of
 
 _NEEDED = {
@@ -95,6 +96,7 @@ def limit_of(
     listing_clients: int = 1,
     peer_count: int | None = None,
     observed: Observed | None = None,
+    write_rate: WriteRate | None = None,
 ) -> MemoryLimit:
     """Calculate the container memory limit that the member of a capture needs.
 
@@ -102,6 +104,7 @@ def limit_of(
         listing_clients: clients that list all keys with their values at once.
         peer_count: other members of its cluster; None for those that the capture names.
         observed: measurements that replace the model's estimates.
+        write_rate: the highest to expect. A cluster needs it for a snapshot send.
     """
     measured, unknown = _not_counted(capture)
     if observed and capture.process:
@@ -110,6 +113,7 @@ def limit_of(
         capture.counts,
         profile_of(capture.profile, go=capture.go.version if capture.go else ""),
         observed=observed,
+        write_rate=write_rate,
         listing_clients=listing_clients,
         flags=capture.flags,
         measured=measured,

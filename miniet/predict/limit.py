@@ -1,11 +1,10 @@
 """`memory_limit`: calculate the container memory limit that a member needs.
 
-The kernel kills a container if memory that it cannot take back passes the limit: Go's
-heap and stacks. The backend's file counts in the container's memory too, but it is in
-the page cache, which the kernel takes back first. So
+The kernel kills a container if memory that it cannot reclaim exceeds the limit: Go's
+heap and stacks, files on tmpfs and locked pages. It reclaims the page cache first. So
 
-    limit = Go's live memory at its peak x margin  +  program and a little page cache
-            '------------ GOMEMLIMIT ------------'
+    limit = state + raft log + largest operation + garbage + program + cache + pinned
+            '----------------- GOMEMLIMIT ---------------'
 
 With GOMEMLIMIT, Go collects garbage before its memory passes that figure. Go before
 1.19 does not know GOMEMLIMIT: its heap may grow to twice the live heap (GOGC=100).
@@ -14,9 +13,9 @@ Measured with `benchmarks/limits.py`: real etcds under control groups.
 """
 
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from enum import StrEnum
-from typing import Self
+from functools import cached_property
 
 from miniet.memory.counts import Counts
 from miniet.memory.go_numbers import go_integer
@@ -25,7 +24,7 @@ from miniet.predict.go_model import GoModel
 from miniet.predict.planned_member import payload_bytes
 from miniet.predict.process import stacks
 from miniet.predict.profiles import Profile
-from miniet.releases import CATCHUP_ENTRIES, Release
+from miniet.predict.raft_log import LogLength, Replication, WriteRate, advise_flags
 
 MARGIN = 1.2
 """GOMEMLIMIT over live memory at the peak: room for garbage between collections."""
@@ -41,10 +40,8 @@ LEARNT_ENTRIES = 100
 """Entries a log needs before their mean size says something about later entries."""
 LEARNT_BYTES = 32 << 20
 """A log of this size predicts later entries, however few it has."""
-FEW_CATCH_UP = 1_000
-"""Catch-up entries to advise: enough for a follower that was restarted."""
-FEW_SNAPSHOTS = 5_000
-"""--snapshot-count to advise: a start then reads few entries back."""
+_KEPT_SHARE = 1.1
+"""Heap per byte of a raft entry: Go's size classes, and the runtime's tables."""
 SAVED_SHARE_MIN = 0.05
 """Smallest saving that is worth a flag, as a share of the limit."""
 
@@ -57,6 +54,39 @@ class Situation(StrEnum):
     DEFRAGMENTATION = "defragmentation"
     LISTING = "listing"
     SPIKE = "spike"
+    SNAPSHOT_SEND = "snapshot-send"
+
+    @property
+    def label(self) -> str:
+        """When the situation arises, such as `during defragmentation`."""
+        return _LABELS[self]
+
+
+_LABELS = {
+    Situation.LOAD: "under normal load",
+    Situation.RESTART: "during WAL replay at startup",
+    Situation.DEFRAGMENTATION: "during defragmentation",
+    Situation.LISTING: "when clients list all keys",
+    Situation.SPIKE: "during a spike like the one observed",
+    Situation.SNAPSHOT_SEND: "while it sends a snapshot to a follower",
+}
+
+
+class Term(StrEnum):
+    """A summand of the limit; the value is its name in JSON."""
+
+    STATE = "state"
+    """Live heap and stacks, without the raft log."""
+    RAFT_LOG = "raft-log"
+    OPERATION = "operation"
+    """What the largest `Need` adds to the normal load."""
+    GARBAGE = "garbage"
+    PROGRAM = "program"
+    CACHE = "cache"
+    PINNED = "pinned"
+    """Files on tmpfs and locked pages."""
+    PEAK = "peak"
+    """The excess of the observed peak over all other terms."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -73,6 +103,12 @@ class Observed:
     """Size of the heap during a past spike."""
     peak_resident_bytes: int = 0
     """Highest RSS; the limit is never lower."""
+    pinned_bytes: int = 0
+    """Files on tmpfs and locked pages, which the kernel cannot reclaim."""
+    fills_log: bool = True
+    """Whether to assume that writes continue until the raft log is full."""
+    advised_flags: Mapping[str, int] | None = None
+    """The result of `advise_flags`, if the caller knows more than the counts."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -122,28 +158,28 @@ class MemoryLimit:
     savings: tuple[Saving, ...] = ()
     unknown: tuple[str, ...] = ()
     """Components that are not known: the limit is a lower bound."""
+    terms: Mapping[Term, int] = field(default_factory=dict)
+    """The summands of `limit_bytes`."""
+    log_entry_count: int = 0
+    """Entries in the raft log that `Term.RAFT_LOG` covers."""
+    has_peers: bool = False
+
+    @property
+    def lacks_write_rate(self) -> bool:
+        """Whether the limit omits a snapshot send, which makes it a lower bound."""
+        sends = any(need.situation is Situation.SNAPSHOT_SEND for need in self.needs)
+        return self.has_peers and not sends
+
+    @property
+    def unreclaimable_bytes(self) -> int:
+        """The limit without any reserve. Under a lower one, the member is killed."""
+        beside = (self.terms.get(term, 0) for term in (Term.PROGRAM, Term.PINNED))
+        return self.largest.live_bytes + sum(beside)
 
     @property
     def largest(self) -> Need:
         """The largest need, which decides the limit."""
         return max(self.needs, key=lambda need: need.live_bytes)
-
-
-@dataclass(frozen=True, slots=True)
-class _LogRule:
-    """Length of the raft log under a release's rules and the member's flags."""
-
-    longest: int
-    """Entries in memory, right before a cut."""
-    replayed: int
-    """Entries that a start reads back, right before a snapshot."""
-
-    @classmethod
-    def of(cls, release: Release, flags: Mapping[str, str]) -> Self:
-        snapshot = go_integer(flags.get("snapshot-count", "")) or release.snapshot_count
-        catch_up = go_integer(flags.get("snapshot-catchup-entries", ""))
-        every = release.memory_snapshot_count or snapshot
-        return cls(every + (catch_up or CATCHUP_ENTRIES), snapshot)
 
 
 def memory_limit(
@@ -156,6 +192,7 @@ def memory_limit(
     unknown: tuple[str, ...] = (),
     peer_count: int = 0,
     observed: Observed | None = None,
+    write_rate: WriteRate | None = None,
 ) -> MemoryLimit:
     """Calculate the container memory limit that a member needs.
 
@@ -169,8 +206,18 @@ def memory_limit(
         unknown: components that are not known.
         peer_count: other members of its cluster.
         observed: measurements; with them, the limit covers a full raft log.
+        write_rate: the highest to expect. A cluster needs it for a snapshot send.
     """
-    member = _Member(counts, profile, flags or {}, measured or {}, peer_count, observed)
+    member = _Member(
+        counts=counts,
+        profile=profile,
+        flags=flags or {},
+        length=LogLength.of(profile.release, flags or {}),
+        measured=measured or {},
+        peer_count=peer_count,
+        observed=observed,
+        write_rate=write_rate,
+    )
     needs = tuple(member.needs(listing_clients))
     peak = max(need.live_bytes for need in needs)
     limit, go_limit = member.limits(peak)
@@ -194,55 +241,80 @@ def memory_limit(
         ),
         savings=tuple(_savings(member, listing_clients, limit)),
         unknown=unknown,
+        terms=member.terms(peak),
+        log_entry_count=member.log_count,
+        has_peers=peer_count > 0,
     )
 
 
+@dataclass(frozen=True, kw_only=True)
 class _Member:
-    """Calculates a member's needs and limits under given flags."""
+    """Calculates a member's needs and limits for one length of its raft log."""
 
-    def __init__(
-        self,
-        counts: Counts,
-        profile: Profile,
-        flags: Mapping[str, str],
-        measured: Mapping[str, int],
-        peer_count: int,
-        observed: Observed | None,
-    ) -> None:
-        self.counts = counts
-        self.profile = profile
-        self.flags = flags
-        self.measured = measured
-        self.peer_count = peer_count
-        self.observed = observed
-        self._gogc = go_integer(flags.get("GOGC", "")) or 100
-        self._rule = _LogRule.of(profile.release, flags)
-        self._last_index = counts.raft_last_index
-        is_large = counts.raft_payload_bytes >= LEARNT_BYTES
-        if observed and (is_large or counts.raft_entry_count >= LEARNT_ENTRIES):
-            self._last_index += self._rule.longest + self._rule.replayed
-        self._has_cycled = self._last_index > self._rule.longest
-        entries = min(counts.raft_entry_count, self._rule.longest)
-        self.load = self._live(self._rule.longest if self._has_cycled else entries)
+    counts: Counts
+    profile: Profile
+    flags: Mapping[str, str]
+    length: LogLength
+    measured: Mapping[str, int]
+    peer_count: int
+    observed: Observed | None
+    write_rate: WriteRate | None
+
+    @property
+    def replication(self) -> Replication:
+        """What the member's followers need of its raft log."""
+        return Replication(
+            has_peers=self.peer_count > 0,
+            database_bytes=self.counts.backend_size_bytes,
+            rate=self.write_rate,
+        )
+
+    @cached_property
+    def has_full_log(self) -> bool:
+        """Whether the raft log has been full, or is assumed to become so."""
+        counts = self.counts
+        is_learnt = (
+            counts.raft_payload_bytes >= LEARNT_BYTES
+            or counts.raft_entry_count >= LEARNT_ENTRIES
+        )
+        fills = self.observed is not None and self.observed.fills_log and is_learnt
+        return fills or counts.raft_last_index > self.length.longest
+
+    @property
+    def log_count(self) -> int:
+        """Entries in the raft log under load."""
+        longest = self.length.longest
+        return (
+            longest if self.has_full_log else min(self.counts.raft_entry_count, longest)
+        )
+
+    @cached_property
+    def load(self) -> int:
+        """Live memory under the normal load."""
+        return self._live(self.log_count)
 
     def needs(self, listing_clients: int) -> Iterator[Need]:
         """Yield the need in each situation."""
-        counts = self.counts
         # Assume the longest log: a start right after a snapshot would read less back.
-        replayed = min(self._last_index, self._rule.replayed)
-        restart = self._live(replayed) + fitted.SEGMENT_BYTES // 2
-        for situation, live in (
-            (Situation.LOAD, self.load),
-            (Situation.RESTART, restart),
-            (
-                Situation.DEFRAGMENTATION,
-                self.defragmentation(counts.index_revision_count),
+        replayed = self.length.snapshot_count
+        if not (self.has_full_log and self.observed and self.observed.fills_log):
+            replayed = min(replayed, self.counts.raft_last_index)
+        sizes = {
+            Situation.LOAD: self.load,
+            Situation.RESTART: self._live(replayed) + fitted.SEGMENT_BYTES // 2,
+            Situation.DEFRAGMENTATION: self.defragmentation(
+                self.counts.index_revision_count
             ),
-            (Situation.LISTING, self.load + listing_clients * self._listing_bytes()),
-        ):
-            yield Need(situation=situation, live_bytes=round(live))
+            Situation.LISTING: self.load + listing_clients * self._listing_bytes(),
+        }
+        if self.peer_count and self.write_rate:
+            # A log that was never truncated has every entry that a follower misses.
+            withheld = self.has_full_log * self.replication.withheld_bytes(self.length)
+            sizes[Situation.SNAPSHOT_SEND] = self.load + _KEPT_SHARE * withheld
         if self.observed and self.observed.spike_bytes:
-            yield Need(situation=Situation.SPIKE, live_bytes=self.observed.spike_bytes)
+            sizes[Situation.SPIKE] = self.observed.spike_bytes
+        for situation, live in sizes.items():
+            yield Need(situation=situation, live_bytes=round(live))
 
     def defragmentation(self, pairs: int) -> int:
         """Return the need while a defragmentation copies `pairs` pairs in batches."""
@@ -258,10 +330,10 @@ class _Member:
             None if the log has had its full length already, or has too few entries to
             know their size.
         """
-        has_cycled = self.counts.raft_last_index > self._rule.longest
+        has_cycled = self.counts.raft_last_index > self.length.longest
         if has_cycled or self.counts.raft_entry_count < LEARNT_ENTRIES:
             return None
-        live = self._live(self._rule.longest)
+        live = self._live(self.length.longest)
         return Need(situation=Situation.LOAD, live_bytes=live)
 
     def limits(self, peak_bytes: int) -> tuple[int, int | None]:
@@ -271,16 +343,49 @@ class _Member:
         go_limit = _rounded(MARGIN * peak_bytes)
         limit = self._container_limit(go_limit)
         # If the observed peak raises the limit, Go may use that room too.
-        return limit, limit - _rounded(self.profile.release.program_bytes + CACHE_BYTES)
+        return limit, limit - _rounded(sum(self._beside_go.values()))
 
     def limit_without_go_limit(self, peak_bytes: int) -> int:
         """Return the container's limit if garbage may grow as far as GOGC allows."""
-        return self._container_limit(peak_bytes * (1 + self._gogc / 100))
+        return self._container_limit(peak_bytes * self._heap_factor)
+
+    def terms(self, peak_bytes: int) -> dict[Term, int]:
+        """Split the limit for a peak of live memory into its summands."""
+        limit, go_limit = self.limits(peak_bytes)
+        state = min(self.load, self._live(0))
+        go_bytes = (
+            _rounded(MARGIN * peak_bytes)
+            if go_limit
+            else peak_bytes * self._heap_factor
+        )
+        beside = sum(self._beside_go.values())
+        modelled = _rounded(go_bytes + beside)
+        terms = {
+            Term.STATE: state,
+            Term.RAFT_LOG: self.load - state,
+            Term.OPERATION: peak_bytes - self.load,
+            Term.GARBAGE: modelled - beside - peak_bytes,
+            **self._beside_go,
+            Term.PEAK: limit - modelled,
+        }
+        return {term: size for term, size in terms.items() if size}
+
+    @property
+    def _heap_factor(self) -> float:
+        gogc = go_integer(self.flags.get("GOGC", "")) or 0
+        return 1 + (gogc if gogc > 0 else 100) / 100
+
+    @property
+    def _beside_go(self) -> dict[Term, int]:
+        return {
+            Term.PROGRAM: self.profile.release.program_bytes,
+            Term.CACHE: CACHE_BYTES,
+            Term.PINNED: self.observed.pinned_bytes if self.observed else 0,
+        }
 
     def _container_limit(self, go_bytes: float) -> int:
-        needed = go_bytes + self.profile.release.program_bytes + CACHE_BYTES
         peak = self.observed.peak_resident_bytes if self.observed else 0
-        return _rounded(max(needed, peak))
+        return _rounded(max(go_bytes + sum(self._beside_go.values()), peak))
 
     def _live(self, entries: int) -> int:
         """Return live heap, stacks and the runtime's tables for a log of `entries`."""
@@ -311,23 +416,19 @@ class _Member:
 
 def _savings(member: _Member, listing_clients: int, limit: int) -> Iterator[Saving]:
     """Yield the flags that keep the raft log shorter, if they save enough."""
-    release = member.profile.release
-    flags = {"snapshot-count": FEW_SNAPSHOTS}
-    if release.catch_up_flag:
-        flags[release.catch_up_flag] = FEW_CATCH_UP
-    names = {name.removeprefix("experimental-"): n for name, n in flags.items()}
-    changed = {**member.flags, **{name: str(n) for name, n in names.items()}}
-    thrifty = _Member(
-        member.counts,
-        member.profile,
-        changed,
-        member.measured,
-        member.peer_count,
-        member.observed,
-    )
+    counts = member.counts
+    flags = member.observed.advised_flags if member.observed else None
+    if flags is None:
+        flags = advise_flags(
+            member.length,
+            member.replication,
+            counts.raft_payload_bytes / max(1, counts.raft_entry_count),
+            member.profile.release.catch_up_flag,
+        )
+    thrifty = replace(member, length=member.length.with_flags(flags))
     peak = max(need.live_bytes for need in thrifty.needs(listing_clients))
     saved = limit - thrifty.limits(peak)[0]
-    if saved >= SAVED_SHARE_MIN * limit:
+    if flags and saved >= SAVED_SHARE_MIN * limit:
         yield Saving(flags=flags, saved_bytes=saved)
 
 

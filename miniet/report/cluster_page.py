@@ -9,7 +9,7 @@ from miniet.doctor.parts import Part
 from miniet.evidence.model import Evidence
 from miniet.report.doctor_page import finding_blocks, folded, verdict
 from miniet.report.document import Block, Document, Heading, Paragraph
-from miniet.report.limit import limit_verdict
+from miniet.report.limit import limit_verdict, missing_terms, terms_sheet
 from miniet.report.sheet import Column, Sheet
 from miniet.units import MIB, counted, size
 
@@ -223,11 +223,11 @@ def _highest_sample(member: MemberReport) -> int | None:
 def shared_limit(members: Sequence[MemberReport]) -> Iterator[Block]:
     """Yield the section with the memory limit that suits each cluster's members."""
     clusters = clusters_of(members)
-    paragraphs = [Paragraph(text) for each in clusters for text in _limit_text(each)]
-    if not paragraphs:
+    blocks = [block for each in clusters for block in _limit_blocks(each)]
+    if not blocks:
         return
     yield Heading("Memory limit")
-    yield from paragraphs
+    yield from blocks
     if len(clusters) > 1 and any(len(cluster) == 1 for cluster in clusters):
         yield Paragraph(
             "Give members of the same cluster the highest of their limits, because "
@@ -235,20 +235,24 @@ def shared_limit(members: Sequence[MemberReport]) -> Iterator[Block]:
         )
 
 
-def _limit_text(cluster: Sequence[MemberReport]) -> Iterator[str]:
+def _limit_blocks(cluster: Sequence[MemberReport]) -> Iterator[Block]:
     limited = [member for member in cluster if member.diagnosis.limits]
     if not limited:
         return
     most = max(limited, key=lambda member: member.diagnosis.limits[0].limit_bytes)
+    limit = most.diagnosis.limits[0]
     text = limit_verdict(
-        most.diagnosis.limits[0], listing_clients=most.diagnosis.listing_clients
+        limit,
+        listing_clients=most.diagnosis.listing_clients,
+        observed=most.diagnosis.observed_limit,
     )
     if others := ", ".join(member.name for member in cluster if member is not most):
         text += (
             f" Give {others} the same limit, because client load and leadership can "
             "move to any member."
         )
-    yield f"On {most.name}: {text}"
+    yield Paragraph(" ".join([f"On {most.name}: {text}", *missing_terms(limit)]))
+    yield terms_sheet(limit, most.diagnosis.observed_limit)
 
 
 def member_notes(

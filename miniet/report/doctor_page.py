@@ -5,15 +5,22 @@ from collections.abc import Iterator, Sequence
 from miniet.doctor.diagnosis import Diagnosis
 from miniet.doctor.finding import Confidence, Finding, Severity
 from miniet.doctor.ledger import Ledger, ledger_of
+from miniet.doctor.limit import limit_text
 from miniet.doctor.parts import Method, Part
 from miniet.evidence.model import Evidence
 from miniet.memory.capture import Capture, Source
-from miniet.predict.limit import Situation
+from miniet.predict.limit import Term
 from miniet.predict.prediction import Prediction
 from miniet.report.document import Bar, BarChart, Block, Document, Heading, Paragraph
-from miniet.report.limit import limit_verdict, releases_sheet
+from miniet.report.limit import (
+    largest_term,
+    limit_verdict,
+    missing_terms,
+    releases_sheet,
+    terms_sheet,
+)
 from miniet.report.steps import step_blocks
-from miniet.units import MIB, rough_size, size
+from miniet.units import rough_size, size
 
 WHOLE_COUNT = 3
 """Findings that the page shows in full; the others get one line each."""
@@ -23,10 +30,10 @@ _MOSTLY_MAPPED = (
     "Most of RSS is the database file in the page cache. The kernel reclaims that "
     "under pressure, so it does not cause an OOM kill."
 )
-_FULL_LOG = " This assumes that writes like the recent ones fill the raft log."
+_FULL_LOG = "The worst case assumes that writes like the recent ones fill the raft log."
 _FULL_LOG_OF_MEAN = (
-    " This assumes a full raft log of entries of the present mean size, and is too low "
-    "if large writes continue; on the member's host, miniet reads their sizes."
+    "The worst case assumes a full raft log of entries of the present mean size, and "
+    "is too low if large writes continue."
 )
 _VERDICTS = {
     Confidence.CERTAIN: "{}.",
@@ -159,38 +166,74 @@ def limit_blocks(capture: Capture, diagnosis: Diagnosis) -> list[Block]:
         if "raft_entry_count" in capture.unseen:
             blocks.append(Paragraph("These are lower bounds: they omit the raft log."))
         return blocks
-    limit = diagnosis.limits[0]
-    text = limit_verdict(limit, listing_clients=diagnosis.listing_clients)
-    steady = (Situation.LOAD, Situation.RESTART)
-    full = max(need.live_bytes for need in limit.needs if need.situation in steady)
-    is_reported = any(finding.kind == "raft-log" for finding in diagnosis.findings)
-    if is_reported or full > 2 * diagnosis.ledger.total_bytes:
-        text += _FULL_LOG if diagnosis.knows_recent_writes else _FULL_LOG_OF_MEAN
-        if not is_reported:
-            text += (
-                " To shorten the log, lower --snapshot-count and, from etcd 3.6 on, "
-                "--snapshot-catchup-entries."
-            )
-    if 0 < (present := diagnosis.ledger.limit_bytes or 0) < limit.limit_bytes:
-        text += f" The present limit of {size(present)} is too low for that."
-    if reduced := diagnosis.limit_after_remedies:
-        numbers = [
-            str(number)
-            for number, finding in enumerate(folded(diagnosis.findings), 1)
-            if finding.kind in reduced.depends_on
-        ]
-        fixes = f"the fix for finding {numbers[0]} has"
-        if len(numbers) > 1:
-            fixes = f"the fixes for findings {' and '.join(numbers)} have"
-        go = reduced.go_limit_bytes
-        text += (
-            f" Only after {fixes} taken effect can you lower the limit to "
-            f"{reduced.limit_bytes // MIB} MiB"
-            + (f", with GOMEMLIMIT={go // MIB}MiB." if go else ".")
+    limit, observed = diagnosis.limits[0], diagnosis.observed_limit
+    first = [
+        "These limits are for a real etcd with the same load."
+        * capture.product.startswith("miniet"),
+        limit_verdict(
+            limit, listing_clients=diagnosis.listing_clients, observed=observed
+        ),
+        _present_limit(diagnosis),
+        *missing_terms(limit),
+    ]
+    log = limit.terms.get(Term.RAFT_LOG, 0)
+    added = log - observed.terms.get(Term.RAFT_LOG, 0) if observed else 0
+    last = [
+        (_FULL_LOG if diagnosis.knows_recent_writes else _FULL_LOG_OF_MEAN)
+        * (10 * added > limit.limit_bytes),
+        largest_term(limit, fixed_by=_number_of_raft_finding(diagnosis)),
+        _reduced_limit(diagnosis),
+    ]
+    return [
+        Heading("Memory limit"),
+        *_paragraph(first),
+        terms_sheet(limit, observed),
+        *_paragraph(last),
+    ]
+
+
+def _paragraph(sentences: Sequence[str]) -> list[Block]:
+    text = " ".join(filter(None, sentences))
+    return [Paragraph(text)] if text else []
+
+
+def _number_of_raft_finding(diagnosis: Diagnosis) -> str:
+    for number, finding in enumerate(folded(diagnosis.findings), 1):
+        if finding.flags:
+            return f"the fix for finding {number}"
+    return ""
+
+
+def _present_limit(diagnosis: Diagnosis) -> str:
+    """Compare the present limit with the advice. One that is too low is a finding."""
+    present, observed = diagnosis.ledger.limit_bytes, diagnosis.observed_limit
+    if not present or not observed or present >= diagnosis.limits[0].limit_bytes:
+        return ""
+    if present >= observed.limit_bytes:
+        return (
+            f"The present limit of {size(present)} covers the observed workload only."
         )
-    if capture.product.startswith("miniet"):
-        text = f"These limits are for a real etcd with the same load. {text}"
-    return [Heading("Memory limit"), Paragraph(text)]
+    if present >= observed.unreclaimable_bytes:
+        return f"The present limit of {size(present)} leaves little reserve."
+    return ""
+
+
+def _reduced_limit(diagnosis: Diagnosis) -> str:
+    reduced = diagnosis.limit_after_remedies
+    if reduced is None:
+        return ""
+    numbers = [
+        str(number)
+        for number, finding in enumerate(folded(diagnosis.findings), 1)
+        if finding.kind in reduced.depends_on
+    ]
+    fixes = f"the fix for finding {numbers[0]} has"
+    if len(numbers) > 1:
+        fixes = f"the fixes for findings {' and '.join(numbers)} have"
+    return (
+        f"Only after {fixes} taken effect can you lower the limit to "
+        f"{limit_text(reduced.limit_bytes, reduced.go_limit_bytes)}."
+    )
 
 
 def _title(capture: Capture, where: str) -> str:

@@ -2,43 +2,175 @@
 
 from collections.abc import Iterator, Sequence
 
+from miniet.doctor.limit import limit_text
 from miniet.memory.components import GoComponent
 from miniet.predict import MemoryLimit
-from miniet.predict.limit import Situation
+from miniet.predict.limit import CACHE_BYTES, Saving, Situation, Term
+from miniet.predict.raft_log import SNAPSHOT_COUNT
 from miniet.releases import release_of
 from miniet.report.document import Block, Command, Document, Paragraph
 from miniet.report.sheet import Column, Scale, Sheet
 from miniet.units import MIB, counted, rough_size, size
 
 STREAMED = " or use RangeStream"
-_NAMES = {
-    Situation.LOAD: "under normal load",
-    Situation.RESTART: "during WAL replay at startup",
-    Situation.DEFRAGMENTATION: "during defragmentation",
-    Situation.SPIKE: "during a spike like the one observed",
+_TERMS = {
+    Term.STATE: "key index, leases, watchers and buffers",
+    Term.RAFT_LOG: "raft log",
+    Term.GARBAGE: "room for Go garbage",
+    Term.PROGRAM: "program",
+    Term.CACHE: "minimum page cache",
+    Term.PINNED: "files on tmpfs and locked pages",
+    Term.PEAK: "reserve for the observed peak RSS",
 }
+_SMALLER_OPERATION = {
+    Situation.RESTART: "a lower --snapshot-count or smaller writes",
+    Situation.DEFRAGMENTATION: "compaction first, or an offline defragmentation",
+    Situation.LISTING: "pagination for all lists",
+    Situation.SPIKE: "the fix for the cause of the spike",
+    Situation.SNAPSHOT_SEND: "smaller or fewer writes",
+}
+_SMALLER_TERM = {
+    Term.STATE: "fewer keys, revisions, leases or watchers",
+    Term.RAFT_LOG: "smaller or fewer writes",
+    Term.PINNED: "a data directory on disk, without --memory-mlock",
+}
+_REDUCIBLE_SHARE = 0.2
+"""The fixed terms dominate a small limit, and no change is worth naming."""
+_NO_WRITE_RATE = (
+    "The limit does not cover a snapshot send to a follower, because the write rate "
+    "is unknown. Add 35 seconds of writes to it."
+)
 
 
-def limit_page(title: str, limit: MemoryLimit, *, listing_clients: int) -> Document:
-    """Return a page with the limit, the settings to paste, and the reasons."""
+def limit_page(
+    title: str,
+    limit: MemoryLimit,
+    *,
+    listing_clients: int,
+    observed: MemoryLimit | None = None,
+) -> Document:
+    """Return a page with the limit, the settings to paste, and the reasons.
+
+    Args:
+        observed: the limit for the workload so far, if `limit` is the worst case.
+    """
     blocks: list[Block] = [
-        Paragraph(limit_verdict(limit, listing_clients=listing_clients)),
+        Paragraph(
+            limit_verdict(limit, listing_clients=listing_clients, observed=observed)
+        ),
         Command(settings(limit)),
+        terms_sheet(limit, observed),
         _needs(limit, listing_clients),
-        *map(Paragraph, _remarks(limit)),
+        *map(Paragraph, filter(None, (largest_term(limit), *_remarks(limit)))),
     ]
     return Document(title, blocks)
 
 
-def limit_verdict(limit: MemoryLimit, *, listing_clients: int) -> str:
+def terms_sheet(limit: MemoryLimit, observed: MemoryLimit | None = None) -> Sheet:
+    """Return a table of the terms that add up to a limit."""
+    columns = {"limit": limit}
+    if observed and observed.limit_bytes < limit.limit_bytes:
+        columns = {"observed": observed, "worst case": limit}
+    scale = Scale.of([limit.limit_bytes]).whole()
+    rows: dict[tuple[Term, str], dict[str, int]] = {}
+    for term in Term:
+        for column, each in columns.items():
+            if 2 * each.terms.get(term, 0) >= scale.bytes:
+                row = rows.setdefault((term, _term_label(each, term)), {})
+                row[column] = each.terms[term]
+    cells = [
+        [label, *(scale.cell(row.get(column, 0)) for column in columns)]
+        for (_, label), row in rows.items()
+    ]
+    totals = (scale.cell(each.limit_bytes) for each in columns.values())
+    return Sheet(
+        title=f"Terms of the limit, {scale.unit}",
+        columns=[Column(name="term", is_text=True), *(Column(name=n) for n in columns)],
+        rows=[*cells, ["total", *totals]],
+        has_total=True,
+    )
+
+
+def largest_term(limit: MemoryLimit, *, fixed_by: str = "") -> str:
+    """Name the largest term that a change reduces, and that change; may be empty.
+
+    Args:
+        fixed_by: the place in the report that already has the raft log flags.
+    """
+    reducible = (*_SMALLER_TERM, Term.OPERATION)
+    term = max(reducible, key=lambda each: limit.terms.get(each, 0))
+    held = limit.terms.get(term, 0)
+    if held < max(CACHE_BYTES, _REDUCIBLE_SHARE * limit.limit_bytes):
+        return ""
+    situation, detail = limit.largest.situation, ""
+    change = _SMALLER_TERM.get(term) or _SMALLER_OPERATION[situation]
+    if term is Term.RAFT_LOG:
+        each = rough_size(held / max(1, limit.log_entry_count))
+        detail = f": {counted(limit.log_entry_count, 'entry', 'entries')} of {each}"
+    text = f"The largest term is the {_term_label(limit, term)}{detail}."
+    is_log = term is Term.RAFT_LOG or (
+        term is Term.OPERATION and situation is Situation.RESTART
+    )
+    if is_log and limit.savings and fixed_by:
+        change = fixed_by
+    elif is_log and limit.savings:
+        return f"{text} {_saving(limit, limit.savings[0])}"
+    text = f"{text} To reduce it, use {change}"
+    if term is Term.OPERATION:
+        *_, second, first = sorted(limit.needs, key=lambda need: need.live_bytes)
+        if 2 * (first.live_bytes - second.live_bytes) < held:
+            text += f"; but the member needs nearly as much {second.situation.label}"
+    return f"{text}."
+
+
+def missing_terms(limit: MemoryLimit) -> Iterator[str]:
+    """Yield a sentence for everything that a limit should cover but cannot."""
+    if limit.lacks_write_rate:
+        yield _NO_WRITE_RATE
+    if limit.unknown:
+        names = ", ".join(GoComponent(key).label for key in limit.unknown)
+        yield (
+            "The limit does not cover these components, for which no data is "
+            f"available: {names}."
+        )
+
+
+def _term_label(limit: MemoryLimit, term: Term) -> str:
+    if term is Term.OPERATION:
+        return f"extra memory {limit.largest.situation.label}"
+    return _TERMS[term]
+
+
+def _saving(limit: MemoryLimit, saving: Saving) -> str:
+    flags = " ".join(f"--{name}={value}" for name, value in saving.flags.items())
+    text = (
+        f"The member needs about {rough_size(saving.saved_bytes)} less with {flags}, "
+        "once new writes have truncated the raft log."
+    )
+    if not limit.has_peers and len(saving.flags.keys() - {SNAPSHOT_COUNT}) > 0:
+        text += " A cluster needs more catch-up entries than this single member."
+    return text
+
+
+def limit_verdict(
+    limit: MemoryLimit, *, listing_clients: int, observed: MemoryLimit | None = None
+) -> str:
     """Say which limit the member needs, and which situation decides it."""
     what = _name(limit.largest.situation, listing_clients)
-    go = limit.go_limit_bytes
-    with_it = "" if go is None else f", with GOMEMLIMIT={go // MIB}MiB"
-    least = "at least " if limit.unknown else ""
+    least = "at least " if limit.unknown or limit.lacks_write_rate else ""
+    subject = "The member"
+    if observed and observed.limit_bytes < limit.limit_bytes:
+        is_filling = observed.log_entry_count < limit.log_entry_count
+        subject = (
+            "The workload observed so far needs "
+            f"{least}{limit_text(observed.limit_bytes, observed.go_limit_bytes)}"
+            f"{', but the raft log is not full yet' * is_filling}. In the worst case, "
+            "the member"
+        )
     return (
-        "The member needs a container memory limit of "
-        f"{least}{limit.limit_bytes // MIB} MiB{with_it}. Usage peaks {what}."
+        f"{subject} needs a container memory limit of "
+        f"{least}{limit_text(limit.limit_bytes, limit.go_limit_bytes)}. Usage peaks "
+        f"{what}."
     )
 
 
@@ -59,6 +191,7 @@ def releases_sheet(limits: Sequence[MemoryLimit]) -> Sheet:
             Column(name="container limit"),
         ],
         rows=rows,
+        note=_NO_WRITE_RATE if any(each.lacks_write_rate for each in limits) else "",
     )
 
 
@@ -93,7 +226,7 @@ def _name(situation: Situation, listing_clients: int) -> str:
         clients = counted(listing_clients, "client")
         verb = "lists" if listing_clients == 1 else "list"
         return f"when {clients} {verb} all keys"
-    return _NAMES[situation]
+    return situation.label
 
 
 def _remarks(limit: MemoryLimit) -> Iterator[str]:
@@ -110,12 +243,8 @@ def _remarks(limit: MemoryLimit) -> Iterator[str]:
             f"page){STREAMED if streams else ''}."
         )
     for saving in limit.savings:
-        flags = " ".join(f"--{name}={value}" for name, value in saving.flags.items())
-        yield (
-            f"The member needs about {rough_size(saving.saved_bytes)} less with "
-            f"{flags}, once new writes have truncated the raft log. A follower that "
-            "lags by more entries than the log keeps is sent the whole database."
-        )
+        if (text := _saving(limit, saving)) not in largest_term(limit):
+            yield text
     if limit.go_limit_bytes is not None:
         yield (
             "Without GOMEMLIMIT, the container limit must be "
@@ -134,9 +263,4 @@ def _remarks(limit: MemoryLimit) -> Iterator[str]:
             "current size, live memory will reach about "
             f"{rough_size(limit.longest_log.live_bytes)}; recalculate the limit then."
         )
-    if limit.unknown:
-        names = ", ".join(GoComponent(key).label for key in limit.unknown)
-        yield (
-            "The limit does not cover these components, for which no data is "
-            f"available: {names}."
-        )
+    yield from missing_terms(limit)

@@ -14,7 +14,7 @@ from miniet.releases import CURRENT, release_of
 from miniet.report.document import Block, Paragraph
 from miniet.report.html.blocks import write_blocks
 from miniet.report.html.chart_data import ledger_json
-from miniet.report.limit import limit_verdict
+from miniet.report.limit import limit_verdict, missing_terms
 from miniet.report.steps import step_blocks
 from miniet.units import MIB, number, size
 
@@ -185,6 +185,7 @@ def _limit_advice(case: Case, scenario: Scenario, outcome: Outcome) -> Iterator[
             "advice below only after you fix the cause of that usage."
         )
     yield limit_verdict(outcome.limit, listing_clients=scenario.list_count)
+    yield from missing_terms(outcome.limit)
 
 
 def _reasons_for_lower_limit(outcome: Outcome) -> Iterator[str]:

@@ -69,15 +69,21 @@ class Monitor:
             self._scans, self._scanned_s = found, self._clock()
             self._has_drifted = False
         for key, evidence in found.items():
-            self._members[key] = self._continued(self._with_keys(evidence))
+            self._members[key] = self._continued(self._with_scan(evidence))
         away = ", ".join(m.name for key, m in self._members.items() if key not in found)
         problem = f"No response from {away}; showing the last reading." if away else ""
         self.latest = Reading(list(self._members.values()), problem)
 
-    def _with_keys(self, evidence: Evidence) -> Evidence:
-        """Reuse the last key scan, which is too expensive to repeat at each reading."""
+    def _with_scan(self, evidence: Evidence) -> Evidence:
+        """Reuse the last scan of keys and WAL, which costs too much to repeat."""
         scan = self._scans.get(_key(evidence), evidence)
-        old, new = (e.capture.counts.backend_in_use_bytes for e in (scan, evidence))
+        then, now = scan.capture.counts, evidence.capture.counts
+        if scan.wal:
+            # The log's total size is current; only the sizes by key and age lag.
+            evidence = replace(evidence, wal=scan.wal)
+            appended = now.raft_last_index - then.raft_last_index
+            self._has_drifted |= appended > _DRIFT_SHARE * scan.wal.entry_count
+        old, new = then.backend_in_use_bytes, now.backend_in_use_bytes
         if abs(new - old) <= _DRIFT_SHARE * old:
             return replace(evidence, keys=scan.keys)
         self._has_drifted = True

@@ -10,6 +10,8 @@ _HEAD = """\
 
 For these [findings](../../docs/diagnosing.md#findings), `test_advice.py` creates
 the problem, follows the doctor's advice and checks that the finding is gone.
+`test_ordinary_day.py` runs three members under the advised flags and cgroup limit, then
+restarts a follower, takes a backup and defragments. It needs root.
 `python -m tests.advice` writes this page.
 
 | Finding | Followed on |

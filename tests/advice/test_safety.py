@@ -53,8 +53,10 @@ def test_pasted_page_fixes_only_the_examined_cluster(cluster, tmp_path, monkeypa
         monkeypatch.setenv("ETCDCTL_ENDPOINTS", other.endpoint)
         monkeypatch.setenv("ETCDCTL_COMMAND_TIMEOUT", "9s")
         page = CliRunner().invoke(main, ["doctor", cluster.endpoint]).stdout
-        [block] = (part for part in page.split("\n\n") if "alarm disarm" in part)
-        cluster.run(block)
+        blocks = [part for part in page.split("\n\n") if "etcdctl --" in part]
+        assert "alarm disarm" in blocks[-1]
+        for block in blocks:
+            cluster.run(block)
         with other.client() as client:
             assert client.range(b"afterwards", revision=2).kvs
     cluster.write()

@@ -6,10 +6,11 @@ from tempfile import TemporaryDirectory
 
 import miniet
 from miniet.evidence import collect
-from miniet.evidence.model import HeapProfile, HeapStack
+from miniet.evidence.model import Form, HeapProfile, HeapStack, Setting
 from miniet.units import MIB
 
 MVCC = "etcd_debugging_mvcc_"
+STARTED_S = 1_740_000_000
 METRICS = {
     "keys": (f"{MVCC}keys_total", 1000),
     "puts": ("etcd_mvcc_put_total", 1000),
@@ -34,6 +35,7 @@ METRICS = {
     "logins": ('grpc_server_started_total{grpc_method="Authenticate"}', 0),
     "watch_calls": ('grpc_server_started_total{grpc_method="Watch"}', 0),
     "handled": ('grpc_server_handled_total{grpc_code="OK"}', 100),
+    "backups": ('grpc_server_started_total{grpc_method="Snapshot"}', 0),
     "responses": ('grpc_server_msg_sent_total{grpc_method="Watch"}', 10),
     "files": ("process_open_fds", 30),
     "goroutines": ("go_goroutines", 200),
@@ -48,6 +50,13 @@ def scraped(version="3.6.14", *, live=8, freed=0, released=0, db=2, rss=None, **
     puts = series["etcd_mvcc_put_total"]
     revision = values.pop("revision", puts + 1)
     entries = values.pop("entries", revision - 1)
+    if uptime_s := values.pop("uptime_s", 0):
+        series["process_start_time_seconds"] = STARTED_S
+        series["go_memstats_last_gc_time_seconds"] = STARTED_S + uptime_s
+    for peer in range(values.pop("peers", 0)):
+        series[f'etcd_network_active_peers{{Remote="{peer}"}}'] = 1
+    if version:
+        series[f'etcd_server_version{{server_version="{version}"}}'] = 1
     assert not values
     heap = 1.5 * live
     stacks = series["go_memstats_stack_inuse_bytes"] / MIB
@@ -63,7 +72,6 @@ def scraped(version="3.6.14", *, live=8, freed=0, released=0, db=2, rss=None, **
         "etcd_mvcc_db_total_size_in_use_in_bytes": db,
     }
     series |= {name: round(mib * MIB) for name, mib in sizes.items()} | {
-        f'etcd_server_version{{server_version="{version}"}}': 1,
         "etcd_server_has_leader": 1,
         "etcd_server_proposals_applied_total": entries,
         "etcd_server_proposals_committed_total": entries,
@@ -77,6 +85,13 @@ def read(text):
         path = Path(folder, "evidence.txt")
         path.write_text(text)
         return collect(str(path))
+
+
+def configured(evidence, flags):
+    """Add flags, as a manifest would."""
+    settings = {name: Setting(value, Form.FLAG) for name, value in flags.items()}
+    configuration = replace(evidence.configuration, settings=settings)
+    return replace(evidence, configuration=configuration)
 
 
 def profiled(evidence, mib, *frames, count=1_000_000):

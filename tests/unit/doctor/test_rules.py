@@ -69,8 +69,8 @@ def test_known_leak_needs_its_release_and_its_symptom(broken, fixed, values):
     ("version", "flags"),
     [
         ("3.4.23", "--snapshot-count=1000"),
-        ("3.5.14", "--snapshot-count=100 --experimental-snapshot-catchup-entries=100"),
-        ("3.6.14", "--snapshot-count=100 --snapshot-catchup-entries=100"),
+        ("3.5.14", "--snapshot-count=100 --experimental-snapshot-catchup-entries=10"),
+        ("3.6.14", "--snapshot-count=100 --snapshot-catchup-entries=10"),
     ],
 )
 def test_raft_settings_fit_the_release_and_have_floors(version, flags):

@@ -48,10 +48,10 @@ def test_block_is_of_a_kubernetes_container() -> None:
 
 
 def test_flags_that_make_it_smaller_have_the_names_of_the_release() -> None:
-    count, catch_up = "--snapshot-count=5000", "snapshot-catchup-entries=1000"
-    assert f"less with {count} --{catch_up}, once" in words("3.7")
-    assert f"less with {count} --experimental-{catch_up}, once" in words("3.5.14")
-    assert f"less with {count}, once" in words("3.5.13")
+    count, catch_up = "--snapshot-count=300", "snapshot-catchup-entries"
+    assert f"less with {count} --{catch_up}=200, once" in words("3.7")
+    assert f"--experimental-{catch_up}=100, once" in words("3.5.14")
+    assert "less with --snapshot-count=1000, once" in words("3.5.13")
 
 
 def test_pages_are_advised_where_lists_decide() -> None:

@@ -102,14 +102,14 @@ def test_both_ends_of_every_slider_and_every_shown_value_are_accepted():
         ("writes_per_s", "nan", "not between"),
         ("retention_s", "inf", "Retention"),
         ("list_count", "-1", "not between 0 and 1k"),
-        ("catch_up_count", "10", "at least 100"),
+        ("catch_up_count", "10", "at least 700"),
         ("release", "two", "two"),
         ("colour", "red", "unknown field"),
     ],
 )
 def test_bad_values_are_rejected(name, text, message):
     with pytest.raises(ValueError, match=message):
-        submit(scraped(), {name: text})
+        submit(scraped(peers=2, uptime_s=100), {name: text})
 
 
 def test_warning_precedes_a_limit_below_the_observed_peak():

@@ -4,8 +4,10 @@ from dataclasses import replace
 
 import miniet
 from miniet.client import ClientError
+from miniet.doctor.case import Case
 from miniet.doctor.timeline import EventKind
-from miniet.evidence.model import Identity, KeyFacts
+from miniet.doctor.what_if import present_scenario
+from miniet.evidence.model import Identity, KeyFacts, WalFacts
 from miniet.memory.health import Alarm, Health
 from miniet.units import MIB
 from miniet.view import monitor
@@ -107,3 +109,27 @@ def test_text_and_chart_show_the_same_rss_of_a_local_process():
     timeline = watched.read(a=local(60, 60)).members[0].diagnosis.timeline
     assert [p.ledger.resident_bytes / MIB for p in timeline.points] == [50, 355, 60]
     assert "between 50.0 MiB and 355.0 MiB" in timeline.summary
+
+
+def test_limit_of_an_idle_member_survives_a_refresh():
+    wal = WalFacts(
+        first_index=1,
+        entry_count=1000,
+        size_bytes=50 * MIB,
+        entry_bytes_max=MIB // 10,
+        chunk_entry_count=100,
+        chunk_bytes=[10 * MIB] * 5 + [0] * 5,
+    )
+    member = scraped(live=60, put_bytes=50 * MIB)
+    watched = Watched(a=replace(member, wal=wal))
+    [before] = watched.monitor.latest.members[0].diagnosis.limits
+    [after] = watched.read(a=member).members[0].diagnosis.limits
+    assert after.limit_bytes == before.limit_bytes > 500 * MIB
+
+
+def test_what_if_starts_from_the_write_rate_that_the_view_has_seen():
+    watched = Watched(a=scraped(uptime_s=5))
+    for puts in (1000, 1020, 1040):
+        evidence = watched.read(a=scraped(uptime_s=5, puts=puts)).members[0].evidence
+    case = Case(capture=evidence.capture, collected=evidence)
+    assert present_scenario(case).writes_per_s == 40 / 30

@@ -1,0 +1,163 @@
+"""How long the raft log gets under given flags, and the lowest flags that are safe.
+
+A short log saves memory, but a follower that misses more than the catch-up entries is
+sent the whole database. The leader does not truncate its log during that transfer and
+for 30 s afterwards, so a log that is too short can cost more memory than it saves.
+
+Every command that advises raft log flags takes them from `advise_flags`.
+"""
+
+from collections.abc import Mapping
+from dataclasses import dataclass, replace
+from math import ceil
+from typing import Self
+
+from miniet.memory.go_numbers import go_integer
+from miniet.releases import CATCHUP_ENTRIES, Release
+from miniet.units import MIB
+
+SNAPSHOT_COUNT = "snapshot-count"
+CATCH_UP = "snapshot-catchup-entries"
+"""This flag's name in a capture. `Release.catch_up_flag` is the name to set."""
+TARGET_BYTES = 32 * MIB
+"""The size of a full log with the advised flags, if their minimums allow it."""
+SNAPSHOT_COUNT_MIN = 100
+"""Every raft snapshot forces a backend commit and an fsync."""
+RESTART_S = 30
+"""How long a restarted follower is away, without the time to read its database."""
+_USEFUL_SNAPSHOT_COUNT = 1_000
+"""A lower count saves little if the log keeps 5,000 catch-up entries anyway."""
+_CATCH_UP_ALONE = 10
+_CATCH_UP_MIN = 100
+_CATCH_UP_MIN_LARGE = 1_000
+_LARGE_DATABASE_BYTES = 100 * MIB
+"""Sending a larger database is costly enough to reserve entries for bursts too."""
+_DISK_BYTES_PER_S = 50 * MIB
+"""Reading or sending a database on a modest cloud disk."""
+_RELEASE_DELAY_S = 30
+"""Source: etcd's `releaseDelayAfterSnapshot`."""
+
+
+@dataclass(frozen=True, slots=True)
+class LogLength:
+    """The entries that a release keeps under given flags."""
+
+    release: Release
+    snapshot_count: int
+    catch_up_count: int
+
+    @classmethod
+    def of(cls, release: Release, flags: Mapping[str, str]) -> Self:
+        """Read the flags of a capture; a missing flag has its default."""
+        return cls(
+            release,
+            go_integer(flags.get(SNAPSHOT_COUNT, "")) or release.snapshot_count,
+            go_integer(flags.get(CATCH_UP, "")) or CATCHUP_ENTRIES,
+        )
+
+    @property
+    def interval(self) -> int:
+        """Entries between two truncations."""
+        return self.release.memory_snapshot_count or self.snapshot_count
+
+    @property
+    def longest(self) -> int:
+        """Entries in memory right before a truncation."""
+        return self.interval + self.catch_up_count
+
+    def with_flags(self, flags: Mapping[str, int]) -> Self:
+        """Return the length after the change that `advise_flags` returned."""
+        catch_up = flags.get(self.release.catch_up_flag, flags.get(CATCH_UP))
+        return replace(
+            self,
+            snapshot_count=flags.get(SNAPSHOT_COUNT, self.snapshot_count),
+            catch_up_count=catch_up or self.catch_up_count,
+        )
+
+
+@dataclass(frozen=True, slots=True)
+class WriteRate:
+    """The rate at which a cluster appends to its raft log."""
+
+    entries_per_s: float
+    bytes_per_s: float
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Replication:
+    """What decides how many entries a leader must keep for its followers."""
+
+    has_peers: bool
+    database_bytes: int
+    rate: WriteRate | None = None
+    """The highest rate to expect; None if unknown."""
+
+    @property
+    def transfer_s(self) -> float:
+        """The time to read the database at startup, or to send it."""
+        return self.database_bytes / _DISK_BYTES_PER_S
+
+    @property
+    def restart_s(self) -> float:
+        """How long a follower is away during a restart."""
+        return RESTART_S + self.transfer_s
+
+    @property
+    def catch_up_min(self) -> int | None:
+        """The fewest catch-up entries that cover a restart; None without a rate."""
+        if not self.has_peers:
+            return _CATCH_UP_ALONE
+        if self.rate is None:
+            return None
+        is_large = self.database_bytes > _LARGE_DATABASE_BYTES
+        least = _CATCH_UP_MIN_LARGE if is_large else _CATCH_UP_MIN
+        missed = ceil(self.rate.entries_per_s * self.restart_s)
+        step = _leading_unit(missed)
+        return max(least, -(-missed // step) * step)
+
+    def withheld_bytes(self, length: LogLength) -> int:
+        """Return how far the leader's log outgrows `length` around a snapshot send."""
+        rate = self.rate
+        if not self.has_peers or rate is None or not rate.entries_per_s:
+            return 0
+        paused = rate.entries_per_s * (self.transfer_s + _RELEASE_DELAY_S)
+        # A send follows a truncation, and costs nothing if it ends before the next.
+        if paused + rate.entries_per_s * self.restart_s < length.interval:
+            return 0
+        skipped = ceil(paused / length.interval) * length.interval
+        return round(skipped * rate.bytes_per_s / rate.entries_per_s)
+
+
+def advise_flags(
+    length: LogLength, replication: Replication, entry_bytes: float, catch_up_flag: str
+) -> dict[str, int]:
+    """Return the flags to lower, by name, for a log near `TARGET_BYTES`.
+
+    Args:
+        catch_up_flag: the name under which the member accepts that flag; empty if it
+            has none, or if the name is unknown.
+    """
+    every = length.release.memory_snapshot_count
+    affordable = int(TARGET_BYTES / max(1, entry_bytes))
+    catch_up, least = length.catch_up_count, _USEFUL_SNAPSHOT_COUNT
+    if catch_up_flag and (needed := replication.catch_up_min):
+        wanted = affordable - every if every else affordable // 2
+        catch_up = min(catch_up, max(_round_down(wanted), needed))
+        least = max(SNAPSHOT_COUNT_MIN, min(least, _round_down(catch_up // 5)))
+    # Where snapshots do not truncate the log, they still bound what a restart reads.
+    count = max(least, _round_down(affordable if every else affordable - catch_up))
+    flags = {}
+    if count < length.snapshot_count:
+        flags[SNAPSHOT_COUNT] = count
+    if catch_up < length.catch_up_count:
+        flags[catch_up_flag] = catch_up
+    return flags
+
+
+def _leading_unit(count: int) -> int:
+    return int(10 ** (len(str(count)) - 1))
+
+
+def _round_down(count: int) -> int:
+    """Keep the first digit: 1,857 becomes 1,000."""
+    return max(0, count - count % _leading_unit(max(0, count)))

@@ -1,0 +1,60 @@
+"""The raft log flags that every command advises."""
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from miniet.predict.raft_log import LogLength, Replication, WriteRate, advise_flags
+from miniet.releases import release_of
+from miniet.units import MIB
+
+FLAG = "snapshot-catchup-entries"
+DEFAULT = LogLength.of(release_of("3.6"), {})
+
+
+def cluster(per_s, database_mib=10):
+    rate = None if per_s is None else WriteRate(per_s, per_s * MIB)
+    return Replication(has_peers=True, database_bytes=database_mib * MIB, rate=rate)
+
+
+@pytest.mark.parametrize(
+    ("replication", "count"),
+    [
+        (Replication(has_peers=False, database_bytes=MIB), 10),
+        (cluster(0.1), 100),
+        (cluster(20), 700),
+        (cluster(0.1, database_mib=6000), 1000),
+        (cluster(20, database_mib=6000), 3000),
+        (cluster(500), None),
+        (cluster(None), None),
+    ],
+)
+def test_catch_up_entries_follow_the_rate_and_the_database(replication, count):
+    assert advise_flags(DEFAULT, replication, MIB, FLAG).get(FLAG) == count
+
+
+@given(
+    st.sampled_from(["3.5.33", "3.6.14"]),
+    st.floats(0, 10_000),
+    st.integers(0, 8000),
+    st.integers(1, MIB),
+)
+def test_advised_log_covers_a_follower_restart(name, per_s, database_mib, each):
+    present, replication = (
+        LogLength.of(release_of(name), {}),
+        cluster(per_s, database_mib),
+    )
+    flags = advise_flags(present, replication, each, present.release.catch_up_flag)
+    advised = present.with_flags(flags)
+    missed = per_s * replication.restart_s
+    assert min(missed, present.catch_up_count) <= advised.catch_up_count
+    assert advised.longest <= present.longest
+    assert not advise_flags(advised, replication, each, present.release.catch_up_flag)
+
+
+def test_snapshot_send_withholds_30_seconds_of_writes():
+    assert 600 * MIB <= cluster(20).withheld_bytes(DEFAULT) <= 700 * MIB
+
+
+def test_snapshot_send_between_two_rare_truncations_costs_nothing():
+    assert not cluster(20).withheld_bytes(LogLength.of(release_of("3.5"), {}))
