@@ -97,8 +97,8 @@ class UnaryMethod(Generic[Request, Result]):
     parse: makes the handler's request from the bytes of a `request_type`, or raises
         protobuf's DecodeError.
     encode: makes the bytes of a `response_type` from the handler's result.
-    is_endless: the handler may wait for other clients without a limit, so the call ends
-        with the streams when the server stops.
+    is_endless: the handler may wait for other clients without a limit, so a server that
+        stops ends the call immediately.
     """
 
     kind: ClassVar[Kind] = Kind.UNARY
@@ -119,9 +119,9 @@ class StreamMethod(Generic[Request, Result]):
     kind: with SERVER_STREAM, the handler receives exactly one request.
     parse: as in `UnaryMethod`.
     encode: makes the bytes of one or more responses from each result.
+    is_endless: False for a stream that ends by itself, such as a snapshot; a server
+        that stops gives it time to finish.
     """
-
-    is_endless: ClassVar[bool] = True
 
     kind: Kind
     path: str
@@ -130,6 +130,7 @@ class StreamMethod(Generic[Request, Result]):
     parse: Callable[[bytes], Request]
     handler: Callable[[Stream[Request, Result]], Awaitable[None]]
     encode: Callable[[Result], Sequence[bytes]]
+    is_endless: bool = True
 
 
 Method = UnaryMethod[Any, Any] | StreamMethod[Any, Any]
@@ -191,6 +192,7 @@ def streaming(
     handler: Callable[[Stream[Any, Any]], Awaitable[None]],
     *,
     encode: Callable[[Any], Sequence[bytes]] | None = None,
+    is_endless: bool = True,
 ) -> Method:
     """Make the row of a streaming method; the arguments are those of `unary`."""
     defined, request_type, response_type = _defined(path)
@@ -209,6 +211,7 @@ def streaming(
         request_type.FromString,
         handler if isinstance(check, Unchecked) else checked,
         encode or (lambda response: (response.SerializeToString(),)),
+        is_endless,
     )
 
 

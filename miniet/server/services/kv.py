@@ -94,13 +94,13 @@ class KvService(Service):
         validation.check_range(query)
         if not query.serializable:
             await self._driver.read_point()
-        if self._auth.is_enabled:
-            identity = self._callers.identity(call)
-            self._engine.authorization.check_read(identity, query)
         store = self._engine.store
         if not query.range_end and not store.is_loading:
+            self._check_read(call, query)
             return store.read().range(query)
-        result = await self._driver.read(partial(ReadTxn.range_steps, query=query))
+        result = await self._read(
+            call, query, partial(ReadTxn.range_steps, query=query)
+        )
         return await self._encode_large(result) if is_large(result) else result
 
     async def put(self, call: Call, request: tuple[bytes, PutRequest]) -> PutResult:
@@ -140,12 +140,9 @@ class KvService(Service):
         if txn.is_read_only(record):
             if not txn.is_serializable(record):
                 await self._driver.read_point()
-            identity = self._callers.identity(call)
-            self._engine.authorization.check_read(identity, record)
             store, lessor = self._engine.store, self._engine.lessor
-            result = await self._driver.read(
-                partial(txn.execute_steps, record, store, lessor, self._release)
-            )
+            execute = partial(txn.execute_steps, record, store, lessor, self._release)
+            result = await self._read(call, record, execute)
         else:
             if self._auth.is_enabled:
                 await self._authorize_early(call, record)

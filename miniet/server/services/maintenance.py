@@ -66,6 +66,7 @@ class MaintenanceService(Service):
                 file_root,
                 self.snapshot,
                 encode=list,
+                is_endless=False,
             ),
         ]
         if self._release.has_downgrade:
@@ -174,7 +175,7 @@ class MaintenanceService(Service):
     ) -> rpc_pb2.HashResponse:
         """Hash the whole backend."""
         begun_s = monotonic()
-        with await self._read_tx() as read_tx:
+        with await self._read_tx(call) as read_tx:
             value = await self._driver.run(hash_buckets_steps(read_tx))
         self._durations.hash_s.observe(monotonic() - begun_s)
         return rpc_pb2.HashResponse(header=self._header(), hash=value)
@@ -184,6 +185,7 @@ class MaintenanceService(Service):
     ) -> rpc_pb2.HashKVResponse:
         """Hash the key space as of a revision."""
         found = await self._driver.hash_kv(request.revision)
+        self._check_root_of_file(call)  # again: a snapshot may have restarted the read
         return rpc_pb2.HashKVResponse(
             header=self._header(found.current_revision),
             hash=found.hash,
@@ -208,16 +210,17 @@ class MaintenanceService(Service):
     ) -> None:
         """Stream the backend as a bbolt file, then its SHA-256."""
         begun_s = monotonic()
-        with await self._read_tx() as read_tx:
+        with await self._read_tx(stream) as read_tx:
             file = await in_thread(lambda: BoltSnapshot(read_tx))
             responses = _snapshot_responses(file, self._engine.versions.storage)
             while batch := _next_batch(responses):
                 await stream.send(batch)
         self._durations.backend_snapshot_s.observe(monotonic() - begun_s)
 
-    async def _read_tx(self) -> ReadTx:
+    async def _read_tx(self, call: Call) -> ReadTx:
         """Open a read transaction with all applied changes; a thread may use it."""
         await self._driver.wait_idle()
+        self._check_root_of_file(call)  # again: the wait may have revoked the role
         self._backend.commit()
         return self._backend.read_tx()
 

@@ -16,7 +16,7 @@ from miniet.engine.request_codec import range_query
 from miniet.mvcc import KeyValue, RangeQuery, RangeResult, SortOrder, SortTarget
 from miniet.pb import rpc_pb2
 from miniet.server.member.driver import Driver
-from miniet.server.rpc.method import Method, Stream, Unchecked, streaming
+from miniet.server.rpc.method import Call, Method, Stream, Unchecked, streaming
 from miniet.server.rpc.rpc_errors import CallError, Code
 from miniet.server.services.convert import range_stream_response
 from miniet.server.services.service import Service
@@ -44,6 +44,7 @@ class RangeStreamService(Service):
                 Unchecked.BY_REQUEST,
                 self.range_stream,
                 encode=self._encode,
+                is_endless=False,
             )
         ]
 
@@ -59,27 +60,26 @@ class RangeStreamService(Service):
         _check_order(query)
         if not query.serializable:
             await self._driver.read_point()
-        identity = self._callers.identity(stream)
-        self._engine.authorization.check_read(identity, query)
         if query.count_only or query.limit < 0:
-            await stream.send(await self._read(query))
+            await stream.send(await self._first_part(stream, query))
             return
         left = query.limit or _ALL
         query = replace(
             query, sort_target=SortTarget.KEY, limit=min(_FIRST_COUNT, left)
         )
-        part = await self._read(query)
+        part = await self._first_part(stream, query)
         count, revision = part.count, part.revision
         query.revision = max(query.revision, 0) or revision
         while part.more and (left := left - len(part.kvs)):
             query.key = KeyValue.decode(part.kvs[-1]).key + b"\x00"
             query.limit = min(self._next_count(query.limit, part.kvs), left)
             await stream.send(RangeResult(part.kvs, 0, False, 0))
-            part = await self._read(query, counts=False)
+            part = await self._driver.read(lambda view: view.range_steps(query, False))
         await stream.send(RangeResult(part.kvs, count, part.more, revision))
 
-    async def _read(self, query: RangeQuery, counts: bool = True) -> RangeResult:
-        return await self._driver.read(lambda view: view.range_steps(query, counts))
+    async def _first_part(self, call: Call, query: RangeQuery) -> RangeResult:
+        """Check the permission and read; later parts are of the same revision."""
+        return await self._read(call, query, lambda view: view.range_steps(query))
 
     def _next_count(self, count: int, kvs: Sequence[bytes | memoryview]) -> int:
         """Return how many pairs the next part has, by the size of the last one."""

@@ -3,10 +3,14 @@
 from collections.abc import Callable
 from typing import Protocol, TypeVar
 
+from miniet.engine.requests import TxnOp
+from miniet.mvcc import ReadTxn
 from miniet.pb import rpc_pb2
 from miniet.server.member.driver import Driver
+from miniet.server.rpc.method import Call
 from miniet.server.services.callers import Callers
 from miniet.server.services.convert import Headers
+from miniet.steps import Steps
 
 
 class HasRevision(Protocol):
@@ -35,6 +39,26 @@ class Service:
         self._auth = driver.engine.auth
         self._callers = Callers(driver.engine)
         self._headers = Headers(self._cluster_id, self._member_id)
+
+    def _check_read(self, call: Call, operation: TxnOp) -> None:
+        """Refuse a read that the caller may not make now; do not wait after this."""
+        if self._auth.is_enabled:
+            identity = self._callers.identity(call)
+            self._engine.authorization.check_read(identity, operation)
+
+    async def _read(
+        self, call: Call, operation: TxnOp, begin: Callable[[ReadTxn], Steps[Result]]
+    ) -> Result:
+        """Run a read in steps, with the permissions of the state that it reads.
+
+        A leader's snapshot delays or restarts a read, and may revoke its permission.
+        """
+
+        def begin_checked(view: ReadTxn) -> Steps[Result]:
+            self._check_read(call, operation)
+            return begin(view)
+
+        return await self._driver.read(begin_checked)
 
     def _header(self, revision: int = 0) -> rpc_pb2.ResponseHeader:
         """Make a header with `revision`, or with the current revision for 0."""
