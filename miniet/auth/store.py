@@ -62,17 +62,29 @@ class AuthStore:
         """Whether calls need a user. Invariant: as in the backend."""
         self.revision = 1
         """The auth revision. Invariant: as in the backend."""
+        # The password hash of each user's latest login.
+        self._logins: dict[str, bytes] = {}
 
     def restore(self) -> None:
-        """Read the state from the backend; write the first auth revision if needed."""
-        tx = self._backend.batch_tx
-        self.tokens.clear()
+        """Read the state from the backend; write the first auth revision if needed.
+
+        As in etcd, tokens outlive a leader's snapshot. Unlike there, they end if the
+        snapshot has deleted their user or changed the password.
+        """
+        tx, old_revision = self._backend.batch_tx, self.revision
         self.is_enabled = bytes(tx.get(AUTH_BUCKET, AUTH_ENABLED_KEY) or b"") == b"\x01"
         revision = tx.get(AUTH_BUCKET, AUTH_REVISION_KEY)
         if revision is None:
             self._save_revision(1)
         else:
             self.revision = int.from_bytes(revision, "big")
+        if not self.is_enabled:
+            self._log_out_all()
+        elif self.revision != old_revision:
+            for name, password_hash in list(self._logins.items()):
+                user = self.find_user(name)
+                if user is None or user.password_hash != password_hash:
+                    self._log_out(name)
 
     # ---- login
 
@@ -103,9 +115,19 @@ class AuthStore:
         """
         if not self.is_enabled:
             raise AuthNotEnabledError
-        if self.find_user(name) is None:
+        user = self.find_user(name)
+        if user is None:
             raise AuthenticationFailedError
+        self._logins[name] = user.password_hash
         return self.tokens.assign(name, self.revision, prefix, index)
+
+    def _log_out(self, name: str) -> None:
+        self._logins.pop(name, None)
+        self.tokens.forget_user(name)
+
+    def _log_out_all(self) -> None:
+        self._logins.clear()
+        self.tokens.clear()
 
     # ---- switching
 
@@ -128,7 +150,7 @@ class AuthStore:
         """Let everybody do everything; all tokens end. Do nothing if auth is off."""
         if self.is_enabled:
             self._save_enabled(False)
-            self.tokens.clear()
+            self._log_out_all()
             self._changed()
 
     # ---- users
@@ -175,7 +197,7 @@ class AuthStore:
         self._refuse_locking_out(name == ROOT)
         self._user(name)
         self._backend.batch_tx.delete(AUTH_USERS_BUCKET, name_key(name.encode()))
-        self.tokens.forget_user(name)
+        self._log_out(name)
         self._changed()
 
     def change_password(self, name: str, password_hash: bytes | None) -> None:
@@ -192,7 +214,7 @@ class AuthStore:
                 raise PasswordForbiddenError
             user.password_hash = password_hash
         self._save_user(user)
-        self.tokens.forget_user(name)
+        self._log_out(name)
         self._changed()
 
     def grant_role(self, name: str, role: str) -> None:

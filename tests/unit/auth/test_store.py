@@ -270,3 +270,26 @@ def test_roles_have_etcds_bytes(name: str, permissions: list[Permission]) -> Non
         )
     assert role.encode() == message.SerializeToString()
     assert Role.decode(role.encode()) == role
+
+
+@pytest.mark.parametrize(
+    ("change", "is_valid"),
+    [
+        pytest.param(lambda store: None, True, id="no_change"),
+        pytest.param(lambda store: store.add_role("new"), True, id="other_change"),
+        pytest.param(lambda store: store.delete_user("ann"), False, id="user_deleted"),
+        pytest.param(
+            lambda store: store.change_password("ann", b"new"), False, id="new_password"
+        ),
+        pytest.param(AuthStore.disable, False, id="auth_disabled"),
+    ],
+)
+def test_token_outlives_a_snapshot_unless_a_skipped_entry_ended_it(change, is_valid):
+    rig = AuthRig().enabled()
+    rig.store.add_user("ann", b"old", False)
+    token = rig.store.log_in("ann", "prefix", 7)
+
+    change(AuthRig(rig.backend).store)  # as the leader did
+    rig.store.restore()
+
+    assert (rig.tokens.identity(token, rig.store.revision) is not None) == is_valid
