@@ -33,6 +33,9 @@ Hashes = Mapping[int, KvHash | None]
 WHOLE_CLUSTER = 0
 """Stands for a member if nobody knows which one has the wrong data."""
 
+_MAJORITY_PAUSES_S = (0.1, 0.2, 0.4, 0.8, 1.6, 3.2, 6.4)
+"""Waits for the members that could break a tie between two hashes."""
+
 
 class DataChecks:
     """Compares the hash of this member's data with the hashes of the others.
@@ -90,7 +93,7 @@ class DataChecks:
             if revision <= self._checked_revision:
                 return
             own = await self._driver.hash_kv(revision)
-            others = await self._ask(revision)
+            others = await self._ask_for_majority(own)
             wrong = wrong_at_compaction(own, others, self._own_id)
             if wrong:
                 await self._accuse(wrong)
@@ -98,6 +101,22 @@ class DataChecks:
             if len(_comparable(own, others)) == len(others):
                 self._checked_revision = revision
                 return
+
+    async def _ask_for_majority(self, own: KvHash) -> Hashes:
+        """Ask for the hashes at a compaction; ask again while a tie may be broken.
+
+        A member that is still compacting has no comparable hash. Without it, the alarm
+        would name the whole cluster instead of the member with the wrong data.
+        """
+        others = await self._ask(own.revision)
+        for pause_s in _MAJORITY_PAUSES_S:
+            is_tie = wrong_at_compaction(own, others, self._own_id) == [WHOLE_CLUSTER]
+            if not is_tie or len(_comparable(own, others)) == len(others):
+                break
+            await asyncio.sleep(pause_s)
+            again = await self._ask(own.revision)
+            others = {**others, **_comparable(own, again)}
+        return others
 
     async def _accuse(self, member_ids: Iterable[int]) -> None:
         for member_id in member_ids:

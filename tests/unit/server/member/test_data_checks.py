@@ -1,13 +1,21 @@
 """Which member is said to have the wrong data, for each set of hashes."""
 
+import json
+from types import SimpleNamespace
+
 import pytest
 
+from miniet.engine.requests import AlarmType, RequestKind
 from miniet.mvcc import KvHash
+from miniet.pb import rpc_pb2
+from miniet.server.member import data_checks
 from miniet.server.member.data_checks import (
     WHOLE_CLUSTER,
+    DataChecks,
     wrong_at_compaction,
     wrong_now,
 )
+from tests.unit.server.member.test_driver import run
 
 OWN = 1
 
@@ -57,3 +65,35 @@ def test_minority_at_a_compaction_is_wrong(
     others: list[KvHash | None], wrong: list[int]
 ) -> None:
     assert wrong_at_compaction(told(7), dict(enumerate(others, 2)), OWN) == wrong
+
+
+@pytest.mark.parametrize(("compacting_count", "accused"), [(2, 2), (99, WHOLE_CLUSTER)])
+def test_tie_waits_a_while_for_a_member_that_is_still_compacting(
+    monkeypatch, compacting_count, accused
+):
+    monkeypatch.setattr(data_checks, "_MAJORITY_PAUSES_S", (0, 0, 0))
+
+    async def check(rig):
+        driver = rig.driver
+        revision = await rig.put()
+        compaction = rpc_pb2.CompactionRequest(revision=revision, physical=True)
+        await driver.propose(RequestKind.COMPACTION, compaction.SerializeToString())
+        own = await driver.hash_kv(revision)
+        compacting = iter([revision] * compacting_count)
+
+        async def fetch(member_id, *request):
+            is_corrupt = member_id == 2
+            document = {
+                "header": {"revision": revision},
+                "hash": own.hash + is_corrupt,
+                "compact_revision": -1 if is_corrupt else next(compacting, -1),
+            }
+            return 200, json.dumps(document).encode()
+
+        network = SimpleNamespace(fetch=fetch)
+        await DataChecks(driver, network, lambda: [2, 3]).of_compactions()
+
+        alarms = driver.engine.alarms.matching(AlarmType.CORRUPT)
+        assert [member_id for member_id, _ in alarms] == [accused]
+
+    run(check)
