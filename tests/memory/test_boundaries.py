@@ -81,16 +81,18 @@ def read_transactions(member: DrivenMember) -> Callable[[], object]:
     return lambda: [member.backend.read_tx() for _ in range(100)]
 
 
-def leases(member: DrivenMember) -> Callable[[], object]:
+def leases(member: DrivenMember, count: int = 7_000) -> Callable[[], object]:
+    # The raft log and the engine keep about 65 kB of any load, which must stay well
+    # below 5 %.
     messages: list[Message] = [
         rpc_pb2.LeaseGrantRequest(ID=10**12 + number, TTL=1_000 + number)
-        for number in range(3_500)
+        for number in range(count)
     ]
     return lambda: propose(member, RequestKind.LEASE_GRANT, messages)
 
 
 def attached_keys(member: DrivenMember) -> Callable[[], object]:
-    leases(member)()
+    leases(member, 3_500)()
 
     def load() -> None:
         for number in range(2_500):
@@ -100,7 +102,7 @@ def attached_keys(member: DrivenMember) -> Callable[[], object]:
 
 
 def leases_read_at_a_start(member: DrivenMember) -> Callable[[], object]:
-    leases(member)()
+    leases(member, 3_500)()
     return member.engine.lessor.restore
 
 

@@ -5,7 +5,6 @@ Each kind leads in `test_beside_etcd.py`. The long run is
 """
 
 from pathlib import Path
-from random import Random
 
 import pytest
 
@@ -29,7 +28,7 @@ def test_members_hold_the_same_and_all_that_was_acknowledged(
     for kind in kinds:
         if not kind.is_here:
             pytest.skip(f"no {kind}")
-    seed = Random().getrandbits(32)
+    seed = 1  # `python -m tests.conformance.cluster` draws others
     load = {"writes": 20, "commands": 40}
     try:
         for _ in steps(tmp_path, kinds, seed, faults.split(), **load, pause_s=0.02):

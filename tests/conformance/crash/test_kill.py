@@ -91,13 +91,16 @@ def kill_often(data_dir: Path, kills: int, seed: int) -> None:
 
 
 @pytest.mark.parametrize(
-    "kills",
-    [8, pytest.param(200, marks=[pytest.mark.slow, pytest.mark.timeout(600)])],
+    ("kills", "seed"),
+    [
+        (8, 1),
+        pytest.param(200, None, marks=[pytest.mark.slow, pytest.mark.timeout(600)]),
+    ],
 )
 def test_killed_server_keeps_every_acknowledged_write_once(
-    tmp_path: Path, kills: int
+    tmp_path: Path, kills: int, seed: int | None
 ) -> None:
-    seed = Random().getrandbits(32)
+    seed = seed or Random().getrandbits(32)  # only the slow run explores
     try:
         kill_often(tmp_path / "data", kills, seed)
     except BaseException as error:

@@ -30,7 +30,7 @@ def test_replay_that_is_killed_begins_again(tmp_path: Path) -> None:
         wait_until(lambda: len(client.acknowledged) >= 500, "500 acknowledged writes")
         server.kill()
         client.join()
-    random = Random()
+    random = Random(1)
     for _ in range(5):
         kill_in_start(server, random)
     with server, ApiClient(server.endpoint) as calls:

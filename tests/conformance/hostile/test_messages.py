@@ -120,7 +120,7 @@ UNREADABLE = "grpc: error unmarshalling request: "
 @pytest.mark.skipif(ETCD is None, reason="no etcd on this machine")
 def test_what_etcd_cannot_read_is_refused_in_its_words(tmp_path: Path) -> None:
     # What can be read may be answered differently: the two have other histories.
-    seed = Random().randrange(2**32)
+    seed = 1
     random = Random(seed)
     unreadable = 0
     with (

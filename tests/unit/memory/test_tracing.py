@@ -6,6 +6,7 @@ import signal
 import threading
 import time
 import tracemalloc
+import warnings
 from collections.abc import Iterator
 from queue import Queue
 
@@ -35,6 +36,9 @@ def children(monkeypatch: pytest.MonkeyPatch) -> Queue[int]:
     """The ids of the processes that this test forks; other tests have children too."""
     forked: Queue[int] = Queue()
     fork = os.fork
+    # The wrapper takes the warning out of reach of miniet's own filter, and Python 3.15
+    # raises it from `fork` if warnings are errors.
+    warnings.filterwarnings("ignore", ".*fork", DeprecationWarning, __name__)
 
     def fork_and_note() -> int:
         if pid := fork():
@@ -123,7 +127,7 @@ def test_a_child_lets_go_of_all_that_is_open(children: Queue[int]) -> None:
     receiver, sender = os.pipe()
     reading = threading.Thread(target=read_traced_apart)
     reading.start()
-    child = children.get()
+    child = children.get(timeout=30)
     os.close(sender)
     # This ends when no process has the other side any more.
     assert os.read(receiver, 1) == b""
@@ -139,7 +143,7 @@ def test_a_child_that_takes_too_long_is_killed(children: Queue[int]) -> None:
     with pytest.raises(TracingError, match=f"signal {signal.SIGKILL.value}"):
         read_traced_apart(seconds_max=0)
     with pytest.raises(ChildProcessError):
-        os.waitpid(children.get(), os.WNOHANG)
+        os.waitpid(children.get(timeout=30), os.WNOHANG)
 
 
 @pytest.mark.usefixtures("traced")
