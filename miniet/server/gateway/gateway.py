@@ -8,11 +8,13 @@ from collections.abc import (
     Mapping,
 )
 from contextlib import aclosing
+from dataclasses import replace
 from functools import partial
 from http import HTTPStatus
 from types import MappingProxyType
 from typing import Any, Final, cast
 
+from miniet.engine.errors import StoppedError
 from miniet.errors import RequestError
 from miniet.server.gateway.json_reader import (
     MalformedJsonError,
@@ -130,17 +132,20 @@ class Gateway:
             handler = partial(
                 _unary if is_unary else _stream, calls, self._workers, self._pacer
             )
-            route = self._route(handler, is_endless=calls.method.is_endless)
+            route = replace(
+                self._route(handler),
+                is_endless=calls.method.is_endless,
+                stopped=_stopped_response(calls),
+            )
             for path in paths:
                 routes[PREFIX + path] = routes[OLD_PREFIX + path] = route
         return routes
 
-    def _route(self, handler: Any, *, is_endless: bool = False) -> Route:
+    def _route(self, handler: Any) -> Route:
         return Route(
             handler=partial(_respond, handler),
             methods=None,
             seconds_max=None,
-            is_endless=is_endless,
             body_bytes_max=self._body_bytes_max,
             accepts_websocket=True,
         )
@@ -207,8 +212,7 @@ async def _stream(
     try:
         first = await _next(lines, call)
     except CallError as error:
-        status = HTTP_STATUSES[error.status.code]
-        return Response(_error_line(error.status), _JSON, status)
+        return _stream_error_response(error.status)
     return Response(_from(first, lines, call), _JSON, headers=_HEADERS)
 
 
@@ -322,6 +326,18 @@ def _error_response(status: Status) -> Response:
     headers = (("WWW-Authenticate", text),) if code is Code.UNAUTHENTICATED else ()
     body = to_string({"error": text, "code": code, "message": text})
     return Response(body.encode(), _JSON, HTTP_STATUSES[code], headers)
+
+
+def _stream_error_response(status: Status) -> Response:
+    return Response(_error_line(status), _JSON, HTTP_STATUSES[status.code])
+
+
+def _stopped_response(calls: MethodCalls) -> Response | None:
+    """Return what a call gets if the server ends it; None: it is left to finish."""
+    status = calls.status_of(StoppedError())
+    if not calls.is_unary:
+        return _stream_error_response(status)
+    return _error_response(status) if calls.method.is_endless else None
 
 
 def _error_line(status: Status) -> bytes:

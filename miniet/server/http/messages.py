@@ -55,7 +55,10 @@ class Route:
     methods: the allowed HTTP methods; None: the handler decides.
     seconds_max: time for the handler to return a response; None: no limit.
     is_endless: the response may take for ever, so the request ends when its client
-        leaves or when the server ends all streams.
+        leaves or when the server stops.
+    stopped: the response to a request that the server ends; its body is the last line
+        of a stream that has begun. None: only an endless request is ended, by closing
+        its connection.
     body_bytes_max: longest body of a request. With 0, the handler gets no body, and the
         connection of a request that has one closes after the response.
     streams_body: the handler runs while the body arrives, however long that is; the
@@ -67,6 +70,7 @@ class Route:
     methods: tuple[str, ...] | None = ("GET",)
     seconds_max: float | None = 10.0
     is_endless: bool = False
+    stopped: Response | None = None
     body_bytes_max: int = 0
     streams_body: bool = False
     accepts_websocket: bool = False

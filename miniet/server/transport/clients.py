@@ -3,7 +3,10 @@
 import asyncio
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Protocol
+from typing import Final, Protocol
+
+_ENDING_S_MAX: Final = 0.1
+"""Time for a cancelled stream to send its status."""
 
 
 class Client(Protocol):
@@ -15,11 +18,11 @@ class Client(Protocol):
         ...
 
     def drain(self) -> None:
-        """Let open calls finish, but accept no new calls."""
+        """End the endless calls, let the others finish, and accept no new calls."""
         ...
 
     def end_streams(self) -> None:
-        """End the streaming calls; the client may begin new ones."""
+        """End the streaming and endless calls; the client may begin new ones."""
         ...
 
     def close(self) -> None:
@@ -87,18 +90,24 @@ class Clients:
     async def leave(self, grace_s: float) -> None:
         """Close all connections.
 
-        Calls get `grace_s` seconds to end; then responses get `grace_s` seconds to be
-        sent.
+        Endless calls end immediately, and the others get `grace_s` seconds; then
+        responses get `grace_s` seconds to be sent.
         """
         clients = self._open
         for client in list(clients):
             client.drain()
-        await self._wait(lambda: not any(each.call_count for each in clients), grace_s)
+        await self._wait(self._is_idle, grace_s)
+        if not self._is_idle():
+            self.end_streams()
+            await self._wait(self._is_idle, _ENDING_S_MAX)
         for client in list(clients):
             client.close()
         await self._wait(lambda: not clients, grace_s)
         for client in list(clients):
             client.abort()
+
+    def _is_idle(self) -> bool:
+        return not any(client.call_count for client in self._open)
 
     async def _wait(self, claim: Callable[[], bool], seconds_max: float) -> None:
         """Wait until `claim` holds, but no longer than `seconds_max`."""

@@ -60,6 +60,8 @@ class HttpProtocol(asyncio.Protocol):
         self._reader = RequestReader(routes)
         self._answering: asyncio.Task[None] | None = None
         self._is_endless = False  # the response that is being made
+        self._stopped: Response | None = None  # its replacement; see `Route.stopped`
+        self._is_ending = False  # whether the server has cancelled it
         self._is_last = False
         self._can_write = asyncio.Event()
         self._can_write.set()
@@ -152,6 +154,8 @@ class HttpProtocol(asyncio.Protocol):
         self._stop_deadline()
         self._is_last |= received.is_last
         self._is_endless = received.route is not None and received.route.is_endless
+        self._stopped = None if received.route is None else received.route.stopped
+        self._is_ending = False
         self._answering = self._loop.create_task(self._answer(received))
         self._answering.add_done_callback(self._answered)
         if self._reader.arriving is not None:
@@ -215,7 +219,12 @@ class HttpProtocol(asyncio.Protocol):
     # ---- responses
 
     async def _answer(self, received: ReceivedRequest) -> None:
-        response = await self._respond(received)
+        try:
+            response = await self._respond(received)
+        except asyncio.CancelledError:
+            if not self._is_ending or self._stopped is None:
+                raise
+            response = self._stopped
         method = received.request.method
         if isinstance(response.body, bytes):
             self._send_whole(response, method)
@@ -283,11 +292,14 @@ class HttpProtocol(asyncio.Protocol):
             self._stop_deadline()  # now the client waits for the server
             try:
                 async for data in body:
-                    chunk = b"%x\r\n%b\r\n" % (len(data), data)
-                    self._write(chunk if takes_chunks else data)
+                    self._write_part(data, takes_chunks)
                     await asyncio.sleep(0)  # the generator itself may never wait
                     await self._can_write.wait()
                     self._stop_deadline()
+            except asyncio.CancelledError:
+                if not self._is_ending or self._stopped is None:
+                    raise
+                self._write_part(cast(bytes, self._stopped.body), takes_chunks)
             except Exception:
                 logger.exception(
                     "an HTTP response failed after its first bytes were sent"
@@ -295,6 +307,9 @@ class HttpProtocol(asyncio.Protocol):
                 self._transport.abort()  # shows the client that the body is incomplete
                 return
         self._write(b"0\r\n\r\n" if takes_chunks else b"")
+
+    def _write_part(self, data: bytes, takes_chunks: bool) -> None:
+        self._write(b"%x\r\n%b\r\n" % (len(data), data) if takes_chunks else data)
 
     def _head(self, response: Response, framing: str = "") -> bytes:
         """Make the status line and the headers; `framing` is a whole line, or empty."""
@@ -338,14 +353,18 @@ class HttpProtocol(asyncio.Protocol):
             self.abort()
 
     def drain(self) -> None:
-        """Finish the current response, and accept no further request."""
+        """End or finish the current response, and accept no further request."""
         self._is_last = True
         if self._answering is None:
             self._transport.close()
+        elif self._is_endless:
+            self.end_streams()
 
     def end_streams(self) -> None:
-        """End the response that may take for ever."""
-        if self._answering is not None and self._is_endless:
+        """End the response if it is a stream, or may take for ever."""
+        can_end = self._is_endless or self._stopped is not None
+        if self._answering is not None and can_end and not self._is_ending:
+            self._is_ending = True
             self._answering.cancel()
 
     def close(self) -> None:

@@ -277,11 +277,10 @@ class Port:
             listener.start(choice)
 
     async def stop(self, grace_s: float) -> None:
-        """Refuse new calls, end streams, give other calls `grace_s` seconds."""
+        """Refuse new calls, end endless ones, give the others `grace_s` seconds."""
         for listener in self._listeners:
             listener.close()
         self._listeners.clear()
-        await self.end_streams()
         await self.clients.leave(grace_s)
 
     async def end_streams(self) -> None:

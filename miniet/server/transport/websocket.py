@@ -145,6 +145,8 @@ class WebSocketProtocol(asyncio.Protocol):
         code = CloseCode.NORMAL_CLOSURE
         if call.cancelled():
             code = CloseCode.GOING_AWAY
+            if self._route.stopped is not None:
+                self._send(cast(bytes, self._route.stopped.body))
         elif error := call.exception():
             logger.error(
                 "failed to handle a WebSocket request path=%s",
@@ -170,11 +172,14 @@ class WebSocketProtocol(asyncio.Protocol):
     # ---- closing
 
     def drain(self) -> None:
-        """Do nothing: the connection has only one call."""
+        """End the call if it could run forever."""
+        if self._route.is_endless:
+            self.end_streams()
 
     def end_streams(self) -> None:
-        """End the call if it could run forever."""
-        if self._call is not None and self._route.is_endless:
+        """End the call if it is a stream, or could run forever."""
+        can_end = self._route.is_endless or self._route.stopped is not None
+        if self._call is not None and can_end and not self._call.cancelling():
             self._call.cancel()
 
     def close(self) -> None:

@@ -9,6 +9,7 @@ from miniet.server.rpc.calls import MethodCalls
 from miniet.server.rpc.recorders import CallMetrics
 from miniet.server.rpc.rpc_errors import Code
 from miniet.server.transport.clients import Clients, peer_of
+from miniet.server.transport.header_log import IS_READING_CLIENT
 from miniet.server.transport.open_call import OpenCall
 from miniet.server.transport.stream_call import StreamCall
 from miniet.server.transport.unary_call import UnaryCall
@@ -111,7 +112,12 @@ class ClientProtocol(asyncio.Protocol):
 
     def data_received(self, data: bytes) -> None:
         self._is_flush_due = True  # this function flushes at its end
-        for event in self.connection.receive(data, self.loop.time()):
+        before = IS_READING_CLIENT.set(True)
+        try:
+            events = self.connection.receive(data, self.loop.time())
+        finally:
+            IS_READING_CLIENT.reset(before)
+        for event in events:
             if isinstance(event, MessageReceived):
                 call = self._calls.get(event.stream_id)
                 if call is not None:
@@ -156,9 +162,9 @@ class ClientProtocol(asyncio.Protocol):
         self.flush_soon()
 
     def end_streams(self) -> None:
-        """End all endless calls; the client may begin new ones."""
+        """End all streaming and endless calls; the client may begin new ones."""
         for call in list(self._calls.values()):
-            if call.is_endless:
+            if call.is_endless or isinstance(call, StreamCall):
                 call.stop()
 
     # ---- large responses, counted until they are sent
@@ -219,7 +225,10 @@ class ClientProtocol(asyncio.Protocol):
         self._keepalive = self.loop.call_later(max(wait_s, 0.001), self._watch_over)
 
     def drain(self) -> None:
-        """Tell the client to make its next calls on another connection."""
+        """End endless calls; tell the client to use another connection from now on."""
+        for call in list(self._calls.values()):
+            if call.is_endless:
+                call.stop()
         self.connection.drain()
         self._flush()
 

@@ -61,6 +61,7 @@ def test_watch_ends_with_its_client_or_its_server(tmp_path):
         wait_until(lambda: not etcd.statistics().watch.watcher_count, "no watcher")
         async with connect_async(url, ssl=files.context(), proxy=None) as socket:
             await asyncio.to_thread(etcd.stop)
+            assert json.loads(await socket.recv())["error"]["code"] == 14
             with pytest.raises(ConnectionClosed, match="going away"):
                 await socket.recv()
 
