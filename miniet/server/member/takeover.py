@@ -20,7 +20,14 @@ from miniet.raft import (
     MemoryStorage,
     decode_conf_change,
 )
-from miniet.schema import CLUSTER_BUCKET, CLUSTER_VERSION_KEY, MEMBERS_BUCKET
+from miniet.schema import (
+    CLUSTER_BUCKET,
+    CLUSTER_VERSION_KEY,
+    CONSISTENT_INDEX_KEY,
+    MEMBERS_BUCKET,
+    META_BUCKET,
+)
+from miniet.server.member.lost_updates import with_lost_updates
 from miniet.server.settings.config import Config
 from miniet.terminal import get_logger
 
@@ -44,10 +51,12 @@ def take_over(
     """
     if not is_bolt_file(database):
         return
-    version, stored_members = _read_cluster(database)
+    version, stored_members, applied_index = _read_cluster(database)
     try:
         check_cluster_version(version, config.release)
         members = _present_members(storage, stored_members)
+        if version.startswith("3.5."):
+            members = with_lost_updates(members, storage, applied_index)
     except DataError as error:
         error.path = os.fspath(database)
         raise
@@ -68,12 +77,14 @@ def take_over(
     )
 
 
-def _read_cluster(database: Path) -> tuple[str, dict[bytes, bytes]]:
-    """Return the cluster version, empty if there is none, and the members."""
+def _read_cluster(database: Path) -> tuple[str, dict[bytes, bytes], int]:
+    """Return the cluster version or "", the members and the consistent index."""
     file = open_tree_file(database)
     try:
         version = dict(file.pairs(CLUSTER_BUCKET)).get(CLUSTER_VERSION_KEY, b"")
-        return version.decode(errors="replace"), dict(file.pairs(MEMBERS_BUCKET))
+        index = dict(file.pairs(META_BUCKET)).get(CONSISTENT_INDEX_KEY, b"")
+        members = dict(file.pairs(MEMBERS_BUCKET))
+        return version.decode(errors="replace"), members, int.from_bytes(index, "big")
     finally:
         file.close()
 
