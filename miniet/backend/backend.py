@@ -158,6 +158,9 @@ class Backend:
         self._require_no_read_tx("cannot close the database")
         try:
             if commit and self._failure is None:
+                # Even without writes: a restart must not replay an applied login.
+                if self.before_commit is not None:
+                    self.before_commit()
                 self.commit()
         finally:
             self._release()
