@@ -118,9 +118,14 @@ def replayed_change(change: ConfChange, membership: Membership) -> ConfChange:
     """Return what raft must be told of a change from before the start.
 
     The backend has its effect. A member that was to be added, and was neither there nor
-    removed at the start, was refused then.
+    removed at the start, was refused then. So was the addition of a voter that is a
+    learner now.
     """
-    member_id = change.node_id
-    is_known = member_id in membership.removed or membership.get(member_id) is not None
-    is_refused = change.type in _ADDITIONS and not is_known
+    known = membership.get(change.node_id)
+    if known is None:
+        was_removed = change.node_id in membership.removed
+        is_refused = change.type in _ADDITIONS and not was_removed
+    else:
+        adds_voter = change.type == ConfChangeType.ADD_NODE
+        is_refused = adds_voter and known.is_learner and not _is_promotion(change)
     return replace(change, node_id=0) if is_refused else change

@@ -192,6 +192,7 @@ class Engine:
                 log.
         """
         self._state.restore()
+        self.membership.promote(self._conf_state.voters)
         self._replayed_index = self._consistent_index.value
         self._entry_revisions.forget(self._replayed_index)
         self._applied_index = self._snapshots.disk_index
@@ -406,6 +407,7 @@ class Engine:
         self._applied_index = snapshot.index
         self._snapshots.disk_index = snapshot.index
         self._conf_state = snapshot.conf_state
+        self.membership.promote(self._conf_state.voters)
         self._publication.replaced()
         self.begin_exclusive(loading)
 
@@ -552,6 +554,7 @@ class Engine:
         if not is_new:
             told = replayed_change(change, membership)
             self._conf_state = self._raft.apply_conf_change(told)
+            membership.promote(self._conf_state.voters)
             return
         error = conf_change_error(change, membership, learners_max)
         told = change if error is None else refused_change(change, membership)

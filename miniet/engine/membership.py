@@ -155,6 +155,17 @@ class Membership:
         else:
             self.save(replace(known, is_learner=False))
 
+    def promote(self, voter_ids: Iterable[int]) -> None:
+        """Record raft's voters as voters.
+
+        etcd 3.5.1 to 3.5.19 do not store a promotion in the backend. A voter never
+        becomes a learner again, so older configurations are safe to pass.
+        """
+        for member_id in voter_ids:
+            member = self._members.get(member_id)
+            if member is not None and member.is_learner:
+                self.save(replace(member, is_learner=False))
+
     def set_attributes(
         self, member_id: int, name: str, client_urls: Iterable[str]
     ) -> None:

@@ -25,6 +25,7 @@ from miniet.engine.results import DoneResult, PutResult
 from miniet.engine.waiters import ignore
 from miniet.pb import rpc_pb2
 from miniet.raft import ConfChange, Message
+from miniet.schema import MEMBERS_BUCKET
 from tests.support.engine_cluster import EngineCluster, member
 from tests.support.stores import pairs
 
@@ -251,3 +252,54 @@ def test_only_the_leader_lets_leases_expire() -> None:
     for member_id, each in cluster.rigs.items():
         expired = each.engine.lessor.take_expired()
         assert expired == ([7] if member_id == cluster.leader_id else [])
+
+
+def with_promoted_member(**config):
+    """Return a cluster whose backends call voter 4 a learner, as etcd 3.5.19 does."""
+    cluster = EngineCluster(**config).serve()
+    learner = Member(4, ("http://m4:2380",), is_learner=True)
+    change(cluster, lambda i: addition_of_member(i, learner))
+    cluster.add(replace(member(4), is_learner=True), joins=True)
+    cluster.serve().settle()
+    change(cluster, lambda i: promotion_of_member(i, 4))
+    cluster.settle()
+    for rig in cluster.rigs.values():
+        membership = rig.engine.membership
+        stale = replace(membership.get(4), is_learner=True)
+        rig.backend.batch_tx.put(MEMBERS_BUCKET, b"4", stale.to_json())
+        rig.backend.commit()
+    return cluster
+
+
+@pytest.mark.parametrize("source", ["log", "own_snapshot", "leader_snapshot"])
+def test_promotion_that_the_backend_lacks_is_recovered(source):
+    cluster = with_promoted_member(snapshot_count=30, catchup_entries=5)
+    restarted = follower_of(cluster)
+    if source == "leader_snapshot":
+        cluster.stop(restarted)
+    for _ in range(0 if source == "log" else 70):
+        put(cluster, cluster.leader_id, b"k")
+    if source != "leader_snapshot":
+        cluster.stop(restarted)
+
+    engine = cluster.restart(restarted).engine
+    cluster.serve()
+
+    assert [each.member_id for each in engine.membership.voters] == [1, 2, 3, 4]
+
+
+def test_refused_addition_of_a_learner_as_voter_is_no_promotion_after_a_restart():
+    cluster = EngineCluster().serve()
+    voter = Member(4, ("http://m4:2380",))
+    change(cluster, lambda i: addition_of_member(i, replace(voter, is_learner=True)))
+    change(cluster, lambda i: addition_of_member(i, voter))
+    cluster.settle()
+    restarted = follower_of(cluster)
+    cluster.rigs[restarted].backend.commit()
+    cluster.stop(restarted)
+
+    engine = cluster.restart(restarted).engine
+    cluster.serve()
+
+    assert engine._raft.status().conf_state.learners == (4,)
+    assert engine.membership.get(4).is_learner
