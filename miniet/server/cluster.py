@@ -8,6 +8,8 @@ Source: etcd v3.6.14 server/etcdserver/bootstrap.go, api/membership/cluster.go
 (ValidateClusterAndAssignIDs).
 """
 
+from collections.abc import Mapping
+from dataclasses import dataclass
 from pathlib import Path
 
 from miniet.engine.versions import check_cluster_version
@@ -33,6 +35,21 @@ from miniet.server.peers.tls import peer_tls_of
 from miniet.server.settings.config import Config
 from miniet.server.settings.observer_config import ObserverConfig
 from miniet.server.transport.listening import listen
+from miniet.terminal import get_logger
+
+logger = get_logger(__name__)
+
+
+@dataclass(slots=True, frozen=True)
+class Joined:
+    """What a new member learns from the cluster that it joins.
+
+    ids: its member ID and the cluster ID.
+    peers: the peer URLs of the other members, by ID.
+    """
+
+    ids: etcdserver_pb2.Metadata
+    peers: Mapping[int, tuple[str, ...]]
 
 
 class ClusterPort:
@@ -71,6 +88,10 @@ class ClusterPort:
         member.network = self._network
         self._checks = DataChecks(driver, self._network, self._member.others)
 
+    def introduce(self, peers: Mapping[int, tuple[str, ...]]) -> None:
+        """Name the peers of a new member, whose log is empty; call before `open`."""
+        self._member.first_peers = peers
+
     async def compare_data(self) -> None:
         """Compare the data with that of the other members; call this before `open`.
 
@@ -80,7 +101,11 @@ class ClusterPort:
             StartError: the data differs.
         """
         self._network.set_members(self._member.others())
-        await self._checks.at_start()
+        try:
+            await self._checks.at_start()
+        except BaseException:
+            await self.close()  # the connections of the comparison
+            raise
 
     def open(self) -> None:
         """Listen on the peer URLs, and connect.
@@ -117,15 +142,13 @@ def check_peer_port(config: Config, certificates: Path) -> None:
     peer_tls_of(config, certificates)
 
 
-async def ids_of_new_member(
-    config: Config, certificates: Path
-) -> etcdserver_pb2.Metadata | None:
-    """Ask the other members for the ids of a new member that joins them.
+async def find_cluster(config: Config, certificates: Path) -> Joined | None:
+    """Ask the other members about the cluster that a new member joins.
 
     Args:
         certificates: see `ClusterPort`.
     Returns:
-        the ids; None: the member begins a new cluster, and computes them.
+        None if the member begins a new cluster, and computes its ids.
     Raises:
         ConfigError: the initial cluster is not that of the others.
         StartError: no other member answers, or this member has started before.
@@ -171,14 +194,15 @@ def _check_joinable(release: Release, versions: MemberVersions) -> None:
         ) from None
 
 
-def _find_own(config: Config, existing: ExistingCluster) -> etcdserver_pb2.Metadata:
-    """Return the ids of this member in the list of an existing cluster."""
+def _find_own(config: Config, existing: ExistingCluster) -> Joined:
+    """Find this member in the list of an existing cluster."""
     named = {tuple(sorted(urls)): name for name, urls in config.founders.values()}
     if len(named) != len(existing.members):
         raise ConfigError(
             "error validating peerURLs: member count is unequal "
             f"({len(existing.members)} in the cluster)"
         )
+    peers = {member.member_id: member.peer_urls for member in existing.members}
     own_id = 0
     for member in existing.members:
         name = named.get(tuple(sorted(member.peer_urls)))
@@ -194,4 +218,16 @@ def _find_own(config: Config, existing: ExistingCluster) -> etcdserver_pb2.Metad
         raise ConfigError(
             f"{config.name} is not a cluster member; run `etcdctl member add` first"
         )
-    return etcdserver_pb2.Metadata(NodeID=own_id, ClusterID=existing.cluster_id)
+    added_urls = peers.pop(own_id)
+    if {*added_urls} != {*config.initial_advertise_peer_urls}:
+        logger.warning(
+            "this member was added with other peer URLs than it advertises; it cannot "
+            "receive a snapshot unless the cluster reaches it at the added URLs; "
+            "correct them with `etcdctl member update` "
+            "member=%x added=%s advertised=%s",
+            own_id,
+            ",".join(added_urls),
+            ",".join(config.initial_advertise_peer_urls),
+        )
+    ids = etcdserver_pb2.Metadata(NodeID=own_id, ClusterID=existing.cluster_id)
+    return Joined(ids, peers)

@@ -12,7 +12,6 @@ from urllib.parse import urlsplit
 from miniet.clock import Clock, SystemClock
 from miniet.compiled import CompiledError
 from miniet.directories import TemporaryDirectory
-from miniet.pb import etcdserver_pb2
 from miniet.server.errors import NotRunningError, StartError
 from miniet.server.member.bootstrap import build_member, has_log
 from miniet.server.member.driver import Driver
@@ -56,7 +55,7 @@ else:
 if TYPE_CHECKING:
     from miniet.memory.capture import Capture
     from miniet.memory.process import ProcessMemory
-    from miniet.server.cluster import ClusterPort
+    from miniet.server.cluster import ClusterPort, Joined
     from miniet.server.member.memory import MemoryReader
     from miniet.server.web import Web
 
@@ -70,6 +69,7 @@ class Node:
         data_dir: the data directory; overrides `config.data_dir`. If neither is set,
             the data is discarded when the server stops.
         timer_clock, seed: see `build_member`.
+        stop_grace_s: how long `stop` waits for running calls; by default one second.
     """
 
     def __init__(
@@ -79,12 +79,14 @@ class Node:
         config: Config,
         timer_clock: Clock | None = None,
         seed: Callable[[Path], None] | None = None,
+        stop_grace_s: float | None = None,
     ) -> None:
         if reason := unsupported("the server"):
             raise StartError(reason)
         self.config = config
         self._timer_clock = timer_clock
         self._seed = seed
+        self._stop_grace_s = stop_grace_s
         self.data_dir = data_dir_of(data_dir, config)
         self.client_urls: tuple[str, ...] = ()
         """URLs for clients, with the real ports; empty while the server is stopped."""
@@ -156,7 +158,7 @@ class Node:
             raise
 
     async def stop(self) -> None:
-        """End streams, finish other calls, commit, close the files.
+        """End endless calls, finish the others, commit, close the files.
 
         Do nothing if the server is not running.
         """
@@ -260,13 +262,14 @@ class Node:
         self._listen_metrics_urls = tuple(each.url for each in metrics_listening)
         joined = None
         if is_new and len(config.founders) > 1:
-            from miniet.server.cluster import ids_of_new_member
+            from miniet.server.cluster import find_cluster
 
-            joined = await ids_of_new_member(config, self._certificate_directory())
+            joined = await find_cluster(config, self._certificate_directory())
         self._ports = [each.port for each in listening]
         await self._start_member(joined, is_new=is_new)
         # Registered twice: a stop must end the calls while the member can still answer.
-        self._to_stop.push_async_callback(self._grpc.stop, _STOP_GRACE_S)
+        grace_s = self._stop_grace_s or _STOP_GRACE_S
+        self._to_stop.push_async_callback(self._grpc.stop, grace_s)
         self._to_stop.push_async_callback(metrics.stop, _STOP_GRACE_S)
         await self._wait_serving()
         bytes_max = self.config.receive_bytes_max
@@ -306,9 +309,7 @@ class Node:
             keepalive_timeout_s=config.grpc_keepalive_timeout_s,
         )
 
-    async def _start_member(
-        self, joined: etcdserver_pb2.Metadata | None, *, is_new: bool
-    ) -> None:
+    async def _start_member(self, joined: "Joined | None", *, is_new: bool) -> None:
         if not is_new or self._seed is not None:
             # Before the data is loaded: the replayed raft log and the rebuilt index are
             # not part of the baseline.
@@ -325,7 +326,7 @@ class Node:
             random.Random(),
             self._durations,
             self._call_metrics,
-            joined,
+            None if joined is None else joined.ids,
             self._check_peer_port,
             timer_clock=self._timer_clock,
             seed=self._seed,
@@ -346,6 +347,8 @@ class Node:
         self._to_stop.push_async_callback(self._stop_member)
         if joined is not None or self._member.engine.has_peers:
             port = self._new_cluster_port()
+            if joined is not None:
+                port.introduce(joined.peers)
             if config.has_feature("InitialCorruptCheck"):
                 await port.compare_data()
             self._open_cluster_port(port)

@@ -67,7 +67,7 @@ def run(config: Config) -> int:
     from miniet.server.node import NEW_EVENT_LOOP, Node
 
     data_dir = None if config.memory_only else config.data_path
-    server = Node(data_dir, config=config)
+    server = Node(data_dir, config=config, stop_grace_s=config.request_timeout_s)
     with asyncio.Runner(loop_factory=NEW_EVENT_LOOP) as runner:
         return runner.run(_serve(server, listening))
 
@@ -93,8 +93,6 @@ def _begin_log(config: Config) -> None:
             raise StartError(f'open sink "{target}": open {target}: {text}') from error
         outputs[-1].setFormatter(lines)
     logging.basicConfig(level=_LOG_LEVELS[config.log_level], handlers=outputs)
-    # At debug level hpack logs every request header, auth tokens included.
-    logging.getLogger("hpack").setLevel(logging.WARNING)
 
 
 async def _serve(server: "Node", listening: Sequence[Listening]) -> int:

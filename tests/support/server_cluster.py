@@ -48,14 +48,13 @@ class ServerCluster:
 
     def _add(self, name: str, state: str, **settings: Any) -> None:
         own = self.peer_urls[name]
+        urls = {"listen_peer_urls": (own,), "initial_advertise_peer_urls": (own,)}
         config = miniet.Config(
             name=name,
             listen_client_urls=("http://127.0.0.1:0",),
-            listen_peer_urls=(own,),
-            initial_advertise_peer_urls=(own,),
             initial_cluster=self.initial_cluster,
             initial_cluster_state=state,
-            **self._settings | settings,
+            **urls | self._settings | settings,
         )
         self.servers[name] = miniet.Server(self._directory / name, config=config)
 
@@ -76,9 +75,9 @@ class ServerCluster:
         """Let the next start of a stopped member have other settings."""
         self._add(name, "existing", **settings)
 
-    def join(self, name: str) -> None:
+    def join(self, name: str, **settings: Any) -> None:
         """Start a new member, after `MemberAdd` of `peer_urls[name]`."""
-        self._add(name, "existing")
+        self._add(name, "existing", **settings)
         self.start([name])
 
     def __enter__(self) -> Self:

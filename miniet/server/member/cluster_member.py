@@ -7,7 +7,7 @@ driver ◄── messages, databases ──────────────�
 import asyncio
 import json
 from asyncio.tasks import sleep
-from collections.abc import Coroutine, Iterable, Iterator, Sequence
+from collections.abc import Coroutine, Iterable, Iterator, Mapping, Sequence
 from http import HTTPStatus
 from itertools import chain
 from pathlib import Path
@@ -74,6 +74,9 @@ class ClusterMember(PeerAnswers):
         self._backend = backend
         self._received = ReceivedDatabases(backend, is_durable=is_durable)
         self._own_id = self._engine.config.member.member_id
+        self.first_peers: Mapping[int, tuple[str, ...]] = {}
+        """Whom a new member dials until it has applied its own addition. The leader
+        then sends over these streams, even if it cannot dial the new member."""
         # `Membership.changes_total` when the network last heard of the members.
         self._told_changes = -1
         self._was_primary = self._is_stopped = False
@@ -149,7 +152,9 @@ class ClusterMember(PeerAnswers):
         if self._own_id in membership.removed:
             self.removed()
             return
-        self._network.set_members(self.others())
+        if membership.get(self._own_id) is not None:
+            self.first_peers = {}
+        self._network.set_members({**self.others(), **self.first_peers})
 
     def others(self) -> dict[int, tuple[str, ...]]:
         """Return the other members: id, and peer URLs."""

@@ -90,6 +90,21 @@ def test_a_learner_joins_is_promoted_and_leaves(cluster: ServerCluster) -> None:
     assert len(client.call("MemberList").members) == 3
 
 
+def test_learner_at_another_peer_url_catches_up_and_warns(tmp_path, caplog):
+    added_url, url = (f"http://127.0.0.1:{port}" for port in free_ports(2))
+    with ServerCluster(tmp_path, 2, strict_reconfig_check=False) as cluster:
+        client = cluster.clients[cluster.leader()]
+        client.put(b"before", b"v")
+        added = client.call("MemberAdd", peerURLs=[added_url], isLearner=True)
+        cluster.peer_urls["new"] = added_url
+
+        cluster.join("new", listen_peer_urls=(url,), initial_advertise_peer_urls=(url,))
+
+        assert cluster.clients["new"].range(b"before", serializable=True).count == 1
+        wait_until(lambda: _is_promoted(client, added.member.ID), "it is a voter")
+    assert f"added={added_url} advertised={url}" in caplog.text
+
+
 def _is_promoted(client: ApiClient, member_id: int) -> bool:
     try:
         client.call("MemberPromote", ID=member_id)
