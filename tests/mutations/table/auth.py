@@ -100,7 +100,7 @@ MUTATIONS = (
     _store(
         name="auth/password-keeps-tokens",
         breaks="who stole a token keeps it after the password changed",
-        old="        self._save_user(user)\n        self.tokens.forget_user(name)\n",
+        old="        self._save_user(user)\n        self._log_out(name)\n",
         new="        self._save_user(user)\n",
     ),
     _store(
@@ -169,7 +169,7 @@ MUTATIONS = (
         name="server/range-unchecked",
         breaks="everybody may read every key",
         file="miniet/server/services/kv.py",
-        old="            self._engine.authorization.check_read(identity, query)\n",
+        old="            self._check_read(call, query)\n",
         new="",
         tests=(_WHO_MAY,),
     ),
