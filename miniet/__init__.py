@@ -25,6 +25,7 @@ if TYPE_CHECKING:
     from miniet.embedded.async_server import AsyncServer
     from miniet.embedded.server import Server
     from miniet.errors import DataError, InvariantError, MinietError, RequestError
+    from miniet.inspection.model import Inspection
     from miniet.memory.capture import Capture
     from miniet.server.errors import ConfigError, NotRunningError, StartError
     from miniet.server.rpc.statistics import ServerStatistics
@@ -42,6 +43,7 @@ __all__ = [
     "Config",
     "ConfigError",
     "DataError",
+    "Inspection",
     "InvariantError",
     "MinietError",
     "NotRunningError",
@@ -57,6 +59,7 @@ _MODULES = {
     "miniet.cluster.cluster": ("Cluster",),
     "miniet.doctor.api": ("diagnose",),
     "miniet.errors": ("DataError", "InvariantError", "MinietError", "RequestError"),
+    "miniet.inspection.model": ("Inspection",),
     "miniet.memory.capture": ("Capture",),
     "miniet.server.settings.config": ("Config",),
     "miniet.server.errors": ("ConfigError", "NotRunningError", "StartError"),

@@ -1,12 +1,13 @@
 """`EtcdClient`: etcd's API as plain blocking calls on one connection."""
 
+import json
 import re
 import threading
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from operator import methodcaller
 from types import TracebackType
-from typing import Any, Self
+from typing import TYPE_CHECKING, Any, Self
 
 import grpc
 from google.protobuf.message import Message
@@ -16,7 +17,10 @@ from miniet.client.credentials import NO_CREDENTIALS, Credentials
 from miniet.client.errors import ClientError
 from miniet.client.watch import WatchStream, watcher_of
 from miniet.keys import prefix_range, to_bytes
-from miniet.pb import rpc_pb2
+from miniet.pb import memory_pb2, rpc_pb2
+
+if TYPE_CHECKING:
+    from miniet.inspection.model import Inspection
 
 TIMEOUT_S = 30.0
 """Default timeout of a call."""
@@ -305,6 +309,27 @@ class EtcdClient:
         return self.call(
             "Maintenance/Status", rpc_pb2.StatusRequest(), rpc_pb2.StatusResponse
         )
+
+    def inspect(
+        self, key: str | bytes | None = None, prefix: bool = False, *, limit: int = 5
+    ) -> "Inspection":
+        """Return the contents of a miniet server's structures; see `Server.inspect`.
+
+        Raises:
+            ClientError: with the code UNIMPLEMENTED if the server is a real etcd.
+        """
+        from miniet.inspection.model import Inspection
+
+        request = memory_pb2.InspectRequest(
+            key=to_bytes(key or b""), prefix=prefix, limit=limit
+        )
+        found = self.call("/miniet.Memory/Inspect", request, memory_pb2.InspectResponse)
+        try:
+            return Inspection.from_json(json.loads(found.json))
+        except ValueError as error:
+            raise ClientError(
+                f"{self.endpoint.address} runs an incompatible miniet version: {error}"
+            ) from error
 
     def members(self) -> Sequence[Any]:
         """Return the members of the cluster as protobuf Members."""

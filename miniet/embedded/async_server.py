@@ -16,6 +16,7 @@ from miniet.embedded.arguments import to_seconds
 from miniet.embedded.data import RootClient, restore
 from miniet.embedded.faults import Faults
 from miniet.embedded.green import green_library
+from miniet.embedded.holds import AsyncHold
 from miniet.embedded.options import Options
 from miniet.embedded.own_clients import OwnClients
 from miniet.embedded.results import Failure, Recording
@@ -178,6 +179,13 @@ class AsyncServer(Node):
         self._check_running()
         return self._faults.no_space()
 
+    def hold(
+        self, stage: Literal["wal", "apply", "commit"]
+    ) -> AbstractAsyncContextManager[AsyncHold]:
+        """Stop writes before a stage of the write path; see `Server.hold`."""
+        self._check_running()
+        return self._faults.holds.hold(stage)
+
     async def drop_connections(self) -> None:
         """Drop all client connections once; see `Server.drop_connections`."""
         self._check_running()
@@ -239,7 +247,7 @@ class AsyncServer(Node):
         await super()._start(listening)
         self._generation += 1
         self._root = RootClient(each.method for each in self._calls.values())
-        self._faults = Faults(self._driver, self._calls, self._grpc.clients)
+        self._faults = Faults(self._driver, self._calls, self._grpc.clients, self._root)
         self._to_stop.push_async_callback(self._release)
         await self._add_users(self._users)
         self._initial_members = [*self._member.engine.membership.members]

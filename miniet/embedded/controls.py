@@ -7,18 +7,20 @@ arguments and its result must be picklable.
 from abc import ABC, abstractmethod
 from collections.abc import Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager
+from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, cast, overload
+from typing import TYPE_CHECKING, Any, Literal, cast, overload
 
 from miniet.embedded.arguments import decode_pairs, encode_pairs
 from miniet.embedded.link import Link
-from miniet.embedded.results import Failure, Recording
+from miniet.embedded.results import Failure, Hold, Recording
 from miniet.keys import to_bytes
 from miniet.server.errors import NotRunningError
 from miniet.server.settings.keywords import DataDir
 
 if TYPE_CHECKING:
     from miniet.embedded.trace import MemoryTrace
+    from miniet.inspection.model import Inspection
     from miniet.memory.capture import Capture
     from miniet.server.rpc.statistics import ServerStatistics
 
@@ -33,6 +35,22 @@ class Controls(ABC):
     def statistics(self) -> "ServerStatistics":
         """Return exact counts of what each component holds."""
         return cast("ServerStatistics", self._link().call("statistics"))
+
+    def inspect(
+        self, key: str | bytes | None = None, prefix: bool = False, *, limit: int = 5
+    ) -> "Inspection":
+        """Return the contents of the raft log, index, backend, leases and watchers.
+
+        Print the result, or read its fields. It has the sizes of values, never values.
+
+        Args:
+            key: list only this key, and every place that holds it.
+            prefix: select all keys that start with `key`.
+            limit: the most items to list per structure, up to 1,000.
+        """
+        return cast(
+            "Inspection", self._link().call("inspect", key, prefix, limit=limit)
+        )
 
     def capture(self, label: str = "") -> "Capture":
         """Return the counts, the process's memory and any traced memory."""
@@ -139,6 +157,27 @@ class Controls(ABC):
     def no_space(self) -> AbstractContextManager[None]:
         """Raise the NOSPACE alarm: puts and grants fail, reads and deletes work."""
         return self._link().within("no_space")
+
+    @contextmanager
+    def hold(self, stage: Literal["wal", "apply", "commit"]) -> Iterator[Hold]:
+        """Stop writes before a stage of the write path, to `inspect` them there.
+
+            with etcd.hold("wal") as held:
+                held.put("foo", "bar")
+                print(etcd.inspect("foo"))
+
+        `"wal"` keeps entries in the unstable log, and `"apply"` keeps them committed
+        but not applied. Clients' writes and the linearizable reads after them then
+        block and can time out, as on a stalled disk; `held.put` does not block.
+
+        `"commit"` keeps applied writes in the backend's open transaction, until a
+        compaction, defragmentation or snapshot forces a commit.
+
+        Holds may overlap. A block ends when its writes have reached the next hold.
+        """
+        link = self._link()
+        with link.block("hold", stage) as block:
+            yield Hold(partial(link.call, "call_block", block, "put"))
 
     def drop_connections(self) -> None:
         """Drop all client connections once; open calls fail with UNAVAILABLE."""

@@ -9,6 +9,8 @@ from functools import partial
 from typing import Any
 
 from miniet.embedded.arguments import to_seconds
+from miniet.embedded.data import RootClient
+from miniet.embedded.holds import Holds
 from miniet.embedded.recorder import Recorder
 from miniet.embedded.results import Failure as Failure
 from miniet.embedded.results import Recording
@@ -44,8 +46,13 @@ class Faults:
     """
 
     def __init__(
-        self, driver: Driver, calls: Mapping[str, MethodCalls], clients: Clients
+        self,
+        driver: Driver,
+        calls: Mapping[str, MethodCalls],
+        clients: Clients,
+        root: RootClient,
     ) -> None:
+        self.holds = Holds(driver, root.call)
         self._driver = driver
         self._calls = calls
         self._clients = clients
@@ -67,6 +74,7 @@ class Faults:
     async def clear(self) -> None:
         """Undo all faults. Calls that are still delayed fail without running."""
         self._clear_count += 1
+        self.holds.clear()
         self._failures.clear()
         self._recorder.clear()
         while self._delays:

@@ -48,6 +48,21 @@ class Failure(Live):
         return is_due
 
 
+class Hold:
+    """The value of `with etcd.hold(...)`."""
+
+    def __init__(self, put: Callable[[str | bytes, str | bytes, int], None]) -> None:
+        self._put = put
+
+    def put(self, key: str | bytes, value: str | bytes = b"", lease: int = 0) -> None:
+        """Start a put, and return when it is held. It completes after the holds end.
+
+        Raises:
+            RequestError: the put was rejected before it reached a hold.
+        """
+        self._put(key, value, lease)
+
+
 @dataclass(slots=True, kw_only=True)
 class Call:
     """A call that the server received."""

@@ -661,6 +661,10 @@ class Engine:
             index, self._applied_index, self.store.current_revision
         )
 
+    def hand_over_proposals(self) -> None:
+        """Append the waiting proposals to the unstable log now, not in `ready`."""
+        self._proposals.hand_over()
+
     def hold(self, *, wal: bool, apply: bool, commit: bool) -> None:
         """Stop writes before the WAL, before the apply, or before a periodic commit."""
         if self._holds_apply and not apply and self._work is None:

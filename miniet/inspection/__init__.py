@@ -1,4 +1,16 @@
-"""Shows the contents of a member's structures, from a live engine or from files."""
+"""Shows the contents of a member's structures, from a running engine or from files.
+
+    engine ──► live (live_store, live_watchers) ─┐
+                                                 ├─► assembly ─► model.Inspection
+    data directory, snapshot ──► files ──────────┘                     │
+                                                    layout ─► render ◄─┘
+
+Both readers describe entries with `raft_log`, and keys and records with `keyspace`.
+`holders` answers who holds a key, and `sizes` what each structure costs.
+
+An inspection is bounded by its `Selection`, has no values, and changes nothing: not
+the counts, and not the resident pages of the backend.
+"""
 
 from miniet.inspection.model import Inspection
 

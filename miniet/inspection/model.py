@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import Any, Self
 
+from miniet.inspection import layout, render
 from miniet.memory import records
 from miniet.memory.capture import Source
 
@@ -31,16 +32,7 @@ class Structure(StrEnum):
     @property
     def label(self) -> str:
         """The name in reports."""
-        return _LABELS[self]
-
-
-_LABELS = {
-    Structure.RAFT_LOG: "raft log",
-    Structure.INDEX: "keyIndex",
-    Structure.BACKEND: "backend",
-    Structure.LEASES: "lease heap",
-    Structure.WATCHERS: "watchers",
-}
+        return layout.LABELS[self]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -89,7 +81,7 @@ class LogEntry:
     kind: str
     """`put`, `delete`, `txn`, `compact`, `lease grant`, `new leader`, ..."""
     detail: str = ""
-    """The argument of a request that writes no key, such as a lease ID."""
+    """Another argument of the request, such as a lease ID."""
     writes: tuple[Write, ...] = ()
     """For a txn, the writes of both branches: the log stores the whole request."""
     omitted_write_count: int = 0
@@ -320,6 +312,8 @@ class Holder:
     what: str
     """The count with its noun: `2 old revisions`."""
     size_bytes: int
+    is_estimate: bool = False
+    """Whether the size comes from a sample; the count is exact."""
     freed_by: str
     """`compaction, then defragmentation`."""
 
@@ -350,6 +344,12 @@ class Inspection:
     """The places that hold the selected keys; empty without a selection."""
     notes: tuple[str, ...] = ()
     """Sentences about what is assumed, damaged or incomplete."""
+
+    def __repr__(self) -> str:
+        return render.text(layout.page(self))
+
+    def _repr_html_(self) -> str:
+        return render.html(layout.page(self))
 
     def to_json(self) -> dict[str, Any]:
         """Return the inspection for `json.dumps`: format, version, and the fields."""

@@ -13,7 +13,7 @@ from google.protobuf.internal import builder as _builder
 
 
 
-DESCRIPTOR = _pool.POOL.AddSerializedFile(b'\n\x16miniet/pb/memory.proto\x12\x06miniet\"J\n\x0e\x43\x61ptureRequest\x12\r\n\x05label\x18\x01 \x01(\t\x12\x12\n\nreset_peak\x18\x02 \x01(\x08\x12\x15\n\rwith_snapshot\x18\x03 \x01(\x08\"\x1f\n\x0f\x43\x61ptureResponse\x12\x0c\n\x04json\x18\x01 \x01(\x0c\"4\n\x11SetTracingRequest\x12\n\n\x02on\x18\x01 \x01(\x08\x12\x13\n\x0b\x66rame_count\x18\x02 \x01(\r\"\x14\n\x12SetTracingResponse2\x8d\x01\n\x06Memory\x12<\n\x07\x43\x61pture\x12\x16.miniet.CaptureRequest\x1a\x17.miniet.CaptureResponse\"\x00\x12\x45\n\nSetTracing\x12\x19.miniet.SetTracingRequest\x1a\x1a.miniet.SetTracingResponse\"\x00\x62\x06proto3')
+DESCRIPTOR = _pool.POOL.AddSerializedFile(b'\n\x16miniet/pb/memory.proto\x12\x06miniet\"J\n\x0e\x43\x61ptureRequest\x12\r\n\x05label\x18\x01 \x01(\t\x12\x12\n\nreset_peak\x18\x02 \x01(\x08\x12\x15\n\rwith_snapshot\x18\x03 \x01(\x08\"\x1f\n\x0f\x43\x61ptureResponse\x12\x0c\n\x04json\x18\x01 \x01(\x0c\"4\n\x11SetTracingRequest\x12\n\n\x02on\x18\x01 \x01(\x08\x12\x13\n\x0b\x66rame_count\x18\x02 \x01(\r\"\x14\n\x12SetTracingResponse\"<\n\x0eInspectRequest\x12\x0b\n\x03key\x18\x01 \x01(\x0c\x12\x0e\n\x06prefix\x18\x02 \x01(\x08\x12\r\n\x05limit\x18\x03 \x01(\r\"\x1f\n\x0fInspectResponse\x12\x0c\n\x04json\x18\x01 \x01(\x0c\x32\xcb\x01\n\x06Memory\x12<\n\x07\x43\x61pture\x12\x16.miniet.CaptureRequest\x1a\x17.miniet.CaptureResponse\"\x00\x12\x45\n\nSetTracing\x12\x19.miniet.SetTracingRequest\x1a\x1a.miniet.SetTracingResponse\"\x00\x12<\n\x07Inspect\x12\x16.miniet.InspectRequest\x1a\x17.miniet.InspectResponse\"\x00\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -28,6 +28,10 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_SETTRACINGREQUEST']._serialized_end=195
   _globals['_SETTRACINGRESPONSE']._serialized_start=197
   _globals['_SETTRACINGRESPONSE']._serialized_end=217
-  _globals['_MEMORY']._serialized_start=220
-  _globals['_MEMORY']._serialized_end=361
+  _globals['_INSPECTREQUEST']._serialized_start=219
+  _globals['_INSPECTREQUEST']._serialized_end=279
+  _globals['_INSPECTRESPONSE']._serialized_start=281
+  _globals['_INSPECTRESPONSE']._serialized_end=312
+  _globals['_MEMORY']._serialized_start=315
+  _globals['_MEMORY']._serialized_end=518
 # @@protoc_insertion_point(module_scope)

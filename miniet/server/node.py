@@ -53,6 +53,7 @@ else:
     NEW_EVENT_LOOP = uvloop.new_event_loop
 
 if TYPE_CHECKING:
+    from miniet.inspection.model import Inspection
     from miniet.memory.capture import Capture
     from miniet.memory.process import ProcessMemory
     from miniet.server.cluster import ClusterPort, Joined
@@ -182,6 +183,21 @@ class Node:
         """
         self._check_running()
         return self._member.statistics()
+
+    async def inspect(
+        self, key: str | bytes | None = None, prefix: bool = False, *, limit: int = 5
+    ) -> "Inspection":
+        """Return the contents of the five structures; see `Server.inspect`.
+
+        Raises:
+            NotRunningError: the server is not running.
+        """
+        from miniet.inspection.selection import Selection
+        from miniet.server.member.inspector import inspect_member
+
+        self._check_running()
+        selection = Selection.of(key, prefix, limit)
+        return await inspect_member(self.config, self._member, self._driver, selection)
 
     async def capture(
         self, label: str = "", *, with_snapshot: bool = False
@@ -457,6 +473,8 @@ class Node:
             ).methods(),
             *AuthService(driver, self.config.bcrypt_cost_used).methods(),
             *HealthService().methods(),
-            *MemoryService(self._memory_reader, Callers(driver.engine)).methods(),
+            *MemoryService(
+                self._memory_reader, self.inspect, Callers(driver.engine)
+            ).methods(),
         ]
         return [*methods, *concurrency_methods(methods)]

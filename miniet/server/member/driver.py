@@ -260,6 +260,11 @@ class Driver:
         self._work.set()
         return future
 
+    def check_running(self) -> None:
+        """Raise `StoppedError` if the member has stopped or failed."""
+        if self._is_stopped:
+            raise StoppedError
+
     def wake(self) -> None:
         """Start a turn: the engine has new work."""
         self._work.set()

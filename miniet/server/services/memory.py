@@ -1,24 +1,34 @@
 """The service `miniet.Memory`, which real etcd servers do not have."""
 
 import json
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING
 
 from miniet.pb import memory_pb2
 from miniet.server.rpc.method import Call, Method, unary
+from miniet.server.rpc.rpc_errors import CallError, Code
+from miniet.server.rpc.workers import in_thread
 from miniet.server.services.callers import Callers
 
 if TYPE_CHECKING:
+    from miniet.inspection.model import Inspection
     from miniet.server.member.memory import MemoryReader
 
 
 class MemoryService:
-    """Takes captures and switches tracing for clients outside this process.
+    """Takes captures, switches tracing and inspects, for clients of the server.
 
     memory: returns the reader; called when a client needs it.
+    inspect: `Node.inspect`.
     """
 
-    def __init__(self, memory: "Callable[[], MemoryReader]", callers: Callers) -> None:
+    def __init__(
+        self,
+        memory: "Callable[[], MemoryReader]",
+        inspect: "Callable[..., Awaitable[Inspection]]",
+        callers: Callers,
+    ) -> None:
+        self._inspect = inspect
         self._memory = memory
         self._callers = callers
 
@@ -28,6 +38,7 @@ class MemoryService:
         return [
             unary("/miniet.Memory/Capture", callers.check_user, self.capture),
             unary("/miniet.Memory/SetTracing", callers.check_root, self.set_tracing),
+            unary("/miniet.Memory/Inspect", callers.check_root, self.inspect),
         ]
 
     async def capture(
@@ -52,3 +63,17 @@ class MemoryService:
         """
         await self._memory().set_tracing(request.on, request.frame_count)
         return memory_pb2.SetTracingResponse()
+
+    async def inspect(
+        self, call: Call, request: memory_pb2.InspectRequest
+    ) -> memory_pb2.InspectResponse:
+        """List the contents of the structures; only for root, as it shows all keys."""
+        key = request.key if request.key or request.prefix else None
+        limit = {"limit": request.limit} if request.limit else {}
+        try:
+            inspection = await self._inspect(key, request.prefix, **limit)
+        except ValueError as error:
+            raise CallError(Code.INVALID_ARGUMENT, f"miniet: {error}") from None
+        document = await in_thread(lambda: json.dumps(inspection.to_json()))
+        self._callers.check_root(call)  # the role may have been revoked meanwhile
+        return memory_pb2.InspectResponse(json=document.encode())

@@ -1,0 +1,128 @@
+"""Stops writes at a stage of the write path, so that they can be inspected there."""
+
+import asyncio
+from asyncio.tasks import sleep
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager
+from typing import Any, Final
+
+from google.protobuf.message import Message
+
+from miniet.clock import monotonic
+from miniet.keys import to_bytes
+from miniet.pb import rpc_pb2
+from miniet.server.member.driver import Driver
+
+_STAGES: Final = ("wal", "apply", "commit")
+_POLL_S: Final = 0.001
+
+
+class Holds:
+    """The active holds of one run of a server. They may overlap.
+
+    Args:
+        call: calls a method of the server as root.
+    """
+
+    def __init__(
+        self, driver: Driver, call: Callable[[str, Message], Awaitable[Any]]
+    ) -> None:
+        self._driver = driver
+        self._call = call
+        self._stages: dict[object, str] = {}
+        self._puts: set[asyncio.Future[Any]] = set()
+
+    @asynccontextmanager
+    async def hold(self, stage: str) -> AsyncIterator["AsyncHold"]:
+        """Hold writes before a stage; afterwards, wait until they have moved on."""
+        if stage not in _STAGES:
+            raise ValueError(
+                f'stage must be "wal", "apply" or "commit", not {stage!r:.80}'
+            )
+        await self._settle()
+        if stage == "commit":
+            self._commit()  # so that the open transaction has only the block's writes
+        self._stages[hold := object()] = stage
+        self._update()
+        try:
+            yield AsyncHold(self)
+        finally:
+            if self._stages.pop(hold, None):
+                self._update()
+                await self._settle()
+                if stage == "commit":
+                    self._commit()
+
+    def clear(self) -> None:
+        """Release all holds."""
+        if self._stages:
+            self._stages.clear()
+            self._update()
+
+    async def put(self, key: str | bytes, value: str | bytes, lease: int) -> None:
+        """Start a put, and return when it has reached a hold or is complete."""
+        request = rpc_pb2.PutRequest(
+            key=to_bytes(key), value=to_bytes(value), lease=lease
+        )
+        put = asyncio.ensure_future(self._call("KV/Put", request))
+        self._puts.add(put)
+        put.add_done_callback(self._forget)
+        await sleep(0)  # the put is proposed, or rejected
+        await self._settle()
+        if put.done() or not self._is_held("wal", "apply"):
+            await put
+
+    def _forget(self, put: "asyncio.Future[Any]") -> None:
+        self._puts.discard(put)
+        if not put.cancelled():
+            put.exception()  # a put that is held for long times out, but still applies
+
+    def _is_held(self, *stages: str) -> bool:
+        return any(each in stages for each in self._stages.values())
+
+    def _update(self) -> None:
+        self._driver.engine.hold(
+            wal=self._is_held("wal"),
+            apply=self._is_held("apply"),
+            commit=self._is_held("commit"),
+        )
+        self._driver.wake()
+
+    def _commit(self) -> None:
+        engine = self._driver.engine
+        if not (self._is_held("commit") or engine.is_applying or self._driver.failed):
+            engine.backend.commit()
+
+    async def _settle(self) -> None:
+        """Wait until the proposals so far have come as far as the holds allow.
+
+        Without a quorum they never do; give up when they would time out.
+        """
+        engine = self._driver.engine
+        deadline_s = monotonic() + engine.config.request_timeout_s
+        engine.hand_over_proposals()
+        last = engine.raft_storage.last_index() + len(engine.unstable_entries)
+        while not self._has_reached(last) and monotonic() < deadline_s:
+            await sleep(_POLL_S)
+            self._driver.check_running()
+
+    def _has_reached(self, index: int) -> bool:
+        engine = self._driver.engine
+        if self._is_held("wal") and engine.unstable_entries:
+            return True
+        if self._is_held("apply"):
+            return engine.committed_index >= index
+        return engine.applied_index >= index and not engine.is_applying
+
+
+class AsyncHold:
+    """The value of `async with etcd.hold(...)`."""
+
+    def __init__(self, holds: Holds) -> None:
+        self._holds = holds
+
+    async def put(
+        self, key: str | bytes, value: str | bytes = b"", lease: int = 0
+    ) -> None:
+        """Start a put, and return when it is held; see `Server.hold`."""
+        await self._holds.put(key, value, lease)

@@ -1,0 +1,144 @@
+"""Joins counts and listed items into an `Inspection`, for live members and files."""
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Final
+
+from miniet.inspection import model
+from miniet.inspection.holders import Holdings, holders
+from miniet.inspection.model import Inspection, Size, Structure
+from miniet.inspection.raft_log import LogScan, Retention
+from miniet.inspection.selection import Selection
+from miniet.inspection.sizes import sizes
+from miniet.memory.capture import Capture
+from miniet.memory.counts import Counts
+from miniet.units import MIB
+
+_NOTED_FREE_BYTES: Final = MIB
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class LogFindings:
+    """What a reader found in the raft log."""
+
+    entries: tuple[model.LogEntry, ...]
+    commit_index: int
+    applied_index: int
+    retention: Retention
+
+    def dropped_in(self, index: int, counts: Counts) -> int:
+        """Return how many more entries are applied before `index` is dropped."""
+        return self.retention.entries_until_dropped(
+            index, counts.raft_snapshot_index, self.applied_index
+        )
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Findings:
+    """What a reader found besides the counts of a `Capture`.
+
+    `scan`, `held` and `selected_lease_count` matter only if a key is selected.
+    """
+
+    scan: LogScan
+    held: Holdings
+    log: LogFindings | None
+    keys: tuple[model.KeyHistory, ...]
+    records: tuple[model.Record, ...]
+    record_count: int
+    format: str
+    page_bytes: int
+    resident_bytes: int | None = None
+    leases: tuple[model.Lease, ...]
+    selected_lease_count: int
+    watchers: Callable[[Size], model.Watchers] | None = None
+    """Describes the watchers, given their size."""
+    notes: tuple[str, ...] = ()
+
+
+def assemble(capture: Capture, selection: Selection, found: Findings) -> Inspection:
+    """Return the inspection of the member that `capture` counts."""
+    counts, is_all = capture.counts, selection.key is None
+    size = sizes(capture, found.resident_bytes)
+    key_count = counts.index_key_count if is_all else found.held.index_keys.count
+    lease_count = max(counts.lease_count, counts.lease_heap_element_count)
+    lease_count = lease_count if is_all else found.selected_lease_count
+    backend = _backend(counts, size[Structure.BACKEND], found, is_all)
+    dropped_in = found.log.dropped_in(found.scan.last_index, counts) if found.log else 0
+    notes = found.notes
+    if not is_all and backend.free_bytes >= _NOTED_FREE_BYTES:
+        notes += (
+            "Free pages belong to no key. They stay in the file until defragmentation.",
+        )
+    return Inspection(
+        product=capture.product,
+        release=capture.profile,
+        source=capture.source,
+        revision=counts.current_revision,
+        compact_revision=max(0, counts.compact_revision),
+        key=selection.text,
+        is_prefix=selection.is_prefix,
+        raft_log=_raft_log(counts, size[Structure.RAFT_LOG], found, is_all),
+        index=model.Index(
+            size=size[Structure.INDEX],
+            key_count=counts.index_key_count,
+            live_key_count=counts.key_count,
+            revision_count=counts.index_revision_count,
+            keys=found.keys,
+            omitted_count=max(0, key_count - len(found.keys)),
+        ),
+        backend=backend,
+        leases=model.Leases(
+            size=size[Structure.LEASES],
+            lease_count=counts.lease_count,
+            heap_count=counts.lease_heap_element_count,
+            leases=found.leases,
+            omitted_count=lease_count - len(found.leases),
+        ),
+        watchers=found.watchers(size[Structure.WATCHERS]) if found.watchers else None,
+        holders=() if is_all else holders(found.scan, dropped_in, found.held),
+        notes=notes,
+    )
+
+
+def _raft_log(
+    counts: Counts, size: Size, found: Findings, is_all: bool
+) -> model.RaftLog | None:
+    log = found.log
+    if log is None:
+        return None
+    entry_count = counts.raft_entry_count + counts.raft_unstable_count
+    selected_count = entry_count if is_all else found.scan.entry_count
+    return model.RaftLog(
+        size=size,
+        entry_count=entry_count,
+        unstable_count=counts.raft_unstable_count,
+        payload_bytes=counts.raft_payload_bytes + counts.raft_unstable_payload_bytes,
+        first_index=counts.raft_first_index,
+        last_index=counts.raft_last_index + counts.raft_unstable_count,
+        snapshot_index=counts.raft_snapshot_index,
+        commit_index=log.commit_index,
+        applied_index=log.applied_index,
+        truncation_in=log.dropped_in(counts.raft_first_index, counts),
+        entries=log.entries,
+        omitted_count=max(0, selected_count - len(log.entries)),
+    )
+
+
+def _backend(
+    counts: Counts, size: Size, found: Findings, is_all: bool
+) -> model.Backend:
+    selected_count = found.record_count if is_all else found.held.record_count
+    return model.Backend(
+        size=size,
+        format=found.format,
+        record_count=found.record_count,
+        page_bytes=found.page_bytes,
+        in_use_bytes=counts.backend_in_use_bytes,
+        free_bytes=counts.backend_size_bytes - counts.backend_in_use_bytes,
+        resident_bytes=found.resident_bytes,
+        uncommitted_count=counts.backend_uncommitted_count,
+        uncommitted_bytes=counts.backend_uncommitted_bytes,
+        records=found.records,
+        omitted_count=max(0, selected_count - len(found.records)),
+    )

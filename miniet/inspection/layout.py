@@ -1,0 +1,280 @@
+"""Words an `Inspection` as sections of rows; `render` turns them into text or HTML."""
+
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Final
+
+from miniet.memory.capture import Source
+from miniet.units import counted, duration, listed, number, rough_size, size
+
+if TYPE_CHECKING:
+    from miniet.inspection import model
+
+LABELS: Final = {
+    "raft_log": "raft log",
+    "index": "keyIndex",
+    "backend": "backend",
+    "leases": "lease heap",
+    "watchers": "watchers",
+}
+
+_STAGES: Final = {
+    "unstable": "unstable",
+    "stable": "in the WAL",
+    "committed": "committed, not applied",
+    "applied": "",
+}
+
+
+@dataclass(slots=True)
+class Section:
+    """A heading, a few facts, and a table."""
+
+    title: str
+    summary: str = ""
+    sizes: tuple[str, str] | None = None
+    """In miniet and in etcd."""
+    facts: list[str] = field(default_factory=list)
+    rows: list[tuple[str, ...]] = field(default_factory=list)
+    columns: str = ""
+    """A character per column: `<` or `>` to align, `k` for keys, which may be
+    shortened, and `w` for a last column that may wrap."""
+    omitted: str = ""
+    is_omitted_first: bool = False
+
+
+@dataclass(slots=True)
+class Page:
+    """A whole inspection."""
+
+    heading: str
+    sections: list[Section]
+    notes: list[str]
+
+
+def page(inspection: "model.Inspection") -> Page:
+    """Lay out an inspection."""
+    sections = [
+        _raft_log(inspection.raft_log),
+        _index(inspection.index),
+        _backend(inspection.backend, is_live=inspection.source is Source.SERVER),
+        _leases(inspection.leases),
+        _watchers(inspection.watchers),
+    ]
+    notes = list(inspection.notes)
+    if any(section.omitted for section in sections):
+        hint = "Select a key or raise" if inspection.key is None else "Raise"
+        notes.append(f"{hint} the limit to see what is left out.")
+    if inspection.key is not None:
+        sections.append(_holders(inspection))
+    return Page(_heading(inspection), sections, notes)
+
+
+def _heading(inspection: "model.Inspection") -> str:
+    subject = {
+        Source.SERVER: f"{inspection.product} as etcd {inspection.release}",
+        Source.DIRECTORY: f"Data directory of {inspection.product}",
+        Source.SNAPSHOT: f"Snapshot of {inspection.product}",
+    }[inspection.source]
+    at = inspection.compact_revision
+    compacted = f"compacted at {at}" if at else "never compacted"
+    return f"{subject}: revision {inspection.revision}, {compacted}"
+
+
+def _sizes(both: "model.Size") -> tuple[str, str]:
+    return rough_size(both.miniet_bytes), rough_size(both.etcd_bytes)
+
+
+def _omitted(count: int, noun: str, plural: str = "") -> str:
+    return f"... {counted(count, noun, plural)}" if count else ""
+
+
+def _raft_log(log: "model.RaftLog | None") -> Section:
+    if log is None:
+        return Section(LABELS["raft_log"], "not in a snapshot")
+    return Section(
+        LABELS["raft_log"],
+        f"{counted(log.entry_count, 'entry', 'entries')}, "
+        f"{number(log.unstable_count) if log.unstable_count else 'none'} unstable",
+        _sizes(log.size),
+        [
+            f"index: first {log.first_index}, snapshot {log.snapshot_index or 'none'}, "
+            f"committed {log.commit_index}, applied {log.applied_index}",
+            f"next truncation: in about {counted(log.truncation_in, 'write')}",
+        ],
+        [_entry(entry) for entry in log.entries],
+        ">k><<",
+        _omitted(log.omitted_count, "older entry", "older entries"),
+        is_omitted_first=True,
+    )
+
+
+def _entry(entry: "model.LogEntry") -> tuple[str, ...]:
+    words = [entry.kind]
+    if entry.writes:
+        first = entry.writes[0]
+        if entry.kind == "txn":
+            words = ["txn:", "delete" if first.value_bytes is None else "put"]
+        words.append(_range(first.key, first.range_end))
+        if more := len(entry.writes) - 1 + entry.omitted_write_count:
+            words.append(f"+{number(more)} more")
+    elif entry.detail:
+        words.append(entry.detail)
+    value_bytes = entry.writes[0].value_bytes if entry.writes else None
+    if entry.kind == "txn":
+        value_bytes = entry.size_bytes
+    return (
+        str(entry.index),
+        " ".join(words),
+        "" if value_bytes is None else size(value_bytes),
+        f"rev {entry.revision}" if entry.revision else "",
+        _STAGES[entry.stage],
+    )
+
+
+def _range(key: str, range_end: str) -> str:
+    if not range_end:
+        return key
+    end = "end" if range_end == r"\x00" else range_end
+    return f"[{key}, {end})"
+
+
+def _index(index: "model.Index") -> Section:
+    deleted = index.key_count - index.live_key_count
+    keys = counted(index.key_count, "key")
+    keys += f" ({number(deleted)} deleted)" if deleted else ""
+    return Section(
+        LABELS["index"],
+        f"{keys}, {counted(index.revision_count, 'revision')}",
+        _sizes(index.size),
+        rows=[(each.key, _generations(each)) for each in index.keys],
+        columns="kw",
+        omitted=_omitted(index.omitted_count, "more key"),
+    )
+
+
+def _generations(history: "model.KeyHistory") -> str:
+    words = (
+        [f"({number(history.omitted_count)} older)"] if history.omitted_count else []
+    )
+    for generation in history.generations:
+        revisions = (
+            _revision(each.revision, each.sub) + "(tombstone)" * each.is_tombstone
+            for each in generation.revisions
+        )
+        words.append(f"[{' '.join(revisions)}]")
+    return " ".join(words)
+
+
+def _revision(main: int, sub: int) -> str:
+    return f"{main}.{sub}" if sub else str(main)
+
+
+def _backend(backend: "model.Backend", *, is_live: bool) -> Section:
+    pages = (
+        f"pages: {size(backend.in_use_bytes)} in use, {size(backend.free_bytes)} free"
+    )
+    if backend.resident_bytes is not None:
+        pages += f", {size(backend.resident_bytes)} resident"
+    facts = [pages]
+    if backend.uncommitted_count:
+        facts.append(
+            f"open transaction: {counted(backend.uncommitted_count, 'write')}, "
+            f"{size(backend.uncommitted_bytes)}"
+        )
+    summary = counted(backend.record_count, "record")
+    if is_live and not backend.uncommitted_count:
+        summary += ", none uncommitted"
+    return Section(
+        LABELS["backend"],
+        summary,
+        _sizes(backend.size),
+        facts,
+        [_record(each) for each in backend.records],
+        "<k><",
+        _omitted(backend.omitted_count, "older record"),
+        is_omitted_first=True,
+    )
+
+
+def _record(record: "model.Record") -> tuple[str, ...]:
+    state = "current" if record.is_live else "old"
+    if record.value_bytes is None:
+        state = "tombstone"
+    return (
+        f"rev {_revision(record.revision, record.sub)}",
+        record.key,
+        "" if record.value_bytes is None else size(record.value_bytes),
+        state if record.is_committed else f"{state}, uncommitted",
+    )
+
+
+def _leases(leases: "model.Leases") -> Section:
+    summary = counted(leases.lease_count, "lease")
+    if leases.heap_count > leases.lease_count:
+        summary += f", {number(leases.heap_count - leases.lease_count)} revoked"
+    return Section(
+        LABELS["leases"],
+        summary,
+        _sizes(leases.size),
+        rows=[_lease(each) for each in leases.leases],
+        columns="<<k",
+        omitted=_omitted(leases.omitted_count, "more lease"),
+    )
+
+
+def _lease(lease: "model.Lease") -> tuple[str, ...]:
+    left = duration(max(0, lease.expires_in_s or 0))
+    if lease.is_revoked:
+        return lease.id, f"revoked, dropped in {left}", ""
+    when = f"TTL {duration(lease.ttl_s)}"
+    if lease.expires_in_s is not None:
+        when = f"expires in {left}"
+    return lease.id, when, listed(list(lease.keys[:2]), lease.key_count) or "no keys"
+
+
+def _watchers(watchers: "model.Watchers | None") -> Section:
+    if watchers is None:
+        return Section(LABELS["watchers"], "not stored on disk")
+    facts = []
+    if watchers.event_count:
+        events = counted(watchers.event_count, "event")
+        facts.append(f"waiting: {events}, {size(watchers.event_bytes)}")
+    return Section(
+        LABELS["watchers"],
+        f"{number(watchers.synced_count)} synced, "
+        f"{number(watchers.unsynced_count)} unsynced, "
+        f"{counted(watchers.victim_count, 'victim')}",
+        _sizes(watchers.size),
+        facts,
+        [_watcher(each) for each in watchers.watchers],
+        "k<w",
+        _omitted(watchers.omitted_count, "more watcher"),
+    )
+
+
+def _watcher(watcher: "model.Watcher") -> tuple[str, ...]:
+    queue = f"{watcher.queued_count} of {watcher.queue_limit} responses queued"
+    if watcher.victim_event_count:
+        queue += f", keeps {counted(watcher.victim_event_count, 'more event')}"
+    elif watcher.state == "unsynced":
+        queue += f", needs rev {watcher.next_revision}"
+    key = _range(watcher.key, watcher.range_end) + "*" * watcher.is_prefix
+    return key, watcher.state.value, queue
+
+
+def _holders(inspection: "model.Inspection") -> Section:
+    key = f"{inspection.key}{'*' * inspection.is_prefix}"
+    if not inspection.holders:
+        return Section("", f"Nothing holds {key}")
+    rows: list[tuple[str, ...]] = [
+        (
+            each.structure.label,
+            each.what,
+            f"~{rough_size(each.size_bytes)}"
+            if each.is_estimate
+            else size(each.size_bytes),
+            f"until {each.freed_by}",
+        )
+        for each in inspection.holders
+    ]
+    return Section("", f"Who holds {key}", rows=rows, columns="<<>w")

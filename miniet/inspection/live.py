@@ -1,0 +1,92 @@
+"""`LiveScan`: inspects a running member without changing it."""
+
+from functools import partial
+
+from miniet.backend import Backend
+from miniet.engine import Engine
+from miniet.inspection.assembly import Findings, LogFindings, assemble
+from miniet.inspection.holders import Holdings
+from miniet.inspection.live_store import StoreScan
+from miniet.inspection.live_watchers import WatcherScan
+from miniet.inspection.model import Inspection
+from miniet.inspection.raft_log import LogScan, Retention, is_put, stage_of
+from miniet.inspection.selection import Selection
+from miniet.memory.capture import Capture
+from miniet.raft import Entry
+from miniet.raft.sizes import NO_LIMIT
+from miniet.schema import KEY_BUCKET
+from miniet.steps import Steps, cost
+
+
+class LiveScan:
+    """One inspection: run `steps`, then call `result` while no entry is half applied.
+
+    Only a selected key makes the steps grow with the store. Writes continue between
+    them, so its counts are then not those of a single moment.
+    """
+
+    def __init__(self, engine: Engine, backend: Backend, selection: Selection) -> None:
+        self._engine = engine
+        self._backend = backend
+        self._selection = selection
+        self._log = LogScan(selection)
+        self._store = StoreScan(engine, backend, selection)
+        self._watchers = WatcherScan(engine.watch, selection)
+        self._held = Holdings()
+
+    def steps(self) -> Steps[None]:
+        """Find what to list, and count what holds the selected keys."""
+        for entry in self._log_entries():
+            write_count = self._log.add(entry)
+            yield 1 if is_put(entry) else cost(2 + write_count, len(entry.data))
+        if self._selection.key is not None:
+            yield from self._store.count_steps(self._held)
+            yield from self._watchers.count_steps(self._held.events)
+
+    def _log_entries(self) -> list[Entry]:
+        """Return the entries to look at: all for a key, otherwise the newest."""
+        storage, unstable = self._engine.raft_storage, self._engine.unstable_entries
+        first, end = storage.first_index(), self._stable_index() + 1
+        if self._selection.key is None:
+            unstable = unstable[-self._selection.limit :]
+            first = max(first, end + len(unstable) - self._selection.limit)
+        return (storage.entries(first, end, NO_LIMIT) if first < end else []) + unstable
+
+    def _stable_index(self) -> int:
+        """Return the last entry in MemoryStorage that no unstable entry replaces."""
+        last = self._engine.raft_storage.last_index()
+        unstable = self._engine.unstable_entries
+        return min(last, unstable[0].index - 1) if unstable else last
+
+    def result(self, capture: Capture, resident_bytes: int | None) -> Inspection:
+        """Return the inspection; `capture` has the member's counts of this moment."""
+        engine, config = self._engine, self._engine.config
+        committed, applied = engine.committed_index, engine.applied_index
+        stage = partial(stage_of, self._stable_index(), committed, applied)
+        records, keys = self._store.records_and_keys()
+        is_compacting = engine.store.compaction_pending
+        found = Findings(
+            scan=self._log,
+            held=self._held,
+            log=LogFindings(
+                entries=self._log.entries(stage, engine.revision_of),
+                commit_index=committed,
+                applied_index=applied,
+                retention=Retention(
+                    config.snapshot_count,
+                    config.memory_snapshot_count,
+                    config.catchup_entries,
+                ),
+            ),
+            keys=keys,
+            records=records,
+            record_count=self._backend.record_count(KEY_BUCKET),
+            format="LMDB",
+            page_bytes=self._backend.statistics().page_size_bytes,
+            resident_bytes=resident_bytes,
+            leases=self._store.leases(),
+            selected_lease_count=self._store.lease_count,
+            watchers=self._watchers.describe,
+            notes=("A compaction is still running.",) if is_compacting else (),
+        )
+        return assemble(capture, self._selection, found)

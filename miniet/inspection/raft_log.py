@@ -1,0 +1,196 @@
+"""Describes raft log entries, from a live member or from its WAL."""
+
+import re
+from collections import deque
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from typing import Final
+
+from miniet.engine import requests
+from miniet.engine.auth_calls import AuthRequest
+from miniet.engine.request_codec import decode
+from miniet.errors import RequestError
+from miniet.inspection.keyspace import lease_text
+from miniet.inspection.model import LogEntry, Stage, Write
+from miniet.inspection.selection import Selection
+from miniet.keys import key_text
+from miniet.protowire import fields
+from miniet.raft import Entry, EntryType
+
+_PUT_TAG: Final = bytes([requests.RequestKind.PUT << 3 | 2])
+_KEY_FIELD, _VALUE_FIELD, _LEASE_FIELD = 1, 2, 3
+
+_KINDS: Final[dict[type, str]] = {
+    requests.DeleteRangeRequest: "delete",
+    requests.CompactionRequest: "compact",
+    requests.ClusterVersionSetRequest: "cluster version",
+    requests.MemberAttributesSetRequest: "publish member",
+    requests.DowngradeInfoSetRequest: "downgrade",
+    requests.V2Request: "v2 request",
+    AuthRequest: "auth",
+}
+"""Other requests are named after their class."""
+
+_Write = tuple[bytes, bytes, int | None]
+"""Key, range end, and the size of the value or None for a delete."""
+
+
+@dataclass(slots=True)
+class _Summary:
+    """An entry without its values."""
+
+    index: int
+    term: int
+    size_bytes: int
+    kind: str
+    detail: str
+    writes: list[_Write]
+    write_count: int
+
+
+@dataclass(frozen=True, slots=True)
+class Retention:
+    """When a member drops entries from memory; see `miniet.engine.log_snapshots`."""
+
+    snapshot_count: int
+    memory_snapshot_count: int
+    catchup_entries: int
+
+    def entries_until_dropped(
+        self, index: int, snapshot_index: int, applied_index: int
+    ) -> int:
+        """Return how many more entries are applied before `index` is dropped."""
+        count = self.snapshot_count
+        period = min(count, self.memory_snapshot_count or count) + 1
+        next_snapshot = max(snapshot_index + period, applied_index + 1)
+        missing = max(0, index + self.catchup_entries - next_snapshot)
+        return next_snapshot + -(-missing // period) * period - applied_index
+
+
+class LogScan:
+    """Keeps the newest entries that write a selected key, and counts all of them."""
+
+    def __init__(self, selection: Selection) -> None:
+        self._selection = selection
+        self._newest: deque[_Summary] = deque(maxlen=selection.limit)
+        self.entry_count = 0
+        self.put_count = 0
+        self.delete_count = 0
+        self.size_bytes = 0
+        """Bytes of the selected keys and their values."""
+
+    @property
+    def last_index(self) -> int:
+        """Index of the newest selected entry; 0 if there is none."""
+        return self._newest[-1].index if self._newest else 0
+
+    def add(self, entry: Entry) -> int:
+        """Look at the next entry; return the number of its writes."""
+        selection = self._selection
+        kind, detail, writes = _read(entry)
+        selected = [each for each in writes if selection.overlaps(each[0], each[1])]
+        if not selected and selection.key is not None:
+            return len(writes)
+        self.entry_count += 1
+        for key, range_end, value_bytes in selected:
+            self.put_count += value_bytes is not None
+            self.delete_count += value_bytes is None
+            self.size_bytes += len(key) + len(range_end) + (value_bytes or 0)
+        shown = selected[: selection.nested_limit]
+        self._newest.append(
+            _Summary(
+                entry.index,
+                entry.term,
+                len(entry.data),
+                kind,
+                detail,
+                shown,
+                len(writes),
+            )
+        )
+        return len(writes)
+
+    def entries(
+        self, stage_of: Callable[[int], Stage], revision_of: Callable[[int], int | None]
+    ) -> tuple[LogEntry, ...]:
+        """Return the kept entries, oldest first."""
+        return tuple(
+            LogEntry(
+                index=each.index,
+                term=each.term,
+                stage=stage_of(each.index),
+                kind=each.kind,
+                detail=each.detail,
+                writes=tuple(
+                    Write(key=key_text(key), range_end=key_text(end), value_bytes=size)
+                    for key, end, size in each.writes
+                ),
+                omitted_write_count=each.write_count - len(each.writes),
+                size_bytes=each.size_bytes,
+                revision=revision_of(each.index),
+            )
+            for each in self._newest
+        )
+
+
+def stage_of(stable: int, committed: int, applied: int, index: int) -> Stage:
+    """Return the stage of an entry, given the last index that has reached each."""
+    if index > stable:
+        return Stage.UNSTABLE
+    if index <= applied:
+        return Stage.APPLIED
+    return Stage.COMMITTED if index <= committed else Stage.STABLE
+
+
+def is_put(entry: Entry) -> bool:
+    """Return whether an entry is a put, which is described without copying it."""
+    return entry.type == EntryType.NORMAL and entry.data.startswith(_PUT_TAG)
+
+
+def _read(entry: Entry) -> tuple[str, str, list[_Write]]:
+    """Return the kind, detail and writes of an entry."""
+    if entry.type != EntryType.NORMAL:
+        return "membership change", "", []
+    if not entry.data:
+        return "new leader", "", []
+    try:
+        if is_put(entry):
+            return _read_put(entry.data)
+        request = decode(entry.data)[1]
+    except (ValueError, RequestError):
+        return "unknown request", "", []
+    words = re.findall("[A-Z][a-z]+", type(request).__name__)[:-1]
+    kind = _KINDS.get(type(request)) or " ".join(words).lower()
+    return kind, _detail(request), list(_writes(request))
+
+
+def _read_put(data: bytes) -> tuple[str, str, list[_Write]]:
+    body = next(fields(data))[1]
+    assert isinstance(body, memoryview)
+    put = dict(fields(body))
+    key, value = put.get(_KEY_FIELD, b""), put.get(_VALUE_FIELD, b"")
+    lease = put.get(_LEASE_FIELD, 0)
+    if isinstance(key, int) or isinstance(value, int) or not isinstance(lease, int):
+        raise ValueError("a field of the put has the wrong type")
+    detail = f"lease {lease_text(lease)}" if lease else ""
+    return "put", detail, [(bytes(key), b"", len(value))]
+
+
+def _detail(request: requests.Request) -> str:
+    if isinstance(request, requests.CompactionRequest):
+        return f"revision {request.revision}"
+    if isinstance(request, requests.LeaseGrantRequest | requests.LeaseRevokeRequest):
+        return lease_text(request.lease_id)
+    if isinstance(request, requests.ClusterVersionSetRequest):
+        return key_text(request.version.encode())
+    return ""
+
+
+def _writes(request: object) -> Iterator[_Write]:
+    if isinstance(request, requests.PutRequest):
+        yield request.key, b"", len(request.value)
+    elif isinstance(request, requests.DeleteRangeRequest):
+        yield request.key, request.range_end, None
+    elif isinstance(request, requests.TxnRequest):
+        for operation in (*request.success, *request.failure):
+            yield from _writes(operation)

@@ -1,0 +1,134 @@
+"""Renders a laid-out inspection for an 80-column terminal, or for a notebook."""
+
+import textwrap
+import unicodedata
+from collections.abc import Iterator
+from html import escape as escape_html
+from typing import Final
+
+from miniet.inspection.layout import Page, Section
+from miniet.terminal import escape
+
+_WIDTH: Final = 80
+_INDENT: Final = "  "
+_GAP: Final = "  "
+_TITLE_WIDTH: Final = 12
+_SIZE_WIDTH: Final = 9
+_KEY_WIDTH_MIN: Final = 20
+_WRAPPED_WIDTH_MIN: Final = 36
+_SIZE_NAMES: Final = ("miniet", "etcd")
+
+
+def text(page: Page) -> str:
+    """Return the page as plain text without control characters."""
+    sizes = "".join(name.rjust(_SIZE_WIDTH) for name in _SIZE_NAMES)
+    lines = [escape(page.heading), f"estimated memory in{sizes}".rjust(_WIDTH)]
+    for section in page.sections:
+        lines += [*_section(section), ""]
+    for note in page.notes:
+        lines += textwrap.wrap(escape(note), _WIDTH)
+    return "\n".join(line.rstrip() for line in lines).rstrip()
+
+
+def _section(section: Section) -> Iterator[str]:
+    title = section.title.ljust(_TITLE_WIDTH) if section.title else ""
+    heading = _shortened(title + escape(section.summary), _WIDTH)
+    sizes = "".join(each.rjust(_SIZE_WIDTH) for each in section.sizes or ())
+    if len(heading) + len(sizes) > _WIDTH:
+        yield heading
+        heading = ""
+    yield heading + sizes.rjust(_WIDTH - len(heading))
+    rows = list(_table(section))
+    if section.omitted:
+        rows.insert(0 if section.is_omitted_first else len(rows), section.omitted)
+    for line in (*section.facts, *rows):
+        yield _INDENT + line
+
+
+def _table(section: Section) -> Iterator[str]:
+    columns = [
+        (kind, [escape(cell) for cell in cells])
+        for kind, cells in zip(
+            section.columns, zip(*section.rows, strict=True), strict=False
+        )
+        if any(cells)
+    ]
+    kinds = [kind for kind, _ in columns]
+    widths = [max(map(_width, cells)) for _, cells in columns]
+    excess = len(_INDENT) + sum(widths) + len(_GAP) * (len(widths) - 1) - _WIDTH
+    for kind, least in (("w", _WRAPPED_WIDTH_MIN), ("k", _KEY_WIDTH_MIN), ("w", 20)):
+        if kind in kinds and excess > 0:
+            column = kinds.index(kind)
+            taken = max(0, min(excess, widths[column] - least))
+            widths[column] -= taken
+            excess -= taken
+    for row in zip(*(cells for _, cells in columns), strict=True):
+        yield from _row(row, kinds, widths)
+
+
+def _row(row: tuple[str, ...], kinds: list[str], widths: list[int]) -> Iterator[str]:
+    line = ""
+    for cell, kind, width in zip(row, kinds, widths, strict=True):
+        if kind == "w":
+            for part in textwrap.wrap(cell, width):
+                yield line + part
+                line = " " * _width(line)
+            return
+        shown = _shortened(cell, width)
+        padding = " " * (width - _width(shown))
+        line += (padding + shown if kind == ">" else shown + padding) + _GAP
+    yield line
+
+
+def _width(cell: str) -> int:
+    """Return the number of terminal columns that a text takes, at most."""
+    return len(cell) + sum(unicodedata.east_asian_width(char) in "WF" for char in cell)
+
+
+def _shortened(cell: str, width: int) -> str:
+    """Drop the middle of a long text: keys tend to differ at their ends."""
+    shown, kept = cell, width - len("...")
+    while _width(shown) > width:
+        shown = f"{cell[: kept // 2]}...{cell[len(cell) - (kept + 1) // 2 :]}"
+        kept -= 1
+    return shown
+
+
+def html(page: Page) -> str:
+    """Return the page as an HTML fragment that takes its colors from the notebook."""
+    parts = [_element("p", page.heading, "font-weight:bold")]
+    parts += map(_html_section, page.sections)
+    parts += (_element("p", note, "opacity:.7") for note in page.notes)
+    return f"<div>{''.join(parts)}</div>"
+
+
+def _html_section(section: Section) -> str:
+    heading = _element("b", section.title or section.summary)
+    if section.title:
+        heading += " " + escape_html(section.summary)
+    facts = list(section.facts)
+    if section.sizes:
+        facts.insert(0, "memory: about {} in miniet, {} in etcd".format(*section.sizes))
+    parts = [f"<div>{heading}</div>"]
+    parts += (_element("div", fact, "opacity:.7") for fact in facts)
+    rows = "".join(
+        f"<tr>{''.join(map(_html_cell, row, section.columns))}</tr>"
+        for row in section.rows
+    )
+    table = [f'<table style="margin:0;font-family:monospace">{rows}</table>'] * bool(
+        rows
+    )
+    if section.omitted:
+        omitted = _element("div", section.omitted, "opacity:.7")
+        table.insert(0 if section.is_omitted_first else 1, omitted)
+    return f'<div style="margin:0 0 1em">{"".join(parts + table)}</div>'
+
+
+def _html_cell(cell: str, kind: str) -> str:
+    align = "right" if kind == ">" else "left"
+    wrap = "overflow-wrap:anywhere" if kind in "kw" else "white-space:nowrap"
+    return _element("td", cell, f"text-align:{align};padding:0 1em 0 0;{wrap}")
+
+
+def _element(tag: str, content: str, style: str = "") -> str:
+    return f'<{tag} style="{style}">{escape_html(escape(content))}</{tag}>'

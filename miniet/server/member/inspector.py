@@ -1,0 +1,58 @@
+"""Inspects this member on the event loop, while it keeps serving."""
+
+from asyncio.tasks import sleep
+from functools import partial
+
+from miniet.clock import time
+from miniet.inspection.live import LiveScan
+from miniet.inspection.model import Inspection
+from miniet.inspection.selection import Selection
+from miniet.memory.capture import Capture
+from miniet.memory.counts import Counts
+from miniet.server.member.bootstrap import BuiltMember
+from miniet.server.member.driver import Driver
+from miniet.server.member.memory import flags_in_force
+from miniet.server.member.tracing import read_memory
+from miniet.server.rpc.workers import in_thread
+from miniet.server.settings.config import Config
+from miniet.version import MINIET_VERSION
+
+_POLL_S = 0.001
+
+
+async def inspect_member(
+    config: Config, member: BuiltMember, driver: Driver, selection: Selection
+) -> Inspection:
+    """Return the contents of the member's structures.
+
+    Raises:
+        StoppedError: the member stopped meanwhile.
+    """
+    process = await in_thread(partial(read_memory, member.backend.path))
+    scan = LiveScan(member.engine, member.backend, selection)
+    await _wait_quiet(member, driver)
+    await driver.run(scan.steps())
+    await _wait_quiet(member, driver)
+    capture = Capture(
+        label="",
+        time_s=time(),
+        product=f"miniet {MINIET_VERSION}",
+        profile=config.emulate,
+        flags=flags_in_force(config, is_durable=member.temporary_directory is None),
+        counts=Counts.of(member.statistics()),
+    )
+    return scan.result(capture, process.mapped_bytes if process else None)
+
+
+async def _wait_quiet(member: BuiltMember, driver: Driver) -> None:
+    """Wait until no entry is half applied, and reading the backend would not block."""
+    await driver.wait_idle()
+    commit_count = member.backend.statistics().commit_count
+    # Under load one commit follows another, so wait only for the running one.
+    while (
+        member.backend.is_committing
+        and member.backend.statistics().commit_count == commit_count
+    ):
+        await sleep(_POLL_S)
+    await driver.wait_idle()
+    driver.check_running()
