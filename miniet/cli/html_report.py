@@ -1,4 +1,4 @@
-"""Save the HTML report of `miniet doctor` and `miniet lab run`."""
+"""Save the HTML report of `miniet doctor`, `miniet memory` and `miniet lab run`."""
 
 from pathlib import Path
 

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import click
 
+from miniet.cli.html_report import html_option, save_report
 from miniet.cli.reading import (
     Reader,
     credentials_options,
@@ -19,9 +20,13 @@ from miniet.cli.target import is_path, read_files, targets
 from miniet.client import ClientError, Credentials
 from miniet.errors import MinietError
 from miniet.evidence import set_tracing
+from miniet.evidence.endpoint.capture import read_snapshot
+from miniet.memory.capture import Capture
 from miniet.memory.records import to_json
+from miniet.predict.prediction import Prediction
 from miniet.quantities import parse_seconds
 from miniet.report import text
+from miniet.report.html.memory import diff_page, memory_page
 from miniet.report.live import view
 from miniet.report.pages import capture_page, growth_page
 from miniet.terminal import escape
@@ -101,6 +106,7 @@ def command() -> None:
     ),
 )
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON line per report.")
+@html_option
 def show(
     sources: tuple[str, ...],
     wal_dir: str | None,
@@ -109,8 +115,11 @@ def show(
     watch: float | None,
     trace: str | None,
     as_json: bool,
+    html_path: Path | None,
 ) -> None:
     """Report the memory usage of TARGET: an endpoint, or one member's data files."""
+    if html_path and watch is not None:
+        raise click.UsageError("--html saves one report; leave out --watch.")
     reader = Reader(sources, pid, credentials, wal_dir)
     if trace and is_path(reader.target):
         raise click.UsageError(
@@ -124,9 +133,12 @@ def show(
         click.echo(_TRACING[trace], err=True)
     page = _json_page if as_json else _text_page
     if watch is None:
-        click.echo(page(reader), nl=False)
+        reading = reader.read()
+        click.echo(page(*reading), nl=False)
+        if html_path:
+            save_report(memory_page(*reading), html_path)
         return
-    first = page(reader)  # exits if the server does not answer
+    first = page(*reader.read())  # exits if the server does not answer
     try:
         if as_json:
             _repeat(reader, first, watch)
@@ -143,6 +155,15 @@ def show(
 @click.option(
     "--label", default="", metavar="TEXT", help="Label to store in the capture."
 )
+@click.option(
+    "--tracemalloc",
+    "snapshot_path",
+    type=click.Path(dir_okay=False, path_type=Path),
+    help=(
+        "Also save a snapshot for tracemalloc.Snapshot.load. Needs a miniet server "
+        "with tracing on."
+    ),
+)
 @pid_option
 @credentials_options
 def capture(
@@ -150,14 +171,29 @@ def capture(
     wal_dir: str | None,
     file: Path,
     label: str,
+    snapshot_path: Path | None,
     pid: int | None,
     credentials: Credentials,
 ) -> None:
     """Save the memory usage of TARGET to FILE, for `miniet memory diff`."""
-    reading, _ = Reader(target, pid, credentials, wal_dir).read(label)
+    reader = Reader(target, pid, credentials, wal_dir)
+    if snapshot_path and is_path(reader.target):
+        raise click.UsageError(
+            "--tracemalloc needs the endpoint of a miniet server, not a path."
+        )
+    if snapshot_path and snapshot_path.resolve() == file.resolve():
+        raise click.UsageError("--tracemalloc and FILE must be different files.")
     try:
+        if snapshot_path:
+            reading, snapshot = read_snapshot(
+                reader.target, credentials=credentials, label=label
+            )
+            snapshot.dump(str(snapshot_path))
+            click.echo(escape(f"Saved a tracemalloc snapshot to {snapshot_path}."))
+        else:
+            reading, _ = reader.read(label)
         reading.save(file)
-    except OSError as error:
+    except (ClientError, OSError) as error:
         give_up(error)
     click.echo(escape(f"Saved a memory capture of {reading.product} to {file}."))
 
@@ -165,24 +201,27 @@ def capture(
 @command.command("diff", short_help="Compare two memory captures.")
 @click.argument("a", type=click.Path(path_type=Path))
 @click.argument("b", type=click.Path(path_type=Path))
-def diff(a: Path, b: Path) -> None:
+@html_option
+def diff(a: Path, b: Path, html_path: Path | None) -> None:
     """Show what has changed from capture A to capture B.
 
-    If tracing was on, the report includes growth by component and source line.
+    If tracing was on, the report includes growth by component and source line, and
+    --html adds flame graphs.
     """
     try:
         before, after = read_files(str(a)), read_files(str(b))
     except MinietError as error:
         give_up(error)
     click.echo(text.write(growth_page(before, after)), nl=False)
+    if html_path:
+        save_report(diff_page(before, after), html_path)
 
 
-def _text_page(reader: Reader) -> str:
-    return text.write(capture_page(*reader.read()))
+def _text_page(reading: Capture, prediction: Prediction) -> str:
+    return text.write(capture_page(reading, prediction))
 
 
-def _json_page(reader: Reader) -> str:
-    reading, prediction = reader.read()
+def _json_page(reading: Capture, prediction: Prediction) -> str:
     document = {**reading.to_json(), "prediction": to_json(prediction)}
     return json.dumps(document) + "\n"
 
@@ -191,7 +230,7 @@ def _repeat(reader: Reader, first: str, period_s: float) -> None:
     click.echo(first, nl=False)
     while True:
         time.sleep(period_s)
-        click.echo(_json_page(reader), nl=False)
+        click.echo(_json_page(*reader.read()), nl=False)
 
 
 def _watch(reader: Reader, first: str, period_s: float) -> None:
@@ -201,7 +240,7 @@ def _watch(reader: Reader, first: str, period_s: float) -> None:
         while True:
             time.sleep(period_s)
             try:
-                page = text.write(capture_page(*reader.try_read()))
+                page = _text_page(*reader.try_read())
             except ClientError as error:
                 # The server may come back, so keep the last page. The error is on top,
                 # because the page may be longer than the screen.

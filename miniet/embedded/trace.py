@@ -1,9 +1,11 @@
 """`MemoryTrace`: a tracemalloc diff of a block of code, by server component."""
 
+import os
 import tracemalloc
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from functools import cached_property
+from pathlib import Path
 
 from miniet.memory import stacks
 from miniet.memory.capture import Capture
@@ -89,6 +91,14 @@ class MemoryTrace:
             for traced in map(_traced, (self.before, self._after()))
         )
         return before, after
+
+    def save_report(self, path: str | os.PathLike[str]) -> None:
+        """Write an HTML report with flame graphs of the growth, frees and peak."""
+        from miniet.report.html.memory import diff_page
+        from miniet.report.html.writer import write_page
+
+        page = diff_page(self.before, self._after(), self._peak_lines())
+        Path(path).write_text(write_page(page), "utf-8")
 
     def __getitem__(self, name: str) -> int:
         for component in Component:

@@ -17,8 +17,8 @@ from miniet.memory.counts import Counts
 _ITEM_BYTES: Mapping[Component, Mapping[str, int]] = {
     Component.RAFT: {"raft_entry_count": 137, "raft_payload_bytes": 1},
     Component.MVCC: {
-        "index_key_count": 120,
-        "index_generation_count": 35,
+        "index_key_count": 170,
+        "index_generation_count": 5,
         "index_key_bytes": 1,
         "index_revision_count": 17,
     },

@@ -71,6 +71,7 @@ MAY_IMPORT: dict[str, set[str]] = {
     "embedded": LEAVES
     | COMPONENTS
     | {
+        "report.html",
         "client",
         "datadir",
         "directories",

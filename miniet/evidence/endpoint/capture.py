@@ -1,6 +1,7 @@
 """Captures a server's memory: miniet reports it itself, a real etcd is examined."""
 
 import json
+import tracemalloc
 from dataclasses import replace
 
 from miniet.client.credentials import NO_CREDENTIALS, Credentials
@@ -8,6 +9,7 @@ from miniet.client.errors import ClientError
 from miniet.client.etcd import EtcdClient
 from miniet.evidence.endpoint.etcd_reader import read_etcd
 from miniet.evidence.endpoint.health import read_health
+from miniet.memory import stacks
 from miniet.memory.capture import Capture
 from miniet.pb import memory_pb2
 
@@ -30,7 +32,7 @@ def read_capture(
         label: a text to keep with the capture, such as what was done before it.
         collect: make a real etcd with --enable-pprof collect its garbage first, so
             that `go` shows the live heap; the process is read right after that.
-        new_peak: reset the peak of the resident size after this capture.
+        new_peak: reset the peaks of RSS and of traced bytes after this capture.
         samples: read some keys and leases of a real etcd, to estimate the sizes of all.
             This takes a little of its memory, and may delay its writes by 50 ms.
     Raises:
@@ -48,10 +50,16 @@ def read_capture(
 
 
 def own_capture(
-    client: EtcdClient, *, label: str = "", new_peak: bool = False
+    client: EtcdClient,
+    *,
+    label: str = "",
+    new_peak: bool = False,
+    with_snapshot: bool = False,
 ) -> Capture | None:
     """Fetch the capture that miniet makes of itself; None for a real etcd."""
-    request = memory_pb2.CaptureRequest(label=label, reset_peak=new_peak)
+    request = memory_pb2.CaptureRequest(
+        label=label, reset_peak=new_peak, with_snapshot=with_snapshot
+    )
     try:
         response = client.call(
             "/miniet.Memory/Capture", request, memory_pb2.CaptureResponse
@@ -67,6 +75,33 @@ def own_capture(
             f"{client.endpoint.address} runs an incompatible miniet version: {error}"
         ) from error
     return replace(capture, health=read_health(client, client.status()))
+
+
+def read_snapshot(
+    endpoint: str, *, credentials: Credentials = NO_CREDENTIALS, label: str = ""
+) -> tuple[Capture, tracemalloc.Snapshot]:
+    """Return a capture of a miniet server, and the tracemalloc snapshot behind it.
+
+    Raises:
+        ClientError: the server does not respond, is a real etcd, or is not tracing.
+    """
+    with EtcdClient(endpoint, credentials=credentials) as client:
+        capture = own_capture(client, label=label, with_snapshot=True)
+        if capture is None:
+            raise _not_miniet(client)
+        address, traced = client.endpoint.address, capture.traced
+    if traced is None:
+        raise ClientError(
+            f"tracing is off in {address}; start it with `miniet memory ENDPOINT "
+            "--trace on`"
+        )
+    if not traced.packed_snapshot:
+        raise ClientError(f"{address} cannot send snapshots; upgrade its miniet")
+    try:
+        snapshot = stacks.unpack(traced.packed_snapshot, traced.frame_count)
+    except ValueError as error:
+        raise ClientError(f"{address}: {error}") from error
+    return replace(capture, traced=replace(traced, packed_snapshot="")), snapshot
 
 
 def set_tracing(
@@ -92,8 +127,12 @@ def set_tracing(
         except ClientError as error:
             if error.code != "UNIMPLEMENTED":
                 raise
-            raise ClientError(
-                f"{client.endpoint.address} is a real etcd; memory tracing works only "
-                "on a miniet server",
-                error.code,
-            ) from error
+            raise _not_miniet(client) from error
+
+
+def _not_miniet(client: EtcdClient) -> ClientError:
+    return ClientError(
+        f"{client.endpoint.address} is a real etcd; memory tracing works only on a "
+        "miniet server",
+        "UNIMPLEMENTED",
+    )

@@ -1,10 +1,11 @@
-"""The HTML report of `miniet doctor --html`, `miniet lab run` and `miniet view`.
+"""The HTML report of the commands `doctor`, `memory`, `lab run` and `view`.
 
-    diagnosis, lab ──► Page ──► writer ──► one file: HTML, JSON, styles and scripts
+    diagnosis, lab, memory ──► Page ──► writer ──► one file with data and scripts
 
 Python writes all prose and computes all sizes. The scripts in `assets` draw the ledger
-and the timeline from the JSON; they contain no model. Plotly draws the timeline. It
-interprets markup in labels, so it is never given a key or a name.
+and the timeline from the JSON; they contain no model. Plotly draws the timeline and the
+flame graphs. It interprets markup in labels, so it is never given a key or a name, and
+`flame` escapes file names and source text.
 """
 
 from miniet.report.document import Document

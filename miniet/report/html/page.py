@@ -7,6 +7,7 @@ from typing import Literal
 from miniet.doctor.timeline import Timeline
 from miniet.predict import Band
 from miniet.report.document import Block
+from miniet.report.html.flame import Flame
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,5 +58,7 @@ class Page:
     tracks: Sequence[Track] = ()
     first_track: int = 0
     """The track that is shown when the page opens."""
+    flames: Sequence[Flame] = ()
+    """Graphs of traced memory; the first is shown when the page opens."""
     findings: Sequence[Card] = ()
     details: Sequence[Block] = ()

@@ -12,12 +12,13 @@ from miniet.report.html.bundle import (
     script_json,
 )
 from miniet.report.html.chart_data import track_json
+from miniet.report.html.flame import flame_json
 from miniet.report.html.page import Badge, Card, Page
 from miniet.report.palette import COLOURS
 from miniet.version import MINIET_VERSION
 
 _NO_PLOTLY = (
-    "The timeline chart needs Plotly, which is part of miniet's `plots` extra. "
+    "The chart needs Plotly, which is part of miniet's `plots` extra. "
     "Install it with `pip install plotly`, then run the command again."
 )
 
@@ -30,6 +31,8 @@ def write_page(page: Page, *, is_served: bool = False, refresh_s: float = 0) -> 
         refresh_s: how often a served page fetches `page_update`; 0 for never.
     """
     names = ["common.js", "ledger.js", "timeline.js", "report.js"]
+    if page.flames:
+        names.append("flame.js")
     if is_served:
         names += ["what_if.js", "live.js"]
     scripts = [read_asset(name) for name in names]
@@ -41,6 +44,7 @@ def write_page(page: Page, *, is_served: bool = False, refresh_s: float = 0) -> 
             for part, colour in COLOURS.items()
         ],
         "tracks": [track_json(track) for track in page.tracks],
+        "flames": [flame_json(flame) for flame in page.flames],
         "firstTrack": page.first_track,
         "refreshSeconds": refresh_s,
     }
@@ -69,7 +73,8 @@ def chart_warning(page: Page, *, is_live: bool = False) -> str:
 
 
 def _has_chart(page: Page, is_live: bool) -> bool:
-    return is_live or any(len(track.timeline.points) > 1 for track in page.tracks)
+    has_timeline = any(len(track.timeline.points) > 1 for track in page.tracks)
+    return is_live or has_timeline or bool(page.flames)
 
 
 def _plotly() -> str:

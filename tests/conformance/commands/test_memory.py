@@ -1,6 +1,7 @@
 """`miniet memory` on a running server."""
 
 import json
+import tracemalloc
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -9,6 +10,7 @@ from click.testing import CliRunner, Result
 
 from miniet.cli.group import main
 from miniet.client import EtcdClient
+from miniet.memory.capture import Capture
 from tests.support.nursery import ForkedServed
 from tests.support.served import Served
 
@@ -70,6 +72,31 @@ def test_tracing_is_switched_on_and_off_again(served: Served) -> None:
     assert "since tracing began" in " ".join(result.stdout.split())
     page = memory(served.endpoint, "--trace", "off").stdout
     assert "Tracing is off" in page
+
+
+@pytest.mark.traced
+def test_capture_saves_a_standard_snapshot(served: Served, tmp_path: Path) -> None:
+    def take(name: str) -> tracemalloc.Snapshot:
+        path = str(tmp_path / name)
+        memory("capture", served.endpoint, f"{path}.json", "--tracemalloc", path)
+        assert Capture.load(f"{path}.json").traced.packed_snapshot == ""
+        return tracemalloc.Snapshot.load(path)
+
+    memory(served.endpoint, "--trace", "on")
+    before = take("before")
+    put(served.endpoint, 8)
+    largest = take("after").compare_to(before, "lineno")[0]
+    assert "/miniet/raft/" in largest.traceback[0].filename
+    assert largest.size_diff == pytest.approx(8 * MIB, rel=0.01)
+
+
+def test_snapshot_needs_tracing(served: Served, tmp_path: Path) -> None:
+    files = [tmp_path / "a.json", tmp_path / "a.tracemalloc"]
+    words = ["capture", served.endpoint, str(files[0]), f"--tracemalloc={files[1]}"]
+    result = CliRunner().invoke(main, ["memory", *words])
+    assert result.exit_code == 2
+    assert "--trace on" in result.stderr
+    assert not any(file.exists() for file in files)
 
 
 @pytest.mark.traced

@@ -1,0 +1,44 @@
+"""Build the pages of a capture and of a diff, with their flame graphs."""
+
+from collections.abc import Iterable, Mapping, Sequence
+
+from miniet.memory.capture import Capture
+from miniet.memory.compare import compare
+from miniet.memory.components import Component
+from miniet.memory.traced import Line
+from miniet.predict.prediction import Prediction
+from miniet.report.document import Document
+from miniet.report.html.flame import Flame, grown, growth_flames
+from miniet.report.html.page import Page
+from miniet.report.pages import capture_page, growth_page
+
+
+def memory_page(capture: Capture, prediction: Prediction | None = None) -> Page:
+    """Return the report of a capture; it has a graph if tracing was on."""
+    traced, flames = capture.traced, []
+    if traced is not None:
+        flames.append(Flame("Allocated since tracing began", traced.lines))
+    return _page(capture_page(capture, prediction), flames)
+
+
+def diff_page(
+    before: Capture,
+    after: Capture,
+    peak: Mapping[Component, Sequence[Line]] | None = None,
+) -> Page:
+    """Return the report of two captures; it opens on the largest change.
+
+    Args:
+        peak: the growth of each line at the highest moment between the captures.
+    """
+    flames = [*growth_flames(compare(before, after)), grown("At peak", peak or {})]
+    flames.sort(key=lambda flame: -flame.total_bytes)
+    return _page(growth_page(before, after), flames)
+
+
+def _page(document: Document, flames: Iterable[Flame]) -> Page:
+    return Page(
+        headline=document.title,
+        flames=[flame for flame in flames if flame.total_bytes],
+        details=document.blocks,
+    )

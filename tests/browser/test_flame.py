@@ -1,0 +1,59 @@
+"""Flame graphs show where traced memory was allocated and freed."""
+
+from dataclasses import replace
+
+import pytest
+from click.testing import CliRunner
+
+import miniet
+from miniet.cli.group import main
+from miniet.memory.components import Component
+from miniet.memory.traced import Line
+
+expect = pytest.importorskip("playwright.sync_api").expect
+pytest.importorskip("plotly")
+
+
+def bar(page, text):
+    return page.locator("#flame .slice", has_text=text).first
+
+
+def share(page, text):
+    """Return the width of a bar, as a part of the graph's."""
+    width = bar(page, text).locator("path").bounding_box()["width"]
+    return width / page.locator("#flame").bounding_box()["width"]
+
+
+def test_trace_report_draws_the_peak_and_the_estimated_frees(page, tmp_path):
+    with miniet.Server() as etcd:
+        client = etcd.client()
+        etcd.load({f"/large/{n}": bytes(500_000) for n in range(20)})
+        etcd.load({f"/small/{n}": "" for n in range(1000)})
+        client.delete("/small/", prefix=True)
+        with etcd.trace_memory() as trace:
+            client.range("/large/", prefix=True)
+            client.compact(client.put("last"))
+    trace.save_report(tmp_path / "trace.html")
+    page.goto((tmp_path / "trace.html").as_uri())
+    held = trace.peak_by_component[Component.SERVER] / trace.peak_bytes
+    assert share(page, "connections, requests") == pytest.approx(held, abs=0.02)
+    expect(bar(page, "joined.write")).to_be_visible()
+    page.get_by_role("button", name="Freed").click()
+    assert share(page, "older than the trace, estimated") > 0.9
+
+
+def test_source_text_of_a_capture_is_not_markup(page, tmp_path):
+    source = '<a href="http://127.0.0.1/">x</a> & %{label}'
+    lines = {
+        Component.RAFT: (Line("miniet/raft/<b>.py", 7, 3000, 1, source),),
+        Component.MVCC: (Line("miniet/mvcc/store.py", 8, 1000, 1),),
+    }
+    with miniet.Server(memory_trace=True) as etcd:
+        capture = etcd.capture()
+    replace(capture, traced=replace(capture.traced, lines=lines)).save(tmp_path / "a")
+    words = ["memory", str(tmp_path / "a"), "--html", str(tmp_path / "a.html")]
+    assert CliRunner().invoke(main, words).exit_code == 0
+    page.goto((tmp_path / "a.html").as_uri())
+    expect(bar(page, "line 7")).to_contain_text(source)
+    assert share(page, "<b>.py") == pytest.approx(0.75, abs=0.01)
+    expect(page.locator("#flame a")).to_have_count(0)

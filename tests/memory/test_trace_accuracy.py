@@ -1,0 +1,258 @@
+"""`trace_memory` agrees with plain tracemalloc on retained, freed and peak bytes.
+
+The reference runs the same workload on a server in a process of its own. No client
+allocates there, so tracemalloc's total and peak are the server's without attribution.
+"""
+
+import pickle
+import random
+import tracemalloc
+from contextlib import contextmanager
+
+import pytest
+
+import miniet
+from miniet.client import EtcdClient
+from miniet.client.watch import watcher_of
+from miniet.evidence import read_capture, set_tracing
+from miniet.memory.components import Component
+from miniet.units import KIB, MIB
+from tests.support.nursery import ForkedServed
+from tests.support.served import wait_until
+
+pytestmark = pytest.mark.traced
+
+# A workload prepares the server, runs the measured part inside `measure()`, and returns
+# the component that holds the most at the peak.
+
+
+def large_values(client, measure):
+    sizes = random.Random(1).choices(range(100 * KIB, MIB), k=30)
+    with measure():
+        for n, size in enumerate(sizes):
+            client.put(f"/large/{n % 3}", bytes(size))
+    return Component.RAFT
+
+
+def many_keys(client, measure):
+    with measure():
+        put_keys(client, 5000)
+    return Component.MVCC
+
+
+def compaction(client, measure):
+    put_keys(client, 5000)
+    client.delete("/pods/", prefix=True)
+    revision = client.put("last")
+    with measure():
+        client.compact(revision)
+
+
+def leases(client, measure):
+    with measure():
+        ids = client.grant_all(600, range(1, 301))
+        client.attach_all(
+            (id, [(b"/locks/%d/%d" % (id, n), b"") for n in range(15)]) for id in ids
+        )
+    return Component.MVCC
+
+
+def stalled_watcher(client, measure):
+    with client.watch("hot"), measure():
+        for _ in range(200):
+            client.put("hot", bytes(50 * KIB))
+    return Component.RAFT
+
+
+def large_range(client, measure):
+    for n in range(40):
+        client.put(f"/large/{n}", bytes(MIB // 2))
+    with measure():
+        assert len(client.range("/large/", prefix=True).kvs) == 40
+    return Component.SERVER
+
+
+def put_keys(client, count):
+    for first in range(0, count, 100):
+        keys = (b"/pods/ns-%d/pod-%d" % (n % 7, n) for n in range(first, first + 100))
+        client.put_together((key, b"v") for key in keys)
+
+
+def plain_tracemalloc(workload, data_dir):
+    """Return the growth and the peak of a whole server process."""
+    sizes = []
+    with (
+        ForkedServed(data_dir, "--memory-only") as server,
+        EtcdClient(server.endpoint) as client,
+    ):
+
+        @contextmanager
+        def measure():
+            read_capture(server.endpoint)  # the first one imports modules
+            before = read_capture(server.endpoint, new_peak=True).traced
+            yield
+            after = read_capture(server.endpoint).traced
+            sizes.extend(
+                size - before.total_bytes
+                for size in (after.total_bytes, after.peak_bytes)
+            )
+
+        set_tracing(server.endpoint, True)
+        workload(client, measure)
+    return sizes
+
+
+def traced(workload, etcd):
+    traces = []
+
+    @contextmanager
+    def measure():
+        with etcd.trace_memory() as trace:
+            yield
+        traces.append(trace)
+
+    holder = workload(etcd.client(), measure)
+    return traces[0], holder
+
+
+@pytest.mark.parametrize(
+    "workload",
+    [large_values, many_keys, compaction, leases, stalled_watcher, large_range],
+)
+def test_growth_and_peak_match_plain_tracemalloc(workload, tmp_path):
+    growth_bytes, peak_bytes = plain_tracemalloc(workload, tmp_path)
+    with miniet.Server() as etcd:
+        etcd.set_tracing(True)
+        trace, holder = traced(workload, etcd)
+    assert not trace.estimated
+    # A range retains nothing. The absolute bound is for the reference's own captures.
+    assert trace.total_bytes == pytest.approx(growth_bytes, rel=0.1, abs=50 * KIB)
+    if holder:
+        assert trace.peak_bytes == pytest.approx(peak_bytes, rel=0.1)
+        assert next(iter(trace.peak_by_component)) is holder
+    else:
+        assert 0 <= trace.peak_bytes <= peak_bytes < -growth_bytes / 4
+
+
+def test_peak_leaves_out_the_callers_memory():
+    with miniet.Server() as etcd:
+        etcd.load({f"/large/{n}": bytes(MIB) for n in range(10)})
+        with etcd.trace_memory() as trace:
+            earlier = bytes(100 * MIB)  # a higher peak of the process must not hide it
+            etcd.client().get("/large/0")
+            del earlier
+            responses = [etcd.client().range("/large/", prefix=True) for _ in range(3)]
+            copies = [kv.value for response in responses for kv in response.kvs]
+    assert len(copies) == 30
+    assert 10 * MIB < trace.peak_bytes < 14 * MIB
+    assert trace.total_bytes < 100 * KIB
+
+
+# ---- frees of memory that is older than the trace
+
+
+def compacted_keys(client, measure):
+    put_keys(client, 2000)
+    client.delete("/pods/", prefix=True)
+    revision = client.put("last")
+    with measure():
+        client.compact(revision)
+    return Component.MVCC
+
+
+def compacted_revisions(client, measure):
+    for _ in range(40):
+        put_keys(client, 100)
+    revision = client.put("last")
+    with measure():
+        client.compact(revision)
+    return Component.MVCC
+
+
+def compacted_keys_among_new_ones(client, measure):
+    put_keys(client, 2000)
+    client.delete("/pods/", prefix=True)
+    with measure():
+        client.compact(client.put("last"))
+        put_keys(client, 1000)
+    return Component.MVCC
+
+
+def truncated_log(client, measure):
+    for _ in range(400):
+        client.put("hot", bytes(10 * KIB))
+    with measure():
+        client.put_all((b"hot", b"") for _ in range(150))
+    return Component.RAFT
+
+
+def revoked_leases(client, measure):
+    ids = client.grant_all(600, range(1, 151))
+    client.attach_all(
+        (id, [(b"/locks/%d/%d" % (id, n), b"") for n in range(3)]) for id in ids
+    )
+    with measure():
+        client.revoke_all(ids)
+    return Component.LEASE
+
+
+def closed_watchers(client, measure):
+    stream = client.watch([watcher_of(b"/key/%d" % n, b"") for n in range(500)])
+    stream.wait_created()
+    with measure():
+        stream.cancel()
+        wait_until(lambda: not watcher_count(client), "the stream is closed")
+    return Component.WATCH
+
+
+def watcher_count(client):
+    return read_capture(client.endpoint.address).counts.watcher_count
+
+
+@pytest.mark.parametrize(
+    "workload",
+    [
+        compacted_keys,
+        compacted_revisions,
+        compacted_keys_among_new_ones,
+        truncated_log,
+        revoked_leases,
+        closed_watchers,
+    ],
+)
+def test_estimated_frees_are_labelled_and_close_to_the_measurement(workload):
+    settings = {"emulate": "3.5", "snapshot_count": 500, "snapshot_catchup_entries": 10}
+    with miniet.Server(**settings) as etcd:
+        etcd.set_tracing(True)
+        measured, component = traced(workload, etcd)
+    with miniet.Server(**settings) as etcd:
+        estimated, _ = traced(workload, etcd)
+    assert not measured.estimated
+    assert "~" not in str(measured)
+    assert component in estimated.estimated
+    assert "~ -" in str(estimated)
+    assert estimated[component] == pytest.approx(measured[component], rel=0.25)
+
+
+def test_growth_of_a_loaded_server_is_not_estimated():
+    with miniet.Server() as etcd:
+        etcd.load({f"/old/{n}": "v" for n in range(2000)})
+        with etcd.trace_memory() as trace:
+            put_keys(etcd.client(), 500)
+    assert not trace.estimated
+
+
+# ---- standard snapshots
+
+
+def test_snapshots_work_with_the_standard_library(tmp_path):
+    with miniet.Server() as etcd, etcd.trace_memory() as trace:
+        etcd.load({f"/app/{n}": bytes(100_000) for n in range(20)})
+    before, after = pickle.loads(pickle.dumps(trace)).snapshots
+    after.dump(tmp_path / "after.tracemalloc")
+    loaded = tracemalloc.Snapshot.load(tmp_path / "after.tracemalloc")
+    largest = loaded.compare_to(before, "lineno")[0]
+    assert "/miniet/raft/" in largest.traceback[0].filename
+    assert largest.size_diff == pytest.approx(trace["raft log"], rel=0.01)
+    assert largest.count_diff == 20
+    assert len(loaded.statistics("traceback")[0].traceback) == after.traceback_limit
