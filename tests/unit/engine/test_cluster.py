@@ -293,6 +293,7 @@ def test_refused_addition_of_a_learner_as_voter_is_no_promotion_after_a_restart(
     voter = Member(4, ("http://m4:2380",))
     change(cluster, lambda i: addition_of_member(i, replace(voter, is_learner=True)))
     change(cluster, lambda i: addition_of_member(i, voter))
+    put(cluster, cluster.leader_id, b"k")  # so that the next commit saves the index
     cluster.settle()
     restarted = follower_of(cluster)
     cluster.rigs[restarted].backend.commit()
