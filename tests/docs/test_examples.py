@@ -65,7 +65,9 @@ def assert_shows(printed, shown):
 def test_script_output(name, tmp_path):
     script = SCRIPTS[name]
     printed = run(["python", "-W", "error", "-c", script.text], tmp_path)
-    if "print(trace)" in script.text:
+    if "[...]" in script.output:
+        assert_shows(printed, script.output)
+    elif "print(trace)" in script.text:
         # Sizes, and so the order of the small rows, depend on the Python version.
         found, shown = (map(words, t.splitlines()) for t in (printed, script.output))
         assert sorted(found) == sorted(shown)
