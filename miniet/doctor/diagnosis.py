@@ -26,6 +26,8 @@ from miniet.memory.capture import Capture, Source
 from miniet.memory.records import to_json
 from miniet.predict import MemoryLimit
 from miniet.predict.prediction import Prediction
+from miniet.terminal import escape
+from miniet.units import counted
 
 
 @dataclass(frozen=True, slots=True)
@@ -104,6 +106,14 @@ class Diagnosis:
     source: Source = Source.SERVER
     time_s: float = 0.0
     timeline: Timeline = field(default_factory=Timeline)
+
+    def __repr__(self) -> str:
+        subject = f"<Diagnosis of {self.product or 'etcd'}"
+        summary = counted(len(self.findings), "finding")
+        if self.not_judged:
+            summary += f", {counted(len(self.not_judged), 'check')} skipped"
+        lines = [f"  {each.kind}: {each.title}" for each in self.findings]
+        return "\n".join(map(escape, [f"{subject}: {summary}", *lines])) + ">"
 
     def to_json(self) -> dict[str, Any]:
         """Return the document that `miniet doctor --json` prints."""

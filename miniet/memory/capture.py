@@ -16,6 +16,8 @@ from miniet.memory.health import Health
 from miniet.memory.process import ProcessMemory
 from miniet.memory.traced import Traced
 from miniet.releases import ARTICLE_RELEASE
+from miniet.terminal import escape
+from miniet.units import counted, size
 
 FORMAT = "miniet capture"
 VERSION = 1
@@ -73,6 +75,22 @@ class Capture:
     """None for a snapshot file, which does not record it."""
     files: Files | None = None
     """None for a running server."""
+
+    def __repr__(self) -> str:
+        counts = self.counts
+        known = {
+            "key_count": counted(counts.key_count, "key"),
+            "raft_payload_bytes": f"raft log {size(counts.raft_payload_bytes)}",
+            "backend_size_bytes": f"backend {size(counts.backend_size_bytes)}",
+        }
+        parts = [text for name, text in known.items() if name not in self.unseen]
+        if self.process is not None:
+            parts.append(f"RSS {size(self.process.resident_bytes)}")
+        if self.traced is not None:
+            parts.append(f"traced {size(self.traced.total_bytes)}")
+        label = f" {self.label!r}" if self.label else ""
+        subject = escape(f"<Capture{label} of {self.product}")
+        return f"{subject}: {', '.join(parts) or 'no counts'}>"
 
     @property
     def live_heap_bytes(self) -> int | None:
