@@ -10,6 +10,7 @@ from miniet.compiled import build_name
 COMMANDS = {
     "serve": "Run an etcd v3 server.",
     "cluster": "Run a local cluster whose members you can stop and start.",
+    "inspect": "Show the contents of the raft log, index, backend and more.",
     "memory": "Show, trace and compare memory usage by component.",
     "predict": "Estimate etcd's memory usage for a workload.",
     "doctor": "Diagnose high memory usage, OOM kills and outages.",

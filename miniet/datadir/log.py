@@ -5,6 +5,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from miniet.datadir.place import Place
+from miniet.datadir.visitor import Visitor
 from miniet.engine.request_codec import decode
 from miniet.engine.requests import DeleteRangeRequest, PutRequest, TxnOp, TxnRequest
 from miniet.errors import DataError, RequestError
@@ -38,6 +39,7 @@ class LogCounts:
     member_id: int | None = None
     """None if the log does not name the member."""
     snapshot_index: int = 0
+    commit_index: int = 0
     entry_count: int = 0
     payload_bytes: int = 0
     unapplied_count: int = 0
@@ -66,7 +68,9 @@ class LogCounter:
         applied_index: int,
         tally: PrefixTally | None,
         on_read: Callable[[int], None],
+        visitor: Visitor | None = None,
     ) -> None:
+        self._visitor = visitor
         self.counts = LogCounts()
         self._place = place
         assert place.log is not None
@@ -95,6 +99,7 @@ class LogCounter:
                 counts.is_partial = True
             return counts
         self._take(contents.entries)
+        counts.commit_index = contents.hard_state.commit
         # A torn end is not damage: it was never acknowledged, and a start cuts it off.
         counts.member_id = _member_id(contents)
         if counts.last_index < self._applied_index:
@@ -158,6 +163,8 @@ class LogCounter:
         counts.entry_count += len(entries)
         counts.payload_bytes += size
         self._on_read(size)
+        if self._visitor is not None:
+            self._visitor.entries(entries)
         for entry in entries:
             if entry.type != EntryType.NORMAL or not entry.data:
                 continue

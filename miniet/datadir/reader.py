@@ -2,7 +2,7 @@
 
 import os
 import time
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import closing
 from dataclasses import dataclass, fields, replace
 from typing import Final
@@ -21,6 +21,7 @@ from miniet.datadir.place import Place, find_place
 from miniet.datadir.progress import OnProgress, Progress
 from miniet.datadir.revisions import KeyCounts, RevisionCounter, is_revision, lease_set
 from miniet.datadir.snapshot_checksum import has_checksum, verify_checksum
+from miniet.datadir.visitor import Visitor
 from miniet.memory.capture import Capture, Source
 from miniet.memory.counts import Counts
 from miniet.memory.files import Damage, Files
@@ -60,6 +61,7 @@ def read(
     tally: PrefixTally | None = None,
     on_progress: OnProgress | None = None,
     wal_dir: str | os.PathLike[str] | None = None,
+    visitor: Visitor | None = None,
 ) -> Capture:
     """Count what a server would hold in memory after starting from these files.
 
@@ -71,6 +73,7 @@ def read(
         tally: receives the keys, grouped by prefix.
         on_progress: called from time to time with the bytes read and the total bytes.
         wal_dir: the member's --wal-dir, if it has this flag.
+        visitor: receives the contents that are counted.
     Raises:
         NoDataError: `path` or `wal_dir` is unreadable or contains no etcd data.
         NotADatabaseError: the file is not an etcd or miniet database.
@@ -87,9 +90,15 @@ def read(
             total_bytes *= 2  # verifying the checksum is a second pass
         progress = Progress(total_bytes, on_progress)
         with closing(_open(place, progress)) as file:
-            reading = _read_files(place, file, tally, progress)
+            reading = _read_files(place, file, tally, progress, visitor)
             files = _files(reading, os.fspath(path), progress)
             progress.reach(total_bytes)
+            if visitor is not None:
+                visitor.end(
+                    commit_index=reading.log.commit_index if reading.log else 0,
+                    applied_index=reading.applied_index,
+                    page_bytes=file.state.page_size_bytes,
+                )
             return Capture(
                 label=label,
                 time_s=time.time(),
@@ -203,7 +212,11 @@ class _Reading:
 
 
 def _read_files(
-    place: Place, file: TreeFile, tally: PrefixTally | None, progress: Progress
+    place: Place,
+    file: TreeFile,
+    tally: PrefixTally | None,
+    progress: Progress,
+    visitor: Visitor | None,
 ) -> _Reading:
     """Read everything once: small buckets, then the log, then the revisions."""
     file.check_free_list()
@@ -212,9 +225,9 @@ def _read_files(
     log = None
     applied_index = int.from_bytes(meta.get(CONSISTENT_INDEX_KEY, b""), "big")
     if place.log is not None:
-        log = LogCounter(place, applied_index, tally, progress.add).read()
+        log = LogCounter(place, applied_index, tally, progress.add, visitor).read()
         progress.reach(place.log_bytes())
-    leases, lease_count = lease_set(lease for lease, _ in file.pairs(LEASE_BUCKET))
+    leases, lease_count = lease_set(_lease_ids(file, visitor))
     finished = _mark(file, meta, FINISHED_COMPACT_KEY)
     counter = RevisionCounter(
         finished,
@@ -223,6 +236,7 @@ def _read_files(
         ).keeps_deletes_at_compaction,
         leases=leases,
         tally=tally,
+        visitor=visitor,
     )
     _count_all(counter, file.pairs(KEY_BUCKET), file)
     is_loose = file.damage_count > 0 and not counter.counts.index_revision_count
@@ -251,6 +265,13 @@ def _read_files(
         scheduled=_mark(file, meta, SCHEDULED_COMPACT_KEY),
         is_loose=is_loose,
     )
+
+
+def _lease_ids(file: TreeFile, visitor: Visitor | None) -> Iterator[bytes]:
+    for lease_id, record in file.pairs(LEASE_BUCKET):
+        if visitor is not None:
+            visitor.lease(record)
+        yield lease_id
 
 
 def _count_all(

@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from miniet.datadir.key_set import KeySet
+from miniet.datadir.visitor import Visitor
 from miniet.memory.prefixes import PrefixTally
 from miniet.mvcc.revision import parse_revision_key
 from miniet.protowire import read_varint
@@ -59,7 +60,9 @@ class RevisionCounter:
         keeps_deletes: bool,
         leases: KeySet,
         tally: PrefixTally | None,
+        visitor: Visitor | None = None,
     ) -> None:
+        self._visitor = visitor
         self.counts = KeyCounts()
         self._compacted = compacted
         self._keeps_deletes = keeps_deletes
@@ -78,7 +81,9 @@ class RevisionCounter:
             return  # written by `etcdutl snapshot restore --bump-revision`
         name, end = _read_name(record)
         if len(revision) == _TOMBSTONE_KEY_BYTES:
-            self._add_deletion(revision, name)
+            is_last = self._add_deletion(revision, name)
+            if self._visitor is not None:
+                self._visitor.record(revision, record, name, is_last)
             return
         found = _AFTER_KEY.match(record, end)
         if found is None:
@@ -98,6 +103,8 @@ class RevisionCounter:
         is_leased = is_newest and value_end < len(record)
         if is_leased:
             is_leased = self._attach(name, record, value_end)
+        if self._visitor is not None:
+            self._visitor.record(revision, record, name, is_newest)
         if self._tally is None:
             return
         row = self._tally.row(name)
@@ -112,13 +119,14 @@ class RevisionCounter:
             row.old_revision_count += 1
             row.old_revision_bytes += len(name) + value_bytes
 
-    def _add_deletion(self, revision: bytes, name: bytes) -> None:
+    def _add_deletion(self, revision: bytes, name: bytes) -> bool | None:
+        """Count a tombstone; return `is_newest` as `Visitor.record` takes it."""
         counts = self.counts
         main = _main(revision)
         if counts.newest_revision == 1:
             counts.newest_revision = main
         if main <= self._compacted and not self._keeps_deletes:
-            return
+            return None
         counts.index_revision_count += 1
         counts.index_generation_count += 1
         is_newest = self._keys.add(name)
@@ -130,6 +138,7 @@ class RevisionCounter:
             row.deleted_key_bytes += is_newest * len(name)
             row.old_revision_count += 1
             row.old_revision_bytes += len(name)
+        return is_newest
 
     def _add_index_key(self, name: bytes) -> None:
         counts = self.counts

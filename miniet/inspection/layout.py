@@ -47,6 +47,7 @@ class Page:
     """A whole inspection."""
 
     heading: str
+    scope: str
     sections: list[Section]
     notes: list[str]
 
@@ -64,9 +65,11 @@ def page(inspection: "model.Inspection") -> Page:
     if any(section.omitted for section in sections):
         hint = "Select a key or raise" if inspection.key is None else "Raise"
         notes.append(f"{hint} the limit to see what is left out.")
+    scope = ""
     if inspection.key is not None:
+        scope = "Rows: selected keys. Totals: all keys."
         sections.append(_holders(inspection))
-    return Page(_heading(inspection), sections, notes)
+    return Page(_heading(inspection), scope, sections, notes)
 
 
 def _heading(inspection: "model.Inspection") -> str:
@@ -90,7 +93,7 @@ def _omitted(count: int, noun: str, plural: str = "") -> str:
 
 def _raft_log(log: "model.RaftLog | None") -> Section:
     if log is None:
-        return Section(LABELS["raft_log"], "not in a snapshot")
+        return Section(LABELS["raft_log"], "no WAL to read")
     return Section(
         LABELS["raft_log"],
         f"{counted(log.entry_count, 'entry', 'entries')}, "
@@ -273,8 +276,8 @@ def _holders(inspection: "model.Inspection") -> Section:
             f"~{rough_size(each.size_bytes)}"
             if each.is_estimate
             else size(each.size_bytes),
-            f"until {each.freed_by}",
+            each.freed_by,
         )
         for each in inspection.holders
     ]
-    return Section("", f"Who holds {key}", rows=rows, columns="<<>w")
+    return Section("", f"Who holds {key}, and until when", rows=rows, columns="<<>w")

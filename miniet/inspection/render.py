@@ -22,7 +22,8 @@ _SIZE_NAMES: Final = ("miniet", "etcd")
 def text(page: Page) -> str:
     """Return the page as plain text without control characters."""
     sizes = "".join(name.rjust(_SIZE_WIDTH) for name in _SIZE_NAMES)
-    lines = [escape(page.heading), f"estimated memory in{sizes}".rjust(_WIDTH)]
+    legend = f"estimated memory in{sizes}".rjust(_WIDTH - len(page.scope))
+    lines = [escape(page.heading), page.scope + legend]
     for section in page.sections:
         lines += [*_section(section), ""]
     for note in page.notes:
@@ -97,6 +98,7 @@ def _shortened(cell: str, width: int) -> str:
 def html(page: Page) -> str:
     """Return the page as an HTML fragment that takes its colors from the notebook."""
     parts = [_element("p", page.heading, "font-weight:bold")]
+    parts += [_element("p", page.scope, "opacity:.7")] if page.scope else []
     parts += map(_html_section, page.sections)
     parts += (_element("p", note, "opacity:.7") for note in page.notes)
     return f"<div>{''.join(parts)}</div>"
