@@ -21,15 +21,16 @@ log's and snapshots' files, LMDB's file. What is not:
 
 Faults (`faults.py`): the process killed, the power lost, each also in the middle of
 a disk call and so with a torn write; a stop; a full disk at an append, a sync, a
-commit, a new segment, a snapshot file; a slow disk; the wall clock set; the machine
-suspended; a connection dropped, with calls in flight. One run in eight ends with
-lost syncs.
+commit, a new segment, a snapshot file; a slow or hung disk; a backup and a watcher
+that stall; the wall clock set; the machine suspended; a connection dropped, with calls
+in flight. One run in eight ends with lost syncs.
 
 What must hold (`audit.py`, `judge.py`):
 
 - all answers, with the calls whose answer was lost, are linearizable against the
   tiny etcd of `tests.support.model`; a serializable read shows a state of before,
   and says which; a lease does not end before its time, and does end;
+- no renewal or TTL request finds a lease after any member has applied its revocation;
 - each watcher hears exactly its changes, in order, none twice, none left out, across
   all the connections that it lost; the progress it is told is true;
 - what was acknowledged survives every fault but a lie of the disk;
@@ -42,6 +43,8 @@ not; LMDB's promise is taken for true), writes that overtake each other between 
 and backend, a sector that is damaged, races of real threads (there are none here:
 `flush` happens in one moment), more than one member. `tests/conformance/crash` has
 real processes and damaged files.
+
+`cluster/` adds members; `liveness/` checks that pending work finishes under load.
 
 `planted.py` holds mistakes on purpose: `test_planted.py` shows that they are found.
 One is not on the list: a linearizable read that does not wait for its read point. A

@@ -3,6 +3,7 @@
 python -m tests.simulation --seed 17
 python -m tests.simulation --seconds 600 --first-seed 1000
 python -m tests.simulation --cluster --seconds 600
+python -m tests.simulation --liveness --seconds 600
 """
 
 import argparse
@@ -13,6 +14,7 @@ from collections import Counter
 from random import SystemRandom
 
 from tests.simulation.cluster.run import ClusterRun
+from tests.simulation.liveness.run import LivenessRun
 from tests.simulation.run import Outcome, Run, run_seed
 
 _PROGRESS_S = 10.0
@@ -53,11 +55,17 @@ def main() -> int:
     parser.add_argument("--seed", type=int, help="run this one and tell its story")
     parser.add_argument("--seconds", type=float, default=60.0, help="run so long")
     parser.add_argument("--first-seed", type=int, help="else one by chance")
-    parser.add_argument(
+    mode = parser.add_mutually_exclusive_group()
+    mode.add_argument(
         "--cluster", action="store_true", help="several members instead of one"
     )
+    mode.add_argument(
+        "--liveness",
+        action="store_true",
+        help="check that pending work finishes under sustained load",
+    )
     options = parser.parse_args()
-    make = ClusterRun if options.cluster else Run
+    make = LivenessRun if options.liveness else ClusterRun if options.cluster else Run
     if options.seed is not None:
         return _tell(run_seed(options.seed, make))
     first = options.first_seed

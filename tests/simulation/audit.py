@@ -67,7 +67,6 @@ async def at_end(run: "Run") -> None:
         run.revision,
         is_compacted_by_itself=run.plan.is_compacted_by_itself,
         findings=run.findings,
-        old_leader_s=run.old_leader_s,
         watchers=run.watchers,
     )
     if verdict.is_linearizable:

@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
+from math import inf
 from random import Random
 from typing import Any
 
@@ -55,12 +56,14 @@ class Seen:
 
     revision: the newest one that any of them has heard of.
     answered: set whenever one of them hears an answer.
+    revoked_s: lease ID -> when the first member applied its revocation.
     """
 
     revision: int = 1
     answered: asyncio.Event = field(default_factory=asyncio.Event)
     leases: list[int] = field(default_factory=list)
     next_lease_id: int = 1000
+    revoked_s: dict[int, float] = field(default_factory=dict)
     mod_revisions: dict[bytes, int] = field(default_factory=dict)
 
 
@@ -109,6 +112,16 @@ class Client:
             else:
                 calls -= 1
 
+    async def hold_leases(self) -> None:
+        """Keep renewing a lease at one member, and take a new one when it is gone."""
+        while True:
+            await asyncio.sleep(self._random.uniform(0.05, 0.3))
+            granted = await self.ask(self._grant())
+            is_held = isinstance(granted, tuple)
+            while is_held:
+                await asyncio.sleep(self._random.uniform(0.1, 0.7))
+                is_held = await self.ask(Renew(granted[1])) != 0
+
     async def ask(self, call: Call, seconds_max: float | None = None) -> Any:
         """Make one call and record it; return what was heard, or why nothing was."""
         begun_s = self._loop.time()
@@ -139,7 +152,19 @@ class Client:
             self._seen.leases = [*self._seen.leases[-5:], answer[1]]
         self._record(Operation(self.name, call, begun_s, self._loop.time(), answer))
         self._learn(call, answer)
+        self._check_not_revoked(call, begun_s, answer)
         return answer
+
+    def _check_not_revoked(self, call: Call, begun_s: float, answer: Any) -> None:
+        """No request finds a lease after any member has applied its revocation."""
+        if isinstance(call, Renew | TimeToLive):
+            is_found = answer > 0 if isinstance(call, Renew) else answer[1] > 0
+            revoked_s = self._seen.revoked_s.get(call.lease_id, inf)
+            if is_found and revoked_s < begun_s:
+                self.bugs.append(
+                    f"{self.name}: {call} began at {begun_s:.6f} and succeeded, "
+                    f"although the lease was revoked at {revoked_s:.6f}"
+                )
 
     def _record(self, operation: Operation) -> None:
         self._on_event(f"{operation.call} -> {operation.answer}")

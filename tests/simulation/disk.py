@@ -41,17 +41,23 @@ class PowerLost(BaseException):
 
 
 class DiskSpeed:
-    """How long the log's writes and syncs take, from case to case."""
+    """How long the log's writes and syncs take, from case to case.
+
+    slow_s: up to this much longer, at random.
+    sync_s: always this much longer.
+    hung_until_s: nothing begins before this time.
+    """
 
     def __init__(self, random: Random) -> None:
         self._random = random
-        self.slow_s = 0.0
+        self.slow_s = self.sync_s = self.hung_until_s = 0.0
 
-    def delay(self) -> tuple[float, float]:
+    def delay(self, now_s: float) -> tuple[float, float]:
         """See `VirtualLoop.delay`."""
         usual_s = self._random.uniform(0.0001, 0.004)
         slow_s = self._random.uniform(0, self.slow_s)
-        return slow_s, usual_s + slow_s
+        hung_s = max(0.0, self.hung_until_s - now_s)
+        return hung_s + slow_s, usual_s + slow_s + self.sync_s
 
 
 @dataclass

@@ -10,6 +10,7 @@ from tests.simulation.disk import SimulatedDisk
 from tests.simulation.loop import VirtualLoop, wait_until
 from tests.simulation.machine import Ending, Machine
 from tests.simulation.network import Connection
+from tests.simulation.stalled_readers import stall_readers
 
 KINDS = (
     "kill",
@@ -19,6 +20,8 @@ KINDS = (
     "stop",
     "full disk",
     "slow disk",
+    "hung disk",
+    "stalled readers",
     "wall clock jump",
     "suspension",
     "dropped connection",
@@ -100,6 +103,12 @@ class Faults:
             self._disk.speed.slow_s = random.choice(self.slow_s)
             await asyncio.sleep(random.uniform(0.5, 5.0))
             self._disk.speed.slow_s = 0.0
+        elif kind == "hung disk":
+            hung_s = random.uniform(0.5, 2 * max(self.slow_s))
+            self._disk.speed.hung_until_s = self._loop.time() + hung_s
+        elif kind == "stalled readers":
+            for stream in await stall_readers(machine, random):
+                self._loop.call_later(random.uniform(0.5, 5.0), stream.close)
         elif kind == "wall clock jump":
             machine.clock.wall_offset_s += random.choice((-1e9, -3600, -1, 1, 3600))
         elif kind == "suspension":
@@ -108,8 +117,11 @@ class Faults:
             assert kind == "dropped connection"
             random.choice(self._connections).drop()
 
+    async def finish(self) -> None:
+        """Wait for faults that must run to their end; a single member has none."""
+
     def heal(self) -> None:
         """Let everything work from now on; what was lost stays lost."""
         self._disk.is_full = False
         self._disk.calls_left = None
-        self._disk.speed.slow_s = 0.0
+        self._disk.speed.slow_s = self._disk.speed.hung_until_s = 0.0

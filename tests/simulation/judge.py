@@ -42,16 +42,10 @@ def told_by(sessions: Sequence[Session], findings: Findings) -> dict[int, list[C
     return told
 
 
-def with_expiries(
-    history: Sequence[Operation], old_leader_s: float = 0.0
-) -> list[Operation]:
+def with_expiries(history: Sequence[Operation]) -> list[Operation]:
     """Add what the server may do by itself: end a lease whose time is over.
 
     Not before its TTL has passed since it was granted or last renewed.
-
-    Args:
-        old_leader_s: how long a leader may not know that it was replaced. It renews
-            leases all that time, as etcd's does, and the new one knows nothing of it.
     """
     earliest_s: dict[int, float] = {}
     ttl_s: dict[int, int] = {}
@@ -64,7 +58,7 @@ def with_expiries(
         call, answer = operation.call, operation.answer
         if isinstance(call, Renew) and operation.is_answered and answer > 0:
             # One whose grant was never answered may be known from nowhere else.
-            until_s = operation.begun_s + answer - old_leader_s
+            until_s = operation.begun_s + answer
             earliest_s[call.lease_id] = max(earliest_s.get(call.lease_id, 0.0), until_s)
     expiries = [
         Operation("server", Expire(lease_id), begun_s)
@@ -80,19 +74,14 @@ def judge_history(
     *,
     is_compacted_by_itself: bool,
     findings: Findings,
-    old_leader_s: float = 0.0,
     watchers: Sequence[WatchClient] = (),
 ) -> Verdict[State]:
     """Find an order that explains every answer.
 
     Args:
-        old_leader_s: see `with_expiries`. If there is such a time, what is said of a
-            renewed lease may be old, too.
         watchers: the order must also explain every change that they heard.
     """
-    operations = with_expiries(history, old_leader_s)
-    if old_leader_s:
-        operations = [o for o in operations if not isinstance(o.call, Renew)]
+    operations = with_expiries(history)
     last_s = max((o.begun_s for o in history), default=0.0) + 1e6
     reached = Reached(max(told, default=1))
     operations.append(Operation("listener", reached, last_s, last_s + 1, True))

@@ -26,7 +26,7 @@ from miniet.server.services.lease import LeaseService
 from miniet.server.services.maintenance import MaintenanceService
 from miniet.server.services.watch import WatchService
 from miniet.server.settings.config import Config
-from tests.simulation.disk import PowerLost, SimulatedDisk
+from tests.simulation.disk import DiskSpeed, PowerLost, SimulatedDisk
 from tests.simulation.loop import OWNER, VirtualLoop
 
 logger = logging.getLogger(__name__)
@@ -58,9 +58,14 @@ class Ending(Enum):
 class _SteadyLog:
     """A log whose last sync took a given time, which decides where the next one is."""
 
-    def __init__(self, log: Any, last_sync_s: float) -> None:
+    def __init__(self, log: Any, usual_s: float, speed: DiskSpeed) -> None:
         self._log = log
-        self.last_sync_s = last_sync_s
+        self._usual_s = usual_s
+        self._speed = speed
+
+    @property
+    def last_sync_s(self) -> float:
+        return max(self._usual_s, self._speed.sync_s)
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self._log, name)
@@ -139,6 +144,8 @@ class Machine:
         self.bugs: list[str] = []
         """What no fault excuses."""
         self.on_bug: Callable[[], None] = lambda: None
+        self.on_revoked: Callable[[int], None] = lambda lease_id: None
+        """Called when this member has applied the revocation of a lease."""
         self.starts = 0
         self.endings: Counter[str] = Counter()
         # Errors of a full disk before the present life.
@@ -161,6 +168,8 @@ class Machine:
         self.spawn(self._boot())
         ending = await self._ended
         self._on_event(f"ends: {ending.value}")
+        # During the boot nothing calls `Driver.stop`, so an entry may be half applied.
+        commits = ending is Ending.STOP and self.life is not None
         if self.life is not None:
             if ending is not Ending.STOP:
                 self.life.cut.set_result(None)
@@ -171,7 +180,7 @@ class Machine:
             self.disk.turn_off()
         self._loop.drop_work(self)
         await self._clear()
-        self._close(commit=ending is Ending.STOP)
+        self._close(commit=commits)
         if self.disk.is_dead and ending in (Ending.STOP, Ending.FAILURE):
             ending = self._stopped_how  # while it was about to end otherwise
         self.disk.turn_on(power_lost=ending is Ending.POWER_LOSS)
@@ -223,7 +232,7 @@ class Machine:
         is_slow = self._join is not None and self._random.random() < 0.5
         driver = self._driver = Driver(
             member.engine,
-            _SteadyLog(member.log, float(is_slow)),
+            _SteadyLog(member.log, float(is_slow), self.disk.speed),
             self._durations,
             tick_s=self._config.heartbeat_interval_ms / 1000,
             commit_interval_s=self._config.backend_batch_interval_s,
@@ -296,6 +305,13 @@ class Machine:
             backend._txn = cast(Any, _Committing(backend._txn, self.disk))
 
         backend.before_commit = before_commit
+        revoke = built.engine.lessor.revoke
+
+        def revoke_and_report(lease_id: int) -> None:
+            revoke(lease_id)
+            self.on_revoked(lease_id)
+
+        built.engine.lessor.revoke = revoke_and_report
         return built
 
     def _methods(

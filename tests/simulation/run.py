@@ -97,8 +97,6 @@ class Run:
     options: ClassVar[str] = ""
     """What the command for such a run needs."""
     client_type: ClassVar[type[Client]] = Client
-    old_leader_s: ClassVar[float] = 0.0
-    """How long a leader may not know that it was replaced."""
     calls_s_max: ClassVar[float] = 40.0
     """Time for the clients' calls; faults may leave little of it."""
 
@@ -143,8 +141,13 @@ class Run:
             joined,
         )
         machine.on_bug = self._has_bug.set
+        machine.on_revoked = self._note_revoked
         self.machines.append(machine)
         return machine
+
+    def _note_revoked(self, lease_id: int) -> None:
+        if not self.plan.lies:  # a disk that lies may lose the revocation
+            self.seen.revoked_s.setdefault(lease_id, self.loop.time())
 
     @property
     def machine(self) -> Machine:
@@ -161,7 +164,7 @@ class Run:
 
     def _delay(self, owner: object) -> tuple[float, float]:
         machine = owner if isinstance(owner, Machine) else self.machine
-        return machine.disk.speed.delay()
+        return machine.disk.speed.delay(self.loop.time())
 
     def _unexpected(self, loop: asyncio.AbstractEventLoop, context: Any) -> None:
         error = context.get("exception")
@@ -187,6 +190,7 @@ class Run:
         # answer have done.
         self.watchers.append(self.watch_client("listener", EVERYTHING))
         self.faults = self.choose_faults()
+        holder = self.client("lock holder")
         for machine in self.machines:
             self.supervise(machine)
         for watcher in self.watchers:
@@ -196,12 +200,16 @@ class Run:
             self.start(client.run(self.plan.calls, self.plan.pause_s, self.calls_s_max))
             for client in self.clients
         ]
+        holding = self.start(holder.hold_leases())
+        self.clients.append(holder)
         if self.plan.lies:
             await self._lie()
             await cancelled(*calling)
         else:
             await asyncio.gather(*calling)
         await cancelled(self._failing)
+        await self.faults.finish()
+        await cancelled(holding)
         self.faults.heal()
         if not self.plan.lies:
             await self.wait_served()

@@ -6,11 +6,11 @@ from tests.simulation.planted import PLANTED
 from tests.simulation.run import run_seed
 
 FOUND_BY = {
-    "answer before the sync": 3,
+    "answer before the sync": 1,
     "entries are written and not synced": 8,
     "last entry is not replayed": 5,
-    "last entry is applied twice after a restart": 3,
-    "consistent index is saved a commit late": 3,
+    "last entry is applied twice after a restart": 1,
+    "consistent index is saved a commit late": 1,
     "lease keeps a key that left it": 0,
     "lease ends a second early": 5,
     "snapshot is taken without a commit": 31,

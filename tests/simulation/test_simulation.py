@@ -11,7 +11,7 @@ import pytest
 from tests.simulation.faults import KINDS
 from tests.simulation.run import Outcome, replay_command, run_seed
 
-SEEDS = range(30)
+SEEDS = (*range(29), 68)
 """Always the same: whoever breaks something here is told so, not the next one.
 `python -m tests.simulation --seconds 600` draws new ones."""
 

@@ -14,8 +14,8 @@ through the handlers of the peer port.
 Faults of a cluster (`faults.py`): members cut off from each other, in one direction
 too, or one after the other; a network that loses, repeats, delays and reorders; two
 members that campaign at once; the power lost right after a vote, after an
-acknowledgement, or while a snapshot comes; the leader moved; a member added, promoted,
-removed. Disks do not lie here: raft promises nothing then.
+acknowledgement, or while a snapshot comes; the leader's disk hung; the leader moved; a
+member added, promoted, removed. Disks do not lie here: raft promises nothing then.
 
 Runs are short, because ticks and heartbeats cost most: a third of a second, for some
 seconds of the members' time. So elections need not wait for their timeout: a member is

@@ -13,6 +13,7 @@ from miniet.errors import RequestError
 from miniet.pb import rpc_pb2
 from miniet.raft import Message as RaftMessage
 from miniet.raft import MessageType
+from tests.simulation.clients import KEYS
 from tests.simulation.faults import Faults
 from tests.simulation.loop import wait_until
 from tests.simulation.machine import Ending, Machine
@@ -22,6 +23,7 @@ from tests.simulation.network import (
     RefusedError,
     UnreachableError,
 )
+from tests.support.model_api import Put
 
 if TYPE_CHECKING:
     from tests.simulation.cluster.run import ClusterRun
@@ -35,6 +37,7 @@ CLUSTER_KINDS = (
     "rival candidates",
     "power loss after a promise",
     "power loss while a snapshot comes",
+    "leader's disk hangs",
     "leader moved",
     "member added",
     "member removed",
@@ -51,6 +54,7 @@ class ClusterFaults(Faults):
     def __init__(self, run: "ClusterRun") -> None:
         self._run = run
         self._wires = run.wires
+        self._hanging: asyncio.Task[None] | None = None
         self._each = [
             run.faults_of(machine, run.connections, f"faults{number}")
             for number, machine in enumerate(run.machines, 1)
@@ -73,6 +77,11 @@ class ClusterFaults(Faults):
         await asyncio.gather(
             super().run(pause_s), *(each.run(machine_pause_s) for each in self._each)
         )
+
+    async def finish(self) -> None:
+        """Wait for a hung leader: only the end of that fault shows a mistake."""
+        if self._hanging is not None:
+            await asyncio.wait([self._hanging])
 
     def heal(self) -> None:
         """Let everything work from now on; what was lost stays lost."""
@@ -113,6 +122,10 @@ class ClusterFaults(Faults):
             wires.strikes[random.choice(("vote", "append"))] = self._strike
         elif kind == "power loss while a snapshot comes":
             wires.strikes["snapshot"] = self._strike
+        elif kind == "leader's disk hangs":
+            if self._hanging is None:  # once: it takes longer than a usual run
+                self._hanging = self._run.start(self._hang_leader())
+                await self.finish()
         elif kind == "leader moved":
             target = rpc_pb2.MoveLeaderRequest(targetID=random.choice(ids))
             await self._ask("/etcdserverpb.Maintenance/MoveLeader", target)
@@ -138,6 +151,25 @@ class ClusterFaults(Faults):
             machine.end_in_call(calls, Ending.POWER_LOSS)
         else:
             machine.end(Ending.POWER_LOSS)
+
+    async def _hang_leader(self) -> None:
+        """Hang the leader's disk while a client keeps renewing a lease there."""
+        await self._until_served()
+        run, leader_id = self._run, self._leader_id()
+        if leader_id is None:
+            return
+        machine = self._wires.ports[leader_id].machine
+        holder = run.client(f"lock holder {len(run.clients)}")
+        holder.connection = Connection(machine, self._random)
+        run.clients.append(holder)
+        holding = run.start(holder.hold_leases())
+        await wait_until(lambda: any(o.client == holder.name for o in run.history), 2.0)
+        hung_s = self._random.uniform(4.0, 7.0)  # an election, and then a lease's TTL
+        machine.disk.speed.hung_until_s = self._loop.time() + hung_s
+        writing = run.start(holder.ask(Put(KEYS[0], b"its sync hangs")))
+        await asyncio.sleep(hung_s)
+        holding.cancel()
+        await asyncio.wait([holding, writing])
 
     # ---- who reaches whom, and who campaigns
 

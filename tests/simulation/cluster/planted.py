@@ -5,6 +5,7 @@ from functools import partial
 from typing import Any
 from unittest.mock import patch
 
+from miniet.engine import Engine
 from miniet.engine.read_points import ReadPoints
 from miniet.lease import Lessor
 from miniet.raft import (
@@ -125,6 +126,12 @@ def follower_reads_before_it_has_applied() -> Iterator[None]:
 def new_leader_ends_leases_early() -> Iterator[None]:
     original = Lessor.promote_steps
     with patch.object(Lessor, "promote_steps", lambda self, _: original(self, -1.5)):
+        yield
+
+
+@in_clusters
+def leader_renews_without_asking_a_quorum() -> Iterator[None]:
+    with patch.object(Engine, "confirm_leadership", lambda self, answer: answer(None)):
         yield
 
 

@@ -62,7 +62,6 @@ class ClusterRun(Run):
 
     options = "--cluster "
     client_type = ClusterClient
-    old_leader_s = 2 * _ELECTION_MS / 1000
     calls_s_max = 10.0
 
     def choose_plan(self) -> Plan:
@@ -155,6 +154,10 @@ class ClusterRun(Run):
     async def audit(self) -> None:
         """Judge all answers, and compare the members."""
         await audit.at_end(self)
+        await self.compare_members()
+
+    async def compare_members(self) -> None:
+        """Check that all members serve, and have the same data."""
         staying = [machine for machine in self.machines if not machine.is_removed]
         if len(self.lives) < len(staying):
             self.findings.bugs.append("a member is off at the end")

@@ -7,15 +7,16 @@ from tests.simulation.cluster.run import ClusterRun
 from tests.simulation.run import run_seed
 
 FOUND_BY = {
-    "entries are committed without a quorum": 13,
+    "entries are committed without a quorum": 5,
     "vote is not persisted": 47,
     "vote goes to a member with an old log": 28,
-    "votes of learners count": 15,
+    "votes of learners count": 31,
     "follower answers before its sync": 7,
-    "leader reads without asking a quorum": 56,
-    "follower reads before it has applied": 2,
-    "new leader ends leases early": 32,
-    "snapshot is applied before it is in the log": 50,
+    "leader reads without asking a quorum": 8,
+    "follower reads before it has applied": 19,
+    "new leader ends leases early": 8,
+    "leader renews without asking a quorum": 4,
+    "snapshot is applied before it is in the log": 24,
 }
 """A seed that is known to find it, tried first; a changed plan may change that."""
 

@@ -1,0 +1,14 @@
+"""Liveness: with a healthy quorum, pending work finishes under a load that never pauses.
+
+A run has one or three members. Every sync takes 30 to 120 ms, and puts arrive faster
+than that, so the driver always has another turn to do. Each member has a stalled backup
+and a stalled watcher. Of three members, one is cut off or has a hung disk for a while.
+
+Each of these must finish within `run.BOUND_S`: a physical compaction, the expiry of a
+lease, a watcher's catch-up and live delivery, a large delete, and the catch-up of the
+member that was away. A renewed lease must not expire.
+
+    python -m tests.simulation --liveness --seconds 60
+
+`planted.py` holds ways to starve that work; `test_liveness.py` shows that they are found.
+"""

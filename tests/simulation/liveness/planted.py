@@ -1,0 +1,48 @@
+"""Ways to starve pending work, put into miniet on purpose."""
+
+import asyncio
+from functools import partial
+from unittest.mock import patch
+
+from miniet.engine import Engine
+from miniet.server.member.driver import Driver
+from miniet.server.member.received import ReceivedDatabases
+from tests.simulation.planted import planted
+
+PLANTED = {}
+"""What is wrong -> a context in which it is."""
+
+under_load = partial(planted, table=PLANTED)
+
+
+@under_load
+def compaction_starts_only_when_the_turns_pause():
+    ready, wake = Engine.ready, Driver._wake_compaction
+
+    def note_pause(self):
+        found = ready(self)
+        self.is_paused = found is None
+        return found
+
+    def wake_if_paused(self):
+        if self.engine.is_paused:
+            wake(self)
+
+    with (
+        patch.object(Engine, "ready", note_pause),
+        patch.object(Driver, "_wake_compaction", wake_if_paused),
+    ):
+        yield
+
+
+@under_load
+def snapshot_install_waits_for_a_backup():
+    original = ReceivedDatabases.install
+
+    async def install(self, index):
+        while self._backend.statistics().open_read_tx_count:  # noqa: ASYNC110
+            await asyncio.sleep(0.05)
+        await original(self, index)
+
+    with patch.object(ReceivedDatabases, "install", install):
+        yield

@@ -1,0 +1,182 @@
+"""One seed of the liveness mode: sustained load, and work that must finish under it."""
+
+import asyncio
+from collections.abc import Coroutine
+from contextlib import suppress
+from dataclasses import replace
+from itertools import cycle
+from typing import Any
+
+from miniet.pb import rpc_pb2
+from miniet.server.settings.config import Config
+from tests.simulation.calls import KV, Compact, Grant, Read, Renew
+from tests.simulation.clients import KEYS, Client
+from tests.simulation.cluster.run import ClusterRun
+from tests.simulation.loop import wait_until
+from tests.simulation.machine import Machine
+from tests.simulation.network import Connection, LostError, RefusedError
+from tests.simulation.plan import Plan
+from tests.simulation.run import cancelled
+from tests.simulation.stalled_readers import stall_readers
+from tests.simulation.watchers import EVERYTHING
+from tests.support.model_api import DeleteRange, Put, Range, Txn
+
+BOUND_S = 10.0
+"""Time for each piece of work, including the wait for a lease's TTL."""
+
+_TTL_S = 3
+_PUTS_PER_SYNC = 2
+_LOG_ENTRIES = 40
+"""Between two raft snapshots, and kept after one; a member that is away misses more."""
+
+
+class LivenessRun(ClusterRun):
+    """Members under sustained load; see the package's docstring."""
+
+    options = "--liveness "
+
+    def choose_plan(self) -> Plan:
+        plan = super().choose_plan()
+        random = self.random("liveness")
+        self.size = random.choice((1, 3, 3))
+        self._sync_s = random.choice((0.03, 0.06, 0.12))
+        config = Config(
+            quota_backend_bytes=plan.config.quota_backend_bytes,
+            snapshot_count=_LOG_ENTRIES,
+            snapshot_catchup_entries=_LOG_ENTRIES,
+            compaction_batch_limit=random.choice((5, 1000)),
+        )
+        return replace(plan, config=config, step_items=random.choice((2, 5, 1024)))
+
+    def make_machines(self) -> None:
+        if self.size == 1:
+            self.make_machine("1", self.directory, self.plan.config)
+        else:
+            super().make_machines()
+
+    def connect(self, name: str) -> Connection:
+        """Connect a client to a member of the healthy quorum."""
+        random = self.random(f"net of {name}")
+        return Connection(random.choice(self._healthy), random)
+
+    async def play(self) -> None:
+        """Start the load, and wait for all the work."""
+        self.clients, self.watchers = [], []
+        self.faults = self.choose_faults()
+        for machine in self.machines:
+            self.supervise(machine)
+        await self.wait_served()
+        followers = [m for m in self.machines if not m.life.member.engine.is_leader]
+        self._healthy = [m for m in self.machines if m not in followers[:1]]
+        streams = []
+        for machine in self.machines:
+            machine.disk.speed.sync_s = self._sync_s
+            streams += await stall_readers(machine, self.random("stalled readers"))
+        self.faults.counts["stalled readers"] += 1
+        load = self.start(self._load())
+        await asyncio.sleep(20 * self._sync_s)
+        await asyncio.gather(
+            self._bounded("a compaction", self._compact()),
+            self._bounded("the expiry of a lease", self._expire()),
+            self._bounded("the renewal of a lease", self._renew()),
+            self._bounded("watch delivery", self._watch()),
+            self._bounded("a large delete", self._delete()),
+            *map(self._leave_and_return, followers[:1]),
+        )
+        await cancelled(load)
+        for stream in streams:
+            stream.close()
+
+    async def audit(self) -> None:
+        """Let the last puts finish, and compare the members."""
+        await asyncio.sleep(20 * self._sync_s)
+        self.findings.operations = len(self.history)
+        await self.compare_members()
+
+    async def _load(self) -> None:
+        """Put at a fixed rate, without waiting for the responses."""
+
+        async def put(connection: Connection, key: bytes) -> None:
+            with suppress(LostError, RefusedError):
+                await connection.call(f"{KV}/Put", rpc_pb2.PutRequest(key=key))
+
+        connection = self.connect("load")
+        for key in cycle(KEYS):
+            self.start(put(connection, key))
+            await asyncio.sleep(self._sync_s / _PUTS_PER_SYNC)
+
+    async def _bounded(self, what: str, work: Coroutine[Any, Any, None]) -> None:
+        begun_s = self.loop.time()
+        try:
+            async with asyncio.timeout(BOUND_S):
+                await work
+        except TimeoutError:
+            self.findings.bugs.append(f"{what} did not finish within {BOUND_S:.0f} s")
+        else:
+            self.event("liveness", f"{what} took {self.loop.time() - begun_s:.2f} s")
+
+    def _new_client(self, name: str) -> Client:
+        self.clients.append(self.client(name))
+        return self.clients[-1]
+
+    # ---- the work
+
+    async def _compact(self) -> None:
+        client = self._new_client("compactor")
+        revision = (await client.ask(Read(Range(KEYS[0])), BOUND_S))[0]
+        await client.ask(Compact(revision, is_physical=True), BOUND_S)
+        stores = [machine.life.member.engine.store for machine in self._healthy]
+        await wait_until(
+            lambda: all(store.finished_compact_revision == revision for store in stores)
+        )
+
+    async def _expire(self) -> None:
+        client = self._new_client("crashed holder")
+        await client.ask(Grant(1, _TTL_S), BOUND_S)
+        await client.ask(Put(b"lock", b"mine", 1), BOUND_S)
+        await wait_until(lambda: 1 in self.seen.revoked_s)
+
+    async def _renew(self) -> None:
+        client = self._new_client("holder")
+        await client.ask(Grant(2, _TTL_S), BOUND_S)
+        for _ in range(4):
+            await asyncio.sleep(_TTL_S / 4)
+            if await client.ask(Renew(2), BOUND_S) != _TTL_S:
+                self.findings.bugs.append("a lease expired although it was renewed")
+
+    async def _watch(self) -> None:
+        client = self._new_client("writer")
+        watcher = self.watch_client("listener", EVERYTHING)
+        watching = self.start(watcher.run())
+        for value in (b"catching up", b"synced"):
+            revision = (await client.ask(Put(b"marker", value), BOUND_S))[0]
+            await wait_until(
+                lambda at=revision: any(s.reached >= at for s in watcher.sessions)
+            )
+        await cancelled(watching)
+        self.findings.bugs += watcher.bugs
+
+    async def _delete(self) -> None:
+        client = self._new_client("deleter")
+        puts = tuple(Put(b"many/%d" % number, b"") for number in range(100))
+        await client.ask(Txn(success=puts), BOUND_S)
+        await client.ask(DeleteRange(b"many/", b"many0"), BOUND_S)
+
+    async def _leave_and_return(self, machine: Machine) -> None:
+        away_s = 3 * _LOG_ENTRIES * self._sync_s / _PUTS_PER_SYNC
+        kind = self.random("absence").choice(("partition", "partition", "hung disk"))
+        self.faults.counts[kind] += 1
+        if kind == "partition":
+            own = machine.life.member.engine.config.member.member_id
+            pairs = {(own, other) for other in self.wires.ports}
+            self.wires.set_cut(pairs | {(other, own) for other in self.wires.ports})
+        else:
+            machine.disk.speed.hung_until_s = self.loop.time() + away_s
+        await asyncio.sleep(away_s)
+        self.wires.set_cut(set())
+        await self._bounded("the catch-up of a member", self._read_at(machine))
+
+    async def _read_at(self, machine: Machine) -> None:
+        client = self._new_client("reader")
+        client.connection = Connection(machine, self.random("net of reader"))
+        await client.ask(Read(Range(KEYS[0])), BOUND_S)
