@@ -19,7 +19,7 @@ Modules by topic
     Requests        requests, results, validation, request_codec, request_ids
     Proposing       proposals, waiters
     Applying        state, apply, txn, consistent_index
-    Raft            peers, leadership, read_points, log_snapshots
+    Raft            peers, leadership, leader_checks, read_points, log_snapshots
     Membership      membership, conf_changes, quorum_checks, publication, versions
     Leases          lease_store, lease_expiry, renewals, queued_revokes
     Compaction      compactions (runs them), compactor (auto-compaction)

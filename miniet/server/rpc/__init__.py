@@ -5,6 +5,7 @@
     local_calls  call methods from inside the member
     workers      run long work on threads, with limited concurrency for clients
     pacer        interleave the steps of long requests with other work
+    pipelining   overlap the requests of one stream, and keep their order
     admission    reject calls that this member cannot serve now
     rpc_errors   miniet's errors -> gRPC codes and etcd's exact texts
     recorders    counters and histograms that are updated with each call

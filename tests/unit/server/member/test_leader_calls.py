@@ -1,14 +1,17 @@
-"""Lease renewals at a leader that is busy applying, while followers may be ahead."""
+"""Lease requests at a leader that is busy applying, and without a leader."""
 
 import asyncio
+from types import SimpleNamespace
 
 import pytest
 
 from miniet import AsyncServer
+from miniet.engine.errors import NoLeaderError, RequestTimeoutError
 from miniet.engine.requests import RequestKind
 from miniet.pb import rpc_pb2
 from miniet.server.member.leader_calls import LeaderCalls
 from miniet.steps import step_items
+from tests.support.engine_cluster import EngineCluster
 
 
 @pytest.mark.parametrize("is_granted_again", [False, True])
@@ -50,3 +53,23 @@ def test_only_the_renewal_of_a_revoked_lease_waits(is_granted_again):
                 resume.set()
 
     asyncio.run(serve())
+
+
+@pytest.mark.parametrize("error", [NoLeaderError, RequestTimeoutError])
+def test_the_error_at_the_deadline_depends_on_whether_a_leader_is_known(error):
+    async def unreachable(*request):
+        raise ConnectionRefusedError
+
+    cluster = EngineCluster(request_timeout_s=0.2).serve()
+    follower = next(r.engine for r in cluster.rigs.values() if not r.engine.is_leader)
+    if error is NoLeaderError:
+        cluster.cut_off = set(cluster.rigs)
+        cluster.run_until(lambda: not follower.leader_id)
+    calls = LeaderCalls(SimpleNamespace(engine=follower))
+    calls.network = SimpleNamespace(fetch=unreachable)
+
+    async def main():
+        requests = calls.renew(1), calls.time_to_live(1, False)
+        return await asyncio.gather(*requests, return_exceptions=True)
+
+    assert list(map(type, asyncio.run(main()))) == [error, error]
