@@ -148,7 +148,7 @@ installs: $(INSTALLED)
 	@$(BIN)/python -m tests.clients.install $(ARGS)
 
 embedded: $(INSTALLED)
-	@$(BIN)/python -m pytest -m 'slow or not slow' tests/embedded $(ARGS)
+	@$(BIN)/python -m pytest -m 'slow or not slow' tests/embedded tests/memory/test_trace_accuracy.py $(ARGS)
 
 clients: $(INSTALLED)
 	@$(BIN)/python -m tests.clients.install

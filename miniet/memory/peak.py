@@ -70,9 +70,18 @@ class PeakFinder:
             self._low_bytes = traced_bytes
         if traced_bytes < self._low_bytes + self._rise_bytes:
             return
-        if traced_bytes >= self._record_bytes:
-            self._sample()
+        # Never wait: a finalizer may reach a checkpoint in the middle of a sample.
+        if not self._sampling.acquire(blocking=False):
             return
+        try:
+            if traced_bytes >= self._record_bytes:
+                self._sample()
+            else:
+                self._recheck()
+        finally:
+            self._sampling.release()
+
+    def _recheck(self) -> None:
         allowed_s = _RECHECK_S + _RECHECK_SHARE * (time.process_time() - self._began_s)
         if self._recheck_s < allowed_s:
             began_s = time.thread_time()
@@ -80,24 +89,23 @@ class PeakFinder:
             self._recheck_s += time.thread_time() - began_s
 
     def _sample(self, *, is_first: bool = False) -> None:
-        with self._sampling:
-            traces = current_traces()
-            block_count, sizes = len(traces), sizes_by_stack(traces)
-            del traces
-            held_bytes = self._held_bytes(sizes)
-            if is_first:
-                self._start_bytes = held_bytes
-            if held_bytes >= self._peak_bytes:
-                self._peak, self._peak_bytes = sizes, held_bytes
-            del sizes
-            margin_bytes = max(
-                round(_MARGIN_SHARE * (self._peak_bytes - self._start_bytes)),
-                _MARGIN_BYTES_PER_BLOCK * block_count,
-                _MARGIN_BYTES_MIN,
-            )
-            self._low_bytes = tracemalloc.get_traced_memory()[0]
-            self._rise_bytes = self._peak_bytes - held_bytes + margin_bytes
-            self._record_bytes = max(self._record_bytes, self._low_bytes + margin_bytes)
+        traces = current_traces()
+        block_count, sizes = len(traces), sizes_by_stack(traces)
+        del traces
+        held_bytes = self._held_bytes(sizes)
+        if is_first:
+            self._start_bytes = held_bytes
+        if held_bytes >= self._peak_bytes:
+            self._peak, self._peak_bytes = sizes, held_bytes
+        del sizes
+        margin_bytes = max(
+            round(_MARGIN_SHARE * (self._peak_bytes - self._start_bytes)),
+            _MARGIN_BYTES_PER_BLOCK * block_count,
+            _MARGIN_BYTES_MIN,
+        )
+        self._low_bytes = tracemalloc.get_traced_memory()[0]
+        self._rise_bytes = self._peak_bytes - held_bytes + margin_bytes
+        self._record_bytes = max(self._record_bytes, self._low_bytes + margin_bytes)
 
     def _held_bytes(self, sizes: Mapping[Stack, list[int]]) -> int:
         is_owned = self._is_owned

@@ -12,6 +12,7 @@ from contextlib import contextmanager
 import pytest
 
 import miniet
+from miniet import steps
 from miniet.client import EtcdClient
 from miniet.client.watch import watcher_of
 from miniet.evidence import read_capture, set_tracing
@@ -148,6 +149,18 @@ def test_peak_leaves_out_the_callers_memory():
     assert trace.total_bytes < 100 * KIB
 
 
+def test_peak_search_ends_when_the_server_stops_inside_the_block():
+    def stop_inside(etcd):
+        with etcd.trace_memory():
+            assert steps._observers
+            etcd.stop()
+
+    with miniet.Server() as etcd, pytest.raises(miniet.NotRunningError):
+        stop_inside(etcd)
+    assert not steps._observers
+    assert not tracemalloc.is_tracing()
+
+
 # ---- frees of memory that is older than the trace
 
 
@@ -213,11 +226,11 @@ def watcher_count(client):
     "workload",
     [
         compacted_keys,
-        compacted_revisions,
-        compacted_keys_among_new_ones,
+        pytest.param(compacted_revisions, marks=pytest.mark.slow),
+        pytest.param(compacted_keys_among_new_ones, marks=pytest.mark.slow),
         truncated_log,
-        revoked_leases,
-        closed_watchers,
+        pytest.param(revoked_leases, marks=pytest.mark.slow),
+        pytest.param(closed_watchers, marks=pytest.mark.slow),
     ],
 )
 def test_estimated_frees_are_labelled_and_close_to_the_measurement(workload):
