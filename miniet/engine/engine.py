@@ -274,6 +274,17 @@ class Engine:
         return self._leadership.leader_id
 
     @property
+    def latest_leader_id(self) -> int:
+        """Like `leader_id`, but current even while a turn waits for the disk."""
+        return self._raft.leader_id
+
+    @property
+    def serves_leases(self) -> bool:
+        """Whether the lessor is primary, and raft has not lost leadership since."""
+        own_id = self.config.member.member_id
+        return self.lessor.is_primary and self.latest_leader_id == own_id
+
+    @property
     def committed_index(self) -> int:
         """Index of the last entry known to be committed."""
         return self._hard_state.commit
@@ -328,9 +339,9 @@ class Engine:
         """Call `answer(None)` when a quorum has confirmed this member as its leader.
 
         By then, `committed_index` covers every entry that was committed anywhere before
-        this call. If the lessor is not primary, the answer is `NotPrimaryError`.
+        this call. Unless it `serves_leases`, the answer is `NotPrimaryError`.
         """
-        if not self.lessor.is_primary:
+        if not self.serves_leases:
             answer(NotPrimaryError())
         elif self._conf_state.all_voters == (self.config.member.member_id,):
             answer(None)
@@ -572,6 +583,9 @@ class Engine:
         now_s = self._clock.monotonic_s()
         self._read_points.tick(now_s)
         self._leader_checks.tick(now_s)
+        if not self.serves_leases:  # with a hung disk, no Ready reports that
+            self._leader_checks.demoted()
+            self._renewals.demoted()
 
     def step_leases(self) -> None:
         """As leader, find expired leases, propose checkpoints; call every 500 ms."""

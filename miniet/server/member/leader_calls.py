@@ -31,6 +31,7 @@ from miniet.lease import NotPrimaryError
 from miniet.pb import lease_pb2, rpc_pb2
 from miniet.server.member.driver import Driver
 from miniet.server.member.ports import NO_HEADERS, Answer, Network
+from miniet.server.rpc.pipelining import abandon
 
 Result = TypeVar("Result")
 
@@ -74,7 +75,7 @@ class LeaderCalls:
             return await self._renew_locally(lease_id)
 
         async def ask() -> int:
-            if self._engine.lessor.is_primary:
+            if self._engine.serves_leases:
                 return await self.renew_here(lease_id)
             body = rpc_pb2.LeaseKeepAliveRequest(ID=lease_id).SerializeToString()
             status, answer = await self._ask_leader("/leases", body)
@@ -120,7 +121,7 @@ class LeaderCalls:
             return await self.time_to_live_here(lease_id, with_keys)
 
         async def ask() -> tuple[int, int, list[bytes]] | None:
-            if self._engine.lessor.is_primary:
+            if self._engine.serves_leases:
                 return await self.time_to_live_here(lease_id, with_keys)
             wanted = rpc_pb2.LeaseTimeToLiveRequest(ID=lease_id, keys=with_keys)
             request = lease_pb2.LeaseInternalRequest(LeaseTimeToLiveRequest=wanted)
@@ -204,18 +205,25 @@ class LeaderCalls:
         finals: tuple[int, ...] = (_NOT_FOUND,),
     ) -> Answer:
         """Post to the leader; return status OK or one of `finals`, and the body."""
-        leader_id = self._engine.leader_id
+        leader_id = self._engine.latest_leader_id
         if self.network is None or leader_id in (
             0,
             self._engine.config.member.member_id,
         ):
             raise _AskAgain
         fetching = self.network.fetch(leader_id, "POST", path, body, headers)
+        # In a task, because the handler of a call is none, and timeouts need one.
+        task = asyncio.get_running_loop().create_task(fetching)
         try:
-            # In a task, because the handler of a call is none, and timeouts need one.
-            answer = await asyncio.get_running_loop().create_task(fetching)
+            # A leader that hangs would use up the time for asking its successor.
+            while not (await asyncio.wait([task], timeout=_PAUSE_S))[0]:
+                if self._engine.latest_leader_id not in (0, leader_id):
+                    raise _AskAgain
+            answer = task.result()
         except OSError:
             raise _AskAgain from None
+        finally:
+            abandon(task)
         if answer[0] not in (_OK, *finals):
             raise _AskAgain
         return answer
@@ -235,7 +243,7 @@ class LeaderCalls:
             except (_AskAgain, NotPrimaryError):
                 if loop.time() < until_s:
                     await sleep(_PAUSE_S)
-                elif self._engine.leader_id:
+                elif self._engine.latest_leader_id:
                     raise RequestTimeoutError from None
                 else:
                     raise NoLeaderError from None

@@ -41,11 +41,12 @@ async def respond_concurrently(
             room.release()
         await reading
     finally:
-        _abandon(reading)
+        abandon(reading)
         while not started.empty():
-            _abandon(started.get_nowait())
+            abandon(started.get_nowait())
 
 
-def _abandon(task: "asyncio.Task[Any] | None") -> None:
+def abandon(task: "asyncio.Task[Any] | None") -> None:
+    """Cancel a task whose outcome nobody needs any more."""
     if task is not None and not task.cancel() and not task.cancelled():
         task.exception()  # or asyncio logs that nobody retrieved it

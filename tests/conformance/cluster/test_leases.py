@@ -35,31 +35,37 @@ def test_forwarded_renewals_keep_their_order_and_share_connections(cluster):
         renewals.receive()
 
 
-def test_a_leader_whose_disk_hangs_reports_no_stale_lease(cluster):
+def renew(client, lease_id):
+    call = client.keep_alive()
+    call.send(rpc_pb2.LeaseKeepAliveRequest(ID=lease_id))
+    call.half_close()
+    return call
+
+
+def test_while_the_leaders_disk_hangs_its_successor_responds(cluster):
     name, other = cluster.leader(), cluster.clients[cluster.followers()[0]]
     stuck, old_id = cluster.clients[name], cluster.id_of(name)
-    revoked, granted = stuck.grant(600), 12345
+    kept, revoked, granted = stuck.grant(700), stuck.grant(600), 12345
     log, resume = cluster.servers[name]._server._member.log, threading.Event()
-    flush = log.flush
+    flush, is_hung = log.flush, threading.Event()
 
     def hang(sync):
+        is_hung.set()
         resume.wait()
         flush(sync)
 
     with patch.object(log, "flush", hang):
         try:
             writing = stuck.begin("Put", key=b"its sync hangs")
+            assert is_hung.wait(10)
+            early = [renew(client, kept) for client in (stuck, other)]
             wait_until(lambda: other.status().leader not in (0, old_id), "a new leader")
             other.call("LeaseRevoke", ID=revoked)
             other.grant(900, granted)
-            renewals = stuck.keep_alive()
-            for lease_id in (revoked, granted):
-                renewals.send(rpc_pb2.LeaseKeepAliveRequest(ID=lease_id))
-            lookups = [stuck.begin("LeaseTimeToLive", ID=i) for i in (revoked, granted)]
-            assert stuck.status().leader == old_id  # it has not noticed yet
+            assert [call.receive().TTL for call in early] == [700, 700]
+            for lease_id, ttl_s in ((revoked, 0), (granted, 900)):
+                assert ttl_s == renew(stuck, lease_id).receive().TTL
+                assert stuck.call("LeaseTimeToLive", ID=lease_id).grantedTTL == ttl_s
         finally:
             resume.set()
     writing.cancel()
-    assert [renewals.receive().TTL, renewals.receive().TTL] == [0, 900]
-    assert [lookup.result().grantedTTL for lookup in lookups] == [0, 900]
-    renewals.cancel()

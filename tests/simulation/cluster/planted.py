@@ -136,6 +136,15 @@ def leader_renews_without_asking_a_quorum() -> Iterator[None]:
 
 
 @in_clusters
+def leader_whose_disk_hangs_keeps_renewing() -> Iterator[None]:
+    with (
+        leader_renews_without_asking_a_quorum(),
+        patch.object(Engine, "latest_leader_id", Engine.leader_id),
+    ):
+        yield
+
+
+@in_clusters
 def snapshot_is_applied_before_it_is_in_the_log() -> Iterator[None]:
     original = Driver._install
 

@@ -15,7 +15,8 @@ FOUND_BY = {
     "leader reads without asking a quorum": 8,
     "follower reads before it has applied": 19,
     "new leader ends leases early": 8,
-    "leader renews without asking a quorum": 4,
+    "leader renews without asking a quorum": 60,
+    "leader whose disk hangs keeps renewing": 4,
     "snapshot is applied before it is in the log": 24,
 }
 """A seed that is known to find it, tried first; a changed plan may change that."""
