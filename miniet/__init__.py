@@ -21,13 +21,19 @@ if TYPE_CHECKING:
     from miniet import client as client
     from miniet import evidence as evidence
     from miniet.cluster.cluster import Cluster
+    from miniet.cluster.member import Member
     from miniet.doctor.api import diagnose
     from miniet.embedded.async_server import AsyncServer
     from miniet.embedded.server import Server
     from miniet.errors import DataError, InvariantError, MinietError, RequestError
     from miniet.inspection.model import Inspection
     from miniet.memory.capture import Capture
-    from miniet.server.errors import ConfigError, NotRunningError, StartError
+    from miniet.server.errors import (
+        ConfigError,
+        NotRunningError,
+        StartError,
+        UnsupportedError,
+    )
     from miniet.server.rpc.statistics import ServerStatistics
     from miniet.server.settings.config import Config
 
@@ -45,24 +51,32 @@ __all__ = [
     "DataError",
     "Inspection",
     "InvariantError",
+    "Member",
     "MinietError",
     "NotRunningError",
     "RequestError",
     "Server",
     "ServerStatistics",
     "StartError",
+    "UnsupportedError",
     "__version__",
     "diagnose",
 ]
 
 _MODULES = {
     "miniet.cluster.cluster": ("Cluster",),
+    "miniet.cluster.member": ("Member",),
     "miniet.doctor.api": ("diagnose",),
     "miniet.errors": ("DataError", "InvariantError", "MinietError", "RequestError"),
     "miniet.inspection.model": ("Inspection",),
     "miniet.memory.capture": ("Capture",),
     "miniet.server.settings.config": ("Config",),
-    "miniet.server.errors": ("ConfigError", "NotRunningError", "StartError"),
+    "miniet.server.errors": (
+        "ConfigError",
+        "NotRunningError",
+        "StartError",
+        "UnsupportedError",
+    ),
     "miniet.embedded.async_server": ("AsyncServer",),
     "miniet.embedded.server": ("Server",),
     "miniet.server.rpc.statistics": ("ServerStatistics",),

@@ -3,13 +3,15 @@
     def test_config(etcd):
         client = connect(etcd.endpoint)  # any etcd v3 client
 
-The ini option `etcd_emulate` selects the etcd release: `pytest -o etcd_emulate=3.5`.
+The ini options `etcd_emulate`, `etcd_process` and `etcd_binary` select what backs the
+fixtures, as in `pytest -o etcd_emulate=3.5`.
 
 pytest imports this module on every run, so the server is imported only when a test
 first needs it.
 """
 
-import tracemalloc
+import os
+import shutil
 from collections.abc import Callable, Generator, Iterator
 from contextlib import ExitStack
 from typing import Any
@@ -19,11 +21,19 @@ import pytest
 import miniet
 
 _MEASURE: "pytest.StashKey[Callable[[miniet.Server], None]]" = pytest.StashKey()
+_BINARY: "pytest.StashKey[str]" = pytest.StashKey()
 _CREATED: "pytest.StashKey[list[miniet.Server]]" = pytest.StashKey()
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addini("etcd_emulate", "The etcd release that the etcd fixtures behave as.")
+    parser.addini(
+        "etcd_process",
+        "Run the servers of the etcd fixtures in child processes.",
+        type="bool",
+        default=False,
+    )
+    parser.addini("etcd_binary", "Back the etcd fixtures with this real etcd program.")
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -32,6 +42,18 @@ def pytest_configure(config: pytest.Config) -> None:
         "etcd_memory(limit): fail if the test's writes would grow a real etcd by more "
         'than limit, such as "20 MiB".',
     )
+    if binary := config.getini("etcd_binary"):
+        path = shutil.which(os.path.expanduser(binary))
+        if path is None:
+            raise pytest.UsageError(
+                f"etcd_binary: {binary} is not executable; pass the path of an etcd"
+            )
+        config.stash[_BINARY] = os.path.abspath(path)  # tests change the directory
+
+
+def pytest_report_header(config: pytest.Config) -> list[str]:
+    binary = config.stash.get(_BINARY, None)
+    return [f"etcd fixtures: {binary}"] if binary else []
 
 
 @pytest.fixture(scope="session")
@@ -47,10 +69,10 @@ def etcd(etcd_server: "miniet.Server") -> "Iterator[miniet.Server]":
     if not etcd_server.is_running:
         etcd_server.start()
     etcd_server.reset()
-    was_tracing = tracemalloc.is_tracing()
+    was_tracing = _is_tracing(etcd_server)
     yield etcd_server
     # Tracing would also affect tests that do not use this fixture.
-    if tracemalloc.is_tracing() and not was_tracing:
+    if _is_tracing(etcd_server) and not was_tracing:
         etcd_server.set_tracing(False)
 
 
@@ -79,7 +101,7 @@ def etcd_factory(
 
 @pytest.fixture(scope="session")
 def _etcd_cluster(pytestconfig: pytest.Config) -> "Iterator[miniet.Cluster]":
-    with miniet.Cluster(3, emulate=pytestconfig.getini("etcd_emulate")) as cluster:
+    with _new_cluster(pytestconfig) as cluster:
         yield cluster
 
 
@@ -88,6 +110,41 @@ def etcd_cluster(_etcd_cluster: "miniet.Cluster") -> "miniet.Cluster":
     """A healthy three-member cluster, reset before this test."""
     _etcd_cluster.reset()
     return _etcd_cluster
+
+
+@pytest.fixture
+def etcd_cluster_factory(
+    pytestconfig: pytest.Config,
+) -> "Iterator[Callable[..., miniet.Cluster]]":
+    """Starts clusters for this test; takes the arguments of `miniet.Cluster`.
+
+    For example: `etcd_cluster_factory(5, tls=True, users={"app": "secret"})`.
+    """
+    with ExitStack() as clusters:
+
+        def start(*arguments: Any, **settings: Any) -> "miniet.Cluster":
+            cluster = _new_cluster(pytestconfig, *arguments, **settings)
+            return clusters.enter_context(cluster)
+
+        yield start
+
+
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    if _BINARY in item.config.stash and item.get_closest_marker("etcd_memory"):
+        pytest.skip("a real etcd has no etcd_memory budget; only miniet does")
+
+
+@pytest.hookimpl(hookwrapper=True)
+def pytest_runtest_makereport(
+    item: pytest.Item, call: "pytest.CallInfo[None]"
+) -> Generator[None, Any, None]:
+    """Skip a test that asked the real etcd of `etcd_binary` for a miniet control."""
+    report = (yield).get_result()
+    error = call.excinfo and call.excinfo.value
+    if _BINARY in item.config.stash and isinstance(error, miniet.UnsupportedError):
+        path, line, _ = item.reportinfo()
+        report.outcome = "skipped"
+        report.longrepr = os.fspath(path), (line or 0) + 1, f"Skipped: {error}"
 
 
 @pytest.hookimpl(tryfirst=True)
@@ -136,8 +193,34 @@ def pytest_runtest_call(item: pytest.Item) -> Generator[None, Any, None]:
 def _new_server(
     options: pytest.Config, /, *arguments: Any, **settings: Any
 ) -> "miniet.Server":
+    binary = options.stash.get(_BINARY, None)
+    if options.getini("etcd_process"):
+        settings.setdefault("process", True)
     if "config" not in settings:
-        settings.setdefault("emulate", options.getini("etcd_emulate"))
+        if not binary:
+            settings.setdefault("emulate", options.getini("etcd_emulate"))
         # MemberAdd opens the peer port, and parallel workers cannot share port 2380.
         settings.setdefault("listen_peer_urls", "http://127.0.0.1:0")
+    if binary:
+        from miniet.cluster.real_etcd import RealEtcd
+
+        return RealEtcd(binary, *arguments, **settings)
     return miniet.Server(*arguments, **settings)
+
+
+def _new_cluster(
+    options: pytest.Config, /, *arguments: Any, **settings: Any
+) -> "miniet.Cluster":
+    if "command" not in settings:
+        if binary := options.stash.get(_BINARY, None):
+            from miniet.cluster.real_etcd import real_cluster
+
+            return real_cluster(binary, *arguments, **settings)
+        settings.setdefault("emulate", options.getini("etcd_emulate"))
+    return miniet.Cluster(*arguments, **settings)
+
+
+def _is_tracing(server: "miniet.Server") -> bool:
+    if server.is_running:
+        return bool(server._link().call("is_tracing"))
+    return False

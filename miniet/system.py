@@ -192,6 +192,17 @@ def glibc() -> Any:
     return library if hasattr(library, "malloc_trim") else None
 
 
+def green_library() -> str | None:
+    """Return "gevent" or "eventlet" if it has monkey-patched this process."""
+    gevent = sys.modules.get("gevent.monkey")
+    if gevent is not None and gevent.is_anything_patched():
+        return "gevent"
+    eventlet = sys.modules.get("eventlet.patcher")
+    if eventlet is not None and any(eventlet.already_patched.values()):
+        return "eventlet"
+    return None
+
+
 _unforked: "WeakSet[socket.socket]" = WeakSet()
 
 

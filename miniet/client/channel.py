@@ -11,6 +11,7 @@ import grpc
 from miniet.client.credentials import Credentials
 from miniet.client.endpoint import Endpoint
 from miniet.client.errors import ClientError
+from miniet.client.patched import grpc_timeout
 
 _PROBE_TIMEOUT_S = 2.0
 _BACKOFF_S_MAX = 10.0
@@ -69,7 +70,7 @@ def wait_out_backoff(address: str) -> None:
     """
     with grpc.insecure_channel(address) as channel, suppress(grpc.RpcError):
         check = channel.unary_unary("/grpc.health.v1.Health/Check", None, None)
-        check(b"", timeout=_BACKOFF_S_MAX, wait_for_ready=True)
+        check(b"", timeout=grpc_timeout(_BACKOFF_S_MAX), wait_for_ready=True)
 
 
 def why_unreachable(endpoint: Endpoint, credentials: Credentials) -> str | None:

@@ -7,7 +7,7 @@ from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from operator import methodcaller
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Self
+from typing import TYPE_CHECKING, Any, Self, TypeVar
 
 import grpc
 from google.protobuf.message import Message
@@ -15,6 +15,7 @@ from google.protobuf.message import Message
 from miniet.client.channel import open_channel, why_unreachable
 from miniet.client.credentials import NO_CREDENTIALS, Credentials
 from miniet.client.errors import ClientError
+from miniet.client.patched import check_threads, grpc_timeout
 from miniet.client.watch import WatchStream, watcher_of
 from miniet.keys import prefix_range, to_bytes
 from miniet.pb import memory_pb2, rpc_pb2
@@ -30,6 +31,7 @@ CALLS_IN_FLIGHT = 32
 """Maximum number of concurrent calls in bulk methods. More are not faster, because
 grpcio's client is the bottleneck."""
 
+Response = TypeVar("Response", bound=Message)
 Values = Mapping[Any, str | bytes | None]
 
 _STALE_TOKEN = ("invalid auth token", "revision of auth store is old")
@@ -171,7 +173,7 @@ class EtcdClient:
         *,
         prefix: bool = False,
         **options: Any,
-    ) -> Any:
+    ) -> rpc_pb2.RangeResponse:
         """Read a key, a range or a prefix, and return the RangeResponse.
 
         Args:
@@ -181,13 +183,17 @@ class EtcdClient:
         request = rpc_pb2.RangeRequest(key=key, range_end=range_end, **options)
         return self.call("KV/Range", request, rpc_pb2.RangeResponse)
 
-    def begin_range(self, key: bytes, range_end: bytes = b"", **options: Any) -> Any:
+    def begin_range(
+        self, key: bytes, range_end: bytes = b"", **options: Any
+    ) -> "grpc.Future[rpc_pb2.RangeResponse]":
         """Send a range request without waiting; pass its future to `result`."""
         request = rpc_pb2.RangeRequest(key=key, range_end=range_end, **options)
         call = self._unary("KV/Range", rpc_pb2.RangeResponse)
-        return call.future(request, timeout=self._timeout_s, metadata=self._metadata)
+        return self._begin(call, request)
 
-    def result(self, future: Any) -> Any:
+    def result(
+        self, future: "grpc.Future[rpc_pb2.RangeResponse]"
+    ) -> rpc_pb2.RangeResponse:
         """Wait for a future of `begin_range` and return the RangeResponse."""
         return self._answer("KV/Range", future.result)
 
@@ -207,7 +213,7 @@ class EtcdClient:
         compare: Values | None = None,
         success: Values | None = None,
         failure: Values | None = None,
-    ) -> Any:
+    ) -> rpc_pb2.TxnResponse:
         """Run a transaction and return the TxnResponse.
 
             client.txn(compare={"owner": None}, success={"owner": "me"}).succeeded
@@ -304,7 +310,7 @@ class EtcdClient:
         answer = self.call("Lease/LeaseLeases", request, rpc_pb2.LeaseLeasesResponse)
         return [lease.ID for lease in answer.leases]
 
-    def status(self) -> Any:
+    def status(self) -> rpc_pb2.StatusResponse:
         """Return the member's StatusResponse: version, database size and leader."""
         return self.call(
             "Maintenance/Status", rpc_pb2.StatusRequest(), rpc_pb2.StatusResponse
@@ -331,13 +337,13 @@ class EtcdClient:
                 f"{self.endpoint.address} runs an incompatible miniet version: {error}"
             ) from error
 
-    def members(self) -> Sequence[Any]:
+    def members(self) -> Sequence[rpc_pb2.Member]:
         """Return the members of the cluster as protobuf Members."""
         request = rpc_pb2.MemberListRequest()
         answer = self.call("Cluster/MemberList", request, rpc_pb2.MemberListResponse)
         return list(answer.members)
 
-    def add_learner(self, peer_url: str) -> Sequence[Any]:
+    def add_learner(self, peer_url: str) -> Sequence[rpc_pb2.Member]:
         """Add a non-voting member; return all members, including the new one."""
         request = rpc_pb2.MemberAddRequest(peerURLs=[peer_url], isLearner=True)
         answer = self.call("Cluster/MemberAdd", request, rpc_pb2.MemberAddResponse)
@@ -377,6 +383,7 @@ class EtcdClient:
         return stream
 
     def _open_watch(self, creates: Iterable[rpc_pb2.WatchCreateRequest]) -> WatchStream:
+        check_threads("watches")
         return WatchStream(
             self._channel, creates, self._error, self._metadata, self._timeout_s
         )
@@ -385,10 +392,10 @@ class EtcdClient:
         self,
         method: str,
         request: Message,
-        response_type: type[Message],
+        response_type: type[Response],
         *,
         timeout_s: float | None = None,
-    ) -> Any:
+    ) -> Response:
         """Call a unary method and return its response; renew an expired token.
 
         Args:
@@ -397,8 +404,10 @@ class EtcdClient:
         call = self._unary(method, response_type)
         timeout_s = self._timeout_s if timeout_s is None else timeout_s
 
-        def attempt() -> Any:
-            return call(request, timeout=timeout_s, metadata=self._metadata)
+        def attempt() -> Response:
+            timeout = grpc_timeout(timeout_s)
+            response: Response = call(request, timeout=timeout, metadata=self._metadata)
+            return response
 
         try:
             return self._answer(method, attempt)
@@ -408,7 +417,7 @@ class EtcdClient:
         self._log_in()  # the server rejected the request without running it
         return self._answer(method, attempt)
 
-    def snapshot(self) -> Iterator[Any]:
+    def snapshot(self) -> Iterator[rpc_pb2.SnapshotResponse]:
         """Stream a snapshot of the database as SnapshotResponses.
 
         Each response also reports how many bytes are left. Joined, the blobs form the
@@ -416,6 +425,7 @@ class EtcdClient:
         """
         if self.credentials.user and not self._metadata:
             self._log_in()
+        check_threads("snapshots")
         call = self._channel.unary_stream(
             "/etcdserverpb.Maintenance/Snapshot",
             request_serializer=methodcaller("SerializeToString"),
@@ -431,9 +441,9 @@ class EtcdClient:
         self,
         method: str,
         requests: Iterable[Message],
-        response_type: type[Message],
+        response_type: type[Response],
         in_flight: int = CALLS_IN_FLIGHT,
-    ) -> Iterator[Any]:
+    ) -> Iterator[Response]:
         """Send requests, with at most `in_flight` unanswered, and yield the answers.
 
         The answers come in the order of the requests, which are read one by one.
@@ -443,11 +453,17 @@ class EtcdClient:
         for request in requests:
             if len(waiting) >= in_flight:
                 yield self._answer(method, waiting.popleft().result)
-            waiting.append(
-                call.future(request, timeout=self._timeout_s, metadata=self._metadata)
-            )
+            waiting.append(self._begin(call, request))
         while waiting:
             yield self._answer(method, waiting.popleft().result)
+
+    def _begin(self, call: Any, request: Message) -> "grpc.Future[Any]":
+        check_threads("concurrent calls")
+        timeout = grpc_timeout(self._timeout_s)
+        future: grpc.Future[Any] = call.future(
+            request, timeout=timeout, metadata=self._metadata
+        )
+        return future
 
     def _log_in(self) -> None:
         """Fetch the token that all further calls send."""
@@ -458,7 +474,7 @@ class EtcdClient:
         call = self._method(method, rpc_pb2.AuthenticateResponse)
         try:
             answer = self._answer(
-                method, lambda: call(request, timeout=self._timeout_s)
+                method, lambda: call(request, timeout=grpc_timeout(self._timeout_s))
             )
         except ClientError as error:
             if "authentication is not enabled" not in str(error):
@@ -479,7 +495,7 @@ class EtcdClient:
             response_deserializer=response_type.FromString,
         )
 
-    def _answer(self, method: str, take: Callable[[], Any]) -> Any:
+    def _answer(self, method: str, take: Callable[[], Response]) -> Response:
         try:
             return take()
         except grpc.RpcError as error:

@@ -19,7 +19,7 @@ class SlowClient(EtcdClient):
     def send_range(self, request: rpc_pb2.RangeRequest) -> Callable[[], Any]:
         """Send a range request; return a function that reads the RangeResponse."""
         # gRPC reads a unary response immediately, but a stream only on demand.
-        responses = self._channel.unary_stream(
+        responses: Any = self._channel.unary_stream(
             "/etcdserverpb.KV/Range",
             request_serializer=rpc_pb2.RangeRequest.SerializeToString,
             response_deserializer=rpc_pb2.RangeResponse.FromString,

@@ -93,7 +93,7 @@ class WatchStream:
                 self._events.append(Event(kind, kv.key, kv.value, kv.mod_revision))
         return self._events.popleft()
 
-    def _receive_in_time(self) -> Any:
+    def _receive_in_time(self) -> rpc_pb2.WatchResponse:
         # gRPC has deadlines only for whole calls.
         timed_out = threading.Event()
 
@@ -129,10 +129,11 @@ class WatchStream:
                 )
             created += response.created
 
-    def receive(self) -> Any:
+    def receive(self) -> rpc_pb2.WatchResponse:
         """Wait for the next WatchResponse and return it."""
         try:
-            return next(self._call)
+            response: rpc_pb2.WatchResponse = next(self._call)
+            return response
         except grpc.RpcError as error:
             raise self._error_of("Watch/Watch", error) from error
         except StopIteration:

@@ -3,7 +3,7 @@
 from collections.abc import Collection
 
 from miniet.client import ClientError, EtcdClient
-from miniet.pb import memory_pb2, rpc_pb2
+from miniet.pb import rpc_pb2
 from miniet.server.errors import StartError
 
 
@@ -12,6 +12,13 @@ def check_members(client: EtcdClient, peer_urls: Collection[str]) -> None:
     found = [url for member in client.members() for url in member.peerURLs]
     if sorted(found) != sorted(peer_urls):
         raise StartError("the cluster's membership has changed")
+
+
+def disable_auth(root: EtcdClient) -> None:
+    """Disable authentication, if it is enabled."""
+    request = rpc_pb2.AuthDisableRequest()
+    root.call("Auth/AuthDisable", request, rpc_pb2.AuthDisableResponse)
+    root.close()  # its token is no longer valid
 
 
 def empty(client: EtcdClient) -> None:
@@ -48,13 +55,3 @@ def is_degraded(client: EtcdClient) -> bool:
     """Return whether an alarm or a downgrade is active; this needs no quorum."""
     status = client.status()
     return status.downgradeInfo.enabled or any("alarm:" in e for e in status.errors)
-
-
-def stop_tracing(client: EtcdClient) -> None:
-    """Turn off memory tracing; a real etcd has none."""
-    request = memory_pb2.SetTracingRequest(on=False)
-    try:
-        client.call("/miniet.Memory/SetTracing", request, memory_pb2.SetTracingResponse)
-    except ClientError as error:
-        if error.code != "UNIMPLEMENTED":
-            raise

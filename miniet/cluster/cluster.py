@@ -3,40 +3,45 @@
 import atexit
 import json
 import os
-import subprocess
-import sys
-import time
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 from dataclasses import asdict, dataclass
+from datetime import timedelta
 from pathlib import Path
-from tempfile import TemporaryDirectory
-from typing import TYPE_CHECKING, Any, Self
+from typing import TYPE_CHECKING, Any, Literal, Self, overload
 
-from miniet.cluster.gate import UNNAMED, PeerGate
-from miniet.cluster.member import Member
+from miniet.clock import monotonic
+from miniet.cluster.gate import UNNAMED
+from miniet.cluster.gates import Gates
+from miniet.cluster.member import MINIET as MINIET
+from miniet.cluster.member import Member, is_miniet
 from miniet.cluster.ports import free_ports, release_ports
-from miniet.cluster.status import has_leader, read_status
+from miniet.cluster.status import UNKNOWN
+from miniet.directories import TemporaryDirectory
+from miniet.embedded.arguments import to_seconds
+from miniet.embedded.options import is_frozen_clock
+from miniet.embedded.own_clients import OwnClients
+from miniet.embedded.process import ProcessGroup, pause
+from miniet.embedded.security import Certificates, Users
 from miniet.errors import MinietError
-from miniet.server.errors import ConfigError, NotRunningError, StartError
+from miniet.server.errors import (
+    ConfigError,
+    NotRunningError,
+    StartError,
+    UnsupportedError,
+)
 from miniet.server.settings.keywords import as_flags
 from miniet.system import unsupported
 
 if TYPE_CHECKING:
     from miniet.client import EtcdClient
 
-MINIET = (sys.executable, "-P", str(Path(__file__).parents[1] / "__main__.py"), "serve")
-"""The command of a member. `-P` keeps the working directory out of `sys.path`: a
-project's `secrets.py` or `queue.py` must not replace the standard module."""
 ELECTION_S_MAX = 20.0
 """Longest wait for a leader. Elections take a second or two; a machine may be busy."""
 _POLL_S = 0.02
 _PORTS_FILE = "cluster.json"
-_KILL_GROUP = ("/bin/sh", "-c", "read line; kill -9 0")
-"""Waits until its input ends, then kills all processes of its group. The input is a
-pipe from this process: the system closes it when this process ends, however it ends."""
 _OWN_FLAGS = {
     "name",
     "data-dir",
@@ -60,6 +65,11 @@ class Address:
     client_port: int
     peer_port: int
 
+    @property
+    def peer_url(self) -> str:
+        """The URL that the member advertises to the others."""
+        return f"http://127.0.0.1:{self.peer_port}"
+
 
 class Cluster:
     """A cluster on this machine, for tests and development.
@@ -80,8 +90,9 @@ class Cluster:
         command: a program to run instead of miniet, such as `["/usr/bin/etcd"]`.
         addresses: names and ports for a new cluster; by default, free ports.
         environment: environment variables for the members.
-        has_gates: proxy peer traffic through this process. This is slower, but
+        has_gates: proxy peer traffic through another process. This is slower, but
             `partition` and `without_quorum` need it.
+        clock, tls, users: as for `Server`. TLS covers clients, not peers.
         **settings: any field of `Config`, such as `snapshot_count=500`.
     Raises:
         ConfigError: a setting is unknown, invalid, or managed by the cluster.
@@ -98,38 +109,37 @@ class Cluster:
         addresses: Sequence[Address] = (),
         environment: Mapping[str, str] | None = None,
         has_gates: bool = True,
+        clock: Literal["real", "frozen"] = "real",
+        tls: bool = False,
+        users: Mapping[str, str] | None = None,
         **settings: Any,
     ) -> None:
         if reason := unsupported("a cluster"):
             raise StartError(reason)
         if size < 1:
             raise ConfigError(f"a cluster needs at least 1 member, not {size}")
-        for name in settings.keys() & {"clock", "snapshot", "tls", "users"}:
-            raise ConfigError(
-                f"Cluster does not accept {name}=; only miniet.Server does"
-            )
-        if isinstance(flags, str):
-            raise ConfigError(f"flags must be a list, such as [{flags!r}]")
+        if "snapshot" in settings:
+            raise ConfigError("Cluster does not accept snapshot=; only Server does")
         if emulate:
             settings["emulate"] = emulate
-        self.flags = (*flags, *as_flags(settings))
-        for flag in self.flags:
-            name = flag.lstrip("-").partition("=")[0]
-            if name in _OWN_FLAGS:
-                raise ConfigError(
-                    f"the cluster sets --{name} for each member; do not pass this flag"
-                )
+        self.flags = _checked_flags(flags, settings)
+        self.certificates = Certificates() if tls else None
+        """With `tls=True`, the PEM files for clients: `.ca`, `.cert` and `.key`."""
+        self._users = Users(users)
+        self._is_frozen = is_frozen_clock(clock)
         self.data_dir = data_dir
         self.members: tuple[Member, ...] = ()
         """The members; empty before the first startup."""
         self._size = size
         if isinstance(command, (str, os.PathLike)):
             command = [os.fspath(command)]
+        if self._is_frozen and not is_miniet(command):
+            raise UnsupportedError('a real etcd has no clock="frozen"')
         self._command = command
         self._addresses = addresses
         self._environment = environment or {}
         self._has_gates = has_gates
-        self._gates: dict[Member, PeerGate] = {}
+        self._gates: Gates | None = None
         # Members can talk to each other if they are on the same side.
         self._sides: Sequence[frozenset[Member]] = ()
         self._is_started = False
@@ -147,8 +157,8 @@ class Cluster:
         Raises:
             NotRunningError: there is no quorum, or the election timed out.
         """
-        deadline = time.monotonic() + ELECTION_S_MAX
-        while time.monotonic() < deadline:
+        deadline = monotonic() + ELECTION_S_MAX
+        while monotonic() < deadline:
             majority = self._majority()
             if not majority:
                 raise NotRunningError(
@@ -157,19 +167,22 @@ class Cluster:
                 )
             if found := self._leader_of(majority):
                 return found
-            time.sleep(_POLL_S)
+            pause(_POLL_S)
         raise NotRunningError(f"no leader was elected within {ELECTION_S_MAX:g} s")
 
-    def client(self) -> "EtcdClient":
+    def client(
+        self, user: str | None = None, password: str | None = None
+    ) -> "EtcdClient":
         """Return the leader's client or, without a quorum, a running member's.
 
-        The client does not fail over; call this again after a leader change.
+        The client does not fail over; call this again after a leader change. The
+        arguments are those of `Server.client`.
         """
         if self._majority():
-            return self.leader.client()
+            return self.leader.client(user, password)
         for member in self.members:
             if member.state == "running":
-                return member.client()
+                return member.client(user, password)
         raise NotRunningError("no member is running; call start() or reset()")
 
     def start(self) -> None:
@@ -184,6 +197,7 @@ class Cluster:
         try:
             self._prepare()
             self._start_members()
+            self._add_users()
             self._is_started = True
         except BaseException:  # KeyboardInterrupt, too, must end the processes
             self.stop()
@@ -204,11 +218,12 @@ class Cluster:
         self._start_members()
 
     def reset(self) -> None:
-        """Return to a healthy cluster without keys, leases, users or alarms.
+        """Return to a healthy cluster with only its `users`, and no faults or data.
 
-        Usually the cluster is emptied in place, and its revision keeps rising. After
-        authentication, an alarm or a membership change, a new cluster replaces it on
-        the same ports. A cluster with a `data_dir` is never replaced.
+        Usually the cluster is emptied in place, and its revision keeps rising. If the
+        test enabled authentication, raised an alarm or changed the membership, a new
+        cluster replaces it on the same ports.
+        A cluster with a `data_dir` is never replaced.
 
         Raises:
             StartError: the cluster could not be reset.
@@ -225,6 +240,31 @@ class Cluster:
                 ) from error
             self.stop()
             self.start()
+
+    def advance(self, seconds: float | timedelta) -> None:
+        """Move the clock of every member forward; see `Server.advance`.
+
+        Raises:
+            NotRunningError: there is no leader, which alone expires leases.
+        """
+        seconds, leader = to_seconds(seconds), self.leader
+        for member in sorted(self.members, key=lambda member: member is leader):
+            member._advance(seconds)
+        for member in self._majority():
+            member._link().call("is_serving", ELECTION_S_MAX)  # it has caught up
+
+    def load(self, data: Mapping[Any, str | bytes], *, lease: int = 0) -> None:
+        """Put each key of a mapping through the leader; see `Server.load`."""
+        self.leader.load(data, lease=lease)
+
+    @overload
+    def dump(self, prefix: str = "") -> dict[str, str]: ...
+    @overload
+    def dump(self, prefix: bytes) -> dict[bytes, bytes]: ...
+    def dump(self, prefix: Any = "") -> dict[Any, Any]:
+        """Return the keys under a prefix with their values; see `Server.dump`."""
+        found: dict[Any, Any] = self.leader.dump(prefix)
+        return found
 
     def partition(self, *members: Member) -> None:
         """Partition `members` from the others, replacing any earlier partition.
@@ -255,15 +295,15 @@ class Cluster:
         members, sides = self.members, self._sides
         self._split([frozenset([member]) for member in members])
         try:
-            deadline = time.monotonic() + ELECTION_S_MAX
+            deadline = monotonic() + ELECTION_S_MAX
             waiting = members
             while waiting := tuple(filter(_may_have_leader, waiting)):
-                if time.monotonic() > deadline:
+                if monotonic() > deadline:
                     raise TimeoutError(
                         f"{waiting[0].name} is unresponsive or still has a leader "
                         f"after {ELECTION_S_MAX:g} s"
                     )
-                time.sleep(_POLL_S)
+                pause(_POLL_S)
             yield
         finally:
             if self._is_started and self.members is members:
@@ -279,19 +319,23 @@ class Cluster:
         self.stop()
 
     def _split(self, sides: Sequence[frozenset[Member]]) -> None:
-        if not self._gates:
+        if self._gates is None:
             raise NotRunningError(
                 "partitions need a running cluster with has_gates=True"
             )
         self._sides = sides
+        addresses = dict(zip(self.members, self._addresses, strict=True))
+        senders: dict[int, set[str]] = {}
         for side in sides:
-            others = {
-                gate.url for each, gate in self._gates.items() if each not in side
-            }
+            others = {addresses[each].peer_url for each in addresses.keys() - side}
             if others and len(side) == 1:
                 others.add(UNNAMED)
-            for member in side:
-                self._gates[member].shut_out(others)
+            senders |= {addresses[member].peer_port: others for member in side}
+        self._gates.shut_out(senders)
+
+    def _add_users(self) -> None:
+        if self._users:
+            self._users.default = self.leader._link().call("add_users", self._users)
 
     def _reset_in_place(self) -> None:
         from miniet.cluster import cleanup  # imports grpcio
@@ -299,58 +343,73 @@ class Cluster:
         if self._gates:
             self.heal()
         for member in self.members:
-            member.resume()
-            member.client().close()
-        # Check first what could keep the members from ever serving again.
+            member._restore()
+        # Check first what could keep the members from ever serving again. But a login
+        # needs a quorum.
+        can_check = not self._users or self._majority()
+        if can_check:
+            self._check_reusable()
+        for member in self.members:
+            if not member.is_running:
+                member.spawn()
+        for member in self.members:
+            member.wait_serving()
+        if not can_check:
+            self._check_reusable()
+        if self._users:
+            cleanup.disable_auth(self.client())
+        cleanup.empty(self.client(""))
+        for member in self.members:
+            member.client("").get(b"\0")  # waits until it has applied the deletions
+            is_traced = member._link().call("is_tracing")
+            if is_traced and not self._has_switch("memory-trace"):
+                member.set_tracing(False)
+            member._clients.disconnect()
+            member._clients.wait_out_backoff(member._url)
+        self._add_users()
+
+    def _check_reusable(self) -> None:
+        from miniet.cluster import cleanup
+
         running = [member.client() for member in self.members if member.is_running]
-        peer_urls = [f"http://127.0.0.1:{each.peer_port}" for each in self._addresses]
         for client in running:
-            cleanup.check_members(client, peer_urls)
+            cleanup.check_members(client, [each.peer_url for each in self._addresses])
         if self.data_dir is None and (
             not running or any(map(cleanup.is_degraded, running))
         ):
             raise StartError(
                 "the cluster is down, has an active alarm or is being downgraded"
             )
-        for member in self.members:
-            if not member.is_running:
-                member.spawn()
-        for member in self.members:
-            member.wait_serving()
-        cleanup.empty(self.client())
-        for member in self.members:
-            member.client().get(b"\0")  # waits until it has applied the deletions
-            if {"--memory-trace", "--memory-trace=true"}.isdisjoint(self.flags):
-                cleanup.stop_tracing(member.client())
-            member.client().close()
+
+    def _has_switch(self, name: str) -> bool:
+        return not {name, f"{name}=true"}.isdisjoint(f.lstrip("-") for f in self.flags)
 
     def _prepare(self) -> None:
         """Make directory, gates and members, and note how to release them."""
         if self.data_dir is None:
-            folder = TemporaryDirectory(prefix="miniet-cluster-")
-            directory = Path(self._to_stop.enter_context(folder))
+            directory = Path(self._to_stop.enter_context(TemporaryDirectory()))
         else:
             directory = Path(self.data_dir).absolute()
             directory.mkdir(parents=True, exist_ok=True)
         addresses = self._addresses = self._read_addresses(directory)
-        peers = ",".join(
-            f"{each.name}=http://127.0.0.1:{each.peer_port}" for each in addresses
-        )
-        self._to_stop.callback(self._gates.clear)
-        killer = subprocess.Popen(
-            _KILL_GROUP,
-            stdin=subprocess.PIPE,
-            stdout=subprocess.DEVNULL,
-            stderr=subprocess.DEVNULL,
-            process_group=0,
-        )
-        self._to_stop.enter_context(killer)  # closes the pipe at the end
+        group = ProcessGroup()
+        self._to_stop.callback(group.close)
+        # The port on which each member listens for peers, by the one it advertises.
+        ports = {each.peer_port: each.peer_port for each in addresses}
+        if self._has_gates:
+            ports = dict(zip(ports, free_ports(len(ports)), strict=True))
+        held = [*ports, *ports.values(), *(each.client_port for each in addresses)]
+        self._to_stop.callback(release_ports, held)
+        if self._has_gates:
+            self._gates = Gates(ports, group.id)
+            self._to_stop.callback(self._close_gates)
         members = [
-            self._member(each, peers, directory, killer.pid) for each in addresses
+            self._member(each, ports[each.peer_port], directory, group.id)
+            for each in addresses
         ]
         self.members = tuple(members)
         self._sides = [frozenset(members)]
-        atexit.register(self._kill_members, os.getpid())
+        atexit.register(self._kill_members)
         self._to_stop.callback(atexit.unregister, self._kill_members)
         # Killing takes no time, and temporary data needs no better end.
         end = Member.kill if self.data_dir is None else Member.stop
@@ -372,26 +431,31 @@ class Cluster:
         return addresses
 
     def _member(
-        self, address: Address, peers: str, directory: Path, process_group: int
+        self, address: Address, listen_port: int, directory: Path, process_group: int
     ) -> Member:
         client = f"127.0.0.1:{address.client_port}"
-        listen_port = address.peer_port
-        if self._has_gates:
-            (listen_port,) = free_ports(1)
-        ports = address.client_port, address.peer_port, listen_port
-        self._to_stop.callback(release_ports, ports)
+        url = f"http{'s' if self.certificates else ''}://{client}"
+        peers = ",".join(f"{each.name}={each.peer_url}" for each in self._addresses)
+        settings = self._users.settings
+        if self.certificates:
+            is_mutual = self._has_switch("client-cert-auth")
+            settings |= self.certificates.settings(is_mutual=is_mutual)
         flags = [
             # Two arguments: some clients' tests look for a process `--name pifpaf1`.
             *("--name", address.name),
-            f"--listen-client-urls=http://{client}",
-            f"--advertise-client-urls=http://{client}",
+            f"--listen-client-urls={url}",
+            f"--advertise-client-urls={url}",
             f"--listen-peer-urls=http://127.0.0.1:{listen_port}",
-            f"--initial-advertise-peer-urls=http://127.0.0.1:{address.peer_port}",
+            f"--initial-advertise-peer-urls={address.peer_url}",
             f"--initial-cluster={peers}",
+            *(
+                f"--{name.replace('_', '-')}={value}"
+                for name, value in settings.items()
+            ),
         ]
         if self.data_dir is None:
             flags.append("--unsafe-no-fsync")
-        member = Member(
+        return Member(
             address.name,
             [*self._command, *flags, *self.flags],
             client,
@@ -399,17 +463,15 @@ class Cluster:
             self._environment,
             process_group,
             lambda member: member in self._majority(),
+            clients=OwnClients(self._users, self.certificates),
+            is_tls=self.certificates is not None,
+            is_frozen=self._is_frozen,
         )
-        if self._has_gates:
-            try:
-                gate = PeerGate(address.peer_port, listen_port)
-            except OSError as error:
-                raise StartError(
-                    f"cannot listen on peer port {address.peer_port}: {error}"
-                ) from error
-            self._to_stop.callback(gate.close)
-            self._gates[member] = gate
-        return member
+
+    def _close_gates(self) -> None:
+        gates, self._gates = self._gates, None
+        if gates is not None:
+            gates.close()
 
     def _start_members(self) -> None:
         for member in self.members:
@@ -422,11 +484,9 @@ class Cluster:
         with ThreadPoolExecutor(len(self.members)) as threads:
             list(threads.map(end, self.members))
 
-    def _kill_members(self, pid: int) -> None:
-        """Kill the members when the program ends, but not when a fork of it ends."""
-        if os.getpid() == pid:
-            for member in self.members:
-                member.kill()
+    def _kill_members(self) -> None:
+        for member in self.members:
+            member.kill()
 
     def _majority(self) -> Sequence[Member]:
         """Return the members that can elect a leader together; empty if too few run."""
@@ -438,19 +498,39 @@ class Cluster:
 
     def _leader_of(self, majority: Iterable[Member]) -> Member | None:
         """Return the member that a majority names as leader and that is one of them."""
-        statuses = {member: read_status(member.endpoint) for member in majority}
+        statuses = {member: member.raft_status() for member in majority}
         known = {member: status for member, status in statuses.items() if status}
         named = Counter(status.leader_id for status in known.values())
-        for member, status in known.items():
-            if named[status.member_id] > len(self.members) // 2:
+        leaders = [m for m, each in known.items() if each.leader_id == each.member_id]
+        # A follower that does not reveal its leader can only mean a sole candidate.
+        unnamed = named[UNKNOWN] if len(leaders) == 1 else 0
+        for member in leaders:
+            if named[known[member].member_id] + unnamed > len(self.members) // 2:
                 return member
         return None
+
+
+def _checked_flags(
+    flags: Sequence[str], settings: Mapping[str, Any]
+) -> tuple[str, ...]:
+    """Return the flags of all members; raise `ConfigError` for a member's own."""
+    if isinstance(flags, str):
+        raise ConfigError(f"flags must be a list, such as [{flags!r}]")
+    flags = (*flags, *as_flags(settings))
+    for flag in flags:
+        name = flag.lstrip("-").partition("=")[0]
+        if name in _OWN_FLAGS:
+            raise ConfigError(
+                f"the cluster sets --{name} for each member; do not pass this flag"
+            )
+    return flags
 
 
 def _may_have_leader(member: Member) -> bool:
     if member.state != "running":
         return False
-    return has_leader(member.endpoint) is not False
+    status = member.raft_status()
+    return status is None or bool(status.leader_id)
 
 
 def _free_addresses(size: int) -> Sequence[Address]:

@@ -4,7 +4,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
 from miniet.cluster.member import Member
-from miniet.cluster.status import MemberStatus, read_status
+from miniet.cluster.status import UNKNOWN, MemberStatus
 
 _BEHIND_MIN = 1_000
 """Fewest missing entries to mention; then every tenfold number of them."""
@@ -27,7 +27,7 @@ def look(members: Sequence[Member]) -> Sequence[Sight]:
         Sight(
             name=member.name,
             state=member.state,
-            status=read_status(member.endpoint) if member.state == "running" else None,
+            status=member.raft_status(),
         )
         for member in members
     ]
@@ -68,7 +68,8 @@ class Events:
             self._leader = None
         elif self._leader != (name, term):
             self._leader = (name, term)
-            yield f"{name} is the leader in term {term}"
+            in_term = "" if term == UNKNOWN else f" in term {term}"
+            yield f"{name} is the leader{in_term}"
 
     def _lags(self, sights: Sequence[Sight]) -> Iterator[str]:
         for sight in sights:

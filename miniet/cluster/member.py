@@ -1,31 +1,47 @@
 """`Member`: one server as a child process, miniet or a real etcd."""
 
-import os
 import re
 import signal
-import subprocess
-import time
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from miniet.cluster.status import is_serving
-from miniet.server.errors import StartError
+from miniet.clock import monotonic
+from miniet.cluster.api_link import ApiLink
+from miniet.cluster.status import MemberStatus
+from miniet.embedded.child_link import COMMAND, ChildLink
+from miniet.embedded.controls import Controls
+from miniet.embedded.launch import python_command
+from miniet.embedded.link import Link
+from miniet.embedded.own_clients import OwnClients
+from miniet.embedded.process import Process, pause
+from miniet.embedded.security import Users
+from miniet.server.errors import NotRunningError, StartError
 
 if TYPE_CHECKING:
     from miniet.client import EtcdClient
     from miniet.memory.capture import Capture
 
+MINIET = (*python_command("miniet"), "serve")
+"""The default command. `Member` runs it in the form that has a control pipe."""
 START_S_MAX = 60.0
 """Startup timeout. A restart replays the WAL, which takes seconds per GiB."""
-STOP_S_MAX = 30.0
+_PROBE_S = 1.0
 _POLL_S = 0.02
 _REASON_CHARACTERS_MAX = 300
 _COMPLAINT = re.compile(r"error|not defined|refused|in use|invalid", re.IGNORECASE)
 
 
-class Member:
+def is_miniet(command: Sequence[str]) -> bool:
+    """Return whether a command is `MINIET`, possibly with flags."""
+    return tuple(command[: len(MINIET)]) == MINIET
+
+
+class Member(Controls):
     """One member of a `Cluster`. It keeps its ports and data across restarts.
+
+    It has the faults and the data and memory methods of `Server`. Faults affect its
+    clients, not its peers. On a real etcd, most of them raise `UnsupportedError`.
 
     name: `infra1`, as in etcd's own example of a cluster.
     endpoint: `host:port` for clients.
@@ -42,6 +58,10 @@ class Member:
         environment: Mapping[str, str],
         process_group: int,
         can_serve: Callable[["Member"], bool],
+        *,
+        clients: OwnClients | None = None,
+        is_tls: bool = False,
+        is_frozen: bool = False,
     ) -> None:
         """Prepare a member.
 
@@ -57,13 +77,19 @@ class Member:
         self.endpoint = endpoint
         self.data_dir = directory / name
         self.log_path = directory / f"{name}.log"
-        self._command = [*command, f"--data-dir={self.data_dir}"]
+        self._has_pipe = is_miniet(command)
+        self._command = (
+            [*COMMAND, *command[len(MINIET) :]] if self._has_pipe else command
+        )
         self._environment = environment
         self._process_group = process_group
         self._can_serve = can_serve
-        self._process: subprocess.Popen[bytes] | None = None
-        self._client: EtcdClient | None = None
-        self._is_paused = False
+        self._url = f"http{'s' if is_tls else ''}://{endpoint}"
+        self._clients = clients or OwnClients(Users(), None)
+        self._is_frozen = is_frozen
+        self._advanced_s = 0.0
+        self._process: Process | None = None
+        self._run: Link | None = None
 
     def __repr__(self) -> str:
         return f"<Member {self.name} {self.endpoint} {self.state}>"
@@ -86,32 +112,34 @@ class Member:
     @property
     def is_running(self) -> bool:
         """Whether the process exists, even if it is paused."""
-        return self._process is not None and self._process.poll() is None
+        return self._process is not None and self._process.is_running
 
     @property
     def is_paused(self) -> bool:
         """Whether the process exists and is paused."""
-        return self._is_paused and self.is_running
+        return self._process is not None and self._process.is_paused and self.is_running
 
     @property
     def state(self) -> str:
         """`running`, `paused`, `stopped`, or why the process exited."""
         if self._process is None:
             return "stopped"
-        code = self._process.poll()
-        if code is None:
-            return "paused" if self._is_paused else "running"
-        if code < 0:
-            return f"ended by {signal.Signals(-code).name}: {self.last_words()}"
-        return f"ended with exit code {code}: {self.last_words()}"
+        if self.is_running:
+            return "paused" if self.is_paused else "running"
+        return f"{self._process.ending}: {self.last_words()}"
 
-    def client(self) -> "EtcdClient":
-        """Return this member's client; it is closed when the member stops."""
-        from miniet.client.etcd import SharedClient
+    def client(
+        self, user: str | None = None, password: str | None = None
+    ) -> "EtcdClient":
+        """Return a client for this member; see `Server.client`."""
+        return self._clients.get(self._url, user, password)
 
-        if self._client is None:
-            self._client = SharedClient(self.endpoint)
-        return self._client
+    def raft_status(self) -> MemberStatus | None:
+        """Return the member's view of the leader, or None if it does not respond."""
+        if self.state != "running":
+            return None
+        found = self._link().probe(_PROBE_S, "member_status")
+        return MemberStatus(**found) if found else None
 
     def start(self) -> None:
         """Start the member and, if there is a quorum, wait until it serves clients.
@@ -131,25 +159,20 @@ class Member:
         """
         if self.is_running:
             raise StartError(f"{self.name} is already running")
-        # ETCD_ variables of the user are meant for another server.
-        inherited = {
-            name: value
-            for name, value in os.environ.items()
-            if not name.startswith(("ETCD_", "ETCDCTL_"))
-        }
+        self.kill()  # releases what a crashed process has left
         with open(self.log_path, "wb") as log:
-            try:
-                self._process = subprocess.Popen(
-                    self._command,
-                    stdin=subprocess.DEVNULL,
-                    stdout=log,
-                    stderr=log,
-                    env=inherited | dict(self._environment),
-                    process_group=self._process_group,
-                )
-            except OSError as error:
-                raise StartError(str(error)) from error
-        self._is_paused = False
+            process = self._process = Process(
+                [*self._command, f"--data-dir={self.data_dir}"],
+                self._process_group,
+                has_pipe=self._has_pipe,
+                output=log,
+                environment=self._environment,
+            )
+        if self._has_pipe:
+            clock = self._is_frozen, self._advanced_s
+            self._run = ChildLink(process, self._clients, self.name, clock)
+        else:
+            self._run = ApiLink(process, self._url, self._clients)
 
     def wait_serving(self) -> None:
         """Wait until the member serves clients; kill it after a timeout.
@@ -157,15 +180,15 @@ class Member:
         Raises:
             StartError: the member exited or timed out.
         """
-        deadline = time.monotonic() + START_S_MAX
-        while not is_serving(self.endpoint):
+        deadline = monotonic() + START_S_MAX
+        while not (self._run and self._run.probe(2 * _PROBE_S, "is_serving", _PROBE_S)):
             if not self.is_running:
                 raise StartError(f"{self.name} exited: {self.last_words()}")
-            if time.monotonic() > deadline:
+            if monotonic() > deadline:
                 self.kill()
                 raise StartError(f"{self.name} is not serving: {self.last_words()}")
-            time.sleep(_POLL_S)
-        self._close_client()
+            pause(_POLL_S)
+        self._clients.disconnect()
 
     def stop(self) -> None:
         """Shut the member down gracefully (SIGTERM), if it is running."""
@@ -177,13 +200,13 @@ class Member:
 
     def pause(self) -> None:
         """Freeze the member (SIGSTOP): connections stay open but get no response."""
+        if self._run is not None:
+            self._run.update_values()
         self._send(signal.SIGSTOP)
-        self._is_paused = True
 
     def resume(self) -> None:
         """Resume a paused member."""
         self._send(signal.SIGCONT)
-        self._is_paused = False
 
     def capture(self, label: str = "") -> "Capture":
         """Read the member's counts and the memory of its process.
@@ -196,17 +219,14 @@ class Member:
         # Imported here because it brings grpcio along.
         from miniet.evidence import read_capture
 
-        return read_capture(self.endpoint, pid=self.pid, label=label)
+        credentials = self.client().credentials
+        return read_capture(
+            self._url, credentials=credentials, pid=self.pid, label=label
+        )
 
     def has_crashed(self, wait_s: float) -> bool:
         """Return whether the process exits by itself within `wait_s`."""
-        if self._process is None:
-            return False
-        try:
-            self._process.wait(wait_s)
-        except subprocess.TimeoutExpired:
-            return False
-        return True
+        return self._process is not None and self._process.wait(wait_s)
 
     def last_words(self) -> str:
         """Return the first error in the member's log, or else the last line."""
@@ -216,24 +236,32 @@ class Member:
         complaints = (line for line in said if _COMPLAINT.search(line))
         return next(complaints, said[-1])[:_REASON_CHARACTERS_MAX]
 
-    def _close_client(self) -> None:
-        if self._client is not None:
-            self._client.close()
+    def _link(self) -> Link:
+        if self._run is None:
+            raise NotRunningError(f"{self.name} is stopped; call start() first")
+        return self._run
+
+    def _advance(self, seconds: float) -> None:
+        """Move the clock, even if the member is paused or stopped."""
+        if self.is_running:
+            self._link().call_or_queue("advance_member", seconds)
+        self._advanced_s += seconds
+
+    def _restore(self) -> None:
+        """Undo a pause, faults and clock changes."""
+        self.resume()
+        self._advanced_s = 0.0
+        if self.is_running:
+            self._link().call("restore_member")
+        self._clients.disconnect()
 
     def _end(self, number: signal.Signals) -> None:
-        self._close_client()
-        process = self._process
-        if process is None:
-            return
-        self._send(number)
-        self._send(signal.SIGCONT)  # a paused process does not see SIGTERM
-        try:
-            process.wait(STOP_S_MAX)
-        except subprocess.TimeoutExpired:
-            process.kill()
-            process.wait()
-        self._process = None
+        if self._process is not None:
+            self._link().update_values()
+            self._clients.disconnect(is_outage=True)
+            self._process.end(number)
+            self._process = self._run = None
 
     def _send(self, number: signal.Signals) -> None:
         if self._process is not None:
-            self._process.send_signal(number)  # does nothing if the process has ended
+            self._process.send_signal(number)

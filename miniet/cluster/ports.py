@@ -21,7 +21,7 @@ def free_ports(count: int) -> list[int]:
     """
     ports: list[int] = []
     while len(ports) < count:
-        port = random.randrange(*_PORTS)
+        port = random.SystemRandom().randrange(*_PORTS)  # not the test's generator
         with suppress(OSError):
             _held[port] = reserve_port(port)
             ports.append(port)

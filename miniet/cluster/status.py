@@ -4,12 +4,16 @@ gRPC has the same calls, but importing grpcio would take longer than all of them
 """
 
 import json
+import re
+import ssl
 from contextlib import closing, suppress
 from dataclasses import dataclass
 from http import HTTPStatus
-from http.client import HTTPConnection, HTTPException
+from http.client import HTTPConnection, HTTPException, HTTPSConnection
 from typing import Any
 
+UNKNOWN = -1
+"""For a leader or term that a member does not reveal without a login."""
 _TIMEOUT_S = 1.0
 
 
@@ -19,16 +23,21 @@ class MemberStatus:
 
     member_id: int
     leader_id: int
-    """0: it knows no leader."""
+    """0: it knows no leader. `UNKNOWN`: another member leads."""
     term: int
+    """May be `UNKNOWN`."""
     applied_index: int
 
 
-def read_status(endpoint: str) -> MemberStatus | None:
+def read_status(
+    endpoint: str, tls: ssl.SSLContext | None = None
+) -> MemberStatus | None:
     """Return a member's status, or None if it does not respond."""
-    answer = _ask(endpoint, "POST", "/v3/maintenance/status", "{}")
-    if answer is None or "header" not in answer:
+    answer = _ask(endpoint, tls, "/v3/maintenance/status", "{}")
+    if answer is None:
         return None
+    if "header" not in answer:
+        return _status_from_metrics(endpoint, tls)
     # The gateway writes 64-bit numbers as text, and leaves out zeros.
     return MemberStatus(
         member_id=int(answer["header"].get("member_id", 0)),
@@ -38,36 +47,59 @@ def read_status(endpoint: str) -> MemberStatus | None:
     )
 
 
-def is_serving(endpoint: str) -> bool:
+def is_serving(endpoint: str, tls: ssl.SSLContext | None = None) -> bool:
     """Return whether a member serves linearizable reads, which needs a quorum."""
-    answer = _ask(endpoint, "GET", "/health?exclude=NOSPACE")
+    answer = _ask(endpoint, tls, "/health?exclude=NOSPACE")
     return answer is not None and answer.get("health") == "true"
 
 
-def has_leader(endpoint: str) -> bool | None:
-    """Return whether a member knows a leader, or None if it does not respond."""
-    if status := read_status(endpoint):
-        return bool(status.leader_id)
-    # The metrics are slower, but need no login.
-    with (
-        closing(HTTPConnection(endpoint, timeout=5 * _TIMEOUT_S)) as connection,
-        suppress(OSError, HTTPException),
-    ):
-        connection.request("GET", "/metrics")
-        return b"\netcd_server_has_leader 1" in connection.getresponse().read()
-    return None
-
-
-def _ask(endpoint: str, method: str, path: str, body: str | None = None) -> Any:
-    connection = HTTPConnection(endpoint, timeout=_TIMEOUT_S)
-    try:
-        connection.request(method, path, body)
-        response = connection.getresponse()
-        if response.status == HTTPStatus.NOT_FOUND and path.startswith("/v3/"):
-            # etcd 3.3 serves the gateway under another prefix.
-            return _ask(endpoint, method, path.replace("/v3/", "/v3beta/"), body)
-        return json.load(response)
-    except (OSError, HTTPException, ValueError):
+def _status_from_metrics(
+    endpoint: str, tls: ssl.SSLContext | None
+) -> MemberStatus | None:
+    """Read the metrics, which are slower and say less, but need no login."""
+    _, page = _request(endpoint, tls, "/metrics", timeout_s=5 * _TIMEOUT_S)
+    values = dict(re.findall(rb"(?m)^etcd_server_(\w+) (\S+)$", page))
+    found = re.search(rb'(?m)^etcd_server_id{server_id="([0-9a-f]+)"}', page)
+    if found is None:
         return None
-    finally:
-        connection.close()
+    member_id = int(found[1], 16)
+    leader_id = UNKNOWN if values.get(b"has_leader") == b"1" else 0
+    return MemberStatus(
+        member_id=member_id,
+        leader_id=member_id if values.get(b"is_leader") == b"1" else leader_id,
+        term=UNKNOWN,
+        applied_index=int(float(values.get(b"proposals_applied_total", 0))),
+    )
+
+
+def _ask(
+    endpoint: str, tls: ssl.SSLContext | None, path: str, body: str | None = None
+) -> Any:
+    """Return a JSON response; {} for another one, and None if there is none."""
+    code, page = _request(endpoint, tls, path, body)
+    if code == HTTPStatus.NOT_FOUND and path.startswith("/v3/"):
+        # etcd 3.3 serves the gateway under another prefix.
+        return _ask(endpoint, tls, path.replace("/v3/", "/v3beta/"), body)
+    with suppress(ValueError):
+        return json.loads(page)
+    return {} if code else None
+
+
+def _request(
+    endpoint: str,
+    tls: ssl.SSLContext | None,
+    path: str,
+    body: str | None = None,
+    timeout_s: float = _TIMEOUT_S,
+) -> tuple[int, bytes]:
+    """Return the status and body of a response; the status is 0 without a response."""
+    connection = (
+        HTTPSConnection(endpoint, timeout=timeout_s, context=tls)
+        if tls
+        else HTTPConnection(endpoint, timeout=timeout_s)
+    )
+    with closing(connection), suppress(OSError, HTTPException):
+        connection.request("GET" if body is None else "POST", path, body)
+        response = connection.getresponse()
+        return response.status, response.read()
+    return 0, b""

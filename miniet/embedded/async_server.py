@@ -15,7 +15,6 @@ from miniet.embedded import time_travel
 from miniet.embedded.arguments import to_seconds
 from miniet.embedded.data import RootClient, restore
 from miniet.embedded.faults import Faults
-from miniet.embedded.green import green_library
 from miniet.embedded.holds import AsyncHold
 from miniet.embedded.options import Options
 from miniet.embedded.own_clients import OwnClients
@@ -26,6 +25,7 @@ from miniet.server.errors import StartError
 from miniet.server.node import DataDir, Node
 from miniet.server.settings.config import Config
 from miniet.server.transport.listening import Listening
+from miniet.system import green_library
 
 if TYPE_CHECKING:
     from miniet.client.etcd import EtcdClient
@@ -69,6 +69,7 @@ class AsyncServer(Node):
             config=options.config,
             timer_clock=self._movable_clock,
             seed=partial(restore, options.snapshot) if options.snapshot else None,
+            stop_grace_s=options.stop_grace_s,
         )
         self._generation = 0  # rises with each startup and reset
 
@@ -144,6 +145,11 @@ class AsyncServer(Node):
                 yield
         finally:
             self._clients.disconnect(is_outage=True)
+
+    def black_hole(self) -> AbstractAsyncContextManager[None]:
+        """Keep connections open but silent; see `Server.black_hole`."""
+        self._check_running()
+        return self._faults.black_hole()
 
     def slow(self, seconds: float) -> AbstractAsyncContextManager[None]:
         """Delay each new call; see `Server.slow`."""

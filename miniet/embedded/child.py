@@ -1,7 +1,7 @@
 """The program of a child process: a `HostedServer` with a pipe as standard input.
 
 The first message sets it up. For a `Server`, that is its `Options`. A member of a
-cluster gets only whether its clock is frozen: it takes the flags of `miniet serve`, and
+cluster gets only the state of its clock: it takes the flags of `miniet serve`, and
 starts, logs and stops as that command does. Each further message is a call.
 """
 
@@ -12,17 +12,21 @@ import pickle
 import socket
 import sys
 import traceback
-from typing import NoReturn
+from collections.abc import Sequence
+from typing import Any, NoReturn
 
 from miniet.embedded.hosted import HostedServer
 from miniet.embedded.options import Options
 from miniet.embedded.own_clients import OwnClients
 from miniet.embedded.pipe import HEADER, encode
 from miniet.embedded.security import Users
+from miniet.errors import MinietError
 from miniet.server import serve
 from miniet.server.errors import NotRunningError
-from miniet.server.node import NEW_EVENT_LOOP
-from miniet.system import keep_from_forks, raise_open_files_limit
+from miniet.server.node import NEW_EVENT_LOOP, DataDir
+from miniet.server.transport.listening import Listening
+from miniet.system import raise_open_files_limit
+from miniet.terminal import escape
 
 
 class _ParentsClients(OwnClients):
@@ -79,6 +83,13 @@ class _Child(HostedServer):
             writer.write(reply)
 
 
+class _Member(_Child):
+    async def start(self, listening: Sequence[Listening] | None = None) -> None:
+        # First, because the startup may wait for the other members.
+        self._serving_parent = asyncio.create_task(self.serve_parent())
+        await super().start(listening)
+
+
 def _error_reply(number: int, error: Exception, disconnects: list[bool]) -> bytes:
     try:
         reply = encode(number, (error, None, disconnects))
@@ -103,14 +114,33 @@ def _run_server(options: Options, pipe: socket.socket) -> NoReturn:
     sys.exit()
 
 
+def _run_member(is_frozen: bool, advanced_s: float, pipe: socket.socket) -> NoReturn:
+    from miniet.server.settings.command_line import read_config, split_arguments
+
+    def new_member(data_dir: DataDir | None, **keywords: Any) -> _Member:
+        options = Options(data_dir=data_dir, is_frozen=is_frozen, **keywords)
+        member = _Member(options, pipe)
+        member._movable_clock.advance(advanced_s)
+        return member
+
+    try:
+        config, warnings = read_config(split_arguments(sys.argv[1:]), os.environ)
+        sys.stderr.writelines(f"miniet: {escape(each)}\n" for each in warnings)
+        sys.exit(serve.run(config, new_member))
+    except MinietError as error:
+        sys.exit(f"miniet: {escape(str(error))}")
+
+
 def main() -> NoReturn:
     """Read the setup from the pipe, and run the server."""
-    pipe = keep_from_forks(socket.socket(fileno=os.dup(0)))
-    with open(os.devnull, "rb") as nothing:
-        os.dup2(nothing.fileno(), 0)
+    # A copy, so that the parent sees the pipe end only when this process does.
+    pipe = socket.socket(fileno=os.dup(sys.stdin.fileno()))
     _, size = HEADER.unpack(pipe.recv(HEADER.size, socket.MSG_WAITALL))
     setup = pickle.loads(pipe.recv(size, socket.MSG_WAITALL))
-    _run_server(setup, pipe)
+    if isinstance(setup, Options):
+        _run_server(setup, pipe)
+    is_frozen, advanced_s = setup
+    _run_member(is_frozen, advanced_s, pipe)
 
 
 if __name__ == "__main__":

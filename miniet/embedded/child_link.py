@@ -43,20 +43,17 @@ class ChildLink(Link):
         return self._ask((name, arguments, keywords), None)
 
     def probe(self, timeout_s: float, name: str, /, *arguments: Any) -> Any:
-        """Like `call`, but return None if the server is down or does not reply."""
         with suppress(NotRunningError, TimeoutError):
             return self._ask((name, arguments, {}), timeout_s)
         return None
 
     def call_or_queue(self, name: str, /, *arguments: Any) -> Any:
-        """Like `call`, but a paused server runs it when it resumes."""
         if not self._process.is_paused:
             return self.call(name, *arguments)
         self._process.pipe.send((name, arguments, {}))
         return None
 
     def update_values(self) -> None:
-        """Fetch the values of open blocks, before the process stops responding."""
         for block, value in [*self._values.items()]:
             if isinstance(value, Live):
                 self._update(block)

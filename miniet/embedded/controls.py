@@ -111,6 +111,15 @@ class Controls(ABC):
         """
         return self._link().within("unreachable")
 
+    def black_hole(self) -> AbstractContextManager[None]:
+        """Keep connections open, but let nothing through them in either direction.
+
+        New connections are accepted and stay silent. Only a client's own timeouts and
+        keepalives can detect this. As with TCP, what was sent arrives after the block,
+        so a write that timed out may still be applied.
+        """
+        return self._link().within("black_hole")
+
     def slow(self, seconds: float) -> AbstractContextManager[None]:
         """Delay each new call (in wall-clock seconds); open streams are unaffected."""
         return self._link().within("slow", seconds)

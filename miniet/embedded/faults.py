@@ -9,6 +9,7 @@ from functools import partial
 from typing import Any
 
 from miniet.embedded.arguments import to_seconds
+from miniet.embedded.black_hole import BlackHole
 from miniet.embedded.data import RootClient
 from miniet.embedded.holds import Holds
 from miniet.embedded.recorder import Recorder
@@ -63,13 +64,16 @@ class Faults:
         # Seconds of each delay, by a future that is done when the delay is lifted.
         self._delays: dict[asyncio.Future[None], float] = {}
         self._outages: set[object] = set()
+        self._silences: set[object] = set()
+        self._black_hole: BlackHole | None = None
+        self._had_black_hole = False  # since the last `clear`
         self._alarms: set[object] = set()
         self._clear_count = 0
 
     @property
     def affects_connections(self) -> bool:
         """Whether clients may have to reconnect after `clear`."""
-        return bool(self._outages)
+        return bool(self._outages) or self._had_black_hole
 
     async def clear(self) -> None:
         """Undo all faults. Calls that are still delayed fail without running."""
@@ -79,6 +83,12 @@ class Faults:
         self._recorder.clear()
         while self._delays:
             self._delays.popitem()[0].cancel()
+        if self._had_black_hole:
+            # Requests that were held back must not arrive after a reset.
+            self._had_black_hole, self._clients.is_refusing = False, True
+            await self._clients.drop()
+            self._silences.clear()
+            self._end_black_hole()
         self._outages.clear()
         self._clients.is_refusing = False
         if self._alarms:
@@ -96,6 +106,23 @@ class Faults:
         finally:
             self._outages.discard(outage)
             self._clients.is_refusing = bool(self._outages)
+
+    @asynccontextmanager
+    async def black_hole(self) -> AsyncIterator[None]:
+        """Hold back all traffic of current and new connections."""
+        self._silences.add(silence := object())
+        self._black_hole = self._black_hole or BlackHole(self._clients)
+        self._had_black_hole = True
+        try:
+            yield
+        finally:
+            self._silences.discard(silence)
+            self._end_black_hole()
+
+    def _end_black_hole(self) -> None:
+        if self._black_hole is not None and not self._silences:
+            black_hole, self._black_hole = self._black_hole, None
+            black_hole.close()
 
     @asynccontextmanager
     async def slow(self, seconds: float) -> AsyncIterator[None]:

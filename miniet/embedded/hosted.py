@@ -4,6 +4,7 @@ import asyncio
 import tracemalloc
 from collections.abc import Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
+from dataclasses import replace
 from inspect import isawaitable
 from itertools import count
 from typing import Any
@@ -45,13 +46,15 @@ class HostedServer(AsyncServer):
         if starting.cancelled():
             raise StartError("the server was stopped during startup")
         starting.result()
-        listeners = Listeners(
-            client_urls=self.client_urls,
-            metrics_urls=self.metrics_urls,
-            host=self.host,
-            port=self.port,
-            endpoint=self.endpoint,
-        )
+        listeners = Listeners(metrics_urls=self.metrics_urls)
+        if urls := self.client_urls:  # an observer has none
+            listeners = replace(
+                listeners,
+                client_urls=urls,
+                host=self.host,
+                port=self.port,
+                endpoint=self.endpoint,
+            )
         return listeners, self._users.default
 
     async def shut_down(self) -> None:

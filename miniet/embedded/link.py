@@ -11,11 +11,11 @@ from typing import Any
 class Listeners:
     """Where a running server listens; see `Server` for the fields."""
 
-    client_urls: tuple[str, ...]
-    metrics_urls: tuple[str, ...]
-    host: str
-    port: int
-    endpoint: str
+    client_urls: tuple[str, ...] = ()
+    metrics_urls: tuple[str, ...] = ()
+    host: str = ""
+    port: int = 0
+    endpoint: str = ""
 
 
 class Link(ABC):
@@ -29,6 +29,17 @@ class Link(ABC):
     @abstractmethod
     def call(self, name: str, /, *arguments: Any, **keywords: Any) -> Any:
         """Call a method and return its result."""
+
+    def probe(self, timeout_s: float, name: str, /, *arguments: Any) -> Any:
+        """Like `call`, but return None if the server is down or does not reply."""
+        return self.call(name, *arguments)
+
+    def call_or_queue(self, name: str, /, *arguments: Any) -> Any:
+        """Like `call`, but a paused server runs it when it resumes."""
+        return self.call(name, *arguments)
+
+    def update_values(self) -> None:  # noqa: B027
+        """Fetch the values of open blocks, before the server stops responding."""
 
     @contextmanager
     def block(self, name: str, /, *arguments: Any, **keywords: Any) -> Iterator[int]:

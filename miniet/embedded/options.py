@@ -31,6 +31,8 @@ class Options:
     snapshot: Path | None = None
     users: Users = field(default_factory=Users)
     certificates: Certificates | None = None
+    stop_grace_s: float | None = None
+    """See `Node`."""
 
     @classmethod
     def of(

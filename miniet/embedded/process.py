@@ -4,15 +4,23 @@ import os
 import signal
 import socket
 import subprocess
+import threading
 from collections.abc import Mapping, Sequence
 from typing import IO
 
+from miniet.clock import monotonic
 from miniet.embedded.pipe import Pipe
 from miniet.server.errors import StartError
 from miniet.system import keep_from_forks
 
 STOP_S_MAX = 30.0
 _KILL_GROUP = ("/bin/sh", "-c", "read line; kill -9 0")
+_POLL_S = 0.005
+
+
+def pause(seconds: float) -> None:
+    """Sleep without `time.sleep`, which a test may have mocked."""
+    threading.Event().wait(seconds)
 
 
 class Process:
@@ -84,11 +92,10 @@ class Process:
 
     def wait(self, timeout_s: float) -> bool:
         """Return whether the process ends within `timeout_s`."""
-        try:
-            self._popen.wait(timeout_s)
-        except subprocess.TimeoutExpired:
-            return False
-        return True
+        deadline_s = monotonic() + timeout_s
+        while self.is_running and monotonic() < deadline_s:
+            pause(_POLL_S)
+        return not self.is_running
 
     def end(self, number: signal.Signals = signal.SIGTERM) -> None:
         """Send a signal and wait; kill the process if it does not end in time."""

@@ -9,7 +9,6 @@ from typing import TYPE_CHECKING, Any, Literal, Self
 
 from miniet.embedded.arguments import to_seconds
 from miniet.embedded.controls import Controls
-from miniet.embedded.green import green_library
 from miniet.embedded.link import Link, Listeners, ServerLink
 from miniet.embedded.options import Options
 from miniet.embedded.own_clients import OwnClients
@@ -17,6 +16,7 @@ from miniet.embedded.security import Certificates
 from miniet.server.errors import NotRunningError, StartError
 from miniet.server.settings.config import Config
 from miniet.server.settings.keywords import DataDir
+from miniet.system import green_library
 
 if TYPE_CHECKING:
     from miniet.client.etcd import EtcdClient

@@ -11,7 +11,7 @@ import os
 import signal
 import socket
 import sys
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING
 
 from miniet.server.errors import RemovedError, StartError
@@ -48,9 +48,11 @@ _LOG_LEVELS = {
 _TEXT = "%(asctime)s %(levelname)s %(name)s: %(message)s"
 
 
-def run(config: Config) -> int:
+def run(config: Config, new_node: "Callable[..., Node] | None" = None) -> int:
     """Serve until SIGTERM, SIGINT or a failure.
 
+    Args:
+        new_node: replaces `Node`; the members of a `Cluster` add controls to it.
     Returns:
         The exit code: 0 after a signal or if the member was removed from the cluster,
             1 after a failure.
@@ -67,7 +69,9 @@ def run(config: Config) -> int:
     from miniet.server.node import NEW_EVENT_LOOP, Node
 
     data_dir = None if config.memory_only else config.data_path
-    server = Node(data_dir, config=config, stop_grace_s=config.request_timeout_s)
+    server = (new_node or Node)(
+        data_dir, config=config, stop_grace_s=config.request_timeout_s
+    )
     with asyncio.Runner(loop_factory=NEW_EVENT_LOOP) as runner:
         return runner.run(_serve(server, listening))
 

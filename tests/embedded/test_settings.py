@@ -139,8 +139,8 @@ def test_blocking_client_refuses_its_servers_loop():
 
 
 def test_cluster_explains_wrong_arguments():
-    with pytest.raises(miniet.ConfigError, match="does not accept tls="):
-        miniet.Cluster(3, tls=True)
+    with pytest.raises(miniet.ConfigError, match="does not accept snapshot="):
+        miniet.Cluster(3, snapshot="backup.db")
     with pytest.raises(miniet.ConfigError, match="flags must be a list"):
         miniet.Cluster(3, flags="--snapshot-count=5")
     with pytest.raises(ValueError, match="'infra1' is not a member"):

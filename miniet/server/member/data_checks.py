@@ -13,6 +13,7 @@ Source: etcd v3.6.14 server/etcdserver/corrupt.go.
 
 import asyncio
 import json
+from asyncio.tasks import sleep
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from http import HTTPStatus
 
@@ -70,7 +71,7 @@ class DataChecks:
     ) -> None:
         """Run a check every `period_s` seconds while this member leads."""
         while True:
-            await asyncio.sleep(period_s)
+            await sleep(period_s)
             if self._driver.engine.is_leader:
                 try:
                     await check()
@@ -113,7 +114,7 @@ class DataChecks:
             is_tie = wrong_at_compaction(own, others, self._own_id) == [WHOLE_CLUSTER]
             if not is_tie or len(_comparable(own, others)) == len(others):
                 break
-            await asyncio.sleep(pause_s)
+            await sleep(pause_s)
             again = await self._ask(own.revision)
             others = {**others, **_comparable(own, again)}
         return others

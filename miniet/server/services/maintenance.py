@@ -1,10 +1,9 @@
 """The service `etcdserverpb.Maintenance`."""
 
-import asyncio
 import hashlib
+from asyncio.tasks import sleep
 from collections.abc import Iterator
 from itertools import islice
-from time import monotonic
 
 from miniet.backend import (
     Backend,
@@ -13,6 +12,7 @@ from miniet.backend import (
     ReadTx,
 )
 from miniet.backend.hash import hash_buckets_steps
+from miniet.clock import monotonic
 from miniet.engine.alarms import alarm_name
 from miniet.engine.request_codec import encode_body
 from miniet.engine.requests import AlarmType, RequestKind
@@ -156,8 +156,8 @@ class MaintenanceService(Service):
         self, call: Call, request: rpc_pb2.DefragmentRequest
     ) -> rpc_pb2.DefragmentResponse:
         """Return free pages to the file system; the response has no header."""
-        while not await self._try_defragment():  # noqa: ASYNC110 (no event for it)
-            await asyncio.sleep(_BUSY_PAUSE_S)
+        while not await self._try_defragment():
+            await sleep(_BUSY_PAUSE_S)
         return rpc_pb2.DefragmentResponse()
 
     async def _try_defragment(self) -> bool:
@@ -201,8 +201,8 @@ class MaintenanceService(Service):
         if target != engine.leader_id:
             engine.peers.transfer_leader(target)
             self._driver.wake()
-        while engine.leader_id != target:  # noqa: ASYNC110 (as etcd does)
-            await asyncio.sleep(_TRANSFER_PAUSE_S)
+        while engine.leader_id != target:
+            await sleep(_TRANSFER_PAUSE_S)
         return rpc_pb2.MoveLeaderResponse()
 
     async def snapshot(

@@ -1,6 +1,7 @@
 """`Clients`: the open connections of a port, their limit, and how a stop ends them."""
 
 import asyncio
+from asyncio.tasks import sleep
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Final, Protocol
@@ -53,10 +54,16 @@ class Clients:
     def __init__(self, count_max: int) -> None:
         self.is_refusing = False
         """Whether `admit` refuses every connection."""
+        self.defer: Callable[[Callable[[], None]], None] | None = None
+        """If set, it gets the function that would serve each new connection."""
         self._count_max = count_max
         self._open: set[Client] = set()
         # While a stop waits, this event is set at each change; else None.
         self._changed: asyncio.Event | None = None
+
+    def connections(self) -> list[Client]:
+        """Return the open connections."""
+        return list(self._open)
 
     def admit(self, client: Client) -> bool:
         """Add a client; False: there are too many, and the caller must close it."""
@@ -85,7 +92,7 @@ class Clients:
         for client in list(self._open):
             client.abort()
         # Transports close their sockets in the next round of the event loop.
-        await asyncio.sleep(0)
+        await sleep(0)
 
     async def leave(self, grace_s: float) -> None:
         """Close all connections.

@@ -12,14 +12,15 @@ routes whose response may take for ever.
 """
 
 import asyncio
+from asyncio.tasks import sleep
 from collections.abc import AsyncGenerator
 from contextlib import aclosing
 from email.utils import formatdate
 from functools import lru_cache
 from http import HTTPStatus
-from time import time
 from typing import Final, cast
 
+from miniet.clock import time
 from miniet.server.http.access import Access, Headers
 from miniet.server.http.messages import Response, Routes, error_response
 from miniet.server.http.not_found import not_found
@@ -293,7 +294,7 @@ class HttpProtocol(asyncio.Protocol):
             try:
                 async for data in body:
                     self._write_part(data, takes_chunks)
-                    await asyncio.sleep(0)  # the generator itself may never wait
+                    await sleep(0)  # the generator itself may never wait
                     await self._can_write.wait()
                     self._stop_deadline()
             except asyncio.CancelledError:

@@ -12,6 +12,7 @@ import asyncio
 import os
 import socket
 import ssl
+from asyncio.tasks import sleep
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from dataclasses import dataclass
@@ -25,6 +26,7 @@ from miniet.server.transport.descriptors import connections_max
 from miniet.server.transport.listening import Listening
 from miniet.server.transport.tls import Tls
 from miniet.server.transport.tls_alerts import on_handshake_failure
+from miniet.system import keep_from_forks
 from miniet.terminal import get_logger
 
 logger = get_logger(__name__)
@@ -83,6 +85,9 @@ class PortProtocol(asyncio.Protocol):
             client: the client's address, for the log.
             tls: None: the connection does not use TLS.
         """
+        if self._clients.defer is not None:
+            self._clients.defer(partial(self.connect, connection, client, tls))
+            return
         if not self._clients.admit(self):
             connection.close()
             return
@@ -197,7 +202,7 @@ class _Listener:
 
     def __init__(self, listener: socket.socket, tls: Tls | None) -> None:
         listener.setblocking(False)
-        self._socket = listener
+        self._socket = keep_from_forks(listener)
         self._tls = tls
         self._pause: asyncio.TimerHandle | None = None
 
@@ -222,6 +227,7 @@ class _Listener:
         with suppress(OSError):  # the client has left
             # uvloop sets this itself; asyncio's loop sets it only for its own sockets.
             connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        keep_from_forks(connection)
         PortProtocol(self._choice).connect(connection, client, self._tls)
 
     def close(self) -> None:
@@ -287,4 +293,4 @@ class Port:
         """End all open streaming calls; clients may begin new ones."""
         self.clients.end_streams()
         # The tasks of the calls are cancelled in the next round of the event loop.
-        await asyncio.sleep(0)
+        await sleep(0)

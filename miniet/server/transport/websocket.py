@@ -6,6 +6,7 @@ handshake and the framing.
 """
 
 import asyncio
+from asyncio.tasks import sleep
 from collections.abc import Sequence
 from contextlib import aclosing
 from dataclasses import replace
@@ -132,7 +133,7 @@ class WebSocketProtocol(asyncio.Protocol):
         async with aclosing(body):
             async for line in body:
                 self._send(line)
-                await asyncio.sleep(0)  # the generator itself may never wait
+                await sleep(0)  # the generator itself may never wait
                 await self._can_write.wait()
 
     def _send(self, line: bytes) -> None:

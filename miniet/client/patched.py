@@ -1,0 +1,31 @@
+"""Keeps grpcio usable in a process whose clock or threads a test has replaced."""
+
+import sys
+import time
+
+from miniet.clock import time as real_time
+from miniet.system import green_library
+
+
+def grpc_timeout(seconds: float) -> float:
+    """Return the timeout that makes grpcio wait for `seconds` of real time.
+
+    grpcio adds a timeout to `time.time()`, and compares the sum with the real date.
+    Under freezegun, every call would time out immediately, or never.
+    """
+    return seconds + real_time() - time.time()
+
+
+def check_threads(feature: str) -> None:
+    """Raise `RuntimeError` if grpcio's background threads would block all others."""
+    library = green_library()
+    if library == "eventlet":
+        raise RuntimeError(
+            f"grpcio does not support {feature} under eventlet; use an HTTP client "
+            "such as etcd3gw"
+        )
+    if library == "gevent" and "grpc.experimental.gevent" not in sys.modules:
+        raise RuntimeError(
+            f"under gevent, grpcio supports {feature} only after "
+            "grpc.experimental.gevent.init_gevent(); call it after monkey-patching"
+        )

@@ -1,0 +1,164 @@
+"""`ApiLink`: the controls that etcd's own API allows, for a real etcd."""
+
+import os
+import ssl
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from dataclasses import asdict
+from functools import cached_property
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import TYPE_CHECKING, Any
+
+from miniet.cluster import status
+from miniet.embedded.link import Link
+from miniet.embedded.own_clients import OwnClients
+from miniet.embedded.process import Process
+from miniet.embedded.security import Users
+from miniet.errors import MinietError, RequestError
+from miniet.server.errors import NotRunningError, UnsupportedError
+from miniet.system import sync_file
+
+if TYPE_CHECKING:
+    from miniet.client import EtcdClient
+    from miniet.memory.capture import Capture
+
+
+class ApiLink(Link):
+    """Reaches a server over the network, as the default user of `clients`."""
+
+    def __init__(self, process: Process, url: str, clients: OwnClients) -> None:
+        self._process = process
+        self._api = _Api(process, url, clients)
+
+    @property
+    def is_open(self) -> bool:
+        return self._process.is_running
+
+    def call(self, name: str, /, *arguments: Any, **keywords: Any) -> Any:
+        method = getattr(self._api, name, None)
+        if method is None:
+            raise UnsupportedError(f"a real etcd has no {name}(); only miniet does")
+        try:
+            return method(*arguments, **keywords)
+        except MinietError as error:
+            # `ClientError` has a code, but importing it would bring grpcio along.
+            if not hasattr(error, "code"):
+                raise
+            raise RequestError(str(error)) from error
+
+    @contextmanager
+    def within(self, name: str, /, *arguments: Any, **keywords: Any) -> Iterator[Any]:
+        with self.call(name, *arguments, **keywords) as value:
+            yield value
+
+    def block(self, name: str, /, *arguments: Any, **keywords: Any) -> Any:
+        raise UnsupportedError(f"a real etcd has no {name}(); only miniet does")
+
+
+class _Api:
+    """The methods of `HostedServer` that need no access to the process."""
+
+    def __init__(self, process: Process, url: str, clients: OwnClients) -> None:
+        self._process = process
+        self._url = url
+        self._endpoint = url.partition("://")[2]
+        self._clients = clients
+        self._alarm_count = 0
+
+    @property
+    def _client(self) -> "EtcdClient":
+        if self._process.is_paused:
+            raise NotRunningError(f"{self._endpoint} is paused; call resume() first")
+        return self._clients.get(self._url, None, None)
+
+    @cached_property
+    def _tls(self) -> ssl.SSLContext | None:
+        is_tls = self._url.startswith("https:")
+        return self._client.credentials.tls() if is_tls else None
+
+    def load(self, data: Mapping[bytes, bytes], lease: int) -> None:
+        for key, value in data.items():
+            self._client.put(key, value, lease=lease)
+
+    def dump(self, prefix: bytes) -> dict[bytes, bytes]:
+        return {kv.key: kv.value for kv in self._client.range(prefix, prefix=True).kvs}
+
+    def delete(self, key: bytes, prefix: bool) -> int:
+        return self._client.delete(key, prefix=prefix)
+
+    def compact(self, revision: int | None) -> int:
+        if revision is None:
+            revision = self._client.range(b"\0").header.revision
+        self._client.compact(revision)
+        return revision
+
+    def save(self, path: Path) -> None:
+        with TemporaryDirectory(dir=path.parent) as directory:
+            partial = Path(directory, "snapshot")
+            with partial.open("wb") as file:
+                os.fchmod(file.fileno(), 0o600)
+                file.writelines(part.blob for part in self._client.snapshot())
+                file.flush()
+                sync_file(file.fileno())
+            os.replace(partial, path)
+
+    def capture(self, label: str) -> "Capture":
+        from miniet.evidence import read_capture
+
+        credentials, pid = self._client.credentials, self._process.pid
+        return read_capture(self._url, credentials=credentials, pid=pid, label=label)
+
+    @contextmanager
+    def no_space(self) -> Iterator[None]:
+        self._alarm("ACTIVATE")
+        self._alarm_count += 1
+        try:
+            yield
+        finally:
+            self._alarm_count -= 1
+            if not self._alarm_count and self._process.is_running:
+                self._alarm("DEACTIVATE")
+
+    def _alarm(self, action: str) -> None:
+        from miniet.pb import rpc_pb2
+
+        member_id = self._client.status().header.member_id
+        alarm = rpc_pb2.AlarmRequest(action=action, alarm="NOSPACE", memberID=member_id)
+        self._client.call("Maintenance/Alarm", alarm, rpc_pb2.AlarmResponse)
+
+    def is_tracing(self) -> bool:
+        return False
+
+    def member_status(self) -> dict[str, int] | None:
+        found = status.read_status(self._endpoint, self._tls)
+        return asdict(found) if found else None
+
+    def is_serving(self, timeout_s: float) -> bool:
+        return status.is_serving(self._endpoint, self._tls)
+
+    def advance_member(self, seconds: float) -> None:
+        raise UnsupportedError("a real etcd has no advance(); only miniet does")
+
+    def restore_member(self) -> None:
+        """Do nothing: its only fault is an alarm, which `cleanup` finds."""
+
+    def add_users(self, users: Users) -> str:
+
+        from miniet.client import ClientError
+        from miniet.pb import rpc_pb2
+
+        client, accepted = self._clients.get(self._url, "", ""), []
+        for name, password in users.passwords.items():
+            login = rpc_pb2.AuthenticateRequest(name=name, password=password)
+            try:
+                client.call("Auth/Authenticate", login, rpc_pb2.AuthenticateResponse)
+                accepted.append(name)
+            except ClientError as error:
+                if "authentication is not enabled" in str(error):
+                    for method, request in users.requests():
+                        # Each response has only a header.
+                        client.call(method, request, rpc_pb2.AuthEnableResponse)
+                    return "root"
+        users.adopt(accepted)
+        return users.default

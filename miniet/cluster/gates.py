@@ -1,0 +1,75 @@
+"""`Gates`: runs the `PeerGate`s of a cluster in a child process.
+
+In the test's process, they would stall under gevent whenever the test blocks, and its
+forked children would keep their connections open.
+"""
+
+import os
+import pickle
+import signal
+import socket
+import sys
+from collections.abc import Collection, Mapping
+from contextlib import suppress
+
+from miniet.cluster.gate import PeerGate
+from miniet.embedded.launch import python_command
+from miniet.embedded.pipe import Pipe
+from miniet.embedded.process import Process
+from miniet.server.errors import NotRunningError, StartError
+
+
+class Gates:
+    """The process with the gates."""
+
+    def __init__(self, ports: Mapping[int, int], process_group: int) -> None:
+        """Forward each advertised peer port to the port that its member listens on.
+
+        Raises:
+            StartError: a port is in use.
+        """
+        command = python_command("miniet.cluster.gates")
+        self._process = Process(command, process_group, has_pipe=True)
+        try:
+            if problem := self._ask(ports):
+                raise StartError(problem)
+        except BaseException:
+            self.close()
+            raise
+
+    def shut_out(self, senders: Mapping[int, Collection[str]]) -> None:
+        """Call `PeerGate.shut_out` for each advertised port."""
+        self._ask(senders)
+
+    def close(self) -> None:
+        """Stop listening, and drop all connections."""
+        self._process.end(signal.SIGKILL)
+
+    def _ask(self, request: object) -> object:
+        try:
+            return self._process.pipe.ask(request)
+        except OSError:
+            raise NotRunningError(
+                "the process that proxies the peer traffic has ended; call reset()"
+            ) from None
+
+
+def _serve(pipe: Pipe) -> None:
+    number, request = pipe.receive()
+    gates: dict[int, PeerGate] = {}
+    for port, member_port in pickle.loads(request).items():
+        try:
+            gates[port] = PeerGate(port, member_port)
+        except OSError as error:
+            pipe.send(f"cannot listen on peer port {port}: {error}", number)
+            return
+    while True:
+        pipe.send("", number)
+        number, request = pipe.receive()
+        for port, senders in pickle.loads(request).items():
+            gates[port].shut_out(senders)
+
+
+if __name__ == "__main__":
+    with suppress(OSError):  # the parent has ended
+        _serve(Pipe(socket.socket(fileno=os.dup(sys.stdin.fileno()))))
