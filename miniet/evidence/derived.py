@@ -6,6 +6,7 @@ It uses the same estimates as for a live server on another machine.
 import time
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
+from itertools import takewhile
 from typing import Any
 
 from miniet.evidence.endpoint.etcd_counts import SeenCounts, count
@@ -14,10 +15,10 @@ from miniet.evidence.endpoint.go_heap import go_memory
 from miniet.evidence.endpoint.health import parse_alarms
 from miniet.evidence.errors import EvidenceError
 from miniet.evidence.etcd_flags import Settings
-from miniet.evidence.logfiles.digest import ALARM_EVENTS
-from miniet.evidence.metrics import Metrics
+from miniet.evidence.logfiles.events import ALARM_EVENTS
+from miniet.evidence.metrics import Metrics, split_series
 from miniet.evidence.model import Evidence, MemberStatus
-from miniet.evidence.series import ALARM
+from miniet.evidence.series import ALARM, ALARMS, member_id_of
 from miniet.memory.capture import Capture, Source
 from miniet.memory.health import Alarm, Health
 from miniet.memory.process import ProcessMemory
@@ -172,16 +173,18 @@ def _status(metrics: Metrics, row: MemberStatus) -> Any:
 
 def _health(evidence: Evidence) -> Health | None:
     has_leader = evidence.metric("etcd_server_has_leader")
-    logged = () if evidence.status else tuple(_logged_alarms(evidence))
-    if evidence.status is None and has_leader is None:
-        member_id = evidence.identity.member_id
-        health = Health(alarms=logged, member_id=member_id, has_leader=None)
-        return health if logged else None
     errors = " ".join(evidence.status.errors) if evidence.status else ""
     for sample in evidence.metrics[-1:]:
         errors += " ".join(sample.by_label(ALARM, "alarm"))
+    stated = (*parse_alarms([errors]), *evidence.alarms, *_exported_alarms(evidence))
+    logged = () if evidence.status else tuple(_logged_alarms(evidence))
+    alarms = tuple(dict.fromkeys(stated)) or logged
+    if evidence.status is None and has_leader is None:
+        member_id = evidence.identity.member_id
+        health = Health(alarms=alarms, member_id=member_id, has_leader=None)
+        return health if alarms else None
     return Health(
-        alarms=tuple(parse_alarms([errors])) or logged,
+        alarms=alarms,
         member_id=evidence.identity.member_id,
         has_leader="no leader" not in errors
         if has_leader is None
@@ -189,10 +192,26 @@ def _health(evidence: Evidence) -> Health | None:
     )
 
 
+def _exported_alarms(evidence: Evidence) -> Iterator[Alarm]:
+    """Yield the alarms in the latest scrape."""
+    for series, value in (
+        evidence.metrics[-1].series.items() if evidence.metrics else ()
+    ):
+        if value and series.startswith(ALARMS):
+            labels = split_series(series)[1]
+            member = labels.get("server_id", "")
+            if labels.get("alarm_type") in ALARM_EVENTS:
+                yield Alarm(
+                    kind=labels["alarm_type"], member_id=member_id_of(member) or 0
+                )
+
+
 def _logged_alarms(evidence: Evidence) -> Iterator[Alarm]:
     """Yield the alarms that are still raised at the end of the log."""
     events = evidence.log.events if evidence.log else ()
     for alarm, kind in ALARM_EVENTS.items():
         changes = [each for each in events if each.kind in (kind, f"{kind}_cleared")]
-        if changes and changes[-1].kind == kind:
-            yield Alarm(kind=alarm, member_id=changes[-1].value or 0)
+        if raised := list(takewhile(lambda e: "cleared" not in e.kind, changes[::-1])):
+            # A rejected request does not name the member that raised the alarm.
+            member_id = next((each.value for each in raised if each.value), 0)
+            yield Alarm(kind=alarm, member_id=member_id)

@@ -11,5 +11,9 @@ class UnsupportedError(EvidenceError):
     """A file is not evidence of any supported kind. In a folder it is skipped."""
 
 
+class ForeignError(UnsupportedError):
+    """A file has a supported format, but describes a program other than a member."""
+
+
 class LimitError(EvidenceError):
     """An input exceeds a limit on size, expansion, nesting or number of files."""

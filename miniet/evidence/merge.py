@@ -1,14 +1,12 @@
 """Merges the parts of one member into one `Evidence`."""
 
-from collections import Counter
 from collections.abc import Sequence
 from dataclasses import fields, replace
-from itertools import pairwise
 from typing import Any, TypeVar
 
 from miniet.evidence.derived import with_capture
 from miniet.evidence.etcd_flags import TUNING, effective
-from miniet.evidence.logfiles.slow_requests import combined
+from miniet.evidence.logfiles.events import joined
 from miniet.evidence.metrics import STARTED, MetricSample
 from miniet.evidence.model import (
     Configuration,
@@ -28,7 +26,7 @@ from miniet.memory.prefix_table import KUBERNETES
 _Record = TypeVar("_Record")
 _TRUST = (
     Kind.ENDPOINT, Kind.PROCESS, Kind.CAPTURE, Kind.METRICS, Kind.STATUS, Kind.HEAP,
-    Kind.LOG, Kind.SETTINGS, Kind.DATA,
+    Kind.LOG, Kind.SETTINGS, Kind.DATA, Kind.NODE_LOG, Kind.ALARMS,
 )  # fmt: skip
 """What a server reports wins over what a file says it should do."""
 _EMBEDDERS = {
@@ -38,6 +36,8 @@ _EMBEDDERS = {
     "github.com/milvus-io/milvus/": "milvus",
     "github.com/openshift/microshift/": "microshift",
 }
+_COLLECTED = "go_memstats_last_gc_time_seconds"
+"""Go collects at least every two minutes, which dates a saved scrape."""
 _REGISTRIES = tuple(prefix.decode() for prefix in KUBERNETES)
 
 
@@ -53,7 +53,8 @@ def merge(parts: Sequence[Evidence]) -> Evidence:
         metrics=_samples(parts),
         history=_history(parts),
         heap=_heap([part.heap for part in ranked if part.heap], notes),
-        log=_log([part.log for part in parts if part.log], notes),
+        log=_log(parts, notes),
+        alarms=tuple(dict.fromkeys(each for part in parts for each in part.alarms)),
         configuration=_configuration(ranked, notes),
         keys=max(keys, key=lambda facts: facts.is_exact, default=None),
         context=_overlay([part.context for part in ranked]),
@@ -99,12 +100,16 @@ def _overlay(records: Sequence[_Record]) -> _Record:
 
 def _samples(parts: Sequence[Evidence]) -> tuple[MetricSample, ...]:
     timed = join([part.metrics for part in parts if part.history])
-    single = [each for part in parts if not part.history for each in part.metrics]
+    by_content = {
+        (each.time_s, frozenset(each.series.items())): each
+        for part in parts
+        if not part.history
+        for each in part.metrics
+    }
+    single = list(by_content.values())
     if not timed:
         return _in_order(single)
-    # Go collects at least every two minutes, which dates a saved scrape.
-    collected = "go_memstats_last_gc_time_seconds"
-    timed += (replace(s, time_s=s.time_s or s.get(collected)) for s in single)
+    timed += (replace(s, time_s=s.time_s or s.get(_COLLECTED)) for s in single)
     return tuple(sorted(timed, key=time_of))
 
 
@@ -136,32 +141,16 @@ def _heap(profiles: Sequence[HeapProfile], notes: list[str]) -> HeapProfile | No
     best = max(
         profiles, key=lambda each: (each.has_callers, each.has_in_use), default=None
     )
-    if best and len(profiles) > 1:
+    if best and any(each.stacks != best.stacks for each in profiles):
         notes.append(f"Of {len(profiles)} heap profiles, only {best.origin} was used.")
     return best
 
 
-def _log(digests: list[LogDigest], notes: list[str]) -> LogDigest | None:
-    if len(digests) <= 1:
-        return next(iter(digests), None)
-    digests.sort(key=lambda digest: digest.first_s or 0)
-    for old, new in pairwise(digest for digest in digests if digest.requests):
-        if old.last_s and new.first_s and new.first_s < old.last_s:
-            notes.append(
-                f"{old.origin} and {new.origin} overlap in time, so requests may be "
-                "counted twice or may belong to another member."
-            )
-    events = [event for digest in digests for event in digest.events]
-    return replace(
-        _overlay(digests[::-1]),
-        origin=", ".join(digest.origin for digest in digests),
-        line_count=sum(digest.line_count for digest in digests),
-        first_s=min(filter(None, (each.first_s for each in digests)), default=None),
-        last_s=max(filter(None, (each.last_s for each in digests)), default=None),
-        requests=combined(group for digest in digests for group in digest.requests),
-        events=tuple(sorted(events, key=lambda event: event.time_s or 0)),
-        event_counts=dict(sum((Counter(d.event_counts) for d in digests), Counter())),
-    )
+def _log(parts: Sequence[Evidence], notes: list[str]) -> LogDigest | None:
+    times = [origin.time_s for part in parts for origin in part.origins]
+    times += [part.metric(_COLLECTED) for part in parts]
+    latest_s = max(filter(None, times), default=None)
+    return joined([part.log for part in parts if part.log], latest_s, notes)
 
 
 def _configuration(ranked: Sequence[Evidence], notes: list[str]) -> Configuration:

@@ -16,6 +16,7 @@ from miniet.evidence.metrics import MetricSample
 from miniet.memory import records
 from miniet.memory.capture import Capture
 from miniet.memory.counts import Counts
+from miniet.memory.health import Alarm
 from miniet.memory.prefix_table import PrefixTable
 
 FORMAT = "miniet evidence"
@@ -32,8 +33,11 @@ class Kind(StrEnum):
     METRICS = "metrics"
     HEAP = "heap"
     LOG = "log"
+    NODE_LOG = "node log"
+    """The OOM kills in a log of the kernel or of systemd."""
     SETTINGS = "settings"
     STATUS = "status"
+    ALARMS = "alarms"
     CAPTURE = "capture"
 
 
@@ -59,6 +63,10 @@ class Identity:
     client_urls: Sequence[str] = ()
     instance: str = ""
     """The Prometheus instance, pod or container that a source names."""
+    pod: str = ""
+    namespace: str = ""
+    node: str = ""
+    """The host name, or the Kubernetes node."""
 
     @classmethod
     def of(cls, capture: Capture) -> Self:
@@ -151,6 +159,8 @@ class LogEvent:
     value: int | None = None
     """Revision of a compaction, index of a snapshot or log compaction, member ID
     of an alarm, or anonymous RSS in bytes at an OOM kill."""
+    stamp: str = ""
+    """The time as it was logged, if it has no year and no other source shows one."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -405,6 +415,8 @@ class Evidence:
     wal: WalFacts | None = None
     keys: KeyFacts | None = None
     status: MemberStatus | None = None
+    alarms: Sequence[Alarm] = ()
+    """From a saved alarm list. `Capture.health` has those of all sources."""
     context: Context = Context()
     notes: Sequence[str] = ()
     """What was skipped or assumed, as sentences for the user."""

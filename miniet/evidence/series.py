@@ -237,11 +237,15 @@ def is_of_member(sample: MetricSample) -> bool:
     return bool(sample.get("etcd_server_id")) or sample.get(*DATABASE) != 0
 
 
+def member_id_of(label: str) -> int | None:
+    """Parse the label `server_id`; None if it is invalid."""
+    return int(label, 16) if re.fullmatch("[0-9a-f]{1,16}", label) else None
+
+
 def identity_of(sample: MetricSample, instance: str = "") -> Identity:
     """Return the member that a sample describes."""
-    member = sample.label("etcd_server_id", "server_id")
     return Identity(
-        member_id=int(member, 16) if re.fullmatch("[0-9a-f]{1,16}", member) else None,
+        member_id=member_id_of(sample.label("etcd_server_id", "server_id")),
         version=sample.label("etcd_server_version", "server_version"),
         instance=instance,
     )

@@ -4,11 +4,12 @@ import os
 import re
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
+from pathlib import PurePath
 from typing import Any
 
 from miniet.client import ClientError
 from miniet.client.endpoint import split_endpoints
-from miniet.evidence.disk.files import read_path
+from miniet.evidence.disk.files import name_of, read_path
 from miniet.evidence.endpoint.live import read_endpoint
 from miniet.evidence.errors import EvidenceError
 from miniet.evidence.history.prometheus import Prometheus, read_prometheus
@@ -43,7 +44,9 @@ def collect(*sources: Source, **options: Any) -> Evidence:
         DataError: a database is damaged beyond reading.
     """
     settings = Options(**options)
-    first, *others = _members(_read(sources, settings, is_one_enough=True), settings)
+    first, *others = _members(
+        _read(sources, settings, is_one_enough=True), sources, settings
+    )
     if others:
         members = ", ".join(map(describe, (first, *others)))
         raise EvidenceError(
@@ -65,7 +68,7 @@ def collect_members(
     settings = Options(**options)
     parts = _read(sources, settings, is_one_enough=False)
     notes = _add_peers(parts, replace(settings, pid=None)) if cluster else []
-    first, *others = _members(parts, settings)
+    first, *others = _members(parts, sources, settings)
     return [first.with_notes(*notes), *others]
 
 
@@ -85,11 +88,21 @@ def is_path(source: Source) -> bool:
     return not _HOST_AND_PORT.match(source) and bool(_FILE_NAME.search(source))
 
 
-def _members(parts: Sequence[Evidence], options: Options) -> Iterator[Evidence]:
-    for member in map(merge, group_by_member(parts)):
+def _members(
+    parts: Sequence[Evidence], sources: Sequence[Source], options: Options
+) -> Iterator[Evidence]:
+    paths = [os.fspath(s) for s in sources if not isinstance(s, Prometheus)]
+    bundles = tuple(name_of(path) for path in paths if is_path(path))
+    names = {origin.name for part in parts for origin in part.origins[:1]}
+    named = {name for name in names if name in bundles or not _is_in(name, bundles)}
+    for member in map(merge, group_by_member(parts, named)):
         limit = options.memory_limit_bytes or member.configuration.memory_limit_bytes
         configuration = replace(member.configuration, memory_limit_bytes=limit)
         yield replace(member, configuration=configuration)
+
+
+def _is_in(name: str, bundles: Sequence[str]) -> bool:
+    return any(PurePath(name).is_relative_to(bundle) for bundle in bundles)
 
 
 def _read(

@@ -4,8 +4,10 @@ Archives are streamed. Only a database or a nested zip is copied to a temporary 
 names inside an archive are never used as paths.
 """
 
+import bz2
 import gzip
 import io
+import lzma
 import os
 import shutil
 import sys
@@ -13,35 +15,55 @@ import tarfile
 import tempfile
 import zipfile
 import zlib
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from dataclasses import replace
+from dataclasses import dataclass, replace
+from itertools import islice
 from pathlib import Path
 from typing import IO
 
 from miniet.errors import DataError
-from miniet.evidence.disk.streams import Meter, Stream
-from miniet.evidence.errors import EvidenceError, LimitError, UnsupportedError
-from miniet.evidence.formats.documents import DOCUMENT_BYTES_MAX, heap_part, read_text
+from miniet.evidence.disk.places import Place
+from miniet.evidence.disk.skipped import Skipped
+from miniet.evidence.disk.streams import ExhaustedError, Meter, Stream
+from miniet.evidence.errors import (
+    EvidenceError,
+    ForeignError,
+    LimitError,
+    UnsupportedError,
+)
+from miniet.evidence.formats import documents, signs
 from miniet.evidence.model import Evidence, Kind, Origin
 from miniet.evidence.options import Options
-from miniet.evidence.profiles.parser import parse_binary
+from miniet.evidence.profiles.parser import parse_binary, starts_like_profile
 from miniet.evidence.text import encoding_of
 
-FILES_MAX = 2000
+FILES_MAX = 250_000
 NESTING_MAX = 4
 SUPPORTED = (
     "miniet reads /metrics scrapes, heap profiles (binary, debug=1, pprof top), etcd "
     "logs, manifests and config files, `etcdctl endpoint status` output, miniet "
     "captures and recordings, Prometheus query_range results, "
-    "snapshots and data directories, also inside gzip, zip or tar archives"
+    "snapshots and data directories, also inside gzip, xz, bzip2, zip or tar archives"
 )
 _IF_BACKUP = "if this file is a backup, it is damaged or is not an etcd database"
 _MAGICS = (0xED0CDAED, 0xBEEFC0DE)
 """Of bbolt and LMDB, 16 bytes into each of the first two pages."""
 _MAGIC_OFFSETS = [page + 16 for page in (0, 4096, 16384, 65536)]
-_BUFFER_BYTES = 1 << 20
-_SKIPPED_SHOWN = 3
+_DECOMPRESSORS: dict[bytes, Callable[[IO[bytes]], io.BufferedIOBase]] = {
+    b"\x1f\x8b": lambda file: gzip.GzipFile(fileobj=file, mode="rb"),
+    b"\xfd7zXZ\0": lzma.LZMAFile,
+    **{b"BZh%d1AY&SY" % level: bz2.BZ2File for level in range(1, 10)},
+}
+_OTHER_ARCHIVES = {b"\x28\xb5\x2f\xfd": "zstd", b"7z\xbc\xaf": "7z", b"Rar!\x1a": "RAR"}
+_BUFFER_BYTES = 128 << 10
+_HEADER_COST_BYTES = 1024
+"""Reading a tar header takes as long as reading this much text."""
+
+
+def name_of(source: str) -> str:
+    """Return the name under which a path appears in origins and notes."""
+    return "stdin" if source == "-" else str(Path(os.path.expanduser(source)))
 
 
 def read_path(source: str, options: Options) -> list[Evidence]:
@@ -51,28 +73,27 @@ def read_path(source: str, options: Options) -> list[Evidence]:
         EvidenceError: it is missing, unsupported, invalid or too large.
         DataError: it is a damaged database.
     """
-    reader = _Reader(options)
-    if source == "-":
-        with _errors("stdin"):
-            reader.read_file(sys.stdin.buffer, "stdin", None)
-    else:
-        reader.read_path(Path(os.path.expanduser(source)))
-    notes = [f"Skipped {problem}." for problem in reader.problems[:_SKIPPED_SHOWN]]
+    reader, name = _Reader(options), name_of(source)
+    notes = []
+    try:
+        with _errors(name):
+            if source == "-":
+                reader.read_file(sys.stdin.buffer, name, None)
+            else:
+                reader.read_path(Path(name))
+    except EvidenceError as error:
+        if not reader.parts:
+            raise
+        notes.append(f"Skipped the rest of {error}.")
     if not reader.parts:
-        reason = reader.problems[0] if reader.problems else SUPPORTED
         raise UnsupportedError(
-            f"{source}: contains no data directory and no usable file; {reason}"
+            f"{source}: contains no data directory and no usable file; "
+            f"{reader.skipped.reason or SUPPORTED}"
         )
-    if more := reader.problems[_SKIPPED_SHOWN:]:
-        notes.append(
-            f"Skipped {len(more):,} more of the files in {source} as unreadable."
-        )
-    if names := reader.unsupported:
-        shown = ", ".join(names[:_SKIPPED_SHOWN]) + ", ..." * (
-            len(names) > _SKIPPED_SHOWN
-        )
-        notes.append(f"Skipped files of unsupported kinds ({len(names):,}): {shown}")
-    return [part.with_notes(*notes) for part in reader.parts]
+    notes += reader.skipped.notes(source)
+    # The result must not depend on the order of the files in an archive.
+    reader.parts.sort(key=lambda pair: pair[0])
+    return [part.with_notes(*notes) for _, part in reader.parts]
 
 
 @contextmanager
@@ -83,6 +104,7 @@ def _errors(name: str) -> Iterator[None]:
     except (
         EOFError,
         zlib.error,
+        lzma.LZMAError,
         gzip.BadGzipFile,
         zipfile.BadZipFile,
         tarfile.TarError,
@@ -104,104 +126,144 @@ def _errors(name: str) -> Iterator[None]:
         raise EvidenceError(f"{name}: {error}") from error
 
 
+@dataclass(frozen=True, slots=True)
+class _File:
+    """A file on disk, or one inside it."""
+
+    name: str
+    meter: Meter
+    is_named: bool
+    """The user named it; it was not found in a folder or an archive."""
+    path: Path | None = None
+    """None for a pipe, and for anything that is unpacked."""
+    depth: int = 0
+    packed_bytes: int = 0
+    """Size of the zip entry that holds it."""
+
+    def unpacked(self) -> "_File":
+        return replace(self, path=None, depth=self.depth + 1)
+
+    def entry(self, name: str, packed_bytes: int = 0) -> "_File":
+        return _File(
+            f"{self.name}/{name.removeprefix('./')}",
+            self.meter,
+            is_named=False,
+            depth=self.depth + 1,
+            packed_bytes=packed_bytes or self.packed_bytes,
+        )
+
+
 class _Reader:
-    """Collects the parts below one path."""
+    """Collects the parts below one path, each with the name of its file."""
 
     def __init__(self, options: Options) -> None:
-        self.parts: list[Evidence] = []
-        self.unsupported: list[str] = []
-        self.problems: list[str] = []
+        self.parts: list[tuple[str, Evidence]] = []
+        self.skipped = Skipped()
         self._options = options
         self._file_count = 0
+        self._done_bytes = self._total_bytes = 0
+        """Progress in a folder."""
 
-    def read_path(self, path: Path) -> None:
-        with _errors(str(path)):
-            if _is_member_data(path):
-                self.parts.append(self._data(path))
-            elif path.is_dir():
-                self._folder(path)
-            else:
-                with path.open("rb") as file:
-                    self.read_file(file, str(path), path if path.is_file() else None)
+    def read_path(self, path: Path, *, is_named: bool = True) -> None:
+        is_folder = path.is_dir()
+        if (is_named or is_folder) and _is_member_data(path):
+            self.parts.append((str(path), self._data(path)))
+        elif is_folder:
+            self._folder(path)
+        else:
+            with path.open("rb") as file:
+                on_disk = path if not is_named or path.is_file() else None
+                self.read_file(file, str(path), on_disk, is_named=is_named)
 
-    def read_file(self, file: IO[bytes], name: str, path: Path | None) -> None:
+    def read_file(
+        self, file: IO[bytes], name: str, path: Path | None, *, is_named: bool = True
+    ) -> None:
         """Read an open file; `path` is None for a pipe."""
-        size = path.stat().st_size if path else 0
-        meter = Meter(name, size, self._options.on_progress)
-        self._stream(Stream(file, meter.add_read), name, meter, 0, path)
+        meter = Meter(name, path.stat().st_size if path else 0, self._progress)
+        self._stream(Stream(file, meter.add_read), _File(name, meter, is_named, path))
+
+    def _progress(self, done_bytes: int, size_bytes: int) -> None:
+        total = self._total_bytes or size_bytes
+        self._options.on_progress(self._done_bytes + done_bytes, total)
 
     def _folder(self, folder: Path) -> None:
-        for path in sorted(folder.iterdir()):
-            is_folder = path.is_dir() and not path.is_symlink()
-            if not path.name.startswith(".") and (is_folder or path.is_file()):
-                with self._member(str(path)):
-                    self.read_path(path)
+        found = list(islice(self._walk(folder), FILES_MAX + 1))
+        self._total_bytes = sum(size for _, size in found)
+        for path, size in found:
+            self._count(str(folder))
+            with self._one_of_many(path, is_independent=True):
+                self.read_path(Path(path), is_named=False)
+            self._done_bytes += size
+            self._progress(0, 0)
 
-    @contextmanager
-    def _member(self, name: str) -> Iterator[None]:
-        """Read one of many files: a bad one is reported and skipped."""
+    def _walk(self, folder: Path) -> Iterator[tuple[str, int]]:
+        """Yield the files and data directories below a folder, with their sizes."""
+        with os.scandir(folder) as listing:
+            entries = sorted(listing, key=lambda entry: entry.name)
+        for entry in entries:
+            if entry.name.startswith("."):
+                continue
+            path = str(folder / entry.name)
+            with self._one_of_many(path):
+                if entry.is_file():
+                    yield path, entry.stat().st_size
+                elif entry.is_dir(follow_symlinks=False):
+                    is_data = _is_member_data(Path(path))
+                    yield from [(path, 0)] if is_data else self._walk(Path(path))
+
+    def _count(self, name: str) -> None:
         self._file_count += 1
         if self._file_count > FILES_MAX:
-            raise LimitError(
+            raise ExhaustedError(
                 f"{name}: contains more than {FILES_MAX:,} files; pass only etcd's "
                 "files"
             )
+
+    @contextmanager
+    def _one_of_many(
+        self, name: str, *, is_independent: bool = False
+    ) -> Iterator[None]:
+        """Skip a bad file, unless the archive around it cannot be read further."""
         try:
             with _errors(name):
                 yield
-        except LimitError:
-            raise
-        except UnsupportedError:
-            self.unsupported.append(name)
         except (EvidenceError, DataError) as error:
-            self.problems.append(str(error))
+            if isinstance(error, ExhaustedError) and not is_independent:
+                raise
+            self.skipped.add(name, error)
 
-    def _stream(
-        self,
-        stream: Stream,
-        name: str,
-        meter: Meter,
-        depth: int,
-        path: Path | None = None,
-    ) -> None:
-        if depth > NESTING_MAX:
+    def _stream(self, stream: Stream, at: _File) -> None:
+        if at.depth > NESTING_MAX:
             raise LimitError(
-                f"{name}: more than {NESTING_MAX} nested archives; unpack them first"
+                f"{at.name}: more than {NESTING_MAX} nested archives; unpack them first"
             )
         head, file = stream.head, io.BufferedReader(stream, _BUFFER_BYTES)
-        if head.startswith(b"\x1f\x8b"):
-            with gzip.open(file) as inner:
-                self._stream(Stream(inner, meter.add_unpacked), name, meter, depth + 1)
+        if magic := next(filter(head.startswith, _DECOMPRESSORS), None):
+            with _DECOMPRESSORS[magic](file) as inner:
+                self._stream(Stream(inner, at.meter.add_unpacked), at.unpacked())
         elif head.startswith(b"PK\x03\x04"):
-            with _on_disk(file, path) as copy:
-                self._zip(copy, name, meter, depth + 1)
+            with _on_disk(file, at.path) as copy:
+                self._zip(copy, at)
         elif head[257:263] in (b"ustar\0", b"ustar "):
-            self._tar(file, name, meter, depth + 1)
+            self._tar(file, at)
         elif any(
             int.from_bytes(head[n : n + 4], "little") in _MAGICS for n in _MAGIC_OFFSETS
         ):
-            with _on_disk(file, path) as copy:
-                self.parts.append(self._data(copy) if path else self._copy(copy, name))
-        elif parts := _parse(file, head, name):
-            self.parts += parts
-        elif head.startswith(b"404 page not found"):
-            raise UnsupportedError(
-                f"{name}: contains an HTTP 404 response; check the URL and download "
-                "it again. Heap profiles need etcd's --enable-pprof"
-            )
+            with _on_disk(file, at.path) as copy:
+                part = self._data(copy) if at.path else self._copy(copy, at.name)
+                self.parts.append((at.name, part))
         else:
-            problem = "unrecognized content" if head else "the file is empty"
-            if not head or b"\0\0\0\0" in head:
-                problem += f"; {_IF_BACKUP}"
-            raise UnsupportedError(f"{name}: {problem}; {SUPPORTED}")
+            self.parts += [(at.name, part) for part in _identified(stream, file, at)]
 
-    def _zip(self, path: Path, name: str, meter: Meter, depth: int) -> None:
+    def _zip(self, path: Path, at: _File) -> None:
         with zipfile.ZipFile(path) as archive:
+            done_bytes = 0
             for entry in archive.infolist():
                 if entry.is_dir() or entry.filename.startswith("__MACOSX/"):
                     continue
-                inside = f"{name}/{entry.filename}"
-                with self._member(inside):
+                self._count(at.name)
+                inside = at.entry(entry.filename, entry.compress_size)
+                with self._one_of_many(inside.name):
                     # zipfile bounds the output of one read only for deflate.
                     methods = (zipfile.ZIP_STORED, zipfile.ZIP_DEFLATED)
                     if entry.flag_bits & 1 or entry.compress_type not in methods:
@@ -210,21 +272,26 @@ class _Reader:
                             "compression method; unpack it first"
                         )
                     with archive.open(entry) as inner:
-                        self._stream(
-                            Stream(inner, meter.add_unpacked), inside, meter, depth
-                        )
+                        self._stream(Stream(inner, at.meter.add_unpacked), inside)
+                done_bytes += entry.compress_size
+                if at.path:
+                    self._progress(done_bytes, at.meter.size_bytes)
 
-    def _tar(self, file: IO[bytes], name: str, meter: Meter, depth: int) -> None:
-        with tarfile.open(fileobj=file, mode="r|") as archive:
-            for entry in archive:
-                inside = f"{name}/{entry.name}"
-                with self._member(inside):
-                    if entry.isfile() and (inner := archive.extractfile(entry)):
+    def _tar(self, file: IO[bytes], at: _File) -> None:
+        # The default block size would cost a Python call for every 10 KiB.
+        with tarfile.open(fileobj=file, mode="r|", bufsize=_BUFFER_BYTES) as archive:
+            while entry := archive.next():
+                archive.members.clear()  # type: ignore[attr-defined]
+                if not entry.isfile():
+                    at.meter.text_counter(at.name)(_HEADER_COST_BYTES)
+                    continue
+                self._count(at.name)
+                inside = at.entry(entry.name)
+                with self._one_of_many(inside.name):
+                    if inner := archive.extractfile(entry):
                         # Only a sparse file is larger than its bytes in the archive.
-                        meter.add_unpacked(entry.size * entry.issparse())
-                        self._stream(
-                            Stream(inner, lambda _: None), inside, meter, depth
-                        )
+                        at.meter.add_unpacked(entry.size * entry.issparse())
+                        self._stream(Stream(inner, lambda _: None), inside)
 
     def _data(self, path: Path) -> Evidence:
         try:
@@ -271,17 +338,61 @@ def _has_raft_files(member: Path) -> bool:
     return any(member.glob("snap/*-*.snap")) or any(member.glob("wal/*-*.wal"))
 
 
-def _parse(file: IO[bytes], head: bytes, name: str) -> list[Evidence]:
+def _identified(stream: Stream, file: IO[bytes], at: _File) -> list[Evidence]:
+    """Parse a file that is no archive or database, and add what its path shows."""
+    place, head, name = Place.of(at.name), stream.head, at.name
     encoding = encoding_of(head)
-    if not encoding:
-        return heap_part(parse_binary(file.read(DOCUMENT_BYTES_MAX), name))
+    is_other = place.is_other_container and not at.is_named
+    # If a container runs etcd, its log shows that from the first line on.
+    if is_other and not signs.may_be_log(head.decode(encoding or "latin-1", "replace")):
+        raise ForeignError(
+            f"{name}: this is the log of the container {place.container}"
+        )
+    if encoding:
+        stream.listeners.append(at.meter.text_counter(name, at.packed_bytes))
+    parts = _text(file, encoding, head, at) if encoding else _binary(file, head, name)
+    if not parts:
+        raise _unsupported(head, name)
+    if not at.is_named and not (parts := list(filter(place.admits, parts))):
+        raise ForeignError(f"{name}: this file is not from a member")
+    return list(map(place.identify, parts))
+
+
+def _binary(file: IO[bytes], head: bytes, name: str) -> list[Evidence]:
+    if not starts_like_profile(head):
+        return []
+    data = file.read(documents.DOCUMENT_BYTES_MAX + 1)
+    if len(data) > documents.DOCUMENT_BYTES_MAX:
+        raise documents.TooLargeError(name)
+    return documents.heap_part(parse_binary(data, name))
+
+
+def _text(file: IO[bytes], encoding: str, head: bytes, at: _File) -> list[Evidence]:
+    text = io.TextIOWrapper(file, encoding, errors="replace")
     try:
-        return read_text(io.TextIOWrapper(file, encoding, errors="replace"), name)
-    except ValueError:
+        return documents.read_text(text, at.name, is_named=at.is_named)
+    except (ValueError, documents.TooLargeError):
         # Leading zeros pass as text, because a log that was rotated in place has them.
         if head.startswith(bytes(512)):
             return []
         raise
+
+
+def _unsupported(head: bytes, name: str) -> EvidenceError:
+    if magic := next(filter(head.startswith, _OTHER_ARCHIVES), None):
+        return EvidenceError(
+            f"{name}: {_OTHER_ARCHIVES[magic]} archives are not supported; unpack it "
+            "first"
+        )
+    if head.startswith(b"404 page not found"):
+        return UnsupportedError(
+            f"{name}: contains an HTTP 404 response; check the URL and download "
+            "it again. Heap profiles need etcd's --enable-pprof"
+        )
+    problem = "unrecognized content" if head else "the file is empty"
+    if not head or b"\0\0\0\0" in head:
+        problem += f"; {_IF_BACKUP}"
+    return UnsupportedError(f"{name}: {problem}; {SUPPORTED}")
 
 
 @contextmanager

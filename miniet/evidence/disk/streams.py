@@ -12,6 +12,13 @@ INPUT_BYTES_MAX = 32 << 30
 EXPANSION_MAX = 200
 FREE_EXPANSION_BYTES = 512 << 20
 """Output up to this size may expand at any ratio: databases contain runs of zeros."""
+FREE_TEXT_BYTES = 32 << 20
+"""The same for one text, which takes a hundred times longer to read."""
+_TEXT_BOMBS_MAX = 2
+
+
+class ExhaustedError(LimitError):
+    """A source has reached a limit, so the rest of it cannot be read either."""
 
 
 @dataclass(slots=True)
@@ -24,6 +31,7 @@ class Meter:
     on_progress: Callable[[int, int], None]
     read_bytes: int = 0
     unpacked_bytes: int = 0
+    text_bytes: int = 0
 
     def add_read(self, size: int) -> None:
         """Count bytes of the file itself."""
@@ -36,18 +44,44 @@ class Meter:
         self.unpacked_bytes += size
         self._check()
 
+    def text_counter(self, name: str, packed_bytes: int = 0) -> Callable[[int], None]:
+        """Return a function that counts the bytes of the text that is read next.
+
+        Args:
+            packed_bytes: the size of the text's zip entry, which is read out of order.
+        """
+        read_before, text_before = self.read_bytes - packed_bytes, self.text_bytes
+
+        def add(size: int) -> None:
+            self.text_bytes += size
+            packed = max(self.size_bytes, self.read_bytes)
+            if _is_bomb(self.text_bytes, packed, _TEXT_BOMBS_MAX + 1):
+                raise ExhaustedError(_expands(self.name))
+            if _is_bomb(self.text_bytes - text_before, self.read_bytes - read_before):
+                raise LimitError(_expands(name))
+
+        return add
+
     def _check(self) -> None:
         packed = max(self.size_bytes, self.read_bytes)
         if max(packed, self.unpacked_bytes) > INPUT_BYTES_MAX:
-            raise LimitError(
+            raise ExhaustedError(
                 f"{self.name}: the input is larger than the limit of "
                 f"{INPUT_BYTES_MAX >> 30} GiB; pass only the relevant part"
             )
         if self.unpacked_bytes > max(FREE_EXPANSION_BYTES, EXPANSION_MAX * packed):
-            raise LimitError(
-                f"{self.name}: the archive expands to more than {EXPANSION_MAX} times "
-                "its size; if you trust the archive, unpack it first"
-            )
+            raise ExhaustedError(_expands(self.name))
+
+
+def _is_bomb(text_bytes: int, packed_bytes: int, count: int = 1) -> bool:
+    return text_bytes > count * FREE_TEXT_BYTES + EXPANSION_MAX * packed_bytes
+
+
+def _expands(name: str) -> str:
+    return (
+        f"{name}: the archive expands to more than {EXPANSION_MAX} times its size; if "
+        "you trust the archive, unpack it first"
+    )
 
 
 class Stream(io.RawIOBase):
@@ -57,7 +91,8 @@ class Stream(io.RawIOBase):
         self, source: IO[bytes] | io.BufferedIOBase, on_read: Callable[[int], None]
     ) -> None:
         self._source = source
-        self._on_read = on_read
+        self.listeners = [on_read]
+        """Called with the size of each read."""
         self.head = self._pending = source.read(HEAD_BYTES)
 
     def readable(self) -> bool:
@@ -67,5 +102,6 @@ class Stream(io.RawIOBase):
         data = self._pending[: len(buffer)] or self._source.read(len(buffer))
         self._pending = self._pending[len(data) :]
         buffer[: len(data)] = data
-        self._on_read(len(data))
+        for listener in self.listeners:
+            listener(len(data))
         return len(data)

@@ -21,6 +21,7 @@ from miniet.evidence.endpoint.etcd_server import EtcdServer, scrape
 from miniet.evidence.endpoint.go_heap import go_memory, read_profile
 from miniet.evidence.endpoint.key_pages import Budget, KeyReader
 from miniet.evidence.endpoint.pages import Pages
+from miniet.evidence.errors import ForeignError
 from miniet.evidence.formats.scrapes import parse_scrapes
 from miniet.evidence.formats.status import status_of
 from miniet.evidence.key_sizes import KeyTally
@@ -127,7 +128,7 @@ def _read_pages(endpoint: Endpoint, options: Options, error: ClientError) -> Evi
     pages = Pages(endpoint, options.credentials)
     url = f"{endpoint.url}/metrics"
     text, parts = pages.read("/metrics", _FALLBACK_TIMEOUT_S) or "", []
-    with suppress(ValueError):
+    with suppress(ValueError, ForeignError):
         parts = parse_scrapes(text, url)
     if len(parts) != 1 or not parts[0].identity.version:
         if _PROMETHEUS.search(text):

@@ -1,7 +1,10 @@
 """Parses saved text other than logs and profiles.
 
 documents  detects the kind of a text and calls its parser
+signs      rules out most files of a bundle before that
 scrapes    `/metrics`
-manifests  pods, unit files, config files and command lines
+manifests  pods, Helm values, unit files, config files and command lines
+described  kubectl's text output
 status     `etcdctl endpoint status`
+alarms     `etcdctl alarm list`
 """

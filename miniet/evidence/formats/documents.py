@@ -1,19 +1,22 @@
 """Detects the kind of a text by its content, and hands it to that kind's parser."""
 
-import io
 import json
-from collections.abc import Iterator
+import re
+from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from itertools import chain
 from pathlib import Path
 from typing import Any, TextIO
 
-from miniet.evidence.formats import manifests, status
+from miniet.evidence.errors import ForeignError, LimitError
+from miniet.evidence.formats import alarms, manifests, signs, status
+from miniet.evidence.formats.described import parse_described
 from miniet.evidence.formats.scrapes import parse_scrapes
 from miniet.evidence.history import query_range, recording
 from miniet.evidence.logfiles.digest import read_log
 from miniet.evidence.model import FORMAT, Evidence, HeapProfile, Identity, Kind, Origin
 from miniet.evidence.profiles.parser import parse_text, parse_top
+from miniet.evidence.profiles.programs import is_of_other_program
 from miniet.evidence.text import clean, encoding_of, json_documents
 from miniet.memory import capture
 
@@ -21,15 +24,30 @@ DOCUMENT_BYTES_MAX = 32 << 20
 """Limit for everything that is not streamed, as logs and databases are."""
 LINE_BYTES_MAX = 64 << 10
 """A longer log line is skipped."""
-_PROBE_BYTES = 1 << 20
+_BLOCK_BYTES = 1 << 20
+_MANIFEST = re.compile(r'(?:---\s+|\{\s*")?(?:apiVersion|kind)"? ?:')
 _OF_REPORTS = {"product", "profile"}
 
 
-def read_text(file: TextIO, name: str) -> list[Evidence]:
+class TooLargeError(LimitError):
+    """A file is too large to be parsed whole."""
+
+    def __init__(self, name: str) -> None:
+        super().__init__(
+            f"{name}: the file is larger than {DOCUMENT_BYTES_MAX >> 20} MiB, which is "
+            "supported only for etcd logs and databases; pass only the relevant part"
+        )
+
+
+def read_text(file: TextIO, name: str, *, is_named: bool = True) -> list[Evidence]:
     """Return the parts in a text; none if its kind is unknown.
 
+    Args:
+        is_named: the user named the file. Other files are parsed only if they have
+            one of the `signs`.
     Raises:
-        ValueError: the kind is known, but the text is invalid or too large.
+        ValueError: the kind is known, but the text is invalid.
+        EvidenceError: the text is too large, or describes another program.
     """
     text = file.readline(LINE_BYTES_MAX)
     if recording.is_recording(text):
@@ -41,17 +59,50 @@ def read_text(file: TextIO, name: str) -> list[Evidence]:
                 "recordings, pass each recording as its own file"
             )
         return recording.parse_recording(text.splitlines(), name)
-    for size in (_PROBE_BYTES, DOCUMENT_BYTES_MAX):
-        text += file.read(size - len(text))
-        if len(text) < size:
-            return _parse(text, name)
-        text += file.readline(LINE_BYTES_MAX)
-        if read_log(_lines(_reopened(text)), name):
-            return read_log(chain(_lines(_reopened(text)), _lines(file)), name)
-    raise ValueError(
-        f"the file is larger than {DOCUMENT_BYTES_MAX >> 20} MiB, which is supported "
-        "only for etcd logs and databases; pass only the relevant part"
+    text += file.read(_BLOCK_BYTES)
+    if len(text) >= _BLOCK_BYTES:
+        return _read_blocks(_blocks(text, file), name, is_named=is_named)
+    is_likely = is_named or (
+        signs.may_be_log(text)
+        or signs.may_be_document(text)
+        or bool(manifests.UNIT.search(name))
     )
+    return _parse(text, name, is_named=is_named) if is_likely else []
+
+
+def _blocks(block: str, file: TextIO) -> Iterator[str]:
+    while block:
+        yield block + file.readline(LINE_BYTES_MAX)
+        block = file.read(_BLOCK_BYTES)
+
+
+def _read_blocks(blocks: Iterator[str], name: str, *, is_named: bool) -> list[Evidence]:
+    """Stream a large text as a log from etcd's first line on, or parse it whole."""
+    first = next(blocks)
+    is_manifest = _is_manifest(first)
+    is_document = is_manifest or signs.starts_like_document(first)
+    kept, size = [], 0
+    for block in chain([first], blocks):
+        is_probed = not (is_document if size else is_manifest)
+        if is_probed and signs.may_be_log(block) and read_log(_lines([block]), name):
+            return read_log(_lines(chain([block], blocks)), name)
+        size += len(block)
+        if size <= DOCUMENT_BYTES_MAX:
+            kept.append(block)
+        elif is_document:
+            break
+    if size > DOCUMENT_BYTES_MAX:
+        if is_named or (is_document and signs.may_be_document(first)):
+            raise TooLargeError(name)
+        return []
+    if not (is_named or any(map(signs.may_be_document, kept))):
+        return []
+    return _parse("".join(kept), name, is_named=is_named)
+
+
+def _is_manifest(text: str) -> bool:
+    """Detect Kubernetes objects: the status of a pod may quote the end of its log."""
+    return bool(_MANIFEST.match(text.lstrip()))
 
 
 def load_json(path: Path) -> Any:
@@ -70,26 +121,29 @@ def load_json(path: Path) -> Any:
 
 
 def heap_part(profile: HeapProfile | None) -> list[Evidence]:
-    """Return the part for a parsed profile, if there is one."""
+    """Return the part for a parsed profile, if there is one.
+
+    Raises:
+        ForeignError: the profile is that of another program.
+    """
     if profile is None:
         return []
+    if is_of_other_program(profile):
+        raise ForeignError(
+            f"{profile.origin}: this is the heap profile of another program; fetch "
+            "/debug/pprof/heap from an etcd member"
+        )
     part = Evidence.part(Kind.HEAP, profile.origin, profile.time_s)
     return [replace(part, heap=profile)]
 
 
-def _reopened(text: str) -> TextIO:
-    # StringIO would take four bytes per character.
-    return io.TextIOWrapper(io.BytesIO(text.encode()), encoding="utf-8")
+def _lines(blocks: Iterable[str]) -> Iterator[str]:
+    for block in blocks:
+        for line in block.split("\n"):
+            yield line[:LINE_BYTES_MAX]
 
 
-def _lines(file: TextIO) -> Iterator[str]:
-    while line := file.readline(LINE_BYTES_MAX):
-        yield line
-        while len(line) == LINE_BYTES_MAX and not line.endswith("\n"):
-            line = file.readline(LINE_BYTES_MAX)
-
-
-def _parse(raw: str, name: str) -> list[Evidence]:
+def _parse(raw: str, name: str, *, is_named: bool) -> list[Evidence]:
     text = clean(raw)
     parts: list[Evidence] = []
     invalid, responses = None, []
@@ -110,20 +164,28 @@ def _parse(raw: str, name: str) -> list[Evidence]:
     parts += parse_scrapes(text, name)
     parts += heap_part(parse_text(text, name) or parse_top(text, name))
     parts += status.parse_status_text(text, name)
-    parts += manifests.parse_described(text, name)
-    parts += read_log(_lines(_reopened(text)), name)
+    parts += alarms.parse_alarm_text(text, name)
+    is_manifest = _is_manifest(text)
+    if not is_manifest:
+        parts += parse_described(text, name) + read_log(_lines([text]), name)
     if parts:
         return parts
-    if not invalid and (parts := read_log(_log_records(text), name)):
+    if not (invalid or is_manifest) and (parts := read_log(_log_records(text), name)):
         return parts
     if invalid and text.lstrip().startswith(("{", "[")):
         raise ValueError(invalid)
     for document in manifests.load_yaml(text):
         parts += manifests.parse_manifest(document, name)
-    if parts or "containers:" in text or "services:" in text:
+    if (
+        parts
+        or "containers:" in text
+        or "services:" in text
+        or (is_manifest and not is_named)
+    ):
         return parts
     # The command after a prompt counts only if nothing else does.
-    return manifests.parse_commands(text, name) or manifests.parse_commands(raw, name)
+    parts = manifests.parse_commands(text, name, is_named=is_named)
+    return parts or manifests.parse_commands(raw, name, is_named=is_named)
 
 
 def _log_records(text: str) -> Iterator[str]:
@@ -150,6 +212,8 @@ def _parse_json(document: Any, name: str) -> list[Evidence]:
         )
     if "msg" in head:  # a log line
         return []
-    return status.parse_status_json(document, name) or manifests.parse_manifest(
-        document, name
+    return (
+        status.parse_status_json(document, name)
+        or alarms.parse_alarm_json(document, name)
+        or manifests.parse_manifest(document, name)
     )

@@ -1,7 +1,8 @@
 """Finds etcd's settings in the files that configure it.
 
-These are Kubernetes manifests, Compose files, etcd's own configuration file, systemd
-units, environment files and command lines. Files that they name are never opened.
+These are Kubernetes manifests, Helm values, Compose files, `docker inspect`, etcd's own
+configuration file, systemd units, environment files and command lines. Files that they
+name are never opened.
 """
 
 import re
@@ -22,7 +23,18 @@ _IMAGE = re.compile(r"(?:^|[/-])etcd(?:-a\w+64)?(?:$|@|:v?(3\.\d+(?:\.\d+)?)?)")
 _COMMAND = re.compile(r"(?:^|[\s/=])etcd(?:\.exe)?[ \t]+(--?[a-z].*)", re.MULTILINE)
 _FLAG_LINE = re.compile(r"^[ \t]*(?:- +)?([\"']?--[a-z].*)", re.MULTILINE)
 _ASSIGNMENT = re.compile(r"(ETCD_[A-Z0-9_]+|GOGC|GOMEMLIMIT|GODEBUG)=(.*)")
-_UNIT_LIMIT = re.compile(r"^Memory(?:Max|Limit)=(\S+)", re.MULTILINE)
+_UNIT_LIMIT = re.compile(r"^Memory(?:Max|Limit) ?= ?(\S+)", re.MULTILINE)
+UNIT = re.compile(r"(?<![\w.-])etcd\d?(?:-member|@[\w.-]*)?\.service\b")
+_DOCKER_RUN = re.compile(r"\b(?:docker|podman|nerdctl) +(?:container +)?run +(.*)")
+_NO_MEMBER = re.compile(r"\b(?:grpc-proxy|gateway) +start\b")
+_TOOL = re.compile(r"\betcd(?:ctl|utl)\b")
+_STARTS_ETCD = re.compile(r"(?m)(?:^|[\s/;])etcd[ \t]*(?:$|[ \t](?:--?[a-z]|\"?\$))")
+_DISTINCTIVE = KEPT - {"name", "data-dir", "wal-dir", "enable-pprof", "auth-token"}
+"""Flags that other programs do not have."""
+_HELM_VALUES = {
+    "autoCompactionMode": "ETCD_AUTO_COMPACTION_MODE",
+    "autoCompactionRetention": "ETCD_AUTO_COMPACTION_RETENTION",
+}
 _QUANTITY = re.compile(r"(\d+(?:\.\d+)?(?:[eE]\d\d?)?) ?([kKmMgGtT]?)(i?)[bB]?")
 
 
@@ -33,7 +45,7 @@ def load_yaml(text: str) -> list[Any]:
         ValueError: the text is a manifest or configuration file, but cannot be read.
     """
     if not re.search(
-        rf"(?m)^[ -]*[\"']?(?:image|{'|'.join(KEPT - {'name'})})[\"']? *:", text
+        rf"(?m)^[ -]*[\"']?(?:image|etcd|{'|'.join(_DISTINCTIVE)})[\"']? *:", text
     ):
         return []
     if len(text) > YAML_BYTES_MAX:
@@ -54,15 +66,18 @@ def load_yaml(text: str) -> list[Any]:
 
 def parse_manifest(document: Any, name: str) -> list[Evidence]:
     """Return one part per etcd that a YAML or JSON document configures."""
-    if isinstance(document, dict) and document.keys() & KEPT - {"name"}:
+    if isinstance(document, dict) and document.keys() & _DISTINCTIVE:
         return [_part(name, replace(Settings.of_document(document), config_file=name))]
-    parts = []
+    parts = _helm(document, name)
     for owner in mappings(document):
         spec, services = owner.get("spec"), owner.get("services")
         if isinstance(spec, dict):
-            for container in filter(_runs_etcd, spec.get("containers") or ()):
-                parts.append(_pod(owner, container, name))
-                break  # sidecars often use etcd's image
+            found = list(filter(_runs_etcd, spec.get("containers") or ()))
+            # Sidecars often use etcd's image.
+            found.sort(key=lambda container: container.get("name") != "etcd")
+            parts += (_pod(owner, container, name) for container in found[:1])
+        elif isinstance(owner.get("HostConfig"), dict):
+            parts += _inspected(owner, name)
         elif isinstance(services, dict):
             parts += (
                 _service(each, name) for each in services.values() if _runs_etcd(each)
@@ -70,51 +85,55 @@ def parse_manifest(document: Any, name: str) -> list[Evidence]:
     return parts
 
 
-def parse_described(text: str, name: str) -> list[Evidence]:
-    """Read the output of `kubectl describe pod`."""
-    parts = []
-    for pod in re.split(r"(?m)^Name: +", text)[1:]:
-        section = _first(r"^Containers: *\n((?: .*\n?)+)", pod)
-        for block in re.split(r"(?m)^  (?=\S)", section)[1:]:
-            own = block.partition(":")[0]
-            variables = re.findall(r"(?m)^ {6}([A-Z][A-Z\d_]+): +(\S+)", block)
-            words = re.findall(r"(?:Command|Args): *\n((?: {6}.*\n)+)", block)
-            limit = _first(r"Limits: *\n(?: {6}.*\n)*? {6}memory: +(\S+)", block)
-            container = {
-                "name": own,
-                "image": _first(r"^ +Image: +(\S+)", block),
-                "command": "".join(words).split(),
-                "env": [
-                    {"name": key, "value": value}
-                    for key, value in variables
-                    if value[0] not in "(<"
-                ],
-                "envFrom": [],  # references are not resolved in this output
-                "resources": {"limits": {"memory": limit}},
-            }
-            status = {
-                "name": own,
-                "restartCount": _first(r"Restart Count: +(\d+)", block) or 0,
-                "lastState": {"terminated": {"reason": _first("(OOMKilled)", block)}},
-            }
-            if _runs_etcd(container):
-                labels = {"tier": _first(r"\btier=(\S+)", pod)}
-                document = {
-                    "metadata": {"name": pod.split()[0], "labels": labels},
-                    "status": {"containerStatuses": [status]},
-                }
-                parts.append(_pod(document, container, name))
-                break
-    return parts
+def _helm(document: Any, name: str) -> list[Evidence]:
+    """Read the values of an etcd chart, or of a chart that depends on one."""
+    if not isinstance(document, dict) or "kind" in document:
+        return []
+    values = document
+    if not _IMAGE.search(_scalar(_at(document, "image", "repository"))):
+        values = document.get("etcd", {})
+        if not _at(values, "resources") or str(values.get("enabled")) == "false":
+            return []
+    variables = {
+        _scalar(each.get("name")): _scalar(each.get("value", "$"))
+        for each in mappings(values.get("extraEnvVars"))
+    }
+    variables |= {
+        _HELM_VALUES[k]: _scalar(values[k]) for k in _HELM_VALUES if k in values
+    }
+    settings = replace(Settings.read([], variables, lambda _: None), is_whole=False)
+    limit = _at(values, "resources", "limits", "memory")
+    return [_limited(_part(name, settings, variables), name, limit, is_kubernetes=True)]
 
 
-def _first(pattern: str, text: str) -> str:
-    found = re.search(pattern, text, re.MULTILINE)
-    return found[1] if found else ""
+def _inspected(record: Mapping[str, Any], name: str) -> list[Evidence]:
+    """Read a container in the output of `docker inspect`."""
+    service = {
+        "image": _at(record, "Config", "Image"),
+        "command": [record.get("Path"), *(record.get("Args") or ())],
+        "environment": _at(record, "Config", "Env"),
+        "mem_limit": _at(record, "HostConfig", "Memory"),
+    }
+    if not _runs_etcd(service):
+        return []
+    part = _service(service, name)
+    was_killed = _at(record, "State", "OOMKilled") is True
+    configuration = replace(part.configuration, was_oom_killed=was_killed)
+    return [replace(part, configuration=configuration)]
 
 
-def parse_commands(text: str, name: str) -> list[Evidence]:
-    """Read a unit file, an environment file, command lines or a list of flags."""
+def parse_commands(text: str, name: str, *, is_named: bool = True) -> list[Evidence]:
+    """Read a unit file, an environment file, command lines or a list of flags.
+
+    Args:
+        is_named: the user named the file, so a drop-in that names no unit is etcd's.
+    """
+    # `systemctl cat` starts with the path; `systemctl show` has an ID and no sections.
+    is_shown = bool(re.search(rf"(?m)^Id={UNIT.pattern}", text))
+    paths = " ".join([name, *re.findall(r"(?m)^# /.*", text)])
+    is_own_unit = bool(UNIT.search(paths)) or (
+        is_named and ".service" not in paths and "ExecStart" not in text
+    )
     text = re.sub(r"(?m)^[ \t]*[#;].*\n?", "", text)
     text = re.sub(r"\\[ \t]*\n", " ", text)
     variables = {
@@ -124,29 +143,50 @@ def parse_commands(text: str, name: str) -> list[Evidence]:
         if (found := _ASSIGNMENT.fullmatch(word))
     }
     commands = _COMMAND.findall(text)
+    needed = KEPT if commands or variables else _DISTINCTIVE
     if len(commands) <= 1:
         commands = ["\n".join([*commands, *_FLAG_LINE.findall(text)])]
-    is_unit = "[Service]" in text
-    limit = _UNIT_LIMIT.search(text)
+    is_unit = "[Service]" in text or is_shown
+    limits = _UNIT_LIMIT.findall(text) if is_unit else []
+    limits += _docker_limits(text)
     parts = []
     for command in commands:
         settings = Settings.read(_words(command), variables, lambda _: None)
-        if settings.config_file or settings.values.keys() & KEPT:
+        has_own_limit = limits and (not is_unit or is_own_unit or is_shown)
+        is_configured = settings.config_file and needed is KEPT
+        if is_configured or settings.values.keys() & needed or has_own_limit:
             # Flags and variables may be split over several files.
             part = _part(name, replace(settings, is_whole=False), variables)
-            if is_unit:
-                part = _limited(part, name, limit[1] if limit else None)
+            if is_unit or limits:
+                part = _limited(part, name, limits[-1] if limits else None)
             parts.append(part)
     return parts
+
+
+def _docker_limits(text: str) -> list[str]:
+    """Return the memory limits of the `docker run` commands that start etcd."""
+    return [
+        limit
+        for line in _DOCKER_RUN.findall(text)
+        if any(
+            _IMAGE.search(word) and word[0] not in "-/" and "=" not in word
+            for word in _words(line)
+        )
+        and not (_TOOL.search(line) or _NO_MEMBER.search(line))
+        for limit in re.findall(r"(?:^|\s)(?:--memory[= ]|-m[= ]?)[\"']?(\d\w*)", line)
+    ]
 
 
 def _runs_etcd(container: Any) -> bool:
     if not isinstance(container, dict):
         return False
     words = _command(container)
+    line = " ".join(words).replace("\\\n", " ")
+    if _NO_MEMBER.search(line):
+        return False
     if container.get("name") == "etcd" or (words and _PROGRAM.search(words[0])):
         return True
-    is_tool = any(word.endswith(("etcdctl", "etcdutl")) for word in words)
+    is_tool = _TOOL.search(line) and not _STARTS_ETCD.search(line)
     return bool(_IMAGE.search(_scalar(container.get("image")))) and not is_tool
 
 
@@ -173,10 +213,18 @@ def _pod(pod: Mapping[str, Any], container: Mapping[str, Any], name: str) -> Evi
     sign = (
         "its pod manifest has the label tier=control-plane" if is_control_plane else ""
     )
-    instance = _scalar(_at(pod, "metadata", "name")) if _at(pod, "status") else ""
+    is_running = _at(pod, "status", "containerStatuses") or _at(pod, "status", "phase")
+    instance = _scalar(_at(pod, "metadata", "name")) if is_running else ""
+    identity = replace(
+        part.identity,
+        instance=instance,
+        pod=instance,
+        namespace=_scalar(_at(pod, "metadata", "namespace")) if instance else "",
+        node=_scalar(_at(pod, "spec", "nodeName")),
+    )
     return replace(
         part,
-        identity=replace(part.identity, instance=instance),
+        identity=identity,
         context=Context(kubernetes=sign, in_pod=True),
     )
 

@@ -1,11 +1,13 @@
 """Parses saved `/metrics` scrapes: whole, filtered with grep, or several in a row."""
 
 import re
+from collections.abc import Collection
 from dataclasses import replace
 
+from miniet.evidence.errors import ForeignError
 from miniet.evidence.metrics import MetricSample, parse_series
 from miniet.evidence.model import Evidence, Kind
-from miniet.evidence.series import identity_of
+from miniet.evidence.series import identity_of, is_of_member
 
 _SERIES = re.compile(
     r"([a-z]+_[\w:]+(?:\{.*\})?)\s+([-+]?(?:[\d.]+(?:[eE][-+]?\d+)?|Inf)|NaN)"
@@ -19,6 +21,7 @@ _OF_ETCD = (
     "etcd_network_",
     "etcd_disk_",
 )
+_OF_SERVER = ("etcd_server_", "etcd_mvcc_", "etcd_debugging_mvcc_", "etcd_network_")
 _OF_RUNTIME = ("go_", "process_", "grpc_")
 _WHOLE = re.compile(r"(?!.*seconds).*_(?:bytes|total|revision|index)(?:_total)?")
 """Metrics that count whole things."""
@@ -38,7 +41,7 @@ def parse_scrapes(text: str, name: str) -> list[Evidence]:
     """Return one part per scrape in `text`.
 
     Raises:
-        ValueError: the metrics are those of another program.
+        ForeignError: the metrics are those of another program.
     """
     by_instance: dict[str, list[dict[str, re.Match[str]]]] = {}
     invalid = []
@@ -63,11 +66,15 @@ def parse_scrapes(text: str, name: str) -> list[Evidence]:
         _part(list(rows.values()), name, instance)
         for instance, scrapes in by_instance.items()
         for rows in scrapes
-        if any(series.startswith(_OF_ETCD) for series in rows)
-        or all(series.startswith(_OF_RUNTIME) for series in rows)
+        if _is_of_etcd(rows)
     ]
-    if by_instance and not parts and "# TYPE " in text:
-        raise ValueError("these metrics are not etcd's; scrape an etcd member")
+    is_scrape = bool(parts or (by_instance and "# TYPE " in text))
+    parts = [part for part in parts if is_of_member(part.metrics[0])]
+    if is_scrape and not parts:
+        raise ForeignError(
+            f"{name}: these metrics are not etcd's, but those of another program or of "
+            "a proxy; scrape an etcd member"
+        )
     if invalid:
         note = (
             f"{name}: skipped invalid metric lines ({len(invalid):,}), starting with "
@@ -75,6 +82,13 @@ def parse_scrapes(text: str, name: str) -> list[Evidence]:
         )
         parts = [part.with_notes(note) for part in parts]
     return [part.with_notes(*truncated) for part in parts]
+
+
+def _is_of_etcd(names: Collection[str]) -> bool:
+    """Exclude programs such as dockerd, which use only etcd's WAL and snapshots."""
+    return any(name.startswith(_OF_SERVER) for name in names) or all(
+        name.startswith(_OF_ETCD + _OF_RUNTIME) for name in names
+    )
 
 
 def _is_truncated(row: re.Match[str]) -> bool:

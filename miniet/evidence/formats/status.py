@@ -1,4 +1,7 @@
-"""Parses `etcdctl endpoint status` in its table, simple, fields and JSON formats."""
+"""Parses `etcdctl endpoint status` in its table, simple, fields and JSON formats.
+
+It also reads the table of `talosctl etcd status`.
+"""
 
 import re
 from collections.abc import Iterator, Mapping
@@ -64,6 +67,7 @@ def parse_status_json(document: Any, name: str) -> list[Evidence]:
 def parse_status_text(text: str, name: str) -> list[Evidence]:
     """Return one part per member in etcdctl's text output."""
     rows = [*map(_row, _table(text)), *map(_row, _simple(text)), *_fields(text)]
+    rows += map(_row, _of_talos(text))
     return [_part(row, name) for row in rows]
 
 
@@ -81,6 +85,26 @@ def _table(text: str) -> Iterator[dict[str, str]]:
             elif rows and "ERRORS" in row:  # errors wrap onto further lines
                 rows[-1]["ERRORS"] += f" {row['ERRORS']}"
     yield from rows
+
+
+def _of_talos(text: str) -> Iterator[dict[str, str]]:
+    columns: list[str] = []
+    for line in text.splitlines() if "DB SIZE" in text else ():
+        cells = re.split(r"\s{2,}|\t", line.strip())
+        if {"NODE", "MEMBER", "DB SIZE"} <= set(cells):
+            columns = cells
+            continue
+        row = dict(zip(columns, cells, strict=False))
+        if "LEADER" in row and re.fullmatch("[0-9a-f]{1,16}", row["MEMBER"]):
+            yield row | {
+                "ENDPOINT": row["NODE"],
+                "ID": row["MEMBER"],
+                "VERSION": row.get("PROTOCOL", ""),
+                "IN USE": row.get("IN USE", "0 B").partition(" (")[0],
+                "IS LEADER": str(row["LEADER"] == row["MEMBER"]),
+                "IS LEARNER": row.get("LEARNER", ""),
+                "ERRORS": line,
+            }
 
 
 def _simple(text: str) -> Iterator[dict[str, str]]:

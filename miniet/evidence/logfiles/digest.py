@@ -1,8 +1,8 @@
 """Digests etcd logs line by line, in bounded memory.
 
 It reads zap's JSON and console formats and the text format of 3.4 and older, behind any
-prefix (CRI, journald, syslog, Compose) or inside Docker's and journald's JSON, and the
-kernel's OOM lines. A time without a zone is taken as UTC.
+prefix (CRI, journald, syslog, Compose) or inside the records of Docker, journald and
+k0s. Lines of other programs go to `kills`.
 """
 
 import json
@@ -10,12 +10,14 @@ import re
 from collections import Counter, defaultdict, deque
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
-from datetime import UTC, datetime
 from typing import Any
 
-from miniet.evidence.errors import EvidenceError
+from miniet.evidence.errors import EvidenceError, ForeignError
 from miniet.evidence.etcd_flags import Settings
+from miniet.evidence.logfiles.events import ALARM_EVENTS, EVENTS_MAX, event_at, in_order
+from miniet.evidence.logfiles.kills import Kills
 from miniet.evidence.logfiles.slow_requests import Requests
+from miniet.evidence.logfiles.times import seconds
 from miniet.evidence.model import (
     Evidence,
     Form,
@@ -26,26 +28,33 @@ from miniet.evidence.model import (
 )
 from miniet.evidence.text import COLOUR
 
-EVENTS_MAX = 500
-"""Events kept of each kind."""
 DETAILED_LINES_MAX = 500_000
 """After this many lines, most reads under 10 kB are only counted. They are the bulk of
 an overloaded member's log, and do not explain memory usage."""
 _SMALL_READS_SAMPLED = 25
 _STREAMS_MAX = 32
 
-_TIME = r"\d{4}-\d\d-\d\d[T ]\d\d:\d\d:\d\d(?:\.\d+)?(?:Z|[-+]\d\d:?\d\d)?"
-_ANY_TIME = re.compile(_TIME)
-_TEXT_LEVEL = re.compile(r" [A-Z] \| [\w/]+: ")
+TEXT_LEVEL = re.compile(r" [A-Z] \| ([\w/]+): ")
+_TEXT_PACKAGES = (
+    "etcdmain", "etcdserver", "embed", "mvcc", "raft", "wal", "snap", "auth", "lease",
+    "compactor", "pkg/",
+)  # fmt: skip
 _CONSOLE = re.compile(r"\t([\w/@.-]+\.go:\d+)\t([^\t\n]*)(?:\t(\{.*))?")
-_JOURNAL = re.compile(r"(?<=\w) etcd(?:\[\d+\])?: ")
-_CLOCK = re.compile(r"\d\d:\d\d:\d\d")
+_SYSLOG = re.compile(
+    r"(?P<stamp>.{0,24}?(?:\d\d:\d\d:\d\d\S*(?: [A-Z]{3,4})?|\d\.\d{6}\]?)) "
+    r"(?!std(?:out|err) |[A-Z] )(?P<host>[\w.-]+) (?P<program>[\w./@-]+)(?:\[\d+\])?: "
+)
+_K0S = re.compile(r'msg=("(?:[^"\\]|\\.)*").* component=etcd\b')
+_GO_OOM = re.compile(
+    r"fatal error: (?:runtime: )?(?:out of memory|cannot allocate memory)"
+)
+_SERVER_FRAME = re.compile(r"/etcd/(?:server/v3/)?(?:etcdserver|mvcc|storage/mvcc)\.")
 _STREAM = re.compile(r"\[pod/([^/\]]+)|(?:\d\d:\d\d:\d\d +)?([\w.-]+) +\| ")
 """The label that `kubectl logs --prefix`, Compose or goreman puts before a line."""
 _SMALL_READ = re.compile(r'range_response_count:\d+ size:\d{1,4}"')
 _SMALL_READ_STATS = re.compile(r'KV/Range",[^/]{0,99}"response size": ?\d{1,4},')
-_OOM = re.compile(r"Killed process \d+ \((?:etcd|k3s)[^)]*\)(?:.*anon-rss:(\d+)kB)?")
-_CALLERS = (
+_PROXY_CALLERS = ("etcdmain/grpc_proxy.go", "etcdmain/gateway.go")
+CALLERS = (
     "etcdserver/", "etcdmain/", "embed/", "mvcc/", "v3rpc/", "txn/", "traceutil/",
     "rafthttp/", "wal/", "membership/", "fileutil/", "etcdhttp/", "v3compactor/",
     "apply/", "snap/",
@@ -67,7 +76,15 @@ _EVENTS = {
     "deleted a simple token": ("token_deleted", ""),
 }
 """By zap message: the event's kind, and the field with its value."""
-ALARM_EVENTS = {"NOSPACE": "no_space", "CORRUPT": "corrupt"}
+_REJECTIONS = {
+    "etcdserver: no space": "NOSPACE",
+    "etcdserver: corrupt cluster": "CORRUPT",
+}
+"""After a restart, only these errors and failed health checks show an alarm."""
+_TEXT_REJECTION = re.compile(
+    rf"""(?:err is |with result "error:)({"|".join(_REJECTIONS)})(?:" took|\s*$)"""
+)
+_HEALTH_ALARM = re.compile(r"(?:memberID:(\d+) +alarm:|ALARM )(NOSPACE|CORRUPT)")
 _TEXT_EVENT = re.compile(
     r"finished scheduled compaction at (?P<compaction>\d+)"
     r"|finished defragmenting the storage(?P<defragment>)"
@@ -96,18 +113,20 @@ def read_log(lines: Iterable[str], name: str) -> list[Evidence]:
 
     Raises:
         EvidenceError: lines of several members are mixed without labels.
+        ForeignError: the log is that of a proxy.
     """
     streams: dict[str, _Stream] = {}
+    kills = Kills()
     for line in lines:
         if "\x1b" in line:
             line = COLOUR.sub("", line)
         found = None if line.startswith("{") else _STREAM.match(line)
         label = (found[1] or found[2]) if found else ""
-        stream = streams.get(label) or _Stream(name, label)
+        stream = streams.get(label) or _Stream(name, label, kills)
         try:
             stream.add(line)
         except (ValueError, TypeError, AttributeError, ArithmeticError, RecursionError):
-            stream.invalid_count += 1
+            stream.invalid_count += line.startswith("{") or "caller" in line
         if label not in streams and (stream.line_count or not label):
             streams[label] = stream
             if len(streams) > _STREAMS_MAX:
@@ -115,36 +134,52 @@ def read_log(lines: Iterable[str], name: str) -> list[Evidence]:
                     f"{name}: contains logs of more than {_STREAMS_MAX} members; save "
                     "each member's log to its own file"
                 )
-    return [stream.part() for stream in streams.values() if stream.line_count]
+    found_streams = [stream for stream in streams.values() if stream.line_count]
+    parts = [stream.part() for stream in found_streams if not stream.is_proxy]
+    parts += kills.parts(name)
+    if found_streams and not parts:
+        raise ForeignError(f"{name}: this is the log of a proxy; pass a member's log")
+    return parts
 
 
-def _seconds(stamp: str | float) -> float | None:
-    """Read a time since 1970, or the last ISO 8601 time in a text."""
-    if not isinstance(stamp, str):
-        return float(stamp)
-    try:
-        moment = datetime.fromisoformat(stamp)
-    except ValueError:
-        times = _ANY_TIME.findall(stamp)
-        return _seconds(times[-1]) if times and times[-1] != stamp else None
-    return (moment if moment.tzinfo else moment.replace(tzinfo=UTC)).timestamp()
+def _may_matter(line: str) -> bool:
+    """Rule out most lines of other programs, which are the bulk of a journal."""
+    return (
+        '{"' in line
+        or "etcd" in line
+        or "\t" in line
+        or " | " in line
+        or " raft.node: " in line
+        or "fatal error" in line
+        or "Killed process" in line
+        or "oom-kill" in line
+        or ".service" in line
+    )
 
 
 class _Stream:
     """The lines of one member."""
 
-    def __init__(self, name: str, label: str) -> None:
+    def __init__(self, name: str, label: str, kills: Kills) -> None:
         self.line_count = 0
         self.invalid_count = 0
         self._small_read_count = 0
         self._name = name
+        self._kills = kills
+        self._has_proxy_lines = False
+        self._host = self._program = ""
+        """Of the current line, if it has a syslog prefix."""
+        self._own_program = ""
+        """The program that logged etcd's lines."""
+        self._fatal_stamp: str | float | None = None
+        """When an unidentified Go program ran out of memory."""
         self._identity = Identity(instance=label)
         self._member_ids: list[str] = []
         self._first: str | float = ""
         self._now: str | float = ""
         """Time of the current line; it is parsed only when needed."""
         self._requests = Requests()
-        self._events: dict[str, deque[LogEvent]] = defaultdict(
+        self._events: dict[str, deque[tuple[int, LogEvent]]] = defaultdict(
             lambda: deque(maxlen=EVENTS_MAX)
         )
         self._counts: Counter[str] = Counter()
@@ -155,32 +190,73 @@ class _Stream:
         self._given = Settings({}, False)
         self._reported: dict[str, str] = {}
 
+    @property
+    def is_proxy(self) -> bool:
+        """Whether `etcd grpc-proxy` or `etcd gateway` wrote the lines."""
+        who = self._identity
+        return self._has_proxy_lines and not (who.member_id or who.version)
+
     def add(self, line: str) -> None:
         """Read a line in any of the formats."""
         if self.line_count and self._is_skipped(line):
             self.line_count += 1
             return
-        start = line.find('{"')
-        if start and (
-            found := _TEXT_LEVEL.search(line, 0, 400 if start < 0 else start)
-        ):
-            self._text(line[: found.start()], line[found.end() :])
-        elif "\t" in line and (found := _CONSOLE.search(line)):
-            head = {"ts": line[: found.start()], "caller": found[1], "msg": found[2]}
+        stamp = self._host = self._program = ""
+        if not line.startswith("{"):
+            if not _may_matter(line):
+                return
+            if found := _SYSLOG.match(line):
+                stamp, self._host, self._program = found.groups()
+                line = line[found.end() :]
+        self._message(line, stamp)
+
+    def _message(self, text: str, stamp: str | float) -> None:
+        """Read a line without its syslog prefix; `stamp` is that prefix's time."""
+        start = text.find('{"')
+        if start and (found := TEXT_LEVEL.search(text, 0, 400 if start < 0 else start)):
+            if self._is_own or found[1].startswith(_TEXT_PACKAGES):
+                self._text(text[: found.start()], text[found.end() :])
+        elif "\t" in text and (found := _CONSOLE.search(text)):
+            head = {"ts": text[: found.start()], "caller": found[1], "msg": found[2]}
             self._record(head | json.loads(found[3] or "{}"))
+        elif start and "component=etcd" in text and (found := _K0S.search(text)):
+            self._message(json.loads(found[1]), text[: found.start()])
         elif start >= 0:
-            record = _decode(line, start)[0]
-            if "msg" in record:
-                self._record(record)
-            elif inner := record.get("log") or record.get("MESSAGE"):
-                self.add(inner)
-        elif (found := _JOURNAL.search(line)) and _CLOCK.search(line, 0, found.start()):
-            self._text(line[: found.start()], line[found.end() :])
-        elif found := _OOM.search(line):
-            self._line(line[: found.start()])
-            self._event("oom", int(found[1]) << 10 if found[1] else None)
-        elif " INFO: raft.node: " in line:  # 3.4's raft has a format of its own
-            self._text(self._now, line.partition(" INFO: ")[2])
+            if '"msg"' in text or '"log"' in text or '"MESSAGE"' in text:
+                self._json(_decode(text, start)[0], stamp)
+        elif found := _GO_OOM.search(text):
+            self._fatal_stamp = stamp or text[: found.start()]
+            if self._is_own or self._program == "etcd":
+                self._fatal()
+        elif self._fatal_stamp is not None and _SERVER_FRAME.search(text):
+            self._fatal()
+        elif " INFO: raft.node: " in text:  # 3.4's raft has a format of its own
+            self._text(self._now, text.partition(" INFO: ")[2])
+        elif self._program == "etcd":
+            self._text(stamp, text)
+        else:
+            self._kills.add(text, stamp, self._host)
+
+    @property
+    def _is_own(self) -> bool:
+        """Whether the program that wrote this line has been identified as etcd."""
+        return self.line_count > 0 and self._program == self._own_program
+
+    def _json(self, record: Mapping[str, Any], stamp: str | float) -> None:
+        if "msg" in record:
+            self._record(record)
+        elif isinstance(inner := record.get("log"), str):  # Docker
+            self._message(inner, record.get("time", stamp))
+        elif isinstance(inner := record.get("MESSAGE"), str):  # journald
+            self._host = str(record.get("_HOSTNAME", ""))
+            self._program = str(record.get("SYSLOG_IDENTIFIER", ""))
+            self._message(inner, int(record.get("__REALTIME_TIMESTAMP", 0)) / 1e6 or "")
+
+    def _fatal(self) -> None:
+        """Record that Go could not allocate memory, which ends the process."""
+        stamp, self._fatal_stamp = self._fatal_stamp or "", None
+        self._line(stamp if seconds(stamp) else self._now)
+        self._event("oom", stamp=stamp)
 
     def _is_skipped(self, line: str) -> bool:
         if '"msg":"trace[' in line:  # repeats a slow request's line
@@ -196,21 +272,29 @@ class _Stream:
         self.line_count += 1
         self._now = stamp
         self._first = self._first or stamp
+        self._own_program = self._program
+        if self._host and self._host != self._identity.node:
+            self._identity = replace(self._identity, node=self._host)
 
     def _record(self, record: Mapping[str, Any]) -> None:
         message, get = record["msg"], record.get
         if message == "recognized and used environment variable":
             self._variable(str(get("variable-name")), str(get("variable-value")))
-        elif not self.line_count and not get("caller", "").startswith(_CALLERS):
+        elif not (self._is_own or get("caller", "").startswith(CALLERS)):
             return  # other programs log with zap, too
+        self._has_proxy_lines |= get("caller", "").startswith(_PROXY_CALLERS)
         stamp = get("ts", "")
         self._line(stamp if isinstance(stamp, str) else float(stamp))
         if "local-member-id" in record:
             self._member(record["local-member-id"], get("cluster-id"))
+        if str(get("error")) in _REJECTIONS or message.startswith(
+            ("/health", "serving /")
+        ):
+            self._alarm_symptom(str(get("error")), f"{get('alarm')} {get('output')}")
         if message == "request stats":
-            self._requests.add_stats(record, _seconds(stamp))
+            self._requests.add_stats(record, seconds(stamp))
         elif message == "apply request took too long":
-            self._requests.add_slow(record, _seconds(stamp))
+            self._requests.add_slow(record, seconds(stamp))
         elif message in _EVENTS:
             kind, field = _EVENTS[message]
             self._event(kind, int(get(field, 0)) or None)
@@ -229,10 +313,15 @@ class _Stream:
 
     def _text(self, stamp: str | float, message: str) -> None:
         self._line(stamp)
+        self._has_proxy_lines |= message.startswith("listening for grpc-proxy")
+        if "etcdserver: " in message and (found := _TEXT_REJECTION.search(message)):
+            self._alarm_symptom(found[1], "")
+        elif message.startswith("/health"):
+            self._alarm_symptom("", message)
         if message.startswith(
             ("read-only range request ", "request ", "start time = ")
         ):
-            self._requests.add_text(message, _seconds(stamp))
+            self._requests.add_text(message, seconds(stamp))
         elif found := _TEXT_EVENT.match(message):
             kind = str(found.lastgroup)
             self._event(kind, int(found[kind]) if found[kind] else None)
@@ -247,6 +336,12 @@ class _Stream:
                 self._report({found["flag"].lower().replace(" ", "-"): found["value"]})
             else:
                 self._variable(found["variable"], found["text"])
+
+    def _alarm_symptom(self, error: str, health: str) -> None:
+        if error in _REJECTIONS:
+            self._event(ALARM_EVENTS[_REJECTIONS[error]])
+        elif found := _HEALTH_ALARM.search(health):
+            self._event(ALARM_EVENTS[found[2]], int(found[1]) if found[1] else None)
 
     def _variable(self, name: str, value: str) -> None:
         if len(self._variables) < EVENTS_MAX:
@@ -288,21 +383,24 @@ class _Stream:
             "member's log to its own file"
         )
 
-    def _event(self, kind: str, value: int | None = None) -> None:
+    def _event(
+        self, kind: str, value: int | None = None, stamp: str | float | None = None
+    ) -> None:
         self._counts[kind] += 1
-        event = LogEvent(kind=kind, time_s=_seconds(self._now), value=value)
-        self._events[kind].append(event)
+        event = event_at(kind, self._now if stamp is None else stamp, value)
+        self._events[kind].append((self.line_count, event))
 
     def part(self) -> Evidence:
         """Return what the lines showed; settings are those of the last startup."""
-        events = [event for of_kind in self._events.values() for event in of_kind]
+        numbered = [pair for of_kind in self._events.values() for pair in of_kind]
+        numbered.sort(key=lambda pair: pair[0])
         digest = LogDigest(
             origin=self._name,
             line_count=self.line_count,
-            first_s=_seconds(self._first),
-            last_s=_seconds(self._now),
+            first_s=seconds(self._first),
+            last_s=seconds(self._now),
             requests=self._requests.groups(),
-            events=tuple(sorted(events, key=lambda event: event.time_s or 0)),
+            events=in_order(event for _, event in numbered),
             event_counts=dict(self._counts),
             go_version=self._go_version,
         )

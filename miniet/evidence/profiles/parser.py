@@ -18,6 +18,7 @@ _Row = tuple[Sequence[str], Sequence[int]]
 """Frames, and the values named in `_COLUMNS`."""
 _COLUMNS = ("inuse_objects", "inuse_space", "alloc_objects", "alloc_space")
 _FRAMES_MAX = 128
+_FIELD_MAX = 15
 
 _HEADER = re.compile(r"^ *heap profile: .{0,100}@ heap/(\d+)", re.MULTILINE)
 _SAMPLE = re.compile(r"\s*(\d+): (\d+) \[(\d+): (\d+)\]")
@@ -116,6 +117,15 @@ def _top_bytes(text: str) -> int:
             "with -sample_index=inuse_space and without -base"
         )
     return round(float(found[1]) * (1 << 10 * " kMGT".index(found[2] or " ")))
+
+
+def starts_like_profile(head: bytes) -> bool:
+    """Return whether the first bytes of a file are fields of `profile.proto`."""
+    try:
+        numbers = [number for number, _ in islice(fields(head), 8)]
+    except ValueError:
+        return False
+    return 0 < max(numbers, default=0) <= _FIELD_MAX
 
 
 def parse_binary(data: bytes, origin: str = "") -> HeapProfile | None:

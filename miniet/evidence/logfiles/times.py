@@ -1,0 +1,67 @@
+"""Reads the time formats of logs. A time without a zone is taken as UTC."""
+
+import re
+from contextlib import suppress
+from datetime import UTC, datetime
+
+_MONTHS = (
+    "Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec",
+)  # fmt: skip
+_ISO = re.compile(
+    r"(\d{4}[-/]\d\d[-/]\d\d[T ]\d\d:\d\d:\d\d(?:[.,]\d+)?)(?: ?(Z|[-+]\d\d:?\d\d))?"
+)
+_SYSLOG = re.compile(
+    rf"({'|'.join(_MONTHS)}) +(\d\d?) (\d\d):(\d\d):(\d\d)(?:\.\d+)?(?: (\d{{4}})\b)?"
+)
+"""`Mar  1 04:00:00`; with the year after it, the format of `dmesg -T`."""
+_UNIX = re.compile(r"\s*(\d{10}(?:\.\d+)?|\d\.\d+e\+09)(?!\S)")
+
+
+def seconds(stamp: str | float, near_s: float | None = None) -> float | None:
+    """Read a time since 1970, or the last time in a text; None if it has none.
+
+    Args:
+        near_s: a time that determines the year, if the text has none.
+    """
+    if not isinstance(stamp, str):
+        return float(stamp)
+    with suppress(ValueError):
+        return _timestamp(datetime.fromisoformat(stamp))
+    with suppress(ValueError):
+        if times := _ISO.findall(stamp):
+            text = "".join(times[-1]).replace("/", "-")
+            return _timestamp(datetime.fromisoformat(text))
+    if found := _SYSLOG.search(stamp):
+        if found[6]:
+            return _in_year(found, int(found[6]))
+        return _nearest(found, near_s) if near_s else None
+    found = _UNIX.match(stamp)
+    return float(found[1]) if found else None
+
+
+def without_year(stamp: str | float) -> str:
+    """Return the time in a text if it lacks only its year; else an empty string."""
+    found = isinstance(stamp, str) and _SYSLOG.search(stamp)
+    return found[0] if found and not found[6] else ""
+
+
+def _nearest(found: re.Match[str], near_s: float) -> float | None:
+    try:
+        year = datetime.fromtimestamp(near_s, UTC).year
+    except (ValueError, OverflowError, OSError):
+        return None
+    times = filter(None, (_in_year(found, year + n) for n in (-1, 0, 1)))
+    return min(times, key=lambda time_s: abs(time_s - near_s), default=None)
+
+
+def _in_year(found: re.Match[str], year: int) -> float | None:
+    day, hour, minute, second = map(int, found.groups()[1:5])
+    try:
+        month = _MONTHS.index(found[1]) + 1
+        return datetime(year, month, day, hour, minute, second, tzinfo=UTC).timestamp()
+    except ValueError:
+        return None
+
+
+def _timestamp(moment: datetime) -> float:
+    return (moment if moment.tzinfo else moment.replace(tzinfo=UTC)).timestamp()
