@@ -160,7 +160,8 @@ class Session:
         first_answer(self._server.endpoint, "KV/Range", rpc_pb2.RangeRequest(key=b"k"))
         seconds = time.perf_counter() - begun_s
         self.startup = {"seconds": seconds, "cpu_seconds": self._server.cpu_s()}
-        self.client = Client(self._server.endpoint)
+        self.endpoint = self._server.endpoint
+        self.client = Client(self.endpoint)
         stack.enter_context(self.client.channel)
         self._stack = stack
 

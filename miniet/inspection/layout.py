@@ -226,12 +226,11 @@ def _leases(leases: "model.Leases") -> Section:
 
 
 def _lease(lease: "model.Lease") -> tuple[str, ...]:
-    left = duration(max(0, lease.expires_in_s or 0))
     if lease.is_revoked:
-        return lease.id, f"revoked, dropped in {left}", ""
+        return lease.id, "revoked", "stays until it is at the top"
     when = f"TTL {duration(lease.ttl_s)}"
     if lease.expires_in_s is not None:
-        when = f"expires in {left}"
+        when = f"expires in {duration(max(0, lease.expires_in_s))}"
     return lease.id, when, listed(list(lease.keys[:2]), lease.key_count) or "no keys"
 
 

@@ -11,7 +11,8 @@ from miniet.predict.captured import predict_capture
 # What `estimated_bytes` leaves out: an item's slots in hash tables and sorted lists.
 _KEY_SLOT_BYTES: Final = 60
 _LEASE_SLOT_BYTES: Final = 130
-_ATTACHED_KEY_SLOT_BYTES: Final = 30
+_ATTACHED_KEY_SLOT_BYTES: Final = 35
+_FURTHER_KEY_SLOT_BYTES: Final = 65  # in the set of a lease with several keys
 
 
 def sizes(capture: Capture, resident_bytes: int | None) -> dict[Structure, Size]:
@@ -30,6 +31,8 @@ def sizes(capture: Capture, resident_bytes: int | None) -> dict[Structure, Size]
     lease_slots = (
         _LEASE_SLOT_BYTES * counts.lease_count
         + _ATTACHED_KEY_SLOT_BYTES * counts.attached_key_count
+        + _FURTHER_KEY_SLOT_BYTES
+        * (counts.attached_key_count - counts.keyed_lease_count)
     )
     both = {
         Structure.RAFT_LOG: (

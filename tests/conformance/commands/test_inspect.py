@@ -1,0 +1,137 @@
+"""`miniet inspect` shows the same contents for miniet and for a real etcd's files."""
+
+import json
+import random
+
+import pytest
+from click.testing import CliRunner
+
+import miniet
+from miniet.cli.group import main
+from miniet.client import EtcdClient
+from tests.support.binaries import find_binary
+from tests.support.fingerprint import fingerprint
+from tests.support.real_etcd import RealEtcd
+
+SELECTIONS = [
+    ["--limit=1000"],
+    [],
+    ["/pods/3", "--limit=20"],
+    ["/pods/1", "--prefix"],
+    ["missing"],
+]
+
+
+def run(*arguments):
+    return CliRunner().invoke(main, ["inspect", *map(str, arguments)])
+
+
+def inspect(*arguments):
+    result = run(*arguments, "--json")
+    assert result.exit_code == 0, result.output
+    return miniet.Inspection.from_json(json.loads(result.stdout))
+
+
+def write(client):
+    """Puts of mixed sizes, hot keys, txns, deletes, leases and a compaction."""
+    rng = random.Random(1)
+    for lease in (1, 2, 3):
+        client.grant(1_000 * lease, lease=lease)
+    for step in range(150):
+        key = b"/pods/%d" % rng.choice([3, 3, rng.randrange(20)])
+        value = bytes(rng.choice([0, 10, 3_000, 70_000]))
+        if step == 60:
+            client.compact(client.range("none").header.revision - 5)
+        elif step % 10 == 9:
+            client.delete(key, prefix=step % 20 == 9)
+        elif step % 10 == 5:
+            client.txn(success={key: value, b"\xff\x00": b"1", b"/pods/12x": None})
+        else:
+            client.put(key, value, lease=rng.randrange(4))
+    client.revoke(2)
+    client.put("last")
+
+
+def contents(found):
+    leases = [each for each in found.leases.leases if not each.is_revoked]
+    return {
+        "revisions": (found.revision, found.compact_revision),
+        "index": (found.index.keys, found.index.omitted_count),
+        "backend": (found.backend.records, found.backend.omitted_count),
+        "leases": [(each.id, each.ttl_s, each.key_count) for each in leases],
+        "holders": [each for each in found.holders if each.structure != "raft_log"],
+    }
+
+
+def writes(found):
+    return [(e.kind, e.writes) for e in found.raft_log.entries if e.writes]
+
+
+@pytest.mark.etcd
+@pytest.mark.parametrize("release", ["3.4", "3.5", "3.6", "3.7"])
+def test_etcd_files_show_what_miniet_shows(release, tmp_path):
+    binary = find_binary("etcd", release) or pytest.skip(f"no etcd {release}")
+    data, snapshot = tmp_path / "data", tmp_path / "backup.db"
+    with RealEtcd(data, binary=binary) as real, EtcdClient(real.client_url) as client:
+        write(client)
+        snapshot.write_bytes(b"".join(part.blob for part in client.snapshot()))
+        refused = run(real.client_url)
+        assert refused.exit_code == 2
+        assert "Pass its data directory" in refused.stderr
+        assert inspect(data, "last").index.keys
+        version = client.status().version
+    before = fingerprint(tmp_path)
+    with miniet.Server(emulate=version) as etcd:
+        write(etcd.client())
+        with etcd.hold("commit"):
+            for selection in SELECTIONS:
+                live = inspect(etcd.endpoint, *selection)
+                directory = inspect(data, *selection)
+                assert contents(directory) == contents(live)
+                assert contents(inspect(snapshot, *selection)) == contents(live)
+                assert writes(directory) == writes(live)
+    assert fingerprint(tmp_path) == before
+
+
+def test_miniet_directory_shows_what_the_server_showed(tmp_path):
+    with miniet.Server(tmp_path) as etcd:
+        write(etcd.client())
+        with etcd.hold("commit"):
+            live = [inspect(etcd.endpoint, *selection) for selection in SELECTIONS]
+    for selection, expected in zip(SELECTIONS, live, strict=True):
+        found = inspect(tmp_path, *selection)
+        assert (contents(found), writes(found)) == (
+            contents(expected),
+            writes(expected),
+        )
+    assert "watchers    not stored on disk" in run(tmp_path).stdout
+
+
+def test_damaged_snapshot_shows_the_rest_with_a_note(tmp_path):
+    path = tmp_path / "backup.db"
+    with miniet.Server() as etcd:
+        etcd.load({f"key/{n}": "x" * 500 for n in range(200)})
+        etcd.save(path)
+    data = bytearray(path.read_bytes())
+    page = data.index(b"key/100") // 4096 * 4096
+    data[page : page + 4096] = bytes(4096)
+    path.write_bytes(data)
+    found = inspect(path)
+    assert 150 < found.backend.record_count < 200
+    assert found.notes[0].startswith("Damaged: ")
+
+
+@pytest.mark.parametrize(
+    ("arguments", "message"),
+    [
+        (["missing.db"], "no such file"),
+        ([__file__], "not an etcd or miniet database"),
+        ([".", "--prefix"], "a prefix needs a key"),
+        ([".", ""], "the key is empty"),
+        ([".", "--limit=1001"], "1001"),
+    ],
+)
+def test_bad_input_is_reported(arguments, message):
+    result = run(*arguments)
+    assert result.exit_code == 2
+    assert message in result.stderr

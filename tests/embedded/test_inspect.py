@@ -1,0 +1,283 @@
+"""`Server.inspect` and `Server.hold`."""
+
+import asyncio
+import json
+import pickle
+import sys
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
+
+import pytest
+
+import miniet
+from miniet.client import ClientError
+from miniet.client.slow import SlowClient
+from miniet.client.watch import watcher_of
+from miniet.inspection import live_store
+from miniet.memory.components import Component
+from miniet.pb import rpc_pb2
+from miniet.units import KIB, MIB
+from tests.support.served import wait_until
+
+
+def holders(inspection):
+    return [(each.structure, each.what) for each in inspection.holders]
+
+
+def test_compaction_and_defragmentation_leave_the_copies_in_the_raft_log(frozen):
+    client = frozen.client()
+    client.put("foo", bytes(MIB))
+    client.put("foo", bytes(MIB))
+    client.delete("foo")
+    revision = client.put("foo", "1", lease=client.grant(30))
+    assert holders(frozen.inspect("foo")) == [
+        ("raft_log", "3 copies, 1 delete"),
+        ("index", "4 revisions"),
+        ("backend", "3 old revisions"),
+        ("backend", "1 current value"),
+        ("leases", "1 attached key"),
+    ]
+    client.compact(revision)
+    assert frozen.inspect().backend.free_bytes > 2 * MIB
+    client.defragment()
+    found = frozen.inspect("foo")
+    assert found.backend.free_bytes < MIB
+    assert {each.structure for each in found.holders if each.size_bytes > MIB} == {
+        "raft_log"
+    }
+    assert [each.revision for each in found.raft_log.entries] == [2, 3, 4, 5]
+
+
+@pytest.mark.parametrize(("release", "count"), [("3.4", 30), ("3.6", 10_000)])
+def test_log_drops_a_key_after_the_predicted_number_of_writes(release, count):
+    settings = {"snapshot_count": count, "snapshot_catchup_entries": 45}
+    with miniet.Server(emulate=release, **settings) as etcd:
+        etcd.client().put("foo", "bar")
+        predicted = int(etcd.inspect("foo").holders[0].freed_by.split()[-2])
+        for _ in range(predicted - 1):
+            etcd.client().put("other")
+        assert etcd.inspect("foo").raft_log.entries
+        etcd.client().put("other")
+        wait_until(lambda: not etcd.inspect("foo").raft_log.entries, "the truncation")
+
+
+def test_revisions_of_replayed_entries_are_unknown(tmp_path):
+    etcd = miniet.Server(tmp_path)
+    with etcd:
+        etcd.client().put("foo", "1")
+    with etcd:
+        etcd.client().put("foo", "2")
+        assert [e.revision for e in etcd.inspect("foo").raft_log.entries] == [None, 3]
+
+
+def test_revisions_are_unknown_after_many_entries_without_one(frozen):
+    client = frozen.client()
+    client.put("foo")
+    client.grant_all(60, range(1, 301))
+    client.put("foo")
+    client.grant(60)
+    assert [e.revision for e in frozen.inspect("foo").raft_log.entries] == [None, 3]
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="needs /proc")
+def test_large_values_do_not_become_resident(frozen):
+    with frozen.hold("commit"):
+        frozen.load({f"large/{n}": bytes(MIB) for n in range(20)})
+    found = frozen.inspect("large/", prefix=True, limit=20)
+    assert [each.value_bytes for each in found.backend.records] == [MIB] * 20
+    assert frozen.inspect().backend.resident_bytes < 5 * MIB
+
+
+def test_size_of_many_records_is_sampled_and_marked(frozen, monkeypatch):
+    for first in range(0, 3_000, 100):
+        pairs = ((b"k%04d" % n, bytes(n % 7 * 100)) for n in range(first, first + 100))
+        frozen.client().put_together(pairs)
+    with frozen.hold("commit"):
+        exact = frozen.inspect("k", prefix=True).holders[-1]
+        monkeypatch.setattr(live_store, "SAMPLED_FROM", 400)
+        found = frozen.inspect("k", prefix=True)
+    sampled = found.holders[-1]
+    assert (exact.is_estimate, sampled.is_estimate) == (False, True)
+    assert exact.count == sampled.count == 3_000
+    assert exact.size_bytes == pytest.approx(3_000 * (300 + 16), rel=0.01)
+    assert sampled.size_bytes == pytest.approx(exact.size_bytes, rel=0.05)
+    assert f"~{round(sampled.size_bytes / KIB, -1):.0f} KiB" in str(found)
+
+
+def test_revoked_lease_stays_in_the_heap_until_it_is_at_the_top(frozen):
+    client = frozen.client()
+    client.revoke(client.grant(90, lease=3))
+    frozen.advance(0)
+    client.grant(30, lease=2)
+    client.revoke(client.grant(60, lease=1))
+    frozen.advance(10)
+    shown = frozen.inspect().leases.leases
+    assert [(int(e.id), e.expires_in_s, e.is_revoked) for e in shown] == [
+        (2, 20, False),
+        (1, 50, True),
+    ]
+    assert "1 lease, 1 revoked" in str(frozen.inspect())
+
+
+def test_events_of_a_client_that_does_not_read_wait_in_the_queue(frozen):
+    with SlowClient(frozen.endpoint) as slow, slow.watch("/jobs/", prefix=True):
+        for _ in range(300):
+            frozen.client().put("/jobs/1", bytes(16 * KIB))
+        found = frozen.inspect("/jobs/1")
+    (watcher,) = found.watchers.watchers
+    assert (watcher.key, watcher.is_prefix, watcher.state) == ("/jobs/", True, "victim")
+    assert watcher.queued_count == watcher.queue_limit == 128
+    assert holders(found)[-1] == ("watchers", f"{watcher.event_count} waiting events")
+
+
+def test_every_form_has_no_values(frozen):
+    frozen.client().txn(compare={"a": "secret"}, failure={"a": "secret"})
+    frozen.client().put("a", "secret")
+    found = frozen.inspect("a")
+    document = json.dumps(found.to_json())
+    for form in (str(found), found._repr_html_(), document, str(pickle.dumps(found))):
+        assert "secret" not in form
+    assert miniet.Inspection.from_json(json.loads(document)) == found
+    assert pickle.loads(pickle.dumps(found)) == found
+
+
+@pytest.mark.parametrize(
+    ("arguments", "error", "message"),
+    [
+        ({"key": ""}, ValueError, "the key is empty"),
+        ({"key": 5}, TypeError, "str or bytes"),
+        ({"prefix": True}, ValueError, "a prefix needs a key"),
+        ({"prefix": "/a/"}, TypeError, "pass the prefix itself as the key"),
+        ({"limit": 0}, ValueError, "limit must be 1 to 1,000"),
+        ({"limit": 1_001}, ValueError, "limit must be 1 to 1,000"),
+    ],
+)
+def test_invalid_arguments_are_rejected(frozen, arguments, error, message):
+    with pytest.raises(error, match=message):
+        frozen.inspect(**arguments)
+
+
+def test_remote_inspection_needs_root_and_a_valid_limit():
+    with miniet.Server(users={"alice": "password"}) as etcd:
+        etcd.client().put("foo")
+        assert etcd.client().inspect("foo").index.keys[0].key == "foo"
+        with pytest.raises(ClientError, match="limit must be 1 to 1,000"):
+            etcd.client().inspect(limit=5_000)
+        # A user without any role.
+        etcd.client().call(
+            "Auth/UserAdd",
+            rpc_pb2.AuthUserAddRequest(name="bob", password="password"),
+            rpc_pb2.AuthUserAddResponse,
+        )
+        with pytest.raises(ClientError, match="permission denied"):
+            etcd.client("bob", "password").inspect()
+        with pytest.raises(ClientError, match="user name is empty"):
+            etcd.client("").inspect()
+
+
+@pytest.mark.traced
+def test_estimated_sizes_agree_with_tracemalloc():
+    with miniet.Server(clock="frozen", memory_trace=True) as etcd:
+        client, empty = etcd.client(), etcd.capture().traced.bytes_by_component
+        leases = client.grant_all(600, range(1 << 40, (1 << 40) + 300))
+        client.attach_all(
+            (lease, [(b"/pods/%d/%d" % (lease, n), bytes(50)) for n in range(5)])
+            for lease in leases
+        )
+        with client.watch(watcher_of(b"/nodes/%d" % n) for n in range(300)):
+            wait_until(
+                lambda: etcd.statistics().watch.watcher_count == 300, "the watchers"
+            )
+            traced, found = etcd.capture().traced.bytes_by_component, etcd.inspect()
+    structures = {
+        Component.RAFT: found.raft_log,
+        Component.MVCC: found.index,
+        Component.LEASE: found.leases,
+        Component.WATCH: found.watchers,
+    }
+    estimated = {name: each.size.miniet_bytes for name, each in structures.items()}
+    grown = {name: traced[name] - empty[name] for name in structures}
+    assert estimated == pytest.approx(grown, rel=0.25)
+
+
+# ---- hold
+
+
+def where(inspection):
+    """Return the stage of each log entry, and whether each record is committed."""
+    return (
+        [each.stage for each in inspection.raft_log.entries],
+        [each.is_committed for each in inspection.backend.records],
+    )
+
+
+def test_holds_step_a_put_through_every_stage(tmp_path):
+    with miniet.Server(tmp_path) as etcd:
+        with etcd.hold("commit"):
+            with etcd.hold("apply"):
+                with etcd.hold("wal") as held:
+                    written = etcd.statistics().wal
+                    held.put("foo", "bar")
+                    assert where(etcd.inspect("foo")) == (["unstable"], [])
+                    assert etcd.statistics().wal == written
+                assert where(etcd.inspect("foo")) == (["committed"], [])
+                assert not etcd.client().range("foo", serializable=True).kvs
+            assert where(etcd.inspect("foo")) == (["applied"], [False])
+            assert etcd.client().get("foo") == b"bar"
+        assert where(etcd.inspect("foo")) == (["applied"], [True])
+
+
+@pytest.mark.parametrize("stage", ["wal", "apply"])
+def test_client_gets_its_response_when_the_hold_ends(frozen, stage):
+    with ThreadPoolExecutor(1) as pool:
+        with frozen.hold(stage):
+            put = pool.submit(frozen.client().put, "foo", "bar")
+            wait_until(lambda: frozen.inspect("foo").raft_log.entries, "the entry")
+            assert not put.done()
+        assert put.result() == 2
+
+
+def test_defragmentation_does_not_end_a_hold(frozen):
+    with frozen.hold("apply") as held:
+        held.put("foo")
+        frozen.client().defragment()
+        held.put("foo")
+        assert where(frozen.inspect("foo")) == (["committed"] * 2, [])
+    assert frozen.inspect().revision == 3
+
+
+def test_holds_may_end_in_any_order(frozen):
+    with ExitStack() as apply:
+        held = apply.enter_context(frozen.hold("apply"))
+        held.put("foo")
+        with frozen.hold("wal"):
+            held.put("foo")
+            apply.close()
+    assert where(frozen.inspect("foo"))[0] == ["applied"] * 2
+
+
+def test_reset_and_stop_end_a_hold():
+    with miniet.Server() as etcd:
+        with etcd.hold("wal") as held:
+            held.put("foo")
+            etcd.reset()
+            assert etcd.client().put("bar") == 2
+        with etcd.hold("apply") as held:
+            held.put("foo")
+            etcd.stop()
+
+
+def test_invalid_stage_and_put_are_rejected(frozen):
+    with pytest.raises(ValueError, match='"wal", "apply" or "commit"'):
+        frozen.hold("disk").__enter__()
+    with frozen.hold("wal") as held, pytest.raises(miniet.RequestError, match="key"):
+        held.put("")
+
+
+def test_async_server_holds_and_inspects():
+    async def main():
+        async with miniet.AsyncServer() as etcd, etcd.hold("wal") as held:
+            await held.put("foo", "bar")
+            return await etcd.inspect("foo")
+
+    assert where(asyncio.run(main())) == (["unstable"], [])
