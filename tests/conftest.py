@@ -42,6 +42,7 @@ NOT_COMPILED = {
             "tests/unit/cluster/",
             "tests/unit/doctor/",
             "tests/unit/evidence/",
+            "tests/unit/explore/",
             "tests/unit/lab/",
             "tests/unit/memory/",
             "tests/unit/pb/",

@@ -10,6 +10,7 @@ from miniet.compiled import build_name
 COMMANDS = {
     "serve": "Run an etcd v3 server.",
     "cluster": "Run a local cluster whose members you can stop and start.",
+    "explore": "Draw a live server's structures in a browser, with lessons.",
     "inspect": "Show the contents of the raft log, index, backend and more.",
     "memory": "Show, trace and compare memory usage by component.",
     "predict": "Estimate etcd's memory usage for a workload.",

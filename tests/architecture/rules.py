@@ -44,6 +44,8 @@ MAY_IMPORT: dict[str, set[str]] = {
     "doctor": LEAVES | {"client.credentials", "evidence", "memory", "predict"},
     "report": LEAVES | {"doctor", "evidence", "memory", "predict"},
     "inspection": LEAVES | COMPONENTS | {"datadir", "memory", "predict"},
+    "explore": LEAVES
+    | {"client", "embedded", "inspection", "memory", "pb", "report", "view.local"},
     "view": LEAVES | {"doctor", "evidence", "inspection", "report"},
     "client": LEAVES | {"inspection.model", "pb"},
     "evidence": LEAVES

@@ -1,4 +1,4 @@
-"""Run `miniet view` as a process."""
+"""Run `miniet view` or `miniet explore` as a process."""
 
 import json
 import signal
@@ -9,9 +9,9 @@ from urllib.request import ProxyHandler, build_opener
 
 
 @contextmanager
-def viewing(*arguments):
+def viewing(*arguments, name="view"):
     """Yield the page's URL. At the end, Ctrl-C must stop the command cleanly."""
-    command = [sys.executable, "-m", "miniet", "view", *map(str, arguments)]
+    command = [sys.executable, "-m", "miniet", name, *map(str, arguments)]
     # A background job ignores SIGINT, and a child would inherit that.
     before = signal.signal(signal.SIGINT, signal.default_int_handler)
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:

@@ -1,0 +1,227 @@
+// Sends actions to the explorer's server, and draws the state that it returns.
+"use strict";
+
+const POLL_MS = 300;
+const DISCONNECTED = "miniet explore has stopped. Run it again, and open the URL that it prints.";
+const HEAP_PARTS = ["raft_log", "index", "leases", "watchers", "server"];
+const PAUSES = { wal: "before the WAL", apply: "before it is applied", commit: "before the backend commits" };
+
+/** The state on the screen, and the one before the last change. */
+let state, previous;
+let traced = {};
+/** Requests run one after another, so that an old state never replaces a newer one. */
+let lastRequest = Promise.resolve();
+let actionCount = 0;
+
+// ---- requests
+
+async function call(route, action) {
+  // Under the page's no-referrer policy, some browsers would send "Origin: null".
+  const options = action && { method: "POST", body: JSON.stringify(action), referrerPolicy: "same-origin" };
+  return fetch(route, options)
+    .then((response) => response.json())
+    .catch(() => ({ error: DISCONNECTED }));
+}
+
+function showProblem(message) {
+  const text = message === "" || message === DISCONNECTED ? message : `Not done: ${message}.`;
+  if (byId("problem").textContent !== text) byId("problem").textContent = text;
+}
+
+function act(action) {
+  actionCount += 1;
+  document.body.ariaBusy = true;
+  lastRequest = lastRequest.then(async () => {
+    const result = await call("action", action);
+    showProblem(result.error ?? "");
+    if (!result.error) show(result);
+    actionCount -= 1;
+    document.body.ariaBusy = actionCount > 0;
+  });
+}
+
+async function poll() {
+  const result = await call("state");
+  if (result.error) showProblem(result.error);
+  else if (JSON.stringify(result) !== JSON.stringify(state)) show(result);
+}
+
+const pause = () => new Promise((resolve) => setTimeout(resolve, POLL_MS));
+
+async function follow() {
+  for (;;) {
+    if (!document.hidden || !state) await (lastRequest = lastRequest.then(poll));
+    await pause();
+  }
+}
+
+/** Reading tracemalloc is slow, so it follows each change once the page is idle. */
+async function followTracing() {
+  let measured;
+  for (;;) {
+    const before = state;
+    await pause();
+    if (state === measured || state !== before || actionCount) continue;
+    const result = await call("traced");
+    if (state !== before) continue;
+    [measured, traced] = [state, result];
+    showDiagram();
+  }
+}
+
+// ---- drawing
+
+const lesson = () => report.lessons[state.lesson];
+const lessonStep = () => lesson().steps[state.position - 1];
+const heapBytes = (sizes) => HEAP_PARTS.reduce((sum, part) => sum + sizes[part], 0);
+
+function show(next) {
+  const isChange = next.change_count !== state?.change_count;
+  if (isChange) previous = next.history.length > 1 ? state : undefined;
+  [state, traced] = [next, {}];
+  showDiagram(isChange && state.position !== null ? (lessonStep()?.revision ?? null) : undefined);
+  showHistory();
+  if (!isChange) return;
+  showLesson();
+  for (const button of byId("actions").querySelectorAll("button")) {
+    button.disabled = state.paused_at !== null && !["step", "reset"].includes(button.value);
+  }
+  document.querySelector(".box.focus")?.scrollIntoView({ block: "nearest" });
+}
+
+function showDiagram(select) {
+  const largest = ({ sizes }) => Math.max(sizes.in_use + sizes.free, ...HEAP_PARTS.map((part) => sizes[part]));
+  const paused = state.paused_at && `A put is paused ${PAUSES[state.paused_at]}`;
+  drawWritePath(byId("diagram"), state.inspection, {
+    previous: previous?.inspection,
+    scaleBytes: Math.max(2 ** 20, ...state.history.map(largest)),
+    focus: lessonStep()?.focus,
+    select,
+    traced,
+    server: {
+      bytes: state.response_bytes,
+      previousBytes: previous?.response_bytes,
+      summary: paused || "Large responses stay here until their clients have read them",
+      footer: state.response_bytes_max ? `peak ${size(state.response_bytes_max)}` : "",
+      children: connections(),
+    },
+  });
+}
+
+function connections() {
+  const button = (label, action) => element("button", { type: "button", name: "action", value: JSON.stringify(action) }, label);
+  const connection = (...children) => element("div", { className: "connection" }, ...children);
+  const note = (text) => element("span", { className: "omitted" }, text);
+  const all = state.watch_clients.map((client) => {
+    const watcher = `${client.number}`;
+    const received = `${client.event_count} received${client.last_event && `, last ${client.last_event}`}`;
+    return connection(
+      element("strong", {}, `Watch client ${watcher}`),
+      element("bdi", { className: "key-text" }, client.key),
+      client.is_stalled ? element("strong", { className: "critical" }, "stalled") : "",
+      client.compact_revision ? element("strong", { className: "critical" }, "cancelled by compaction") : "",
+      note(received),
+      client.is_stalled ? button("Resume", { action: "resume", watcher }) : button("Stall", { action: "stall", watcher }),
+      button("Close", { action: "close", watcher }),
+    );
+  });
+  if (state.unread_range_count) {
+    const response = () => element("span", { className: "response" }, "unread response");
+    const responses = Array.from({ length: state.unread_range_count }, response);
+    all.push(connection(element("strong", {}, "Slow ranges"), ...responses, button("Read", { action: "read" })));
+  }
+  return all.length ? [element("div", { className: "connections" }, ...all)] : [];
+}
+
+function showHistory() {
+  const total = ({ sizes }) => heapBytes(sizes) + sizes.in_use + sizes.free;
+  const scale = Math.max(2 ** 20, ...state.history.map(total));
+  const fill = (part, bytes, className = "fill") => {
+    const node = element("span", { className });
+    node.dataset.part = part;
+    node.style.width = `${(100 * bytes) / scale}%`;
+    return node;
+  };
+  const rows = state.history.map(({ text, sizes }) => {
+    const fills = HEAP_PARTS.map((part) => fill(part, sizes[part]));
+    fills.push(fill("backend", sizes.in_use), fill("backend", sizes.free, "fill estimated"));
+    return element(
+      "tr",
+      {},
+      element("td", { className: "text" }, text, element("div", { className: "bar" }, ...fills)),
+      element("td", {}, size(heapBytes(sizes))),
+      element("td", {}, size(sizes.in_use + sizes.free)),
+    );
+  });
+  byId("history").replaceChildren(...rows);
+}
+
+/** Turn a lesson's text, with its `code` and **emphasis**, into paragraphs. */
+function paragraphs(text) {
+  const inline = (part) => {
+    if (part.startsWith("`")) return element("code", {}, part.slice(1, -1));
+    return part.startsWith("**") ? element("strong", {}, part.slice(2, -2)) : part;
+  };
+  return text.split("\n\n").map((each) => element("p", {}, ...each.split(/(`.+?`|\*\*.+?\*\*)/).map(inline)));
+}
+
+/** What the lesson's card shows now, and what its button does. */
+function lessonCard() {
+  const begin = (name) => ({ action: "lesson", lesson: name });
+  const names = Object.keys(report.lessons);
+  const { question, text, steps, title } = lesson();
+  if (state.position === null) {
+    const help =
+      "Point at an action to see which fields it uses. **Step** moves one put through the write path." +
+      "\n\nTry a restart after some large puts, or compact while a watcher is a victim.";
+    return { heading: "Your own experiment", text: help, button: `Start the lesson “${title}” again`, action: begin(state.lesson) };
+  }
+  const card = lessonStep() ?? { heading: question, text };
+  if (state.position < steps.length) return { ...card, button: steps[state.position].button, action: { action: "next" } };
+  const following = names[names.indexOf(state.lesson) + 1];
+  if (!following) return { ...card, button: "Back to the first lesson", action: begin(names[0]) };
+  return { ...card, button: `Next lesson: ${report.lessons[following].title}`, action: begin(following) };
+}
+
+function showLesson() {
+  const { heading, text, button, action } = lessonCard();
+  const dots = lesson().steps.map((_, index) => element("i", { className: index < state.position ? "done" : "" }));
+  byId("progress").replaceChildren(...(state.position === null ? [] : [element("span", {}, lesson().title), ...dots]));
+  byId("explanation").replaceChildren(element("h1", {}, heading), ...paragraphs(text));
+  byId("explanation").scrollTop = 0;
+  // A double click must not skip a step.
+  Object.assign(byId("next"), { textContent: button, onclick: () => actionCount || act(action) });
+  const choices = Object.entries(report.lessons).map(([name, { title }], index) => ({
+    label: `${index + 1}. ${title}`,
+    isPressed: name === state.lesson && state.position !== null,
+    choose: () => act({ action: "lesson", lesson: name }),
+  }));
+  showChoices(byId("lessons"), choices);
+}
+
+// ---- the form
+
+const fieldsOf = (button) => button?.dataset.fields.split(" ") ?? [];
+
+function markFields({ target }) {
+  const used = fieldsOf(target.closest("button"));
+  for (const input of byId("actions").querySelectorAll("input")) {
+    input.parentElement.classList.toggle("used", used.includes(input.name));
+  }
+}
+
+for (const type of ["pointerover", "pointerleave", "focusin"]) byId("actions").addEventListener(type, markFields);
+
+byId("actions").onsubmit = (event) => {
+  event.preventDefault();
+  const used = fieldsOf(event.submitter);
+  const fields = [...new FormData(event.target)].filter(([name]) => used.includes(name));
+  act({ action: event.submitter.value, ...Object.fromEntries(fields) });
+};
+
+byId("diagram").addEventListener("click", ({ target }) => {
+  if (target.name === "action") act(JSON.parse(target.value));
+});
+
+follow();
+if (report.isTraced) followTracing();

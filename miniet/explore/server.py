@@ -1,0 +1,104 @@
+"""`ExploreServer`: serves the page, its state and its actions to a local browser."""
+
+import json
+from collections.abc import Callable
+from dataclasses import asdict
+from http import HTTPStatus
+from string import Template
+
+from miniet.compiled import INTERPRETED_VARIABLE, is_compiled
+from miniet.errors import MinietError
+from miniet.explore.explorer import Explorer
+from miniet.explore.fields import ActionError
+from miniet.explore.lessons import LESSONS
+from miniet.report.html import bundle, write_path
+from miniet.version import MINIET_VERSION
+from miniet.view.local import LocalHandler, LocalServer
+
+BODY_BYTES_MAX = 4096
+
+
+class ExploreServer(LocalServer):
+    """Responds to `GET` for the page, `state` and `traced`, and to `POST action`.
+
+    Args:
+        port: 0 for any free one.
+    Raises:
+        OSError: the port is not available.
+    """
+
+    def __init__(self, explorer: Explorer, *, port: int = 0) -> None:
+        super().__init__(_Handler, port)
+        self.explorer = explorer
+        self.page = _write_page(explorer.sandbox.server.endpoint)
+
+
+class _Handler(LocalHandler):
+    server: ExploreServer
+
+    def do_GET(self) -> None:
+        route = self.admit(("", "state", "traced"))
+        if route == "state":
+            self._respond(self.server.explorer.state)
+        elif route == "traced":
+            self._respond(self._traced)
+        elif route == "":
+            self.send_page(self.server.page)
+
+    def do_POST(self) -> None:
+        if self.admit(("action",)):
+            self._respond(lambda: self.server.explorer.act(self._read_action()))
+
+    def _respond(self, compute: Callable[[], object]) -> None:
+        try:
+            result = compute()
+        except MinietError as error:
+            self.send_json({"error": str(error)}, HTTPStatus.BAD_REQUEST)
+        else:
+            self.send_json(result)
+
+    def _read_action(self) -> object:
+        length = self.headers.get("Content-Length", "")
+        if not (length.isascii() and length.isdigit() and len(length) < 20):
+            raise ActionError("an action needs a valid Content-Length header")
+        if int(length) > BODY_BYTES_MAX:
+            raise ActionError(
+                f"the action has {int(length):,} bytes; the limit is {BODY_BYTES_MAX:,}"
+            )
+        try:
+            return json.loads(self.rfile.read(int(length)))
+        except (ValueError, RecursionError):
+            raise ActionError("an action must be a JSON object") from None
+
+    def _traced(self) -> dict[str, int]:
+        traced = self.server.explorer.sandbox.traced()
+        sizes = {} if traced is None else traced.bytes_by_component
+        return {component.value: sizes[component] for component in sizes}
+
+
+def _write_page(endpoint: str) -> str:
+    scripts = [
+        bundle.read_asset("common.js"),
+        write_path.script(),
+        bundle.read_asset("explore.js", "miniet.explore"),
+    ]
+    styles = [
+        bundle.read_asset("report.css"),
+        write_path.style(),
+        bundle.read_asset("explore.css", "miniet.explore"),
+    ]
+    data = {
+        "lessons": {name: asdict(lesson) for name, lesson in LESSONS.items()},
+        "isTraced": not is_compiled(),
+    }
+    return Template(bundle.read_asset("explore.html", "miniet.explore")).substitute(
+        policy=bundle.content_policy(scripts, is_served=True),
+        style="\n".join(styles),
+        endpoint=endpoint,
+        version=MINIET_VERSION,
+        tracing=f"Start with {INTERPRETED_VARIABLE}=1 to measure them with tracemalloc."
+        if is_compiled()
+        else "tracemalloc measures each whole package, so it reports a little more.",
+        data=bundle.script_json(data),
+        scripts=bundle.script_elements(scripts),
+    )

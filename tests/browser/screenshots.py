@@ -1,0 +1,67 @@
+"""Take pictures of `miniet explore`.
+
+python -m tests.browser.screenshots       # docs/explorer.png
+python -m tests.browser.screenshots DIR   # every lesson step: light, dark and phone
+
+The page uses the font Inter if it is installed (Debian: fonts-inter).
+"""
+
+import shutil
+import sys
+from io import BytesIO
+from pathlib import Path
+
+from PIL import Image
+from playwright.sync_api import sync_playwright
+
+from miniet.explore.lessons import LESSONS
+from tests.browser.conftest import OFFLINE_FLAGS
+from tests.browser.explorer_page import ExplorerPage
+from tests.support.view import viewing
+
+PICTURE = Path(__file__).parents[2] / "docs" / "explorer.png"
+DESKTOP = {"width": 1360, "height": 860}
+SCREENS = {
+    "light": (DESKTOP, "light"),
+    "dark": (DESKTOP, "dark"),
+    "phone": ({"width": 390, "height": 800}, "light"),
+}
+
+
+def take_picture(browser, url):
+    page = browser.new_page(viewport=DESKTOP, device_scale_factor=1.5)
+    explorer = ExplorerPage(page, url)
+    explorer.next(3)
+    explorer.find("index", ".pill").click()
+    explorer.find("raft_log", ".figures").get_by_text("traced").wait_for()
+    diagram = page.locator("#diagram").bounding_box()
+    clip = DESKTOP | {"x": 0, "y": 0, "height": diagram["y"] + diagram["height"]}
+    image = Image.open(BytesIO(page.screenshot(clip=clip))).convert("RGB")
+    image.quantize(256, Image.Quantize.MAXCOVERAGE).save(PICTURE, optimize=True)
+
+
+def take_lessons(browser, url, directory):
+    directory.mkdir(parents=True, exist_ok=True)
+    for screen, (viewport, theme) in SCREENS.items():
+        with browser.new_page(viewport=viewport, color_scheme=theme) as page:
+            explorer = ExplorerPage(page, url)
+            for name, lesson in LESSONS.items():
+                explorer.begin(lesson.title)
+                for step in range(len(lesson.steps) + 1):
+                    explorer.next(min(step, 1))
+                    page.screenshot(path=directory / f"{screen}-{name}-{step}.png")
+
+
+def main():
+    with viewing(name="explore") as url, sync_playwright() as playwright:
+        browser = playwright.chromium.launch(
+            executable_path=shutil.which("chromium"), args=OFFLINE_FLAGS
+        )
+        if len(sys.argv) > 1:
+            take_lessons(browser, url, Path(sys.argv[1]))
+        else:
+            take_picture(browser, url)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,146 @@
+"""Who may send actions to the explorer, and what happens to invalid ones."""
+
+import json
+import tempfile
+from contextlib import closing
+from http.client import HTTPConnection
+
+import pytest
+from click.testing import CliRunner
+
+from miniet.cli.group import main
+from miniet.explore.explorer import exploring
+from miniet.explore.server import ExploreServer
+
+PUT = {"action": "put", "key": "foo", "size": "1"}
+
+
+@pytest.fixture(scope="module")
+def server():
+    with exploring() as explorer, ExploreServer(explorer) as server:
+        yield server
+
+
+@pytest.fixture
+def explorer(server):
+    server.explorer.act({"action": "reset"})
+    return server.explorer
+
+
+def send(server, body, headers=(), method="POST", path="{root}/action"):
+    if not isinstance(body, str | None):
+        body = json.dumps(body)
+    with closing(HTTPConnection(*server.server_address)) as connection:
+        connection.request(method, path.format(root=server.root), body, dict(headers))
+        with connection.getresponse() as response:
+            return response.status, response.read().decode()
+
+
+def position(server):
+    state = server.explorer.state()
+    return state["change_count"], state["inspection"]["raft_log"]["last_index"]
+
+
+@pytest.mark.parametrize(
+    ("request_", "status"),
+    [
+        ({}, 200),
+        ({"headers": {"Host": "localhost:1", "Origin": "http://localhost:1"}}, 200),
+        ({"headers": {"Host": "localhost:1", "Origin": "http://localhost:2"}}, 403),
+        ({"headers": {"Origin": "http://other.invalid"}}, 403),
+        ({"headers": {"Origin": "null"}}, 403),
+        ({"headers": {"Host": "other.invalid", "Origin": "http://other.invalid"}}, 403),
+        ({"path": "/action"}, 404),
+        ({"path": "{root}/state"}, 404),
+        ({"method": "GET"}, 404),
+        ({"method": "OPTIONS"}, 501),
+    ],
+    ids=str,
+)
+def test_only_the_page_itself_can_act(server, request_, status):
+    before = position(server)
+    assert send(server, PUT, **request_)[0] == status
+    assert (position(server) != before) == (status == 200)
+
+
+@pytest.mark.parametrize(
+    ("body", "message"),
+    [
+        ("", "must be a JSON object"),
+        ("[" * 4000, "must be a JSON object"),
+        (["put"], "must be a JSON object"),
+        (PUT | {"key": "k" * 5000}, "the limit is 4,096"),
+        ({"action": "drop"}, "unknown action 'drop'; use put, step"),
+        ({"action": "lesson", "lesson": "x"}, "unknown lesson 'x'; use raft-log"),
+        (PUT | {"endpoint": "localhost"}, "unknown field 'endpoint'"),
+        (PUT | {"size": 1}, "size must be a string"),
+        (PUT | {"key": "\ud800"}, "key must be a string of Unicode text"),
+        (PUT | {"key": ""}, "the key is empty"),
+        (PUT | {"key": "é" * 65}, "130 bytes; the limit is 128"),
+        (PUT | {"key": r"a\xf"}, "invalid escape"),
+        (PUT | {"prefix": "no"}, 'prefix must be "on" or empty'),
+        (PUT | {"size": "big"}, "size 'big' is invalid; use 0 B to 1 MiB"),
+        (PUT | {"size": "1e99"}, "use 0 B to 1 MiB"),
+        (PUT | {"count": "0"}, "count '0' is out of range; use 1 to 200"),
+        (PUT | {"size": "1MiB", "count": "17"}, "the limit is 16.0 MiB per action"),
+        (PUT | {"action": "lease", "seconds": "inf"}, "use 1 s to 24 h"),
+        ({"action": "advance", "seconds": "nan"}, "use 1 s to 24 h"),
+        ({"action": "advance", "seconds": "1.5"}, "whole number"),
+        ({"action": "compact", "revision": "9999"}, "revision '9999' is out of range"),
+        ({"action": "stall", "watcher": "2"}, "there is no watch client 2"),
+        ({"action": "read"}, "there is no unread range"),
+        ({"action": "slow-range", "key": "k", "count": "5"}, "use 1 to 4"),
+    ],
+    ids=lambda value: ascii(value)[-30:],
+)
+def test_invalid_action_is_explained_and_changes_nothing(server, body, message):
+    before = position(server)
+    status, response = send(server, body)
+    assert status == 400
+    assert message in json.loads(response)["error"]
+    assert position(server) == before
+
+
+@pytest.mark.parametrize("length", ["-1", "x", "9" * 30, str(2**40)])
+def test_body_with_a_bad_length_is_not_read(server, length):
+    assert send(server, None, {"Content-Length": length})[0] == 400
+
+
+def test_error_of_the_server_is_passed_on(server, explorer):
+    for action in (PUT, PUT, {"action": "compact"}):
+        explorer.act(action)
+    for name in ("range", "slow-range"):
+        _, response = send(server, {"action": name, "key": "foo", "revision": "2"})
+        assert "required revision has been compacted" in response
+    assert "refused Compact" in send(server, {"action": "compact"})[1]
+    assert explorer.state()["history"][-1]["text"] == "compact: rejected"
+
+
+def test_paused_put_allows_only_step_and_reset(server, explorer):
+    assert explorer.act(PUT | {"action": "step"})["paused_at"] == "wal"
+    assert "press Step" in send(server, PUT)[1]
+    assert explorer.act({"action": "reset"})["inspection"]["revision"] == 1
+    assert explorer.act(PUT)["inspection"]["revision"] == 2
+
+
+def test_write_by_another_client_ends_the_lesson(server, explorer):
+    assert explorer.state()["position"] == 0
+    explorer.sandbox.client.put("foo", "bar")
+    assert explorer.state()["position"] is None
+    assert "the lesson has ended" in send(server, {"action": "next"})[1]
+
+
+def test_number_of_watchers_is_limited(server, explorer):
+    watch = {"action": "watch", "key": "foo"}
+    assert [send(server, watch)[0] for _ in range(5)] == [200] * 4 + [400]
+    explorer.act({"action": "close", "watcher": "2"})
+    clients = explorer.act(watch)["watch_clients"]
+    assert [client["number"] for client in clients] == [1, 2, 3, 4]
+
+
+def test_port_in_use_is_reported_and_leaves_no_data(server, tmp_path, monkeypatch):
+    monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
+    result = CliRunner().invoke(main, ["explore", f"--port={server.server_address[1]}"])
+    assert result.exit_code == 2
+    assert "choose another --port" in result.stderr
+    assert [*tmp_path.iterdir()] == []
