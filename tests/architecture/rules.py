@@ -42,7 +42,7 @@ MAY_IMPORT: dict[str, set[str]] = {
     "predict": LEAVES
     | {"memory.capture", "memory.components", "memory.counts", "memory.go_numbers"},
     "doctor": LEAVES | {"client.credentials", "evidence", "memory", "predict"},
-    "report": LEAVES | {"doctor", "evidence", "memory", "predict"},
+    "report": LEAVES | {"doctor", "evidence", "inspection.model", "memory", "predict"},
     "inspection": LEAVES | COMPONENTS | {"datadir", "memory", "predict"},
     "explore": LEAVES
     | {"client", "embedded", "inspection", "memory", "pb", "report", "view.local"},
