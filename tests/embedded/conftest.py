@@ -17,9 +17,17 @@ def long_grace_s(monkeypatch: pytest.MonkeyPatch) -> float:
     return grace_s
 
 
+@pytest.fixture(scope="module", params=["thread", "process"])
+def process(request):
+    """The argument `process` of `Server`: a test that uses it runs in both modes."""
+    return request.param == "process"
+
+
 @pytest.fixture(scope="module")
-def _frozen():
-    with miniet.Server(clock="frozen", auto_compaction_retention="1h") as server:
+def _frozen(process):
+    with miniet.Server(
+        clock="frozen", auto_compaction_retention="1h", process=process
+    ) as server:
         yield server
 
 
