@@ -24,7 +24,7 @@
 #   make cluster  10 minutes of miniets and real etcds in one cluster, under faults
 #   make large    500,000 keys: no request causes an election or expires a lease
 #   make crash    200 kills under load, and bit flips in the file headers
-#   make embedded the fixtures: faults beside a real etcd, 1,000 shuffled tests
+#   make embedded the fixtures in both modes and on real etcds, 1,000 shuffled tests
 #   make installs miniet beside each Python client, and at its lowest dependencies
 #   make clients  third-party clients' test suites, on etcd and on miniet
 
@@ -148,7 +148,9 @@ installs: $(INSTALLED)
 	@$(BIN)/python -m tests.clients.install $(ARGS)
 
 embedded: $(INSTALLED)
-	@$(BIN)/python -m pytest -m 'slow or not slow' tests/embedded tests/memory/test_trace_accuracy.py $(ARGS)
+	@$(BIN)/python -m pytest -m 'slow or not slow' tests/embedded tests/memory/test_trace_accuracy.py \
+		tests/docs/test_testing.py $(ARGS)
+	@$(BIN)/python -m pytest -o etcd_process=true tests/embedded $(ARGS)
 
 clients: $(INSTALLED)
 	@$(BIN)/python -m tests.clients.install

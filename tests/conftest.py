@@ -20,7 +20,7 @@ from pathlib import Path
 import pytest
 from hypothesis import HealthCheck, settings
 
-import miniet
+from miniet import pytest_plugin
 from miniet.compiled import INTERPRETED_VARIABLE, is_compiled
 
 # Tests fork beside open channels, and no forked child uses gRPC.
@@ -76,6 +76,7 @@ NOT_COMPILED = {
             "tests/conformance/hostile/",
             "tests/embedded/test_cluster",
             "tests/embedded/test_fork.py",
+            "tests/embedded/test_independence.py",
             "tests/embedded/test_lab",
             "tests/embedded/test_memory",
             "tests/embedded/test_platforms.py",
@@ -188,12 +189,12 @@ def interpreted(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.fixture(scope="module")
-def etcd_server():
-    with miniet.Server(listen_peer_urls="http://127.0.0.1:0") as server:
+def etcd_server(pytestconfig):
+    with pytest_plugin._new_server(pytestconfig) as server:
         yield server
 
 
 @pytest.fixture(scope="module")
-def _etcd_cluster():
-    with miniet.Cluster(3) as cluster:
+def _etcd_cluster(pytestconfig):
+    with pytest_plugin._new_cluster(pytestconfig) as cluster:
         yield cluster

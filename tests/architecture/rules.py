@@ -263,6 +263,27 @@ def prints(modules: Modules) -> Iterator[str]:
             )
 
 
+def patchable_calls(modules: Modules) -> Iterator[str]:
+    """An embedded server uses no clock or sleep that its user's tests replace."""
+    for module in modules.values():
+        if module.package not in {"server", "embedded", "cluster", "wal", "backend"}:
+            continue
+        lines = [
+            found.line
+            for found in module.imports
+            if found.target.split(".")[0] == "time"
+        ] + [
+            node.lineno
+            for node in ast.walk(module.tree)
+            if isinstance(node, ast.Attribute) and ast.unparse(node) == "asyncio.sleep"
+        ]
+        for line in lines:
+            yield (
+                f"{module.at(line)}: users' tests patch this; import the clocks from "
+                "miniet.clock, and sleep from asyncio.tasks"
+            )
+
+
 def unslotted_records(modules: Modules) -> Iterator[str]:
     """Memory boundary: what components keep is booked to the file that makes it.
 

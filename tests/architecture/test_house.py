@@ -14,6 +14,7 @@ RULES: list[Callable[[rules.Modules], Iterator[str]]] = [
     rules.opened_files,
     rules.import_cycles,
     rules.prints,
+    rules.patchable_calls,
     rules.unslotted_records,
     rules.long_functions,
     rules.waits_in_handlers,

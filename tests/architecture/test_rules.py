@@ -17,6 +17,18 @@ LONG_DOCSTRING = 'def f():\n    """Say.\n' + "\n" * 60 + '    """\n    pass\n'
 # (name, rule, {file: source}, file:line of the breach or None)
 CASES: list[tuple[str, Rule, dict[str, str], str | None]] = [
     (
+        "the server sleeps in a way that tests mock",
+        rules.patchable_calls,
+        {"server/node.py": "import asyncio\nasyncio.sleep(1)\n"},
+        "server/node.py:2",
+    ),
+    (
+        "the server reads a clock that tests freeze",
+        rules.patchable_calls,
+        {"server/node.py": "from time import monotonic\n"},
+        "server/node.py:1",
+    ),
+    (
         "core imports core",
         rules.foreign_imports,
         {"mvcc/store.py": "\nfrom miniet.lease import Lessor\n"},

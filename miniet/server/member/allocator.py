@@ -1,6 +1,7 @@
 """When glibc's allocator gives freed memory back; other allocators are left alone."""
 
 import asyncio
+from asyncio.tasks import sleep
 
 from miniet.system import glibc
 
@@ -21,7 +22,7 @@ async def keep_freed_memory() -> None:
     for option, size_bytes in _MALLOC_OPTIONS.items():
         _LIBC.mallopt(option, size_bytes)
     while True:
-        await asyncio.sleep(_TRIM_PERIOD_S)
+        await sleep(_TRIM_PERIOD_S)
         await asyncio.to_thread(trim)
 
 
