@@ -55,6 +55,8 @@ class EngineConfig:
     """See `Quota`."""
     raises_cluster_version: bool = True
     """Whether to upgrade a cluster that has an older version, when leading it."""
+    log_bytes_max: int = 0
+    """Most bytes of entry data in the raft log; 0: no limit. See `LogSnapshots`."""
 
 
 keep_old_names(globals())

@@ -167,7 +167,7 @@ class Engine:
         self._space = Space(
             state.quota, state.backend, state.alarms, self._proposals, own_id
         )
-        self._snapshots = LogSnapshots(config, storage, membership, clock)
+        self._snapshots = LogSnapshots(config, storage, membership, self.peers, clock)
         self._compactions = Compactions(
             state.store,
             state.backend,
@@ -416,7 +416,7 @@ class Engine:
         self._consistent_index.value = self._replayed_index = index
         self._entry_revisions.forget(index)
         self._applied_index = snapshot.index
-        self._snapshots.disk_index = snapshot.index
+        self._snapshots.set_disk_index(snapshot.index)
         self._conf_state = snapshot.conf_state
         self.membership.promote(self._conf_state.voters)
         self._publication.replaced()
@@ -433,6 +433,7 @@ class Engine:
     def begin_apply(self, ready: Ready) -> None:
         """Run the first step of `apply`, which is usually the only one."""
         if ready.committed_entries:
+            self._snapshots.count_applied(ready.committed_entries)
             self.begin_exclusive(self._apply_steps(ready.committed_entries))
         else:
             self._read_points.release(self._applied_index)
@@ -488,6 +489,7 @@ class Engine:
         if self._snapshots.is_due_in_memory(self._applied_index):
             snapshot = self._snapshots.take(self._applied_index, self._conf_state)
             self._snapshots.compact(snapshot)
+        self._snapshots.enforce_limit()
 
     def _lead(self, state: SoftState) -> None:
         led = self._leadership.is_leader
@@ -625,7 +627,7 @@ class Engine:
 
     @property
     def is_snapshot_due(self) -> bool:
-        """Whether over `snapshot_count` entries were applied since `make_snapshot`."""
+        """Whether enough entries or bytes were applied since `make_snapshot`."""
         return self._snapshots.is_due(self._applied_index)
 
     def make_snapshot(self) -> Snapshot:
@@ -635,7 +637,7 @@ class Engine:
         the backend must never be older than the snapshot.
         """
         snapshot = self._snapshot()
-        self._snapshots.disk_index = snapshot.index
+        self._snapshots.set_disk_index(snapshot.index)
         return snapshot
 
     def _snapshot(self) -> Snapshot:
@@ -646,6 +648,7 @@ class Engine:
     def snapshot_saved(self, snapshot: Snapshot) -> None:
         """Drop log entries that are no longer needed after the snapshot is saved."""
         self._snapshots.compact(snapshot)
+        self._snapshots.enforce_limit()
 
     def snapshot_for(self, request: Message) -> Message:
         """Return the `SNAP` message that answers raft's request for a member.
@@ -654,12 +657,12 @@ class Engine:
         this moment with it. The log keeps its entries until `report_snapshot`.
         """
         kind, to, sender = MessageType.SNAP, request.to, request.sender
-        self._snapshots.begin_sending()
+        self._snapshots.begin_sending(to, self._applied_index)
         return Message(kind, to, sender, request.term, snapshot=self._snapshot())
 
     def report_snapshot(self, member_id: int, *, is_sent: bool) -> None:
         """Note how the sending of a snapshot ended."""
-        self._snapshots.end_sending(is_sent=is_sent)
+        self._snapshots.end_sending(member_id, is_sent=is_sent)
         self._raft.report_snapshot(member_id, is_sent=is_sent)
 
     # ---- looking inside

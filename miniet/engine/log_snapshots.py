@@ -7,6 +7,10 @@
 After each snapshot, the entries before it are dropped from memory, except for the last
 `catchup_entries`.
 
+`log_bytes_max`, which etcd lacks, adds two rules. A snapshot is saved after half that
+many bytes, because a restart loads all entries since the last one. And whenever the log
+exceeds the limit, its oldest entries are dropped, even catch-up entries.
+
 Source: etcd v3.4.23 etcdserver/server.go (triggerSnapshot, snapshot); v3.6.14
 server/etcdserver/server.go (snapshotIfNeededAndCompactRaftLog).
 """
@@ -16,8 +20,10 @@ from typing import Final
 from miniet.clock import Clock
 from miniet.engine.config import EngineConfig
 from miniet.engine.membership import Membership
+from miniet.engine.peers import Peers
 from miniet.engine.v2_tree import encode_members
-from miniet.raft import ConfState, MemoryStorage, Snapshot
+from miniet.raft import ConfState, Entry, MemoryStorage, Snapshot
+from miniet.raft.sizes import payload_bytes
 
 _NEEDED_S: Final = 30.0
 """How long a member that got a snapshot may take to ask for the entries after it."""
@@ -34,6 +40,7 @@ class LogSnapshots:
         config: EngineConfig,
         storage: MemoryStorage,
         membership: Membership,
+        peers: Peers,
         clock: Clock,
     ) -> None:
         self._config = config
@@ -42,13 +49,30 @@ class LogSnapshots:
         # arrived may need the entries after it.
         self._sending_count = 0
         self._needed_until_s = 0.0
+        # The index of the last snapshot for each of these members, by member ID.
+        self._sent_indexes: dict[int, int] = {}
+        # Size of the entries applied after `disk_index`; counted only with a limit.
+        self._applied_bytes = 0
+        self._peers = peers
         self._storage = storage
         self._membership = membership
         self.disk_index = storage.first_index() - 1
 
+    def count_applied(self, entries: list[Entry]) -> None:
+        """Count entries that are about to be applied."""
+        if self._config.log_bytes_max:
+            self._applied_bytes += payload_bytes(entries)
+
+    def set_disk_index(self, index: int) -> None:
+        """Note a snapshot for the disk; it includes all applied entries."""
+        self.disk_index, self._applied_bytes = index, 0
+
     def is_due(self, applied_index: int) -> bool:
         """Say whether a snapshot for the disk is due."""
-        return applied_index - self.disk_index > self._config.snapshot_count
+        return (
+            applied_index - self.disk_index > self._config.snapshot_count
+            or self._applied_bytes > self._config.log_bytes_max // 2
+        )
 
     def is_due_in_memory(self, applied_index: int) -> bool:
         """Say whether a snapshot that stays in memory is due."""
@@ -64,25 +88,51 @@ class LogSnapshots:
             applied_index, conf_state, encode_members(self._membership, applied_index)
         )
 
-    def begin_sending(self) -> None:
-        """Note that a snapshot is on its way to another member."""
+    def begin_sending(self, member_id: int, index: int) -> None:
+        """Note that the snapshot at `index` is on its way to another member."""
+        if not self._is_needed():
+            self._sent_indexes.clear()
         self._sending_count += 1
+        self._sent_indexes[member_id] = index
 
-    def end_sending(self, *, is_sent: bool) -> None:
+    def end_sending(self, member_id: int, *, is_sent: bool) -> None:
         """Note that it arrived, or that the sending failed."""
         self._sending_count -= 1
         if is_sent:
             self._needed_until_s = self._clock.monotonic_s() + _NEEDED_S
+        else:
+            self._sent_indexes.pop(member_id, None)
+
+    def _is_needed(self) -> bool:
+        """Return whether a member may need the entries after a snapshot that it got."""
+        return bool(self._sending_count) or (
+            self._needed_until_s > 0
+            and self._clock.monotonic_s() < self._needed_until_s
+        )
 
     def compact(self, snapshot: Snapshot) -> None:
         """Drop the entries before the snapshot, except for the last ones.
 
         Do nothing while a member gets a snapshot, or it would need the next at once.
         """
-        if self._sending_count or (
-            self._needed_until_s and self._clock.monotonic_s() < self._needed_until_s
-        ):
+        if self._is_needed():
             return
         keep_from = max(snapshot.index - self._config.catchup_entries, 1)
         if keep_from >= self._storage.first_index():
             self._storage.compact(keep_from)
+
+    def enforce_limit(self) -> None:
+        """Drop the oldest entries until the log fits into `log_bytes_max`.
+
+        Entries after the newest snapshot stay. So do those that a member still needs
+        after its snapshot: without them, it would never catch up under load.
+        """
+        storage, bytes_max = self._storage, self._config.log_bytes_max
+        if not bytes_max:
+            return
+        index = min(storage.index_to_fit(bytes_max), storage.snapshot().index)
+        if index >= storage.first_index() and self._is_needed():
+            for member_id, sent_index in self._sent_indexes.items():
+                index = min(index, max(sent_index, self._peers.match_index(member_id)))
+        if index >= storage.first_index():
+            storage.compact(index)

@@ -75,6 +75,11 @@ class Peers:
         """Note that a message to a member was probably lost."""
         self._raft.report_unreachable(member_id)
 
+    def match_index(self, member_id: int) -> int:
+        """Return the last index that a member has; 0 unless this member leads."""
+        progress = self._raft.status().progress.get(member_id)
+        return 0 if progress is None else progress.match
+
     def transfer_leader(self, member_id: int) -> None:
         """Begin to hand over to a voter.
 

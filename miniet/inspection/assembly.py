@@ -28,9 +28,15 @@ class LogFindings:
 
     def dropped_in(self, index: int, counts: Counts) -> int:
         """Return how many more entries are applied before `index` is dropped."""
-        return self.retention.entries_until_dropped(
+        by_count = self.retention.entries_until_dropped(
             index, counts.raft_snapshot_index, self.applied_index
         )
+        bytes_max = self.retention.log_bytes_max
+        if not bytes_max or not counts.raft_payload_bytes:
+            return by_count
+        # Assume that later entries have the mean size of the present ones.
+        fitting = bytes_max * counts.raft_entry_count // counts.raft_payload_bytes
+        return min(by_count, max(1, index + fitting - self.applied_index))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

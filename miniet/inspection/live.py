@@ -76,6 +76,7 @@ class LiveScan:
                     config.snapshot_count,
                     config.memory_snapshot_count,
                     config.catchup_entries,
+                    config.log_bytes_max,
                 ),
             ),
             keys=keys,

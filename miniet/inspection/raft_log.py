@@ -55,6 +55,7 @@ class Retention:
     snapshot_count: int
     memory_snapshot_count: int
     catchup_entries: int
+    log_bytes_max: int = 0
 
     def entries_until_dropped(
         self, index: int, snapshot_index: int, applied_index: int

@@ -130,6 +130,17 @@ class MemoryStorage:
         self._entries += entries
         self._payload_bytes += payload_bytes(entries)
 
+    def index_to_fit(self, bytes_max: int) -> int:
+        """Return the lowest index whose compaction leaves at most `bytes_max` of data.
+
+        Cost: O(entries up to that index).
+        """
+        position, left_bytes = 0, self._payload_bytes
+        while left_bytes > bytes_max:
+            position += 1
+            left_bytes -= len(self._entries[position].data)
+        return self._entries[position].index
+
     def compact(self, index: int) -> None:
         """Drop all entries up to and including `index`, which becomes the dummy's.
 

@@ -305,6 +305,7 @@ def _engine(
             snapshot_count=config.raft_snapshot_count,
             memory_snapshot_count=config.release.memory_snapshot_count,
             catchup_entries=config.snapshot_catchup_entries,
+            log_bytes_max=config.max_raft_log_bytes,
             max_request_bytes=config.max_request_bytes,
             quota_bytes=config.quota_backend_bytes,
             quota_overhead_bytes=_LMDB_OVERHEAD_BYTES,

@@ -66,10 +66,13 @@ def flags_in_force(config: Config, *, is_durable: bool) -> dict[str, str]:
         "snapshot_count": config.raft_snapshot_count,
         "memory_only": not is_durable,
     }
+    shown = _FIELDS_SHOWN
+    if config.max_raft_log_bytes:
+        shown |= {"max_raft_log_bytes"}
     return {
         flag.names[-1]: _text(values.get(field, getattr(config, field)))
         for flag, field in FIELD_OF_FLAG.items()
-        if field in _FIELDS_SHOWN
+        if field in shown
     }
 
 

@@ -185,6 +185,12 @@ class Config(Settings):
                 "setting experimental-enable-lease-checkpoint-persist requires "
                 "experimental-enable-lease-checkpoint"
             )
+        if 0 < self.max_raft_log_bytes < self.max_request_bytes:
+            raise ConfigError(
+                f"--max-raft-log-bytes={self.max_raft_log_bytes} is less than the "
+                f"largest request, --max-request-bytes={self.max_request_bytes}; raise "
+                "it, or set it to 0 for no limit"
+            )
         if not self.compact_hash_check_time_s:
             name = "compact-hash-check-time"
             prefix = "" if self.release.has_flag(name) else "experimental-"

@@ -499,6 +499,12 @@ class Settings:
         "false",
         "Run without a data directory; all data is lost when the server stops.",
     )
+    max_raft_log_bytes: int = _own(
+        "max-raft-log-bytes",
+        UINT,
+        "0",
+        "Maximum size of the raft log in memory, also after a restart; 0 is unlimited.",
+    )
     emulate: str = _own(
         "emulate",
         RELEASE,

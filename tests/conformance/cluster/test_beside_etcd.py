@@ -14,14 +14,27 @@ pytestmark = pytest.mark.etcd
 
 
 @pytest.fixture(params=["3.4", "3.6"])
-def cluster(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[ServerCluster]:
+def etcd(request: pytest.FixtureRequest, tmp_path: Path) -> RealEtcd:
     binary = find_binary("etcd", request.param)
     if binary is None:
         pytest.skip(f"no etcd {request.param} on this machine")
     etcd = RealEtcd(tmp_path / "etcd", binary=binary)
     # A member that cannot vouch for its data ends.
     etcd.environment["ETCD_VERIFY"] = "all"
-    cluster = ServerCluster(tmp_path, 2, {"test": etcd.peer_url}, emulate=request.param)
+    return etcd
+
+
+@pytest.fixture
+def cluster(
+    request: pytest.FixtureRequest, etcd: RealEtcd, tmp_path: Path
+) -> Iterator[ServerCluster]:
+    cluster = ServerCluster(
+        tmp_path,
+        2,
+        {"test": etcd.peer_url},
+        emulate=request.node.callspec.params["etcd"],
+        max_raft_log_bytes=2 << 20,
+    )
     etcd.flags = (
         f"--initial-cluster={cluster.initial_cluster}",
         f"--heartbeat-interval={FAST['heartbeat_interval_ms']}",
@@ -51,3 +64,25 @@ def test_each_kind_leads_and_follows_the_other(cluster: ServerCluster) -> None:
                 assert reader.call("LeaseTimeToLive", ID=lease_id).grantedTTL == 60
         cluster.clients[leader].delete(f"{leader} test".encode())
         assert len(cluster.hashes()) == 1
+
+
+@pytest.mark.parametrize("behind", ["test", "m2"])
+def test_follower_behind_the_log_limit_catches_up(cluster, etcd, behind):
+    cluster.clients[cluster.leader()].call("MoveLeader", targetID=cluster.id_of("m1"))
+    if behind == "test":
+        cluster.clients.pop(behind).close()
+        etcd.stop()
+    else:
+        cluster.stop(behind)
+    leader, missed = cluster.clients["m1"], cluster.clients["m1"].status().raftIndex
+    for number in range(30):
+        leader.put(b"key%d" % (number % 7), bytes([number]) * 100_000)
+    log = cluster.servers["m1"].statistics().raft
+    assert log.storage.first_index > missed + 1
+    if behind == "test":
+        etcd.spawn()
+        etcd.wait_healthy()
+        cluster.clients[behind] = ApiClient(etcd.client_url.partition("//")[2])
+    else:
+        cluster.start([behind])
+    assert len(cluster.hashes()) == 1

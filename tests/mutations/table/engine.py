@@ -244,8 +244,8 @@ MUTATIONS = (
     _log(
         name="engine/snapshot-count",
         breaks="a snapshot is taken an entry too early",
-        old="return applied_index - self.disk_index > self._config.snapshot_count",
-        new="return applied_index - self.disk_index >= self._config.snapshot_count",
+        old="applied_index - self.disk_index > self._config.snapshot_count",
+        new="applied_index - self.disk_index >= self._config.snapshot_count",
     ),
     _compactor(
         name="engine/compact-newest",
