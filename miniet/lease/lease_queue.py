@@ -1,4 +1,4 @@
-"""`LeaseQueue`: a binary heap that tells which lease expires next.
+"""`LeaseQueue`: a binary min-heap with the next lease to expire at its top.
 
 The heap has one element per lease, as in etcd, and a renewal moves that element. The
 standard library's `heapq` cannot move elements: it would need a new element for every
@@ -142,8 +142,8 @@ class LeaseQueue:
 class LeaseExpiredNotifier:
     """The queue, with a map from lease ids to elements.
 
-    As in etcd, the element of a revoked lease stays. It is dropped when its time comes,
-    or used again for a new lease with the same id.
+    As in etcd, the element of a revoked lease stays. It is dropped at the top,
+    or reused for a new lease with the same id.
 
     Source: etcd v3.4.9 lease/lease_queue.go, LeaseExpiredNotifier.
     """

@@ -1,4 +1,4 @@
-"""`Lessor`: grants, renews and revokes leases, and tells which have expired."""
+"""`Lessor`: grants, renews and revokes leases, and finds those that expired."""
 
 from collections.abc import Callable, Iterator
 from heapq import heappop, heappush
@@ -175,8 +175,8 @@ class Lessor:
         """Delete the keys of a lease, then the lease itself, also from the store.
 
         `range_deleter` deletes all keys in one call, in byte order, so they have the
-        same main revision. The lease's element in the expiry heap stays until its time
-        comes.
+        same main revision. The lease's element in the expiry heap stays until it
+        reaches the top.
 
         Raises:
             LeaseNotFoundError: the lease does not exist; nothing was deleted.
@@ -364,7 +364,7 @@ class Lessor:
         self._is_changing_role = False
 
     def needs_checkpoint_reset(self, lease_id: int) -> bool:
-        """Say whether `checkpoint(lease_id, 0)` must be applied before `renew`.
+        """Return whether `checkpoint(lease_id, 0)` must be applied before `renew`.
 
         Without it, `renew` would grant only the TTL of the last checkpoint.
         """
@@ -428,7 +428,7 @@ class Lessor:
     def take_checkpoints(self, limit: int = CHECKPOINT_BATCH) -> list[tuple[int, int]]:
         """Return the checkpoints to propose now, as (lease id, remaining seconds).
 
-        Call this every 500 ms, and again at once if it returned `limit` checkpoints.
+        Call this every 500 ms, and immediately again if the result is full.
         The next checkpoint of a lease is scheduled when this one is applied. A lease
         that was renewed less than a second ago is left out; as in etcd, it then gets no
         checkpoint before the next promotion.

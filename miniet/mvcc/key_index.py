@@ -307,7 +307,7 @@ class KeyIndex:
             keeps_deletes: do not drop a deletion at `at` itself.
         Returns:
             (number of generations, number of revisions) dropped.
-        Memory: is freed at once; in Go, the array keeps its size.
+        Memory: freed immediately; in Go, the array keeps its size.
         """
         dropped_revisions = dropped_generations = 0
         closed = self.closed if self._closed else None
@@ -340,7 +340,7 @@ class KeyIndex:
         return dropped_generations, dropped_revisions
 
     def _is_put_again(self, closed: list[Generation], at: int) -> bool:
-        """Say whether the second oldest generation exists at main revision `at`.
+        """Return whether the second oldest generation exists at main revision `at`.
 
         It does if a txn deletes the key and puts it again. (etcd 3.6 then loses the
         put when it compacts at this revision.)

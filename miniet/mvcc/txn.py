@@ -51,7 +51,7 @@ class ReadTxn:
         return f"<{type(self).__name__} revision={self.revision}>"
 
     def range(self, query: RangeQuery) -> RangeResult:
-        """Answer `query`.
+        """Run `query`.
 
         Raises:
             FutureRevisionError, CompactedError: the query's revision cannot be read.

@@ -1,11 +1,13 @@
 """`Outbox`: the queue of everything that one stream still has to send.
 
-Both kinds of messages are bounded. Responses (events, progress ticks, compaction
-notices) are refused if the outbox is full; the store then makes the watcher a victim.
-Control answers (created, canceled, manual progress) are never refused; instead, the
-caller stops reading requests while `accepts_requests` is false. etcd has a channel for
-each kind and holds events back until their watcher's created answer is sent; a single
-queue keeps that order by itself.
+It has two kinds of responses, and both are bounded. Responses for watchers (events,
+progress notifications, compaction notices) are rejected if the outbox is full; the
+store then makes the watcher a victim. Control responses (created, canceled, requested
+progress) are never rejected; instead, the caller stops reading requests while
+`accepts_requests` is false.
+
+etcd has a channel for each kind, and delays a watcher's events until its created
+response is sent. A single queue keeps that order by itself.
 """
 
 from collections.abc import Callable, Iterator
@@ -101,11 +103,11 @@ class Outbox:
         self._responses_max = responses_max
         self._controls_max = controls_max
         self._queue: list[QueuedResponses | WatchResponse] = []
-        # Responses and control answers in the queue.
+        # Watcher responses and control responses in the queue.
         # Invariant: _response_count <= _responses_max.
         self._response_count = 0
         self._control_count = 0
-        # Whether to send a progress answer as soon as behind_count is 0.
+        # Whether to send a progress response as soon as behind_count is 0.
         self._progress_requested = False
         # Watchers of this stream that are unsynced or victims; the store updates it.
         self.behind_count = 0
@@ -183,7 +185,7 @@ class Outbox:
         return True
 
     def put_control(self, response: WatchResponse) -> None:
-        """Append the answer to a request."""
+        """Append the response to a request."""
         self._control_count += 1
         self._account.control_count += 1
         self._append(response)
@@ -191,13 +193,13 @@ class Outbox:
     def request_progress(self, revision: int) -> None:
         """Answer a progress request now, or when all watchers of the stream are synced.
 
-        If several requests wait, they get one common answer.
+        If several requests wait, they get one common response.
         """
         self._progress_requested = True
         self.answer_progress(revision)
 
     def answer_progress(self, revision: int) -> None:
-        """Send the requested progress answer, if all watchers are synced."""
+        """Send the requested progress response, if all watchers are synced."""
         if self._progress_requested and not self.behind_count:
             self._progress_requested = False
             self.put_control(WatchResponse(STREAM_WATCH_ID, revision))

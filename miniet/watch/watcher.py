@@ -134,7 +134,7 @@ class Watcher:
         return self.range_end not in (b"", b"\x00") and self.range_end <= self.key
 
     def has_all(self, revision: int) -> bool:
-        """Say whether the watcher has every event so far and does not start later.
+        """Return whether the watcher has all events so far and does not start later.
 
         Args:
             revision: the current revision.
@@ -147,13 +147,13 @@ class Watcher:
         return self.state in (WatcherState.UNSYNCED, WatcherState.VICTIM)
 
     def wants(self, event: Event) -> bool:
-        """Say whether an event passes the filters and is not below `min_revision`."""
+        """Return whether an event passes the filters and `min_revision`."""
         if event.mod_revision < self.min_revision:
             return False
         return not (self.no_put if event.type == EventType.PUT else self.no_delete)
 
     def is_compacted(self, compact_revision: int, keeps_deletes: bool = False) -> bool:
-        """Say whether events that the watcher needs are compacted.
+        """Return whether events that the watcher needs are compacted.
 
         At `compact_revision` itself, puts are still in the store, but deletions are
         only with `keeps_deletes`. Without them, a watcher that starts at this revision

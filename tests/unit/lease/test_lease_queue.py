@@ -15,7 +15,7 @@ def drain(notifier: LeaseExpiredNotifier) -> list[tuple[int, float]]:
     return drained
 
 
-def test_empty_notifier_has_no_first() -> None:
+def test_peek_of_an_empty_notifier_returns_none() -> None:
     assert LeaseExpiredNotifier().peek() is None
 
 
@@ -28,7 +28,7 @@ def test_update_moves_the_element_instead_of_adding_one() -> None:
     assert drain(notifier) == [(3, 1.0), (1, 5.0), (2, 7.0)]
 
 
-def test_equal_times_leave_in_heap_order() -> None:
+def test_equal_times_are_popped_in_heap_order() -> None:
     # Go's container/heap, same calls: 1 goes, the last (4) is moved to the top.
     notifier = LeaseExpiredNotifier()
     for lease_id in (1, 2, 3, 4):
@@ -52,7 +52,7 @@ def test_unregister_last_keeps_the_heap_valid() -> None:
     assert drain(notifier) == [(2, 1.0), (1, 3.0)]
 
 
-def test_check_sees_an_element_before_its_parent() -> None:
+def test_check_detects_a_heap_order_violation() -> None:
     queue = LeaseQueue()
     queue.push(1, 1.0)
     queue.push(2, 2.0).time_s = 0.0

@@ -141,7 +141,7 @@ def test_revoked_lease_leaves_its_heap_element_until_it_is_the_earliest() -> Non
     bench.lessor._check()
 
 
-def test_id_granted_again_uses_the_element_left_behind() -> None:
+def test_regranted_id_reuses_its_heap_element() -> None:
     bench = Bench()
     bench.lessor.grant(1, 10)
     bench.lessor.revoke(1)
@@ -208,7 +208,7 @@ def test_detach_touches_only_what_that_lease_holds(
 
 
 @pytest.mark.traced
-def test_what_is_kept_is_allocated_by_the_package() -> None:
+def test_retained_memory_is_attributed_to_the_lease_package() -> None:
     bench = Bench()
     keys = [b"key-%d" % number for number in range(500)]
     lease_ids = [2**60 + number for number in range(500)]
@@ -243,7 +243,7 @@ def test_key_is_kept_once_for_both_maps() -> None:
 # ---- renew and time
 
 
-def test_renew_starts_the_ttl_anew() -> None:
+def test_renew_restarts_the_ttl() -> None:
     bench = Bench()
     bench.lessor.grant(7, 10)
     bench.clock.advance(9)
@@ -308,7 +308,7 @@ def test_expired_leases_come_earliest_first_and_up_to_the_limit() -> None:
     bench.lessor._check()
 
 
-def test_expired_lease_comes_up_again_after_the_retry_interval() -> None:
+def test_expired_lease_is_returned_again_after_the_retry_interval() -> None:
     bench = Bench()
     bench.lessor.grant(7, 10)
     bench.clock.advance(10)
@@ -330,7 +330,7 @@ def test_no_more_than_500_expire_per_call() -> None:
     assert {*first, *second} == set(range(1, 702))
 
 
-def test_nothing_expires_where_no_time_runs() -> None:
+def test_nothing_expires_on_a_follower() -> None:
     bench = Bench(primary=False)
     bench.lessor.grant(7, 10)
     bench.clock.advance(1000)
@@ -364,7 +364,7 @@ def test_promote_gives_every_lease_its_ttl_and_the_extension() -> None:
     assert bench.lessor.take_expired() == [1]
 
 
-def test_promote_spreads_a_pile_of_leases() -> None:
+def test_promote_spreads_out_simultaneous_expiries() -> None:
     bench = Bench(primary=False)
     for lease_id in range(1, 2001):
         bench.lessor.grant(lease_id, 10)
@@ -400,7 +400,7 @@ def test_demote_stops_time_and_empties_the_heaps() -> None:
         bench.lessor.renew(2)
 
 
-def test_promote_again_after_demote_starts_the_ttl_anew() -> None:
+def test_promote_after_demote_restarts_the_ttl() -> None:
     bench = Bench()
     bench.lessor.grant(1, 10)
     bench.clock.advance(9)
@@ -427,7 +427,7 @@ def test_promote_twice_schedules_once() -> None:
     ("ttl_s", "checkpoints", "scheduled"),
     [(300, True, 0), (301, True, 1), (301, False, 0)],
 )
-def test_only_a_rest_longer_than_the_interval_is_scheduled(
+def test_checkpoint_needs_a_remaining_ttl_above_the_interval(
     ttl_s: int, checkpoints: bool, scheduled: int
 ) -> None:
     bench = Bench(checkpoints=checkpoints)
@@ -435,7 +435,7 @@ def test_only_a_rest_longer_than_the_interval_is_scheduled(
     assert bench.lessor.statistics().checkpoint_element_count == scheduled
 
 
-def test_checkpoints_follow_one_another_until_the_rest_is_short() -> None:
+def test_checkpoints_repeat_until_the_remaining_ttl_is_short() -> None:
     bench = Bench(checkpoints=True)
     bench.lessor.grant(7, 700)
     bench.clock.advance(299.5)
@@ -500,7 +500,7 @@ def test_renew_grants_the_ttl_once_the_checkpoint_is_reset() -> None:
     assert not bench.lessor.needs_checkpoint_reset(8)
 
 
-def test_without_checkpoints_a_restored_rest_stays() -> None:
+def test_restored_remaining_ttl_stays_without_checkpoints() -> None:
     bench = Bench()
     bench.store.records = {7: (1000, 400)}
     bench.lessor.restore()
@@ -530,7 +530,7 @@ def test_checkpoint_reaches_the_store_only_if_asked(
 # ---- restore and reset
 
 
-def test_restore_takes_over_the_store_without_time() -> None:
+def test_restore_loads_leases_without_an_expiry() -> None:
     bench = Bench()
     bench.lessor.grant(99, 10)
     bench.store.records = {-3: (60, 0), 5: (1, 0), 6: (600, 50)}
@@ -559,7 +559,7 @@ def test_reset_forgets_everything_but_the_store_and_the_totals() -> None:
 # ---- errors, repr, _check
 
 
-def test_errors_carry_what_they_speak_of() -> None:
+def test_errors_name_the_lease_or_ttl() -> None:
     assert str(LeaseNotFoundError(255)) == "lease 0xff not found"
     assert str(LeaseExistsError(255)) == "lease 0xff already exists"
     assert LeaseTtlTooLargeError(10**10).ttl_s == 10**10
@@ -583,7 +583,7 @@ def test_repr_shows_the_next_leases_to_expire() -> None:
         ("_min_ttl_s", 700),
     ],
 )
-def test_check_sees_a_wrong_field(field: str, value: object) -> None:
+def test_check_detects_a_corrupt_field(field: str, value: object) -> None:
     bench = Bench()
     bench.lessor.grant(1, 600)
     bench.lessor.attach(1, b"k")

@@ -62,7 +62,7 @@ WHOLE = "3.0 5.0 8.0 | 10.0 12.1 15.0 |"
         (99, None),
     ],
 )
-def test_get_answers_the_newest_put_of_that_life(
+def test_get_returns_the_newest_put_at_the_revision(
     at: int, found: tuple[int, int, int, int] | None
 ) -> None:
     assert worked_example().get(at) == found
@@ -87,7 +87,7 @@ COMPACTIONS = [
 
 
 @pytest.mark.parametrize(("at", "keeps", "left"), COMPACTIONS)
-def test_compact_leaves(at: int, keeps: str, left: str) -> None:
+def test_compact_retains_the_expected_revisions(at: int, keeps: str, left: str) -> None:
     entry, keep = worked_example(), set[bytes]()
     generations, revisions = entry.generation_count, entry.revision_count
     dropped = entry.compact(at, keep)
@@ -102,7 +102,7 @@ def test_compact_leaves(at: int, keeps: str, left: str) -> None:
 
 
 @pytest.mark.parametrize(("at", "keeps", "left"), COMPACTIONS)
-def test_keep_foretells_compact_and_changes_nothing(
+def test_keep_predicts_compact_and_changes_nothing(
     at: int, keeps: str, left: str
 ) -> None:
     entry, keep = worked_example(), set[bytes]()
@@ -132,7 +132,7 @@ def test_compacted_live_key_keeps_its_version_and_creation(
     assert entry.get(99) == (9, 0, 4, 3)
 
 
-def test_compaction_one_point_after_another_reads_the_same() -> None:
+def test_successive_compactions_do_not_change_reads() -> None:
     entry, untouched = worked_example(), worked_example()
     for compacted in range(2, 15):
         entry.compact(compacted, set())
@@ -148,7 +148,7 @@ def test_version_restarts_with_each_generation() -> None:
     assert entry.get(20) == (20, 0, 20, 1)
 
 
-def test_restored_key_brings_its_creation_and_version() -> None:
+def test_restored_key_keeps_its_create_revision_and_version() -> None:
     entry = KeyIndex(b"k", 9, 2, created_main=4, version=3)
     entry._check()
     assert entry.get(9) == (9, 2, 4, 3)
@@ -166,7 +166,7 @@ def test_put_and_delete_in_one_transaction_leave_no_key_at_that_revision() -> No
     assert entry.is_empty
 
 
-def test_delete_and_put_in_one_transaction_leave_the_new_life() -> None:
+def test_delete_and_put_in_one_transaction_start_a_generation() -> None:
     entry, keep = live_example(), set[bytes]()
     entry.tombstone(12, 0)
     entry.put(12, 1)
@@ -183,7 +183,7 @@ def test_put_below_the_newest_revision_is_a_bug(main: int, sub: int) -> None:
 
 
 @pytest.mark.parametrize(("main", "sub"), [(15, 0), (14, 9)])
-def test_rebirth_below_the_deletion_is_a_bug(main: int, sub: int) -> None:
+def test_put_below_the_tombstone_is_a_bug(main: int, sub: int) -> None:
     with pytest.raises(InvariantError):
         worked_example().put(main, sub)
 
@@ -208,7 +208,7 @@ COPIED_MAX = COPIED_BYTES_MAX // 16
 
 
 @pytest.mark.parametrize("count", [COPIED_MAX - 1, COPIED_MAX, COPIED_MAX + 1, 100])
-def test_history_reads_the_same_copied_and_grown_in_place(count: int) -> None:
+def test_short_and_long_histories_read_the_same(count: int) -> None:
     entry = long_example(count + 1)
     assert entry.revision_count == count
     assert [entry.get(at) for at in range(1, count + 2)] == [
@@ -230,7 +230,7 @@ def test_long_history_is_not_copied_by_a_put() -> None:
     assert entry.revisions is revisions
 
 
-def test_compaction_frees_the_numbers_it_drops() -> None:
+def test_compaction_frees_the_memory_of_dropped_revisions() -> None:
     entry = long_example(1002)
     before = entry.revisions.__sizeof__()
     entry.compact(1002, set())

@@ -41,7 +41,7 @@ def alive(index: TreeIndex, key: bytes, range_end: bytes, at: int) -> list[bytes
         ("end before key", b"b", b"a", 9, []),
     ],
 )
-def test_alive_walks(
+def test_alive_yields_the_keys_that_exist_at_a_revision(
     index: TreeIndex,
     name: str,
     key: bytes,
@@ -52,7 +52,7 @@ def test_alive_walks(
     assert alive(index, key, range_end, at) == found
 
 
-def test_get_answers_none_for_unknown_and_deleted_keys(index: TreeIndex) -> None:
+def test_get_returns_none_for_unknown_and_deleted_keys(index: TreeIndex) -> None:
     assert index.get(b"nope", 9) is None
     assert index.get(b"c", 9) is None
     assert index.get(b"c", 6) == (5, 0, 5, 1)
@@ -66,7 +66,7 @@ def test_index_owns_its_keys() -> None:
     assert index.put(b"key", 3, 0) is entry
 
 
-def test_restored_key_brings_its_creation_and_version_once() -> None:
+def test_only_the_first_restore_sets_create_revision_and_version() -> None:
     index = TreeIndex()
     index.restore(b"key", 5, 1, created_main=3, version=2)
     index.restore(b"key", 7, 0, created_main=3, version=3)
@@ -75,7 +75,7 @@ def test_restored_key_brings_its_creation_and_version_once() -> None:
     assert index.get(b"key", 7) == (7, 0, 3, 3)
 
 
-def test_put_answers_creation_and_version_of_this_put() -> None:
+def test_put_returns_its_create_revision_and_version() -> None:
     index = TreeIndex()
     for main, created, version in [(2, 2, 1), (3, 2, 2)]:
         entry = index.put(b"k", main, 0)
@@ -126,7 +126,7 @@ def cut(index: TreeIndex) -> tuple[int, int]:
     return index.cut_revision_count, index.compacted_revision_count
 
 
-def test_compaction_counts_what_it_took_from_keys_that_live_on() -> None:
+def test_compaction_counts_revisions_dropped_from_remaining_keys() -> None:
     index = TreeIndex()
     for main in range(2, 12):
         index.put(b"overwritten", main, 0)
@@ -167,7 +167,7 @@ def test_deleted_key_stays_until_compaction_passes_its_deletion(
 
 
 @pytest.mark.parametrize("limit", [1, 2, 4, 5, 6, 0])
-def test_compaction_in_steps_is_compaction_at_once(
+def test_compaction_in_steps_equals_compaction_in_one_call(
     index: TreeIndex, limit: int
 ) -> None:
     keep: set[bytes] = set()

@@ -73,7 +73,7 @@ def test_transaction_without_change_keeps_the_revision(store: Store) -> None:
     assert stored_revisions(store) == ["2"]
 
 
-def test_delete_of_nothing_answers_the_revision_of_earlier_changes(
+def test_empty_delete_returns_the_revision_of_earlier_changes(
     store: Store,
 ) -> None:
     with store.write() as txn:
@@ -97,7 +97,7 @@ def test_range_inside_sees_earlier_changes_at_the_new_revision(store: Store) -> 
     assert (gone.count, gone.revision) == (0, 3)
 
 
-def test_find_answers_from_the_index_alone(store: Store) -> None:
+def test_find_reads_only_the_index(store: Store) -> None:
     for key in (b"a", b"b", b"a", b"c", b"d"):
         put(store, key)
     store.batch_tx.delete(KEY_BUCKET, revision_key(4, 0))
@@ -110,12 +110,12 @@ def test_find_answers_from_the_index_alone(store: Store) -> None:
     assert store.range_total == 3
 
 
-def test_revision_to_be_is_in_the_future_before_the_first_change(store: Store) -> None:
+def test_next_revision_is_unreadable_before_the_first_change(store: Store) -> None:
     with store.write() as txn, pytest.raises(FutureRevisionError):
         txn.range(RangeQuery(b"a", revision=2))
 
 
-def test_views_name_first_and_current_revision(store: Store) -> None:
+def test_views_report_the_first_and_current_revision(store: Store) -> None:
     read = store.read()
     assert (read.first_revision, read.revision) == (-1, 1)
     put(store, b"a")
@@ -146,7 +146,7 @@ def test_read_view_that_compaction_passed_is_refused(store: Store) -> None:
 # Pairs and events
 
 
-def test_put_counts_versions_within_one_life(store: Store) -> None:
+def test_put_counts_versions_within_a_generation(store: Store) -> None:
     def state() -> tuple[int, int, int]:
         (pair,) = decoded(store.read().range(RangeQuery(b"a")).kvs)
         return pair.create_revision, pair.mod_revision, pair.version
@@ -182,14 +182,14 @@ def test_events_carry_the_stored_bytes(store: Store) -> None:
     ]
 
 
-def test_changes_are_current_when_watchers_hear_of_them(store: Store) -> None:
+def test_watchers_are_notified_after_the_revision_is_published(store: Store) -> None:
     seen: list[dict[bytes, bytes]] = []
     store.on_changes = lambda revision, events: seen.append(pairs(store))
     put(store, b"a", b"1")
     assert seen == [{b"a": b"1"}]
 
 
-def test_nobody_hears_of_a_transaction_without_change(store: Store) -> None:
+def test_transaction_without_changes_notifies_no_watcher(store: Store) -> None:
     heard: list[int] = []
     store.on_changes = lambda revision, events: heard.append(revision)
     delete(store, b"nope")
@@ -272,7 +272,7 @@ def test_only_one_write_transaction_is_open(store: Store) -> None:
     store.write().end()
 
 
-def test_ended_transaction_takes_no_more(store: Store) -> None:
+def test_ended_transaction_rejects_further_calls(store: Store) -> None:
     with store.write() as txn:
         txn.put(b"a", b"1")
     with pytest.raises(InvariantError):
@@ -315,7 +315,7 @@ def test_exception_after_a_change_poisons_the_store(store: Store) -> None:
 @pytest.mark.parametrize(
     "change", [lambda txn: txn.put(b"a", b"new"), lambda txn: txn.delete_range(b"a")]
 )
-def test_failed_page_write_poisons_and_reopening_heals(
+def test_failed_page_write_poisons_the_store_until_it_is_reopened(
     store: Store, monkeypatch: pytest.MonkeyPatch, change: Callable[[WriteTxn], object]
 ) -> None:
     put(store, b"a", b"old")

@@ -38,7 +38,7 @@ def test_new_storage_is_empty() -> None:
         storage.entries(1, 1, NO_LIMIT)
 
 
-def test_initial_state_tells_membership_of_snapshot() -> None:
+def test_initial_state_has_the_snapshots_membership() -> None:
     storage = _filled(2)
     storage.set_hard_state(HardState(1, 1, 2))
     storage.create_snapshot(2, ConfState((1,)))
@@ -66,7 +66,7 @@ def test_statistics_count_snapshot_data() -> None:
     assert statistics.entry_count == 3
 
 
-def test_snapshot_keeps_membership_unless_told_otherwise() -> None:
+def test_snapshot_keeps_the_previous_membership_by_default() -> None:
     storage = _filled(3)
     storage.create_snapshot(1, ConfState((1,)))
     assert storage.create_snapshot(2).conf_state == ConfState((1,))
@@ -93,7 +93,7 @@ def test_apply_snapshot_drops_all_entries() -> None:
     storage._check()
 
 
-def test_handed_out_list_is_not_the_kept_one() -> None:
+def test_entries_returns_a_copy_of_the_list() -> None:
     storage = _filled(3)
     storage.entries(1, 4, NO_LIMIT).clear()
     assert storage.statistics().entry_count == len(storage.entries(1, 4, NO_LIMIT)) == 3
@@ -126,7 +126,7 @@ def test_handed_out_list_is_not_the_kept_one() -> None:
         "append after a gap",
     ],
 )
-def test_refusal_changes_nothing(
+def test_rejected_call_changes_nothing(
     call: Callable[[MemoryStorage], object],
     error: type[Exception],
     fields: dict[str, int],

@@ -32,7 +32,7 @@ def _filled() -> tuple[Unstable, RecordingLogger]:
         ),
     ],
 )
-def test_report_about_other_entries_is_ignored(entry_id: EntryId, line: str) -> None:
+def test_stable_to_ignores_replaced_entries(entry_id: EntryId, line: str) -> None:
     unstable, logger = _filled()
     unstable.snapshot = Snapshot(4, 1)
     unstable.stable_to(entry_id)
@@ -50,7 +50,7 @@ def test_overwriting_is_logged() -> None:
     ]
 
 
-def test_given_list_is_not_kept() -> None:
+def test_append_copies_the_list() -> None:
     unstable = Unstable(5)
     given = [Entry(1, 4)]
     unstable.truncate_and_append(given)
@@ -58,7 +58,7 @@ def test_given_list_is_not_kept() -> None:
     assert len(unstable.entries) == 1
 
 
-def test_handed_out_list_does_not_grow() -> None:
+def test_append_does_not_change_a_returned_list() -> None:
     unstable, _ = _filled()
     handed_out = unstable.next_entries()
     unstable.accept_in_progress()
@@ -68,12 +68,12 @@ def test_handed_out_list_does_not_grow() -> None:
 
 
 @pytest.mark.parametrize(("lo", "hi"), [(6, 5), (4, 6), (6, 9)])
-def test_slice_outside_is_an_error(lo: int, hi: int) -> None:
+def test_slice_out_of_bounds_is_an_error(lo: int, hi: int) -> None:
     with pytest.raises(RaftInvariantError):
         _filled()[0].slice(lo, hi)
 
 
-def test_snapshot_leaves_when_it_is_stable() -> None:
+def test_snapshot_is_dropped_when_it_is_stable() -> None:
     unstable = Unstable(1)
     unstable.restore(Snapshot(7, 2))
     unstable.accept_in_progress()

@@ -39,7 +39,7 @@ def ids(popped: QueuedResponses | WatchResponse | None) -> list[int]:
     return popped.watch_ids
 
 
-def test_comes_out_as_it_went_in_whatever_the_kind(made: Made) -> None:
+def test_all_kinds_of_responses_leave_in_order(made: Made) -> None:
     outbox = made.outbox
     created, canceled = WatchResponse(0, 1, created=True), WatchResponse(0, 2)
     outbox.put_control(created)
@@ -53,7 +53,7 @@ def test_comes_out_as_it_went_in_whatever_the_kind(made: Made) -> None:
     outbox._check()
 
 
-def test_calls_once_for_each_time_it_was_empty(made: Made) -> None:
+def test_on_output_is_called_when_the_queue_stops_being_empty(made: Made) -> None:
     outbox = made.outbox
     outbox.put_control(WatchResponse(0, 1))
     outbox.put(0, 2, None)
@@ -67,7 +67,7 @@ def test_calls_once_for_each_time_it_was_empty(made: Made) -> None:
     assert made.call_count == 2
 
 
-def test_controls_take_no_room_from_responses_nor_the_other_way(made: Made) -> None:
+def test_control_and_watcher_responses_have_separate_limits(made: Made) -> None:
     outbox = made.outbox
     outbox.put(0, 2, None)
     outbox.put(0, 3, None)
@@ -83,7 +83,7 @@ def test_controls_take_no_room_from_responses_nor_the_other_way(made: Made) -> N
     assert outbox.accepts_requests
 
 
-def test_progress_answer_waits_while_a_watcher_is_behind(made: Made) -> None:
+def test_progress_response_waits_while_a_watcher_is_behind(made: Made) -> None:
     outbox = made.outbox
     outbox.behind_count = 1
     outbox.request_progress(5)
@@ -137,7 +137,7 @@ def test_responses_with_one_batch_are_one_entry_and_count_each(made: Made) -> No
     assert made.account.events_total == 5
 
 
-def test_only_what_is_alike_and_neighbours_is_one_entry(made: Made) -> None:
+def test_only_equal_adjacent_responses_share_an_entry(made: Made) -> None:
     outbox = made.new_outbox(responses_max=9)
     batch = a_batch(5)
     outbox.put(0, 2, batch)
@@ -154,7 +154,7 @@ def test_only_what_is_alike_and_neighbours_is_one_entry(made: Made) -> None:
     assert len(outbox) == 10
 
 
-def test_responses_with_previous_pairs_are_taken_one_by_one(made: Made) -> None:
+def test_responses_with_prev_kv_are_popped_one_by_one(made: Made) -> None:
     outbox = made.outbox
     batch = a_batch(5)
     for watch_id in range(2):
@@ -163,7 +163,7 @@ def test_responses_with_previous_pairs_are_taken_one_by_one(made: Made) -> None:
     assert ids(outbox.pop(limit=2, bytes_max=1000)) == [1]
 
 
-def test_clear_forgets_all_and_counts_nothing_as_sent(made: Made) -> None:
+def test_clear_drops_everything_and_counts_nothing_as_sent(made: Made) -> None:
     outbox = made.outbox
     outbox.put(0, 2, a_batch(5))
     outbox.put_control(WatchResponse(0, 1))

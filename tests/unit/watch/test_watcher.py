@@ -41,7 +41,7 @@ def test_every_change_in_every_state_follows_the_table(
         assert watcher.state is expected
 
 
-def test_a_life_can_reach_every_state_and_ends_in_cancel() -> None:
+def test_watcher_can_reach_every_state_and_ends_canceled() -> None:
     reachable = {NEW} | set(TRANSITIONS.values())
     assert reachable == set(WatcherState)
     assert not [change for state, change in TRANSITIONS if state is CANCELED]
