@@ -5,6 +5,7 @@
 The store and the second client are those of large_store.py. The table shows the slowest
 round of each row. `first` is the server's first inspection, which includes its imports.
 """
+# ruff: noqa: T201
 
 import argparse
 import tempfile

@@ -55,11 +55,11 @@ class Page:
 def page(inspection: "model.Inspection") -> Page:
     """Lay out an inspection."""
     sections = [
-        _raft_log(inspection.raft_log),
-        _index(inspection.index),
-        _backend(inspection.backend, is_live=inspection.source is Source.SERVER),
-        _leases(inspection.leases),
-        _watchers(inspection.watchers),
+        raft_log_section(inspection.raft_log),
+        index_section(inspection.index),
+        backend_section(inspection.backend),
+        leases_section(inspection.leases),
+        watchers_section(inspection.watchers),
     ]
     notes = list(inspection.notes)
     if any(section.omitted for section in sections):
@@ -91,7 +91,8 @@ def _omitted(count: int, noun: str, plural: str = "") -> str:
     return f"... {counted(count, noun, plural)}" if count else ""
 
 
-def _raft_log(log: "model.RaftLog | None") -> Section:
+def raft_log_section(log: "model.RaftLog | None") -> Section:
+    """Lay out the raft log."""
     if log is None:
         return Section(LABELS["raft_log"], "no WAL to read")
     return Section(
@@ -141,7 +142,8 @@ def _range(key: str, range_end: str) -> str:
     return f"[{key}, {end})"
 
 
-def _index(index: "model.Index") -> Section:
+def index_section(index: "model.Index") -> Section:
+    """Lay out the index."""
     deleted = index.key_count - index.live_key_count
     keys = counted(index.key_count, "key")
     keys += f" ({number(deleted)} deleted)" if deleted else ""
@@ -172,7 +174,8 @@ def _revision(main: int, sub: int) -> str:
     return f"{main}.{sub}" if sub else str(main)
 
 
-def _backend(backend: "model.Backend", *, is_live: bool) -> Section:
+def backend_section(backend: "model.Backend") -> Section:
+    """Lay out the backend."""
     pages = (
         f"pages: {size(backend.in_use_bytes)} in use, {size(backend.free_bytes)} free"
     )
@@ -184,12 +187,9 @@ def _backend(backend: "model.Backend", *, is_live: bool) -> Section:
             f"open transaction: {counted(backend.uncommitted_count, 'write')}, "
             f"{size(backend.uncommitted_bytes)}"
         )
-    summary = counted(backend.record_count, "record")
-    if is_live and not backend.uncommitted_count:
-        summary += ", none uncommitted"
     return Section(
         LABELS["backend"],
-        summary,
+        counted(backend.record_count, "record"),
         _sizes(backend.size),
         facts,
         [_record(each) for each in backend.records],
@@ -211,7 +211,8 @@ def _record(record: "model.Record") -> tuple[str, ...]:
     )
 
 
-def _leases(leases: "model.Leases") -> Section:
+def leases_section(leases: "model.Leases") -> Section:
+    """Lay out the lease heap."""
     summary = counted(leases.lease_count, "lease")
     if leases.heap_count > leases.lease_count:
         summary += f", {number(leases.heap_count - leases.lease_count)} revoked"
@@ -234,7 +235,8 @@ def _lease(lease: "model.Lease") -> tuple[str, ...]:
     return lease.id, when, listed(list(lease.keys[:2]), lease.key_count) or "no keys"
 
 
-def _watchers(watchers: "model.Watchers | None") -> Section:
+def watchers_section(watchers: "model.Watchers | None") -> Section:
+    """Lay out the watchers."""
     if watchers is None:
         return Section(LABELS["watchers"], "not stored on disk")
     facts = []

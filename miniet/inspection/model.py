@@ -112,6 +112,9 @@ class RaftLog:
     """The newest entries, oldest first."""
     omitted_count: int
 
+    def __repr__(self) -> str:
+        return render.section_text(layout.raft_log_section(self))
+
 
 # ---- index
 
@@ -158,6 +161,9 @@ class Index:
     """In key order: the keys of the listed backend records, then the first others."""
     omitted_count: int
 
+    def __repr__(self) -> str:
+        return render.section_text(layout.index_section(self))
+
 
 # ---- backend
 
@@ -200,6 +206,9 @@ class Backend:
     """The newest records, oldest first."""
     omitted_count: int
 
+    def __repr__(self) -> str:
+        return render.section_text(layout.backend_section(self))
+
 
 # ---- leases
 
@@ -230,6 +239,9 @@ class Leases:
     leases: tuple[Lease, ...]
     """The next to expire comes first."""
     omitted_count: int
+
+    def __repr__(self) -> str:
+        return render.section_text(layout.leases_section(self))
 
 
 # ---- watchers
@@ -298,6 +310,9 @@ class Watchers:
     watchers: tuple[Watcher, ...]
     """Victims first, then unsynced, then synced watchers."""
     omitted_count: int
+
+    def __repr__(self) -> str:
+        return render.section_text(layout.watchers_section(self))
 
 
 # ---- the whole

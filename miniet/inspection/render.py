@@ -25,10 +25,15 @@ def text(page: Page) -> str:
     legend = f"estimated memory in{sizes}".rjust(_WIDTH - len(page.scope))
     lines = [escape(page.heading), page.scope + legend]
     for section in page.sections:
-        lines += [*_section(section), ""]
+        lines += [section_text(section), ""]
     for note in page.notes:
         lines += textwrap.wrap(escape(note), _WIDTH)
-    return "\n".join(line.rstrip() for line in lines).rstrip()
+    return "\n".join(lines).rstrip()
+
+
+def section_text(section: Section) -> str:
+    """Return one section as `text` does."""
+    return "\n".join(line.rstrip() for line in _section(section))
 
 
 def _section(section: Section) -> Iterator[str]:

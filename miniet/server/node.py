@@ -5,6 +5,7 @@ import random
 from collections.abc import Callable, Sequence
 from contextlib import AsyncExitStack
 from functools import partial
+from importlib import import_module
 from pathlib import Path
 from typing import TYPE_CHECKING, Self
 from urllib.parse import urlsplit
@@ -192,6 +193,8 @@ class Node:
         Raises:
             NotRunningError: the server is not running.
         """
+        # The first import takes too long for the event loop.
+        await in_thread(partial(import_module, "miniet.server.member.inspector"))
         from miniet.inspection.selection import Selection
         from miniet.server.member.inspector import inspect_member
 
