@@ -43,6 +43,10 @@ class Lease:
         """Number of keys attached."""
         return 0 if self._keys is None else len(self._keys)
 
+    def copy_keys(self) -> list[bytes]:
+        """Return the attached keys in no particular order."""
+        return list(self._keys or ())
+
     def sorted_keys(self) -> list[bytes]:
         """Return the attached keys in byte order."""
         return sorted(self._keys or ())
@@ -53,7 +57,7 @@ class Lease:
 
     def sorted_keys_steps(self) -> Steps[list[bytes]]:
         """Sort the keys that are attached now, in steps."""
-        return sort_steps(list(self._keys or ()))
+        return sort_steps(self.copy_keys())
 
     def add_key(self, key: bytes) -> None:
         """Attach `key` and keep it; the caller must have copied it."""

@@ -4,6 +4,7 @@ from collections.abc import Callable, Iterator
 from heapq import heappop, heappush
 from itertools import islice
 from math import ceil, inf
+from operator import attrgetter
 from typing import Final
 
 from miniet.clock import Clock
@@ -266,7 +267,7 @@ class Lessor:
 
     def leases_steps(self) -> Steps[list[Lease]]:
         """Run `leases` in steps, for the leases that exist at the first one."""
-        return self._sorted_steps(lambda lease: lease.expiry_s)
+        return self._sorted_steps(attrgetter("expiry_s"))
 
     def _sorted_steps(self, key: Callable[[Lease], float]) -> Steps[list[Lease]]:
         sorter = Sorter(key)
@@ -330,7 +331,7 @@ class Lessor:
         self.demote()
         demotions = self._demotions_total
         yield from self.stop_timers_steps()
-        leases = yield from self._sorted_steps(lambda lease: lease.full_ttl_s)
+        leases = yield from self._sorted_steps(attrgetter("full_ttl_s"))
         now_s = self._now_s()
         expiries = first_expiries(leases, now_s + extend_s)
         for lease in leases:

@@ -116,7 +116,7 @@ class LeaderCalls:
     async def time_to_live(
         self, lease_id: int, with_keys: bool
     ) -> tuple[int, int, list[bytes]] | None:
-        """Return a lease's remaining and granted TTL and keys; None: unknown."""
+        """Return a lease's remaining and granted TTL and unsorted keys, or None."""
         if self.network is None:
             return await self.time_to_live_here(lease_id, with_keys)
 
@@ -151,7 +151,7 @@ class LeaderCalls:
         lease, found = lessor.lookup(lease_id), lessor.time_to_live(lease_id, False)
         if lease is None or found is None or not with_keys:
             return found
-        return found[0], found[1], await self._driver.run(lease.sorted_keys_steps())
+        return found[0], found[1], lease.copy_keys()
 
     async def promote(self, member_id: int, token: str) -> None:
         """Make a learner a voter.

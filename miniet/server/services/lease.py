@@ -7,7 +7,6 @@ from typing import Final
 from miniet.auth import Identity
 from miniet.engine.quota import LEASE_GRANT_COST_BYTES
 from miniet.engine.requests import RequestKind
-from miniet.lease import Lease
 from miniet.pb import rpc_pb2
 from miniet.protowire import varint
 from miniet.server.member.driver import Driver
@@ -18,7 +17,7 @@ from miniet.server.rpc.recorders import Durations
 from miniet.server.services.convert import FIELD_2
 from miniet.server.services.large_responses import append_repeated_steps
 from miniet.server.services.service import Service
-from miniet.steps import Steps, drain
+from miniet.steps import Steps, drain, sort_steps
 
 _RENEWALS_MAX: Final = 256
 """Renewals of one stream that are in progress concurrently."""
@@ -106,6 +105,7 @@ class LeaseService(Service):
         access = self._engine.access
         if not access.is_root(identity):
             await self._driver.run(_check_steps(access.check_read, identity, keys))
+        keys = await self._driver.run(sort_steps(keys))
         return await self._driver.run(append_repeated_steps([head], _KEYS, keys))
 
     async def leases(self, call: Call, request: rpc_pb2.LeaseLeasesRequest) -> bytes:
@@ -123,7 +123,9 @@ class LeaseService(Service):
             yield len(batch)
             if not is_root:
                 for lease in batch:
-                    yield from _check_lease_steps(access.check_read, identity, lease)
+                    yield from _check_steps(
+                        access.check_read, identity, lease.copy_keys()
+                    )
         return (yield from append_repeated_steps([head], FIELD_2, statuses))
 
     async def keep_alive(
@@ -149,17 +151,10 @@ class LeaseService(Service):
             access, identity = self._engine.access, self._callers.check_user(call)
             lease = self._engine.lessor.lookup(request.ID)
             if lease is not None and not access.is_root(identity):
-                steps = _check_lease_steps(access.check_write, identity, lease)
+                steps = _check_steps(access.check_write, identity, lease.copy_keys())
                 await self._driver.run(steps)
         ttl_s = await self._leader_calls.renew(request.ID)
         return rpc_pb2.LeaseKeepAliveResponse(header=header, ID=request.ID, TTL=ttl_s)
-
-
-def _check_lease_steps(
-    check: _CheckKey, identity: Identity | None, lease: Lease
-) -> Steps[None]:
-    keys = yield from lease.sorted_keys_steps()
-    yield from _check_steps(check, identity, keys)
 
 
 def _check_steps(

@@ -19,7 +19,8 @@ STEP = 16
 async def call(server, path, request, token=""):
     method = server._calls[f"/etcdserverpb.{path}"].method
     caller = SimpleNamespace(metadata={"token": token}, certificate_name="")
-    encoded = method.encode(await method.handler(caller, request))
+    parsed = method.parse(request.SerializeToString())
+    encoded = method.encode(await method.handler(caller, parsed))
     return method.response_type.FromString(encoded)
 
 
@@ -58,6 +59,26 @@ def test_leases_and_their_keys_are_listed_in_steps():
             assert [lease.ID for lease in listed.leases] == ids[::-1]
             assert (found.ID, found.keys) == (-1, keys)
             assert min(list_turns, key_turns) > len(ids) / STEP
+
+    asyncio.run(main())
+
+
+def test_the_keys_of_a_lease_are_those_at_the_revision_in_the_header():
+    async def main():
+        async with AsyncServer() as server:
+            grant = rpc_pb2.LeaseGrantRequest(ID=1, TTL=600)
+            await call(server, "Lease/LeaseGrant", grant)
+            keys = await put_keys(server, 128, lease=1)
+            request = rpc_pb2.LeaseTimeToLiveRequest(ID=1, keys=True)
+            with small_steps(1):
+                asking = asyncio.create_task(
+                    call(server, "Lease/LeaseTimeToLive", request)
+                )
+                await asyncio.sleep(0)
+                await call(server, "KV/Put", rpc_pb2.PutRequest(key=b"later", lease=1))
+                assert not asking.done()
+                found = await asking
+            assert (found.header.revision, found.keys) == (2, keys)
 
     asyncio.run(main())
 
