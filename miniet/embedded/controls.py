@@ -186,7 +186,11 @@ class Controls(ABC):
         """
         link = self._link()
         with link.block("hold", stage) as block:
-            yield Hold(partial(link.call, "call_block", block, "put"))
+            held = Hold(partial(link.call, "call_block", block, "put"))
+            try:
+                yield held
+            finally:
+                held.has_ended = True
 
     def drop_connections(self) -> None:
         """Drop all client connections once; open calls fail with UNAVAILABLE."""

@@ -9,6 +9,7 @@ from typing import Any, Final
 from google.protobuf.message import Message
 
 from miniet.clock import monotonic
+from miniet.engine import Engine
 from miniet.keys import to_bytes
 from miniet.pb import rpc_pb2
 from miniet.server.member.driver import Driver
@@ -64,10 +65,14 @@ class Holds:
         request = rpc_pb2.PutRequest(
             key=to_bytes(key), value=to_bytes(value), lease=lease
         )
+        engine = self._driver.engine
+        last = _last_index(engine)
         put = asyncio.ensure_future(self._call("KV/Put", request))
         self._puts.add(put)
         put.add_done_callback(self._forget)
-        await sleep(0)  # the put is proposed, or rejected
+        # A follower gets the entry from the leader. Without one, the put times out.
+        while not put.done() and _last_index(engine) == last:
+            await sleep(_POLL_S)
         await self._settle()
         if put.done() or not self._is_held("wal", "apply"):
             await put
@@ -101,7 +106,7 @@ class Holds:
         engine = self._driver.engine
         deadline_s = monotonic() + engine.config.request_timeout_s
         engine.hand_over_proposals()
-        last = engine.raft_storage.last_index() + len(engine.unstable_entries)
+        last = _last_index(engine)
         while not self._has_reached(last) and monotonic() < deadline_s:
             await sleep(_POLL_S)
             self._driver.check_running()
@@ -113,6 +118,11 @@ class Holds:
         if self._is_held("apply"):
             return engine.committed_index >= index
         return engine.applied_index >= index and not engine.is_applying
+
+
+def _last_index(engine: Engine) -> int:
+    unstable = engine.unstable_entries
+    return unstable[-1].index if unstable else engine.raft_storage.last_index()
 
 
 class AsyncHold:

@@ -53,6 +53,7 @@ class Hold:
 
     def __init__(self, put: Callable[[str | bytes, str | bytes, int], None]) -> None:
         self._put = put
+        self.has_ended = False
 
     def put(self, key: str | bytes, value: str | bytes = b"", lease: int = 0) -> None:
         """Start a put, and return when it is held. It completes after the holds end.
@@ -60,6 +61,8 @@ class Hold:
         Raises:
             RequestError: the put was rejected before it reached a hold.
         """
+        if self.has_ended:
+            raise RuntimeError("this hold has ended; call put() inside its block")
         self._put(key, value, lease)
 
 

@@ -55,6 +55,7 @@ class Findings:
     format: str
     page_bytes: int
     resident_bytes: int | None = None
+    is_defragmented: bool = False
     leases: tuple[model.Lease, ...]
     selected_lease_count: int
     watchers: Callable[[Size], model.Watchers] | None = None
@@ -65,7 +66,7 @@ class Findings:
 def assemble(capture: Capture, selection: Selection, found: Findings) -> Inspection:
     """Return the inspection of the member that `capture` counts."""
     counts, is_all = capture.counts, selection.key is None
-    size = sizes(capture, found.resident_bytes)
+    size = sizes(capture, found.resident_bytes, is_defragmented=found.is_defragmented)
     key_count = counts.index_key_count if is_all else found.held.index_keys.count
     lease_count = max(counts.lease_count, counts.lease_heap_element_count)
     lease_count = lease_count if is_all else found.selected_lease_count

@@ -7,6 +7,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
 from heapq import nsmallest
+from typing import Final
 
 from miniet.datadir import OnProgress, read
 from miniet.inspection.assembly import Findings, LogFindings, assemble
@@ -22,6 +23,10 @@ from miniet.mvcc.revision import parse_revision_key
 from miniet.protowire import fields
 from miniet.raft import Entry
 from miniet.releases import CATCHUP_ENTRIES, release_of
+from miniet.steps import finish
+from miniet.units import MIB
+
+_WAITING_BYTES_MAX: Final = 16 * MIB
 
 
 def inspect_files(
@@ -65,6 +70,9 @@ class _FileScan:
     def __init__(self, selection: Selection) -> None:
         self._selection = selection
         self._log = LogScan(selection)
+        # Without a key only the last entries are listed, so decode them late.
+        self._waiting: list[Entry] = []
+        self._waiting_bytes = 0
         self._held = Holdings()
         self._leases: dict[int, _Lease] = {}
         self._records: list[Record] = []
@@ -75,8 +83,17 @@ class _FileScan:
         self._histories: dict[bytes, _History] = {}
 
     def entries(self, entries: Sequence[Entry]) -> None:
-        for entry in entries:
+        self._waiting += entries
+        self._waiting_bytes += sum(len(entry.data) for entry in entries)
+        if self._waiting_bytes > _WAITING_BYTES_MAX or self._selection.key is not None:
+            self._scan_waiting()
+        else:
+            del self._waiting[: -self._selection.limit]
+
+    def _scan_waiting(self) -> None:
+        for entry in self._waiting:
             self._log.add(entry)
+        self._waiting, self._waiting_bytes = [], 0
 
     def lease(self, record: bytes) -> None:
         with suppress(ValueError):
@@ -119,6 +136,9 @@ class _FileScan:
 
     def _add_key(self, key: bytes) -> None:
         """Start a key's history, and drop the one that can no longer be listed."""
+        is_full = len(self._first_keys) == self._selection.limit
+        if is_full and key > self._first_keys[-1] and key not in self._recent_keys:
+            return
         self._histories[key] = _History()
         insort(self._first_keys, key)
         if len(self._first_keys) > self._selection.limit:
@@ -127,6 +147,8 @@ class _FileScan:
                 del self._histories[last]
 
     def end(self, *, commit_index: int, applied_index: int, page_bytes: int) -> None:
+        self._scan_waiting()
+        finish(self._log.describe_steps())
         # The WAL records a commit index only with the next write.
         self._commit_index = max(commit_index, applied_index)
         self._applied_index = applied_index

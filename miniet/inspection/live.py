@@ -9,13 +9,13 @@ from miniet.inspection.holders import Holdings
 from miniet.inspection.live_store import StoreScan
 from miniet.inspection.live_watchers import WatcherScan
 from miniet.inspection.model import Inspection
-from miniet.inspection.raft_log import LogScan, Retention, is_put, stage_of
+from miniet.inspection.raft_log import LogScan, Retention, stage_of
 from miniet.inspection.selection import Selection
 from miniet.memory.capture import Capture
 from miniet.raft import Entry
 from miniet.raft.sizes import NO_LIMIT
 from miniet.schema import KEY_BUCKET
-from miniet.steps import Steps, cost
+from miniet.steps import Steps
 
 
 class LiveScan:
@@ -37,8 +37,8 @@ class LiveScan:
     def steps(self) -> Steps[None]:
         """Find what to list, and count what holds the selected keys."""
         for entry in self._log_entries():
-            write_count = self._log.add(entry)
-            yield 1 if is_put(entry) else cost(2 + write_count, len(entry.data))
+            yield self._log.add(entry)
+        yield from self._log.describe_steps()
         if self._selection.key is not None:
             yield from self._store.count_steps(self._held)
             yield from self._watchers.count_steps(self._held.events)
@@ -64,6 +64,7 @@ class LiveScan:
         committed, applied = engine.committed_index, engine.applied_index
         stage = partial(stage_of, self._stable_index(), committed, applied)
         records, keys = self._store.records_and_keys()
+        backend = self._backend.statistics()
         is_compacting = engine.store.compaction_pending
         found = Findings(
             scan=self._log,
@@ -83,7 +84,8 @@ class LiveScan:
             records=records,
             record_count=self._backend.record_count(KEY_BUCKET),
             format="LMDB",
-            page_bytes=self._backend.statistics().page_size_bytes,
+            page_bytes=backend.page_size_bytes,
+            is_defragmented=backend.defragment_count > 0,
             resident_bytes=resident_bytes,
             leases=self._store.leases(),
             selected_lease_count=self._store.lease_count,

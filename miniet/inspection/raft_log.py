@@ -2,7 +2,7 @@
 
 import re
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from typing import Final
 
@@ -16,8 +16,10 @@ from miniet.inspection.selection import Selection
 from miniet.keys import key_text
 from miniet.protowire import fields
 from miniet.raft import Entry, EntryType
+from miniet.steps import Steps, cost
 
 _PUT_TAG: Final = bytes([requests.RequestKind.PUT << 3 | 2])
+_TXN_TAG: Final = bytes([requests.RequestKind.TXN << 3 | 2])
 _KEY_FIELD, _VALUE_FIELD, _LEASE_FIELD = 1, 2, 3
 
 _KINDS: Final[dict[type, str]] = {
@@ -46,6 +48,7 @@ class _Summary:
     detail: str
     writes: list[_Write]
     write_count: int
+    described: tuple[Write, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,30 +89,36 @@ class LogScan:
         return self._newest[-1].index if self._newest else 0
 
     def add(self, entry: Entry) -> int:
-        """Look at the next entry; return the number of its writes."""
-        selection = self._selection
+        """Look at the next entry; return what that cost, in items of a step."""
+        selection, data = self._selection, entry.data
+        # A txn without the key's bytes does not hold it, and searching is far faster
+        # than decoding. This skips txns that delete the key only as part of a range.
+        if selection.key and data.startswith(_TXN_TAG) and selection.key not in data:
+            return cost(1, len(data))
         kind, detail, writes = _read(entry)
         selected = [each for each in writes if selection.overlaps(each[0], each[1])]
-        if not selected and selection.key is not None:
-            return len(writes)
-        self.entry_count += 1
-        for key, range_end, value_bytes in selected:
-            self.put_count += value_bytes is not None
-            self.delete_count += value_bytes is None
-            self.size_bytes += len(key) + len(range_end) + (value_bytes or 0)
-        shown = selected[: selection.nested_limit]
-        self._newest.append(
-            _Summary(
-                entry.index,
-                entry.term,
-                len(entry.data),
-                kind,
-                detail,
-                shown,
-                len(writes),
+        if selected or selection.key is None:
+            sizes = [size for _, _, size in selected if size is not None]
+            self.entry_count += 1
+            self.put_count += len(sizes)
+            self.delete_count += len(selected) - len(sizes)
+            self.size_bytes += sum(sizes) + sum([len(each[0]) for each in selected])
+            shown = selected[: selection.nested_limit]
+            self._newest.append(
+                _Summary(
+                    entry.index, entry.term, len(data), kind, detail, shown, len(writes)
+                )
             )
-        )
-        return len(writes)
+        return cost(1 + len(writes), 0 if kind == "put" else len(data))
+
+    def describe_steps(self) -> Steps[None]:
+        """Prepare `entries`; run this after the last `add`."""
+        for each in self._newest:
+            each.described = tuple(
+                Write(key=key_text(key), range_end=key_text(end), value_bytes=size)
+                for key, end, size in each.writes
+            )
+            yield len(each.writes)
 
     def entries(
         self, stage_of: Callable[[int], Stage], revision_of: Callable[[int], int | None]
@@ -122,10 +131,7 @@ class LogScan:
                 stage=stage_of(each.index),
                 kind=each.kind,
                 detail=each.detail,
-                writes=tuple(
-                    Write(key=key_text(key), range_end=key_text(end), value_bytes=size)
-                    for key, end, size in each.writes
-                ),
+                writes=each.described,
                 omitted_write_count=each.write_count - len(each.writes),
                 size_bytes=each.size_bytes,
                 revision=revision_of(each.index),
@@ -143,11 +149,6 @@ def stage_of(stable: int, committed: int, applied: int, index: int) -> Stage:
     return Stage.COMMITTED if index <= committed else Stage.STABLE
 
 
-def is_put(entry: Entry) -> bool:
-    """Return whether an entry is a put, which is described without copying it."""
-    return entry.type == EntryType.NORMAL and entry.data.startswith(_PUT_TAG)
-
-
 def _read(entry: Entry) -> tuple[str, str, list[_Write]]:
     """Return the kind, detail and writes of an entry."""
     if entry.type != EntryType.NORMAL:
@@ -155,14 +156,14 @@ def _read(entry: Entry) -> tuple[str, str, list[_Write]]:
     if not entry.data:
         return "new leader", "", []
     try:
-        if is_put(entry):
+        if entry.data.startswith(_PUT_TAG):  # read without copying the value
             return _read_put(entry.data)
         request = decode(entry.data)[1]
     except (ValueError, RequestError):
         return "unknown request", "", []
     words = re.findall("[A-Z][a-z]+", type(request).__name__)[:-1]
     kind = _KINDS.get(type(request)) or " ".join(words).lower()
-    return kind, _detail(request), list(_writes(request))
+    return kind, _detail(request), _writes([request])
 
 
 def _read_put(data: bytes) -> tuple[str, str, list[_Write]]:
@@ -187,11 +188,13 @@ def _detail(request: requests.Request) -> str:
     return ""
 
 
-def _writes(request: object) -> Iterator[_Write]:
-    if isinstance(request, requests.PutRequest):
-        yield request.key, b"", len(request.value)
-    elif isinstance(request, requests.DeleteRangeRequest):
-        yield request.key, request.range_end, None
-    elif isinstance(request, requests.TxnRequest):
-        for operation in (*request.success, *request.failure):
-            yield from _writes(operation)
+def _writes(operations: Iterable[object]) -> list[_Write]:
+    writes: list[_Write] = []
+    for each in operations:
+        if isinstance(each, requests.PutRequest):
+            writes.append((each.key, b"", len(each.value)))
+        elif isinstance(each, requests.DeleteRangeRequest):
+            writes.append((each.key, each.range_end, None))
+        elif isinstance(each, requests.TxnRequest):
+            writes += _writes(each.success + each.failure)
+    return writes

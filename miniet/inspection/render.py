@@ -106,7 +106,8 @@ def html(page: Page) -> str:
     parts += [_element("p", page.scope, "opacity:.7")] if page.scope else []
     parts += map(_html_section, page.sections)
     parts += (_element("p", note, "opacity:.7") for note in page.notes)
-    return f"<div>{''.join(parts)}</div>"
+    # The classes keep a notebook from typesetting a key with dollar signs as math.
+    return f'<div class="tex2jax_ignore mathjax_ignore">{"".join(parts)}</div>'
 
 
 def _html_section(section: Section) -> str:
@@ -133,7 +134,11 @@ def _html_section(section: Section) -> str:
 
 def _html_cell(cell: str, kind: str) -> str:
     align = "right" if kind == ">" else "left"
-    wrap = "overflow-wrap:anywhere" if kind in "kw" else "white-space:nowrap"
+    wrap = (
+        "overflow-wrap:anywhere;max-width:50ch"
+        if kind in "kw"
+        else "white-space:nowrap"
+    )
     return _element("td", cell, f"text-align:{align};padding:0 1em 0 0;{wrap}")
 
 

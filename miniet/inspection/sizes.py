@@ -1,12 +1,13 @@
 """Estimates each structure's memory in miniet, and predicts it for etcd."""
 
+from dataclasses import replace
 from typing import Final
 
 from miniet.inspection.model import Size, Structure
 from miniet.memory.capture import Capture
 from miniet.memory.components import Component, GoComponent
 from miniet.memory.estimate import estimated_bytes
-from miniet.predict.captured import predict_capture
+from miniet.predict.captured import model_of, predict_capture, step_capture
 
 # What `estimated_bytes` leaves out: an item's slots in hash tables and sorted lists.
 _KEY_SLOT_BYTES: Final = 60
@@ -15,17 +16,20 @@ _ATTACHED_KEY_SLOT_BYTES: Final = 35
 _FURTHER_KEY_SLOT_BYTES: Final = 65  # in the set of a lease with several keys
 
 
-def sizes(capture: Capture, resident_bytes: int | None) -> dict[Structure, Size]:
+def sizes(
+    capture: Capture, resident_bytes: int | None, *, is_defragmented: bool
+) -> dict[Structure, Size]:
     """Return the sizes of the five structures.
 
     Args:
         resident_bytes: resident pages of the backend; None: all pages in use, which a
             startup reads.
+        is_defragmented: whether the backend was defragmented since the startup.
     """
     counts = capture.counts
     own = estimated_bytes(counts)
-    prediction = predict_capture(capture)
-    go = {name: band.likely for name, band in prediction.components.items()}
+    components = predict_capture(capture).components
+    go = {name: band.likely for name, band in components.items()}
     pages = counts.backend_in_use_bytes if resident_bytes is None else resident_bytes
     unstable = counts.raft_unstable_payload_bytes
     lease_slots = (
@@ -45,7 +49,7 @@ def sizes(capture: Capture, resident_bytes: int | None) -> dict[Structure, Size]
         ),
         Structure.BACKEND: (
             pages + counts.backend_uncommitted_bytes,
-            prediction.mapped.likely + go[GoComponent.BACKEND],
+            _mapped_in_etcd(capture, is_defragmented) + go[GoComponent.BACKEND],
         ),
         Structure.LEASES: (own[Component.LEASE] + lease_slots, go[GoComponent.LEASE]),
         Structure.WATCHERS: (own[Component.WATCH], go[GoComponent.WATCH]),
@@ -54,3 +58,14 @@ def sizes(capture: Capture, resident_bytes: int | None) -> dict[Structure, Size]
         structure: Size(miniet_bytes=in_miniet, etcd_bytes=in_etcd)
         for structure, (in_miniet, in_etcd) in both.items()
     }
+
+
+def _mapped_in_etcd(capture: Capture, is_defragmented: bool) -> int:
+    """Predict the resident pages of etcd's backend."""
+    if capture.files is not None and capture.files.store == "bbolt":
+        return capture.files.disk_bytes  # a startup maps the whole file
+    model, counts = model_of(capture), capture.counts
+    if is_defragmented:  # the model detects that by a change of the opened size
+        before = replace(counts, backend_opened_bytes=counts.backend_opened_bytes + 1)
+        step_capture(model, replace(capture, counts=before))
+    return step_capture(model, capture).mapped.likely

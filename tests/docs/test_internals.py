@@ -29,10 +29,14 @@ def steady(text):
 
 
 def test_session(capsys):
-    session = {}
+    def wait_for_commit():
+        inspect = session["etcd"].inspect
+        wait_until(lambda: not inspect().backend.uncommitted_count, "the commit")
+
+    session = {"wait_for_commit": wait_for_commit}
     try:
         for block in (each for each in BLOCKS if each.language == "python"):
-            exec(block.text, session)
+            exec(block.text.replace("time.sleep(0.2)", "wait_for_commit()"), session)
             assert steady(capsys.readouterr().out) == steady(block.output)
     finally:
         session["etcd"].stop()

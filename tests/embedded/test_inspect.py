@@ -20,6 +20,12 @@ from miniet.units import KIB, MIB
 from tests.support.served import wait_until
 
 
+@pytest.fixture(scope="module")
+def process():
+    """Use only the thread mode; a cluster member below covers the process mode."""
+    return False
+
+
 def holders(inspection):
     return [(each.structure, each.what) for each in inspection.holders]
 
@@ -42,6 +48,7 @@ def test_compaction_and_defragmentation_leave_the_copies_in_the_raft_log(frozen)
     client.defragment()
     found = frozen.inspect("foo")
     assert found.backend.free_bytes < MIB
+    assert found.backend.size.etcd_bytes < 3 * MIB
     assert {each.structure for each in found.holders if each.size_bytes > MIB} == {
         "raft_log"
     }
@@ -272,6 +279,21 @@ def test_invalid_stage_and_put_are_rejected(frozen):
         frozen.hold("disk").__enter__()
     with frozen.hold("wal") as held, pytest.raises(miniet.RequestError, match="key"):
         held.put("")
+    with pytest.raises(RuntimeError, match="this hold has ended"):
+        held.put("foo")
+
+
+def test_hold_on_a_follower_in_another_process():
+    with miniet.Cluster(3) as cluster:
+        leader = cluster.leader
+        follower = next(each for each in cluster.members if each is not leader)
+        with follower.hold("apply") as held:
+            held.put("foo", lease=leader.client().grant(600))
+            wait_until(lambda: leader.client().get("foo") == b"", "the put")
+            assert not follower.inspect("foo").index.keys
+        wait_until(lambda: follower.inspect("foo").index.keys, "the apply")
+        (lease,) = follower.inspect().leases.leases
+        assert (lease.keys, lease.expires_in_s) == (("foo",), None)
 
 
 def test_async_server_holds_and_inspects():
