@@ -11,6 +11,7 @@ from enum import Enum
 from random import Random
 from typing import Any, Protocol, cast
 
+from miniet.engine.requests import LeaseRevokeRequest, Request
 from miniet.errors import DataError, RequestError
 from miniet.pb import etcdserver_pb2
 from miniet.server.errors import RemovedError
@@ -305,13 +306,16 @@ class Machine:
             backend._txn = cast(Any, _Committing(backend._txn, self.disk))
 
         backend.before_commit = before_commit
-        revoke = built.engine.lessor.revoke
+        applier = built.engine._applier
+        record = applier.on_applied
 
-        def revoke_and_report(lease_id: int) -> None:
-            revoke(lease_id)
-            self.on_revoked(lease_id)
+        def on_applied(request: Request, is_done: bool, duration_s: float) -> None:
+            if record is not None:
+                record(request, is_done, duration_s)
+            if is_done and isinstance(request, LeaseRevokeRequest):
+                self.on_revoked(request.lease_id)
 
-        built.engine.lessor.revoke = revoke_and_report
+        applier.on_applied = on_applied
         return built
 
     def _methods(

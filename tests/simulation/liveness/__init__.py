@@ -1,4 +1,4 @@
-"""Liveness: with a healthy quorum, pending work finishes under a load that never pauses.
+"""Liveness: with a healthy quorum, pending work finishes under sustained load.
 
 A run has one or three members. Every sync takes 30 to 120 ms, and puts arrive faster
 than that, so the driver always has another turn to do. Each member has a stalled backup
@@ -10,5 +10,5 @@ member that was away. A renewed lease must not expire.
 
     python -m tests.simulation --liveness --seconds 60
 
-`planted.py` holds ways to starve that work; `test_liveness.py` shows that they are found.
+`planted.py` holds ways to starve that work, which these runs must find.
 """
