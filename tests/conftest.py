@@ -53,6 +53,7 @@ NOT_COMPILED = {
             "tests/unit/server/gateway/",
             "tests/unit/server/http/",
             "tests/unit/server/peers/",
+            "tests/unit/server/rpc/test_pipelining.py",
             "tests/unit/server/settings/",
             "tests/unit/test_cli.py",
             "tests/unit/test_incidents.py",
@@ -122,6 +123,7 @@ NOT_COMPILED = {
         (
             "tests/simulation/test_planted.py",
             "tests/simulation/cluster/test_planted",
+            "tests/simulation/liveness/test_planted",
         ),
         "puts other methods into the core's classes; compiled callers call the old "
         "ones",
