@@ -49,6 +49,7 @@ WORKLOADS = {
     "tracing": 3,
     "large_values": 3,
     "log_reading": 1,
+    "bundle_reading": 1,
 }
 """Modules of `workloads` and their rounds: fewer where a round takes a minute."""
 

@@ -27,7 +27,7 @@ print(read_process().peak_resident_bytes, time.process_time())
 
 def measure(target: str, directory: Path) -> dict[str, float]:
     """Return the results of one round."""
-    lines = list(_lines(20_000))
+    lines = list(overload_lines(20_000))
     block = "".join(lines).encode()
     repeats, count = -(-_LOG_BYTES // len(block)), len(lines)
     path = directory / "etcd.log"
@@ -44,7 +44,8 @@ def measure(target: str, directory: Path) -> dict[str, float]:
     }
 
 
-def _lines(request_count: int) -> Iterator[str]:
+def overload_lines(request_count: int) -> Iterator[str]:
+    """Yield three lines for each request."""
     generator = random.Random(0)
     for number in range(request_count):
         key = generator.randrange(100_000)

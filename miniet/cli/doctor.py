@@ -19,12 +19,19 @@ from miniet.cli.types import Count, Size
 from miniet.client import Credentials
 from miniet.doctor.diagnosis import diagnose
 from miniet.evidence import Evidence
+from miniet.evidence.node.collector import collector_script
 from miniet.report import text
 from miniet.report.cluster_page import MemberReport, cluster_page
 from miniet.report.doctor_page import doctor_page
 from miniet.report.document import Document
 from miniet.report.html.diagnosis import diagnosis_page
 from miniet.units import MIB
+
+
+def _print_collector(context: click.Context, _: click.Parameter, is_set: bool) -> None:
+    if is_set and not context.resilient_parsing:
+        click.echo(collector_script().encode(), nl=False)  # bytes keep the line ends
+        context.exit()
 
 
 @click.command("doctor")
@@ -51,6 +58,14 @@ from miniet.units import MIB
     help="Size the advised memory limit for N clients that list all keys "
     "concurrently. [default: 1]",
 )
+@click.option(
+    "--collector-script",
+    is_flag=True,
+    is_eager=True,
+    expose_value=False,
+    callback=_print_collector,
+    help="Print a shell script that collects evidence on a node without Python.",
+)
 @click.option("--json", "as_json", is_flag=True, help="Print JSON.")
 @html_option
 def command(
@@ -73,6 +88,7 @@ def command(
     miniet doctor backup.db           a file from etcdctl snapshot save
     miniet doctor metrics.txt heap.pb.gz etcd.log etcd.yaml
                                       any of these, a folder, or - for stdin
+    miniet doctor bundle.tar.gz       a support bundle, or the collector's archive
     miniet doctor etcd.rec            a file from miniet record
     miniet doctor --prometheus http://prometheus:9090 --since 24h
 

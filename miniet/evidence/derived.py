@@ -126,6 +126,9 @@ def _derive(evidence: Evidence, release: Release) -> Capture:
         go = replace(go, version=evidence.log.go_version)
     seen = count(view, go, peer_count=evidence.peer_count, samples=False)
     resident = metrics.get("process_resident_memory_bytes")
+    memory = ProcessMemory(resident_bytes=resident) if resident else None
+    if not evidence.capture.product and evidence.capture.process:
+        memory = evidence.capture.process  # from the collector's copy of the host
     # Go collects at least every two minutes, which dates a saved scrape.
     times = [origin.time_s for origin in evidence.origins]
     times.append(metrics.seconds("go_memstats_last_gc_time_seconds"))
@@ -138,7 +141,7 @@ def _derive(evidence: Evidence, release: Release) -> Capture:
         counts=seen.counts,
         unseen=seen.unseen,
         estimated=seen.estimated,
-        process=ProcessMemory(resident_bytes=resident) if resident else None,
+        process=memory,
         go=go,
         health=_health(evidence),
     )

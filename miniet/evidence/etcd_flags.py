@@ -52,6 +52,8 @@ KEPT = TUNING | {
     "experimental-enable-lease-checkpoint",
 }  # fmt: skip
 """The flags that evidence records. Others may hold secrets."""
+KEPT_IN_FILES = frozenset({_OLD_CATCH_UP_IN_FILE})
+"""Other spellings of those in a configuration file."""
 _NO_LIMIT_BYTES = 1 << 62
 """Larger values mean that GOMEMLIMIT is off: Go's metric is then 2^63 - 1."""
 
@@ -119,6 +121,12 @@ class Settings:
         if _OLD_CATCH_UP_IN_FILE in values:
             values[_OLD_CATCH_UP] = values[_OLD_CATCH_UP_IN_FILE]
         return cls(values, True, dict.fromkeys(values, Form.CONFIG_FILE))
+
+    def of_program(self, program: str) -> Self:
+        """Mark the settings of a program that embeds etcd, and has its own defaults."""
+        if not program or "etcd" in program.lower():
+            return self
+        return replace(self, is_whole=False, embedded_in=program)
 
     def configuration(
         self, origin: str, variables: Mapping[str, str] | None = None

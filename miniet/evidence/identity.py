@@ -3,6 +3,7 @@
 import re
 from itertools import takewhile
 
+from miniet.evidence.metrics import START_JITTER_S, STARTED
 from miniet.evidence.model import Evidence, Identity, Kind
 
 Group = list[Evidence]
@@ -97,9 +98,13 @@ def _is_unlikely(one: Evidence, other: Evidence) -> bool:
         and any(x != y for x, y in zip(a.split("."), b.split("."), strict=False))
     ):
         return True
-    if one.metrics and other.metrics:
-        return not one.metrics[-1].is_same_process(other.metrics[-1])
-    return False
+    starts = [
+        part.metric(STARTED) or (part.process and part.process.started_s)
+        for part in (one, other)
+    ]
+    return bool(
+        starts[0] and starts[1] and abs(starts[0] - starts[1]) >= START_JITTER_S
+    )
 
 
 def is_other_cluster(one: Group, other: Group) -> bool:

@@ -9,6 +9,7 @@ named, it is an error.
 
 from collections import defaultdict
 from collections.abc import Collection, Sequence
+from os.path import dirname
 
 from miniet.evidence.errors import EvidenceError, LimitError
 from miniet.evidence.identity import (
@@ -182,7 +183,12 @@ class _Members:
 def _join(member: Group, group: Group) -> None:
     sources = set(map(source_of, member))
     first, *others = (part for part in group if not _holds(member, part))
-    if source_of(first) not in sources and not is_same_node(group, member):
+    # The collector saves the files of one member next to its copy of the host.
+    both = [*member, first]
+    is_collected = any(kind_of(part) is Kind.PROCESS for part in both) and (
+        len({dirname(source_of(part)) for part in both}) == 1
+    )
+    if not (source_of(first) in sources or is_collected or is_same_node(group, member)):
         first = first.with_notes(
             f"Assumed that {source_of(first)} is from the same member as "
             f"{source_of(member[0])}."

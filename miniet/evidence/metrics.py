@@ -12,7 +12,7 @@ from prometheus_client.parser import text_string_to_metric_families
 from miniet.client.errors import ClientError
 
 STARTED = "process_start_time_seconds"
-_START_JITTER_S = 1.5
+START_JITTER_S = 1.5
 """The reported start time derives from the boot time, which is rounded to seconds."""
 _LABEL = re.compile(r'(\w+)=("(?:[^"\\]|\\.)*")')
 
@@ -53,7 +53,7 @@ class MetricSample:
     def is_same_process(self, other: "MetricSample") -> bool:
         """Return False if the start times show a restart between two samples."""
         own, theirs = self.get(STARTED), other.get(STARTED)
-        return own is None or theirs is None or abs(own - theirs) < _START_JITTER_S
+        return own is None or theirs is None or abs(own - theirs) < START_JITTER_S
 
     @cached_property
     def _by_name(self) -> dict[str, list[tuple[dict[str, str], float]]]:

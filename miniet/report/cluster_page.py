@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
+from pathlib import PurePath
 
 from miniet.doctor.diagnosis import Diagnosis
 from miniet.doctor.finding import Confidence, Finding
@@ -16,6 +17,15 @@ from miniet.units import MIB, counted, size
 _OUTLIER_RATIO = 1.5
 _OUTLIER_BYTES = 64 * MIB
 """The page explains a difference in RSS that reaches both this ratio and size."""
+
+
+_SOURCES_SHOWN = 3
+
+
+def _in_one_folder(paths: list[str]) -> list[str]:
+    """Return the folder or archive that holds all paths, if there is one."""
+    folders = set.intersection(*({*PurePath(path).parents} for path in paths))
+    return sorted((str(each) for each in folders if each.name), key=len)[-1:]
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,8 +49,10 @@ class MemberReport:
         evidence = self.evidence
         if evidence.endpoint:
             return evidence.endpoint.removeprefix("http://")
-        names = [evidence.status.endpoint] if evidence.status else []
-        names += [origin.name for origin in evidence.origins]
+        names = [origin.name for origin in evidence.origins]
+        if len(set(names)) > _SOURCES_SHOWN:
+            names = _in_one_folder(names) or names
+        names[:0] = [evidence.status.endpoint] if evidence.status else []
         return ", ".join(dict.fromkeys(filter(None, names)))
 
     @property

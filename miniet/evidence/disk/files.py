@@ -344,13 +344,19 @@ def _identified(stream: Stream, file: IO[bytes], at: _File) -> list[Evidence]:
     encoding = encoding_of(head)
     is_other = place.is_other_container and not at.is_named
     # If a container runs etcd, its log shows that from the first line on.
-    if is_other and not signs.may_be_log(head.decode(encoding or "latin-1", "replace")):
+    if is_other and not signs.has_own_lines(
+        head.decode(encoding or "latin-1", "replace")
+    ):
         raise ForeignError(
             f"{name}: this is the log of the container {place.container}"
         )
     if encoding:
         stream.listeners.append(at.meter.text_counter(name, at.packed_bytes))
-    parts = _text(file, encoding, head, at) if encoding else _binary(file, head, name)
+    parts = (
+        _text(file, encoding, head, at, place)
+        if encoding
+        else _binary(file, head, name)
+    )
     if not parts:
         raise _unsupported(head, name)
     if not at.is_named and not (parts := list(filter(place.admits, parts))):
@@ -367,8 +373,12 @@ def _binary(file: IO[bytes], head: bytes, name: str) -> list[Evidence]:
     return documents.heap_part(parse_binary(data, name))
 
 
-def _text(file: IO[bytes], encoding: str, head: bytes, at: _File) -> list[Evidence]:
+def _text(
+    file: IO[bytes], encoding: str, head: bytes, at: _File, place: Place
+) -> list[Evidence]:
     text = io.TextIOWrapper(file, encoding, errors="replace")
+    if place.container and not at.is_named:
+        return documents.read_container_log(text, at.name)
     try:
         return documents.read_text(text, at.name, is_named=at.is_named)
     except (ValueError, documents.TooLargeError):

@@ -4,6 +4,7 @@ import re
 from dataclasses import dataclass, replace
 from typing import Self
 
+from miniet.evidence.identity import kind_of
 from miniet.evidence.model import Evidence, Kind
 
 _NAME = r"[a-z\d][a-z\d.-]*"
@@ -58,8 +59,8 @@ class Place:
 
         Sidecars, operators and backup jobs print etcd's flags and use its packages.
         """
-        who, kind = part.identity, part.origins[0].kind if part.origins else None
-        if self.container and kind is not Kind.LOG:
+        who = part.identity
+        if self.container and kind_of(part) is not Kind.LOG:
             return False
         is_foreign = self.is_other_container or "etcd" not in (self.pod or "etcd")
         return not is_foreign or bool(who.member_id or who.version or who.pod)

@@ -19,7 +19,6 @@ from miniet.evidence.etcd_flags import (
     variables_in_force,
 )
 from miniet.evidence.metrics import Metrics
-from miniet.evidence.model import Form
 from miniet.evidence.node.etcd_process import EtcdProcess, find_process
 from miniet.releases import Release, release_of
 
@@ -127,23 +126,10 @@ def scrape(pages: Pages) -> Metrics:
 def _settings(process: EtcdProcess | None, pages: Pages) -> Settings:
     """Read the server's flags from its process, or its command line from a page."""
     if process is not None:
-        program = process.program
-        settings = Settings.read(process.words, process.variables, process.read_text)
-        if path := settings.config_file:
-            settings = replace(settings, config_file=process.absolute(path))
-    else:
-        try:
-            path, *words = json.loads(pages.read("/debug/vars") or "{}")["cmdline"]
-        except (ValueError, KeyError, TypeError):
-            path, words = "", []
-        program = PurePosixPath(path).name
-        settings = Settings.read(words, None, lambda _: None)
-    if not program or "etcd" in program.lower():
-        return settings
-    # An embedding program has its own defaults. k3s writes them to a file.
-    if process is not None and process.data_dir:
-        generated = Settings.of_file(process.read_text(f"{process.data_dir}/config"))
-        if generated.is_whole:
-            forms = dict.fromkeys(generated.values, Form.REPORTED)
-            return replace(generated, forms=forms, embedded_in=program)
-    return replace(settings, is_whole=False, embedded_in=program)
+        return process.settings()
+    try:
+        path, *words = json.loads(pages.read("/debug/vars") or "{}")["cmdline"]
+    except (ValueError, KeyError, TypeError):
+        path, words = "", []
+    settings = Settings.read(words, None, lambda _: None)
+    return settings.of_program(PurePosixPath(path).name)

@@ -34,7 +34,7 @@ from miniet.evidence.model import (
     Origin,
     ProcessFacts,
 )
-from miniet.evidence.node.etcd_process import start_of
+from miniet.evidence.node.etcd_process import POD_VARIABLE, start_of
 from miniet.evidence.node.host import read_facts
 from miniet.evidence.options import Options
 
@@ -190,7 +190,7 @@ def _context(server: EtcdServer, *, is_miniet: bool) -> Context:
         kubernetes=sign,
         has_apiserver_compaction=compacts,
         embedded_in="" if is_miniet else server.settings.embedded_in,
-        in_pod="KUBERNETES_SERVICE_HOST" in (server.variables or {}),
+        in_pod=POD_VARIABLE in (server.variables or {}),
     )
 
 

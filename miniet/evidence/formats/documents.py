@@ -15,6 +15,7 @@ from miniet.evidence.formats.scrapes import parse_scrapes
 from miniet.evidence.history import query_range, recording
 from miniet.evidence.logfiles.digest import read_log
 from miniet.evidence.model import FORMAT, Evidence, HeapProfile, Identity, Kind, Origin
+from miniet.evidence.node.collector import parse_host_copy
 from miniet.evidence.profiles.parser import parse_text, parse_top
 from miniet.evidence.profiles.programs import is_of_other_program
 from miniet.evidence.text import clean, encoding_of, json_documents
@@ -59,15 +60,19 @@ def read_text(file: TextIO, name: str, *, is_named: bool = True) -> list[Evidenc
                 "recordings, pass each recording as its own file"
             )
         return recording.parse_recording(text.splitlines(), name)
+    if not is_named and signs.is_audit_log(text):
+        raise ForeignError(f"{name}: this is an audit log of Kubernetes")
     text += file.read(_BLOCK_BYTES)
     if len(text) >= _BLOCK_BYTES:
         return _read_blocks(_blocks(text, file), name, is_named=is_named)
-    is_likely = is_named or (
-        signs.may_be_log(text)
-        or signs.may_be_document(text)
-        or bool(manifests.UNIT.search(name))
-    )
-    return _parse(text, name, is_named=is_named) if is_likely else []
+    if is_named or signs.may_be_document(text) or manifests.UNIT.search(name):
+        return _parse(text, name, is_named=is_named)
+    return _parse_log(clean(text), name) if signs.may_be_log(text) else []
+
+
+def read_container_log(file: TextIO, name: str) -> list[Evidence]:
+    """Read a text that is known to be a log, such as the output of a container."""
+    return read_log(_lines(_blocks(file.read(_BLOCK_BYTES), file)), name)
 
 
 def _blocks(block: str, file: TextIO) -> Iterator[str]:
@@ -95,7 +100,9 @@ def _read_blocks(blocks: Iterator[str], name: str, *, is_named: bool) -> list[Ev
         if is_named or (is_document and signs.may_be_document(first)):
             raise TooLargeError(name)
         return []
-    if not (is_named or any(map(signs.may_be_document, kept))):
+    # Any other large text is the log of another program, whatever it quotes.
+    is_whole = is_document or first.lstrip().startswith(("{", "[", "Name:"))
+    if not (is_named or (is_whole and any(map(signs.may_be_document, kept)))):
         return []
     return _parse("".join(kept), name, is_named=is_named)
 
@@ -145,7 +152,8 @@ def _lines(blocks: Iterable[str]) -> Iterator[str]:
 
 def _parse(raw: str, name: str, *, is_named: bool) -> list[Evidence]:
     text = clean(raw)
-    parts: list[Evidence] = []
+    if parts := parse_host_copy(text, name):
+        return parts
     invalid, responses = None, []
     try:
         for document in json_documents(text):
@@ -166,11 +174,8 @@ def _parse(raw: str, name: str, *, is_named: bool) -> list[Evidence]:
     parts += status.parse_status_text(text, name)
     parts += alarms.parse_alarm_text(text, name)
     is_manifest = _is_manifest(text)
-    if not is_manifest:
-        parts += parse_described(text, name) + read_log(_lines([text]), name)
-    if parts:
-        return parts
-    if not (invalid or is_manifest) and (parts := read_log(_log_records(text), name)):
+    parts += [] if is_manifest else parse_described(text, name)
+    if parts := parts + _parse_log(text, name):
         return parts
     if invalid and text.lstrip().startswith(("{", "[")):
         raise ValueError(invalid)
@@ -185,7 +190,20 @@ def _parse(raw: str, name: str, *, is_named: bool) -> list[Evidence]:
         return parts
     # The command after a prompt counts only if nothing else does.
     parts = manifests.parse_commands(text, name, is_named=is_named)
-    return parts or manifests.parse_commands(raw, name, is_named=is_named)
+    if parts or raw == text:
+        return parts
+    return manifests.parse_commands(raw, name, is_named=is_named)
+
+
+def _parse_log(text: str, name: str) -> list[Evidence]:
+    if _is_manifest(text):
+        return []
+    if parts := read_log(_lines([text]), name):
+        return parts
+    try:
+        return read_log(_log_records(text), name)
+    except json.JSONDecodeError:
+        return []
 
 
 def _log_records(text: str) -> Iterator[str]:

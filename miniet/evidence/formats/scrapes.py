@@ -13,6 +13,8 @@ _SERIES = re.compile(
     r"([a-z]+_[\w:]+(?:\{.*\})?)\s+([-+]?(?:[\d.]+(?:[eE][-+]?\d+)?|Inf)|NaN)"
     r"(?:\s+(\d{13}))?"
 )
+_SCRAPED = re.compile(r"# scraped at (\d{10}(?:\.\d+)?) *$", re.MULTILINE)
+"""The first line of a scrape that the collector saved."""
 _INSTANCE = re.compile(r'[{,] ?instance="([^"]*)"')
 _OF_ETCD = (
     "etcd_server_",
@@ -62,8 +64,11 @@ def parse_scrapes(text: str, name: str) -> list[Evidence]:
             scrapes[-1][found[1]] = found
         elif line.startswith(_OF_ETCD + _OF_RUNTIME):
             invalid.append(line)
+    dated = _SCRAPED.match(text.lstrip())
+    is_single = sum(map(len, by_instance.values())) == 1
+    time_s = float(dated[1]) if dated and is_single else None
     parts = [
-        _part(list(rows.values()), name, instance)
+        _part(list(rows.values()), name, instance, time_s)
         for instance, scrapes in by_instance.items()
         for rows in scrapes
         if _is_of_etcd(rows)
@@ -117,10 +122,12 @@ def _starts_next(rows: dict[str, re.Match[str]], row: re.Match[str]) -> bool:
     return own == first != last or rows.get(row[1], row)[2] != row[2]
 
 
-def _part(rows: list[re.Match[str]], name: str, instance: str) -> Evidence:
+def _part(
+    rows: list[re.Match[str]], name: str, instance: str, time_s: float | None
+) -> Evidence:
     sample = MetricSample(
         series=parse_series("".join(f"{row[1]} {row[2]}\n" for row in rows)),
-        time_s=int(rows[0][3]) / 1000 if rows[0][3] else None,
+        time_s=int(rows[0][3]) / 1000 if rows[0][3] else time_s,
         origin=name,
     )
     part = Evidence.part(Kind.METRICS, name, sample.time_s)

@@ -9,15 +9,19 @@ import os
 import socket
 import time
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path, PurePosixPath
 from typing import Self
 
 from miniet.client.endpoint import Endpoint
 from miniet.client.errors import ClientError
+from miniet.evidence.etcd_flags import Settings
+from miniet.evidence.model import Form
 from miniet.evidence.node.access import LOCAL, PROC, Node
 from miniet.evidence.node.sockets import LISTEN, tcp_sockets
 
+POD_VARIABLE = "KUBERNETES_SERVICE_HOST"
+"""The kubelet sets it in every container."""
 _PROC = Path(PROC)
 _BACKEND = "/member/snap/db"
 _ANY_ADDRESS = {"0.0.0.0", "::"}
@@ -116,6 +120,19 @@ class EtcdProcess:
             for each in tcp_sockets(self.node, self.pid, LISTEN, [port])
             if f"socket:[{each.inode}]" in opened
         }
+
+    def settings(self) -> Settings:
+        """Read the flags from the command line, the environment or the config file."""
+        settings = Settings.read(self.words, self.variables, self.read_text)
+        if path := settings.config_file:
+            settings = replace(settings, config_file=self.absolute(path))
+        settings = settings.of_program(self.program)
+        if settings.embedded_in and self.data_dir:  # k3s writes its settings to a file
+            generated = Settings.of_file(self.read_text(f"{self.data_dir}/config"))
+            if generated.is_whole:
+                forms = dict.fromkeys(generated.values, Form.REPORTED)
+                return replace(generated, forms=forms, embedded_in=self.program)
+        return settings
 
     def read_text(self, path: str) -> str | None:
         """Return the text of a file in the process's container; None if not allowed.

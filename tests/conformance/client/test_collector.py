@@ -1,0 +1,241 @@
+"""The collector's script on real members, compared with a live diagnosis."""
+
+import json
+import os
+import shutil
+import subprocess
+import sys
+import tarfile
+import tempfile
+import time
+from contextlib import ExitStack
+from gzip import decompress
+from pathlib import Path
+
+import pytest
+from click.testing import CliRunner
+
+from miniet.cli.group import main
+from miniet.client import ClientError, Credentials, EtcdClient
+from miniet.doctor.diagnosis import diagnose
+from miniet.evidence import collect, collect_members
+from miniet.units import MIB
+from tests.support.binaries import find_binary
+from tests.support.cgroup import can_create_cgroups, new_cgroup
+from tests.support.real_etcd import ETCD, RealEtcd
+from tests.support.tls_files import Files
+from tests.unit.evidence.texts import line
+
+BINARY = find_binary("etcd", "3.6") or ETCD
+GIB = 1024 * MIB
+TOOLS = (
+    "awk cat cut date grep gzip head ls mkdir mktemp readlink rm sed sleep sort tail"
+)
+TOOLS += " tar tr uname xargs"
+pytestmark = pytest.mark.skipif(
+    not (BINARY and shutil.which("curl") and sys.platform == "linux"),
+    reason="needs Linux, etcd and curl",
+)
+
+
+@pytest.fixture(scope="module")
+def script(tmp_path_factory):
+    path = tmp_path_factory.mktemp("script") / "collect.sh"
+    path.write_text(CliRunner().invoke(main, ["doctor", "--collector-script"]).stdout)
+    return path
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory):
+    """Three members with mutual TLS and a large raft log, set up in different ways."""
+    folder = tmp_path_factory.mktemp("cluster")
+    tls = Files(folder / "tls")
+    credentials = Credentials(cacert=tls.ca, cert=tls.client_cert, key=tls.client_key)
+    with ExitStack() as stack:
+        members = []
+        for n in range(3):
+            binary = BINARY
+            if can_create_cgroups():
+                group = stack.enter_context(new_cgroup())
+                group.set_limit((n + 2) * GIB)
+                binary = group.wrap(BINARY, folder / f"etcd{n}")
+            members.append(RealEtcd(folder / f"data {n}", binary=binary))
+            members[n].client_url = members[n].client_url.replace("http:", "https:")
+        peers = ",".join(f"m{n}={each.peer_url}" for n, each in enumerate(members))
+        for n, member in enumerate(members):
+            _configure(member, f"m{n}", peers, tls, in_file=n == 2)
+            member.spawn()
+            stack.callback(member.kill)
+        with EtcdClient(members[0].client_url, credentials=credentials) as client:
+            _wait_for_leader(client)
+            for _ in range(80):
+                client.put(b"/hot", b"SECRET" * 170_000)
+        yield members, credentials
+
+
+def _configure(member, name, peers, tls, *, in_file):
+    values = {
+        "name": name,
+        "initial-cluster": peers,
+        "initial-cluster-token": "SECRET",
+        "snapshot-count": 77777,
+        "enable-pprof": True,
+    }
+    security = {
+        "cert-file": tls.cert,
+        "key-file": tls.key,
+        "trusted-ca-file": tls.ca,
+        "client-cert-auth": True,
+    }
+    member.environment = {"GOGC": "90", "ETCD_ROOT_PASSWORD": "x\nETCD_NAME=SECRET"}
+    member.flags = [f"--{k}={v}" for k, v in (values | security).items()]
+    member.flags += ["-initial-cluster-token", "SECRET", "--max-wals", "4"]
+    if in_file:
+        values |= {
+            "data-dir": str(member.data_dir),
+            "listen-client-urls": member.client_url,
+            "advertise-client-urls": member.client_url,
+            "listen-peer-urls": member.peer_url,
+            "initial-advertise-peer-urls": member.peer_url,
+            "max-wals": 4,
+        }
+        rows = [f"{k}: {json.dumps(v)}" for k, v in values.items()]
+        rows += ["client-transport-security:"]
+        rows += [f"  {k}: {json.dumps(v)}" for k, v in security.items()]
+        path = member.data_dir.with_name("etcd.yaml")
+        path.write_text("\n".join(rows))
+        member.flags = ["--config-file", str(path)]
+
+
+def _wait_for_leader(client):
+    deadline = time.monotonic() + 60
+    while True:
+        try:
+            return client.range(b"/")
+        except ClientError:
+            assert time.monotonic() < deadline
+            time.sleep(0.1)
+
+
+def run(script, pid, folder, shell="sh", **variables):
+    """Run the script; with BusyBox, only its own tools and curl are available."""
+    if not shutil.which(shell):
+        pytest.skip(f"{shell} is not installed")
+    path, command = os.environ["PATH"], [shutil.which(shell)]
+    if shell == "busybox":
+        path = tempfile.mkdtemp(dir=folder)
+        for tool in TOOLS.split():
+            Path(path, tool).symlink_to(command[0])
+        Path(path, "curl").symlink_to(shutil.which("curl"))
+        command.append("sh")
+    archive = folder / f"{pid}.tar.gz"
+    done = subprocess.run(
+        [*command, script, str(pid)],
+        env={"PATH": path, "INTERVAL": "0", "OUTPUT": str(archive), **variables},
+        capture_output=True,
+        text=True,
+        check=False,
+    )
+    return archive, done
+
+
+def contents(archive):
+    with tarfile.open(archive) as tar:
+        files = {
+            Path(e.name).name: tar.extractfile(e).read() for e in tar if e.isfile()
+        }
+    return {k: decompress(v) if k.endswith(".gz") else v for k, v in files.items()}
+
+
+@pytest.mark.parametrize(("number", "shell"), [(0, "dash"), (1, "busybox"), (2, "sh")])
+def test_archive_agrees_with_a_live_diagnosis(cluster, script, tmp_path, number, shell):
+    members, credentials = cluster
+    archive, done = run(script, members[number].pid, tmp_path, shell)
+    assert (done.returncode, len(done.stderr.splitlines())) == (0, 2), done.stderr
+    live = collect(members[number].client_url, credentials=credentials, interval_s=0)
+    saved = collect(archive)
+
+    assert diagnose(saved).findings[0].kind == diagnose(live).findings[0].kind
+    assert diagnose(saved).findings[0].kind == "raft-log"
+    assert saved.identity.member_id == live.identity.member_id
+    assert (
+        saved.capture.flags.items() >= {"snapshot-count": "77777", "GOGC": "90"}.items()
+    )
+    assert saved.configuration.settings["max-wals"].value == "4"
+    assert saved.configuration.form == live.configuration.form
+    assert saved.rate("etcd_mvcc_put_total") == 0
+    assert saved.heap
+    assert saved.log.event_counts["start"] == 1
+    assert not saved.notes
+    assert saved.process.started_s == pytest.approx(live.process.started_s, abs=1.1)
+    assert saved.process.tmpfs_bytes == live.process.tmpfs_bytes
+    assert saved.capture.process.anonymous_bytes == pytest.approx(
+        live.capture.process.anonymous_bytes, rel=0.2
+    )
+    assert saved.capture.process.mapped_bytes is not None
+    if can_create_cgroups():
+        ours, theirs = saved.process.cgroup, live.process.cgroup
+        assert ours.limit_bytes == (number + 2) * GIB
+        for name in ours.__slots__:
+            expected = getattr(theirs, name)
+            if name.endswith("_bytes") and expected is not None:
+                expected = pytest.approx(expected, rel=0.2, abs=16 * MIB)
+            assert getattr(ours, name) == expected, name
+
+    for name, data in contents(archive).items():
+        assert b"SECRET" not in data, name
+        assert b"PRIVATE KEY" not in data, name
+
+
+def test_archives_of_a_cluster_give_its_members(cluster, script, tmp_path):
+    for member in cluster[0]:
+        run(script, member.pid, tmp_path)
+    found = collect_members(tmp_path)
+    assert sorted((m.identity.name, m.process.pid) for m in found) == [
+        (f"m{n}", member.pid) for n, member in enumerate(cluster[0])
+    ]
+
+
+@pytest.mark.parametrize("shell", ["dash", "busybox"])
+def test_log_loses_its_secrets_but_not_its_events(cluster, script, tmp_path, shell):
+    start = {"etcd-version": "3.5.14", "initial-cluster-token": 'a"SECRET'}
+    lines = [
+        line("starting an etcd server", **start, **{"discovery-url": "http://SECRET"}),
+        line("deleted a simple token", token="SECRET.1"),
+        "2026-01-01 00:00:00 I | auth: deleting token SECRET.2 for user root\n",
+        line("Running: ", args=["etcd", "--other=SECRET"]),
+        line("unrecognized environment variable", **{"variable": "ETCD_X=SECRET"}),
+        line(
+            "apply request took too long",
+            request='authenticate:<simple_token:"SECRET">',
+        ),
+        line("apply request took too long", request='Method:"PUT" Val:"SECRET"'),
+        line("apply request took too long", request='put:<key:"k" value:"SECRET" >'),
+    ]
+    lines += [json.dumps({"log": each}) + "\n" for each in lines]
+    (log := tmp_path / "log").write_text("".join(lines))
+    archive, _ = run(script, cluster[0][0].pid, tmp_path, shell, LOG=str(log))
+    log.write_bytes(contents(archive)["etcd.log"])
+    assert "SECRET" not in log.read_text()
+    assert collect(log).log.event_counts == {"start": 1, "token_deleted": 3}
+
+
+def test_host_is_collected_when_etcd_rejects_the_client(cluster, script, tmp_path):
+    members, credentials = cluster
+    archive, done = run(script, members[0].pid, tmp_path, ETCDCTL_KEY=credentials.key)
+    assert "cannot read the metrics" in done.stderr
+    assert collect(archive).capture.process.resident_bytes > 80 * MIB
+
+
+def test_existing_file_and_other_process_are_refused(cluster, script, tmp_path):
+    pid = cluster[0][0].pid
+    (tmp_path / f"{pid}.tar.gz").write_text("mine")
+    archive, done = run(script, pid, tmp_path)
+    assert (done.returncode, archive.read_text()) == (2, "mine")
+    _, done = run(script, os.getpid(), tmp_path)
+    assert (done.returncode, "is not etcd" in done.stderr) == (2, True)
+
+
+@pytest.mark.skipif(not shutil.which("shellcheck"), reason="needs shellcheck")
+def test_script_passes_shellcheck(script):
+    subprocess.run(["shellcheck", "--shell=sh", script], check=True)
