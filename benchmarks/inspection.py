@@ -5,7 +5,6 @@
 The store and the second client are those of large_store.py. The table shows the slowest
 round of each row. `first` is the server's first inspection, which includes its imports.
 """
-# ruff: noqa: T201
 
 import argparse
 import tempfile
@@ -40,7 +39,7 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--shuffle", action="store_true", help="fill in random order")
     options = parser.parse_args()
-    print(f"{options.keys:,} keys, {build_name()}\n{'':24}seconds  wait ms")
+    print(f"{options.keys:,} keys, {build_name()}\n{'':24}seconds  CPU s  wait ms")
     with tempfile.TemporaryDirectory(prefix="miniet-") as parent, ExitStack() as stack:
         directory = Path(parent, "data")
         session = Session(stack, "miniet", directory)
@@ -53,9 +52,11 @@ def main() -> None:
             )
             rounds = 1 if row == "first" else options.rounds
             samples = [session.measure(inspect) for _ in range(rounds)]
-            seconds = max(sample["seconds"] for sample in samples)
-            wait_ms = max(sample["wait_ms"] for sample in samples)
-            print(f"{row:24}{seconds:7.3f}{wait_ms:9.0f}", flush=True)
+            seconds, cpu_s, wait_ms = (
+                max(sample[name] for sample in samples)
+                for name in ("seconds", "cpu_seconds", "wait_ms")
+            )
+            print(f"{row:24}{seconds:7.3f}{cpu_s:7.2f}{wait_ms:9.0f}", flush=True)
         text = str(client.inspect())
         stack.close()
         begun_s = time.perf_counter()

@@ -363,6 +363,10 @@ class Backend:
         """Whether a commit runs in the background, so that a read would block."""
         return self._committer.is_busy
 
+    def wait_committed(self) -> None:
+        """Wait for a background commit, so that `statistics` includes its pages."""
+        self._require_usable()
+
     def record_count(self, bucket: bytes) -> int:
         """Return the number of pairs in a bucket, with uncommitted changes."""
         self._require_usable()
