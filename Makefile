@@ -134,7 +134,7 @@ incidents: $(INSTALLED)
 
 incidents-over-time: $(INSTALLED)
 	@tests/conformance/api/install_etcd
-	@tests/monitoring/install_prometheus
+	@tests/support/install_tools
 	@$(BIN)/python -m benchmarks.incidents.over_time $(ARGS)
 
 cluster: $(INSTALLED)

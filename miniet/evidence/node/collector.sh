@@ -160,7 +160,6 @@ log | tail -n 200000 | without_secrets >"$out/etcd.log"
 kills >"$out/kernel.log"
 for file in "$out"/*; do [ -s "$file" ] || rm "$file"; done
 OUTPUT=${OUTPUT:-$name.tar.gz}
-if [ "$OUTPUT" = - ]; then tar -C "$work" -czf - "$name"
-else (set -C && tar -C "$work" -czf - "$name" >"$OUTPUT")
-fi || fail "cannot write $OUTPUT"
+[ "$OUTPUT" = - ] && { tar -C "$work" -czf - "$name"; exit; }
+(set -C && tar -C "$work" -czf - "$name" >"$OUTPUT") || fail "cannot write $OUTPUT"
 warn "wrote $OUTPUT; read it with: miniet doctor $OUTPUT"

@@ -227,6 +227,17 @@ def test_host_is_collected_when_etcd_rejects_the_client(cluster, script, tmp_pat
     assert collect(archive).capture.process.resident_bytes > 80 * MIB
 
 
+def test_script_can_come_from_stdin_and_write_to_stdout(cluster, script, tmp_path):
+    pid, archive = cluster[0][0].pid, tmp_path / "archive"
+    variables = {"PATH": os.environ["PATH"], "INTERVAL": "0", "OUTPUT": "-"}
+    archive.write_bytes(
+        subprocess.check_output(
+            ["sh", "-s", str(pid)], input=script.read_bytes(), env=variables
+        )
+    )
+    assert collect(archive).process.pid == pid
+
+
 def test_existing_file_and_other_process_are_refused(cluster, script, tmp_path):
     pid = cluster[0][0].pid
     (tmp_path / f"{pid}.tar.gz").write_text("mine")
