@@ -1,5 +1,6 @@
 """`LiveScan`: inspects a running member without changing it."""
 
+from dataclasses import replace
 from functools import partial
 
 from miniet.backend import Backend
@@ -63,8 +64,15 @@ class LiveScan:
         engine, config = self._engine, self._engine.config
         committed, applied = engine.committed_index, engine.applied_index
         stage = partial(stage_of, self._stable_index(), committed, applied)
-        records, keys = self._store.records_and_keys()
+        # The backend measures its pages only when it notices that a commit has ended.
+        self._backend.wait_committed()
         backend = self._backend.statistics()
+        counts = replace(
+            capture.counts,
+            backend_size_bytes=backend.size_bytes,
+            backend_in_use_bytes=backend.size_in_use_bytes,
+        )
+        records, keys = self._store.records_and_keys()
         is_compacting = engine.store.compaction_pending
         found = Findings(
             scan=self._log,
@@ -92,4 +100,4 @@ class LiveScan:
             watchers=self._watchers.describe,
             notes=("A compaction is still running.",) if is_compacting else (),
         )
-        return assemble(capture, self._selection, found)
+        return assemble(replace(capture, counts=counts), self._selection, found)
