@@ -10,6 +10,7 @@ import re
 import statistics
 import time
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 
 import miniet
@@ -37,24 +38,42 @@ def expire_lease(etcd: miniet.Server) -> None:
     assert client.get("leader") is None
 
 
-def start_and_stop(_: miniet.Server) -> None:
-    with miniet.Server():
-        pass
+def time_ms(action: Callable[[], None]) -> float:
+    begun_s = time.perf_counter()
+    action()
+    return (time.perf_counter() - begun_s) * 1000
 
 
-def measure(name: str, action: Callable[[miniet.Server], None]) -> None:
+def loaded_times_ms(
+    action: Callable[[miniet.Server], None], process: bool
+) -> list[float]:
     """Time an action, each time on a server with 1,000 leased keys of 1 kB."""
     times_ms = []
     data = {f"/app/{n}": bytes(1000) for n in range(1000)}
-    with miniet.Server() as etcd:
+    with miniet.Server(process=process) as etcd:
         for _ in range(ROUNDS):
             etcd.reset()
             etcd.load(data, lease=etcd.client().lease(3600))
-            begun_s = time.perf_counter()
-            action(etcd)
-            times_ms.append((time.perf_counter() - begun_s) * 1000)
-    p99 = statistics.quantiles(times_ms, n=100, method="inclusive")[-1]
-    print(f"| {name} | {statistics.median(times_ms):.1f} ms | {p99:.1f} ms |")
+            times_ms.append(time_ms(partial(action, etcd)))
+    return times_ms
+
+
+def start_times_ms(process: bool) -> list[float]:
+    def start_and_stop() -> None:
+        with miniet.Server(process=process):
+            pass
+
+    start_and_stop()  # imports the modules
+    return [time_ms(start_and_stop) for _ in range(ROUNDS)]
+
+
+def report(name: str, measure: Callable[[bool], list[float]]) -> None:
+    """Print the median and p99 on a thread, and in a child process."""
+    cells = []
+    for times_ms in map(measure, (False, True)):
+        p99 = statistics.quantiles(times_ms, n=100, method="inclusive")[-1]
+        cells += [f"{statistics.median(times_ms):.1f} ms", f"{p99:.1f} ms"]
+    print(f"| {name} | {' | '.join(cells)} |", flush=True)
 
 
 def write(client: EtcdClient, puts: int, keys: int, sizes: list[int]) -> None:
@@ -86,10 +105,14 @@ def main() -> None:
         for name in WORKLOADS:
             compare_budget(name, binary)
         return
-    print("| Operation | Median | p99 |\n|---|---|---|")
-    measure("Test a 60 s lease: grant, put, watch, advance, get", expire_lease)
-    measure("Reset a server with 1,000 keys", miniet.Server.reset)
-    measure("Start and stop a server", start_and_stop)
+    print("| Operation | Thread: median | p99 | Child process: median | p99 |")
+    print("|---|---|---|---|---|")
+    for name, action in {
+        "Test a 60 s lease: grant, put, watch, advance, get": expire_lease,
+        "Reset a server with 1,000 keys": miniet.Server.reset,
+    }.items():
+        report(name, partial(loaded_times_ms, action))
+    report("Start and stop a server", start_times_ms)
 
 
 if __name__ == "__main__":

@@ -6,7 +6,6 @@ import random
 import sys
 import threading
 import time
-import tracemalloc
 from contextlib import suppress
 from pathlib import Path
 
@@ -30,11 +29,14 @@ ACTIONS = {
     "trace": lambda etcd: etcd.set_tracing(True),
     "member": lambda etcd: etcd.client().add_learner("http://127.0.0.1:0"),
     "unreachable": lambda etcd: leak(etcd.unreachable()),
+    "black_hole": lambda etcd: leak(etcd.black_hole()),
+    "recording": lambda etcd: leak(etcd.recording()),
+    "losing": lambda etcd: leak(etcd.losing_responses("Put")),
     "slow": lambda etcd: leak(etcd.slow(100)),
     "failing": lambda etcd: leak(etcd.failing("Put")),
     "no_space": lambda etcd: leak(etcd.no_space()),
 }
-KINDS = [*ACTIONS] * 97 + ["factory"] * 26 + ["cluster"] * 4
+KINDS = [*ACTIONS] * 75 + ["factory"] * 21 + ["cluster"] * 4
 random.Random(1).shuffle(KINDS)
 
 
@@ -76,7 +78,7 @@ def nothing_is_left():
 @pytest.mark.parametrize("kind", KINDS)
 def test_starts_clean(kind, request, etcd, etcd_factory):
     client = etcd.client()
-    assert not tracemalloc.is_tracing()
+    assert not etcd._link().call("is_tracing")
     assert (client.leases(), len(client.members())) == ([], 1)
     assert client.put("a", lease=client.lease(60)) == 2
     assert etcd.statistics().watch.watcher_count == 0

@@ -13,7 +13,13 @@ from tests.support.binaries import find_binary
 
 KEY = rpc_pb2.PutRequest(key=b"a").SerializeToString()  # also a range and a delete
 WATCH = rpc_pb2.WatchRequest(create_request={"key": b"a"}).SerializeToString()
-FAULTS = [("unreachable",), ("slow", 300), ("failing", "Put"), ("no_space",)]
+FAULTS = [
+    ("unreachable",),
+    ("black_hole",),
+    ("slow", 300),
+    ("failing", "Put"),
+    ("no_space",),
+]
 ON_ETCD = pytest.param("etcd", marks=[pytest.mark.etcd, pytest.mark.slow])
 
 
@@ -52,6 +58,9 @@ class RealFaults:
         self.member.pause()
         yield
 
+    def black_hole(self):
+        return self.slow(None)
+
     @contextmanager
     def no_space(self):
         with pytest.raises(ClientError):
@@ -79,6 +88,11 @@ def test_unreachable(server):
 
 def test_slow(server):
     with server.slow(30):
+        assert status(server, timeout=0.1).startswith("DEADLINE_EXCEEDED")
+
+
+def test_black_hole(server):
+    with server.black_hole():
         assert status(server, timeout=0.1).startswith("DEADLINE_EXCEEDED")
 
 

@@ -4,6 +4,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 BEGIN = """
 import multiprocessing, os, sys, warnings
 from urllib.request import urlopen
@@ -98,3 +100,32 @@ wait(pid)
         tmp_path,
     )
     assert printed == "200\n"
+
+
+@pytest.mark.parametrize(
+    "target",
+    ["Server()", "Server(process=True)", "Cluster(1, election_timeout_ms=500)"],
+)
+def test_faults_and_stop_work_while_a_child_lives(target: str) -> None:
+    printed = run(f"""
+from http.client import HTTPConnection
+
+with miniet.{target} as target:
+    etcd = getattr(target, "leader", target)
+    connection = HTTPConnection(etcd.endpoint, timeout=10)
+    connection.request("GET", "/version")
+    connection.getresponse().read()
+    receiver, sender = os.pipe()
+    pid = os.fork()
+    if pid == 0:
+        os.close(sender)
+        os.read(receiver, 1)
+        connection.close()
+        sys.exit()
+    etcd.drop_connections()
+    print(connection.sock.recv(1))
+    connection.close()
+os.close(sender)
+print(wait(pid))
+""")
+    assert printed == "b''\n0\n"

@@ -99,15 +99,17 @@ def test_reset_during_a_snapshot_download(frozen):
 @pytest.mark.slow
 @pytest.mark.timeout(900)
 @pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")
-def test_1000_shuffled_tests_leave_nothing_behind(tmp_path):
+def test_1000_shuffled_tests_leave_nothing_behind(tmp_path, process):
     shutil.copy(Path(__file__).with_name("shuffled.py"), tmp_path / "test_shuffled.py")
     command = [sys.executable, "-m", "pytest", "-q", "-n2", "-Werror", "--tb=short"]
+    command += ["-o", f"etcd_process={process}"]
     environment = os.environ | {"TMPDIR": str(tmp_path)}
     done = subprocess.run(
         command, cwd=tmp_path, env=environment, capture_output=True, text=True
     )
     assert done.returncode == 0, done.stdout
     assert "1000 passed" in done.stdout
+    assert not [*tmp_path.glob("miniet-*")]
 
 
 def test_an_unclosed_client_does_not_pass_its_backoff_on(etcd):

@@ -1,0 +1,133 @@
+"""`Server(process=True)`: what differs because the server is in a child process."""
+
+import os
+import signal
+import subprocess
+import sys
+import threading
+import tracemalloc
+from concurrent.futures import ThreadPoolExecutor
+from types import MappingProxyType
+
+import pytest
+
+import miniet
+from miniet.cluster.status import is_serving
+from tests.support.served import wait_until
+
+
+@pytest.fixture(scope="module")
+def etcd_server():
+    with miniet.Server(process=True) as server:
+        yield server
+
+
+def pid_of(etcd):
+    return etcd._link()._process.pid
+
+
+def test_restart_keeps_ports_data_and_clients(tmp_path):
+    metrics = "http://127.0.0.1:0"
+    users = {"app": "secret"}
+    with miniet.Server(
+        tmp_path, process=True, tls=True, users=users, listen_metrics_urls=metrics
+    ) as etcd:
+        client, urls = etcd.client("app"), (etcd.client_urls, etcd.metrics_urls)
+        client.put("a", "1")
+        pid = pid_of(etcd)
+        etcd.stop()
+        with pytest.raises(ProcessLookupError):
+            os.kill(pid, 0)
+        etcd.start()
+        assert (etcd.client_urls, etcd.metrics_urls) == urls
+        assert client.get("a") == b"1"
+
+
+def test_errors_keep_their_type_and_attributes(tmp_path):
+    (snapshot := tmp_path / "backup.db").write_text("not a snapshot")
+    etcd = miniet.Server(snapshot=snapshot, process=True)
+    with pytest.raises(miniet.DataError, match="not an etcd snapshot") as error:
+        etcd.start()
+    assert error.value.path == str(snapshot)
+    assert not etcd.is_running
+
+
+def test_arguments_need_not_be_picklable(etcd, tmp_path, monkeypatch):
+    class Key(str):
+        pass
+
+    etcd.load(MappingProxyType({Key("a"): "1"}))
+    assert etcd.dump(Key("a")) == {"a": "1"}
+    monkeypatch.chdir(tmp_path)
+    etcd.save("backup.db")
+    assert (tmp_path / "backup.db").exists()
+
+
+def test_calls_of_several_threads_overlap(etcd):
+    with ThreadPoolExecutor() as threads:
+        with etcd.hold("wal"):
+            loading = threads.submit(etcd.load, {"a": "1"})
+            wait_until(lambda: etcd.inspect("a").holders, "the put is held")
+            assert not loading.done()
+        loading.result()
+        dumps = threads.map(etcd.dump, ["a", "b"] * 50)
+        assert [*dumps] == [{"a": "1"}, {}] * 50
+
+
+def test_interrupted_call_does_not_confuse_the_next(etcd):
+    def interrupt(*_):
+        raise KeyboardInterrupt
+
+    before = signal.signal(signal.SIGUSR1, interrupt)
+    try:
+        with etcd.hold("wal"), pytest.raises(KeyboardInterrupt):  # noqa: PT012
+            main = threading.get_ident()
+            threading.Timer(0.1, signal.pthread_kill, (main, signal.SIGUSR1)).start()
+            etcd.compact()  # waits for the hold; its reply comes too late
+    finally:
+        signal.signal(signal.SIGUSR1, before)
+    assert etcd.dump() == {}
+
+
+@pytest.mark.traced
+def test_tracing_stays_in_the_child(etcd):
+    with etcd.trace_memory() as trace:
+        etcd.client().put("a", bytes(1_000_000))
+        assert not tracemalloc.is_tracing()
+    assert 1_000_000 < trace["raft log"] < 1_100_000
+
+
+def test_killed_server_is_reported_and_starts_again(etcd):
+    endpoint = etcd.endpoint
+    with etcd.failing("Put"):
+        os.kill(pid_of(etcd), signal.SIGKILL)
+        with pytest.raises(miniet.NotRunningError, match=r"call start\(\)"):
+            etcd.dump()
+    assert not etcd.is_running
+    etcd.start()
+    assert (etcd.endpoint, etcd.client().put("a")) == (endpoint, 2)
+
+
+def test_child_ends_with_a_killed_parent_and_the_next_run_removes_its_data(tmp_path):
+    program = """
+import os, signal, sys, miniet
+etcd = miniet.Server(process=True, quota_backend_bytes=1 << 40)  # not in /dev/shm
+etcd.start()
+print(etcd.endpoint, flush=True)
+if sys.argv[1] == "killed":
+    os.kill(etcd._link()._process.pid, signal.SIGSTOP)  # it cannot notice anything
+    os.kill(os.getpid(), signal.SIGKILL)
+"""
+
+    def run(ending):
+        command = [sys.executable, "-c", program, ending]
+        environment = os.environ | {"TMPDIR": str(tmp_path)}
+        # This also waits for the child, which shares the output.
+        return subprocess.check_output(command, env=environment, text=True, timeout=60)
+
+    with pytest.raises(subprocess.CalledProcessError) as killed:
+        run("killed")
+    assert not is_serving(killed.value.output.strip())
+    assert [*tmp_path.iterdir()]
+    run("normal")
+    assert not [*tmp_path.iterdir()]

@@ -1,0 +1,104 @@
+"""`pytest -o etcd_binary=PATH`: the fixtures on a real etcd."""
+
+import pytest
+
+from tests.support.binaries import find_binary
+
+pytest_plugins = ["pytester"]
+
+TESTS = """
+import pytest
+import miniet
+from miniet.client import ClientError
+
+
+@pytest.mark.parametrize("n", range(2))
+def test_data(etcd, tmp_path, n):
+    assert etcd.client().put("a", "1") == 2
+    etcd.load({"b": "2", "c": "3"})
+    assert etcd.delete("c") == 1
+    assert etcd.compact() == 5
+    with pytest.raises(miniet.RequestError, match="compacted"):
+        etcd.compact(2)
+    with etcd.no_space(), pytest.raises(ClientError, match="space exceeded"):
+        etcd.client().put("d")
+    etcd.client().put("a", "1")
+    etcd.save(tmp_path / "backup.db")
+    with miniet.Server(snapshot=tmp_path / "backup.db") as restored:
+        assert restored.dump() == etcd.dump() == {"a": "1", "b": "2"}
+    assert etcd.capture().product.startswith("etcd")
+
+
+def test_settings(etcd_factory, tmp_path):
+    etcd = etcd_factory(tmp_path, tls=True, users={"app": "x"}, max_txn_ops=1)
+    etcd.client("app").put("a", "1")
+    with pytest.raises(ClientError, match="too many operations"):
+        etcd.client().txn(success={"a": "", "b": ""})
+    with pytest.raises(ClientError):
+        etcd.client("").get("a")
+    etcd.stop()
+    etcd.start()
+    assert etcd.client("app").get("a") == b"1"
+
+
+def test_cluster(etcd_cluster_factory):
+    cluster = etcd_cluster_factory(1, max_txn_ops=1)
+    assert cluster.leader.capture().product.startswith("etcd")
+
+
+def test_time(etcd):
+    etcd.advance(1)
+
+
+def test_fault(etcd):
+    with etcd.slow(1):
+        pass
+
+
+def test_hold(etcd):
+    with etcd.hold("wal"):
+        pass
+
+
+@pytest.fixture
+def traced(etcd_factory):
+    return etcd_factory(memory_trace=True)
+
+
+def test_own_flag_in_a_fixture(traced):
+    pass
+
+
+def test_other_release(etcd_factory):
+    etcd_factory(emulate="3.5")
+
+
+def test_failure_is_not_hidden(etcd):
+    assert etcd.dump()
+"""
+
+
+@pytest.mark.etcd
+@pytest.mark.parametrize(
+    "release", ["3.6", pytest.param("3.4", marks=pytest.mark.slow)]
+)
+def test_tests_run_or_are_skipped_with_the_reason(pytester, release):
+    binary = find_binary("etcd", release) or pytest.skip(f"needs etcd {release}")
+    pytester.makepyfile(TESTS)
+    result = pytester.runpytest_subprocess("-rs", "-o", f"etcd_binary={binary}")
+    result.assert_outcomes(passed=4, skipped=5, failed=1)
+    result.stdout.fnmatch_lines_random(
+        [
+            "SKIPPED *a real etcd has no advance()*",
+            "SKIPPED *a real etcd has no slow()*",
+            "SKIPPED *a real etcd has no hold()*",
+            f"SKIPPED *etcd {release} has no flag --memory-trace",
+            f"SKIPPED *the test needs etcd 3.5, not {release}",
+        ]
+    )
+
+
+def test_missing_binary_is_a_usage_error(pytester):
+    result = pytester.runpytest_subprocess("-o", "etcd_binary=/nonexistent/etcd")
+    assert result.ret == pytest.ExitCode.USAGE_ERROR
+    result.stderr.fnmatch_lines(["*/nonexistent/etcd is not executable*"])
