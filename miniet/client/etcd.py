@@ -458,7 +458,6 @@ class EtcdClient:
             yield self._answer(method, waiting.popleft().result)
 
     def _begin(self, call: Any, request: Message) -> "grpc.Future[Any]":
-        check_threads("concurrent calls")
         timeout = grpc_timeout(self._timeout_s)
         future: grpc.Future[Any] = call.future(
             request, timeout=timeout, metadata=self._metadata

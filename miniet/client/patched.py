@@ -17,7 +17,7 @@ def grpc_timeout(seconds: float) -> float:
 
 
 def check_threads(feature: str) -> None:
-    """Raise `RuntimeError` if grpcio's background threads would block all others."""
+    """Raise `RuntimeError` if the thread that reads a stream would block all others."""
     library = green_library()
     if library == "eventlet":
         raise RuntimeError(

@@ -11,9 +11,9 @@ from tempfile import TemporaryDirectory
 from typing import TYPE_CHECKING, Any
 
 from miniet.cluster import status
-from miniet.embedded.link import Link
+from miniet.embedded.hosting.link import Link
+from miniet.embedded.hosting.process import Process
 from miniet.embedded.own_clients import OwnClients
-from miniet.embedded.process import Process
 from miniet.embedded.security import Users
 from miniet.errors import MinietError, RequestError
 from miniet.server.errors import NotRunningError, UnsupportedError

@@ -1,13 +1,11 @@
 """`Cluster`: a local cluster with one process per member."""
 
 import atexit
-import json
 import os
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
-from dataclasses import asdict, dataclass
 from datetime import timedelta
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal, Self, overload
@@ -15,15 +13,17 @@ from typing import TYPE_CHECKING, Any, Literal, Self, overload
 from miniet.clock import monotonic
 from miniet.cluster.gate import UNNAMED
 from miniet.cluster.gates import Gates
+from miniet.cluster.layout import Address as Address
+from miniet.cluster.layout import checked_flags, read_addresses
 from miniet.cluster.member import MINIET as MINIET
 from miniet.cluster.member import Member, is_miniet
 from miniet.cluster.ports import free_ports, release_ports
 from miniet.cluster.status import UNKNOWN
 from miniet.directories import TemporaryDirectory
 from miniet.embedded.arguments import to_seconds
+from miniet.embedded.hosting.process import ProcessGroup, pause
 from miniet.embedded.options import is_frozen_clock
 from miniet.embedded.own_clients import OwnClients
-from miniet.embedded.process import ProcessGroup, pause
 from miniet.embedded.security import Certificates, Users
 from miniet.errors import MinietError
 from miniet.server.errors import (
@@ -32,7 +32,6 @@ from miniet.server.errors import (
     StartError,
     UnsupportedError,
 )
-from miniet.server.settings.keywords import as_flags
 from miniet.system import unsupported
 
 if TYPE_CHECKING:
@@ -41,34 +40,6 @@ if TYPE_CHECKING:
 ELECTION_S_MAX = 20.0
 """Longest wait for a leader. Elections take a second or two; a machine may be busy."""
 _POLL_S = 0.02
-_PORTS_FILE = "cluster.json"
-_OWN_FLAGS = {
-    "name",
-    "data-dir",
-    "wal-dir",
-    "config-file",
-    "listen-client-urls",
-    "advertise-client-urls",
-    "listen-peer-urls",
-    "initial-advertise-peer-urls",
-    "initial-cluster",
-    "initial-cluster-state",
-}
-"""Flags that differ from member to member, or that members must agree about."""
-
-
-@dataclass(frozen=True, slots=True)
-class Address:
-    """A member's name and ports; they must not change between restarts."""
-
-    name: str
-    client_port: int
-    peer_port: int
-
-    @property
-    def peer_url(self) -> str:
-        """The URL that the member advertises to the others."""
-        return f"http://127.0.0.1:{self.peer_port}"
 
 
 class Cluster:
@@ -122,7 +93,7 @@ class Cluster:
             raise ConfigError("Cluster does not accept snapshot=; only Server does")
         if emulate:
             settings["emulate"] = emulate
-        self.flags = _checked_flags(flags, settings)
+        self.flags = checked_flags(flags, settings)
         self.certificates = Certificates() if tls else None
         """With `tls=True`, the PEM files for clients: `.ca`, `.cert` and `.key`."""
         self._users = Users(users)
@@ -391,7 +362,9 @@ class Cluster:
         else:
             directory = Path(self.data_dir).absolute()
             directory.mkdir(parents=True, exist_ok=True)
-        addresses = self._addresses = self._read_addresses(directory)
+        addresses = self._addresses = read_addresses(
+            directory, self._size, self._addresses
+        )
         group = ProcessGroup()
         self._to_stop.callback(group.close)
         # The port on which each member listens for peers, by the one it advertises.
@@ -414,21 +387,6 @@ class Cluster:
         # Killing takes no time, and temporary data needs no better end.
         end = Member.kill if self.data_dir is None else Member.stop
         self._to_stop.callback(self._end_members, end)
-
-    def _read_addresses(self, directory: Path) -> Sequence[Address]:
-        """Return the members' ports; write them down if the directory is new."""
-        file = directory / _PORTS_FILE
-        if file.exists():
-            found = [Address(**each) for each in json.loads(file.read_text())]
-            if len(found) != self._size:
-                raise StartError(
-                    f"{directory} has the data of {len(found)} members, "
-                    f"not of {self._size}; change the size or the directory"
-                )
-            return found
-        addresses = self._addresses or _free_addresses(self._size)
-        file.write_text(json.dumps([asdict(each) for each in addresses], indent=1))
-        return addresses
 
     def _member(
         self, address: Address, listen_port: int, directory: Path, process_group: int
@@ -510,32 +468,8 @@ class Cluster:
         return None
 
 
-def _checked_flags(
-    flags: Sequence[str], settings: Mapping[str, Any]
-) -> tuple[str, ...]:
-    """Return the flags of all members; raise `ConfigError` for a member's own."""
-    if isinstance(flags, str):
-        raise ConfigError(f"flags must be a list, such as [{flags!r}]")
-    flags = (*flags, *as_flags(settings))
-    for flag in flags:
-        name = flag.lstrip("-").partition("=")[0]
-        if name in _OWN_FLAGS:
-            raise ConfigError(
-                f"the cluster sets --{name} for each member; do not pass this flag"
-            )
-    return flags
-
-
 def _may_have_leader(member: Member) -> bool:
     if member.state != "running":
         return False
     status = member.raft_status()
     return status is None or bool(status.leader_id)
-
-
-def _free_addresses(size: int) -> Sequence[Address]:
-    ports = free_ports(2 * size)
-    return [
-        Address(f"infra{number + 1}", ports[2 * number], ports[2 * number + 1])
-        for number in range(size)
-    ]

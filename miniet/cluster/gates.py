@@ -13,9 +13,9 @@ from collections.abc import Collection, Mapping
 from contextlib import suppress
 
 from miniet.cluster.gate import PeerGate
-from miniet.embedded.launch import python_command
-from miniet.embedded.pipe import Pipe
-from miniet.embedded.process import Process
+from miniet.embedded.hosting.launch import python_command
+from miniet.embedded.hosting.pipe import Pipe
+from miniet.embedded.hosting.process import Process
 from miniet.server.errors import NotRunningError, StartError
 
 

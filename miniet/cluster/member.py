@@ -9,12 +9,12 @@ from typing import TYPE_CHECKING
 from miniet.clock import monotonic
 from miniet.cluster.api_link import ApiLink
 from miniet.cluster.status import MemberStatus
-from miniet.embedded.child_link import COMMAND, ChildLink
 from miniet.embedded.controls import Controls
-from miniet.embedded.launch import python_command
-from miniet.embedded.link import Link
+from miniet.embedded.hosting.child_link import COMMAND, ChildLink
+from miniet.embedded.hosting.launch import python_command
+from miniet.embedded.hosting.link import Link
+from miniet.embedded.hosting.process import Process, pause
 from miniet.embedded.own_clients import OwnClients
-from miniet.embedded.process import Process, pause
 from miniet.embedded.security import Users
 from miniet.server.errors import NotRunningError, StartError
 

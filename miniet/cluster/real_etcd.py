@@ -13,10 +13,10 @@ from miniet.cluster.cluster import Cluster
 from miniet.cluster.member import Member
 from miniet.cluster.ports import free_ports, release_ports
 from miniet.directories import TemporaryDirectory
-from miniet.embedded.link import Listeners, ServerLink
+from miniet.embedded.hosting.link import Listeners, ServerLink
+from miniet.embedded.hosting.process import ProcessGroup
 from miniet.embedded.options import Options
 from miniet.embedded.own_clients import OwnClients
-from miniet.embedded.process import ProcessGroup
 from miniet.embedded.server import Server
 from miniet.releases import Release, release_of
 from miniet.server.errors import StartError, UnsupportedError

@@ -1,10 +1,9 @@
 """Servers for tests, with controls for their time, faults, data and memory.
 
-    Server ── Controls ──► Link ─┬─ thread ────────┬─► HostedServer, an AsyncServer
-                                 └─ pipe ► child ──┘
+    Server ──is a──► Controls ──► hosting: a thread or a child process ──► AsyncServer
 
     AsyncServer ──is a──► server.Node
-        ├── faults, recorder   delays, errors, outages; the calls that arrived
+        ├── faults             delays, errors, outages, holds and recordings
         ├── time_travel        runs what is due after the clock jumps
         ├── data               load, dump, save and restore
         ├── security           generated certificates, initial users

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal, cast, overload
 
 from miniet.embedded.arguments import decode_pairs, encode_pairs
-from miniet.embedded.link import Link
+from miniet.embedded.hosting.link import Link
 from miniet.embedded.results import Failure, Hold, Recording
 from miniet.keys import to_bytes
 from miniet.server.errors import NotRunningError

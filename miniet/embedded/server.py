@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Literal, Self
 
 from miniet.embedded.arguments import to_seconds
 from miniet.embedded.controls import Controls
-from miniet.embedded.link import Link, Listeners, ServerLink
+from miniet.embedded.hosting.link import Link, Listeners, ServerLink
 from miniet.embedded.options import Options
 from miniet.embedded.own_clients import OwnClients
 from miniet.embedded.security import Certificates
@@ -20,7 +20,7 @@ from miniet.system import green_library
 
 if TYPE_CHECKING:
     from miniet.client.etcd import EtcdClient
-    from miniet.embedded.hosted import HostedServer
+    from miniet.embedded.hosting.hosted import HostedServer
 
 _running: "set[Server]" = set()
 """Servers that have a thread or a process."""
@@ -148,10 +148,15 @@ class Server(Controls):
         try:
             started = run.call("start_up", self._last_listeners)
         except BaseException as error:  # KeyboardInterrupt, too, must end the run
+            was_stopped = self._run is not run
             self.stop()
-            if isinstance(error, NotRunningError):
-                raise StartError("the server was stopped during startup") from error
-            raise
+            if not isinstance(error, NotRunningError):
+                raise
+            raise StartError(
+                "the server was stopped during startup"
+                if was_stopped
+                else "the server's process ended during startup; see its error output"
+            ) from error
         self._last_listeners, self._options.users.default = started
         self._has_started = True
 
@@ -232,7 +237,7 @@ class Server(Controls):
         """Start a thread or a process; import only what that takes."""
         library = green_library()
         if self._wants_process or (library and self._wants_process is None):
-            from miniet.embedded.child_link import ServerProcess
+            from miniet.embedded.hosting.child_link import ServerProcess
 
             return ServerProcess(self._options, self._clients)
         if library:
@@ -240,13 +245,13 @@ class Server(Controls):
                 f"{library} has replaced this process's threads, so the server cannot "
                 "run on one; use process=True"
             )
-        from miniet.embedded.thread_link import ThreadLink
+        from miniet.embedded.hosting.thread_link import ThreadLink
 
         return ThreadLink(self._server)
 
     @cached_property
     def _server(self) -> "HostedServer":
         """The server of the thread; it outlives a stop, and so does its clock."""
-        from miniet.embedded.hosted import HostedServer
+        from miniet.embedded.hosting.hosted import HostedServer
 
         return HostedServer(self._options, self._clients)

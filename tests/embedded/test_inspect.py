@@ -95,6 +95,7 @@ def test_large_values_do_not_become_resident(frozen):
     assert frozen.inspect().backend.resident_bytes < 5 * MIB
 
 
+@pytest.mark.parametrize("process", ["thread"], indirect=True)  # it patches the server
 def test_size_of_many_records_is_sampled_and_marked(frozen, monkeypatch):
     for first in range(0, 3_000, 100):
         pairs = ((b"k%04d" % n, bytes(n % 7 * 100)) for n in range(first, first + 100))

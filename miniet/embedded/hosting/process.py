@@ -9,7 +9,7 @@ from collections.abc import Mapping, Sequence
 from typing import IO
 
 from miniet.clock import monotonic
-from miniet.embedded.pipe import Pipe
+from miniet.embedded.hosting.pipe import Pipe
 from miniet.server.errors import StartError
 from miniet.system import keep_from_forks
 

@@ -15,10 +15,10 @@ import traceback
 from collections.abc import Sequence
 from typing import Any, NoReturn
 
-from miniet.embedded.hosted import HostedServer
+from miniet.embedded.hosting.hosted import HostedServer
+from miniet.embedded.hosting.pipe import HEADER, encode
 from miniet.embedded.options import Options
 from miniet.embedded.own_clients import OwnClients
-from miniet.embedded.pipe import HEADER, encode
 from miniet.embedded.security import Users
 from miniet.errors import MinietError
 from miniet.server import serve
@@ -88,6 +88,7 @@ class _Member(_Child):
         # First, because the startup may wait for the other members.
         self._serving_parent = asyncio.create_task(self.serve_parent())
         await super().start(listening)
+        self._parents_clients.take()  # by the next reply, the clients may be in use
 
 
 def _error_reply(number: int, error: Exception, disconnects: list[bool]) -> bytes:

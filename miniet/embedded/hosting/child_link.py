@@ -6,15 +6,15 @@ from dataclasses import replace
 from functools import partial
 from typing import Any
 
-from miniet.embedded.launch import python_command
-from miniet.embedded.link import Link, ServerLink
+from miniet.embedded.hosting.launch import python_command
+from miniet.embedded.hosting.link import Link, ServerLink
+from miniet.embedded.hosting.process import Process, ProcessGroup
 from miniet.embedded.options import Options
 from miniet.embedded.own_clients import OwnClients
-from miniet.embedded.process import Process, ProcessGroup
 from miniet.embedded.results import Live
 from miniet.server.errors import NotRunningError
 
-COMMAND = python_command("miniet.embedded.child")
+COMMAND = python_command("miniet.embedded.hosting.child")
 
 
 class ChildLink(Link):
@@ -92,7 +92,16 @@ class ChildLink(Link):
 
     def _exit(self, block: int, *, has_failed: bool) -> None:
         value = self._values.pop(block, None)
-        final = self.call_or_queue("exit_block", block, has_failed, value is not None)
+        if isinstance(value, Live):
+            del value.update
+        try:
+            final = self.call_or_queue(
+                "exit_block", block, has_failed, value is not None
+            )
+        except NotRunningError:
+            if self.is_open:
+                raise
+            return  # the process has just been killed, which ended the block
         if final is not None:
             vars(value).update(vars(final))
 

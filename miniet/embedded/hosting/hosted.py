@@ -11,7 +11,7 @@ from typing import Any
 
 from miniet.embedded import time_travel
 from miniet.embedded.async_server import AsyncServer
-from miniet.embedded.link import Listeners
+from miniet.embedded.hosting.link import Listeners
 from miniet.embedded.options import Options
 from miniet.embedded.own_clients import OwnClients
 from miniet.embedded.security import Users

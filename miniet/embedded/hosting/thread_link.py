@@ -6,8 +6,8 @@ import threading
 from concurrent.futures import Future, ThreadPoolExecutor
 from typing import Any
 
-from miniet.embedded.hosted import HostedServer
-from miniet.embedded.link import ServerLink
+from miniet.embedded.hosting.hosted import HostedServer
+from miniet.embedded.hosting.link import ServerLink
 from miniet.server.errors import NotRunningError
 from miniet.server.node import NEW_EVENT_LOOP
 

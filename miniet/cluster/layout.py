@@ -1,0 +1,80 @@
+"""The names and ports of a cluster's members, and the flags that follow from them."""
+
+import json
+from collections.abc import Mapping, Sequence
+from dataclasses import asdict, dataclass
+from pathlib import Path
+from typing import Any
+
+from miniet.cluster.ports import free_ports
+from miniet.server.errors import ConfigError, StartError
+from miniet.server.settings.keywords import as_flags
+
+_PORTS_FILE = "cluster.json"
+_OWN_FLAGS = {
+    "name",
+    "data-dir",
+    "wal-dir",
+    "config-file",
+    "listen-client-urls",
+    "advertise-client-urls",
+    "listen-peer-urls",
+    "initial-advertise-peer-urls",
+    "initial-cluster",
+    "initial-cluster-state",
+}
+"""Flags that differ from member to member, or that members must agree about."""
+
+
+@dataclass(frozen=True, slots=True)
+class Address:
+    """A member's name and ports; they must not change between restarts."""
+
+    name: str
+    client_port: int
+    peer_port: int
+
+    @property
+    def peer_url(self) -> str:
+        """The URL that the member advertises to the others."""
+        return f"http://127.0.0.1:{self.peer_port}"
+
+
+def read_addresses(
+    directory: Path, size: int, wanted: Sequence[Address]
+) -> Sequence[Address]:
+    """Return the members' ports; write them down if the directory is new."""
+    file = directory / _PORTS_FILE
+    if file.exists():
+        found = [Address(**each) for each in json.loads(file.read_text())]
+        if len(found) != size:
+            raise StartError(
+                f"{directory} has the data of {len(found)} members, "
+                f"not of {size}; change the size or the directory"
+            )
+        return found
+    addresses = wanted or _free_addresses(size)
+    file.write_text(json.dumps([asdict(each) for each in addresses], indent=1))
+    return addresses
+
+
+def checked_flags(flags: Sequence[str], settings: Mapping[str, Any]) -> tuple[str, ...]:
+    """Return the flags of all members; raise `ConfigError` for a member's own."""
+    if isinstance(flags, str):
+        raise ConfigError(f"flags must be a list, such as [{flags!r}]")
+    flags = (*flags, *as_flags(settings))
+    for flag in flags:
+        name = flag.lstrip("-").partition("=")[0]
+        if name in _OWN_FLAGS:
+            raise ConfigError(
+                f"the cluster sets --{name} for each member; do not pass this flag"
+            )
+    return flags
+
+
+def _free_addresses(size: int) -> Sequence[Address]:
+    ports = free_ports(2 * size)
+    return [
+        Address(f"infra{number + 1}", ports[2 * number], ports[2 * number + 1])
+        for number in range(size)
+    ]
