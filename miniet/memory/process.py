@@ -74,6 +74,15 @@ def read_process(
         raise ProcessLookupError(f"there is no process {pid}") from None
 
 
+def read_mapped_bytes(path: str | os.PathLike[str]) -> int | None:
+    """Return only `mapped_bytes` of this process, at a fraction of the cost."""
+    try:
+        text = os.fsdecode(_PROC.joinpath("self", "smaps").read_bytes())
+    except OSError:
+        return None
+    return _resident_bytes_of(text, os.path.realpath(path))
+
+
 def parse_process(read: Callable[[str], str], mapped_path: str | None) -> ProcessMemory:
     """Like `read_process`, given a function that reads a file of `/proc/PID`."""
     status = _sums(read("status"))
@@ -170,7 +179,11 @@ def _resident_bytes_of(text: str, path: str) -> int | None:
     """Add up `Rss` of all mappings of a file; return None if the file is not mapped."""
     # The head of a mapping, range, rights, offset, device, inode and path, then fields.
     head = rf"^[\da-f]+-[\da-f]+ \S+ \S+ \S+ \d+ +{re.escape(path)}\n"
-    found = re.findall(rf"{head}(?:[A-Z].*\n)*?Rss:\s+(\d+) kB$", text, re.MULTILINE)
+    pattern = re.compile(rf"{head}(?:[A-Z].*\n)*?Rss:\s+(\d+) kB$", re.MULTILINE)
+    # Try only lines with the path: a search through all lines is much slower.
+    lines = re.finditer(re.escape(f" {path}\n"), text)
+    starts = (text.rfind("\n", 0, line.start()) + 1 for line in lines)
+    found = [each[1] for start in starts if (each := pattern.match(text, start))]
     return sum(map(int, found)) * 1024 if found else None
 
 

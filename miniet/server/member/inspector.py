@@ -9,10 +9,10 @@ from miniet.inspection.model import Inspection
 from miniet.inspection.selection import Selection
 from miniet.memory.capture import Capture
 from miniet.memory.counts import Counts
+from miniet.memory.process import read_mapped_bytes
 from miniet.server.member.bootstrap import BuiltMember
 from miniet.server.member.driver import Driver
 from miniet.server.member.memory import flags_in_force
-from miniet.server.member.tracing import read_memory
 from miniet.server.rpc.workers import in_thread
 from miniet.server.settings.config import Config
 from miniet.version import MINIET_VERSION
@@ -28,7 +28,7 @@ async def inspect_member(
     Raises:
         StoppedError: the member stopped meanwhile.
     """
-    process = await in_thread(partial(read_memory, member.backend.path))
+    mapped_bytes = await in_thread(partial(read_mapped_bytes, member.backend.path))
     scan = LiveScan(member.engine, member.backend, selection)
     await _wait_quiet(member, driver)
     await driver.run(scan.steps())
@@ -41,7 +41,7 @@ async def inspect_member(
         flags=flags_in_force(config, is_durable=member.temporary_directory is None),
         counts=Counts.of(member.statistics()),
     )
-    return scan.result(capture, process.mapped_bytes if process else None)
+    return scan.result(capture, mapped_bytes)
 
 
 async def _wait_quiet(member: BuiltMember, driver: Driver) -> None:

@@ -14,6 +14,7 @@ from miniet.memory import process
 from miniet.memory.process import (
     ProcessMemory,
     connection_count,
+    read_mapped_bytes,
     read_process,
     reset_peak,
 )
@@ -97,6 +98,7 @@ def test_mapped_bytes_are_the_touched_pages_of_the_file(
     try:
         mapped = mapping(file, 3 * MIB)
         found = read_process(mapped_path=file)
+        assert read_mapped_bytes(file) == 3 * MIB
         mapped.close()
     finally:
         file.unlink()
