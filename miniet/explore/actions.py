@@ -3,9 +3,10 @@
 from collections.abc import Callable
 from itertools import count
 
+from miniet.errors import MinietError
 from miniet.explore.fields import ActionError, Fields
 from miniet.explore.readers import RangeReader, WatchReader
-from miniet.explore.sandbox import Sandbox
+from miniet.explore.sandbox import QUOTA_BYTES, Sandbox
 from miniet.keys import key_text, prefix_range
 from miniet.pb import rpc_pb2
 from miniet.units import MIB, counted, size
@@ -35,7 +36,15 @@ def run(sandbox: Sandbox, fields: Fields) -> str:
         raise ActionError(f"unknown action {name!r:.40}; use {', '.join(_ACTIONS)}")
     if sandbox.paused_at and name not in ("step", "reset"):
         raise ActionError("a put is paused; press Step until it is complete")
-    return _ACTIONS[name](sandbox, fields)
+    try:
+        return _ACTIONS[name](sandbox, fields)
+    except MinietError as error:
+        if not str(error).endswith("database space exceeded"):
+            raise
+        raise ActionError(
+            f"the database has exceeded its quota of {size(QUOTA_BYTES)}; press Reset, "
+            "or compact, defragment and disarm the alarm with etcdctl"
+        ) from error
 
 
 def _put(sandbox: Sandbox, fields: Fields) -> str:
@@ -147,6 +156,8 @@ def _read(sandbox: Sandbox, fields: Fields) -> str:
 
 
 def _restart(sandbox: Sandbox, fields: Fields) -> str:
+    if len(sandbox.client.members()) > 1:
+        raise ActionError("a member was added, so a restart may never end; press Reset")
     sandbox.stop()
     sandbox.start()
     return "restart"

@@ -3,13 +3,13 @@
 import threading
 from collections import deque
 from collections.abc import Iterator
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
 
-from miniet.client.errors import ClientError
 from miniet.embedded.server import Server
+from miniet.errors import MinietError
 from miniet.explore import actions
 from miniet.explore.fields import ActionError, Fields
 from miniet.explore.lessons import LESSONS
@@ -30,6 +30,7 @@ class Explorer:
         self._history: deque[dict[str, Any]] = deque(maxlen=_HISTORY_MAX)
         self._change_count = 0
         self._last_index = 0
+        self._inspected: tuple[object, Inspection] | None = None  # with its statistics
         self._lesson = _FIRST_LESSON
         # Steps done; None after another action, which makes the lesson's texts untrue.
         self._position: int | None = 0
@@ -51,6 +52,8 @@ class Explorer:
         """
         fields = Fields(request)
         with self._lock:
+            with suppress(MinietError):  # even a failed server can be reset
+                self._refresh(_OUTSIDE)
             try:
                 if fields.text("action") == "lesson":
                     summary = self._begin_lesson(fields.text("lesson"))
@@ -58,9 +61,9 @@ class Explorer:
                     summary = self._continue_lesson()
                 else:
                     summary = self._run(fields)
-            except ClientError:
+            except MinietError:
                 # The server rejects some requests only when it applies their entries.
-                self._refresh(f"{fields.text('action')}: rejected")
+                self._refresh("rejected request")
                 raise
             return self._record(summary)
 
@@ -92,7 +95,11 @@ class Explorer:
         return "; ".join(summaries)
 
     def _inspect(self) -> Inspection:
-        return self.sandbox.server.inspect(limit=ROWS)
+        """Inspect the server, unless its counts show that nothing has changed."""
+        statistics = self.sandbox.server.statistics()
+        if self._inspected is None or self._inspected[0] != statistics:
+            self._inspected = statistics, self.sandbox.server.inspect(limit=ROWS)
+        return self._inspected[1]
 
     def _refresh(self, cause: str) -> dict[str, Any]:
         """Return the state. If the raft log has grown, add `cause` to the history."""
@@ -106,6 +113,7 @@ class Explorer:
 
     def _record(self, summary: str) -> dict[str, Any]:
         self.sandbox.settle()
+        self._inspected = None  # moving the clock changes no count
         inspection = self._inspect()
         self._add_history(summary, inspection)
         return self._describe(inspection)

@@ -19,7 +19,7 @@ _ESCAPE = re.compile(rb"\\(?:(\\)|x([0-9a-fA-F]{2}))?")
 
 
 class ActionError(MinietError):
-    """The action is invalid or not possible now; nothing was changed."""
+    """The action is invalid or not possible now."""
 
 
 class Fields:

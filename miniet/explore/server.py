@@ -98,7 +98,7 @@ def _write_page(endpoint: str) -> str:
         version=MINIET_VERSION,
         tracing=f"Start with {INTERPRETED_VARIABLE}=1 to measure them with tracemalloc."
         if is_compiled()
-        else "tracemalloc measures each whole package, so it reports a little more.",
+        else "tracemalloc measures each whole package, so it reports more.",
         data=bundle.script_json(data),
         scripts=bundle.script_elements(scripts),
     )

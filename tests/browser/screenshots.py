@@ -32,8 +32,8 @@ def take_picture(browser, url):
     page = browser.new_page(viewport=DESKTOP, device_scale_factor=1.5)
     explorer = ExplorerPage(page, url)
     explorer.next(3)
-    explorer.find("index", ".pill").click()
     explorer.find("raft_log", ".figures").get_by_text("traced").wait_for()
+    page.mouse.move(0, 0)
     diagram = page.locator("#diagram").bounding_box()
     clip = DESKTOP | {"x": 0, "y": 0, "height": diagram["y"] + diagram["height"]}
     image = Image.open(BytesIO(page.screenshot(clip=clip))).convert("RGB")

@@ -131,6 +131,16 @@ def test_watcher_lesson_shows_where_events_wait(explorer):
     expect(queue).to_have_count(0)
 
 
+def test_compaction_cancels_a_victim(explorer):
+    explorer.press("Reset")
+    for button in ("Watch", "Stall", "Put"):
+        explorer.press(button, size="4KiB", count=200)
+    expect(explorer.find("watchers", "strong.state")).to_have_text("victim")
+    for button in ("Compact", "Resume"):
+        explorer.press(button)
+    expect(explorer.find("server", ".connection")).to_contain_text("cancelled")
+
+
 def test_range_lesson_shows_a_response_for_each_client(explorer):
     explorer.begin("Expensive range")
     explorer.next()
@@ -185,7 +195,7 @@ def test_etcdctl_changes_the_picture_also_after_a_restart(explorer):
     explorer.press("Restart")
     _, *arguments = explorer.page.locator("#connect pre").inner_text().split()
     subprocess.run([etcdctl, *arguments], check=True)
-    expect(explorer.find("backend", ".new")).to_contain_text("3 hello")
+    expect(explorer.find("backend", ".new")).to_contain_text("hello")
     expect(explorer.page.locator("#history")).to_contain_text("another client")
     assert logged_puts(explorer) == 1  # read back from the WAL
 

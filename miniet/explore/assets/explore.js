@@ -127,8 +127,9 @@ function connections() {
   });
   if (state.unread_range_count) {
     const response = () => element("span", { className: "response" }, "unread response");
+    const sent = state.response_bytes ? "" : note("small enough to have left the server");
     const responses = Array.from({ length: state.unread_range_count }, response);
-    all.push(connection(element("strong", {}, "Slow ranges"), ...responses, button("Read", { action: "read" })));
+    all.push(connection(element("strong", {}, "Slow ranges"), ...responses, sent, button("Read", { action: "read" })));
   }
   return all.length ? [element("div", { className: "connections" }, ...all)] : [];
 }

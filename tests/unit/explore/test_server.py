@@ -113,7 +113,7 @@ def test_error_of_the_server_is_passed_on(server, explorer):
         _, response = send(server, {"action": name, "key": "foo", "revision": "2"})
         assert "required revision has been compacted" in response
     assert "refused Compact" in send(server, {"action": "compact"})[1]
-    assert explorer.state()["history"][-1]["text"] == "compact: rejected"
+    assert explorer.state()["history"][-1]["text"] == "rejected request"
 
 
 def test_paused_put_allows_only_step_and_reset(server, explorer):
@@ -126,8 +126,13 @@ def test_paused_put_allows_only_step_and_reset(server, explorer):
 def test_write_by_another_client_ends_the_lesson(server, explorer):
     assert explorer.state()["position"] == 0
     explorer.sandbox.client.put("foo", "bar")
-    assert explorer.state()["position"] is None
     assert "the lesson has ended" in send(server, {"action": "next"})[1]
+    assert explorer.state()["history"][-1]["text"] == "write by another client"
+
+
+def test_full_database_is_explained(server, explorer):
+    with explorer.sandbox.server.no_space():
+        assert "quota of 64.0 MiB; press" in send(server, PUT)[1]
 
 
 def test_number_of_watchers_is_limited(server, explorer):

@@ -44,7 +44,7 @@ const drawWritePath = (() => {
   const span = (className, ...children) => element("span", { className }, ...children);
   const whole = (count) => count.toLocaleString("en-US");
   const counted = (count, noun, plural = `${noun}s`) => `${whole(count)} ${count === 1 ? noun : plural}`;
-  const keyText = (key) => element("bdi", { className: "key-text", title: key }, key);
+  const keyText = (key) => element("span", { className: "key-text", title: key }, element("bdi", { dir: "ltr" }, key));
   const leaseId = (id) => id.replace(/^0+(?=.)/, "");
   const roughSize = (bytes) => size(bytes).replace(/[\d.]+/, (digits) => Number(Number(digits).toPrecision(2)));
   const omitted = (count, text) => (count ? span("omitted", `${whole(count)} ${text}`) : "");
@@ -127,13 +127,14 @@ const drawWritePath = (() => {
 
   function logEntry(view, entry, mark) {
     const log = view.now.raft_log;
-    const subject = entry.writes.length ? keyText(entry.writes[0].key) : leaseId(entry.detail);
+    const subject = entry.writes.length ? keyText(entry.writes[0].key) : span("detail", leaseId(entry.detail).replace("revision", "at"));
+    const moreCount = entry.writes.length + entry.omitted_write_count - 1;
     const tile = copy(
       classes("tile", entry.stage, mark),
       entry.revision,
       `raft log entry ${entry.index} (${size(entry.size_bytes)})`,
       span("kind", entry.kind),
-      span("subject", subject),
+      span("subject", subject, moreCount > 0 ? `+${moreCount}` : ""),
       span("bytes", size(entry.size_bytes)),
       entry.revision === null ? "" : span("number", `rev ${entry.revision}`),
     );
@@ -215,7 +216,7 @@ const drawWritePath = (() => {
     const { removed } = difference(before, file.records, identify, !file.omitted_count);
     const { mark } = difference(before, file.records, (record) => `${identify(record)} ${record.is_committed}`);
     const value = (record) => (record.value_bytes === null ? "tombstone" : size(record.value_bytes));
-    const face = (record) => [span("subject", span("number", `${record.revision}`), " ", keyText(record.key)), span("bytes", value(record))];
+    const face = (record) => [span("subject", span("number", `${record.revision}`), keyText(record.key)), span("bytes", value(record))];
     const tile = (record) => {
       const className = classes("tile record", record.is_live ? "live" : "old", record.value_bytes === null && "tombstone", mark(record));
       const place = `backend${record.is_committed ? "" : "’s open transaction"} (${value(record)})`;
