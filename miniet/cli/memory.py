@@ -18,6 +18,7 @@ from miniet.cli.reading import (
 )
 from miniet.cli.target import is_path, read_files, targets
 from miniet.client import ClientError, Credentials
+from miniet.doctor.ledger import Ledger
 from miniet.errors import MinietError
 from miniet.evidence import set_tracing
 from miniet.evidence.endpoint.capture import read_snapshot
@@ -134,11 +135,11 @@ def show(
     page = _json_page if as_json else _text_page
     if watch is None:
         reading = reader.read()
-        click.echo(page(*reading), nl=False)
+        click.echo(page(*reading, reader.ledger), nl=False)
         if html_path:
-            save_report(memory_page(*reading), html_path)
+            save_report(memory_page(*reading, reader.ledger), html_path)
         return
-    first = page(*reader.read())  # exits if the server does not answer
+    first = page(*reader.read(), reader.ledger)  # exits if the server does not answer
     try:
         if as_json:
             _repeat(reader, first, watch)
@@ -217,12 +218,16 @@ def diff(a: Path, b: Path, html_path: Path | None) -> None:
         save_report(diff_page(before, after), html_path)
 
 
-def _text_page(reading: Capture, prediction: Prediction) -> str:
-    return text.write(capture_page(reading, prediction))
+def _text_page(reading: Capture, prediction: Prediction, ledger: Ledger) -> str:
+    return text.write(capture_page(reading, prediction, ledger))
 
 
-def _json_page(reading: Capture, prediction: Prediction) -> str:
-    document = {**reading.to_json(), "prediction": to_json(prediction)}
+def _json_page(reading: Capture, prediction: Prediction, ledger: Ledger) -> str:
+    document = {
+        **reading.to_json(),
+        "prediction": to_json(prediction),
+        "ledger": to_json(ledger),
+    }
     return json.dumps(document) + "\n"
 
 
@@ -230,7 +235,7 @@ def _repeat(reader: Reader, first: str, period_s: float) -> None:
     click.echo(first, nl=False)
     while True:
         time.sleep(period_s)
-        click.echo(_json_page(*reader.read()), nl=False)
+        click.echo(_json_page(*reader.read(), reader.ledger), nl=False)
 
 
 def _watch(reader: Reader, first: str, period_s: float) -> None:
@@ -240,7 +245,7 @@ def _watch(reader: Reader, first: str, period_s: float) -> None:
         while True:
             time.sleep(period_s)
             try:
-                page = _text_page(*reader.try_read())
+                page = _text_page(*reader.try_read(), reader.ledger)
             except ClientError as error:
                 # The server may come back, so keep the last page. The error is on top,
                 # because the page may be longer than the screen.

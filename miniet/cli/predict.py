@@ -21,6 +21,7 @@ from miniet.cli.types import Count
 from miniet.client import Credentials
 from miniet.doctor.case import Case
 from miniet.doctor.diagnosis import diagnose
+from miniet.doctor.ledger import reconciled
 from miniet.doctor.limit import Sizing
 from miniet.errors import MinietError
 from miniet.evidence import Evidence
@@ -382,7 +383,8 @@ class _Captured:
         flags: Mapping[str, str],
         peer_count: int | None,
     ) -> Self:
-        capture = evidence.capture
+        case = Case(capture=evidence.capture, collected=evidence)
+        capture = reconciled(case.facts, case.ledger)
         require_counts(capture, source)
         if name is not None:
             capture = under_release(capture, name)
@@ -416,7 +418,8 @@ class _Captured:
             )
             return limit, None
         case = Case(capture=evidence.capture, collected=evidence)
-        if capture == evidence.capture and self.peer_count is None and rate is None:
+        is_same = capture.profile == evidence.capture.profile
+        if is_same and not self.variables and self.peer_count is None and rate is None:
             diagnosis = diagnose(evidence, listing_clients=listing_clients)
             if case.is_running and diagnosis.limits:
                 return diagnosis.limits[0], diagnosis.observed_limit
@@ -429,7 +432,6 @@ class _Captured:
             rate=rate or known.rate,
         )
         sizing = Sizing(case, (), listing_clients, replication=replication)
-        is_same = capture.profile == evidence.capture.profile
         release = "" if is_same else capture.profile
         return sizing.for_release(release, self.variables), None
 

@@ -13,6 +13,8 @@ import click
 from miniet.cli.bounds import hide_bounds
 from miniet.cli.target import choose_endpoint, is_path, print_notes, progress, targets
 from miniet.client import NO_CREDENTIALS, ClientError, Credentials
+from miniet.doctor.facts import Facts
+from miniet.doctor.ledger import Ledger, ledger_of, reconciled
 from miniet.errors import MinietError
 from miniet.evidence import Evidence, EvidenceError, collect, collect_members
 from miniet.evidence.options import no_progress
@@ -131,6 +133,8 @@ class Reader:
         self._forecast = Forecast()
         self._wal_dir = wal_dir
         self._has_printed_notes = False
+        self.ledger = Ledger()
+        """The ledger of the last reading."""
 
     @property
     def address(self) -> str:
@@ -179,7 +183,10 @@ class Reader:
                 on_progress=advance,
             )
         print_notes(evidence.notes if is_first else ())
-        return replace(evidence.capture, label=label or evidence.capture.label)
+        facts = Facts(evidence)
+        self.ledger = ledger_of(facts)
+        capture = reconciled(facts, self.ledger)
+        return replace(capture, label=label or capture.label)
 
 
 def read_member(

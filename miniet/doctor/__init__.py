@@ -3,10 +3,13 @@
     Evidence ──► Facts ──► Ledger ──► rules ──► Finding ──► steps (`remedies`)
                              └──────► limit
 
-    facts         values derived from whichever source has them
+    facts, rates  values derived from whichever source has them
+    thresholds    when something is worth reporting, each with its reason
+    operations    work in flight: its signs, its cost and its remedy
     heap_owners   heap profile stacks -> the parts that retain them
     claims, peak  the live heap by part; past spikes and their suspects
     ledger        RSS split into `parts` that add up to it
+    container     the cgroup around it: reclaimable and unreclaimable memory
     usage         when a part is large enough for a finding, and how certain
     period        the same over time: `moments`, `trends`, `causes`, `episodes`
     *_findings    the rules, which read a `Case`; `diagnosis` runs and ranks them

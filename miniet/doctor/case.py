@@ -20,10 +20,7 @@ from miniet.memory.health import Health
 from miniet.memory.process import ProcessMemory
 from miniet.predict.prediction import Prediction
 from miniet.releases import Release, release_of
-from miniet.units import MIB
 
-FLOOR_BYTES = 4 * MIB
-"""Memory of an empty etcd. Nobody changes a flag to save less than this."""
 _Part = TypeVar("_Part")
 
 

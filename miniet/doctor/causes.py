@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from miniet.doctor.case import Case
 from miniet.doctor.facts import Facts
 from miniet.doctor.parts import Method, Part
+from miniet.doctor.thresholds import FAN_OUT_MIN
 from miniet.predict.calibration import READ_COPIES
 from miniet.units import counted, number, size
 
@@ -27,7 +28,7 @@ _COUNTS = {
 
 @dataclass(frozen=True, slots=True)
 class Cause:
-    """The part behind a rise. `BUFFERS` stands for a defragmentation."""
+    """The part behind a rise."""
 
     part: Part
     evidence: str
@@ -42,7 +43,10 @@ def cause_of(before: Case, after: Case, rise_bytes: float) -> Cause | None:
     return (
         _counted(before, after, least)
         or _backlog(old, new, least)
+        or _snapshot_send(old, new, least)
         or _writes(old, new, 2 * least)
+        or _deletes(old, new, least)
+        or _fan_out(old, new, least)
         or _ranges(old, new, least)
         or _writes(old, new, least)
         or _defragmentation(old, new)
@@ -105,6 +109,48 @@ def _writes(old: Facts, new: Facts, least: float) -> Cause | None:
     return Cause(Part.RAFT_LOG, text, each * new.full_log_count)
 
 
+def _snapshot_send(old: Facts, new: Facts, least: float) -> Cause | None:
+    name = "etcd_network_snapshot_send_success"
+    is_sending = new.total("etcd_network_snapshot_send_inflights_total") > 0
+    written = new.written_bytes - old.written_bytes
+    # A log that had room for these writes would have kept them without a send too.
+    appended = new.counts.raft_last_index - old.counts.raft_last_index
+    is_withheld = appended > new.log_length.interval and written >= least
+    if is_withheld and (is_sending or new.total(name) > old.total(name)):
+        text = f"The member sent a snapshot, and applied {size(written)} meanwhile."
+        return Cause(Part.SNAPSHOT_SEND, text)
+    return None
+
+
+def _deletes(old: Facts, new: Facts, least: float) -> Cause | None:
+    calls = new.calls("DeleteRange") - old.calls("DeleteRange")
+    returned = new.unary_bytes - old.unary_bytes
+    unusual = returned - _usual(old, new, old.unary_bytes)
+    gone = (old.counts.key_count - new.counts.key_count) * old.mean_record_bytes
+    if calls <= 0 or READ_COPIES * unusual < least or 2 * gone < unusual:
+        return None
+    return Cause(
+        Part.DELETES,
+        f"During the rise, {counted(calls, 'DeleteRange call')} removed about as much "
+        f"data as clients received, {size(returned)}.",
+    )
+
+
+def _fan_out(old: Facts, new: Facts, least: float) -> Cause | None:
+    events, writes = (
+        new.event_count - old.event_count,
+        new.write_count - old.write_count,
+    )
+    put_bytes = new.counts.put_bytes_total - old.counts.put_bytes_total
+    sent = new.sent_bytes - old.sent_bytes - _usual(old, new, old.sent_bytes)
+    if writes <= 0 or events < FAN_OUT_MIN * writes:
+        return None
+    if READ_COPIES * min(sent, 2 * events * put_bytes / writes) < least:
+        return None
+    text = f"{counted(writes, 'write')} caused {counted(events, 'watch event')}"
+    return Cause(Part.FAN_OUT, f"During the rise, {text}.")
+
+
 def _ranges(old: Facts, new: Facts, least: float) -> Cause | None:
     read, running = new.range_bytes - old.range_bytes, new.open_calls("Range")
     calls = new.calls("Range") - old.calls("Range")
@@ -124,7 +170,7 @@ def _ranges(old: Facts, new: Facts, least: float) -> Cause | None:
 def _defragmentation(old: Facts, new: Facts) -> Cause | None:
     is_running = new.total("etcd_disk_defrag_inflight") > 0
     if is_running or new.defragment_count > old.defragment_count:
-        return Cause(Part.BUFFERS, "The database was defragmented.")
+        return Cause(Part.DEFRAGMENTATION, "The database was defragmented.")
     return None
 
 

@@ -2,8 +2,9 @@
 
 Each part makes a claim: its likely size, and the most that the evidence allows.
 Measurements replace the claims. Heap that nothing claims goes to a part only if no
-other part could hold it and the part's own traffic points to it. Otherwise it
-stays unexplained, with a list of suspects.
+other part could hold it and the part's own traffic points to it, or if it is the only
+operation known to have been running. Otherwise it stays unexplained, with a list of
+suspects. No estimate exceeds a physical bound or replaces a measurement.
 """
 
 from collections.abc import Iterable, Iterator
@@ -11,27 +12,24 @@ from dataclasses import dataclass, replace
 
 from miniet.doctor.facts import Facts
 from miniet.doctor.heap_owners import PART_OF
+from miniet.doctor.operations import OPERATIONS
 from miniet.doctor.parts import Entry, Method, Part, Suspect
+from miniet.doctor.thresholds import CLOSE_FACTOR, NOISE_BYTES, NOISE_SHARE
+from miniet.evidence.traffic import ALLOCATION_FACTOR
 from miniet.memory.components import COUNTERPARTS, GoComponent
+from miniet.memory.estimate import estimated_bytes
 from miniet.predict import calibration as fitted
 from miniet.predict.history import History
 from miniet.predict.live_heap import live_heap
-from miniet.releases import MAX_REQUEST_BYTES
 from miniet.units import MIB
 
-ALLOCATION_FACTOR = 1.07
-"""Mean rounding of an allocation to Go's size classes."""
 _TOKEN_BYTES = 170
 """A simple token, its user name, and their entries in two maps."""
 _V2_NODE_BYTES = 300
 _V2_COPIES = 2
 """The v2 store itself, and its JSON form in the latest raft snapshot."""
 _UNBOUNDED = 1 << 60
-_NOISE_BYTES = 32 * MIB
-_NOISE_SHARE = 0.15
-"""Unclaimed heap below either of these may be the error of the model."""
 _GUESS_BYTES = 16 * MIB
-_CLOSE_FACTOR = 4
 _PROFILE = "heap profile"
 
 
@@ -43,35 +41,45 @@ class Heap:
     suspects: tuple[Suspect, ...] = ()
 
 
+@dataclass(frozen=True, slots=True)
+class _Room:
+    """The most that a part can hold, and how firmly the evidence points to it."""
+
+    part: Part
+    size_bytes: int
+    is_shown: bool = False
+    is_current: bool = False
+
+
 def split_heap(facts: Facts) -> Heap:
     """Return the parts of the live heap, without goroutine stacks."""
     claims = {entry.part: entry for entry in _claims(facts)}
     if facts.is_miniet:
         return Heap(list((claims | _traced(facts, claims)).values()))
+    go, live = facts.capture.go, facts.live_heap_bytes
+    # A profile that misses most of the heap was taken at another time.
     if facts.profiled:
         entries = _profiled(facts, claims)
-        # A profile that misses most of the heap was taken at another time.
-        if facts.live_heap_bytes <= 2 * total(entries) + _NOISE_BYTES:
+        if live <= 2 * max(total(entries), facts.profiled.total()) + NOISE_BYTES:
             return Heap(entries)
-    go = facts.capture.go
     if go is None:
         return Heap(list(claims.values()))
-    live = facts.live_heap_bytes
     rest = live - total(claims.values())
     if rest <= 0:
         # Counted parts and a log that was never truncated may have grown since the
         # last collection, but not beyond what is allocated.
         known = total(e for e in claims.values() if e.method is not Method.ESTIMATED)
         room = min(go.heap_alloc_bytes, max(live, known + fitted.FIXED_BYTES))
-        if not facts.is_restarted and facts.log_count >= facts.applied_count:
+        is_whole = not facts.is_restarted and facts.log_count >= facts.applied_count
+        if is_whole or not live:
             room = go.heap_alloc_bytes
         return Heap(fit(list(claims.values()), room))
     rooms = []
-    if rest > max(_NOISE_BYTES, _NOISE_SHARE * live):
+    if rest > max(NOISE_BYTES, NOISE_SHARE * live):
         rooms = [room for room in _rooms(facts, claims) if 2 * room.size_bytes >= rest]
     suspects = tuple(Suspect(room.part, min(rest, room.size_bytes)) for room in rooms)
-    if len(rooms) == 1 and _is_convincing(facts, rooms[0], rest):
-        part, more = suspects[0].part, suspects[0].size_bytes
+    if owner := _owner(rooms, rest):
+        part, more = owner.part, min(rest, owner.size_bytes)
         size = more + (claims[part].size_bytes if part in claims else 0)
         basis = "the otherwise unexplained heap, and the traffic"
         claims[part] = Entry(part, size, Method.ESTIMATED, basis)
@@ -103,15 +111,8 @@ def fit(entries: list[Entry], room: int) -> list[Entry]:
 
 def _claims(facts: Facts) -> Iterator[Entry]:
     """Yield the likely size of each part, from counts and traffic."""
-    counts = replace(facts.counts, pending_event_count=0, held_event_count=0)
-    history = History(facts.profile)
-    history.see(counts, is_restarted=facts.is_restarted, rested_s=0)
-    bands = live_heap(counts, facts.profile, history)
-    model = {name: band.likely for name, band in bands.items()}
-    is_new = facts.release.returns_write_buffers
-    streams = counts.stream_count * fitted.HTTP_STREAM_BYTES[is_new]
-    model[GoComponent.WATCH] += streams
-    model[GoComponent.CONNECTIONS] -= streams
+    counts = facts.counts
+    model = _python_model(facts) if facts.is_miniet else _go_model(facts)
     method = Method.ESTIMATED if facts.is_miniet else Method.COUNTED
     for component, basis in (
         (GoComponent.MVCC, "key and revision counts"),
@@ -134,22 +135,43 @@ def _claims(facts: Facts) -> Iterator[Entry]:
     yield Entry(Part.AUTH_TOKENS, tokens, Method.ESTIMATED, "login count")
 
 
+def _go_model(facts: Facts) -> dict[str, int]:
+    """Return the heap of each `GoComponent`, without events that wait."""
+    counts = replace(facts.counts, pending_event_count=0, held_event_count=0)
+    history = History(facts.profile)
+    history.see(counts, is_restarted=facts.is_restarted, rested_s=0)
+    bands = live_heap(counts, facts.profile, history)
+    model = {name: band.likely for name, band in bands.items()}
+    is_new = facts.release.returns_write_buffers
+    streams = counts.stream_count * fitted.HTTP_STREAM_BYTES[is_new]
+    model[GoComponent.WATCH] += streams
+    model[GoComponent.CONNECTIONS] -= streams
+    return model
+
+
+def _python_model(facts: Facts) -> dict[str, int]:
+    """Return the same for a miniet server."""
+    idle = replace(
+        facts.counts, held_event_count=0, held_event_bytes=0, response_in_flight_bytes=0
+    )
+    sizes = estimated_bytes(idle)
+    return {go[0]: sizes[component] for component, go in COUNTERPARTS.items() if go}
+
+
 def _raft_log(facts: Facts) -> Entry:
-    count, release = facts.log_count, facts.release
-    payload = facts.counts.raft_payload_bytes
-    slots = count * (release.entry_slot_bytes + release.entry_object_bytes)
+    count, payload = facts.log_count, facts.counts.raft_payload_bytes
     if facts.is_log_read and facts.is_miniet:
         return Entry(Part.RAFT_LOG, payload, Method.MEASURED, "entry sizes")
     method, basis = Method.MEASURED, "WAL"
     if not facts.is_log_read:
         method, basis = Method.ESTIMATED, "mean entry size"
         if facts.evidence.metrics:
-            payload = facts.written_bytes * count // max(1, count, facts.applied_count)
+            payload = facts.log_payload_bytes(count)
             replayed = max(0, count - facts.applied_count) * facts.mean_record_bytes
             # Replayed entries may all be small, so this guess must not decide anything.
             payload += min(replayed, facts.counts.backend_in_use_bytes, _GUESS_BYTES)
-    rounding = min((ALLOCATION_FACTOR - 1) * payload, 8192 * count)
-    return Entry(Part.RAFT_LOG, round(payload + rounding) + slots, method, basis)
+        payload = min(payload, count * facts.request_bytes_max)
+    return Entry(Part.RAFT_LOG, facts.log_heap_bytes(payload, count), method, basis)
 
 
 def _backlog(facts: Facts) -> Entry:
@@ -169,48 +191,67 @@ def _v2_store(facts: Facts) -> Entry:
     return Entry(Part.V2_STORE, size, Method.ESTIMATED, "size of the .snap file")
 
 
-def _is_convincing(facts: Facts, room: Suspect, rest: int) -> bool:
-    """Return whether more speaks for a part than that nothing else fits."""
-    shown = {Part.WATCH_BACKLOG: facts.has_backlog, Part.RANGES: facts.has_large_reads}
-    return shown.get(room.part, False) or room.size_bytes <= _CLOSE_FACTOR * rest
+def _owner(rooms: list[_Room], rest: int) -> _Room | None:
+    """Return the part that the evidence singles out; None if it is undecided."""
+    shown = [room for room in rooms if room.is_shown]
+    if len(shown) == 1 and (shown[0].is_current or len(rooms) == 1):
+        return shown[0]
+    if len(rooms) == 1 and rooms[0].size_bytes <= CLOSE_FACTOR * rest:
+        return rooms[0]
+    return None
 
 
-def _rooms(facts: Facts, claims: dict[Part, Entry]) -> Iterator[Suspect]:
+def _rooms(facts: Facts, claims: dict[Part, Entry]) -> Iterator[_Room]:
     """Yield how much each part could hold beyond its claim."""
-    for part, most in _upper_bounds(facts):
-        claimed = claims[part].size_bytes if part in claims else 0
-        yield Suspect(part, round(most) - claimed)
+    for room in _upper_bounds(facts):
+        claimed = claims[room.part].size_bytes if room.part in claims else 0
+        yield replace(room, size_bytes=room.size_bytes - claimed)
 
 
-def _upper_bounds(facts: Facts) -> Iterator[tuple[Part, float]]:
+def _upper_bounds(facts: Facts) -> Iterator[_Room]:
     """Yield the most that each open-ended part can hold, rarest symptom first."""
     counts = facts.counts
     other_bytes = facts.written_bytes - counts.put_bytes_total
+    backlog = min(3 * facts.replayed_bytes, 2 * facts.sent_bytes)
     if facts.has_backlog:
         # A watcher that catches up has its own decoded and encoded copy of the history.
         stored = max(facts.written_bytes, counts.backend_in_use_bytes)
-        yield Part.WATCH_BACKLOG, 2 * stored * max(1, counts.watcher_count)
-    else:
-        yield Part.WATCH_BACKLOG, min(3 * facts.replayed_bytes, 2 * facts.sent_bytes)
+        backlog = 2 * stored * max(1, counts.watcher_count)
+    yield _Room(Part.WATCH_BACKLOG, backlog, facts.has_backlog)
     if writes := facts.v2_write_count:
-        yield Part.V2_STORE, _V2_COPIES * (other_bytes + writes * _V2_NODE_BYTES)
+        yield _Room(Part.V2_STORE, _V2_COPIES * (other_bytes + writes * _V2_NODE_BYTES))
     if facts.token_count:
         logins = facts.login_count
         share = logins / max(logins, facts.applied_count - facts.write_count)
-        yield Part.AUTH_TOKENS, share * other_bytes + logins * _TOKEN_BYTES
+        yield _Room(
+            Part.AUTH_TOKENS, round(share * other_bytes) + logins * _TOKEN_BYTES
+        )
     if facts.evidence.context.embedded_in:
-        yield Part.HOST_PROGRAM, _UNBOUNDED
-    if facts.has_large_reads:
-        yield Part.RANGES, fitted.READ_COPIES * facts.range_bytes_max
+        yield _Room(Part.HOST_PROGRAM, _UNBOUNDED)
+    operations = []
+    for part, operation in OPERATIONS.items():
+        seen = operation.activity(facts)
+        most = round(seen.held_bytes_max)
+        operations.append(_Room(part, most, seen.is_shown, seen.is_current))
+    yield from (room for room in operations if room.is_shown)
     if not facts.is_log_read:
         is_replayed = facts.is_restarted and facts.applied_count < facts.full_log_count
-        most = facts.full_log_count * MAX_REQUEST_BYTES
-        written = ALLOCATION_FACTOR * facts.written_bytes
-        yield Part.RAFT_LOG, most if is_replayed else min(most, written)
-    if not facts.has_large_reads:
-        yield Part.RANGES, max(0, facts.range_bytes - facts.replayed_bytes)
+        most = max(facts.log_count, facts.full_log_count) * facts.request_bytes_max
+        written = round(ALLOCATION_FACTOR * facts.written_bytes)
+        yield _Room(Part.RAFT_LOG, most if is_replayed else min(most, written))
+    yield from (room for room in operations if not room.is_shown)
     if facts.may_have_v2_data and not facts.v2_write_count:
-        yield Part.V2_STORE, _UNBOUNDED
+        yield _Room(Part.V2_STORE, _UNBOUNDED)
+
+
+def _beyond_log(facts: Facts, excess: int) -> Part | None:
+    """Return the operation that keeps raft entries which the log would have dropped."""
+    for part in (Part.SLOW_PEER, Part.SNAPSHOT_SEND):
+        seen = OPERATIONS[part].activity(facts)
+        is_possible = seen.is_current or (seen.is_shown and facts.is_log_read)
+        if is_possible and excess > NOISE_BYTES:
+            return part
+    return None
 
 
 def _profiled(facts: Facts, claims: dict[Part, Entry]) -> list[Entry]:
@@ -238,8 +279,13 @@ def _profiled(facts: Facts, claims: dict[Part, Entry]) -> list[Entry]:
         for part, claim in claims.items()
         if claim.method is not Method.ESTIMATED and claim.size_bytes > sizes[part]
     }
-    if facts.is_log_read:
-        entries[Part.RAFT_LOG] = claims[Part.RAFT_LOG]
+    log = claims[Part.RAFT_LOG]
+    excess = sizes[Part.RAFT_LOG] - log.size_bytes
+    if part_beyond := _beyond_log(facts, excess):
+        method = Method.MEASURED if facts.is_log_read else Method.ESTIMATED
+        entries[part_beyond] = Entry(part_beyond, excess, method, _PROFILE)
+    if part_beyond or facts.is_log_read:
+        entries[Part.RAFT_LOG] = log
     found, go = list(entries.values()), facts.capture.go
     return fit(found, go.heap_alloc_bytes) if go and go.heap_alloc_bytes else found
 

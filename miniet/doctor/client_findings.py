@@ -1,49 +1,16 @@
-"""Rules about memory that clients cause: ranges, watches, leases and tokens."""
-
-from dataclasses import replace
+"""Rules about memory that clients cause: watches, connections, leases and tokens."""
 
 from miniet.commands import command
-from miniet.doctor.case import FLOOR_BYTES, Case
-from miniet.doctor.facts import LARGE_RESPONSE_BYTES
+from miniet.doctor.case import Case
 from miniet.doctor.finding import Confidence, Finding, Step, by_hand, run, run_at_server
 from miniet.doctor.parts import Part
 from miniet.doctor.remedies import change_settings
-from miniet.doctor.usage import Usage, is_large, spike_bytes, usage_of
-from miniet.evidence.model import RequestGroup
+from miniet.doctor.thresholds import FLOOR_BYTES
+from miniet.doctor.usage import Usage, usage_of
 from miniet.memory.go_numbers import go_integer
-from miniet.predict.calibration import READ_COPIES
-from miniet.units import MIB, counted, number, rough_size, size
+from miniet.units import counted, number, rough_size
 
 _TOKEN_TTL_S = 300
-
-
-def large_ranges(case: Case) -> Finding | None:
-    """Find large range responses, which etcd builds whole before it sends them."""
-    facts, usage = case.facts, usage_of(case, Part.RANGES)
-    seen = round(READ_COPIES * facts.concurrent_range_bytes)
-    if is_large(case, seen):
-        usage = usage or Usage(seen, seen, Confidence.CERTAIN, "twice the responses")
-        usage = replace(usage, confidence=Confidence.CERTAIN, candidate=None)
-    if usage is None:
-        if case.is_running and not case.evidence.metrics:
-            case.require("range_response_bytes_max")
-        return None
-    peak = max(usage.size_bytes, spike_bytes(case, Part.RANGES))
-    peak = min(peak, case.ledger.peak_bytes or peak)
-    return replace(usage, size_bytes=peak, basis="peak memory").finding(
-        "large-ranges",
-        f"Large range requests add about {rough_size(peak)} at their peak",
-        evidence=(
-            *_range_evidence(case),
-            "A response needs twice its size while it is built, and the freed heap "
-            "stays in RSS for minutes.",
-        ),
-        steps=[by_hand(_range_advice(case))],
-        price=(
-            "No server flag limits the size of a response. This finding stays until "
-            "etcd restarts."
-        ),
-    )
 
 
 def slow_watchers(case: Case) -> Finding | None:
@@ -182,67 +149,6 @@ def auth_tokens(case: Case) -> Finding | None:
         steps=steps,
         price="A client whose token has expired must log in again.",
     )
-
-
-def _range_advice(case: Case) -> str:
-    limit = _page_key_count(case)
-    change = f"paginate (limit={limit})"
-    for group in case.facts.logged_ranges[:1]:
-        if group.is_sorted:
-            return (
-                "Make the client sort or filter a smaller range, or read pages in key "
-                f"order (limit={limit}) and sort them itself."
-            )
-        if group.has_limit:
-            change = f"read smaller pages (limit={limit}), fewer at a time,"
-    if not case.evidence.context.kubernetes:
-        return f"Make the client {change.rstrip(',')}."
-    return (
-        "Find the client in kube-apiserver's audit log (verb list), and make it "
-        f"{change} or use an informer."
-    )
-
-
-def _page_key_count(case: Case) -> int:
-    """Return how many of the listed keys fit into a page of about 1 MiB."""
-    each, keys = case.facts.mean_record_bytes, case.evidence.keys
-    if keys is not None and keys.prefixes.rows:
-        most = max(
-            (row.counts for row in keys.prefixes.rows), key=lambda c: c.value_bytes
-        )
-        each = most.value_bytes // max(1, most.key_count)
-    for group in case.facts.logged_ranges[:1]:
-        if group.response_count_max and not group.is_sorted:
-            each = group.response_bytes_max // group.response_count_max
-    return next((count for count in (500, 200, 100, 50, 20) if count * each <= MIB), 10)
-
-
-def _range_evidence(case: Case) -> list[str]:
-    facts = case.facts
-    if groups := facts.logged_ranges:
-        return [_logged(g) for g in groups[:3] if g.message == groups[0].message]
-    largest = facts.concurrent_range_bytes
-    held = f"At least {size(largest)} of responses were in memory at one time."
-    sent = (
-        f"{counted(facts.calls('Range'), 'Range call')} returned about "
-        f"{rough_size(facts.range_bytes)} since startup."
-    )
-    hint = "Add etcd's log to see the client and prefix of slow reads."
-    return [
-        held if largest >= LARGE_RESPONSE_BYTES else "",
-        sent if facts.range_bytes else "",
-        "" if case.evidence.log or case.is_miniet else hint,
-    ]
-
-
-def _logged(group: RequestGroup) -> str:
-    reads = (
-        f"The log shows {counted(group.count, 'slow read')} of "
-        f"{group.prefix or 'all keys'}{group.client and ' by '}{group.client}"
-    )
-    if group.is_sorted:
-        return f"{reads} with a sort or filter, for which etcd loads the whole range."
-    return f"{reads}, of up to {size(group.response_bytes_max)} each."
 
 
 def _client_hosts(case: Case) -> str:

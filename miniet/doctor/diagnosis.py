@@ -5,10 +5,13 @@ A rule that lacks data is listed as not checked, so that silence never means hea
 
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
+from functools import partial
 from typing import Any
 
 from miniet.doctor import client_findings as clients
+from miniet.doctor import container_findings as container
 from miniet.doctor import file_findings as files
+from miniet.doctor import go_findings as go
 from miniet.doctor import health_findings as health
 from miniet.doctor import process_findings as process
 from miniet.doctor import storage_findings as storage
@@ -16,10 +19,13 @@ from miniet.doctor.case import Case, NotKnownError
 from miniet.doctor.finding import Confidence, Finding, Severity, Step
 from miniet.doctor.ledger import Ledger
 from miniet.doctor.limit import ReducedLimit, Sizing, limit_too_low
+from miniet.doctor.operation_findings import operation_finding
+from miniet.doctor.operations import OPERATIONS
 from miniet.doctor.period import Period
 from miniet.doctor.period_findings import over_time
 from miniet.doctor.raft_findings import raft_log
 from miniet.doctor.release_findings import release_leak
+from miniet.doctor.thresholds import LARGE_VALUE_BYTES, POSSIBLE_WEIGHT
 from miniet.doctor.timeline import Timeline
 from miniet.evidence.model import Evidence
 from miniet.memory.capture import Capture, Source
@@ -41,9 +47,6 @@ class Rule:
     """The kinds of capture that the rule can judge."""
 
 
-_POSSIBLE_WEIGHT = 0.6
-"""The size of a merely possible cause is an upper bound, so it ranks lower."""
-_LARGE_VALUE = 100 << 10
 _RUNNING = (Source.SERVER,)
 _DEAD = (Source.DIRECTORY, Source.SNAPSHOT)
 _MEMBER = (Source.SERVER, Source.DIRECTORY)
@@ -58,7 +61,12 @@ RULES = (
     Rule("the other members", health.member_behind, _RUNNING),
     Rule("the other members", health.abandoned_observer, _RUNNING),
     Rule("the quota", storage.quota, _MEMBER),
-    Rule("the memory limit", process.near_limit, _MEMBER),
+    Rule("the memory limit", container.near_limit, _MEMBER),
+    Rule("the container", container.page_cache, _RUNNING),
+    Rule("the container", container.pinned_files, _RUNNING),
+    Rule("Go's settings", go.garbage, _RUNNING),
+    Rule("Go's settings", go.frequent_collections, _RUNNING),
+    Rule("Go's settings", go.ineffective_limit, _RUNNING),
     Rule("the raft log", raft_log, _MEMBER),
     Rule("history", storage.history),
     Rule("free pages", storage.free_pages),
@@ -66,7 +74,10 @@ RULES = (
     Rule("deleted keys", storage.deleted_keys, _RUNNING),
     Rule("the v2 store", storage.v2_store, _MEMBER),
     Rule("slow watchers", clients.slow_watchers, _RUNNING),
-    Rule("large ranges", clients.large_ranges, _MEMBER),
+    *(
+        Rule(each.kind.replace("-", " "), partial(operation_finding, each), _MEMBER)
+        for each in OPERATIONS.values()
+    ),
     Rule("leases", clients.leases, _MEMBER),
     Rule("connections", clients.connections, _RUNNING),
     Rule("watchers", clients.watchers, _RUNNING),
@@ -213,7 +224,7 @@ def _run_rules(case: Case) -> tuple[list[Finding], list[tuple[str, str]]]:
 
 
 def _rank(finding: Finding) -> tuple[Severity, float]:
-    weight = _POSSIBLE_WEIGHT if finding.confidence is Confidence.POSSIBLE else 1
+    weight = POSSIBLE_WEIGHT if finding.confidence is Confidence.POSSIBLE else 1
     if finding.kind == "freed-heap":  # a symptom ranks below every cause
         weight = 0
     return finding.severity, -weight * finding.resident_bytes
@@ -259,6 +270,7 @@ def _context(case: Case, findings: Sequence[Finding]) -> Iterator[str]:
             "No memory limit is advised, because it depends on the etcd release, which "
             f"{'miniet does not know' if case.facts.version else 'no source shows'}."
         )
+    yield from container.cgroup_notes(case)
     if context.kubernetes:
         yield f"This etcd stores a Kubernetes cluster: {context.kubernetes}."
     if context.embedded_in:
@@ -269,5 +281,5 @@ def _context(case: Case, findings: Sequence[Finding]) -> Iterator[str]:
     is_full = any(finding.kind == "no-space" for finding in findings)
     if is_full and (hottest := storage.hottest_keys(case)):
         yield hottest
-    if any(key.value_bytes >= _LARGE_VALUE for key in case.facts.largest_keys):
+    if any(key.value_bytes >= LARGE_VALUE_BYTES for key in case.facts.largest_keys):
         yield storage.largest_keys(case)

@@ -8,18 +8,20 @@ from enum import Enum, auto
 from miniet.doctor import trends
 from miniet.doctor.case import Case
 from miniet.doctor.causes import Cause, cause_of
+from miniet.doctor.container_findings import unreclaimable_bytes
 from miniet.doctor.finding import Confidence
 from miniet.doctor.moments import Run, explained
 from miniet.doctor.parts import Part
-from miniet.doctor.process_findings import LIMIT_SHARE
+from miniet.doctor.thresholds import (
+    HEALTHY_LOG_BYTES,
+    LIMIT_SHARE,
+    RISE_BYTES_MIN,
+    SUDDEN_S,
+)
 from miniet.evidence.series import AFTER_OOM_KILL, OOM_KILLS
 from miniet.predict.calibration import READ_COPIES
-from miniet.units import MIB, size
+from miniet.units import size
 
-HEALTHY_LOG_BYTES = 256 * MIB
-"""A raft log that cycles below this is normal: 100,000 entries of 2.5 KiB."""
-SUDDEN_S = 900
-"""A rise within this time is a spike."""
 _GROWTH_S_MIN = 60
 """A shorter rise is a spike, however even it is."""
 _PEAKS_MAX = 8
@@ -91,9 +93,8 @@ class Kill:
 
 def is_near_limit(case: Case) -> bool:
     """Return whether memory that cannot be reclaimed is close to a known limit."""
-    ledger = case.ledger
-    used = ledger.total_bytes - ledger.size(Part.MAPPED_FILE)
-    return bool(ledger.limit_bytes and used >= LIMIT_SHARE * ledger.limit_bytes)
+    limit = case.ledger.limit_bytes
+    return bool(limit and unreclaimable_bytes(case) >= LIMIT_SHARE * limit)
 
 
 def episodes_of(run: Run) -> Iterator[Episode]:
@@ -217,7 +218,7 @@ def _is_steady(episode: Episode, end: int) -> bool:
     run, period = episode.run, slice(episode.start, end + 1)
     return (
         _part(episode) is not Part.RANGES
-        and episode.rise_bytes >= trends.RISE_BYTES_MIN
+        and episode.rise_bytes >= RISE_BYTES_MIN
         and run.times[end] - run.times[episode.start] >= _GROWTH_S_MIN
         and trends.is_steady(run.times[period], run.used[period])
     )
@@ -227,10 +228,10 @@ def _episode(run: Run, start: int, peak: int, end_s: float) -> Episode:
     log = run.log_between(run.times[start] - _LOG_SLACK_S, end_s + _LOG_SLACK_S)
     before, after = run.case(start), run.case(peak, log)
     rise, cause = run.used[peak] - run.used[start], None
-    if rise >= trends.RISE_BYTES_MIN:
+    if rise >= RISE_BYTES_MIN:
         cause = cause_of(before, after, rise) or _profiled(run, start, peak, before)
     logged = after.facts.concurrent_range_bytes
-    if not cause and READ_COPIES * logged >= max(trends.RISE_BYTES_MIN, rise / 4):
+    if not cause and READ_COPIES * logged >= max(RISE_BYTES_MIN, rise / 4):
         text = f"The log shows {size(logged)} of concurrent responses."
         cause = Cause(Part.RANGES, text)
     if cause:
@@ -243,6 +244,6 @@ def _profiled(run: Run, start: int, peak: int, before: Case) -> Cause | None:
     for detail in reversed(run.details):
         index = bisect_left(run.times, detail.time_s)
         if detail.heap and start < index <= peak:
-            rise = max(trends.RISE_BYTES_MIN, run.used[index] - run.used[start])
+            rise = max(RISE_BYTES_MIN, run.used[index] - run.used[start])
             return cause_of(before, run.case(index, profile=True), rise)
     return None

@@ -8,27 +8,27 @@ from functools import cached_property
 from miniet.doctor import rates
 from miniet.doctor.heap_owners import PART_OF, Attribution, attribute
 from miniet.doctor.parts import Part
-from miniet.evidence.endpoint.etcd_payload import DELETE_TOTAL
-from miniet.evidence.model import Evidence, KeySize, RequestGroup
+from miniet.doctor.thresholds import (
+    BACKLOG_EVENTS,
+    BATCHED_SHARE,
+    LARGE_MEAN_BYTES,
+    LARGE_RESPONSE_BYTES,
+    LARGE_SORT_S,
+    NOISE_BYTES,
+    RECENT_S,
+)
+from miniet.evidence.metrics import STARTED, MetricSample
+from miniet.evidence.model import Cgroup, Evidence, KeySize, RequestGroup
+from miniet.evidence.traffic import FROM_WAL, Traffic
 from miniet.memory.counts import Counts
 from miniet.memory.go_numbers import go_integer
 from miniet.predict import profile_of
+from miniet.predict.calibration import BATCH_OPERATIONS, HEAP_MIN_BYTES
 from miniet.predict.go_model import parse_go_limit
 from miniet.predict.raft_log import CATCH_UP, LogLength, Replication
 from miniet.releases import CATCHUP_ENTRIES, MAX_REQUEST_BYTES, release_of
-from miniet.units import MIB
 
-LARGE_RESPONSE_BYTES = 4 * MIB
-"""A larger response has many keys: a single value is limited to 1.5 MiB by default."""
-_BACKLOG_EVENTS = 100
-"""A stream's channel holds 128 responses; a client that is only busy leaves a few."""
-_LARGE_MEAN_BYTES = 64 << 10
-"""Most Range calls read one key, so a mean this high implies some large lists."""
-_LARGE_SORT_S = 0.5
-"""A sort returns little, so only its duration shows that it loaded much."""
 _NEAR_GO_LIMIT = 0.85
-_BATCHED_SHARE = 0.1
-"""Transactions and expiring leases also put some events into shared responses."""
 _RECENT_ENTRIES = 500
 _TYPICAL_KEY_BYTES = 48
 _RECORD_BYTES = 50
@@ -36,11 +36,19 @@ _RECORD_BYTES = 50
 _PAGE_FACTOR = 1.3
 """Pages in use per byte of records; 1.2 to 1.35 were measured."""
 _TOKEN_TTL_S = 300
-_V2_OWN_WRITES = 200
-"""etcd itself writes a few v2 keys for each member and restart."""
+_OFF = 1 << 60
+"""Go reports a GOGC or GOMEMLIMIT that is off, and the goal then, as at least this."""
+_GOAL_RATIO_MAX = 2.5
+"""With the default GOGC, the collector's goal is at most twice the heap."""
+_COLLECTED = "go_memstats_last_gc_time_seconds"
+_EVENT_COPIES = 6
+"""Copies of a value for each watcher with prev_kv: the previous value decoded, both
+encoded, and all that again for the next event while gRPC sends the first."""
+_OWN_PROCESSES_MAX = 4
+"""A container may also have an init process, a wrapper script and a probe."""
 
 
-class Facts:
+class Facts(Traffic):
     """Values derived from one member's evidence. Totals count from its last startup."""
 
     def __init__(self, evidence: Evidence) -> None:
@@ -48,22 +56,13 @@ class Facts:
         self.capture = capture = evidence.capture
         go = capture.go.version if capture.go else ""
         self.profile = profile_of(capture.profile, go=go)
-        self.release = self.profile.release
-        self.is_miniet = capture.product.startswith("miniet")
         self.peer_count = evidence.peer_count
-
-    def total(self, *names: str, **labels: str) -> int:
-        """Return a metric, or 0 if it is missing."""
-        return int(self.evidence.metric(*names, **labels) or 0)
-
-    def calls(self, method: str) -> int:
-        """Return how often clients called a gRPC method of this member."""
-        return self.total("grpc_server_started_total", grpc_method=method)
-
-    def open_calls(self, method: str) -> int:
-        """Return how many calls of a gRPC method are in progress; 0 if unknown."""
-        done = self.evidence.metric("grpc_server_handled_total", grpc_method=method)
-        return 0 if done is None else max(0, self.calls(method) - int(done))
+        super().__init__(
+            evidence.metrics[-1] if evidence.metrics else MetricSample(series={}),
+            self._typical_counts(),
+            self.profile.release,
+            is_miniet=capture.product.startswith("miniet"),
+        )
 
     def setting(self, name: str) -> str:
         """Return a flag or runtime variable; empty if it is unset or unknown."""
@@ -116,9 +115,8 @@ class Facts:
         received = self.counts.peer_received_bytes_total
         return received > 0 or not self.knows("peer_received_bytes_total")
 
-    @cached_property
-    def counts(self) -> Counts:
-        """The capture's counts, with typical values where only a scrape is known."""
+    def _typical_counts(self) -> Counts:
+        """Return the capture's counts, with typical values for those a scrape lacks."""
         counts = self.capture.counts
         leased = min(counts.lease_count, counts.key_count)
         typical = {
@@ -132,28 +130,74 @@ class Facts:
 
     # The process
 
+    @property
+    def knows_gogc(self) -> bool:
+        """Whether a source states GOGC, or shows that it has its default."""
+        return bool(self.total("go_gc_gogc_percent") or self.setting("GOGC"))
+
     @cached_property
+    def gogc(self) -> int | None:
+        """GOGC; None if it is off. If unknown, the least that explains the goal."""
+        text, go = self.setting("GOGC"), self.capture.go
+        stated = self.total("go_gc_gogc_percent") or go_integer(text.lstrip("-"))
+        if text == "off" or (stated and text.startswith("-")) or (stated or 0) >= _OFF:
+            return None
+        if stated or go is None:
+            return stated or 100
+        heap = max(go.heap_alloc_bytes + go.stack_in_use_bytes, 2 * HEAP_MIN_BYTES)
+        if go.next_gc_bytes <= _GOAL_RATIO_MAX * heap:
+            return 100
+        return (
+            None if go.next_gc_bytes >= _OFF else 100 * go.next_gc_bytes // heap - 100
+        )
+
+    @cached_property
+    def go_limit_bytes(self) -> int | None:
+        """GOMEMLIMIT; None if it is off, unknown, or ignored by this Go."""
+        limit = self.total("go_gc_gomemlimit_bytes")
+        if not limit and self.profile.go.has_memory_limit:
+            limit = parse_go_limit(self.setting("GOMEMLIMIT")) or 0
+        return limit if 0 < limit < _OFF else None
+
+    @property
     def heap_factor(self) -> float:
         """How far Go lets the heap grow between collections, per live byte."""
-        if self.is_miniet:
-            return 1.0
-        gogc = self.total("go_gc_gogc_percent") or go_integer(self.setting("GOGC"))
-        return 1 + (gogc if gogc and 0 < gogc < 1 << 31 else 100) / 100
+        return 1.0 if self.is_miniet else 1 + (self.gogc or 100) / 100
+
+    @property
+    def cost_factor(self) -> float:
+        """RSS per live byte that is a part's own fault, and not that of GOGC."""
+        return min(self.heap_factor, 2.0)
 
     @cached_property
     def live_heap_bytes(self) -> int:
         """The live heap at the last collection, from the goal of the next; 0: unknown.
 
-        Near GOMEMLIMIT the goal follows the limit instead, and little heap is garbage.
+        Near GOMEMLIMIT the goal follows the limit instead, and little heap is garbage,
+        unless a high GOGC is what fills the limit.
         """
-        go = self.capture.go
-        if go is None:
+        go, limit = self.capture.go, self.go_limit_bytes
+        if go is None or self.gogc is None:
             return 0
-        limit = self.total("go_gc_gomemlimit_bytes")
-        limit = limit or parse_go_limit(self.setting("GOMEMLIMIT")) or 0
-        if 0 < _NEAR_GO_LIMIT * limit < go.next_gc_bytes + go.stack_in_use_bytes:
-            return go.heap_alloc_bytes
-        return max(0, go.live_bytes(round(100 * (self.heap_factor - 1))))
+        if limit and _NEAR_GO_LIMIT * limit < go.next_gc_bytes + go.stack_in_use_bytes:
+            return go.heap_alloc_bytes if self.gogc <= 100 else 0
+        return max(0, go.live_bytes(self.gogc))
+
+    def is_after_collection(self, time_s: float | None) -> bool:
+        """Return whether something that ended then outlasted the last collection."""
+        collected_s = self.sample.get(_COLLECTED)
+        return bool(time_s and collected_s and time_s + 1 >= collected_s)
+
+    def may_be_recent(self, count: int) -> bool:
+        """Return whether one of `count` undated events may be in the heap."""
+        return 0 < self.uptime_s <= RECENT_S * count
+
+    def logged_times(self, kind: str) -> list[float]:
+        """Return when this process logged a kind of `LogEvent`, oldest first."""
+        events = self.evidence.log.events if self.evidence.log else ()
+        started_s = self.total(STARTED)
+        times = (event.time_s for event in events if event.kind == kind)
+        return [time_s for time_s in times if time_s and time_s >= started_s]
 
     @cached_property
     def keeps_released_heap(self) -> bool:
@@ -165,9 +209,8 @@ class Facts:
     @cached_property
     def uptime_s(self) -> float:
         """Time since startup; 0 if unknown. Go's last collection dates a scrape."""
-        started = self.evidence.metric("process_start_time_seconds")
-        now_s = self.evidence.metric("go_memstats_last_gc_time_seconds")
-        now_s = now_s or next((s.time_s for s in self.evidence.metrics[-1:]), None)
+        started = self.sample.get(STARTED)
+        now_s = self.sample.get(_COLLECTED) or self.sample.time_s
         return max(0.0, now_s - started) if started and now_s else 0.0
 
     @property
@@ -176,6 +219,18 @@ class Facts:
         process = self.evidence.process
         cgroup = process.cgroup.limit_bytes if process and process.cgroup else None
         return cgroup or self.evidence.configuration.memory_limit_bytes
+
+    @cached_property
+    def own_cgroup(self) -> Cgroup | None:
+        """The member's cgroup; None if it is unknown or shared with other programs."""
+        process, memory = self.evidence.process, self.capture.process
+        cgroup = process.cgroup if process else None
+        if cgroup is None or (cgroup.process_count or 1) > _OWN_PROCESSES_MAX:
+            return None
+        own = (memory.anonymous_bytes or memory.resident_bytes) if memory else 0
+        others = (cgroup.anonymous_bytes or 0) - own
+        is_alone = cgroup.process_count == 1 or others <= NOISE_BYTES
+        return cgroup if is_alone else None
 
     @property
     def tmpfs_bytes(self) -> int:
@@ -195,8 +250,10 @@ class Facts:
 
     @property
     def was_oom_killed(self) -> bool:
-        """Whether the pod status or a log reports an OOM kill."""
+        """Whether the cgroup, the pod status or a log reports an OOM kill."""
         log = self.evidence.log
+        if self.own_cgroup and self.own_cgroup.oom_kill_count:
+            return True
         is_logged = log is not None and log.event_counts.get("oom", 0) > 0
         return is_logged or self.evidence.configuration.was_oom_killed
 
@@ -205,7 +262,8 @@ class Facts:
         if heap := self.evidence.heap:
             return attribute(
                 heap,
-                has_backlog=self.has_backlog or not self.knows("pending_event_count"),
+                has_backlog=self.may_have_backlog,
+                fan_out_bytes_max=self.fan_out_bytes(self.request_bytes_max),
                 is_embedded=bool(self.evidence.context.embedded_in),
             )
         in_use: Counter[Part] = Counter()
@@ -224,38 +282,11 @@ class Facts:
         """Bytes ever allocated; empty without a heap profile."""
         return +self._profiled.allocated
 
+    def largest_object_bytes(self, part: Part) -> int:
+        """Return the largest object that a part ever allocated; 0 without a profile."""
+        return self._profiled.largest[part]
+
     # Writes and the raft log
-
-    @cached_property
-    def write_count(self) -> int:
-        """Puts and deletes."""
-        return self.counts.put_total + self.total(*DELETE_TOTAL)
-
-    @property
-    def is_restarted(self) -> bool:
-        """Whether the process started on existing data."""
-        return self.write_count < 0.99 * (self.counts.current_revision - 1)
-
-    @cached_property
-    def written_bytes(self) -> int:
-        """Size of all raft entries; old releases only give an upper bound."""
-        logged = self.total("etcd_disk_wal_write_bytes_total")
-        received = max(
-            self.total("etcd_network_client_grpc_received_bytes_total"),
-            self.total("etcd_network_peer_received_bytes_total"),
-        )
-        if self.release.counts_wal_bytes_twice and not self.is_miniet:
-            logged = min(logged, max(logged // 2, received))
-        return max(logged, self.counts.put_bytes_total) or received
-
-    @cached_property
-    def applied_count(self) -> int:
-        """The approximate number of raft entries applied."""
-        if not self.is_restarted:
-            return self.counts.raft_last_index
-        leases = self.lease_grants + self.total("etcd_debugging_lease_revoked_total")
-        others = leases + self.login_count + self.v2_write_count
-        return min(self.counts.raft_last_index, self.write_count + others)
 
     @cached_property
     def raft_snapshots(self) -> int:
@@ -287,10 +318,17 @@ class Facts:
         """The length of the raft log under the present flags."""
         return LogLength(self.release, self.snapshot_count, self.catch_up_count)
 
-    @property
+    @cached_property
     def request_bytes_max(self) -> int:
-        """The largest request that the member accepts, which bounds a raft entry."""
-        return go_integer(self.setting("max-request-bytes")) or MAX_REQUEST_BYTES
+        """The largest request that the member accepts, which bounds a raft entry.
+
+        The default is an assumption, so larger writes that were measured outrank it.
+        """
+        if stated := go_integer(self.setting("max-request-bytes")):
+            return stated
+        counts, wal = self.counts, self.evidence.wal
+        put = counts.put_bytes_total // counts.put_total if counts.put_total else 0
+        return max(MAX_REQUEST_BYTES, put, wal.entry_bytes_max if wal else 0)
 
     @cached_property
     def replication(self) -> Replication:
@@ -309,7 +347,9 @@ class Facts:
     @property
     def is_log_read(self) -> bool:
         """Whether the raft log's size comes from the WAL, or from miniet itself."""
-        return self.evidence.wal is not None or self.is_exact("raft_payload_bytes")
+        name = "raft_payload_bytes"
+        is_read = self.capture.estimated.get(name, "").startswith(FROM_WAL)
+        return is_read or self.evidence.wal is not None or self.is_exact(name)
 
     @property
     def log_count(self) -> int:
@@ -328,15 +368,11 @@ class Facts:
         return sum(wal.chunk_bytes[:chunks]) // count
 
     @property
-    def mean_entry_bytes(self) -> int:
-        """Mean size of a raft entry since startup."""
-        return self.written_bytes // max(1, self.applied_count)
-
-    @property
     def mean_put_bytes(self) -> int:
         """Mean size of a written key and value."""
         written = self.counts.put_bytes_total or self.written_bytes
-        return written // self.counts.put_total if self.counts.put_total else 0
+        mean = written // self.counts.put_total if self.counts.put_total else 0
+        return min(mean, self.request_bytes_max)
 
     # The database
 
@@ -345,7 +381,13 @@ class Facts:
         """Mean size of a stored revision."""
         counts = self.counts
         records = _PAGE_FACTOR * max(1, counts.index_revision_count)
-        return round(counts.backend_in_use_bytes / records)
+        return min(round(counts.backend_in_use_bytes / records), self.request_bytes_max)
+
+    @property
+    def batch_bytes(self) -> int:
+        """The pages that a startup or a defragmentation holds at a time."""
+        records = min(self.counts.index_revision_count, BATCH_OPERATIONS)
+        return round(_PAGE_FACTOR * records * self.mean_record_bytes)
 
     @property
     def old_revision_count(self) -> int:
@@ -426,7 +468,23 @@ class Facts:
         """Whether watch events wait for clients that do not read them."""
         counts = self.counts
         waiting = max(counts.pending_event_count, counts.held_event_count)
-        return waiting >= _BACKLOG_EVENTS
+        return waiting >= BACKLOG_EVENTS
+
+    @property
+    def may_have_backlog(self) -> bool:
+        """Whether any watcher is or was behind, or the evidence cannot exclude it."""
+        if not self.knows("pending_event_count") or self.counts.slow_watcher_count:
+            return True
+        return self.has_backlog or self.replayed_bytes > 0
+
+    def fan_out_bytes(self, value_bytes: int) -> int:
+        """Return the most that sending one value to every watcher can take."""
+        return _EVENT_COPIES * value_bytes * self.counts.watcher_count
+
+    @property
+    def event_count(self) -> int:
+        """Watch events sent."""
+        return self.total("etcd_debugging_mvcc_events_total")
 
     @cached_property
     def replayed_bytes(self) -> int:
@@ -440,9 +498,9 @@ class Facts:
             self.total(f"grpc_server_msg_{way}_total", grpc_method="Watch")
             for way in ("sent", "received")
         )
-        events = self.total("etcd_debugging_mvcc_events_total")
+        events = self.event_count
         batched = events - (sent - received)
-        if not sent or batched < _BATCHED_SHARE * events:
+        if not sent or batched < BATCHED_SHARE * events:
             return 0
         each = max(self.mean_put_bytes, self.mean_record_bytes)
         return min(batched * each, self.sent_bytes)
@@ -452,70 +510,93 @@ class Facts:
         """Size of all responses to clients."""
         return self.total("etcd_network_client_grpc_sent_bytes_total")
 
+    @property
+    def read_count(self) -> int:
+        """Calls that return ranges. Most transactions write, so they count last."""
+        return self.calls("Range") + self.calls("RangeStream") or self.calls("Txn")
+
     @cached_property
     def has_large_reads(self) -> bool:
         """Whether the log, the profile or the mean response shows large ranges."""
-        largest = self._profiled.response_bytes_max
+        largest = self.largest_object_bytes(Part.RANGES)
         if self.logged_ranges or largest >= LARGE_RESPONSE_BYTES:
             return True
-        usual = max(_LARGE_MEAN_BYTES * self.calls("Range"), self.replayed_bytes)
+        usual = max(LARGE_MEAN_BYTES * self.read_count, self.replayed_bytes)
         # A profile records every allocation of several MiB, so it outranks the mean.
         return not largest and self.range_bytes > usual
 
+    @property
+    def unary_bytes(self) -> int:
+        """Bytes sent to clients that watch events and backups do not explain."""
+        return self._unary_bytes(values_per_event=2)  # with the previous value
+
     @cached_property
     def range_bytes(self) -> int:
-        """Bytes sent to clients that watch events and backups do not explain."""
-        return self._range_bytes(values_per_event=2)  # with the previous value
+        """The part of `unary_bytes` that ranges may have returned."""
+        return self._of_ranges(self.unary_bytes)
 
     @property
     def range_bytes_max(self) -> int:
         """The same if no watcher asks for previous values."""
-        return self._range_bytes(values_per_event=1)
+        return self._of_ranges(self._unary_bytes(values_per_event=1))
 
-    def _range_bytes(self, values_per_event: int) -> int:
-        if not self.calls("Range") + self.calls("RangeStream"):
-            return 0
+    def _of_ranges(self, unary_bytes: int) -> int:
+        deleted = max(self.logged_delete_bytes, self.concurrent_delete_bytes)
+        return max(0, unary_bytes - deleted) if self.read_count else 0
+
+    def _unary_bytes(self, values_per_event: int) -> int:
         each = values_per_event * min(self.mean_put_bytes, self.mean_record_bytes)
-        events = each * self.total("etcd_debugging_mvcc_events_total")
+        events = max(each * self.event_count, self.replayed_bytes)
         headers = 40 * self.total("grpc_server_msg_sent_total")
         backups = self.calls("Snapshot") * self.counts.backend_size_bytes
-        return max(
-            0, self.sent_bytes - max(events, self.replayed_bytes) - headers - backups
-        )
+        return max(0, self.sent_bytes - events - headers - backups)
 
     @cached_property
-    def logged_ranges(self) -> Sequence[RequestGroup]:
-        """Large reads in the log: those with a client first, then by size."""
+    def _logged_responses(self) -> Sequence[RequestGroup]:
         groups = self.evidence.log.requests if self.evidence.log else ()
         large = (
             group
             for group in groups
             if group.response_bytes_max >= LARGE_RESPONSE_BYTES
-            or (group.is_sorted and group.duration_s_max >= _LARGE_SORT_S)
+            or (group.is_sorted and group.duration_s_max >= LARGE_SORT_S)
         )
         return sorted(large, key=lambda g: (not g.client, -g.response_bytes))
 
     @property
+    def logged_ranges(self) -> Sequence[RequestGroup]:
+        """Large reads in the log: those with a client first, then by size."""
+        return [g for g in self._logged_responses if g.method != "DeleteRange"]
+
+    @property
+    def logged_deletes(self) -> Sequence[RequestGroup]:
+        """Deletes with large responses in the log, in the same order."""
+        return [g for g in self._logged_responses if g.method == "DeleteRange"]
+
+    @property
+    def logged_delete_bytes(self) -> int:
+        """What these deletes returned. etcd may log a request under two messages."""
+        by_message: Counter[str] = Counter()
+        for group in self.logged_deletes:
+            by_message[group.message] += group.response_bytes
+        return max(by_message.values(), default=0)
+
+    @property
     def concurrent_range_bytes(self) -> int:
-        """The most response bytes known to have been in progress at one time."""
+        """The most range response bytes known to have been in progress at one time."""
         return max(
             self.counts.response_in_flight_bytes_max,
             self.counts.range_response_bytes_max,
-            self._profiled.response_bytes_max,
-            *(group.concurrent_bytes_max for group in self.logged_ranges),
-            *(group.response_bytes_max for group in self.logged_ranges),
+            self._concurrent_bytes(Part.RANGES, self.logged_ranges),
         )
 
     @property
-    def lease_grants(self) -> int:
-        """Leases granted."""
-        return self.total("etcd_debugging_lease_granted_total")
+    def concurrent_delete_bytes(self) -> int:
+        """The same for deletes."""
+        return self._concurrent_bytes(Part.DELETES, self.logged_deletes)
 
-    @cached_property
-    def login_count(self) -> int:
-        """Logins; every member applies those of the whole cluster."""
-        name = "etcd_server_apply_duration_seconds_count"
-        return max(self.calls("Authenticate"), self.total(name, op="Authenticate"))
+    def _concurrent_bytes(self, part: Part, groups: Sequence[RequestGroup]) -> int:
+        logged = (max(g.concurrent_bytes_max, g.response_bytes_max) for g in groups)
+        return max(self.largest_object_bytes(part), max(logged, default=0))
 
     @property
     def token_count(self) -> int:
@@ -524,12 +605,6 @@ class Facts:
             return 0
         ttl_s = go_integer(self.setting("auth-token-ttl")) or _TOKEN_TTL_S
         return int(self.login_count * ttl_s / max(ttl_s, self.uptime_s))
-
-    @cached_property
-    def v2_write_count(self) -> int:
-        """Writes of clients to the v2 store."""
-        count = self.total("etcd_debugging_store_writes_total")
-        return count if count > _V2_OWN_WRITES and self.release.writes_v2_facts else 0
 
     @property
     def may_have_v2_data(self) -> bool:

@@ -7,12 +7,9 @@ from contextlib import suppress
 from miniet.doctor import remedies
 from miniet.doctor.case import Case, NotKnownError
 from miniet.doctor.finding import Confidence, Finding, Severity, Step, by_hand, run
+from miniet.doctor.thresholds import BEHIND_ENTRIES
 from miniet.memory.health import Alarm, Member
 from miniet.units import counted, number, size
-
-BEHIND_ENTRIES = 5_000
-"""Entries that the leader's log keeps for followers by default. If a follower is
-further behind, the leader sends it the whole database."""
 
 
 def no_space(case: Case) -> Finding | None:

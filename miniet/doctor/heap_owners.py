@@ -1,44 +1,30 @@
-"""Attribute the call stacks of a Go heap profile to the parts that retain them.
+"""Add up the owners of a heap profile's stacks into the parts of the ledger."""
 
-A profile records where an object was allocated, not who references it now. A response
-buffer is allocated by gRPC, and a value that waits in a watch channel by the raft apply
-loop. The rules here recognise such objects by their callers and sizes.
-"""
-
-import re
 from collections import Counter
 from dataclasses import dataclass, field
 
 from miniet.doctor.parts import Part
-from miniet.evidence.model import HeapProfile, HeapStack
-from miniet.evidence.profiles.components import component_of
+from miniet.evidence.model import HeapProfile
+from miniet.evidence.profiles.components import Owner, owner_of
 from miniet.memory.components import GoComponent
 
-_BY_ANY_FRAME = {
-    Part.WATCH_BACKLOG: r"\)\.(sendLoop|syncWatchers|moveVictims)$|mvcc\.kvsToEvents"
-    r"|\(\*WatchResponse\)\.Marshal|\(\*watchableStore\)\.notify",
-    Part.RANGES: r"\)\.rangeKeys$|\(\*(Range|Txn)Response\)\.(XXX_)?Marshal"
-    r"|\(\*EtcdServer\)\.Range|\(\*Server\)\.sendResponse|_KV_RangeStream_Handler",
-    Part.AUTH_TOKENS: r"auth\.\(\*(tokenSimple|simpleTokenTTLKeeper)\)"
-    r"|\(\*InternalAuthenticateRequest\)\.Unmarshal",
-    Part.V2_STORE: r"/v2store\.|etcd/store\.|etcdserverpb\.\(\*Request\)\.Unmarshal"
-    r"|raftpb\.\(\*Snapshot\)\.Unmarshal",
-    Part.RAFT_LOG: r"etcdserverpb\.\(\*Request\)\.Marshal",
-    Part.TRACING: r"go\.opentelemetry\.io/otel/sdk",
-    Part.WATCHERS: r"\)\.(processStreamingRPC|recvLoop)$",
-    Part.BUFFERS: r"rafthttp\.(start|newMsgApp)|grpc\.recv|grpc/mem\.|runtime\.malg"
-    r"|\(\*Server\)\.processUnaryRPC\.func",
+_PARTS = {
+    Owner.RAFT_LOG: Part.RAFT_LOG,
+    Owner.INDEX: Part.INDEX,
+    Owner.LEASES: Part.LEASES,
+    Owner.WATCHERS: Part.WATCHERS,
+    Owner.WATCH_HISTORY: Part.WATCH_BACKLOG,
+    Owner.CONNECTIONS: Part.CONNECTIONS,
+    Owner.RANGES: Part.RANGES,
+    Owner.DELETES: Part.DELETES,
+    Owner.DEFRAGMENTATION: Part.DEFRAGMENTATION,
+    Owner.AUTH_TOKENS: Part.AUTH_TOKENS,
+    Owner.V2_STORE: Part.V2_STORE,
+    Owner.TRACING: Part.TRACING,
+    Owner.HOST_PROGRAM: Part.HOST_PROGRAM,
+    Owner.OTHER: Part.UNEXPLAINED,
 }
-"""The first pattern that matches any frame decides."""
-_PATTERNS = {part: re.compile(text, re.M) for part, text in _BY_ANY_FRAME.items()}
-_DECODED = re.compile(
-    r"\(\*(InternalRaft|Put)Request\)\.Unmarshal|pbutil\.M\w+Unmarshal"
-    r"|proto\.Unmarshal\n.*/apply\.Apply$",
-    re.M,
-)
-_OF_ETCD = re.compile(r"etcd-io/|etcd\.io/|coreos/|^runtime\.malg|grpc|/cmux\.", re.M)
-_KEY_BYTES_MAX = 512
-"""Larger objects decoded from a raft entry are taken to be values, not keys."""
+"""Owners whose part does not depend on other evidence. The default is `BUFFERS`."""
 
 PART_OF = {
     GoComponent.RAFT: Part.RAFT_LOG,
@@ -61,42 +47,45 @@ class Attribution:
     in_use: Counter[Part] = field(default_factory=Counter)
     allocated: Counter[Part] = field(default_factory=Counter)
     """Since startup, including what was freed."""
-    response_bytes_max: int = 0
-    """The largest buffer that was allocated for a range response."""
+    largest: Counter[Part] = field(default_factory=Counter)
+    """The largest object since startup, such as the buffer of a response."""
 
 
 def attribute(
-    profile: HeapProfile, *, has_backlog: bool, is_embedded: bool
+    profile: HeapProfile,
+    *,
+    has_backlog: bool,
+    fan_out_bytes_max: int,
+    is_embedded: bool,
 ) -> Attribution:
     """Add up a profile's stacks by part.
 
     Args:
         has_backlog: whether watch events may be waiting for slow clients.
+        fan_out_bytes_max: more watch responses than this are a backlog all the same.
         is_embedded: whether etcd shares its process with another program.
     """
+    is_embedded &= profile.has_callers
+    owners = [owner_of(stack, is_embedded=is_embedded) for stack in profile.stacks]
+    allocated: Counter[Owner] = Counter()
+    in_use: Counter[Owner] = Counter()
+    for owner, stack in zip(owners, profile.stacks, strict=True):
+        allocated[owner] += stack.allocated_bytes
+        in_use[owner] += stack.in_use_bytes
+    has_backlog |= in_use[Owner.WATCH_RESPONSES] > fan_out_bytes_max
+    events = Part.WATCH_BACKLOG if has_backlog else Part.FAN_OUT
+    are_deletes = allocated[Owner.DELETES] > allocated[Owner.RANGES]
+    parts = _PARTS | {
+        Owner.WATCH_RESPONSES: events,
+        Owner.APPLIED_VALUES: Part.WATCH_BACKLOG if has_backlog else Part.BUFFERS,
+        Owner.RESPONSES: Part.DELETES if are_deletes else Part.RANGES,
+    }
     sums = Attribution()
-    for stack in profile.stacks:
-        part = _owner(stack, has_backlog, is_embedded and profile.has_callers)
+    for owner, stack in zip(owners, profile.stacks, strict=True):
+        part = parts.get(owner, Part.BUFFERS)
         sums.in_use[part] += stack.in_use_bytes
         sums.allocated[part] += stack.allocated_bytes
-        if part is Part.RANGES and stack.allocated_count:
+        if stack.allocated_count:
             mean = stack.allocated_bytes // stack.allocated_count
-            largest = max(mean, stack.largest_bytes)
-            sums.response_bytes_max = max(sums.response_bytes_max, largest)
+            sums.largest[part] = max(sums.largest[part], mean, stack.largest_bytes)
     return sums
-
-
-def _owner(stack: HeapStack, has_backlog: bool, is_embedded: bool) -> Part:
-    text = "\n".join(stack.frames)
-    if is_embedded and ("k8s.io/" in text or not _OF_ETCD.search(text)):
-        return Part.HOST_PROGRAM
-    for part, pattern in _PATTERNS.items():
-        if pattern.search(text):
-            return part
-    part = PART_OF[component_of(list(stack.frames))]
-    if part is Part.INDEX and _DECODED.search(text):
-        if "consumeString" in text:  # the only strings that are kept are user names
-            return Part.AUTH_TOKENS
-        if stack.in_use_bytes > _KEY_BYTES_MAX * stack.in_use_count > 0:
-            return Part.WATCH_BACKLOG if has_backlog else Part.BUFFERS
-    return Part.BUFFERS if part is Part.RANGES else part

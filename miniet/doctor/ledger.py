@@ -3,17 +3,20 @@
     RSS = live heap and stacks, by part + garbage + freed heap
           + program and runtime + mapped database file + unexplained
 
-One scrape of `/metrics` is enough; every further source replaces estimates.
+One scrape of `/metrics` is enough; every further source replaces estimates. Every
+command that splits RSS renders this ledger.
 """
 
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
 from miniet.doctor.claims import fit, split_heap, total
+from miniet.doctor.container import Container, container_of
 from miniet.doctor.facts import Facts
 from miniet.doctor.parts import Entry, Method, Part, Suspect
 from miniet.doctor.peak import Spike, heap_peak_bytes, spike_of
 from miniet.evidence.model import Evidence
+from miniet.memory.capture import Capture
 from miniet.memory.process import ProcessMemory
 from miniet.predict import calibration as fitted
 
@@ -40,11 +43,18 @@ class Ledger:
     """The parts that may hold the unexplained memory, the likeliest first."""
     spike: Spike | None = None
     """A past growth of the heap that the present contents do not explain."""
+    container: Container | None = None
+    """The usage of the member's cgroup, of which RSS is only a part."""
 
     @property
     def total_bytes(self) -> int:
         """The sum of all entries."""
         return total(self.entries)
+
+    @property
+    def live_bytes(self) -> int:
+        """The sum of the parts that the server still references."""
+        return total(entry for entry in self.entries if entry.part.is_live)
 
     def entry(self, part: Part) -> Entry:
         """Return a part's entry; its size is 0 if the ledger has none."""
@@ -70,6 +80,7 @@ def ledger_of(evidence: Evidence | Facts) -> Ledger:
         entries = _split_resident(facts, process, entries, total(heap.entries))
         peak = process.peak_resident_bytes or _estimated_peak(facts, entries)
         peak = peak and max(peak, process.resident_bytes)
+    anonymous = (e for e in entries if e.part not in (Part.MAPPED_FILE, Part.RUNTIME))
     return Ledger(
         entries=sorted(
             (entry for entry in entries if entry.size_bytes > 0),
@@ -81,6 +92,28 @@ def ledger_of(evidence: Evidence | Facts) -> Ledger:
         limit_bytes=facts.limit_bytes,
         suspects=heap.suspects,
         spike=spike_of(facts, heap),
+        container=container_of(facts, total(anonymous)),
+    )
+
+
+def reconciled(facts: Facts, ledger: Ledger) -> Capture:
+    """Return the member's capture, with the ledger's raft log if that is estimated."""
+    capture, log = facts.capture, ledger.entry(Part.RAFT_LOG)
+    if facts.is_log_read or not facts.evidence.metrics or not facts.log_count:
+        return capture
+    if any(suspect.part is Part.RAFT_LOG for suspect in ledger.suspects):
+        return capture  # its size is open
+    counts = replace(
+        capture.counts,
+        raft_entry_count=facts.log_count,
+        raft_payload_bytes=facts.payload_of_heap(log.size_bytes, facts.log_count),
+    )
+    name = "raft_payload_bytes"
+    return replace(
+        capture,
+        counts=counts,
+        unseen=tuple(each for each in capture.unseen if each != name),
+        estimated={**capture.estimated, name: log.basis or "the live heap"},
     )
 
 
@@ -141,7 +174,10 @@ def _runtime_bytes(facts: Facts, process: ProcessMemory) -> int:
     """Return the resident pages of the executable, and the runtime's own tables."""
     baseline, go = facts.capture.baseline, facts.capture.go
     if facts.is_miniet and baseline is not None:
-        return baseline.resident_bytes - (baseline.mapped_bytes or 0)
+        # A baseline from when tracing began includes what the parts held then.
+        traced = facts.capture.traced
+        held = sum((traced.untraced_bytes or {}).values()) if traced else 0
+        return baseline.resident_bytes - (baseline.mapped_bytes or 0) - held
     program = facts.release.program_bytes
     if process.file_bytes is not None and process.mapped_bytes is not None:
         program = max(0, process.file_bytes - process.mapped_bytes)
@@ -149,6 +185,9 @@ def _runtime_bytes(facts: Facts, process: ProcessMemory) -> int:
     tables = sum(facts.total(f"go_memstats_{name}_sys_bytes") for name in names)
     heap = go.heap_in_use_bytes + go.heap_idle_bytes if go else 0
     modelled = round(fitted.RUNTIME_BYTES[1] + fitted.RUNTIME_SHARE * heap)
+    if go and not tables:  # the model gets only what the measurements leave
+        measured = heap - go.heap_released_bytes + (process.mapped_bytes or 0)
+        tables = max(1, process.resident_bytes - program - measured)
     return program + min(tables or modelled, modelled)
 
 

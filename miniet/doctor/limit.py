@@ -10,12 +10,16 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from miniet.doctor.case import Case
-from miniet.doctor.claims import ALLOCATION_FACTOR, total
+from miniet.doctor.claims import total
 from miniet.doctor.facts import Facts
 from miniet.doctor.finding import Confidence, Finding, by_hand
+from miniet.doctor.operations import OPERATIONS
 from miniet.doctor.parts import Part
 from miniet.doctor.peak import heap_peak_bytes
 from miniet.doctor.raft_findings import advised_flags, burst_bytes, entry_bytes
+from miniet.doctor.setting_forms import can_configure
+from miniet.doctor.thresholds import WORTH_SHARE
+from miniet.evidence.traffic import ALLOCATION_FACTOR
 from miniet.memory.capture import Capture
 from miniet.memory.go_numbers import go_integer
 from miniet.predict import MemoryLimit, limit_of, under_release
@@ -27,7 +31,7 @@ from miniet.units import MIB, rough_size, size
 
 _FREED_BY = {
     "raft-log": Part.RAFT_LOG,
-    "large-ranges": Part.RANGES,
+    "gogc": Part.GARBAGE,
     "slow-watchers": Part.WATCH_BACKLOG,
     "watchers": Part.WATCHERS,
     "connections": Part.CONNECTIONS,
@@ -36,8 +40,8 @@ _FREED_BY = {
     "auth-tokens": Part.AUTH_TOKENS,
     "v2-store": Part.V2_STORE,
     "history": Part.MAPPED_FILE,
+    **{each.kind: part for part, each in OPERATIONS.items() if not each.is_routine},
 }
-_WORTH_SHARE = 0.8
 _MAX_WALS = 5
 _PURGE_INTERVAL_S = 30
 """etcd deletes WAL files beyond --max-wals this often."""
@@ -123,6 +127,8 @@ class Sizing:
                 index_revision_count=capture.counts.key_count,
             )
             capture = replace(capture, counts=counts)
+        if Part.GARBAGE in fixed:
+            capture = replace(capture, flags={**capture.flags, "GOGC": "100"})
         freed = sum(ledger.size(part) for part in fixed if _is_lasting(part))
         spike, spike_bytes = ledger.spike, observed.spike_bytes
         if spike and spike.suspects and spike.suspects[0].part in fixed:
@@ -139,7 +145,7 @@ class Sizing:
         limit = self._limit(capture, observed, self.listing_clients)
         if limit.lacks_write_rate:
             return None
-        if limit.limit_bytes > _WORTH_SHARE * present.limit_bytes:
+        if limit.limit_bytes > WORTH_SHARE * present.limit_bytes:
             return None
         return ReducedLimit(limit.limit_bytes, limit.go_limit_bytes, [*fixed.values()])
 
@@ -179,6 +185,7 @@ class Sizing:
             spike_bytes=heap_peak_bytes(facts) if ledger.spike else 0,
             peak_resident_bytes=ledger.peak_bytes or ledger.resident_bytes or 0,
             pinned_bytes=pinned_bytes(facts),
+            can_set_go_limit=can_configure(case.evidence.context),
             advised_flags=self._flags_of_findings()
             or advised_flags(case, self.replication),
         )
@@ -233,4 +240,4 @@ def pinned_bytes(facts: Facts) -> int:
 
 def _is_lasting(part: Part) -> bool:
     is_held = part.is_live or part is Part.UNEXPLAINED
-    return is_held and part not in (Part.RAFT_LOG, Part.RANGES)
+    return is_held and part is not Part.RAFT_LOG and part not in OPERATIONS

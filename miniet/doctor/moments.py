@@ -7,6 +7,7 @@ from itertools import pairwise
 
 from miniet.doctor.case import Case
 from miniet.doctor.ledger import Ledger, ledger_of
+from miniet.doctor.operations import OPERATIONS
 from miniet.doctor.parts import Entry, Method, Part, Suspect
 from miniet.doctor.peak import Spike
 from miniet.evidence import series
@@ -15,7 +16,7 @@ from miniet.evidence.metrics import STARTED, MetricSample
 from miniet.evidence.model import Evidence, History, Kind, LogDigest
 from miniet.evidence.series import RESIDENT, time_of
 
-OPEN_ENDED = (Part.RAFT_LOG, Part.RANGES, Part.WATCH_BACKLOG, Part.UNEXPLAINED)
+OPEN_ENDED = (Part.RAFT_LOG, Part.WATCH_BACKLOG, Part.UNEXPLAINED, *OPERATIONS)
 """Parts whose size no metric shows."""
 _HEAP = [f"go_memstats_heap_{name}_bytes" for name in ("inuse", "idle", "released")]
 

@@ -14,6 +14,13 @@ class Part(StrEnum):
     WATCH_BACKLOG = "watch-backlog"
     CONNECTIONS = "connections"
     RANGES = "ranges"
+    DELETES = "deletes"
+    FAN_OUT = "watch-fan-out"
+    """Events on their way to watchers that are not slow."""
+    DEFRAGMENTATION = "defragmentation"
+    SNAPSHOT_SEND = "snapshot-send"
+    """Raft entries that a leader keeps only because it sends a snapshot."""
+    SLOW_PEER = "slow-peer"
     AUTH_TOKENS = "auth-tokens"
     V2_STORE = "v2-store"
     TRACING = "tracing"
@@ -43,6 +50,9 @@ class Part(StrEnum):
 _LABELS = {
     Part.INDEX: "key index",
     Part.RANGES: "range responses",
+    Part.DELETES: "delete responses",
+    Part.FAN_OUT: "watch fan-out",
+    Part.SLOW_PEER: "slow follower's queue",
     Part.BUFFERS: "server buffers",
     Part.HOST_PROGRAM: "embedding program",
     Part.GARBAGE: "Go garbage",

@@ -7,19 +7,19 @@ after the pages went back to the OS.
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
-from miniet.doctor.claims import ALLOCATION_FACTOR, Heap, total
+from miniet.doctor.claims import Heap, total
 from miniet.doctor.facts import Facts
+from miniet.doctor.operations import OPERATIONS
 from miniet.doctor.parts import Part, Suspect
+from miniet.doctor.thresholds import SPIKE_BYTES_MIN
+from miniet.evidence.traffic import ALLOCATION_FACTOR
 from miniet.predict import calibration as fitted
 from miniet.units import MIB
 
-SPIKE_BYTES_MIN = 48 * MIB
 _SLACK = 1.2
 """How far a busy heap exceeds the collector's goal, through fragmentation."""
 _ARENA_BYTES = 64 * MIB
 """Old Go releases map heap in steps of this size, without touching it."""
-_BATCH_RECORDS = 10_000
-"""Startup and defragmentation hold copies of this many records at a time."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,7 +28,7 @@ class Spike:
 
     size_bytes: int
     suspects: Sequence[Suspect]
-    """Possible causes, the likeliest first. `BUFFERS` stands for a defragmentation."""
+    """Possible causes, the likeliest first."""
     write_bytes_max: int = 0
     """The most that a burst of writes can have contributed."""
 
@@ -46,15 +46,18 @@ def heap_peak_bytes(facts: Facts) -> int:
 
 def spike_of(facts: Facts, heap: Heap) -> Spike | None:
     """Return the spike, or None if the heap never outgrew its contents."""
-    lasting = total(entry for entry in heap.entries if entry.part is not Part.RANGES)
-    if heap.suspects and heap.suspects[0].part is Part.RANGES:
+    if not facts.live_heap_bytes and (facts.gogc is None or facts.gogc > 100):
+        return None  # garbage alone fills the heap
+    lasting = total(entry for entry in heap.entries if entry.part not in OPERATIONS)
+    if heap.suspects and heap.suspects[0].part in OPERATIONS:
         lasting -= heap.suspects[0].size_bytes
     if facts.raft_snapshots and facts.log_count:  # the log has been full before
         log = total(entry for entry in heap.entries if entry.part is Part.RAFT_LOG)
         lasting += max(0, log * facts.full_log_count // facts.log_count - log)
     peak, needed = heap_peak_bytes(facts), facts.heap_factor * lasting
+    needed = max(needed, fitted.HEAP_MIN_BYTES * (facts.heap_factor - 1))
     if facts.is_restarted:
-        needed = max(needed, lasting + _batch_bytes(facts))
+        needed = max(needed, lasting + facts.batch_bytes)
     if peak - _SLACK * needed < SPIKE_BYTES_MIN:
         return None
     size = round(peak - needed)
@@ -68,52 +71,33 @@ def spike_of(facts: Facts, heap: Heap) -> Spike | None:
     return Spike(size, suspects, min(size, round(writes)))
 
 
-def _batch_bytes(facts: Facts) -> int:
-    records = min(facts.counts.index_revision_count, _BATCH_RECORDS)
-    return records * facts.mean_record_bytes
-
-
-def _defragmentation_bytes(facts: Facts) -> float:
-    """Return the largest spike of a past defragmentation; 0 if there was none."""
-    if not facts.defragment_count:
-        return 0
-    return 2 * facts.heap_factor * _batch_bytes(facts)
-
-
-def _are_ranges_shown(facts: Facts, size: int, writes: float) -> bool:
-    """Return whether the evidence prefers large ranges to routine causes.
-
-    Paginated lists add up to many bytes too, so their total decides only if the spike
-    is too large for a defragmentation or a full raft log of ordinary values.
-    """
-    if fitted.READ_COPIES * facts.concurrent_range_bytes >= SPIKE_BYTES_MIN:
-        return True
-    burst = facts.heap_factor * facts.full_log_count * facts.mean_record_bytes
-    routine = max(min(writes, burst), _defragmentation_bytes(facts))
-    return facts.has_large_reads and 2 * routine < size
-
-
 def _upper_bounds(
     facts: Facts, size: int, writes: float
 ) -> Iterator[tuple[Part, float]]:
     """Yield the largest spike that each activity can have caused, likeliest first."""
-    counts, factor, allocated = facts.counts, facts.heap_factor, facts.allocated
+    factor = facts.heap_factor
     if facts.has_backlog:
         yield Part.WATCH_BACKLOG, heap_peak_bytes(facts)
     elif facts.replayed_bytes > facts.range_bytes:
         yield Part.WATCH_BACKLOG, 2 * factor * facts.replayed_bytes
-    sent = max(facts.range_bytes_max, facts.concurrent_range_bytes)
-    read = fitted.READ_COPIES * sent
-    sorts = sum(group.count for group in facts.logged_ranges if group.is_sorted)
-    read = max(read, allocated[Part.RANGES], sorts * counts.backend_in_use_bytes)
-    are_ranges_shown = _are_ranges_shown(facts, size, writes)
-    if are_ranges_shown:
-        yield Part.RANGES, read
+    seen = {part: operation.activity(facts) for part, operation in OPERATIONS.items()}
+    routine = {
+        part: seen.pop(part).peak_bytes_max
+        for part, operation in OPERATIONS.items()
+        if operation.is_routine
+    }
+    burst = factor * facts.full_log_count * facts.mean_record_bytes
+    is_routine = 2 * max(min(writes, burst), *routine.values()) >= size
+    # Paginated lists add up to many bytes too, so a total decides only if the spike is
+    # too large for routine work or for a full raft log of ordinary values.
+    for part, activity in list(seen.items()):
+        is_measured = activity.measured_bytes >= SPIKE_BYTES_MIN
+        if is_measured or (activity.is_shown and not is_routine):
+            yield part, seen.pop(part).peak_bytes_max
     if facts.v2_write_count and facts.raft_snapshots:
         # Each raft snapshot clones the v2 store and encodes it as JSON.
-        yield Part.V2_STORE, 4 * factor * (facts.written_bytes - counts.put_bytes_total)
-    yield Part.BUFFERS, _defragmentation_bytes(facts)
+        other_bytes = facts.written_bytes - facts.counts.put_bytes_total
+        yield Part.V2_STORE, 4 * factor * other_bytes
+    yield from routine.items()
     yield Part.RAFT_LOG, writes
-    if not are_ranges_shown:
-        # A range that returns only keys still decodes all values.
-        yield Part.RANGES, read if facts.has_large_reads else read / 2
+    yield from ((part, activity.peak_bytes_max) for part, activity in seen.items())

@@ -6,8 +6,8 @@ from itertools import pairwise
 
 from miniet.doctor import trends
 from miniet.doctor.case import Case
+from miniet.doctor.container_findings import unreclaimable_bytes
 from miniet.doctor.episodes import (
-    HEALTHY_LOG_BYTES,
     TEETH_MIN,
     Episode,
     Kill,
@@ -20,6 +20,7 @@ from miniet.doctor.finding import Confidence
 from miniet.doctor.ledger import Ledger
 from miniet.doctor.moments import OPEN_ENDED, Run, explained, runs_of
 from miniet.doctor.parts import Part
+from miniet.doctor.thresholds import HEALTHY_LOG_BYTES, RISE_BYTES_MIN
 from miniet.doctor.timeline import Event, EventKind, Forecast, Point, Timeline
 from miniet.evidence import series
 from miniet.evidence.endpoint.health import parse_alarms
@@ -40,6 +41,7 @@ _COUNTED_EVENTS = {
     "etcd_disk_backend_defrag_duration_seconds_count": EventKind.DEFRAGMENTATION,
     _SNAPSHOTS: EventKind.RAFT_SNAPSHOT,
 }
+_ADD_LOG = ", or add it and etcd's log to this command"
 _NEEDED = {
     "process_start_time_seconds": "restart times",
     "go_memstats_next_gc_bytes": "the live heap",
@@ -130,7 +132,7 @@ class Period:
         ledger, cause = self.present.ledger, self.growing.cause
         rate, limit, reached_s = self.growing.bytes_per_s, ledger.limit_bytes, None
         if limit:
-            room = max(0, limit - ledger.total_bytes + ledger.size(Part.MAPPED_FILE))
+            room = max(0, limit - unreclaimable_bytes(self.present))
             reached_s = self._end_s + room / rate
             if cause and cause.full_log_bytes:  # a raft log stops growing when full
                 more = cause.full_log_bytes - ledger.size(Part.RAFT_LOG)
@@ -175,12 +177,13 @@ class Period:
             yield f"The time series lacks {', '.join(missing)}."
         killed = {kill.episode.run for kill in self.kills}
         others = [_restart_s(a, b) for a, b in pairwise(self.runs) if a not in killed]
+        has_log = self.present.evidence.log is not None
         if others:
             yield (
                 f"No cause is visible for {counted(len(others), 'restart')}"
                 f"{', the last' if others[1:] else ''} at {utc(others[-1])}. An OOM "
                 "kill can happen between two samples: if a restart was not planned, "
-                "add etcd's log and the kernel log to this command."
+                f"check the kernel log{'' if has_log else _ADD_LOG}."
             )
 
     def timeline(self) -> Timeline:
@@ -231,7 +234,7 @@ class Period:
         # No metric shows how far the raft log is into its cycle.
         ledger = case.ledger
         most = ledger.size(Part.RAFT_LOG) + ledger.size(Part.UNEXPLAINED)
-        if most > _full_log_bytes(case) + trends.RISE_BYTES_MIN:
+        if most > _full_log_bytes(case) + RISE_BYTES_MIN:
             return case
         return explained(
             case, Part.RAFT_LOG, Ledger(entries=[ledger.entry(Part.WATCH_BACKLOG)])
@@ -257,7 +260,7 @@ class Period:
             )
         for episode in self.episodes:
             is_spike = episode.shape is Shape.SPIKE and not episode.is_healthy
-            if is_spike and episode.rise_bytes >= trends.RISE_BYTES_MIN:
+            if is_spike and episode.rise_bytes >= RISE_BYTES_MIN:
                 text = f"RSS peaks at {size(episode.run.resident[episode.peak])}"
                 yield Event(EventKind.SPIKE, episode.run.times[episode.peak], text)
         for gap in self.history.gaps:

@@ -6,24 +6,25 @@ The remedy for a past rise comes from the usual rule, applied to the moment of i
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 
 from miniet.doctor import client_findings as clients
 from miniet.doctor import process_findings as process
 from miniet.doctor import storage_findings as storage
 from miniet.doctor.case import Case, NotKnownError
-from miniet.doctor.episodes import HEALTHY_LOG_BYTES, Episode, Shape
+from miniet.doctor.episodes import Episode, Shape
 from miniet.doctor.finding import Confidence, Finding, Severity, by_hand, run
+from miniet.doctor.operation_findings import operation_finding
+from miniet.doctor.operations import OPERATIONS
 from miniet.doctor.parts import Part
 from miniet.doctor.period import Period
 from miniet.doctor.raft_findings import raft_log
-from miniet.doctor.trends import RISE_BYTES_MIN
+from miniet.doctor.thresholds import HEALTHY_LOG_BYTES, RISE_BYTES_MIN, SOON_S
 from miniet.units import counted, duration, size, utc
 
-SOON_S = 7 * 86400
 _EXTRAPOLATION_MAX = 20
 """A forecast is urgent only within this multiple of the observed period."""
 _CAUSES: dict[Part, tuple[str, str, Callable[[Case], Finding | None]]] = {
-    Part.RANGES: ("large-ranges", "large range requests", clients.large_ranges),
     Part.RAFT_LOG: ("raft-log", "writes in the raft log", raft_log),
     Part.WATCHERS: ("watchers", "open watches", clients.watchers),
     Part.WATCH_BACKLOG: ("slow-watchers", "slow watchers", clients.slow_watchers),
@@ -34,14 +35,17 @@ _CAUSES: dict[Part, tuple[str, str, Callable[[Case], Finding | None]]] = {
     Part.V2_STORE: ("v2-store", "the v2 store", storage.v2_store),
     Part.TRACING: ("distributed-tracing", "tracing", process.distributed_tracing),
     Part.HOST_PROGRAM: ("embedded", "the embedding program", process.embedded),
-    Part.BUFFERS: ("spike", "a defragmentation", lambda _: None),
+    **{
+        part: (each.kind, each.name, partial(operation_finding, each))
+        for part, each in OPERATIONS.items()
+    },
 }
 """For each cause: the kind of its finding, its name, and the rule with its remedy."""
 _TOTALS = {"large-ranges": "Range call"}
 """Marks a rule's sentence on totals since startup, which a cause gives for the rise."""
 _RECORD = (
-    "Add etcd's log to this command. To catch the next rise with a heap profile, start "
-    "etcd with --enable-pprof and run miniet record on its host."
+    "To catch the next rise with a heap profile, start etcd with --enable-pprof and "
+    "run miniet record on its host."
 )
 
 
@@ -108,7 +112,9 @@ def _kill(period: Period) -> Iterator[Finding]:
         title=f"The member was OOM-killed at {utc(kill.after_s)} "
         f"{_because(kill.episode)}",
         evidence=evidence,
-        steps=steps if kill.episode.cause else [*steps, by_hand(_RECORD)],
+        steps=steps
+        if kill.episode.cause
+        else [*steps, by_hand(_more_evidence(period))],
         price="Memory was still rising at the kill, so this load may need more than "
         "the limit that this report advises.",
         confidence=kill.confidence,
@@ -138,7 +144,7 @@ def _rise(
 ) -> Finding:
     """Describe the rise that continues, or else the largest, of those of one cause."""
     episode = max(episodes, key=lambda e: (e is period.growing, e.rise_bytes))
-    finding, own = _remedy(episode, present), episode.run
+    finding, own = _remedy(period, episode, present), episode.run
     low, high = size(own.resident[episode.start]), size(own.resident[episode.peak])
     title = f"RSS rose to {high} at {utc(own.times[episode.peak])}"
     evidence = [
@@ -185,20 +191,26 @@ def _rise(
     )
 
 
-def _remedy(episode: Episode, present: Sequence[Finding]) -> Finding:
-    kind, advice = _kind(episode), _RECORD
+def _more_evidence(period: Period) -> str:
+    has_log = period.present.evidence.log is not None
+    return _RECORD if has_log else f"Add etcd's log to this command. {_RECORD}"
+
+
+def _remedy(period: Period, episode: Episode, present: Sequence[Finding]) -> Finding:
+    kind, advice = _kind(episode), _more_evidence(period)
     if episode.cause:
+        is_operation = episode.cause.part in OPERATIONS
         _, name, rule = _CAUSES[episode.cause.part]
         advice = f"If this load is expected, size the memory limit for {name}."
         # The present may have more sources, such as the WAL with its hottest keys.
         for finding in present:
             is_sure = finding.confidence is Confidence.CERTAIN
-            if finding.kind == kind and is_sure and kind != "large-ranges":
+            if finding.kind == kind and is_sure and not is_operation:
                 return finding
         with suppress(NotKnownError):
             if found := rule(episode.at_peak):
-                # The price of ranges describes a peak of the running process.
-                return replace(found, price="") if kind == "large-ranges" else found
+                # An operation's price describes a peak of the running process.
+                return replace(found, price="") if is_operation else found
     return Finding(
         kind=kind,
         title="",

@@ -1,49 +1,28 @@
-"""Rules about the whole process: its limit, its peak, and what is not explained."""
+"""Rules about the whole process: its peak, and what is not explained."""
 
 from miniet.doctor.case import Case
 from miniet.doctor.finding import Confidence, Finding, Severity, by_hand, run
+from miniet.doctor.operations import OPERATIONS
 from miniet.doctor.parts import Part
 from miniet.doctor.remedies import change_settings
-from miniet.doctor.usage import is_large, settle, spike_bytes, usage_of
-from miniet.units import MIB, duration, rough_size, size
+from miniet.doctor.thresholds import UNEXPLAINED_BYTES_MIN, UNEXPLAINED_SHARE
+from miniet.doctor.usage import (
+    is_large,
+    is_spike_notable,
+    leftover_bytes,
+    settle,
+    spike_bytes,
+    usage_of,
+)
+from miniet.units import duration, rough_size, size
 
-UNEXPLAINED_BYTES_MIN = 40 * MIB
-UNEXPLAINED_SHARE = 0.2
-IDLE_SHARE = 0.25
-"""Shares of RSS from which unexplained memory and freed heap are reported."""
-PAST_SPIKE_BYTES_MIN = 256 * MIB
-LIMIT_SHARE = 0.85
 _SPIKE_CAUSES = {
     Part.RAFT_LOG: "a burst of writes",
-    Part.RANGES: "large range requests",
     Part.WATCH_BACKLOG: "watchers that caught up",
     Part.V2_STORE: "a raft snapshot of the v2 store",
-    Part.BUFFERS: "a defragmentation",
+    **{part: operation.name for part, operation in OPERATIONS.items()},
 }
-
-
-def near_limit(case: Case) -> Finding | None:
-    """Find a member that was OOM-killed, or is close to its memory limit."""
-    ledger, was_killed = case.ledger, case.facts.was_oom_killed
-    limit = ledger.limit_bytes
-    # The kernel reclaims mapped pages before it kills.
-    peak = max(0, (ledger.peak_bytes or 0) - case.facts.counts.backend_size_bytes)
-    used = max(peak, ledger.total_bytes - ledger.size(Part.MAPPED_FILE))
-    if not was_killed and (limit is None or used < LIMIT_SHARE * limit):
-        return None
-    evidence = [f"The memory limit is {size(limit)}."] if limit else []
-    if used:
-        evidence.append(
-            f"The member needs at least {size(used)} of unreclaimable memory."
-        )
-    return Finding(
-        kind="memory-limit",
-        severity=Severity.SOON,
-        title=f"The member {'was' if was_killed else 'is close to being'} OOM-killed",
-        evidence=evidence,
-        steps=[by_hand("Raise the memory limit until the cause is fixed.")],
-        price="",
-    )
+_HIGH_GOGC = "It may also be garbage, if etcd runs with a GOGC above 100."
 
 
 def no_evidence(case: Case) -> Finding | None:
@@ -51,10 +30,13 @@ def no_evidence(case: Case) -> Finding | None:
     if case.ledger.resident_bytes is not None or case.is_miniet:
         return None
     scrape = case.ctl.curl("/metrics", "metrics.txt")
+    why = "RSS is unknown"
+    if case.evidence.metrics:
+        why = "The given metrics were filtered and lack process_resident_memory_bytes"
     return Finding(
         kind="no-evidence",
         title="The sources do not show the member's memory usage",
-        evidence=("RSS is unknown, so the member cannot be called healthy.",),
+        evidence=(f"{why}, so the member cannot be called healthy.",),
         steps=[
             run(scrape),
             by_hand(
@@ -90,10 +72,11 @@ def unexplained(case: Case) -> Finding | None:
     if ledger.suspects:
         names = ", ".join(suspect.part.label for suspect in ledger.suspects)
         evidence = f"Possible owners of this memory, likeliest first: {names}."
+    may_be_garbage = case.capture.go is not None and not case.facts.knows_gogc
     return Finding(
         kind="unexplained",
         title=f"About {rough_size(rest)} of {size(ledger.total_bytes)} are unexplained",
-        evidence=(evidence,),
+        evidence=(evidence, *[_HIGH_GOGC] * may_be_garbage),
         steps=settle(case),
         price="",
         resident_bytes=rest,
@@ -102,18 +85,14 @@ def unexplained(case: Case) -> Finding | None:
 
 def freed_heap(case: Case) -> Finding | None:
     """Find a spike of the heap that no other finding explains."""
-    ledger, facts, spike = case.ledger, case.facts, case.ledger.spike
+    facts, spike = case.facts, case.ledger.spike
     if spike is None:
         return None
     causes = "; ".join(_SPIKE_CAUSES[each.part] for each in spike.suspects)
-    idle = ledger.size(Part.FREED_HEAP) + ledger.size(Part.GARBAGE)
-    idle = min(idle, spike.size_bytes)
-    is_much = is_large(case, idle) and idle >= IDLE_SHARE * ledger.total_bytes
-    # A spike that Go has returned to the OS still shows the risk of an OOM kill.
-    was_high = spike.size_bytes >= max(PAST_SPIKE_BYTES_MIN, ledger.total_bytes)
     is_explained = any(spike_bytes(case, each.part) for each in spike.suspects)
-    if is_explained or not (is_much or was_high):
+    if is_explained or not is_spike_notable(case):
         return None
+    idle = leftover_bytes(case)
     steps = [by_hand("Size the memory limit for the peak.")]
     if len(spike.suspects) != 1 and case.evidence.log is None:
         steps.append(
@@ -127,7 +106,7 @@ def freed_heap(case: Case) -> Finding | None:
         kind="freed-heap",
         severity=Severity.COSTS if facts.keeps_released_heap else Severity.PASSES,
         title=f"About {rough_size(idle)} of RSS are left over from a memory spike"
-        if is_much
+        if idle
         else f"Memory spiked by {rough_size(spike.size_bytes)} earlier",
         evidence=(
             f"The heap was once about {rough_size(spike.size_bytes)} larger than the "

@@ -4,11 +4,13 @@ from dataclasses import replace
 from math import prod
 
 from miniet.doctor.case import Case
-from miniet.doctor.claims import ALLOCATION_FACTOR
 from miniet.doctor.finding import Finding, by_hand
 from miniet.doctor.parts import Part
 from miniet.doctor.remedies import change_settings
+from miniet.doctor.setting_forms import can_configure, no_setting
+from miniet.doctor.thresholds import HOT_SHARE, LOG_BYTES_MIN
 from miniet.doctor.usage import usage_of
+from miniet.evidence.traffic import ALLOCATION_FACTOR
 from miniet.predict.raft_log import (
     CATCH_UP,
     TARGET_BYTES,
@@ -17,11 +19,8 @@ from miniet.predict.raft_log import (
     advise_flags,
 )
 from miniet.releases import CATCHUP_ENTRIES
-from miniet.units import MIB, counted, duration, number, rough_size, size
+from miniet.units import counted, duration, number, rough_size, size
 
-LOG_BYTES_MIN = 48 * MIB
-"""A smaller log is normal: kubeadm's 15,000 entries of 3 KiB take this much."""
-_HOT_SHARE = 0.3
 _ONLY_CLIENTS = (
     "No safe setting shrinks the raft log; only smaller or fewer writes help."
 )
@@ -30,7 +29,8 @@ _ONLY_CLIENTS = (
 def raft_log(case: Case) -> Finding | None:
     """Find a large raft log: it keeps whole requests until it is truncated."""
     usage, facts = usage_of(case, Part.RAFT_LOG), case.facts
-    if usage is None or usage.size_bytes < LOG_BYTES_MIN:
+    is_capped = facts.is_miniet and facts.setting("max-raft-log-bytes")
+    if usage is None or usage.size_bytes < LOG_BYTES_MIN or is_capped:
         case.require("raft_entry_count")
         return None
     each, flags = entry_bytes(case), advised_flags(case)
@@ -95,6 +95,8 @@ def burst_bytes(case: Case, count: int) -> int:
 def advised_flags(case: Case, replication: Replication | None = None) -> dict[str, int]:
     """Return the flags that shorten the member's raft log as far as is safe."""
     facts = case.facts
+    if not can_configure(case.evidence.context):
+        return {}
     if facts.version and not facts.knows_release:
         return {}  # a newer release may have dropped either flag
     return advise_flags(
@@ -122,6 +124,8 @@ def _effect(case: Case, shorter: LogLength) -> str:
 def _catch_up_reason(case: Case, shorter: LogLength) -> str:
     """Explain why the catch-up entries are not lower."""
     facts, replication = case.facts, case.facts.replication
+    if not can_configure(case.evidence.context):
+        return no_setting(case.evidence.context, ["the length of the raft log"])
     if not facts.catch_up_flag:
         if facts.knows_release and not case.release.catch_up_flag:
             return (
@@ -169,9 +173,12 @@ def _assumed_defaults(case: Case) -> str:
     is_known = facts.is_log_read or facts.profiled or facts.setting(CATCH_UP)
     if is_known or not facts.catch_up_flag:
         return ""
+    missing = "startup log" if case.evidence.log else "log"
+    if not case.evidence.configuration.settings:
+        missing += " or configuration"
     return (
         f"This estimate assumes the default of {number(CATCHUP_ENTRIES)} catch-up "
-        "entries; if you have lowered it, also pass etcd's log or configuration."
+        f"entries; if you have lowered it, also pass etcd's {missing}."
     )
 
 
@@ -179,13 +186,13 @@ def _writer(case: Case) -> str:
     """Name the key or prefix that fills the log."""
     if wal := case.evidence.wal:
         for share in (*wal.by_key[:1], *wal.by_prefix[:1]):
-            if share.size_bytes >= _HOT_SHARE * wal.size_bytes:
+            if share.size_bytes >= HOT_SHARE * wal.size_bytes:
                 return (
                     f"{counted(share.count, 'write')} to {share.name} account for "
                     f"{size(share.size_bytes)}."
                 )
     for key in case.facts.hottest_keys[:1]:
-        if key.version and key.version * key.value_bytes >= _HOT_SHARE * LOG_BYTES_MIN:
+        if key.version and key.version * key.value_bytes >= HOT_SHARE * LOG_BYTES_MIN:
             return (
                 f"The hottest key is {key.key}: {size(key.value_bytes)}, written "
                 f"{counted(key.version, 'time')}."

@@ -65,7 +65,7 @@ def release_leak(case: Case) -> Finding | None:
         return None
     leak = max(_LEAKS, key=lambda leak: leak.size(case))
     held = leak.size(case)
-    resident = round(case.facts.heap_factor * held)
+    resident = round(case.facts.cost_factor * held)
     if not is_large(case, resident):
         return None
     return Usage(held, resident, Confidence.LIKELY, "live memory, estimated").finding(

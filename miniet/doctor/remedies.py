@@ -14,15 +14,13 @@ from dataclasses import replace
 
 from miniet.commands import command
 from miniet.doctor.case import Case
-from miniet.doctor.finding import Step, by_hand, run, run_at_server
+from miniet.doctor.finding import How, Step, by_hand, run, run_at_server
 from miniet.doctor.setting_forms import setting_steps
+from miniet.doctor.thresholds import QUOTA_SHARE
 from miniet.memory.health import Member
 from miniet.releases import QUOTA_BYTES
 from miniet.units import MIB, counted
 
-QUOTA_SHARE = 0.8
-"""Share of the quota at which the doctor warns. etcd's own alert fires at 95 %, which
-leaves no time to compact."""
 QUOTA_BYTES_MAX = 8 << 30
 """The largest quota that etcd's documentation recommends."""
 _SLOW_DISK_BYTES_PER_S = 2 * MIB
@@ -97,7 +95,10 @@ def change_settings(case: Case, settings: Mapping[str, int | str]) -> list[Step]
     Args:
         settings: by flag name (`snapshot-count`) or runtime variable (`GOGC`).
     """
-    *steps, last = setting_steps(case.evidence.configuration, settings)
+    evidence = case.evidence
+    *steps, last = setting_steps(evidence.configuration, settings, evidence.context)
+    if last.how is How.BY_HAND:
+        return [*steps, last]
     restarting = _restart_order(case) or "Restart the server to apply the change."
     return [*steps, replace(last, side_effect=restarting)]
 

@@ -1,16 +1,18 @@
 """Write advised settings in the form that the server is configured in.
 
 The wrong form does harm: etcd exits if a flag is also set by its variable, and it
-ignores all flags and `ETCD_*` variables if it has a config file.
+ignores all flags and `ETCD_*` variables if it has a config file. A distribution that
+generates etcd's configuration overwrites any direct change at its next start.
 """
 
 import json
 import re
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
+from dataclasses import replace
 
 from miniet.commands import flag_variable, join, quote
-from miniet.doctor.finding import How, Step
-from miniet.evidence.model import Configuration, Form
+from miniet.doctor.finding import How, Step, by_hand
+from miniet.evidence.model import Configuration, Context, Distribution, Form
 
 Settings = Mapping[str, int | str]
 """Values by flag name (`snapshot-count`) or Go runtime variable (`GOGC`)."""
@@ -23,15 +25,90 @@ _UNKNOWN_FORM = (
     "Set these flags (if the server uses ETCD_* variables or a config file, set the "
     "values there instead):"
 )
+_WITHOUT_SETTINGS = {
+    Distribution.OPENSHIFT: "OpenShift's etcd operator",
+    Distribution.GARDENER: "Gardener's etcd-druid",
+}
+_KUBEADM = (
+    "`kubeadm upgrade` rewrites the manifest, so also add this to etcd.local in its "
+    "ClusterConfiguration."
+)
+_NO_CONTEXT = Context()
 
 
-def setting_steps(configuration: Configuration, settings: Settings) -> list[Step]:
+def can_configure(context: Context) -> bool:
+    """Return whether the deployment lets users set etcd's flags and variables."""
+    return context.distribution not in _WITHOUT_SETTINGS
+
+
+def no_setting(context: Context, names: Iterable[str]) -> str:
+    """Say that the deployment, for which `can_configure` is false, lacks settings."""
+    assert context.distribution is not None
+    return (
+        f"{_WITHOUT_SETTINGS[context.distribution]} generates etcd's configuration, "
+        f"overwrites changes to it, and has no known setting for {' or '.join(names)}."
+    )
+
+
+def setting_steps(
+    configuration: Configuration, settings: Settings, context: Context = _NO_CONTEXT
+) -> list[Step]:
     """Return one step for each form that `settings` must be written in."""
+    if not can_configure(context):
+        return [by_hand(f"{no_setting(context, settings)} Ask its vendor.")]
+    merged = {name: _merged(configuration, name, v) for name, v in settings.items()}
+    if context.distribution in (Distribution.RKE2, Distribution.K3S):
+        return _rancher_steps(context.distribution, merged)
+    if context.distribution is Distribution.TALOS:
+        return _talos_steps(merged)
+    steps = _direct_steps(configuration, merged)
+    if context.distribution is Distribution.KUBEADM:
+        steps[0] = replace(steps[0], precondition=_KUBEADM)
+    return steps
+
+
+def _rancher_steps(distribution: Distribution, settings: Settings) -> list[Step]:
+    """Both write `etcd-arg` into etcd's config file, so it takes that file's names."""
+    lines: dict[str, list[str]] = {}
+    for name, value in settings.items():
+        key = "etcd-extra-env" if name.isupper() else "etcd-arg"
+        lines.setdefault(key, []).append(f"{_NAMES_IN_FILE.get(name, name)}={value}")
+    steps = []
+    if distribution is Distribution.K3S and (
+        variables := lines.pop("etcd-extra-env", [])
+    ):
+        place = (
+            "Set these environment variables for the k3s service, which embeds etcd:"
+        )
+        steps.append(Step(How.START_WITH, "\n".join(variables), place=place))
+    file = f"/etc/rancher/{distribution.lower()}/config.yaml"
+    for key, values in lines.items():
+        text = "\n".join([f"{key}:", *(f"  - {json.dumps(each)}" for each in values)])
+        place = f"{distribution} rewrites etcd's config file, so add this to {file}:"
+        steps.append(Step(How.START_WITH, text, place=place))
+    return steps
+
+
+def _talos_steps(settings: Settings) -> list[Step]:
+    steps = []
+    if variables := [f"{n}={value}" for n, value in settings.items() if n.isupper()]:
+        advice = "Talos has no known setting for the environment of etcd alone"
+        steps.append(by_hand(f"{advice}, which needs {' and '.join(variables)}."))
+    if flags := [f'      {n}: "{v}"' for n, v in settings.items() if not n.isupper()]:
+        text = "\n".join(["cluster:", "  etcd:", "    extraArgs:", *flags])
+        place = (
+            "Add this to the Talos machine configuration of each control plane node:"
+        )
+        steps.append(Step(How.START_WITH, text, place=place))
+    return steps
+
+
+def _direct_steps(configuration: Configuration, settings: Settings) -> list[Step]:
     by_form: dict[Form | None, dict[str, int | str]] = {}
     for wanted, value in settings.items():
         name = _name_in_use(configuration, wanted)
         group = by_form.setdefault(_form(configuration, name), {})
-        group[name] = _merged(configuration, name, value)
+        group[name] = value
     return [_step(configuration, form, group) for form, group in by_form.items()]
 
 

@@ -4,7 +4,6 @@ from miniet.doctor.case import Case
 from miniet.doctor.finding import Confidence, Finding, Severity, Step, by_hand, run
 from miniet.doctor.parts import Part
 from miniet.doctor.remedies import (
-    QUOTA_SHARE,
     check_and_disarm,
     defragment,
     knows_alarms,
@@ -12,15 +11,12 @@ from miniet.doctor.remedies import (
     make_room,
     restart,
 )
+from miniet.doctor.thresholds import QUOTA_SHARE, WASTE_BYTES_MIN, WASTE_SHARE
 from miniet.doctor.usage import Usage, is_large, usage_of
 from miniet.memory.capture import Source
-from miniet.releases import MAX_REQUEST_BYTES, QUOTA_BYTES
-from miniet.units import MIB, counted, number, rough_size, size
+from miniet.releases import QUOTA_BYTES
+from miniet.units import counted, number, rough_size, size
 
-WASTE_BYTES_MIN = 32 * MIB
-WASTE_SHARE = 0.5
-"""History or free pages are reported from this size and this share of the database.
-etcd's own fragmentation alert uses the same share."""
 _REVISION_BYTES = 22
 """A revision in the key index, with the spare capacity of its array."""
 _KEY_BYTES = 170
@@ -45,7 +41,7 @@ def history(case: Case) -> Finding | None:
         else "database pages, from the mean size of a revision"
     )
     steps = _drop_history(case)
-    index = round(facts.heap_factor * _REVISION_BYTES * old)
+    index = round(facts.cost_factor * _REVISION_BYTES * old)
     # Without compaction, history only grows, so it need not be half of the file yet.
     is_growing = case.evidence.metrics and not facts.compacts_regularly
     growing = _mapped(case, held) if is_growing else 0
@@ -136,7 +132,7 @@ def many_keys(case: Case) -> Finding | None:
     if facts.knows("key_count"):
         held = min(held, _live_index_bytes(case))
         count = f"The store has {counted(facts.counts.key_count, 'key')}."
-    resident = round(facts.heap_factor * held)
+    resident = round(facts.cost_factor * held)
     if not is_large(case, resident):
         return None
     mapped = _mapped(case, facts.live_data_bytes)
@@ -163,7 +159,7 @@ def deleted_keys(case: Case) -> Finding | None:
     case.require("key_count", "index_revision_count")
     held = case.ledger.size(Part.INDEX)
     needed = _live_index_bytes(case) + _REVISION_BYTES * facts.old_revision_count
-    resident = round(facts.heap_factor * (held - needed))
+    resident = round(facts.cost_factor * (held - needed))
     if held < 2 * needed or not is_large(case, resident):
         return None
     steps = make_room(case)
@@ -229,7 +225,7 @@ def _hidden_history_bytes(case: Case) -> int:
     if facts.has_key_sizes or facts.compacts_regularly:
         return 0
     in_use = facts.counts.backend_in_use_bytes
-    most = min(in_use, facts.old_revision_count * MAX_REQUEST_BYTES)
+    most = min(in_use, facts.old_revision_count * facts.request_bytes_max)
     kept = facts.counts.current_revision - facts.counts.compact_revision
     if facts.evidence.metrics and kept <= facts.write_count:
         # All history arose since startup: the writes, and the values they replaced.

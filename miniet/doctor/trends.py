@@ -6,9 +6,8 @@ from dataclasses import dataclass
 from itertools import groupby, pairwise
 from statistics import linear_regression
 
-from miniet.units import MIB
+from miniet.doctor.thresholds import RISE_BYTES_MIN
 
-RISE_BYTES_MIN = 64 * MIB
 PEAK_RATIO = 1.5
 _GROWTH_RATIO = 1.2
 _WINDOWS = 6

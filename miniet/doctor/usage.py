@@ -5,13 +5,15 @@ from dataclasses import dataclass
 
 from miniet.doctor.case import Case
 from miniet.doctor.finding import Confidence, Finding, Step, by_hand, run
+from miniet.doctor.operations import OPERATIONS
 from miniet.doctor.parts import Method, Part
-from miniet.units import MIB, rough_size, size
-
-LIVE_BYTES_MIN = 28 * MIB
-"""The RSS of an empty etcd. A smaller part is never a finding."""
-RESIDENT_SHARE_MIN = 0.15
-"""Nor is a part whose effect on RSS is a smaller share of the process."""
+from miniet.doctor.thresholds import (
+    IDLE_SHARE,
+    LIVE_BYTES_MIN,
+    PAST_SPIKE_BYTES_MIN,
+    RESIDENT_SHARE_MIN,
+)
+from miniet.units import rough_size, size
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,12 +70,12 @@ class Usage:
 def is_large(case: Case, resident_bytes: float) -> bool:
     """Return whether so much RSS deserves a finding in this process."""
     share = RESIDENT_SHARE_MIN * case.ledger.total_bytes
-    return resident_bytes >= max(case.facts.heap_factor * LIVE_BYTES_MIN, share)
+    return resident_bytes >= max(case.facts.cost_factor * LIVE_BYTES_MIN, share)
 
 
 def usage_of(case: Case, part: Part) -> Usage | None:
     """Return what a part holds, or is suspected of; None if that is small."""
-    ledger, factor = case.ledger, case.facts.heap_factor
+    ledger, factor = case.ledger, case.facts.cost_factor
     entry = ledger.entry(part)
     held, basis = entry.size_bytes, f"live memory; source: {entry.basis}"
     is_estimated = entry.method is Method.ESTIMATED
@@ -90,8 +92,8 @@ def usage_of(case: Case, part: Part) -> Usage | None:
     spike = spike_bytes(case, part)
     if confidence is Confidence.POSSIBLE and spike > resident:
         held, confidence, basis = spike, Confidence.LIKELY, "peak of Go's heap"
-    # The spike includes responses that are still in flight.
-    resident = max(resident, spike) if part is Part.RANGES else resident + spike
+    # The spike includes an operation that is still in flight.
+    resident = max(resident, spike) if part in OPERATIONS else resident + spike
     if not is_large(case, resident):
         return None
     is_suspect = any(suspect.part is part for suspect in ledger.suspects)
@@ -107,9 +109,25 @@ def spike_bytes(case: Case, part: Part) -> int:
     if spike is None or not spike.suspects or spike.suspects[0].part is not part:
         return 0
     # The other causes are past, or not shown firmly: `freed_heap` reports them.
-    is_shown = part is Part.RANGES and case.facts.has_large_reads
+    is_shown = part in OPERATIONS and OPERATIONS[part].activity(case.facts).is_shown
     is_shown |= part in (Part.WATCH_BACKLOG, Part.V2_STORE)
     return spike.suspects[0].size_bytes if is_shown else 0
+
+
+def leftover_bytes(case: Case) -> int:
+    """Return the RSS that is left over from the heap's spike; 0 if that is little."""
+    ledger = case.ledger
+    idle = ledger.size(Part.FREED_HEAP) + ledger.size(Part.GARBAGE)
+    idle = min(idle, ledger.spike.size_bytes if ledger.spike else 0)
+    return (
+        idle if is_large(case, idle) and idle >= IDLE_SHARE * ledger.total_bytes else 0
+    )
+
+
+def is_spike_notable(case: Case) -> bool:
+    """Return whether a spike left much RSS, or shows the risk of an OOM kill."""
+    spike, least = case.ledger.spike, max(PAST_SPIKE_BYTES_MIN, case.ledger.total_bytes)
+    return spike is not None and (spike.size_bytes >= least or leftover_bytes(case) > 0)
 
 
 def settle(case: Case) -> list[Step]:
@@ -121,12 +139,12 @@ def settle(case: Case) -> list[Step]:
         )
         return [run(case.ctl.miniet("memory", "--trace", "on"), side_effect=effect)]
     fetch = case.ctl.curl("/debug/pprof/heap?gc=1", "heap.pb.gz")
-    if case.facts.profiled:
-        return [
-            run(fetch, precondition="Take a fresh heap profile while memory is high."),
-            by_hand("Add heap.pb.gz to this command, or open it with go tool pprof."),
-        ]
-    return [
-        run(fetch, precondition="Take a heap profile; this needs --enable-pprof."),
-        by_hand("Add heap.pb.gz and etcd's log to this command."),
-    ]
+    heap, why = case.evidence.heap, "Take a heap profile; this needs --enable-pprof."
+    if heap and not heap.has_callers:
+        why = "The output of pprof top lacks most callers, so take a whole profile."
+    elif heap or case.facts.profiled:
+        why = (
+            "The given heap profile does not show this memory, and may be outdated. "
+            "This command collects garbage first; run it while memory is high."
+        )
+    return [run(fetch, precondition=why), by_hand("Add heap.pb.gz to this command.")]

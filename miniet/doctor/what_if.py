@@ -17,16 +17,16 @@ from miniet.doctor.finding import How, Step, by_hand
 from miniet.doctor.heap_owners import PART_OF
 from miniet.doctor.ledger import Ledger
 from miniet.doctor.limit import pinned_bytes
+from miniet.doctor.operations import OPERATIONS
 from miniet.doctor.parts import Entry, Method, Part
 from miniet.doctor.raft_findings import entry_bytes
 from miniet.doctor.remedies import change_settings
-from miniet.evidence.endpoint.etcd_payload import DELETE_TOTAL, PUT_TOTAL
 from miniet.evidence.model import Form
+from miniet.evidence.traffic import DELETE_TOTAL, PUT_TOTAL
 from miniet.memory.counts import Counts
 from miniet.memory.go_numbers import go_integer
 from miniet.predict import GoModel, MemoryLimit, Profile, memory_limit, profile_of
 from miniet.predict import calibration as fitted
-from miniet.predict.go_model import parse_go_limit
 from miniet.predict.go_sizes import size_class
 from miniet.predict.limit import LEARNT_ENTRIES, Observed, Situation
 from miniet.predict.planned_member import pair_bytes, request_bytes
@@ -44,7 +44,7 @@ from miniet.units import duration, size
 _HOUR_S = 3600
 _WEEK_S = 7 * 24 * _HOUR_S
 _APISERVER_INTERVAL_S = 300
-_RECALCULATED = (Part.RAFT_LOG, Part.RANGES)
+_RECALCULATED = (Part.RAFT_LOG, *OPERATIONS)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -301,7 +301,7 @@ class _Projection:
 
     def _garbage_bytes(self, live: int) -> int:
         garbage = live * self.garbage_share
-        go_limit = parse_go_limit(self.facts.setting("GOMEMLIMIT"))
+        go_limit = self.facts.go_limit_bytes
         if go_limit and self.profile.go.has_memory_limit:
             garbage = min(garbage, max(0, go_limit - live))
         return round(garbage)

@@ -4,6 +4,7 @@ from collections.abc import Sequence
 from dataclasses import fields, replace
 from typing import Any, TypeVar
 
+from miniet.evidence.deployment import of_process
 from miniet.evidence.derived import with_capture
 from miniet.evidence.etcd_flags import TUNING, effective
 from miniet.evidence.logfiles.events import joined
@@ -197,4 +198,17 @@ def _context(evidence: Evidence) -> Context:
     for module, program in _EMBEDDERS.items():
         if any(frame.startswith(module) for frame in frames):
             embedder = program
-    return _overlay([evidence.context, Context(kubernetes=sign, embedded_in=embedder)])
+    context = _overlay(
+        [evidence.context, Context(kubernetes=sign, embedded_in=embedder)]
+    )
+    return _overlay([context, of_process(_paths(evidence), context.embedded_in)])
+
+
+def _paths(evidence: Evidence) -> list[str]:
+    configuration, process = evidence.configuration, evidence.process
+    paths = [configuration.config_file]
+    if data_dir := configuration.settings.get("data-dir"):
+        paths.append(data_dir.value)
+    if process:
+        paths += [process.data_dir, process.cgroup.path if process.cgroup else ""]
+    return paths

@@ -109,7 +109,7 @@ class HeapProfile:
     has_in_use: bool = True
     has_allocated: bool = True
     has_callers: bool = True
-    """False for `pprof top`: each stack is one frame, omitted rows have none."""
+    """False for `pprof top`: only some callers are known; omitted rows have none."""
 
 
 @dataclass(slots=True, kw_only=True)
@@ -152,7 +152,8 @@ class LogEvent:
 
     kind: str
     """`start`, `stop`, `oom`, `compaction`, `defragment`, `snapshot`,
-    `log_compaction`, `log_compaction_skipped`, `snapshot_sent`, `no_space`, `corrupt`,
+    `log_compaction`, `log_compaction_skipped`, `snapshot_sent`,
+    `peer_buffer_full`, `no_space`, `corrupt`,
     `no_space_cleared`, `corrupt_cleared`, `election`, `watch_send_failed` or
     `token_deleted`."""
     time_s: float | None = None
@@ -352,6 +353,17 @@ class MemberStatus:
     errors: Sequence[str] = ()
 
 
+class Distribution(StrEnum):
+    """A Kubernetes distribution that generates etcd's configuration."""
+
+    GARDENER = "Gardener"
+    K3S = "k3s"
+    KUBEADM = "kubeadm"
+    OPENSHIFT = "OpenShift"
+    RKE2 = "RKE2"
+    TALOS = "Talos"
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Context:
     """The deployment around a member."""
@@ -363,6 +375,7 @@ class Context:
     embedded_in: str = ""
     """The program that embeds etcd, such as `k3s-server`; RSS and heap include it."""
     in_pod: bool = False
+    distribution: Distribution | None = None
 
 
 @dataclass(frozen=True, slots=True)

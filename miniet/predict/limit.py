@@ -105,6 +105,8 @@ class Observed:
     """Highest RSS; the limit is never lower."""
     pinned_bytes: int = 0
     """Files on tmpfs and locked pages, which the kernel cannot reclaim."""
+    can_set_go_limit: bool = True
+    """False if the deployment has no way to set GOMEMLIMIT."""
     fills_log: bool = True
     """Whether to assume that writes continue until the raft log is full."""
     advised_flags: Mapping[str, int] | None = None
@@ -338,7 +340,8 @@ class _Member:
 
     def limits(self, peak_bytes: int) -> tuple[int, int | None]:
         """Return the container's limit and GOMEMLIMIT for a peak of live memory."""
-        if not self.profile.go.has_memory_limit:
+        can_set = self.observed is None or self.observed.can_set_go_limit
+        if not (can_set and self.profile.go.has_memory_limit):
             return self.limit_without_go_limit(peak_bytes), None
         go_limit = _rounded(MARGIN * peak_bytes)
         limit = self._container_limit(go_limit)

@@ -19,6 +19,7 @@ from miniet.report.limit import (
     releases_sheet,
     terms_sheet,
 )
+from miniet.report.process import container_blocks
 from miniet.report.steps import step_blocks
 from miniet.units import rough_size, size
 
@@ -61,9 +62,11 @@ def doctor_page(
     if diagnosis.timeline.summary:
         blocks.append(Paragraph(diagnosis.timeline.summary))
     ledger = diagnosis.ledger
+    blocks += container_blocks(ledger)
     if ledger.entries:
         blocks.append(ledger_chart(ledger))
-    if 2 * ledger.size(Part.MAPPED_FILE) > ledger.total_bytes:
+    is_pinned = any(Term.PINNED in limit.terms for limit in diagnosis.limits)
+    if 2 * ledger.size(Part.MAPPED_FILE) > ledger.total_bytes and not is_pinned:
         blocks.append(Paragraph(_MOSTLY_MAPPED))
     others = []
     for number, finding in enumerate(folded(diagnosis.findings), 1):

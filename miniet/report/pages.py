@@ -3,6 +3,8 @@
 from collections.abc import Iterator, Sequence
 from datetime import UTC, datetime
 
+from miniet.doctor.ledger import Ledger, ledger_of
+from miniet.evidence.model import Evidence
 from miniet.memory.capture import Capture
 from miniet.memory.compare import compare
 from miniet.predict.prediction import Prediction
@@ -19,7 +21,7 @@ from miniet.report.document import (
 from miniet.report.growth import growth_sheets
 from miniet.report.held import held_sheet
 from miniet.report.labels import field_label
-from miniet.report.process import process_sheet
+from miniet.report.process import container_blocks, resident_sheet
 from miniet.report.run import Run
 from miniet.report.stages import stage_sheets, table_sheet
 from miniet.units import counted
@@ -30,14 +32,22 @@ def run_page(run: Run, figures: Sequence[Figure] = ()) -> Document:
     return Document(f"{run.scenario}: {run.question}", tuple(_run(run, figures)))
 
 
-def capture_page(capture: Capture, prediction: Prediction | None = None) -> Document:
-    """Return a page about a capture: its counts, its bytes, and the process."""
+def capture_page(
+    capture: Capture, prediction: Prediction | None = None, ledger: Ledger | None = None
+) -> Document:
+    """Return a page about a capture: its counts, its bytes, and the process.
+
+    Args:
+        ledger: that of the capture's evidence; by default, of the capture alone.
+    """
+    ledger = ledger or ledger_of(Evidence(capture=capture))
     blocks: list[Block] = [
         Facts(_about(capture)),
         *map(Paragraph, file_notes(capture)),
         held_sheet(capture),
         component_sheet(capture, prediction),
-        process_sheet(capture),
+        *container_blocks(ledger),
+        resident_sheet(ledger),
     ]
     if prediction:
         blocks.append(process_of_go_sheet(capture, prediction))

@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 
-from miniet.doctor.case import FLOOR_BYTES
+from miniet.doctor.thresholds import FLOOR_BYTES
 from miniet.evidence.model import KeyFacts, KeySize
 from miniet.memory.components import Component
 from miniet.memory.counts import Counts

@@ -3,7 +3,7 @@
 exact        keys, backend size and size in use, puts, leases, watchers, streams,
              slow watchers, pending events, calls in flight; connections if the
              process can be read, the raft log if its files can be read
-estimated    connections and the raft log otherwise (`raft_log`, `etcd_payload`);
+estimated    connections and the raft log otherwise (`raft_log`, `traffic`);
              revisions in the index, lengths of keys, keys of leases, the last
              commit
 unseen       all other counts: events in streams, responses in flight, ...
@@ -13,26 +13,22 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, fields
 
 from miniet.client.errors import ClientError
-from miniet.evidence.endpoint.etcd_payload import (
-    DELETE_TOTAL,
-    PUT_TOTAL,
-    LiveHeap,
-    estimate_payload,
-)
 from miniet.evidence.endpoint.etcd_server import EtcdServer, EtcdView
 from miniet.evidence.endpoint.raft_log import LogRule, log_on_disk
 from miniet.evidence.endpoint.samples import lease_keys, mean_key_bytes
-from miniet.evidence.metrics import Metrics
+from miniet.evidence.traffic import (
+    DELETE_TOTAL,
+    FROM_WAL,
+    PUT_TOTAL,
+    Traffic,
+    estimate_payload,
+)
+from miniet.memory.components import GoComponent
 from miniet.memory.counts import Counts
 from miniet.memory.go_memory import GoMemory
-from miniet.memory.go_numbers import go_integer
 from miniet.memory.process import connection_count
-from miniet.predict import profile_of
 
 _MVCC = "etcd_debugging_mvcc_"
-_START_S = 60.0
-"""A garbage collection within this time after the start belongs to the start. Go starts
-the next collection after two minutes at the latest."""
 _EMPTY_FILES = 17
 """Files that an etcd without clients has open."""
 _PEER_FILES = 5
@@ -78,7 +74,7 @@ def count(
     """Find out the counts of an etcd.
 
     Args:
-        go: the server's heap, used to estimate the log if nothing else tells its size.
+        go: the server's heap; its profile shows the log's size if nothing else does.
         peer_count: number of other members in the cluster.
         samples: read some keys and leases, to estimate the sizes of all.
     """
@@ -87,29 +83,8 @@ def count(
     _add_index(seen, server, samples=samples)
     _add_leases(seen, server, samples=samples)
     _add_connections(seen, server, peer_count)
-    heap = None
-    if go is not None:
-        heap = LiveHeap(
-            go=go,
-            profile=profile_of(server.release.name, go=go.version),
-            gogc=go_integer(server.flags.get("GOGC", "")) or 100,
-            peer_count=peer_count,
-            is_young=_is_young(server.metrics),
-        )
-    _add_log(seen, server, heap)
+    _add_log(seen, server, go.bytes_by_component if go else None)
     return seen
-
-
-def _is_young(metrics: Metrics) -> bool:
-    """Tell whether the last garbage collection was during the start.
-
-    The heap then still holds much garbage of the start.
-    """
-    started_s = metrics.seconds("process_start_time_seconds")
-    collected_s = metrics.seconds("go_memstats_last_gc_time_seconds")
-    if started_s is None or collected_s is None:
-        return False
-    return collected_s - started_s < _START_S
 
 
 def _add_told(seen: SeenCounts, server: EtcdView) -> None:
@@ -222,7 +197,9 @@ def _add_connections(seen: SeenCounts, server: EtcdView, peer_count: int) -> Non
         seen.add({"connection_count": clients}, "the number of open file descriptors")
 
 
-def _add_log(seen: SeenCounts, server: EtcdView, heap: LiveHeap | None) -> None:
+def _add_log(
+    seen: SeenCounts, server: EtcdView, profile: Mapping[str, int] | None
+) -> None:
     """Read the files of the raft log, or estimate its size."""
     rule = LogRule(release=server.release, flags=server.flags)
     if "raft_last_index" not in seen.values:
@@ -233,7 +210,7 @@ def _add_log(seen: SeenCounts, server: EtcdView, heap: LiveHeap | None) -> None:
     if found:
         start, sizes = found
         is_exact = start.first_index == 1 or not rule.release.memory_snapshot_count
-        basis = "" if is_exact else f"the WAL, and {rule.basis}"
+        basis = "" if is_exact else f"{FROM_WAL}, and {rule.basis}"
         entries = len(sizes)
         seen.add({"raft_payload_bytes": sum(sizes)}, basis)
     else:
@@ -249,6 +226,8 @@ def _add_log(seen: SeenCounts, server: EtcdView, heap: LiveHeap | None) -> None:
         },
         basis,
     )
-    if not found and (guess := estimate_payload(seen.counts, server.metrics, heap)):
+    traffic = Traffic(server.metrics.sample, seen.counts, server.release)
+    profiled = profile.get(GoComponent.RAFT) if profile else None
+    if not found and (guess := estimate_payload(traffic, profiled)):
         payload, rests_on = guess
         seen.add({"raft_payload_bytes": payload}, f"{rests_on}; {basis}")

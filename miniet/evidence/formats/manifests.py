@@ -13,8 +13,9 @@ from typing import Any
 
 import yaml
 
+from miniet.evidence.deployment import of_labels
 from miniet.evidence.etcd_flags import KEPT, TUNING, Settings
-from miniet.evidence.model import Context, Evidence, Identity, Kind
+from miniet.evidence.model import Evidence, Identity, Kind
 from miniet.evidence.text import mappings
 
 YAML_BYTES_MAX = 2 << 20
@@ -209,10 +210,6 @@ def _pod(pod: Mapping[str, Any], container: Mapping[str, Any], name: str) -> Evi
                 was_oom_killed="OOMKilled" in reasons,
             )
             part = replace(part, configuration=configuration)
-    is_control_plane = _at(pod, "metadata", "labels", "tier") == "control-plane"
-    sign = (
-        "its pod manifest has the label tier=control-plane" if is_control_plane else ""
-    )
     is_running = _at(pod, "status", "containerStatuses") or _at(pod, "status", "phase")
     instance = _scalar(_at(pod, "metadata", "name")) if is_running else ""
     identity = replace(
@@ -225,8 +222,16 @@ def _pod(pod: Mapping[str, Any], container: Mapping[str, Any], name: str) -> Evi
     return replace(
         part,
         identity=identity,
-        context=Context(kubernetes=sign, in_pod=True),
+        context=replace(of_labels(_labels(pod), "its pod"), in_pod=True),
     )
+
+
+def _labels(pod: Mapping[str, Any]) -> dict[str, str]:
+    labels = {"namespace": _scalar(_at(pod, "metadata", "namespace"))}
+    for field in ("labels", "annotations"):
+        if isinstance(given := _at(pod, "metadata", field), dict):
+            labels = {key: _scalar(value) for key, value in given.items()} | labels
+    return labels
 
 
 def _service(service: Mapping[str, Any], name: str) -> Evidence:

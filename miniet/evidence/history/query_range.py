@@ -7,6 +7,7 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from miniet.evidence import series
+from miniet.evidence.deployment import of_labels
 from miniet.evidence.metrics import MetricSample
 from miniet.evidence.model import Evidence, Gap, History
 from miniet.evidence.series import RESIDENT, time_of
@@ -186,9 +187,14 @@ def member_parts(targets: Sequence[Target], name: str) -> list[Evidence]:
     if len(set(names)) < len(names):
         names = [",".join(each.labels.values()) for each in members]
     return [
-        series.series_part(name, each.samples, each.history, instance)
+        _part(name, each, instance)
         for instance, each in sorted(zip(names, members, strict=True), key=_first)
     ]
+
+
+def _part(name: str, target: Target, instance: str) -> Evidence:
+    part = series.series_part(name, target.samples, target.history, instance)
+    return replace(part, context=of_labels(target.labels, "its Prometheus target"))
 
 
 def _first(pair: tuple[str, Target]) -> str:

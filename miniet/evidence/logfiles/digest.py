@@ -65,6 +65,14 @@ _EVENTS = {
     "finished defragment": ("defragment", ""),
     "saved snapshot": ("snapshot", "snapshot-index"),
     "saved snapshot to disk": ("snapshot", "snapshot-index"),
+    "dropped internal Raft message since sending buffer is full": (
+        "peer_buffer_full",
+        "",
+    ),
+    "dropped internal Raft message since sending buffer is full (overloaded network)": (
+        "peer_buffer_full",
+        "",
+    ),
     "compacted Raft logs": ("log_compaction", "compact-index"),
     "skip compaction since there is an inflight snapshot": (
         "log_compaction_skipped",
@@ -89,6 +97,7 @@ _TEXT_EVENT = re.compile(
     r"finished scheduled compaction at (?P<compaction>\d+)"
     r"|finished defragmenting the storage(?P<defragment>)"
     r"|saved snapshot at index (?P<snapshot>\d+)"
+    r"|dropped internal raft message to \w+ since(?P<peer_buffer_full>)"
     r"|compacted raft log at (?P<log_compaction>\d+)"
     r"|skip compaction since there is an inflight(?P<log_compaction_skipped>)"
     r"|database snapshot \[[^\]]*\] sent out(?P<snapshot_sent>)"

@@ -7,7 +7,7 @@ Go samples one allocation per 512 KiB, so 20 MiB are known to about 15 %, and a 
 import math
 import re
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import islice
 from typing import Any
 
@@ -18,6 +18,7 @@ _Row = tuple[Sequence[str], Sequence[int]]
 """Frames, and the values named in `_COLUMNS`."""
 _COLUMNS = ("inuse_objects", "inuse_space", "alloc_objects", "alloc_space")
 _FRAMES_MAX = 128
+_CALLEES_MAX = 10
 _FIELD_MAX = 15
 
 _HEADER = re.compile(r"^ *heap profile: .{0,100}@ heap/(\d+)", re.MULTILINE)
@@ -26,7 +27,7 @@ _FRAME = re.compile(r"\s*#\s+0x[0-9a-f]+\s+(\S+?)\+0x")
 _MEMSTAT = re.compile(r"^ *# (\w+) = (\d+)", re.MULTILINE)
 
 _TOP_HEADER = re.compile(r"flat\s+flat%\s+sum%\s+cum\s+cum%")
-_TOP_ROW = re.compile(r"\s*(-?[\d.]+[a-zA-Z]*)\s+\S+%\s+\S+%\s+\S+\s+\S+%\s+(\S+)")
+_TOP_ROW = re.compile(r"\s*(-?[\d.]+[a-zA-Z]*)\s+\S+%\s+\S+%\s+(\S+)\s+\S+%\s+(\S+)")
 _TOP_TOTAL = re.compile(r" of ([\d.]+[kMGT]?B) total")
 _TOP_TYPE = re.compile(r"(?:Type: |sample_index ?= ?)(\w+)")
 _TOP_SIZE = re.compile(r"([\d.]+)([kMGT]?)B")
@@ -77,6 +78,7 @@ def parse_top(text: str, origin: str = "") -> HeapProfile | None:
     if not tables:
         return None
     flat: dict[str, dict[str, int]] = defaultdict(dict)
+    cumulative: dict[str, dict[str, int]] = defaultdict(dict)
     totals: dict[str, int] = {}
     column = "inuse_space"
     for table in tables:
@@ -85,18 +87,21 @@ def parse_top(text: str, origin: str = "") -> HeapProfile | None:
             if total := _TOP_TOTAL.search(before):
                 if totals.get(column) != _top_bytes(total[1]):
                     flat[column].clear()  # a later profile replaces the earlier one
+                    cumulative[column].clear()
                 totals[column] = _top_bytes(total[1])
             for row in filter(None, map(_TOP_ROW.match, table.splitlines())):
-                flat[column][row[2]] = _top_bytes(row[1])
+                flat[column][row[3]] = _top_bytes(row[1])
+                cumulative[column][row[3]] = _top_bytes(row[2])
         before = table
     if not flat:
         raise ValueError(f"pprof output shows {column}; use -sample_index=inuse_space")
     rows: list[_Row] = []
     for column, sizes in flat.items():
         sizes[""] = max(totals.get(column, 0) - sum(sizes.values()), 0)
+        callers = _callers(sizes, cumulative[column])
         for name, size in sizes.items():
             values = [size * (each == column) for each in _COLUMNS]
-            rows.append(([name] if name else [], values))
+            rows.append(([name, *callers[name]] if name else [], values))
     return HeapProfile(
         origin=origin,
         stacks=_stacks(rows),
@@ -104,6 +109,31 @@ def parse_top(text: str, origin: str = "") -> HeapProfile | None:
         has_allocated="alloc_space" in flat,
         has_callers=False,
     )
+
+
+def _callers(
+    flat: Mapping[str, int], cumulative: Mapping[str, int]
+) -> dict[str, list[str]]:
+    """Return the callers of each row that the cumulative sizes show, nearest first.
+
+    What a function's callees allocated belongs mostly to the largest row if the other
+    rows are too small to supply it, or else to the row of just that size.
+    """
+    callers: dict[str, list[str]] = defaultdict(list)
+    total = sum(flat.values())
+    largest = sorted(flat, key=flat.__getitem__)[-_CALLEES_MAX:]
+    for name in sorted(cumulative, key=cumulative.__getitem__):
+        below = cumulative[name] - flat[name]
+        rows = [each for each in largest if each != name and flat[each]]
+        if below <= 0 or not rows:
+            continue
+        gaps = {each: abs(flat[each] - below) for each in rows}
+        nearest = min(gaps, key=gaps.__getitem__)
+        if 2 * (cumulative[name] + flat[rows[-1]] - total) >= flat[rows[-1]]:
+            callers[rows[-1]].append(name)
+        elif 20 * gaps[nearest] <= below:
+            callers[nearest].append(name)
+    return callers
 
 
 def _top_bytes(text: str) -> int:

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterable, Mapping, Sequence
 
+from miniet.doctor.ledger import Ledger
 from miniet.memory.capture import Capture
 from miniet.memory.compare import compare
 from miniet.memory.components import Component
@@ -13,12 +14,14 @@ from miniet.report.html.page import Page
 from miniet.report.pages import capture_page, growth_page
 
 
-def memory_page(capture: Capture, prediction: Prediction | None = None) -> Page:
+def memory_page(
+    capture: Capture, prediction: Prediction | None = None, ledger: Ledger | None = None
+) -> Page:
     """Return the report of a capture; it has a graph if tracing was on."""
     traced, flames = capture.traced, []
     if traced is not None:
         flames.append(Flame("Allocated since tracing began", traced.lines))
-    return _page(capture_page(capture, prediction), flames)
+    return _page(capture_page(capture, prediction, ledger), flames)
 
 
 def diff_page(

@@ -7,8 +7,9 @@ from pathlib import Path
 import pytest
 
 from miniet.client import ClientError, EtcdClient
-from miniet.evidence import read_capture, set_tracing
-from miniet.memory.accounts import accounts
+from miniet.doctor.ledger import ledger_of
+from miniet.doctor.parts import Part
+from miniet.evidence import Evidence, read_capture, set_tracing
 from miniet.memory.capture import Capture
 from miniet.memory.components import GoComponent
 from miniet.pb import rpc_pb2
@@ -70,11 +71,7 @@ def test_log_is_read_from_its_files(capture: Capture) -> None:
 
 def test_heap_and_process_are_of_one_time(capture: Capture) -> None:
     """What a collection lets go of is not left in the remainder."""
-    rest = accounts(capture)[-1]
-    assert rest.name == "unexplained"
-    # The program's pages, 20 MiB, and the runtime's tables; what it gives back in
-    # the milliseconds between the two readings makes it less.
-    assert rest.bytes < 34 * MIB
+    assert ledger_of(Evidence(capture=capture)).size(Part.UNEXPLAINED) < 8 * MIB
 
 
 def test_profile_books_the_log_to_raft(capture: Capture) -> None:

@@ -112,7 +112,9 @@ def test_unix_socket_after_a_dead_endpoint(etcd, tmp_path):
     assert json.loads(shown)["counts"]["key_count"] == 301
     assert "/registry/" in run("keys", ETCDCTL_ENDPOINTS=endpoints)
     (saved := tmp_path / "shown.json").write_text(shown)
-    assert json.loads(run("memory", saved, "--json")) == json.loads(shown)
+    # A capture lacks the metrics and stacks that refine the ledger.
+    again = json.loads(run("memory", saved, "--json"))
+    assert again | {"ledger": None} == json.loads(shown) | {"ledger": None}
 
 
 def test_separate_wal_directory(etcd):

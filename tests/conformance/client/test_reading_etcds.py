@@ -67,7 +67,9 @@ def test_counts_are_those_of_the_load(etcd: RealEtcd) -> None:
 def test_counts_from_afar_are_near_and_say_what_they_rest_on(etcd: RealEtcd) -> None:
     seen = from_afar(etcd)
     check(seen.counts, rel=0.02)
-    assert seen.estimated["raft_payload_bytes"].startswith("the total size of all puts")
+    assert seen.estimated["raft_payload_bytes"].startswith(
+        "the total size of all writes"
+    )
 
 
 def test_server_without_pages_and_process_still_has_its_status(
@@ -85,11 +87,8 @@ def test_log_after_a_restart_is_what_was_read_back(etcd: RealEtcd) -> None:
     etcd.kill()
     with etcd:
         check(read_capture(etcd.client_url).counts, rel=0.01)
-        # What the start has left as garbage counts until it is collected, so the
-        # figure may be twice too high, and says so; it is a sample, too.
-        seen = from_afar(etcd)
-        assert seen.counts.raft_payload_bytes > 0.75 * LARGE_PUTS * LARGE_BYTES
-        assert "after startup" in seen.estimated["raft_payload_bytes"]
+        # Without the WAL or a heap profile, no counter shows the replayed entries.
+        assert "raft_payload_bytes" in from_afar(etcd).unseen
 
 
 def test_configuration_file_tells_the_flags(tmp_path: Path) -> None:

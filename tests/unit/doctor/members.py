@@ -6,7 +6,16 @@ from tempfile import TemporaryDirectory
 
 import miniet
 from miniet.evidence import collect
-from miniet.evidence.model import Form, HeapProfile, HeapStack, Setting
+from miniet.evidence.model import (
+    Form,
+    HeapProfile,
+    HeapStack,
+    LogDigest,
+    LogEvent,
+    Setting,
+)
+from miniet.report import text
+from miniet.report.doctor_page import doctor_page
 from miniet.units import MIB
 
 MVCC = "etcd_debugging_mvcc_"
@@ -36,6 +45,9 @@ METRICS = {
     "watch_calls": ('grpc_server_started_total{grpc_method="Watch"}', 0),
     "handled": ('grpc_server_handled_total{grpc_code="OK"}', 100),
     "backups": ('grpc_server_started_total{grpc_method="Snapshot"}', 0),
+    "txns": ('grpc_server_started_total{grpc_method="Txn"}', 0),
+    "deletes": ('grpc_server_started_total{grpc_method="DeleteRange"}', 0),
+    "sends": ('etcd_network_snapshot_send_success{To="ab"}', 0),
     "responses": ('grpc_server_msg_sent_total{grpc_method="Watch"}', 10),
     "files": ("process_open_fds", 30),
     "goroutines": ("go_goroutines", 200),
@@ -55,6 +67,7 @@ def scraped(version="3.6.14", *, live=8, freed=0, released=0, db=2, rss=None, **
         series["go_memstats_last_gc_time_seconds"] = STARTED_S + uptime_s
     for peer in range(values.pop("peers", 0)):
         series[f'etcd_network_active_peers{{Remote="{peer}"}}'] = 1
+    more = values.pop("series", {})
     if version:
         series[f'etcd_server_version{{server_version="{version}"}}'] = 1
     assert not values
@@ -77,13 +90,14 @@ def scraped(version="3.6.14", *, live=8, freed=0, released=0, db=2, rss=None, **
         "etcd_server_proposals_committed_total": entries,
         f"{MVCC}current_revision": revision,
     }
+    series |= more
     return read("".join(f"{name} {value}\n" for name, value in series.items()))
 
 
-def read(text):
+def read(content):
     with TemporaryDirectory() as folder:
         path = Path(folder, "evidence.txt")
-        path.write_text(text)
+        path.write_text(content)
         return collect(str(path))
 
 
@@ -92,6 +106,18 @@ def configured(evidence, flags):
     settings = {name: Setting(value, Form.FLAG) for name, value in flags.items()}
     configuration = replace(evidence.configuration, settings=settings)
     return replace(evidence, configuration=configuration)
+
+
+def logged(evidence, *, requests=(), **times):
+    """Add a log with groups of requests, and events at seconds since startup."""
+    events = [LogEvent(kind=kind, time_s=STARTED_S + at) for kind, at in times.items()]
+    return replace(evidence, log=LogDigest(requests=requests, events=events))
+
+
+def page(evidence):
+    """Return the doctor's text report on one line."""
+    written = text.write(doctor_page(evidence.capture, miniet.diagnose(evidence)))
+    return " ".join(written.split())
 
 
 def profiled(evidence, mib, *frames, count=1_000_000):

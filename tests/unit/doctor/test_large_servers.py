@@ -72,7 +72,7 @@ def test_small_responses_do_not_hide_the_largest_in_a_profile():
 def test_a_defragmentation_is_not_blamed_on_pages():
     data = PAGINATING | {"db": 100, "keys": 8000, "puts": 8000, "released": 330}
     assert first(scraped(**data)).kind == "large-ranges"
-    assert "defragmentation" in first(scraped(**data, defrags=1)).evidence[1]
+    assert first(scraped(**data, defrags=1)).kind == "defragmentation"
 
 
 def test_a_profile_of_small_pages_outranks_the_mean_response():

@@ -11,19 +11,12 @@ from miniet.evidence.model import (
     ProcessFacts,
 )
 from miniet.predict.limit import Situation, Term
-from miniet.report import text
-from miniet.report.doctor_page import doctor_page
 from miniet.units import MIB
-from tests.unit.doctor.members import configured, first, scraped
+from tests.unit.doctor.members import configured, first, page, scraped
 
 LARGE_WRITES = {"live": 520, "put_bytes": 500 * MIB}
 HISTORY = {"db": 300, "puts": 300_000, "put_bytes": 230 * MIB}
 CATCH_UP = "snapshot-catchup-entries"
-
-
-def page(evidence):
-    written = text.write(doctor_page(evidence.capture, miniet.diagnose(evidence)))
-    return " ".join(written.split())
 
 
 def test_lower_limit_of_a_cluster_covers_a_snapshot_send():

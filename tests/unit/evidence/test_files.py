@@ -147,7 +147,7 @@ def test_templated_setting_is_unknown_not_default():
 
 def test_pprof_top_keeps_the_omitted_rest():
     assert {s.frames: s.in_use_bytes >> 20 for s in read(texts.TOP).heap.stacks} == {
-        ("mvccpb.(*KeyValue).Unmarshal",): 1024,
+        ("mvccpb.(*KeyValue).Unmarshal", "main.main"): 1024,
         ("bytes.growSlice",): 512,
         (): 512,
     }

@@ -1,0 +1,154 @@
+"""Rules about the container: its limit, past kills, and memory outside the process."""
+
+from collections.abc import Iterator
+
+from miniet.doctor.case import Case
+from miniet.doctor.container import Charge
+from miniet.doctor.finding import Confidence, Finding, Severity, by_hand
+from miniet.doctor.operations import BACKUP
+from miniet.doctor.parts import Part
+from miniet.doctor.thresholds import CACHE_BYTES_MIN, CACHE_RATIO, LIMIT_SHARE
+from miniet.doctor.usage import is_large
+from miniet.units import counted, size
+
+
+def unreclaimable_bytes(case: Case) -> int:
+    """Return the memory that counts towards an OOM kill now."""
+    ledger, facts = case.ledger, case.facts
+    own = ledger.total_bytes - ledger.size(Part.MAPPED_FILE)
+    own += facts.tmpfs_bytes or facts.locked_bytes
+    return max(own, ledger.container.unreclaimable_bytes if ledger.container else 0)
+
+
+def near_limit(case: Case) -> Finding | None:
+    """Find a member that was OOM-killed, or is close to a limit."""
+    ledger, cgroup = case.ledger, case.facts.own_cgroup
+    limit, high = ledger.limit_bytes, cgroup.high_bytes if cgroup else None
+    # The kernel reclaims mapped pages before it kills.
+    peak = max(0, (ledger.peak_bytes or 0) - case.facts.counts.backend_size_bytes)
+    used = max(peak, unreclaimable_bytes(case))
+    if case.facts.was_oom_killed:
+        title = "was OOM-killed"
+    elif limit and used >= LIMIT_SHARE * limit:
+        title = "is close to being OOM-killed"
+    elif high and used >= LIMIT_SHARE * high:
+        title = f"is close to being throttled at memory.high, {size(high)}"
+    else:
+        return None
+    evidence = [f"The memory limit is {size(limit)}."] if limit else []
+    if used:
+        evidence.append(
+            f"The member needs at least {size(used)} of unreclaimable memory."
+        )
+    return Finding(
+        kind="memory-limit",
+        severity=Severity.SOON,
+        title=f"The member {title}",
+        evidence=[*evidence, *_past_kills(case)],
+        steps=[by_hand("Raise the memory limit until the cause is fixed.")],
+        price="",
+    )
+
+
+def page_cache(case: Case) -> Finding | None:
+    """Find a working set that looks alarming only because of the page cache."""
+    ledger, container = case.ledger, case.ledger.container
+    if container is None or not ledger.resident_bytes:
+        return None
+    working_set = container.working_set_bytes
+    cache = container.charges.get(Charge.ACTIVE_CACHE, 0)
+    unmapped = min(cache, working_set - ledger.resident_bytes)
+    is_misleading = working_set >= CACHE_RATIO * ledger.resident_bytes
+    is_misleading |= working_set >= LIMIT_SHARE * (ledger.limit_bytes or float("inf"))
+    if unmapped < CACHE_BYTES_MIN or not is_misleading:
+        return None
+    return Finding(
+        kind=BACKUP.kind,
+        severity=Severity.PASSES,
+        title=BACKUP.title.format(size(cache)),
+        evidence=(
+            f"The working set is {size(working_set)}, but RSS is "
+            f"{size(ledger.resident_bytes)}.",
+            *BACKUP.signs(case.facts),
+            BACKUP.cost,
+            *[_MAY_BE_TMPFS] * (not container.is_measured),
+        ),
+        steps=[by_hand(BACKUP.remedy(case.facts))],
+        price=BACKUP.price,
+        confidence=Confidence.CERTAIN if container.is_measured else Confidence.LIKELY,
+        resident_bytes=unmapped,
+    )
+
+
+_MAY_BE_TMPFS = (
+    "cAdvisor also counts files on tmpfs as cache. They cannot be reclaimed, so check "
+    "that the data directory is on a disk."
+)
+
+
+def pinned_files(case: Case) -> Finding | None:
+    """Find data files that the kernel cannot reclaim."""
+    facts = case.facts
+    held = facts.tmpfs_bytes or facts.locked_bytes
+    # An empty member has two preallocated WAL files, and whoever chose tmpfs knows.
+    if held < 2 * CACHE_BYTES_MIN or not is_large(case, held):
+        return None
+    if facts.tmpfs_bytes:
+        kind, title = "tmpfs", f"The data files on tmpfs take {size(held)} of memory"
+        advice = "Move the data directory to a disk, or include its files in the limit."
+    else:
+        kind, title = (
+            "locked-pages",
+            f"--memory-mlock pins {size(held)} of the database",
+        )
+        advice = "Remove that flag, or include the whole database in the limit."
+    return Finding(
+        kind=kind,
+        title=title,
+        evidence=(
+            "These pages count against the memory limit, and the kernel cannot reclaim "
+            "them before an OOM kill.",
+        ),
+        at_stake_bytes=held,
+        basis="pages that would become reclaimable",
+        steps=[by_hand(advice)],
+        price="",
+        resident_bytes=held,
+    )
+
+
+def cgroup_notes(case: Case) -> Iterator[str]:
+    """Yield what a cgroup shows that is not about this member alone."""
+    cgroup = case.evidence.process.cgroup if case.evidence.process else None
+    if cgroup is None:
+        return
+    if cgroup.limit_bytes and cgroup.is_limit_shared:
+        yield (
+            f"The limit of {size(cgroup.limit_bytes)} belongs to a parent cgroup, so "
+            "other processes use it too."
+        )
+    if cgroup.oom_kill_count and case.facts.own_cgroup is None:
+        yield (
+            f"The kernel has OOM-killed {_processes(cgroup.oom_kill_count)} in a "
+            "cgroup that the member shares with other programs; see the kernel log."
+        )
+
+
+def _past_kills(case: Case) -> Iterator[str]:
+    cgroup, log = case.facts.own_cgroup, case.evidence.log
+    if cgroup and cgroup.oom_kill_count:
+        killed = _processes(cgroup.oom_kill_count)
+        yield f"The kernel has OOM-killed {killed} in its cgroup."
+        if cgroup.peak_bytes:
+            yield f"The cgroup's highest usage was {size(cgroup.peak_bytes)}."
+    kills = [
+        e.value for e in (log.events if log else ()) if e.kind == "oom" and e.value
+    ]
+    if kills:
+        yield f"At the last kill, it had {size(kills[-1])} of anonymous memory."
+    if count := case.evidence.configuration.restart_count:
+        yield f"Its container has restarted {counted(count, 'time')}."
+
+
+def _processes(count: int) -> str:
+    return counted(count, "process", "processes")

@@ -1,0 +1,39 @@
+"""The rule for every row of `OPERATIONS`."""
+
+from dataclasses import replace
+
+from miniet.doctor.case import Case
+from miniet.doctor.finding import Confidence, Finding, Severity, by_hand
+from miniet.doctor.operations import Operation
+from miniet.doctor.parts import Part
+from miniet.doctor.usage import Usage, is_large, is_spike_notable, spike_bytes, usage_of
+from miniet.units import rough_size
+
+
+def operation_finding(operation: Operation, case: Case) -> Finding | None:
+    """Find an operation that holds much memory, or caused the heap's spike."""
+    facts, part = case.facts, operation.part
+    usage, seen = usage_of(case, part), operation.activity(facts).measured_bytes
+    if is_large(case, seen):
+        usage = usage or Usage(seen, seen, Confidence.CERTAIN, "")
+        usage = replace(usage, confidence=Confidence.CERTAIN, candidate=None)
+    if usage is None:
+        if part is Part.RANGES and case.is_running and not case.evidence.metrics:
+            case.require("range_response_bytes_max")
+        return None
+    is_past = not is_large(case, facts.cost_factor * case.ledger.size(part))
+    is_past &= usage.candidate is None
+    if operation.is_routine and is_past and not is_spike_notable(case):
+        return None
+    peak = max(usage.size_bytes, spike_bytes(case, part))
+    peak = min(peak, case.ledger.peak_bytes or peak)
+    finding = replace(usage, size_bytes=peak, basis="peak memory").finding(
+        operation.kind,
+        operation.title.format(rough_size(peak)),
+        evidence=(*operation.signs(facts), operation.cost),
+        steps=[by_hand(operation.remedy(facts))],
+        price=operation.price,
+    )
+    if operation.is_routine and is_past:
+        return replace(finding, severity=Severity.PASSES)
+    return finding

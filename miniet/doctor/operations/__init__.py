@@ -1,0 +1,28 @@
+"""Operations in flight: what they cost, how to recognize them, and their remedies.
+
+Structures such as the key index hold memory at rest. An operation holds it only for a
+moment, but Go's statistics describe the last garbage collection, and freed heap stays
+in RSS for minutes. So the ledger, the search for a spike's cause and the findings all
+read this table before they blame a structure.
+"""
+
+from miniet.doctor.operations.maintenance import BACKUP, DEFRAGMENTATION
+from miniet.doctor.operations.model import Activity, Operation
+from miniet.doctor.operations.replication import SLOW_PEER, SNAPSHOT_SEND
+from miniet.doctor.operations.responses import DELETES, FAN_OUT, RANGES
+
+OPERATIONS = {
+    operation.part: operation
+    for operation in (
+        DELETES,
+        RANGES,
+        FAN_OUT,
+        SNAPSHOT_SEND,
+        SLOW_PEER,
+        DEFRAGMENTATION,
+    )
+}
+"""The operations that use Go's heap, the likelier first if the signs are equal.
+`BACKUP` uses only the page cache."""
+
+__all__ = ["BACKUP", "OPERATIONS", "Activity", "Operation"]

@@ -1,0 +1,146 @@
+"""`Traffic`: what a member's counters show of its requests since startup.
+
+It also has the one estimate of the raft log's size for when the WAL cannot be read.
+Captures and the doctor's ledger both start from it. Heap that nothing explains is never
+assumed to be the log's here; only the ledger weighs that against the other candidates.
+"""
+
+from functools import cached_property
+
+from miniet.evidence.metrics import MetricSample
+from miniet.memory.counts import Counts
+from miniet.releases import Release
+
+PUT_TOTAL = ("etcd_mvcc_put_total", "etcd_debugging_mvcc_put_total")
+DELETE_TOTAL = ("etcd_mvcc_delete_total", "etcd_debugging_mvcc_delete_total")
+"""Names of each metric: today's name, then the name in 3.3."""
+ALLOCATION_FACTOR = 1.07
+"""Mean rounding of an allocation to Go's size classes."""
+FROM_WAL = "the WAL"
+"""How the basis begins if the sizes were read, and only the first index is not."""
+_PAGE_BYTES = 8192
+"""The most that Go rounds an allocation up by."""
+_V2_OWN_WRITES = 200
+"""etcd itself writes a few v2 keys for each member and restart."""
+
+
+class Traffic:
+    """Totals since a member's last startup. A missing metric counts as 0."""
+
+    def __init__(
+        self,
+        sample: MetricSample,
+        counts: Counts,
+        release: Release,
+        *,
+        is_miniet: bool = False,
+    ) -> None:
+        self.sample = sample
+        self.counts = counts
+        self.release = release
+        self.is_miniet = is_miniet
+
+    def total(self, *names: str, **labels: str) -> int:
+        """Return a metric, or 0 if it is missing."""
+        return int(self.sample.get(*names, **labels) or 0)
+
+    def calls(self, method: str) -> int:
+        """Return how often clients called a gRPC method of this member."""
+        return self.total("grpc_server_started_total", grpc_method=method)
+
+    def open_calls(self, method: str) -> int:
+        """Return how many calls of a gRPC method are in progress; 0 if unknown."""
+        done = self.sample.get("grpc_server_handled_total", grpc_method=method)
+        return 0 if done is None else max(0, self.calls(method) - int(done))
+
+    @cached_property
+    def write_count(self) -> int:
+        """Puts and deletes."""
+        return self.counts.put_total + self.total(*DELETE_TOTAL)
+
+    @property
+    def is_restarted(self) -> bool:
+        """Whether the process started on existing data."""
+        return self.write_count < 0.99 * (self.counts.current_revision - 1)
+
+    @cached_property
+    def written_bytes(self) -> int:
+        """Size of all raft entries; old releases only give an upper bound."""
+        logged = self.total("etcd_disk_wal_write_bytes_total")
+        received = max(
+            self.total("etcd_network_client_grpc_received_bytes_total"),
+            self.total("etcd_network_peer_received_bytes_total"),
+        )
+        if self.release.counts_wal_bytes_twice and not self.is_miniet:
+            logged = min(logged, max(logged // 2, received))
+        return max(logged, self.counts.put_bytes_total) or received
+
+    @property
+    def lease_grants(self) -> int:
+        """Leases granted."""
+        return self.total("etcd_debugging_lease_granted_total")
+
+    @cached_property
+    def login_count(self) -> int:
+        """Logins; every member applies those of the whole cluster."""
+        name = "etcd_server_apply_duration_seconds_count"
+        return max(self.calls("Authenticate"), self.total(name, op="Authenticate"))
+
+    @cached_property
+    def v2_write_count(self) -> int:
+        """Writes of clients to the v2 store."""
+        count = self.total("etcd_debugging_store_writes_total")
+        return count if count > _V2_OWN_WRITES and self.release.writes_v2_facts else 0
+
+    @cached_property
+    def applied_count(self) -> int:
+        """The approximate number of raft entries applied."""
+        if not self.is_restarted:
+            return self.counts.raft_last_index
+        leases = self.lease_grants + self.total("etcd_debugging_lease_revoked_total")
+        others = leases + self.login_count + self.v2_write_count
+        return min(self.counts.raft_last_index, self.write_count + others)
+
+    @property
+    def mean_entry_bytes(self) -> int:
+        """Mean size of a raft entry."""
+        return self.written_bytes // max(1, self.applied_count)
+
+    def log_payload_bytes(self, entry_count: int) -> int:
+        """Estimate the data of the newest entries, without those read at startup."""
+        applied = max(1, entry_count, self.applied_count)
+        return self.written_bytes * entry_count // applied
+
+    def log_heap_bytes(self, payload_bytes: int, entry_count: int) -> int:
+        """Return the heap that a raft log with this much data takes."""
+        rounding = (ALLOCATION_FACTOR - 1) * payload_bytes
+        rounding = min(rounding, _PAGE_BYTES * entry_count)
+        return round(payload_bytes + rounding) + self._slot_bytes(entry_count)
+
+    def payload_of_heap(self, heap_bytes: int, entry_count: int) -> int:
+        """Reverse `log_heap_bytes`."""
+        data = max(0, heap_bytes - self._slot_bytes(entry_count))
+        return round(max(data / ALLOCATION_FACTOR, data - _PAGE_BYTES * entry_count))
+
+    def _slot_bytes(self, entry_count: int) -> int:
+        release = self.release
+        return entry_count * (release.entry_slot_bytes + release.entry_object_bytes)
+
+
+def estimate_payload(
+    traffic: Traffic, profiled_bytes: int | None
+) -> tuple[int, str] | None:
+    """Return the size of the raft log's data and the basis; None if it is unknown.
+
+    Args:
+        profiled_bytes: the raft log's heap according to a profile.
+    """
+    count = traffic.counts.raft_entry_count
+    by_mean = traffic.log_payload_bytes(count)
+    if by_mean and not traffic.is_restarted and count >= traffic.applied_count - 1:
+        return by_mean, "the total size of all writes"
+    if profiled_bytes is not None:
+        return traffic.payload_of_heap(profiled_bytes, count), "the heap profile"
+    if by_mean and 2 * traffic.applied_count > count:
+        return by_mean, "the mean size of writes"
+    return None

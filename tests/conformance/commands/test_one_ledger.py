@@ -1,0 +1,78 @@
+"""Every command shows the same parts, remainder and flags for the same evidence."""
+
+import json
+import re
+from urllib.request import urlopen
+
+import pytest
+from click.testing import CliRunner
+
+import miniet
+from miniet.cli.group import main
+from miniet.client import EtcdClient
+from miniet.evidence import collect
+from miniet.evidence.traffic import ALLOCATION_FACTOR
+from miniet.view.form import submit
+from miniet.view.monitor import Monitor
+from tests.support.binaries import find_binary
+from tests.support.real_etcd import RealEtcd
+
+ETCD = find_binary("etcd", "3.6")
+pytestmark = [pytest.mark.etcd, pytest.mark.skipif(not ETCD, reason="no etcd 3.6")]
+
+
+@pytest.fixture(scope="module")
+def saved(tmp_path_factory):
+    """A scrape and a heap profile of a member with a raft log of 70 MB."""
+    folder = tmp_path_factory.mktemp("one-ledger")
+    flags = ("--enable-pprof", "--unsafe-no-fsync")
+    with RealEtcd(folder / "data", *flags, binary=ETCD) as etcd:
+        with EtcdClient(etcd.client_url) as client:
+            client.put_all(((b"k", bytes(100_000)) for _ in range(700)), in_flight=4)
+        for name in ("debug/pprof/heap?gc=1", "debug/pprof/heap?gc=1", "metrics"):
+            kinds = ["profiled"] if "heap" in name else ["profiled", "scraped"]
+            with urlopen(f"{etcd.client_url}/{name}") as response:
+                content = response.read()
+            for kind in kinds:
+                (folder / kind).mkdir(exist_ok=True)
+                (folder / kind / name[:5]).write_bytes(content)
+    return folder
+
+
+def run(*words):
+    result = CliRunner().invoke(main, list(map(str, words)))
+    assert result.exit_code in (0, 1), result.output
+    return result.stdout
+
+
+def sizes(ledger):
+    return {entry["part"]: entry["size_bytes"] for entry in ledger["entries"]}
+
+
+@pytest.mark.parametrize("kind", ["profiled", "scraped"])
+def test_commands_show_the_same_parts(saved, kind):
+    doctor = sizes(json.loads(run("doctor", saved / kind, "--json"))["ledger"])
+    memory = json.loads(run("memory", saved / kind, "--json"))
+    evidence = collect(saved / kind)
+    [viewed] = Monitor([evidence], lambda _: [], miniet.diagnose).latest.members
+    what_if = submit(evidence, {})["measured"]["parts"]
+    assert doctor["raft-log"] > 50_000_000
+    assert sizes(memory["ledger"]) == doctor
+    assert sizes(viewed.diagnosis.to_json()["ledger"]) == doctor
+    assert {part: row[0] for part, row in what_if.items()} == doctor
+    payload = memory["counts"]["raft_payload_bytes"]
+    assert ALLOCATION_FACTOR * payload == pytest.approx(doctor["raft-log"], rel=0.01)
+
+
+@pytest.mark.parametrize("kind", ["profiled", "scraped"])
+def test_commands_advise_the_same_flags_and_limit(saved, kind):
+    pages = [
+        run("doctor", saved / kind),
+        run("predict", "--data", saved / kind, "--limit"),
+    ]
+    doctor, predict = (
+        set(re.findall(r"--snapshot-[a-z-]+=\d+|limit of \d+ MiB", " ".join(p.split())))
+        for p in pages
+    )
+    assert len(doctor) == 3
+    assert predict == doctor

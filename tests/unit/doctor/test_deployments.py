@@ -1,0 +1,81 @@
+"""Advice names the setting that the deployment really has."""
+
+import json
+
+import pytest
+import yaml
+
+import miniet
+from miniet.doctor.setting_forms import setting_steps
+from miniet.evidence import collect
+from miniet.evidence.deployment import of_process
+from miniet.evidence.model import Configuration
+from miniet.units import MIB
+from tests.unit.doctor.members import STARTED_S, scraped
+
+LARGE_WRITES = {"live": 320, "db": 300, "keys": 5, "put_bytes": 300 * MIB}
+
+
+def findings(folder, command=("etcd",), **metadata):
+    container = {"name": "etcd", "command": command}
+    pod = {"kind": "Pod", "metadata": metadata, "spec": {"containers": [container]}}
+    (folder / "pod.json").write_text(json.dumps(pod))
+    scraped("3.5.33", **LARGE_WRITES).save(folder / "member.json")
+    return {each.kind: each for each in miniet.diagnose(folder).findings}
+
+
+@pytest.mark.parametrize(
+    "metadata",
+    [
+        {"labels": {"tier": "control-plane"}},
+        {"namespace": "openshift-etcd"},
+        {"namespace": "shoot--garden--aws"},
+        {"labels": {"k8s-app": "etcd-manager-main"}},
+    ],
+)
+def test_kubernetes_own_pod_is_not_advised_auto_compaction(metadata, tmp_path):
+    assert "auto-compaction" not in findings(tmp_path, **metadata)["history"].price
+
+
+def test_application_pod_is_advised_auto_compaction(tmp_path):
+    found = findings(tmp_path, namespace="milvus", labels={"k8s-app": "etcd"})
+    assert "auto-compaction" in found["history"].price
+
+
+@pytest.mark.parametrize(
+    ("job", "is_kubernetes"), [("kube-etcd", True), ("etcd", False)]
+)
+def test_prometheus_job_shows_kubernetes(job, is_kubernetes, tmp_path):
+    rows = [
+        {"metric": {"__name__": name, "job": job}, "values": [[STARTED_S, "1"]]}
+        for name in ("process_resident_memory_bytes", "etcd_server_has_leader")
+    ]
+    file = tmp_path / "range.json"
+    file.write_text(json.dumps({"data": {"resultType": "matrix", "result": rows}}))
+    assert bool(collect(file).context.kubernetes) == is_kubernetes
+
+
+@pytest.mark.parametrize("name", ["rke2", "k3s"])
+def test_rancher_settings_go_to_etcd_arg(name, tmp_path):
+    command = ["etcd", f"--config-file=/var/lib/rancher/{name}/server/db/etcd/config"]
+    step = findings(tmp_path, command)["raft-log"].steps[0]
+    assert f"/etc/rancher/{name}/config.yaml" in step.place
+    assert yaml.safe_load(step.text) == {
+        "etcd-arg": ["snapshot-count=100", "experimental-snapshot-catch-up-entries=50"]
+    }
+
+
+@pytest.mark.parametrize("namespace", ["openshift-etcd", "shoot--garden--aws"])
+def test_distribution_without_a_setting_gets_no_flag(namespace, tmp_path):
+    finding = findings(tmp_path, namespace=namespace)["raft-log"]
+    assert not finding.command
+    assert "has no known setting" in finding.price
+    assert miniet.diagnose(tmp_path).limits[0].go_limit_bytes is None
+
+
+def test_talos_settings_go_to_its_machine_configuration():
+    context = of_process(["/podruntime/etcd"], "")
+    [step] = setting_steps(Configuration(), {"snapshot-count": 100}, context)
+    assert yaml.safe_load(step.text) == {
+        "cluster": {"etcd": {"extraArgs": {"snapshot-count": "100"}}}
+    }
