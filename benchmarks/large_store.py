@@ -191,17 +191,22 @@ class Session:
 
 
 def run_target(
-    target: str, keys: int, rows: Sequence[str], *, shuffle: bool
+    target: str,
+    directory: Path,
+    keys: int,
+    rows: Sequence[str],
+    *,
+    shuffle: bool,
+    on_row: Callable[[str], None] = lambda _: None,
 ) -> dict[str, Sample]:
     """Run one round of the rows on a new server."""
     samples = {}
-    with tempfile.TemporaryDirectory(prefix="miniet-") as parent, ExitStack() as stack:
-        directory = Path(parent, "data")
+    with ExitStack() as stack:
         session = Session(stack, target, directory)
         fill(session.client, keys, shuffle=shuffle)
         session.start_probe()
         for row in rows:
-            print(f" {row}", end="", file=sys.stderr, flush=True)
+            on_row(row)
             client, operation = session.client, ROWS[row]
             if operation is None:
                 stack.close()
@@ -212,8 +217,11 @@ def run_target(
             revision = client.range(range_end=b"").header.revision
             with _writes(client, keys) if "writes" in row else nullcontext():
                 samples[row] = session.measure(partial(operation, client, revision))
-    print(file=sys.stderr)
     return samples
+
+
+def _show_progress(row: str) -> None:
+    print(f" {row}", end="", file=sys.stderr, flush=True)
 
 
 def show(keys: int, rows: Sequence[str], rounds: list[Round]) -> None:
@@ -265,8 +273,16 @@ def main() -> None:
             rounds.append({})
             for target in targets[::-1] if number % 2 else targets:
                 print(f"{keys:,} keys, {target}:", end="", file=sys.stderr, flush=True)
-                samples = run_target(target, keys, rows, shuffle=options.shuffle)
-                rounds[-1][target] = samples
+                with tempfile.TemporaryDirectory(prefix="miniet-") as parent:
+                    rounds[-1][target] = run_target(
+                        target,
+                        Path(parent, "data"),
+                        keys,
+                        rows,
+                        shuffle=options.shuffle,
+                        on_row=_show_progress,
+                    )
+                print(file=sys.stderr)
         show(keys, rows, rounds)
     if options.output:
         document = {"miniet": build_name(), "shuffle": options.shuffle, "keys": results}

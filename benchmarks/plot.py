@@ -55,6 +55,11 @@ BARS = (
     Bar("range of 1,000 keys", "ranges", "thousand_keys_per_s", 1.5),
     Bar("lease keep-alive", "keep_alives", "keep_alive_per_s"),
     Bar("events to 1,000 watchers", "watch_fanout", "events_per_s", 1.0),
+    Bar("put with 100 watchers", "watched_puts", "own_streams_per_s", 3.0),
+    Bar("10,000 watchers resume: CPU", "watch_resume", "resume_server_cpu_ms", 1.5),
+    Bar("Kubernetes' update txn", "updates", "update_per_s", 1.5),
+    Bar("keys-only list of 500,000 keys", "bulk", "keys_only_ms", 1.2),
+    Bar("restart with 500,000 keys", "bulk", "restart_ms", 1.2),
 )
 
 

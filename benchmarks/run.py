@@ -1,10 +1,10 @@
 """Runs the benchmarks; see README.md beside this file.
 
-    python benchmarks/run.py [--rounds N] [--output FILE] [name ...]
+    python benchmarks/run.py [--rounds N] [--targets A,B] [--output FILE] [name ...]
 
-Rounds of all targets of a workload alternate, so that what the machine does
-meanwhile meets them alike, and a ratio is that of two neighbours in time. The first
-round of each is not counted.
+Each round runs all targets of a workload, and their order rotates from round to round.
+A ratio compares a target with the best etcd of the same round. A warm-up round comes
+first, and is not counted.
 """
 
 import argparse
@@ -18,13 +18,13 @@ import statistics
 import subprocess
 import sys
 import tempfile
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from importlib import metadata
 from pathlib import Path
 from typing import Any, Protocol, cast
 
 import plot
-from workloads.servers import ETCD_3_6
+from workloads.servers import is_installed
 
 from miniet.compiled import is_compiled
 
@@ -37,9 +37,13 @@ WORKLOADS = {
     "gateway": 5,
     "ranges": 7,
     "txns": 5,
+    "updates": 4,
     "keep_alives": 5,
     "stored_keys": 3,
     "watch_fanout": 5,
+    "watched_puts": 4,
+    "watch_resume": 4,
+    "bulk": 4,
     "grpc_puts": 5,
     "start": 5,
     "imports": 15,
@@ -60,7 +64,7 @@ _HEADS = "median       min       max"
 
 Figures = dict[str, dict[str, Any]]
 """For each name with its unit: min, median and max over the rounds; under `of_etcd`
-those of the ratios to what etcd had in the same round."""
+those of the ratios to the best etcd of the same round."""
 
 
 class Workload(Protocol):
@@ -75,6 +79,8 @@ def main() -> None:
     parser = argparse.ArgumentParser(description="Run the benchmarks.")
     parser.add_argument("names", nargs="*", metavar="name", help=", ".join(WORKLOADS))
     parser.add_argument("--rounds", type=int, help="instead of each one's own")
+    parser.add_argument("--targets", help="only these, for example miniet,etcd_3_7")
+    parser.add_argument("--no-warm-up", action="store_true", help="count every round")
     parser.add_argument("--output", type=Path, default=RESULTS / "latest.json")
     arguments = parser.parse_args()
     unknown = set(arguments.names) - set(WORKLOADS)
@@ -94,7 +100,9 @@ def main() -> None:
             print(f"\n{name}: skipped, no {' and no '.join(missing)} on PATH")
             continue
         rounds[name] = arguments.rounds or WORKLOADS[name]
-        results[name] = _run(name, workload, rounds[name])
+        targets = _targets(name, workload, arguments.targets)
+        numbers = range(1 if arguments.no_warm_up else 0, rounds[name] + 1)
+        results[name] = _run(name, workload, targets, numbers)
         _show(results[name])
     document = {"machine": machine, "rounds": rounds, "results": results}
     arguments.output.parent.mkdir(parents=True, exist_ok=True)
@@ -111,30 +119,49 @@ def _plot(results: dict[str, dict[str, Figures]], path: Path) -> None:
         print("no plot: matplotlib is not installed")
 
 
-def _run(name: str, workload: Workload, rounds: int) -> dict[str, Figures]:
-    targets = list(workload.TARGETS)
-    if "miniet_interpreted" in targets and not is_compiled():
-        targets.remove("miniet_interpreted")
-    if "etcd_3_6" in targets and not ETCD_3_6.exists():
-        targets.remove("etcd_3_6")
-        print(f"\n{name}: no etcd 3.6, which tests/conformance/api/install_etcd builds")
-    if "etcd" in targets and not shutil.which("etcd"):
-        targets.remove("etcd")
-        print(f"\n{name}: no etcd on PATH, so no comparison")
+def _is_etcd(target: str) -> bool:
+    return target.startswith("etcd")
+
+
+def _targets(name: str, workload: Workload, selected: str | None) -> list[str]:
+    targets = []
+    for target in workload.TARGETS:
+        if selected and target not in selected.split(","):
+            continue
+        if not is_installed(target):
+            print(f"\n{name}: no {target}; see tests/conformance/api/install_etcd")
+        elif target != "miniet_interpreted" or is_compiled():
+            targets.append(target)
+    return targets
+
+
+def _run(
+    name: str, workload: Workload, targets: list[str], numbers: range
+) -> dict[str, Figures]:
     measured: dict[str, list[dict[str, float]]] = {target: [] for target in targets}
-    for number in range(rounds + 1):
-        for target in targets if number % 2 else reversed(targets):
-            _progress(f"{name}: {target}, round {number} of {rounds}")
+    for number in numbers:
+        for position in range(len(targets)):
+            target = targets[(number + position) % len(targets)]
+            _progress(f"{name}: {target}, round {number} of {numbers[-1]}")
             with tempfile.TemporaryDirectory(prefix="miniet-bench-") as directory:
                 figures = workload.measure(target, Path(directory) / "data")
             if number:
                 measured[target].append(figures)
     _progress("")
     print(f"\n{name}")
-    etcd = measured.get("etcd")
+    etcds = [measured[target] for target in targets if _is_etcd(target)]
+    best = [_best(figures) for figures in zip(*etcds, strict=True)]
     return {
-        target: _summary(rounds, None if target == "etcd" else etcd)
+        target: _summary(rounds, None if _is_etcd(target) else best)
         for target, rounds in measured.items()
+    }
+
+
+def _best(etcds: Sequence[dict[str, float]]) -> dict[str, float]:
+    """Return the highest of each rate, and the lowest of each other figure."""
+    return {
+        name: (max if name.endswith("_per_s") else min)(each[name] for each in etcds)
+        for name in etcds[0]
     }
 
 
@@ -162,7 +189,7 @@ def _spread(values: list[float]) -> dict[str, Any]:
 def _show(results: dict[str, Figures]) -> None:
     for target, figures in results.items():
         print(f"{target:31}{_HEADS:>30}", end="")
-        print("" if target == "etcd" else "   of etcd's, same round")
+        print("" if _is_etcd(target) else "   of the best etcd's")
         for name, spread in figures.items():
             line = f"  {name:29}"
             for key in ("median", "min", "max"):

@@ -4,11 +4,11 @@ from pathlib import Path
 
 from workloads.h2load import Load, write
 from workloads.puts import PUT
-from workloads.servers import first_put, running_members
+from workloads.servers import CURRENT_TARGETS, Running, first_put, running_members
 
 from miniet.client import EtcdClient
 
-TARGETS = ("miniet", "miniet_interpreted", "etcd")
+TARGETS = CURRENT_TARGETS
 NEEDS = ("h2load",)
 
 LOAD = Load(method="KV/Put", request=PUT, connections=10, streams=10, calls=10_000)
@@ -23,15 +23,18 @@ def measure(target: str, directory: Path) -> dict[str, float]:
     with running_members(target, directory, 3) as members:
         for member in members:
             first_put(member.endpoint)
-        with EtcdClient(members[0].endpoint) as client:
-            leader_id = client.status().leader
         for member in members:
-            with EtcdClient(member.endpoint) as client:
-                is_leader = client.status().header.member_id == leader_id
-            name = f"{'leader' if is_leader else 'follower'}_put_10x10"
+            name = f"{'leader' if is_leader(member) else 'follower'}_put_10x10"
             if f"{name}_per_s" not in figures:
                 cpu_s = sum(each.cpu_s() for each in members)
                 figures |= write(member, name, LOAD)
                 cpu_s = sum(each.cpu_s() for each in members) - cpu_s
                 figures[f"{name}_cluster_cpu_us"] = cpu_s / LOAD.calls * 1e6
     return figures
+
+
+def is_leader(member: Running) -> bool:
+    """Return whether a member leads its cluster."""
+    with EtcdClient(member.endpoint) as client:
+        status = client.status()
+    return status.header.member_id == status.leader

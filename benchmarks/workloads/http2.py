@@ -84,7 +84,11 @@ class Connection:
         self._send(FrameType.PING, 0, 0, bytes(8))
 
     def receive(self) -> bytes:
-        """Wait for something, and return the DATA in it.
+        """Run `receive_frames`, and join the DATA of all streams."""
+        return b"".join([data for _, data in self.receive_frames()])
+
+    def receive_frames(self) -> list[tuple[int, bytes]]:
+        """Wait for something, and return its DATA frames with their streams.
 
         Raises:
             ConnectionError: the server has hung up, or reset a stream.
@@ -95,18 +99,18 @@ class Connection:
         pending = self._incomplete + received
         at, found = 0, []
         while len(pending) - at >= frames.HEADER_BYTES:
-            high, low, kind, flags, _ = frames.read_header(pending, at)
+            high, low, kind, flags, stream = frames.read_header(pending, at)
             begin = at + frames.HEADER_BYTES
             end = begin + (high << 8 | low)
             if len(pending) < end:
                 break
             at = end
             if kind == FrameType.DATA:
-                found.append(pending[begin:at])
+                found.append((stream, pending[begin:at]))
             else:
                 self._take(kind, flags, pending[begin:at])
         self._incomplete = pending[at:]
-        return b"".join(found)
+        return found
 
     def _take(self, kind: int, flags: int, payload: bytes) -> None:
         if kind == FrameType.HEADERS:

@@ -3,11 +3,11 @@
 from pathlib import Path
 
 from workloads.h2load import Load, write
-from workloads.servers import first_put, running
+from workloads.servers import CURRENT_TARGETS, first_put, running
 
 from miniet.pb import rpc_pb2
 
-TARGETS = ("miniet", "miniet_interpreted", "etcd")
+TARGETS = CURRENT_TARGETS
 NEEDS = ("h2load",)
 
 PUT = rpc_pb2.PutRequest(key=b"key", value=bytes(256))

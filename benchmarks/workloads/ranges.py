@@ -10,12 +10,12 @@ import time
 from pathlib import Path
 
 from workloads.h2load import Load, framed, read
-from workloads.servers import fill, first_put, key, running
+from workloads.servers import CURRENT_TARGETS, fill, first_put, key, running
 
 from miniet.client import EtcdClient
 from miniet.pb import rpc_pb2
 
-TARGETS = ("miniet", "miniet_interpreted", "etcd")
+TARGETS = CURRENT_TARGETS
 NEEDS = ("h2load",)
 
 KEYS = 10_000

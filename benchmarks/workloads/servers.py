@@ -29,6 +29,9 @@ VALUE_BYTES = 256
 ETCD_3_6 = Path.home() / ".cache/miniet/etcd/3.6.14/etcd"
 ETCD_3_7 = Path.home() / ".cache/miniet/etcd/3.7.1/etcd"
 
+CURRENT_TARGETS = ("miniet", "miniet_interpreted", "etcd_3_6", "etcd_3_7")
+"""Both builds, and the current etcd releases."""
+
 # What is installed, compiled if it is, not what lies in the present directory.
 _MINIET = [sys.executable, "-P", "-m", "miniet", "serve"]
 _INTERPRETED = ["env", f"{INTERPRETED_VARIABLE}=1", *_MINIET]
@@ -67,6 +70,11 @@ class Running:
         """Return the processor time that the process has used, system time too."""
         fields = Path(f"/proc/{self.pid}/stat").read_text().rpartition(")")[2].split()
         return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+
+
+def is_installed(target: str) -> bool:
+    """Return whether the program of a target exists."""
+    return shutil.which(_PROGRAMS[target][0]) is not None
 
 
 @contextmanager

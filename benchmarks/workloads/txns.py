@@ -4,12 +4,12 @@ from pathlib import Path
 
 from workloads.h2load import Load, write
 from workloads.puts import PUT
-from workloads.servers import first_put, running
+from workloads.servers import CURRENT_TARGETS, first_put, running
 
 from miniet.client import EtcdClient
 from miniet.pb import rpc_pb2
 
-TARGETS = ("miniet", "miniet_interpreted", "etcd")
+TARGETS = CURRENT_TARGETS
 NEEDS = ("h2load",)
 
 TXN = rpc_pb2.TxnRequest(

@@ -8,21 +8,20 @@ from typing import Any
 from google.protobuf.message import Message
 from workloads.h2load import Load, write
 from workloads.puts import PUT
-from workloads.servers import first_put, running
+from workloads.servers import CURRENT_TARGETS, first_put, running
 
 from miniet.client import Credentials, EtcdClient
 from miniet.pb import auth_pb2, rpc_pb2
 
-TARGETS = ("miniet", "miniet_interpreted", "etcd")
+TARGETS = CURRENT_TARGETS
 NEEDS = ("h2load",)
 
 LOAD = Load(method="KV/Put", request=PUT, connections=10, streams=10, calls=10_000)
 ORDER = ("off", "on", "on", "off")
 """So that both come equally early: a key with more revisions takes longer."""
 
-_ROOT = Credentials(user="root", password="root")
+ROOT = Credentials(user="root", password="root")
 _LOGIN = rpc_pb2.AuthenticateRequest(name="writer", password="writer")
-_KEY = auth_pb2.Permission(permType=auth_pb2.Permission.WRITE, key=PUT.key)
 
 
 def measure(target: str, directory: Path) -> dict[str, float]:
@@ -30,16 +29,14 @@ def measure(target: str, directory: Path) -> dict[str, float]:
     found: dict[str, list[dict[str, float]]] = {"off": [], "on": []}
     with running(target, directory) as server, EtcdClient(server.endpoint) as client:
         first_put(server.endpoint)
-        _add_users(client)
+        add_users(client, PUT.key)
         for name in ORDER:
             if name == "off":
                 found[name].append(write(server, "put", LOAD))
                 continue
-            _call(client, rpc_pb2.AuthEnableRequest())
-            token = _call(client, _LOGIN).token
-            load = replace(LOAD, token=token)
-            found[name].append(write(server, "put", load, _ROOT))
-            with EtcdClient(server.endpoint, credentials=_ROOT) as root:
+            load = replace(LOAD, token=enable_auth(client))
+            found[name].append(write(server, "put", load, ROOT))
+            with EtcdClient(server.endpoint, credentials=ROOT) as root:
                 _call(root, rpc_pb2.AuthDisableRequest())
     means = {
         name: {figure: fmean(each[figure] for each in rounds) for figure in rounds[0]}
@@ -55,13 +52,20 @@ def measure(target: str, directory: Path) -> dict[str, float]:
     return figures
 
 
-def _add_users(client: EtcdClient) -> None:
-    """Add `root`, and a user who may write the key of the load and nothing else."""
+def enable_auth(client: EtcdClient) -> str:
+    """Enable authentication, and return a token of the user from `add_users`."""
+    _call(client, rpc_pb2.AuthEnableRequest())
+    return _call(client, _LOGIN).token
+
+
+def add_users(client: EtcdClient, key: bytes) -> None:
+    """Add `root`, and a user who may read and write only `key`."""
+    permission = auth_pb2.Permission(permType="READWRITE", key=key)
     for request in (
         rpc_pb2.AuthUserAddRequest(name="root", password="root"),
         rpc_pb2.AuthUserAddRequest(name="writer", password="writer"),
         rpc_pb2.AuthRoleAddRequest(name="writers"),
-        rpc_pb2.AuthRoleGrantPermissionRequest(name="writers", perm=_KEY),
+        rpc_pb2.AuthRoleGrantPermissionRequest(name="writers", perm=permission),
         rpc_pb2.AuthUserGrantRoleRequest(user="writer", role="writers"),
         rpc_pb2.AuthUserGrantRoleRequest(user="root", role="root"),
     ):

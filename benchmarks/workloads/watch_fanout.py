@@ -9,24 +9,24 @@ in their values, so that the clients decode none.
 import statistics
 import time
 from collections.abc import Iterator
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import closing, contextmanager
 from pathlib import Path
 from selectors import EVENT_READ, DefaultSelector
 
-from workloads.http2 import Connection, wait_messages
-from workloads.servers import first_put, running
+from workloads.http2 import Connection
+from workloads.servers import CURRENT_TARGETS, first_put, running
+from workloads.watchers import VALUE, Watchers, watching
 
 from miniet.pb import rpc_pb2
 
-TARGETS = ("miniet", "miniet_interpreted", "etcd")
+TARGETS = CURRENT_TARGETS
 
 STREAMS = 10
 WATCHERS_PER_STREAM = 100
 WATCHERS = STREAMS * WATCHERS_PER_STREAM
 PUTS_ALONE = 30
 PUTS = 200
-MARK = b"<the mark in a value>"
-PUT = rpc_pb2.PutRequest(key=b"key", value=MARK + bytes(256 - len(MARK)))
+PUT = rpc_pb2.PutRequest(key=b"key", value=VALUE)
 
 
 def measure(target: str, directory: Path) -> dict[str, float]:
@@ -52,12 +52,12 @@ def measure(target: str, directory: Path) -> dict[str, float]:
 class _Watched:
     """A client that puts, and the streams that must hear of it."""
 
-    def __init__(self, putting: Connection, watching: list[Connection]) -> None:
+    def __init__(self, putting: Connection, watchers: Watchers) -> None:
         self._putting = putting
         self._selector = DefaultSelector()
         self._selector.register(putting, EVENT_READ)
-        self._tails = dict.fromkeys(watching, b"")
-        for connection in watching:
+        self._watchers = watchers
+        for connection in watchers.connections:
             self._selector.register(connection, EVENT_READ)
 
     def put_all(self, count: int) -> float:
@@ -70,7 +70,7 @@ class _Watched:
             for ready, _ in self._selector.select():
                 connection = ready.fileobj
                 if connection is not self._putting:
-                    missing -= self._events(connection)
+                    missing -= self._watchers.receive(connection)
                     continue
                 answered = connection.ended_count
                 connection.receive()
@@ -81,26 +81,13 @@ class _Watched:
     def _put(self) -> None:
         self._putting.send(self._putting.open("KV/Put"), PUT, end=True)
 
-    def _events(self, connection: Connection) -> int:
-        """Return how many events have come; a mark may come in two parts."""
-        data = self._tails[connection] + connection.receive()
-        self._tails[connection] = data[-(len(MARK) - 1) :]
-        return data.count(MARK)
-
 
 @contextmanager
 def _watched(endpoint: str) -> Iterator[_Watched]:
-    with ExitStack() as held:
-        putting, *watching = (
-            held.enter_context(closing(Connection(endpoint)))
-            for _ in range(STREAMS + 1)
-        )
-        create = rpc_pb2.WatchRequest(
-            create_request=rpc_pb2.WatchCreateRequest(key=PUT.key)
-        )
-        for connection in watching:
-            stream = connection.open("Watch/Watch")
-            connection.send(stream, *[create] * WATCHERS_PER_STREAM)
-        for connection in watching:
-            wait_messages(connection, WATCHERS_PER_STREAM)
-        yield _Watched(putting, watching)
+    with (
+        closing(Connection(endpoint)) as putting,
+        watching(endpoint, STREAMS, 1) as watchers,
+    ):
+        watchers.create([rpc_pb2.WatchCreateRequest(key=PUT.key)] * WATCHERS)
+        watchers.wait_created(WATCHERS)
+        yield _Watched(putting, watchers)

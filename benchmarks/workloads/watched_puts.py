@@ -1,0 +1,45 @@
+"""Durable puts of 256 bytes to a key with 100 watchers on 10 connections.
+
+The watchers have a stream each, or share one per connection. The time runs until the
+last watcher has the last event.
+"""
+
+import time
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+from workloads.h2load import Load, write
+from workloads.servers import CURRENT_TARGETS, first_put, running
+from workloads.watchers import VALUE, watching
+
+from miniet.pb import rpc_pb2
+
+TARGETS = CURRENT_TARGETS
+NEEDS = ("h2load",)
+
+CONNECTIONS, WATCHERS, PUTS = 10, 100, 10_000
+STREAMS = {"own_streams": 10, "shared_streams": 1}
+"""Streams on each connection."""
+
+
+def measure(target: str, directory: Path) -> dict[str, float]:
+    """Return the figures of one round."""
+    figures = {}
+    with running(target, directory) as server, ThreadPoolExecutor(1) as pool:
+        first_put(server.endpoint)
+        for name, streams in STREAMS.items():
+            put = rpc_pb2.PutRequest(key=name.encode(), value=VALUE)
+            load = Load(
+                method="KV/Put", request=put, connections=10, streams=10, calls=PUTS
+            )
+            with watching(server.endpoint, CONNECTIONS, streams) as watchers:
+                watchers.create([rpc_pb2.WatchCreateRequest(key=put.key)] * WATCHERS)
+                watchers.wait_created(WATCHERS)
+                cpu_s, begun_s = server.cpu_s(), time.perf_counter()
+                writing = pool.submit(write, server, name, load)
+                watchers.wait_events(PUTS * WATCHERS)
+                took_s, cpu_s = time.perf_counter() - begun_s, server.cpu_s() - cpu_s
+                writing.result()
+            figures[f"{name}_per_s"] = PUTS / took_s
+            figures[f"{name}_server_cpu_us"] = cpu_s / PUTS * 1e6
+    return figures
