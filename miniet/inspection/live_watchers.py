@@ -86,7 +86,7 @@ class WatcherScan:
         found: Iterator[Watcher] = chain(*self._found.values())
         if self._selection.key is None:
             victims = chain.from_iterable(places.victims.values())
-            found = chain(victims, places.unsynced, places.synced)
+            found = chain(victims, places.all_unsynced(), places.synced)
         streams = {each.outbox: n for n, each in enumerate(self._watch.streams(), 1)}
         return tuple(
             self._watcher(watcher, streams[watcher.outbox])

@@ -18,8 +18,8 @@ component that keeps it, and the count that shows it:
   until it has put them into a response.
 - watch makes the events of the last response taken from a watch stream; the server
   holds them until the client has read them.
-- mvcc makes the two revision numbers of a waiting event; watch keeps them. They take
-  64 bytes, which matters only if keys and values are as small.
+- mvcc makes the revision numbers of a waiting event; watch keeps them. They take up
+  to 64 bytes, which matters only if keys and values are as small.
 - The server makes the callback that responds once an entry is applied; engine keeps it.
 - raft makes the messages to other members; the server queues them. Their entries are
   the log's own.

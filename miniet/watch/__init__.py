@@ -44,9 +44,13 @@ watcher, and 8 bytes per event. Events are encoded here, so that tracemalloc att
 waiting events to this package; `Undelivered` counts them.
 
 Differences from etcd
+- Revisions that are applied in one step share a response, up to 64 KiB, if the stream
+  has sent all earlier ones. A stream that lags gets one per revision, as in etcd, so it
+  becomes a victim after the same number of responses.
 - An event is encoded when the first watcher wants it; only the encoded bytes are kept.
 - Each stream has one queue instead of two channels and parked responses, so no event of
   a watcher can come after its canceled response.
+- A catch-up pass serves up to 16,384 watchers instead of 512.
 - A catch-up pass reads a bounded window, which begins at the revision that the first
   unsynced watcher needs; etcd reads from the lowest revision to the end each time. As
   in etcd, a response has up to 1000 revisions of history; it has fewer if the pass

@@ -1,12 +1,16 @@
 """`CatchUp`: read history once for many unsynced watchers."""
 
 from collections.abc import Collection, Iterable
+from random import Random
 
 from miniet.mvcc import Event
 from miniet.steps import Steps, cost
 from miniet.watch.event_batch import WATCHERS_PER_ITEM, EventBatch, WatchEvent
+from miniet.watch.undelivered import exceeds_step
 from miniet.watch.watcher import Watcher
 from miniet.watch.watcher_group import WatcherGroup
+
+_Wanted = tuple[bytes, bytes, int, bool, bool]
 
 
 class CatchUp:
@@ -17,8 +21,11 @@ class CatchUp:
     are bounded, however long the history is. (etcd reads the whole history in every
     pass.) The events of a revision are never split.
 
+    Watchers with the same range, filters and next revision share one batch. The one
+    that was added first stands for all in the pass.
+
     Args:
-        group: watchers to read for; do not change it during the pass.
+        rng: for the balance of the interval tree.
         batch_revisions_max: most distinct revisions in one watcher's batch.
         events_max: most events to read, wanted or not; limits the time of a pass.
         bytes_max: most encoded bytes of wanted events; limits the memory of a pass.
@@ -29,24 +36,32 @@ class CatchUp:
         "_batches",
         "_bytes_max",
         "_events_max",
+        "_first_alike",
         "_group",
         "_unfilled_count",
     )
 
     def __init__(
         self,
-        group: WatcherGroup,
+        rng: Random,
         *,
         batch_revisions_max: int,
         events_max: int,
         bytes_max: int,
     ) -> None:
-        self._group = group
+        self._group = WatcherGroup(rng)
+        self._first_alike: dict[_Wanted, Watcher] = {}
         self._batch_revisions_max = batch_revisions_max
         self._events_max = events_max
         self._bytes_max = bytes_max
         self._batches: dict[Watcher, EventBatch] = {}
-        self._unfilled_count = len(group)
+        self._unfilled_count = 0
+
+    def add(self, watcher: Watcher) -> None:
+        """Add a watcher to read for; call this before `read_steps`."""
+        if self._first_alike.setdefault(_wanted_by(watcher), watcher) is watcher:
+            self._group.add(watcher)
+            self._unfilled_count += 1
 
     def read_steps(self, history: Iterable[Event], current_revision: int) -> Steps[int]:
         """Add the events of `history` to the batches of their watchers.
@@ -72,8 +87,16 @@ class CatchUp:
         return current_revision + 1
 
     def batch_of(self, watcher: Watcher) -> EventBatch | None:
-        """Return the watcher's batch, or None if there are no events for it."""
-        return self._batches.get(watcher)
+        """Return a watcher's batch, or None; ask before its `min_revision` changes.
+
+        Ask in the reverse order of `add`. A very large batch is emptied once it is
+        sent, so all but the last of its watchers get a copy.
+        """
+        first = self._first_alike[_wanted_by(watcher)]
+        batch = self._batches.get(first)
+        if batch is not None and first is not watcher and exceeds_step(len(batch)):
+            return batch.copy()
+        return batch
 
     def _hand_out(self, event: Event, watchers: Collection[Watcher]) -> int:
         """Add an event to the batches of its watchers; return its encoded size."""
@@ -93,3 +116,14 @@ class CatchUp:
             else:
                 self._unfilled_count -= 1
         return 0 if shared is None else len(shared.encoded)
+
+
+def _wanted_by(watcher: Watcher) -> _Wanted:
+    """Return everything that decides which events a watcher gets."""
+    return (
+        watcher.key,
+        watcher.range_end,
+        watcher.min_revision,
+        watcher.no_put,
+        watcher.no_delete,
+    )

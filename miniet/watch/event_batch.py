@@ -116,6 +116,15 @@ class EventBatch:
         events.append(event)
         self.byte_count += len(event.encoded)
 
+    def copy(self) -> "EventBatch":
+        """Return a batch with the same events, which nobody holds yet."""
+        batch = EventBatch()
+        batch.events = self.events.copy()
+        batch.byte_count = self.byte_count
+        batch.revision_count = self.revision_count
+        batch.more_revision = self.more_revision
+        return batch
+
     def _check(self) -> None:
         revisions = [event.mod_revision for event in self.events]
         if (

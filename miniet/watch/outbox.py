@@ -88,6 +88,7 @@ class Outbox:
         "_response_count",
         "_responses_max",
         "behind_count",
+        "on_room",
     )
 
     def __init__(
@@ -111,6 +112,8 @@ class Outbox:
         self._progress_requested = False
         # Watchers of this stream that are unsynced or victims; the store updates it.
         self.behind_count = 0
+        # Called once when a response leaves; set while watchers wait for room.
+        self.on_room: Callable[[Outbox], None] | None = None
 
     def __len__(self) -> int:
         return len(self._queue)
@@ -128,6 +131,11 @@ class Outbox:
     def room_count(self) -> int:
         """How many more responses fit into the outbox."""
         return self._responses_max - self._response_count
+
+    @property
+    def has_responses(self) -> bool:
+        """Whether anything but control answers waits."""
+        return self._response_count > 0
 
     @property
     def accepts_requests(self) -> bool:
@@ -256,6 +264,9 @@ class Outbox:
         self._account.response_count -= count
         if queued.batch is not None:
             self._account.leave_queue(queued.batch, count, sent=sent)
+        on_room, self.on_room = self.on_room, None
+        if on_room is not None:
+            on_room(self)
 
     def _check(self) -> None:
         controls = responses = 0

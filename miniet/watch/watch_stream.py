@@ -11,7 +11,7 @@ from miniet.errors import InvariantError
 from miniet.releases import BASE_RELEASE, Release
 from miniet.steps import Steps, cost, drain
 from miniet.watch.errors import WatchStreamClosedError
-from miniet.watch.event_batch import WatchEvent
+from miniet.watch.event_batch import EventBatch, WatchEvent
 from miniet.watch.messages import (
     STREAM_WATCH_ID,
     CancelReason,
@@ -22,6 +22,10 @@ from miniet.watch.outbox import Outbox, QueuedResponses
 from miniet.watch.watcher import Watcher
 
 _UNBOUNDED: Final = 1 << 62
+
+SharedEvents = dict[tuple[EventBatch, bool], tuple[Sequence[bytes], int]]
+"""Events ready to send and their size, by batch and `prev_kv`. No statistic counts this
+memory, so keep it only for a moment."""
 
 
 class StreamHost(Protocol):
@@ -195,7 +199,11 @@ class WatchStream:
             watcher.had_events = False
 
     def take(
-        self, limit: int, bytes_max: int = _UNBOUNDED, events_max: int = _UNBOUNDED
+        self,
+        limit: int,
+        bytes_max: int = _UNBOUNDED,
+        events_max: int = _UNBOUNDED,
+        shared: SharedEvents | None = None,
     ) -> list[WatchResponse]:
         """Remove and return the oldest responses; send them in this order.
 
@@ -203,6 +211,7 @@ class WatchStream:
             limit: most responses to return; all fragments of a response count as one.
             bytes_max: most bytes of events; the last response may exceed it.
             events_max: stop before a response with more events; see `take_steps`.
+            shared: lets streams that take the same batch share the work.
         Cost: with prev_kv, one read of the store per event.
         """
         responses: list[WatchResponse] = []
@@ -216,10 +225,10 @@ class WatchStream:
                 responses.append(queued)
                 limit -= 1
             else:
-                events = self._events(queued)
+                events, size = self._events(queued, shared)
                 responses += self._finished(queued, events)
                 limit -= len(queued.watch_ids)
-                bytes_max -= len(queued.watch_ids) * sum(map(len, events))
+                bytes_max -= len(queued.watch_ids) * size
         return responses
 
     def take_steps(self) -> Steps[list[WatchResponse]]:
@@ -289,13 +298,24 @@ class WatchStream:
             )
         )
 
-    def _events(self, queued: QueuedResponses) -> Sequence[bytes]:
-        """Return the encoded events, with previous pairs if the watcher wants them."""
-        if queued.batch is None:
-            return ()
+    def _events(
+        self, queued: QueuedResponses, shared: SharedEvents | None
+    ) -> tuple[Sequence[bytes], int]:
+        """Return the encoded events and their size, with previous pairs if wanted."""
+        batch = queued.batch
+        if batch is None:
+            return (), 0
+        found = shared.get((batch, queued.prev_kv)) if shared else None
+        if found is not None:
+            return found
         if queued.prev_kv:
-            return [self._with_previous(event) for event in queued.batch.events]
-        return [event.encoded for event in queued.batch.events]
+            events = [self._with_previous(event) for event in batch.events]
+            found = events, sum(map(len, events))
+        else:
+            found = [event.encoded for event in batch.events], batch.byte_count
+        if shared is not None and batch.holder_count:  # others still wait for it
+            shared[batch, queued.prev_kv] = found
+        return found
 
     def _finished(
         self, queued: QueuedResponses, events: Sequence[bytes]

@@ -13,8 +13,9 @@ from miniet.clock import Clock
 from miniet.errors import InvariantError
 from miniet.mvcc import CompactedError, Event, FutureRevisionError, RangeQuery, Store
 from miniet.releases import BASE_RELEASE, Release
-from miniet.steps import Steps, finish
+from miniet.steps import Steps, drain, finish, step_items
 from miniet.watch.catch_up import CatchUp
+from miniet.watch.collected import Collected, Run
 from miniet.watch.event_batch import WATCHERS_PER_ITEM, EventBatch, WatchEvent
 from miniet.watch.outbox import Outbox, QueuedResponses
 from miniet.watch.statistics import WatchStatistics
@@ -22,7 +23,7 @@ from miniet.watch.tick_schedule import TickSchedule
 from miniet.watch.undelivered import Undelivered, exceeds_step
 from miniet.watch.watch_stream import WatchStream
 from miniet.watch.watcher import Watcher, WatcherChange, WatcherState
-from miniet.watch.watcher_group import WatcherGroup
+from miniet.watch.watcher_group import watchers_in
 from miniet.watch.watcher_places import WatcherPlaces
 
 # With this many waiting control answers, a stream accepts no more requests. The control
@@ -33,6 +34,8 @@ _CONTROLS_MAX: Final = 16
 # batches. The byte limit bounds the memory of a pass, whatever the size of the values.
 _PASS_EVENTS_MAX: Final = 2_000
 _PASS_BYTES_MAX: Final = 16 * 1024 * 1024
+# Each watcher adds to the time of a pass, and so allows it this many more events.
+_PASS_EVENTS_PER_WATCHER: Final = 8
 
 
 class WatchableStore:
@@ -51,7 +54,8 @@ class WatchableStore:
         watchers_per_sync_max: most unsynced watchers served in one pass.
         fragment_bytes: size from which a response is split, if the client wants that.
         progress_interval_s: shortest time between two progress ticks of a stream.
-        pass_events_max, pass_bytes_max: limits of one pass over history.
+        pass_events_max, pass_bytes_max: limits of one pass over history; a pass for
+            many watchers may read more events.
 
     Memory: watchers and their places; streams; every event that is still to be sent
     (`statistics().held_event_bytes`).
@@ -66,7 +70,7 @@ class WatchableStore:
         *,
         buffer_responses_max: int = 128,
         watch_batch_revisions_max: int = 1000,
-        watchers_per_sync_max: int = 512,
+        watchers_per_sync_max: int = 16_384,
         fragment_bytes: int = 2_097_152,
         progress_interval_s: float = 600.0,
         pass_events_max: int = _PASS_EVENTS_MAX,
@@ -92,13 +96,15 @@ class WatchableStore:
         # Watchers that became synced during `_prepare_steps`; None at other times.
         self._latecomers: list[Watcher] | None = None
         self._notified_count = 0  # see `take_cost`
+        self._collected = Collected(watch_batch_revisions_max)
+        self._is_collecting = False
         store.on_changes = self.notify
         store.prepare_changes = self._prepare_steps
 
     def __repr__(self) -> str:
         return (
             f"WatchableStore({len(self._ticks)} streams, {len(self._places.synced)}"
-            f" synced, {len(self._places.unsynced)} unsynced,"
+            f" synced, {self._places.unsynced_count} unsynced,"
             f" {self._places.victim_count} victims)"
         )
 
@@ -109,13 +115,18 @@ class WatchableStore:
 
     @property
     def has_unsynced(self) -> bool:
-        """Whether there are unsynced watchers, so that `step_unsynced` has work."""
+        """Whether `step_unsynced` has work."""
         return bool(self._places.unsynced)
 
     @property
     def has_victims(self) -> bool:
-        """Whether there are victims, so that `step_victims` has work."""
+        """Whether there are victims."""
         return bool(self._places.victims)
+
+    @property
+    def can_resume_victims(self) -> bool:
+        """Whether a stream with victims has room again: `step_victims` has work."""
+        return bool(self._places.resumable)
 
     @property
     def has_backlog(self) -> bool:
@@ -189,17 +200,33 @@ class WatchableStore:
         if not synced:
             return
         if len(events) == 1:
-            self._notify_one(revision, events[0])
+            self._collect(events[0])
             return
         batches: dict[Watcher, EventBatch] = {}
         for event in events:
             self._add_to_batches(event, batches)
         self._send_batches(revision, batches)
 
+    def collect(self) -> None:
+        """Hold changes back until `flush`, so that they can share a response.
+
+        Until then, only `notify` and `take_cost` may be called, and no stream be used.
+        """
+        self._is_collecting = True
+
+    def flush(self) -> None:
+        """Send the changes since `collect`."""
+        self._is_collecting = False
+        if not self._collected.is_empty:
+            self._send_collected()
+
     def take_cost(self) -> int:
-        """Return the step items that notifying watchers took since the last call."""
+        """Return the step items that notifying watchers took since the last call.
+
+        That is a whole step if the collected changes are due to be flushed.
+        """
         count, self._notified_count = self._notified_count, 0
-        return count // WATCHERS_PER_ITEM
+        return step_items() if self._collected.is_full else count // WATCHERS_PER_ITEM
 
     def _add_to_batches(self, event: Event, batches: dict[Watcher, EventBatch]) -> int:
         """Add an event to its synced watchers' batches; return how many watch it."""
@@ -216,12 +243,12 @@ class WatchableStore:
         return len(watchers)
 
     def _send_batches(self, revision: int, batches: dict[Watcher, EventBatch]) -> None:
+        self._send_collected()
         self._notified_count += len(batches)
         self._undelivered.defers = exceeds_step(sum(map(len, batches.values())))
         for watcher, batch in batches.items():
-            is_synced = watcher.state is WatcherState.SYNCED
-            if is_synced and not watcher.send(revision, batch):
-                self._make_victim(watcher, revision, batch)
+            if watcher.state is WatcherState.SYNCED:
+                self._send(watcher, revision, batch)
         self._undelivered.defers = False
 
     def _prepare_steps(
@@ -244,24 +271,59 @@ class WatchableStore:
                 self._move(watcher, WatcherChange.BEHIND)
         self._send_batches(revision, batches)
 
-    def _notify_one(self, revision: int, event: Event) -> None:
-        """Pass on a single change, the usual case: all its watchers share one batch."""
-        watchers = self._places.synced.watchers_of(event.key)
-        if not watchers:
+    def _collect(self, event: Event) -> None:
+        """Keep a revision with a single change, the usual case, for `flush`."""
+        places = self._places.synced.places_of(event.key)
+        if not places:
             return
-        self._notified_count += len(watchers)
-        wanting = [watcher for watcher in watchers if watcher.wants(event)]
-        if not wanting:
-            return
-        batch = EventBatch()
-        batch.add(WatchEvent(event))
-        for watcher in wanting:
-            if not watcher.send(revision, batch):
-                self._make_victim(watcher, revision, batch)
+        if self._collected.is_full:
+            self._send_collected()
+        new_count = self._collected.add(event, places)
+        # Only a stream that still has responses gets one for each event.
+        watcher_count = sum([len(watchers_in(place)) for place in places])
+        lagging_count = min(watcher_count, self._undelivered.response_count)
+        self._notified_count += max(new_count, lagging_count)
+        if not self._is_collecting:
+            self._send_collected()
 
-    def _make_victim(self, watcher: Watcher, revision: int, batch: EventBatch) -> None:
+    def _send_collected(self) -> None:
+        """Send merged responses to streams that keep up, and single ones to others."""
+        keeps_up: dict[Outbox, bool] = {}
+        runs = self._collected.take()
+        for run in runs:
+            if len(run.changes) > 1:
+                for watcher in run.watchers:
+                    keeps_up[watcher.outbox] = not watcher.outbox.has_responses
+        for run in runs:
+            if len(run.changes) == 1:
+                self._send_singly(run, list(run.watchers))
+                continue
+            lagging: list[Watcher] = []
+            for watcher in list(run.watchers):
+                if not keeps_up[watcher.outbox]:
+                    lagging.append(watcher)
+                elif batch := run.merged_for(watcher):
+                    self._send(watcher, batch.events[-1].mod_revision, batch)
+            self._send_singly(run, lagging)
+
+    def _send_singly(self, run: Run, watchers: list[Watcher]) -> None:
+        for event, batch in run.changes:
+            watchers = [
+                watcher
+                for watcher in watchers
+                if not watcher.wants(event)
+                or self._send(watcher, event.mod_revision, batch)
+            ]
+            if not watchers:
+                return
+
+    def _send(self, watcher: Watcher, revision: int, batch: EventBatch) -> bool:
+        """Send to a synced watcher; return False if it became a victim instead."""
+        if watcher.send(revision, batch):
+            return True
         watcher.min_revision = revision + 1
         self._move(watcher, WatcherChange.NO_ROOM, batch)
+        return False
 
     # Steps
 
@@ -282,8 +344,10 @@ class WatchableStore:
         if not unsynced:
             return False
         count = len(unsynced)
-        chosen = list(islice(unsynced, self._watchers_per_sync_max))
-        reading = self._dismiss(chosen)
+        reading: list[Watcher] = []
+        for chosen in drain(list(islice(unsynced, self._watchers_per_sync_max))):
+            reading += self._dismiss(chosen)
+            yield len(chosen)
         if reading:
             yield from self._catch_up(reading)
         return bool(reading or len(unsynced) < count) and self.has_unsynced
@@ -294,12 +358,14 @@ class WatchableStore:
         keeps_deletes = self._store.keeps_deletes
         others: list[Watcher] = []
         for watcher in chosen:
+            if watcher not in self._places.unsynced:  # canceled since it was chosen
+                continue
             if watcher.is_compacted(compact_revision, keeps_deletes):
                 told = watcher.send(0, None, compact_revision=compact_revision)
-                # If the outbox is full, the watcher goes to the end of the queue, so
-                # that others get their turn.
-                change = WatcherChange.COMPACTED if told else WatcherChange.BEHIND
-                self._move(watcher, change)
+                if told:
+                    self._move(watcher, WatcherChange.COMPACTED)
+                else:
+                    self._places.park(watcher)
             elif watcher.min_revision > self.current_revision:
                 self._settle(watcher)
             else:
@@ -317,20 +383,21 @@ class WatchableStore:
         current = self.current_revision
         begin = chosen[0].min_revision
         ahead = [watcher for watcher in chosen if watcher.min_revision >= begin]
-        group = WatcherGroup(self._rng)
-        for watcher in ahead:
-            group.add(watcher)
+        more_events = _PASS_EVENTS_PER_WATCHER * (len(ahead) - 1)
         catch_up = CatchUp(
-            group,
+            self._rng,
             batch_revisions_max=self._watch_batch_revisions_max,
-            events_max=self._pass_events_max,
+            events_max=self._pass_events_max + more_events,
             bytes_max=self._pass_bytes_max,
         )
+        for watcher in reversed(ahead):
+            catch_up.add(watcher)
+            yield 1
         history = self._store.read_events(begin, current)
         unread = yield from catch_up.read_steps(history, current)
         for watcher in ahead:
             batch = catch_up.batch_of(watcher)
-            yield len(batch or ()) // WATCHERS_PER_ITEM
+            yield 1 + len(batch or ()) // WATCHERS_PER_ITEM
             if watcher.min_revision >= unread or watcher.state is WatcherState.CANCELED:
                 continue
             watcher.min_revision = (batch and batch.more_revision) or unread
@@ -342,13 +409,14 @@ class WatchableStore:
     def step_victims(self) -> bool:
         """Try again to put the batches of victims into their outboxes.
 
-        Call this every 10 ms while there are victims.
+        It visits only the streams that were read since the last call.
 
         Returns:
             True if this call made progress and victims remain: call again at once.
         """
         moved = False
-        for outbox, batches in list(self._places.victims.items()):
+        for outbox in self._places.take_resumable():
+            batches = self._places.victims[outbox]
             for watcher, batch in list(islice(batches.items(), outbox.room_count)):
                 watcher.send(watcher.min_revision - 1, batch)
                 self._settle(watcher)
@@ -413,7 +481,7 @@ class WatchableStore:
     def statistics(self) -> WatchStatistics:
         """Return the current counts. Cost: O(1)."""
         places, waiting = self._places, self._undelivered
-        synced, unsynced = len(places.synced), len(places.unsynced)
+        synced, unsynced = len(places.synced), places.unsynced_count
         slow = unsynced + places.victim_count
         return WatchStatistics(
             stream_count=len(self._ticks),

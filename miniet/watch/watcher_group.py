@@ -13,7 +13,7 @@ _FROM_KEY: Final = b"\x00"
 Watchers = dict[Watcher, None]
 """A set that keeps the order of insertion, so that results do not depend on hashes."""
 
-_Place = Watcher | Watchers
+Place = Watcher | Watchers
 """The watchers of one key or range: a single `Watcher`, or a set of several."""
 
 
@@ -28,8 +28,8 @@ class WatcherGroup:
     __slots__ = ("_by_key", "_by_range", "_size")
 
     def __init__(self, rng: Random) -> None:
-        self._by_key: dict[bytes, _Place] = {}
-        self._by_range: IntervalTree[_Place] = IntervalTree(rng)
+        self._by_key: dict[bytes, Place] = {}
+        self._by_range: IntervalTree[Place] = IntervalTree(rng)
         self._size = 0
 
     def __len__(self) -> int:
@@ -38,9 +38,9 @@ class WatcherGroup:
     def __iter__(self) -> Iterator[Watcher]:
         """Iterate over all watchers; do not change the group meanwhile."""
         for place in self._by_key.values():
-            yield from _watchers_in(place)
+            yield from watchers_in(place)
         for _, _, place in self._by_range:
-            yield from _watchers_in(place)
+            yield from watchers_in(place)
 
     def __repr__(self) -> str:
         return (
@@ -70,7 +70,7 @@ class WatcherGroup:
     def remove(self, watcher: Watcher) -> None:
         """Remove a watcher; it must be in the group. Cost: that of `add`."""
         place = self._place_of(watcher)
-        if place is None or watcher not in _watchers_in(place):
+        if place is None or watcher not in watchers_in(place):
             raise InvariantError(f"{watcher!r} is not in {self!r}")
         self._size -= 1
         if isinstance(place, dict):
@@ -88,15 +88,21 @@ class WatcherGroup:
         Cost: O(1) without ranges; O(log ranges + watchers found) with them.
         """
         place = self._by_key.get(key)
-        exact = () if place is None else _watchers_in(place)
+        exact = () if place is None else watchers_in(place)
         if not self._by_range:
             return exact
         found = list(exact)
         for place in self._by_range.values_at(key):
-            found += _watchers_in(place)
+            found += watchers_in(place)
         return found
 
-    def _place_of(self, watcher: Watcher) -> _Place | None:
+    def places_of(self, key: bytes) -> list[Place]:
+        """Return the watchers of `key`, grouped by the key or range that they watch."""
+        places = self._by_range.values_at(key)
+        exact = self._by_key.get(key)
+        return places if exact is None else [exact, *places]
+
+    def _place_of(self, watcher: Watcher) -> Place | None:
         """Return the watchers of the same key or range, or None if there are none."""
         if watcher.range_end:
             return self._by_range.get(watcher.key, _end(watcher))
@@ -111,7 +117,7 @@ class WatcherGroup:
         places = [(key, b"", place) for key, place in self._by_key.items()]
         places += [(key, end or _FROM_KEY, place) for key, end, place in self._by_range]
         for key, range_end, place in places:
-            watchers = _watchers_in(place)
+            watchers = watchers_in(place)
             if not watchers:
                 raise InvariantError(f"{self!r} has a key or range without watchers")
             if not all((w.key, w.range_end) == (key, range_end) for w in watchers):
@@ -121,11 +127,12 @@ class WatcherGroup:
                 )
 
 
-def _watchers_in(place: _Place) -> Collection[Watcher]:
+def watchers_in(place: Place) -> Collection[Watcher]:
+    """Return the watchers of a place, without copying them."""
     return (place,) if isinstance(place, Watcher) else place
 
 
-def _joined(place: Watcher | None, watcher: Watcher) -> _Place:
+def _joined(place: Watcher | None, watcher: Watcher) -> Place:
     """Add a watcher to a place; a single watcher needs no dictionary."""
     return watcher if place is None else {place: None, watcher: None}
 

@@ -1,6 +1,7 @@
 """`WatcherPlaces`: the synced watchers, the unsynced watchers and the victims."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
+from itertools import chain
 from random import Random
 
 from miniet.errors import InvariantError
@@ -16,8 +17,11 @@ class WatcherPlaces:
 
     synced: watchers that can be found by the key of an event.
     unsynced: watchers in the order of their turns; the one that waits longest is first.
+    parked: for each full outbox, unsynced watchers that only wait to be told of a
+        compaction. They return to `unsynced` when it has room.
     victims: for each outbox, its victims with the batches they keep. Whether an outbox
         has room decides for all its victims at once.
+    resumable: outboxes with victims that have got room since `take_resumable`.
     Other classes may read these fields, but not change them.
     """
 
@@ -25,9 +29,12 @@ class WatcherPlaces:
         "_undelivered",
         "compacted_count",
         "key_bytes",
+        "parked",
         "range_watcher_count",
+        "resumable",
         "synced",
         "unsynced",
+        "unsynced_count",
         "victim_count",
         "victims",
     )
@@ -37,6 +44,9 @@ class WatcherPlaces:
         self.synced = WatcherGroup(rng)
         self.unsynced: Watchers = {}
         self.victims: dict[Outbox, dict[Watcher, EventBatch]] = {}
+        self.parked: dict[Outbox, Watchers] = {}
+        self.resumable: dict[Outbox, None] = {}
+        self.unsynced_count = 0  # includes the parked watchers
         self.victim_count = 0
         # Watchers whose history is compacted, and whose clients have not canceled them.
         self.compacted_count = 0
@@ -47,7 +57,7 @@ class WatcherPlaces:
 
     def __repr__(self) -> str:
         return (
-            f"WatcherPlaces({len(self.synced)} synced, {len(self.unsynced)} unsynced,"
+            f"WatcherPlaces({len(self.synced)} synced, {self.unsynced_count} unsynced,"
             f" {self.victim_count} victims)"
         )
 
@@ -67,6 +77,29 @@ class WatcherPlaces:
         watcher.change(change)
         self._enter(watcher, batch)
 
+    def park(self, watcher: Watcher) -> None:
+        """Give an unsynced watcher no more turns until its full outbox has room."""
+        del self.unsynced[watcher]
+        self.parked.setdefault(watcher.outbox, {})[watcher] = None
+        watcher.outbox.on_room = self._got_room
+
+    def all_unsynced(self) -> Iterator[Watcher]:
+        """Iterate over the unsynced watchers, also the parked ones."""
+        return chain(self.unsynced, chain.from_iterable(self.parked.values()))
+
+    def take_resumable(self) -> list[Outbox]:
+        """Empty `resumable` and return it; the caller must fill these outboxes."""
+        outboxes = list(self.resumable)
+        self.resumable.clear()
+        for outbox in outboxes:
+            outbox.on_room = self._got_room  # for the victims that will not fit
+        return outboxes
+
+    def _got_room(self, outbox: Outbox) -> None:
+        self.unsynced.update(self.parked.pop(outbox, {}))
+        if outbox in self.victims:
+            self.resumable[outbox] = None
+
     def _leave(self, watcher: Watcher) -> None:
         state = watcher.state
         if state is WatcherState.NEW:
@@ -80,7 +113,7 @@ class WatcherPlaces:
             return
         watcher.outbox.behind_count -= 1
         if state is WatcherState.UNSYNCED:
-            del self.unsynced[watcher]
+            self._take_unsynced(watcher)
         else:
             self._take_victim(watcher)
 
@@ -98,13 +131,25 @@ class WatcherPlaces:
         watcher.outbox.behind_count += 1
         if state is WatcherState.UNSYNCED:
             self.unsynced[watcher] = None
+            self.unsynced_count += 1
         else:
             self._add_victim(watcher, batch)
+
+    def _take_unsynced(self, watcher: Watcher) -> None:
+        self.unsynced_count -= 1
+        if watcher in self.unsynced:
+            del self.unsynced[watcher]
+            return
+        parked = self.parked[watcher.outbox]
+        del parked[watcher]
+        if not parked:
+            del self.parked[watcher.outbox]
 
     def _add_victim(self, watcher: Watcher, batch: EventBatch | None) -> None:
         if batch is None:
             raise InvariantError(f"{watcher!r} became a victim without an event batch")
         self.victims.setdefault(watcher.outbox, {})[watcher] = batch
+        watcher.outbox.on_room = self._got_room
         self.victim_count += 1
         self._undelivered.enter_victims(batch)
 
@@ -114,6 +159,7 @@ class WatcherPlaces:
         self.victim_count -= 1
         if not batches:
             del self.victims[watcher.outbox]
+            self.resumable.pop(watcher.outbox, None)
 
     def _count(self, watcher: Watcher, step: int) -> None:
         self.key_bytes += step * (len(watcher.key) + len(watcher.range_end))
@@ -126,7 +172,7 @@ class WatcherPlaces:
         live = [w for w in watchers if w.state is not WatcherState.COMPACTED]
         places = {
             WatcherState.SYNCED: list(self.synced),
-            WatcherState.UNSYNCED: list(self.unsynced),
+            WatcherState.UNSYNCED: list(self.all_unsynced()),
             WatcherState.VICTIM: [w for kept in self.victims.values() for w in kept],
         }
         if sum(map(len, places.values())) != len(live):
@@ -147,6 +193,14 @@ class WatcherPlaces:
             raise InvariantError(
                 f"the total size of watched keys is wrong: {self.key_bytes} bytes"
             )
+        if self.unsynced_count != len(places[WatcherState.UNSYNCED]):
+            raise InvariantError(
+                f"the count of unsynced watchers is wrong: {self.unsynced_count}"
+            )
+        for outbox in (*self.parked, *self.victims):
+            is_due = outbox in self.resumable and outbox not in self.parked
+            if not is_due and (outbox.room_count or outbox.on_room is None):
+                raise InvariantError(f"the watchers of {outbox!r} would wait forever")
         self._check_victims()
 
     def _check_victims(self) -> None:

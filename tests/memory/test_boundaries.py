@@ -290,7 +290,7 @@ def test_shared_payload_is_booked_to_its_maker(member: DrivenMember, what: str) 
     assert found.bytes_by_component[shared.kept_by] < 1_000
 
 
-def test_a_waiting_event_has_two_numbers_of_mvcc_and_no_more(
+def test_a_waiting_event_has_one_number_of_mvcc_and_no_more(
     member: DrivenMember,
 ) -> None:
     stream = member.engine.watch.new_stream(lambda: None)
@@ -310,7 +310,7 @@ def test_a_waiting_event_has_two_numbers_of_mvcc_and_no_more(
         for line in found.lines[Component.MVCC]
         if line.file.endswith("key_index.py")
     )
-    assert 6_000 <= numbers_bytes <= 7_000
+    assert 3_000 <= numbers_bytes <= 3_500
 
 
 @pytest.mark.parametrize("shared", attribution.SHARED, ids=lambda shared: shared.what)

@@ -16,6 +16,7 @@ KEYS = st.sampled_from([b"a", b"ab", b"b", b"c"])
 ENDS = st.sampled_from([b"", b"", b"\x00", b"b", b"ab"])
 VALUES = st.sampled_from([b"1", b"x" * 60, None])
 WRITES = st.dictionaries(KEYS, VALUES, min_size=1, max_size=4)
+SINGLE_WRITES = st.dictionaries(KEYS, VALUES, min_size=1, max_size=1)
 PLACES = st.integers(0, 99)
 OPTIONS = st.fixed_dictionaries(
     {},
@@ -55,6 +56,13 @@ class WatchDelivery(RuleBasedStateMachine):
     @rule(changes=WRITES)
     def write(self, changes: dict[bytes, bytes | None]) -> None:
         self.rig.write(changes)
+
+    @rule(changes=st.lists(SINGLE_WRITES | WRITES, min_size=2, max_size=6))
+    def write_in_one_step(self, changes: list[dict[bytes, bytes | None]]) -> None:
+        self.rig.watch.collect()
+        for each in changes:
+            self.rig.write(each)
+        self.rig.watch.flush()
 
     @rule(place=PLACES)
     def compact(self, place: int) -> None:

@@ -51,6 +51,12 @@ _GATHER_S_MAX = 0.01
 # A request of this size is written at once, while the next one arrives.
 _LARGE_BYTES: Final = 64 * 1024
 
+# After a disconnect, many watchers resume within a short time. A pass over the history
+# waits for them if there are more than a few.
+_BURST_WATCHERS_MIN: Final = 8
+_BURST_POLL_S: Final = 0.002
+_BURST_S_MAX: Final = 0.25
+
 # If syncs are faster than this, a single request syncs on the event loop: handing the
 # work to a thread and back would take longer, and no other request waits.
 _SYNC_HERE_S_MAX: Final = 0.001
@@ -354,7 +360,7 @@ class Driver:
         watch = self.engine.watch
         if watch.has_unsynced:
             self._unsynced.set()
-        if not self._watch_pass_due and (watch.has_victims or watch.has_backlog):
+        if not self._watch_pass_due and (watch.can_resume_victims or watch.has_backlog):
             self._watch_pass_due = True
             self._loop.call_soon(self._watch_pass)
 
@@ -534,7 +540,7 @@ class Driver:
     def _watch_pass(self) -> None:
         self._watch_pass_due = False
         watch = self.engine.watch
-        if watch.has_victims:
+        if watch.can_resume_victims:
             watch.step_victims()
         if watch.has_unsynced:
             self._unsynced.set()
@@ -548,8 +554,19 @@ class Driver:
         while True:
             await self._unsynced.wait()
             self._unsynced.clear()
+            await self._gather_watchers()
             while await self.read(lambda _: watch.unsynced_steps()):
                 await self._wait_turn()
+                await self._gather_watchers()
+
+    async def _gather_watchers(self) -> None:
+        """Wait while more watchers fall behind, so that they share the next pass."""
+        unsynced = self.engine.watch.places.unsynced
+        until_s = self._loop.time() + _BURST_S_MAX
+        seen = _BURST_WATCHERS_MIN
+        while len(unsynced) > seen and self._loop.time() < until_s:
+            seen = len(unsynced)
+            await sleep(_BURST_POLL_S)
 
     def _slow_steps(self) -> None:
         if self.link is not None:

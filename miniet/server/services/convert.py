@@ -138,23 +138,37 @@ def _op_response(result: OpResult) -> bytes:
     return _embedded(tag, delete_range_response(header, result))
 
 
-def watch_responses(header: bytes, answer: WatchResponse) -> list[bytes]:
-    """Encode one WatchResponse for each watcher that gets the answer."""
-    rest = _after_watch_id(answer)
+def watch_events(events: Sequence[bytes]) -> bytes:
+    """Encode the `events` field of a WatchResponse."""
+    parts: list[bytes | memoryview] = []
+    add_repeated(parts, EVENTS, events)
+    return b"".join(parts)
+
+
+def watch_responses(
+    header: bytes, answer: WatchResponse, events: bytes | None = None
+) -> list[bytes]:
+    """Encode one WatchResponse for each watcher that gets the answer.
+
+    Args:
+        events: the result of `watch_events`, if the caller has it.
+    """
+    flags = _watch_flags(answer)
+    if events is None:
+        events = watch_events(answer.events)
     return [
-        b"".join((header, _number(b"\x10", watch_id), rest))
+        b"".join((header, _number(b"\x10", watch_id), flags, events))
         for watch_id in (answer.watch_id, *answer.more_ids)
     ]
 
 
-def _after_watch_id(answer: WatchResponse) -> bytes:
-    reason = answer.cancel_reason.encode()
-    parts: list[bytes | memoryview] = [
-        _number(b"\x18", answer.created),
-        _number(b"\x20", answer.canceled),
-        _number(b"\x28", answer.compact_revision),
-        _embedded(_tag(6), reason) if reason else b"",
-        _number(b"\x38", answer.fragment),
-    ]
-    add_repeated(parts, EVENTS, answer.events)
-    return b"".join(parts)
+def _watch_flags(answer: WatchResponse) -> bytes:
+    """Encode the fields between the watch ID and the events."""
+    flags = b"\x18\x01" if answer.created else b""
+    if answer.canceled:
+        flags += b"\x20\x01"
+    if answer.compact_revision:
+        flags += _number(b"\x28", answer.compact_revision)
+    if answer.cancel_reason:
+        flags += _embedded(_tag(6), answer.cancel_reason.encode())
+    return flags + b"\x38\x01" if answer.fragment else flags

@@ -9,11 +9,12 @@ from miniet.pb import rpc_pb2
 from miniet.server.member.driver import Driver
 from miniet.server.rpc.method import Call, Method, Stream, Unchecked, streaming
 from miniet.server.rpc.rpc_errors import status_of
-from miniet.server.services.convert import watch_responses
+from miniet.server.services.convert import watch_events, watch_responses
 from miniet.server.services.large_responses import watch_response_steps
 from miniet.server.services.service import Service
-from miniet.steps import Steps, step_items
+from miniet.steps import Steps, cost, step_items
 from miniet.watch import WatchCreate, WatchResponse, WatchStream
+from miniet.watch.watch_stream import SharedEvents
 
 # Most responses and event bytes to send at once, so that small responses share a frame.
 _RESPONSES_MAX = 128
@@ -34,7 +35,12 @@ class WatchService(Service):
         super().__init__(driver)
         # Large responses in preparation; their streams send nothing else meanwhile.
         self._preparing: dict[WatchStream, asyncio.Task[list[bytes]]] = {}
-        self._taken_count = 0  # events of larger responses in this iteration
+        # Valid for one iteration of the event loop: the work on larger responses, in
+        # events; the events that several streams send; their encodings, by identity.
+        self._taken_count = 0
+        self._shared: SharedEvents = {}
+        self._encoded: dict[int, tuple[Sequence[bytes], bytes]] = {}
+        self._is_reset_due = False
 
     def methods(self) -> list[Method]:
         """Return the rows of this service."""
@@ -71,7 +77,21 @@ class WatchService(Service):
             return [result]
         # A compaction notice has revision 0, so its header has no revision.
         header = self._headers.encode(result.revision, self._engine.term)
-        return watch_responses(header, result)
+        return watch_responses(header, result, self._encode_events(result.events))
+
+    def _encode_events(self, events: Sequence[bytes]) -> bytes:
+        """Encode the events of a response, once for all streams that share them."""
+        known = self._encoded.get(id(events))
+        if known is not None:
+            self._taken_count += cost(0, len(known[1]))
+            return known[1]
+        encoded = watch_events(events)
+        if len(events) > _EVENTS_PER_ITEM:
+            self._taken_count += len(events)
+            self._reset_soon()
+        if self._shared:
+            self._encoded[id(events)] = (events, encoded)
+        return encoded
 
     def _next(
         self, stream: Stream[rpc_pb2.WatchRequest, _Result], watch_stream: WatchStream
@@ -93,11 +113,12 @@ class WatchService(Service):
             events_max = 0  # previous values cannot be read now
         elif self._taken_count > events_max * _EVENTS_PER_ITEM:
             events_max = _EVENTS_PER_ITEM
-        answers = watch_stream.take(_RESPONSES_MAX, _EVENT_BYTES_MAX, events_max)
+        answers = watch_stream.take(
+            _RESPONSES_MAX, _EVENT_BYTES_MAX, events_max, self._shared
+        )
         if answers:
-            for answer in answers:
-                if len(answer.events) > _EVENTS_PER_ITEM:
-                    self._count_taken(len(answer.events))
+            if self._shared:
+                self._reset_soon()
             self._driver.kick_watchers()
         elif watch_stream.has_output:
             task = asyncio.create_task(self._driver.run(self._take_steps(watch_stream)))
@@ -105,13 +126,16 @@ class WatchService(Service):
             self._preparing[watch_stream] = task
         return answers
 
-    def _count_taken(self, event_count: int) -> None:
-        if not self._taken_count:
-            asyncio.get_running_loop().call_soon(self._reset_taken)
-        self._taken_count += event_count
+    def _reset_soon(self) -> None:
+        if not self._is_reset_due:
+            self._is_reset_due = True
+            asyncio.get_running_loop().call_soon(self._reset)
 
-    def _reset_taken(self) -> None:
+    def _reset(self) -> None:
+        self._is_reset_due = False
         self._taken_count = 0
+        self._shared.clear()
+        self._encoded.clear()
 
     def _take_steps(self, watch_stream: WatchStream) -> Steps[list[bytes]]:
         yield step_items()  # wait for a turn first: many streams may begin together

@@ -144,6 +144,14 @@ MUTATIONS = (
         new="kind = _TYPE_DELETE if event.type == -1 else b",
     ),
     Mutation(
+        name="watch/merged-unfiltered",
+        breaks="a watcher gets the merged batch of one with other filters",
+        file="miniet/watch/collected.py",
+        old="(start, watcher.no_put, watcher.no_delete)",
+        new="(start, False, False)",
+        tests=(_UNIT + "test_shared_work.py",),
+    ),
+    Mutation(
         name="watch/fragment-unmarked",
         breaks="the pieces of a response are not marked as such",
         file="miniet/watch/messages.py",

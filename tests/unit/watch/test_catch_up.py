@@ -3,7 +3,7 @@ from random import Random
 
 from miniet.mvcc import Event, EventType
 from miniet.steps import finish
-from miniet.watch import WatchCreate, Watcher, WatcherGroup
+from miniet.watch import WatchCreate, Watcher
 from miniet.watch.catch_up import CatchUp
 from miniet.watch.outbox import Outbox
 from miniet.watch.undelivered import Undelivered
@@ -31,11 +31,11 @@ def watchers_of(*keys: bytes, start: int = 2) -> list[Watcher]:
 
 
 def a_pass(watchers: list[Watcher], **limits: int) -> CatchUp:
-    group = WatcherGroup(Random(1))
-    for watcher in watchers:
-        group.add(watcher)
     bounds = {"batch_revisions_max": 1000, "events_max": 1000, "bytes_max": 10_000}
-    return CatchUp(group, **{**bounds, **limits})
+    catch_up = CatchUp(Random(1), **{**bounds, **limits})
+    for watcher in watchers:
+        catch_up.add(watcher)
+    return catch_up
 
 
 def revisions(catch_up: CatchUp, watcher: Watcher) -> list[int]:
@@ -51,14 +51,13 @@ def test_reads_to_the_end_and_gives_each_what_it_watches() -> None:
     assert [revisions(catch_up, w) for w in (a, b, c)] == [[2, 4], [3], []]
 
 
-def test_watchers_of_one_key_share_the_encoded_event() -> None:
+def test_equal_watchers_share_the_batch() -> None:
     first, second = watchers_of(b"a", b"a")
     catch_up = a_pass([first, second])
     finish(catch_up.read_steps(History(b"a"), 2))
     one, other = catch_up.batch_of(first), catch_up.batch_of(second)
     assert one is not None
-    assert other is not None
-    assert one.events[0] is other.events[0]
+    assert one is other
 
 
 def test_stops_when_every_batch_is_full() -> None:

@@ -176,8 +176,10 @@ def test_compaction_notice_waits_for_room_and_lets_others_pass() -> None:
     rig.compact(4)
     stuck.create(b"a", start_revision=1)
     other.create(b"a", start_revision=4)
-    assert rig.watch.step_unsynced() is False
     assert rig.watch.step_unsynced() is True
+    assert rig.watch.step_unsynced() is False
+    assert not rig.watch.has_unsynced  # no pass visits it while its stream is full
+    assert rig.watch.statistics().unsynced_count == 1
     other.read()
     assert len(other.changes(0)) == 3
     stuck.drain()
