@@ -83,12 +83,8 @@ class WatchService(Service):
         """Encode the events of a response, once for all streams that share them."""
         known = self._encoded.get(id(events))
         if known is not None:
-            self._taken_count += cost(0, len(known[1]))
             return known[1]
         encoded = watch_events(events)
-        if len(events) > _EVENTS_PER_ITEM:
-            self._taken_count += len(events)
-            self._reset_soon()
         if self._shared:
             self._encoded[id(events)] = (events, encoded)
         return encoded
@@ -117,7 +113,9 @@ class WatchService(Service):
             _RESPONSES_MAX, _EVENT_BYTES_MAX, events_max, self._shared
         )
         if answers:
-            if self._shared:
+            for answer in answers:
+                self._count_taken(answer.events)
+            if self._shared or self._taken_count:
                 self._reset_soon()
             self._driver.kick_watchers()
         elif watch_stream.has_output:
@@ -125,6 +123,13 @@ class WatchService(Service):
             task.add_done_callback(partial(_prepared, stream.wake))
             self._preparing[watch_stream] = task
         return answers
+
+    def _count_taken(self, events: Sequence[bytes]) -> None:
+        known = self._encoded.get(id(events))
+        if known is not None:  # they are only copied
+            self._taken_count += cost(0, len(known[1]))
+        elif len(events) > _EVENTS_PER_ITEM:
+            self._taken_count += len(events)
 
     def _reset_soon(self) -> None:
         if not self._is_reset_due:
