@@ -12,7 +12,7 @@ from typing import Final
 
 from miniet.deprecated import keep_old_names
 from miniet.keys import key_text
-from miniet.protowire import read_varint, signed64, varint
+from miniet.protowire import signed64, varint
 
 # Tags: field number times eight, plus the wire type.
 _KEY_TAG: Final = 0x0A
@@ -109,8 +109,8 @@ class KeyValue:
 def decode_key_value(data: bytes) -> tuple[bytes, int, int, int, bytes, int]:
     """Return the fields of `KeyValue.decode` as a tuple.
 
-    Startup decodes every record, so this reads varints inline. The general
-    `protowire.fields` would take several times as long.
+    Watchers that catch up decode every record, so this reads varints inline. The
+    general `protowire.fields` would take several times as long.
     """
     key = value = b""
     created = modified = version = lease = 0
@@ -192,27 +192,6 @@ def encode_tombstone(key: bytes) -> bytes:
 def encode_deleted(key: bytes, mod_revision: int) -> bytes:
     """Return the pair of a DELETE event: the key and the revision of the deletion."""
     return b"".join((_KEY, varint(len(key)), key, _MOD_REVISION, varint(mod_revision)))
-
-
-def without_value(buffer: bytes | memoryview) -> bytes:
-    """Return a copy of an encoded pair without its value (for `keys_only`)."""
-    data = buffer if isinstance(buffer, bytes) else buffer.tobytes()
-    position, end = 0, len(data)
-    while position < end:
-        tag = data[position]
-        if tag == _VALUE_TAG:
-            size, start = read_varint(data, position + 1)
-            return data[:position] + data[start + size :]
-        if tag != _KEY_TAG:  # a number, whose last byte is below 128
-            position += 2
-            while data[position - 1] > 127:
-                position += 1
-        elif data[position + 1] < 128:
-            position += 2 + data[position + 1]
-        else:
-            size, start = read_varint(data, position + 1)
-            position = start + size
-    return data
 
 
 keep_old_names(globals())

@@ -13,8 +13,9 @@ from enum import IntEnum
 from operator import itemgetter
 from typing import Final, cast
 
+from miniet.mvcc.bulk import without_values
 from miniet.mvcc.key_index import Found, KeyIndex, Match, Revisions
-from miniet.mvcc.kv import decode_key_value, encode_key_value, without_value
+from miniet.mvcc.kv import decode_key_value, encode_key_value
 from miniet.mvcc.ports import ReadTx
 from miniet.mvcc.records import read_pairs
 from miniet.mvcc.tree_index import TreeIndex
@@ -239,7 +240,7 @@ class RangeReader:
 
     def _with_values(self, entries: list[KeyIndex]) -> Steps[list[_Row]]:
         values = yield from self._copy_steps(
-            self._index.backend_keys(entries, self._at), _value_of
+            self._index.backend_keys(entries, self._at), _values_of
         )
         return list(zip(values, entries, strict=True))
 
@@ -268,27 +269,27 @@ class RangeReader:
         if self._is_in_index:
             return cast("list[bytes]", selected)
         if self._query.keys_only:
-            return (yield from self._copy_steps(selected, without_value))
+            return (yield from self._copy_steps(selected, without_values))
         views = read_pairs(self._tx, selected[: step_items()], step_bytes())
         if len(views) == len(selected):
             return views
-        first = list(map(bytes, views))
+        first = _copies(views)
         del selected[: len(first)]
         yield step_items()
-        pairs = yield from self._copy_steps(selected, memoryview.tobytes)
+        pairs = yield from self._copy_steps(selected, _copies)
         pairs[:0] = first
         return pairs
 
     def _copy_steps(
-        self, keys: list[Revisions], copy: Callable[[memoryview], bytes]
+        self, keys: list[Revisions], copy: Callable[[list[memoryview]], list[bytes]]
     ) -> Steps[list[bytes]]:
-        """Read stored pairs and return `copy` of each; this empties `keys`."""
+        """Read stored pairs and return `copy` of them; this empties `keys`."""
         copies: list[bytes] = []
         for batch in drain(keys):
             while batch:
                 views = read_pairs(self._tx, batch, step_bytes())
                 del batch[: len(views)]
-                copies.extend(map(copy, views))
+                copies += copy(views)
                 yield cost(len(views), sum(map(len, views)))
         return copies
 
@@ -323,5 +324,9 @@ def _passes(query: RangeQuery, found: Found | None) -> bool:
     )
 
 
-def _value_of(pair: memoryview) -> bytes:
-    return decode_key_value(pair.tobytes())[4]
+def _copies(pairs: list[memoryview]) -> list[bytes]:
+    return list(map(memoryview.tobytes, pairs))
+
+
+def _values_of(pairs: list[memoryview]) -> list[bytes]:
+    return [decode_key_value(pair.tobytes())[4] for pair in pairs]

@@ -1,18 +1,22 @@
 """Rebuild the index and the leases of keys from the backend's records at start-up.
 
-This reads bucket `key` once, in revision order, one record at a time. (etcd reads
+This reads bucket `key` once, in revision order, in batches of one step. (etcd reads
 chunks of 10,000 records and hands them to a second worker.)
 
 Source: etcd v3.4.9 mvcc/kvstore.go (restore, restoreIntoIndex).
 """
 
 from dataclasses import dataclass, field
+from itertools import groupby
+from operator import le
+from typing import Final
 
 from miniet.errors import InvariantError
+from miniet.mvcc.bulk import decode_columns
 from miniet.mvcc.errors import StoreDamagedError
 from miniet.mvcc.kv import decode_key_value
 from miniet.mvcc.ports import ReadTx
-from miniet.mvcc.revision import parse_revision_key
+from miniet.mvcc.revision import parse_put_keys, parse_revision_key
 from miniet.mvcc.tree_index import TreeIndex
 from miniet.schema import (
     FINISHED_COMPACT_KEY,
@@ -21,6 +25,9 @@ from miniet.schema import (
     SCHEDULED_COMPACT_KEY,
 )
 from miniet.steps import Steps, step_bytes, step_items
+
+_BULK_COUNT_MIN: Final = 8
+"""Fewer records than this are faster one by one."""
 
 
 @dataclass(slots=True)
@@ -73,26 +80,86 @@ def restore_steps(
     Raises:
         StoreDamagedError: a record cannot be decoded, or contradicts earlier records.
     """
-    leases: dict[bytes, int] = {}
-    last, main = b"", 1
-    count = size_bytes = 0
-    count_max, bytes_max = step_items(), step_bytes()
-    for view, value in tx.range(KEY_BUCKET, b""):
-        key, pair = view.tobytes(), value.tobytes()
-        try:
-            if key <= last:
-                # Such a record can be read in a range, but not found by its key.
-                raise ValueError("the key-value record is out of order")
-            main = _restore_record(index, leases, key, pair, compact_revision)
-        except (ValueError, InvariantError) as error:
-            raise StoreDamagedError(str(error), key) from error
+    restored = Restored()
+    last = b""
+    keys: list[bytes] = []
+    pairs: list[memoryview] = []
+    left_count, left_bytes = step_items(), step_bytes()
+    for view, pair in tx.range(KEY_BUCKET, b""):
+        key = view.tobytes()
+        if key <= last:
+            # Such a record can be read in a range, but not found by its key.
+            raise StoreDamagedError("the key-value record is out of order", key)
         last = key
-        count += 1
-        size_bytes += len(pair)
-        if count == count_max or size_bytes >= bytes_max:
-            yield count_max
-            count = size_bytes = 0
-    return Restored(main, leases)
+        keys.append(key)
+        pairs.append(pair)
+        left_count -= 1
+        left_bytes -= len(pair)
+        if not left_count or left_bytes <= 0:
+            _restore_batch(index, restored, keys, pairs, compact_revision)
+            keys, pairs = [], []
+            yield step_items()
+            left_count, left_bytes = step_items(), step_bytes()
+    _restore_batch(index, restored, keys, pairs, compact_revision)
+    return restored
+
+
+def _restore_batch(
+    index: TreeIndex,
+    restored: Restored,
+    keys: list[bytes],
+    pairs: list[memoryview],
+    compact_revision: int,
+) -> None:
+    """Add each run of puts in bulk; add deletions and unusual records one by one."""
+    start = 0
+    for _, run in groupby(map(len, keys)):
+        end = start + len(list(run))
+        run_keys, run_pairs, start = keys[start:end], pairs[start:end], end
+        if len(run_keys) >= _BULK_COUNT_MIN and _restore_puts(
+            index, restored, run_keys, run_pairs
+        ):
+            continue
+        for key, pair in zip(run_keys, run_pairs, strict=True):
+            try:
+                restored.last_revision = _restore_record(
+                    index, restored.lease_of_key, key, pair.tobytes(), compact_revision
+                )
+            except (ValueError, InvariantError) as error:
+                raise StoreDamagedError(str(error), key) from error
+
+
+def _restore_puts(
+    index: TreeIndex, restored: Restored, keys: list[bytes], pairs: list[memoryview]
+) -> bool:
+    """Add records if all pass the checks of `_restore_record` as ordinary puts.
+
+    Args:
+        keys: their backend keys, which have equal lengths.
+    """
+    revisions = parse_put_keys(keys)
+    puts = decode_columns(pairs) if revisions is not None else None
+    if revisions is None or puts is None:
+        return False
+    mains, subs = revisions
+    if not (
+        puts.mod_revisions == mains
+        and all(puts.keys)
+        and min(puts.versions) >= 1
+        and min(puts.create_revisions) >= 0
+        and all(map(le, puts.create_revisions, mains))
+    ):
+        return False
+    index.restore_all(puts, subs)
+    restored.last_revision = mains[-1]
+    leases = restored.lease_of_key
+    if leases or any(puts.leases):
+        for key, lease in zip(puts.keys, puts.leases, strict=True):
+            if lease:
+                leases[key] = lease
+            else:
+                leases.pop(key, None)
+    return True
 
 
 def _restore_record(

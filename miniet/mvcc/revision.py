@@ -12,6 +12,7 @@ Source: etcd v3.4.9 mvcc/revision.go, mvcc/kvstore.go.
 """
 
 import struct
+from itertools import chain
 from typing import Final
 
 from miniet.deprecated import keep_old_names
@@ -54,6 +55,16 @@ def parse_revision_key(key: bytes | bytearray | memoryview) -> tuple[int, int, b
     if separator != _SEPARATOR or main < 0 or sub < 0:
         raise ValueError("a database key has an invalid revision encoding")
     return main, sub, is_tombstone
+
+
+def parse_put_keys(keys: list[bytes]) -> tuple[list[int], list[int]] | None:
+    """Decode keys of equal length as (mains, subs); None unless all are puts."""
+    if len(keys[0]) != _PUT_KEY_BYTES:
+        return None
+    numbers = list(chain.from_iterable(_FORMAT.iter_unpack(b"".join(keys))))
+    if set(numbers[1::3]) != {_SEPARATOR} or min(numbers) < 0:
+        return None
+    return numbers[::3], numbers[2::3]
 
 
 keep_old_names(globals())

@@ -18,6 +18,7 @@ from sortedcontainers import SortedList
 
 from miniet.errors import InvariantError
 from miniet.keys import key_text
+from miniet.mvcc.bulk import Columns
 from miniet.mvcc.key_index import (
     NEWEST,
     REVISION_BYTES,
@@ -148,6 +149,23 @@ class TreeIndex:
         else:
             self._insert(key, main, sub, created_main, version)
 
+    def restore_all(self, puts: Columns, subs: list[int]) -> None:
+        """Run `restore` for consecutive puts, with the sub revision of each."""
+        entries, unsorted, mains = self._entries, self._unsorted, puts.mod_revisions
+        rows = zip(
+            puts.keys, mains, subs, puts.create_revisions, puts.versions, strict=True
+        )
+        new_keys: list[bytes] = []
+        for key, main, sub, created, version in rows:
+            if unsorted is None or key in entries:
+                self.restore(key, main, sub, created_main=created, version=version)
+            else:
+                entries[key] = KeyIndex(key, main, sub, created, version)
+                new_keys.append(key)
+        if unsorted is not None:
+            unsorted += new_keys
+        self._count_new(len(new_keys), sum(map(len, new_keys)), mains[-1])
+
     def begin_bulk_load(self) -> None:
         """Stop sorting new keys; ranges do not work until `end_bulk_load`."""
         self._unsorted = []
@@ -174,12 +192,15 @@ class TreeIndex:
             self._creations.add(key, main)
         else:
             self._unsorted.append(key)
-        self.key_bytes += len(key)
-        self.live_count += 1
-        self.generation_count += 1
-        self.revision_count += 1
-        self.newest_main = main
+        self._count_new(1, len(key), main)
         return entry
+
+    def _count_new(self, count: int, key_bytes: int, main: int) -> None:
+        self.key_bytes += key_bytes
+        self.live_count += count
+        self.generation_count += count
+        self.revision_count += count
+        self.newest_main = main
 
     def tombstone(self, key: bytes, main: int, sub: int) -> KeyIndex:
         """Record the deletion of a live key.

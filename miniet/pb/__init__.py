@@ -12,6 +12,7 @@ One module per `.proto` file, named as etcd names its files:
 | `raft_pb2`, `record_pb2`, `snap_pb2` | raftpb, walpb, snappb | log and files |
 | `v3lock_pb2`, `v3election_pb2` | v3lockpb, v3electionpb | services on top of KV |
 | `health_pb2` | grpc.health.v1 | gRPC's health check |
+| `bulk_pb2` | miniet | views of stored pairs, for `miniet.mvcc.bulk` |
 
 **The types live in a descriptor pool of their own** (`_pool.POOL`). Protobuf keeps
 one pool per process for all generated code, and rejects two definitions of one

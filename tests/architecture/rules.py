@@ -100,8 +100,8 @@ ROOMS: dict[str, set[str]] = {
     "transport": {"settings", "rpc", "http"},
     "peers": {"settings", "rpc", "http", "member", "transport"},
 }
-# Decoding an entry's data: the message dies inside the function.
-ALSO_MAY_IMPORT = {"engine.request_codec": {"pb"}}
+# Decoding an entry's data or a batch of pairs: the message dies inside the function.
+ALSO_MAY_IMPORT = {"engine.request_codec": {"pb"}, "mvcc.bulk": {"pb"}}
 
 # Rule 3, and who may use which library at all. A dotted name is one module.
 ONLY_IN: dict[str, set[str]] = {

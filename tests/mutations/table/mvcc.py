@@ -377,7 +377,7 @@ MUTATIONS = (
     _restore(
         name="mvcc/restore-order-unchecked",
         breaks="records out of order are taken in",
-        old="            if key <= last:\n",
-        new="            if key < b'':\n",
+        old="        if key <= last:\n",
+        new="        if key < b'':\n",
     ),
 )

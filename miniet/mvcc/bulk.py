@@ -1,0 +1,72 @@
+"""Process a batch of stored pairs in the protobuf library, which is written in C.
+
+That is three to five times as fast as a Python loop over the fields of each pair. The
+messages in `bulk.proto` read the same bytes in other ways; none outlives its function.
+"""
+
+from collections.abc import Sequence
+from typing import Final
+
+from miniet.pb import bulk_pb2
+from miniet.protowire import varint
+
+_PAIRS_TAG: Final = b"\x0a"
+_NO_LEASE: Final = b"\x30\x00"
+"""A lease of 0, which no stored pair has. It marks the start of each pair."""
+
+
+class Columns:
+    """The fields of several pairs, without their values; one item for each pair."""
+
+    __slots__ = ("create_revisions", "keys", "leases", "mod_revisions", "versions")
+
+    def __init__(self, message: bulk_pb2.KeyValueColumns) -> None:
+        self.keys: list[bytes] = message.key[:]
+        self.create_revisions: list[int] = message.create_revision[:]
+        self.mod_revisions: list[int] = message.mod_revision[:]
+        self.versions: list[int] = message.version[:]
+        self.leases = _leases(message.lease[:])
+
+
+def _leases(marked: list[int]) -> list[int]:
+    """Return a lease for each 0 in `marked`: the number after it, or else 0."""
+    if not any(marked):
+        return marked
+    leases: list[int] = []
+    for number in marked:
+        if number:
+            leases[-1] = number
+        else:
+            leases.append(0)
+    return leases
+
+
+def decode_columns(pairs: Sequence[bytes | memoryview]) -> Columns | None:
+    """Decode the pairs of puts; return None if one is incomplete or damaged."""
+    try:
+        message = bulk_pb2.KeyValueColumns.FromString(_NO_LEASE.join([b"", *pairs]))
+    except Exception:  # protobuf's DecodeError is a plain Exception
+        return None
+    size = message.ByteSize()
+    message.DiscardUnknownFields()
+    columns = Columns(message)
+    counts = {
+        len(columns.keys),
+        len(columns.create_revisions),
+        len(columns.mod_revisions),
+        len(columns.versions),
+        len(columns.leases),
+    }
+    return columns if counts == {len(pairs)} and message.ByteSize() == size else None
+
+
+def without_values(pairs: Sequence[bytes | memoryview]) -> list[bytes]:
+    """Return copies of encoded pairs without their values (for `keys_only`)."""
+    sizes = list(map(len, pairs))
+    heads = {size: _PAIRS_TAG + varint(size) for size in set(sizes)}
+    parts: list[bytes | memoryview] = [b""] * (2 * len(pairs))
+    parts[::2] = [heads[size] for size in sizes]
+    parts[1::2] = pairs
+    bare = bulk_pb2.BareKeyValues.FromString(b"".join(parts))
+    bare.DiscardUnknownFields()
+    return bulk_pb2.EncodedKeyValues.FromString(bare.SerializeToString()).pairs[:]

@@ -1,0 +1,81 @@
+"""Batches of records give the same results and errors as single records."""
+
+from dataclasses import replace
+from random import Random
+
+import pytest
+
+from miniet.mvcc import KeyValue, StoreDamagedError
+from miniet.mvcc.bulk import decode_columns, without_values
+from miniet.mvcc.revision import revision_key
+from miniet.schema import KEY_BUCKET
+from tests.support.lease_stub import LeaseStub
+from tests.support.memory_backend import MemoryBackend
+from tests.support.small_steps import small_steps
+from tests.support.stores import compact, delete, new_store, put
+
+PAIRS = [
+    KeyValue(b"a", 2, 300, 7, b"\x30\x00" * 100),
+    KeyValue(b"k" * 200, 2**40, 2**40, 1, b"", -5),
+    KeyValue(b"c", 3, 4, 2, b"v", 2**62),
+    KeyValue(b"d", 3, 4, 2, bytes(20_000)),
+]
+
+
+def test_columns_have_an_item_for_each_pair():
+    columns = decode_columns([pair.encode() for pair in PAIRS])
+    assert columns.keys == [pair.key for pair in PAIRS]
+    assert columns.create_revisions == [2, 2**40, 3, 3]
+    assert columns.mod_revisions == [300, 2**40, 4, 4]
+    assert columns.versions == [7, 1, 2, 2]
+    assert columns.leases == [0, -5, 2**62, 0]
+
+
+def test_without_values_changes_no_other_byte():
+    bare = [replace(pair, value=b"").encode() for pair in PAIRS]
+    assert without_values([memoryview(pair.encode()) for pair in PAIRS]) == bare
+
+
+def restored(backend, step_items):
+    """Return what a startup finds; steps of one item read records singly."""
+    lessor = LeaseStub(1, 2)
+    try:
+        with small_steps(step_items):
+            store = new_store(backend, lessor)
+    except StoreDamagedError as error:
+        return str(error)
+    entries = [
+        (each.key, each.generations(), lessor.lease_of(each.key))
+        for each in store.index.entries()
+    ]
+    return entries, store.statistics()
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_restore_in_batches_builds_the_same_index(seed):
+    random, store = Random(seed), new_store(None, LeaseStub(1, 2))
+    for _ in range(300):
+        key = b"k%d" % random.randrange(60)
+        if random.random() < 0.05:
+            delete(store, key)
+        else:
+            put(store, key, random.randbytes(5), random.choice((0, 0, 1, 2)))
+    compact(store, random.randrange(2, 200))
+    assert restored(store.backend, 64) == restored(store.backend, 1)
+    new_store(store.backend, LeaseStub(1, 2))._check()
+
+
+@pytest.mark.parametrize("position", [0, 4, 8])
+def test_restore_in_batches_treats_each_bit_flip_as_a_single_record_does(position):
+    records = [
+        KeyValue(b"k%d" % number, 2, 2 + number, 1, b"val", number % 2).encode()
+        for number in range(9)
+    ]
+    for bit in range(8 * len(records[position])):
+        damaged = bytearray(records[position])
+        damaged[bit // 8] ^= 1 << bit % 8
+        backend = MemoryBackend()
+        for number, record in enumerate(records):
+            value = bytes(damaged) if number == position else record
+            backend.batch_tx.put(KEY_BUCKET, revision_key(2 + number, 0), value)
+        assert restored(backend, 64) == restored(backend, 1), bit
