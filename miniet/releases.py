@@ -28,6 +28,9 @@ from typing import Any
 CATCHUP_ENTRIES = 5_000
 """Entries that a cut leaves in the log for slow followers: the default of all releases,
 and a fixed number in releases without a flag for it."""
+SNAPSHOT_HOLD_S = 30
+"""After it has sent a snapshot, a leader does not truncate its log for this long, so
+that the follower can continue from the snapshot (`releaseDelayAfterSnapshot`)."""
 QUOTA_BYTES = 2 << 30
 """Default space quota of all releases."""
 

@@ -15,7 +15,6 @@ Source: etcd v3.4.23 etcdserver/server.go (triggerSnapshot, snapshot); v3.6.14
 server/etcdserver/server.go (snapshotIfNeededAndCompactRaftLog).
 """
 
-from typing import Final
 
 from miniet.clock import Clock
 from miniet.engine.config import EngineConfig
@@ -24,9 +23,7 @@ from miniet.engine.peers import Peers
 from miniet.engine.v2_tree import encode_members
 from miniet.raft import ConfState, Entry, MemoryStorage, Snapshot
 from miniet.raft.sizes import payload_bytes
-
-_NEEDED_S: Final = 30.0
-"""How long a member that got a snapshot may take to ask for the entries after it."""
+from miniet.releases import SNAPSHOT_HOLD_S
 
 
 class LogSnapshots:
@@ -99,7 +96,7 @@ class LogSnapshots:
         """Note that it arrived, or that the sending failed."""
         self._sending_count -= 1
         if is_sent:
-            self._needed_until_s = self._clock.monotonic_s() + _NEEDED_S
+            self._needed_until_s = self._clock.monotonic_s() + SNAPSHOT_HOLD_S
         else:
             self._sent_indexes.pop(member_id, None)
 

@@ -5,7 +5,7 @@
                   │          ├── target: `miniet serve` or an etcd binary as child
                   │          │   processes, or a running server
                   │          └── a capture and a prediction for etcd at every stage
-                  └────► Run: variants, tables, verdict, for miniet.report
+                  └────► Run: variants, verdict, charts, for miniet.report
 
 With `--members 3` each server is a cluster of three. Each member is then reported as
 a separate variant.
@@ -33,7 +33,7 @@ To write a scenario, add a module to `scenarios/` with
             subject.stage("compacted")
 
     def explain(variants: Sequence[Variant]) -> Findings: ...
-        the verdict, tables and omissions. It may state only what this run's
+        the verdict, charts, tables and omissions. It may state only what this run's
         measurements show. Its tests use synthetic variants.
 
 and add the module to `scenarios/__init__.py`. The lab skips and reports a setup that
@@ -41,7 +41,8 @@ the target does not support, such as flags for a running server, so `explain` mu
 with any subset of the variants. Create all keys with `subject.key`: on a shared server,
 it adds a prefix that the lab deletes at the end.
 
-Memory: a capture and a prediction per stage and timeline point, some KiB each.
+Memory: a capture per stage and timeline point, and a prediction and an inspection per
+stage, some KiB each.
 """
 
 from miniet.lab.errors import LabError

@@ -35,9 +35,28 @@ def snapshot_count(capture: Capture) -> int:
     return _flag(capture, "snapshot-count", default)
 
 
+def snapshot_period(capture: Capture) -> int:
+    """Return the entries between two truncations of the raft log."""
+    on_disk = snapshot_count(capture)
+    return min(on_disk, release_of(capture.profile).memory_snapshot_count or on_disk)
+
+
+def peak_growth(before: Capture, after: Capture) -> int | None:
+    """Return how far peak RSS at `after` is above RSS at `before`; None if unknown."""
+    if before.process is None or after.process is None:
+        return None
+    peak = after.process.peak_resident_bytes
+    return None if peak is None else max(peak - before.process.resident_bytes, 0)
+
+
 def catchup_entries(capture: Capture) -> int:
     """Return how many entries stay in the log after a cut."""
     return _flag(capture, "snapshot-catchup-entries", CATCHUP_ENTRIES)
+
+
+def byte_limit(capture: Capture) -> int:
+    """Return miniet's --max-raft-log-bytes; 0 without one."""
+    return _flag(capture, "max-raft-log-bytes", 0)
 
 
 def _flag(capture: Capture, name: str, default: int) -> int:

@@ -1,19 +1,33 @@
-"""`Record`: the stages of one member, each with what is predicted for etcd."""
+"""`Record`: the stages of one member, with their contents and etcd's prediction."""
 
 from collections.abc import Mapping
 from dataclasses import replace
 
+from miniet.client import ClientError, EtcdClient
+from miniet.client.etcd import LONG_TIMEOUT_S
 from miniet.evidence import read_capture
+from miniet.inspection.model import Inspection
+from miniet.lab.figures import byte_limit
 from miniet.lab.target import Server
 from miniet.memory.capture import Capture
 from miniet.predict import GoModel, model_of, step_capture
 from miniet.report.run import Stage
 
+_ITEMS = 8
+"""Items of each structure that a stage lists."""
+
 
 class Record:
-    """Reads one member stage by stage."""
+    """Reads one member stage by stage.
 
-    def __init__(self, server: Server) -> None:
+    Args:
+        prefix: inspect only these keys, so that the report names no others.
+    """
+
+    def __init__(self, server: Server, prefix: bytes = b"") -> None:
+        self._prefix = prefix
+        self._is_warm = False
+        self._pid = server.pid
         self.server = server
         self.stages: list[Stage] = []
         self._model: GoModel | None = None
@@ -22,6 +36,10 @@ class Record:
         self, label: str = "", *, collect: bool = False, new_peak: bool = False
     ) -> Capture:
         """Read the member without making a stage; see `Subject.read`."""
+        if not self._is_warm or self._pid != self.server.pid:
+            # A server's first inspection loads code, which must not count as growth.
+            self._inspect()
+            self._is_warm, self._pid = True, self.server.pid
         return read_capture(
             self.server.endpoint,
             pid=self.server.pid,
@@ -38,7 +56,12 @@ class Record:
         if capture.go is not None and capture.go.is_collected:
             model.collect()
         prediction = step_capture(model, capture, idle_s=idle_s)
-        stage = Stage(name=capture.label, capture=capture, prediction=prediction)
+        stage = Stage(
+            name=capture.label,
+            capture=capture,
+            prediction=None if byte_limit(capture) else prediction,  # etcd has none
+            inspection=None if capture.go else self._inspect(),
+        )
         self.stages.append(stage)
         return capture
 
@@ -46,6 +69,19 @@ class Record:
         """Predict from now on for a process that has just started."""
         if self._model is not None:
             self._model.restart()
+
+    def _inspect(self) -> Inspection | None:
+        """Return the member's contents; None for a real etcd or an older miniet."""
+        # Under tracing, loading the code for the first inspection takes long.
+        with EtcdClient(self.server.endpoint, timeout_s=LONG_TIMEOUT_S) as client:
+            try:
+                return client.inspect(
+                    self._prefix or None, bool(self._prefix), limit=_ITEMS
+                )
+            except ClientError as error:
+                if error.code != "UNIMPLEMENTED":
+                    raise
+                return None
 
 
 def _with_known(capture: Capture, known: Mapping[str, int]) -> Capture:

@@ -18,7 +18,7 @@ from miniet.lab.subject import Progress, Subject, SubjectContext
 from miniet.lab.target import Embedded, Setup, Target
 from miniet.releases import ARTICLE_RELEASE
 from miniet.report.labels import field_label
-from miniet.report.run import Run, Table, Variant
+from miniet.report.run import Chart, Run, Table, Variant
 from miniet.server.errors import StartError
 
 PREFIX = "miniet-lab/"
@@ -29,9 +29,12 @@ class Findings:
     """The conclusions that a scenario draws from its measurements."""
 
     verdict: Sequence[str]
-    """Paragraphs that answer the question, the main answer first."""
+    """Paragraphs that answer the question, the main answer first. The HTML report
+    shows only that one unfolded, so keep it short."""
     tables: Sequence[Table] = ()
     not_shown: Sequence[str] = ()
+    charts: Sequence[Chart] = ()
+    """One or two pictures of the main answer."""
 
 
 class Scenario(Protocol):
@@ -182,6 +185,7 @@ def run_scenario(scenario: Scenario, options: Options) -> Run:
         machine=machine.describe(),
         variants=tuple(lab.variants),
         tables=tuple(findings.tables),
+        charts=tuple(findings.charts),
         verdict=tuple(findings.verdict),
         not_shown=(*findings.not_shown, *lab.left_out, *_unseen(lab.variants)),
     )

@@ -69,8 +69,9 @@ class Subject:
         self.members = (leader, *others)
         self._servers = servers
         self._context = context
-        self._records = [Record(member) for member in self.members]
+        self._records = [Record(member, context.prefix) for member in self.members]
         self._connections = ExitStack()
+        self._samples: list[Capture] = []
         self._timeline = Timeline(
             self.read,
             context.clock,
@@ -120,7 +121,17 @@ class Subject:
         Args:
             total: number of pairs, to show the progress.
         """
+        self.begin(text, total)
+        return self.put_more(pairs, in_flight=in_flight)
+
+    def begin(self, text: str, total: int | None = None) -> None:
+        """Show the progress of new work with `total` steps, such as puts."""
         self._context.progress.begin(f"{self.name}: {text}", total)
+
+    def put_more(
+        self, pairs: Iterable[tuple[bytes, bytes]], *, in_flight: int = 16
+    ) -> int:
+        """Like `put_all`, as part of the work that `begin` announced."""
         return self.client.put_all(pairs, in_flight=in_flight, on_put=self._advance)
 
     def put_together(
@@ -134,7 +145,7 @@ class Subject:
 
         A key must not occur twice within 100 pairs.
         """
-        self._context.progress.begin(f"{self.name}: {text}", total)
+        self.begin(text, total)
         revision = 0
         for batch in _batches(iter(pairs)):
             revision = self.client.put_together(batch)
@@ -144,7 +155,7 @@ class Subject:
     def each(self, items: Iterable[int], text: str) -> Iterator[int]:
         """Yield the items; show the progress and take captures for the timeline."""
         items = list(items)
-        self._context.progress.begin(f"{self.name}: {text}", len(items))
+        self.begin(text, len(items))
         for item in items:
             yield item
             self._advance()
@@ -205,7 +216,15 @@ class Subject:
         Args:
             new_peak: reset the peak of the resident memory, if the system allows it.
         """
-        return self._records[0].read(label, collect=collect, new_peak=new_peak)
+        capture = self._records[0].read(label, collect=collect, new_peak=new_peak)
+        if new_peak:
+            self._samples.append(capture)  # the only record of the previous peak
+        return capture
+
+    def sample(self) -> Capture:
+        """Add a capture of the first member to the timeline, which keeps it."""
+        self._samples.append(self.read())
+        return self._samples[-1]
 
     def stage(
         self,
@@ -233,7 +252,7 @@ class Subject:
         Returns:
             the capture of the first member.
         """
-        self._context.progress.begin(f"{self.name}: {stage_label(name)}", None)
+        self.begin(stage_label(name))
         if settle:
             time.sleep(SETTLE_S)
         captures = []
@@ -254,7 +273,8 @@ class Subject:
 
         A single member has the name of the setup.
         """
-        timeline = tuple(point.capture for point in self._timeline.points)
+        captures = [*self._samples, *(each.capture for each in self._timeline.points)]
+        timeline = tuple(sorted(captures, key=lambda capture: capture.time_s))
         if len(self.members) == 1:
             stages = tuple(self._records[0].stages)
             return [Variant(name=self.name, stages=stages, timeline=timeline)]
@@ -274,8 +294,8 @@ class Subject:
         self._timeline.step()
 
     def _work(self, text: str, work: Callable[[], None]) -> None:
-        self._context.progress.begin(f"{self.name}: {text}", None)
-        self._timeline.take()
+        self.begin(text)
+        self.sample()
         work()
 
 

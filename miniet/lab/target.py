@@ -22,6 +22,8 @@ from miniet.releases import Release, release_of
 CATCH_UP_FLAG = "--snapshot-catchup-entries"
 """Flag for the entries that a cut leaves in the raft log. Older releases have another
 name for it."""
+BYTE_LIMIT_FLAG = "--max-raft-log-bytes"
+"""A flag that only miniet has."""
 _OPTIONAL_FLAGS = (
     "--unsafe-no-fsync",
     "--enable-pprof",
@@ -158,6 +160,8 @@ class Binary:
     def refusal(self, setup: Setup) -> str:
         if setup.emulate:
             return f"--emulate={setup.emulate} applies only to miniet"
+        if any(flag.startswith(BYTE_LIMIT_FLAG) for flag in setup.flags):
+            return f"{BYTE_LIMIT_FLAG} applies only to miniet"
         release = self._release
         needs_flag = any(flag.startswith(CATCH_UP_FLAG) for flag in setup.flags)
         if needs_flag and release is not None and not release.catch_up_flag:

@@ -13,7 +13,7 @@ from math import ceil
 from typing import Self
 
 from miniet.memory.go_numbers import go_integer
-from miniet.releases import CATCHUP_ENTRIES, Release
+from miniet.releases import CATCHUP_ENTRIES, SNAPSHOT_HOLD_S, Release
 from miniet.units import MIB
 
 SNAPSHOT_COUNT = "snapshot-count"
@@ -34,8 +34,6 @@ _LARGE_DATABASE_BYTES = 100 * MIB
 """Sending a larger database is costly enough to reserve entries for bursts too."""
 _DISK_BYTES_PER_S = 50 * MIB
 """Reading or sending a database on a modest cloud disk."""
-_RELEASE_DELAY_S = 30
-"""Source: etcd's `releaseDelayAfterSnapshot`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -120,7 +118,7 @@ class Replication:
         rate = self.rate
         if not self.has_peers or rate is None or not rate.entries_per_s:
             return 0
-        paused = rate.entries_per_s * (self.transfer_s + _RELEASE_DELAY_S)
+        paused = rate.entries_per_s * (self.transfer_s + SNAPSHOT_HOLD_S)
         # A send follows a truncation, and costs nothing if it ends before the next.
         if paused + rate.entries_per_s * self.restart_s < length.interval:
             return 0

@@ -2,6 +2,8 @@
 
 import re
 
+from miniet.units import counted
+
 _FIELDS = {
     # Counts
     "raft_entry_count": "raft log entries",
@@ -82,6 +84,8 @@ _STAGES = {
     "back": "caught up",
     "back again": "caught up again",
     "from the start": "watching history",
+    "snapshot sent": "further writes",
+    "hold over": "truncated again",
     "ranges answered": "ranges served",
 }
 
@@ -93,5 +97,19 @@ def field_label(name: str) -> str:
 
 def stage_label(name: str) -> str:
     """Return the label of a stage of an experiment or a predicted workload."""
+    if shape := re.fullmatch(r"(\d+) x (\d+) x (\d+)", name):
+        return _opened(*map(int, shape.groups()))
     name = re.sub(r"^(\d+) more$", r"\1 more puts", name)
-    return _STAGES.get(name) or name.replace(" at once", " concurrent")
+    name = re.sub(r"^(\d+) at once", lambda n: counted(int(n[1]), "client"), name)
+    return _STAGES.get(name, name)
+
+
+def _opened(connections: int, streams_each: int, watchers_each: int) -> str:
+    """Name a stage of the experiment `watchers` by what it adds."""
+    streams = connections * streams_each
+    if watchers_each:
+        watchers = counted(streams * watchers_each, "watcher")
+        return f"+{watchers} on {counted(streams, 'stream')}"
+    if streams:
+        return f"+{counted(streams, 'stream')} on {counted(connections, 'connection')}"
+    return f"+{counted(connections, 'connection')}"

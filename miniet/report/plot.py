@@ -1,4 +1,4 @@
-"""PNG plots of a run: RSS over time, predicted and measured memory, growth.
+"""PNG plots of a run: its answer, RSS over time, predicted and measured memory, growth.
 
 matplotlib is an optional extra and is imported when a plot is made.
 """
@@ -8,6 +8,7 @@ from __future__ import annotations
 import os
 from collections.abc import Iterator, Sequence
 from pathlib import Path
+from textwrap import fill
 from typing import TYPE_CHECKING, Any
 
 from miniet.deprecated import keep_old_names
@@ -17,9 +18,15 @@ from miniet.memory.components import Component
 from miniet.predict.prediction import Band
 from miniet.report.labels import stage_label
 from miniet.report.palette import COLOURS
-from miniet.report.run import Run, Variant
-from miniet.report.series import Moment, component_growth, moments
-from miniet.units import MIB, size
+from miniet.report.run import BYTES, Chart, Run, Variant
+from miniet.report.series import (
+    Moment,
+    component_growth,
+    growth_above,
+    moments,
+    series_colours,
+)
+from miniet.units import KIB, MIB, size
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes
@@ -31,6 +38,8 @@ _WIDTH_IN = 8.0
 _DPI = 150  # 1,200 pixels: sharp where a page shows it at 800
 _VISIBLE = 0.005
 """Smallest part to draw and to name in the legend, as a share of the largest total."""
+_SHARED_RATIO = 10
+"""Panels share an axis unless one peak is this many times another."""
 _CHARACTER = 0.0098
 """Width of a character in a stage's name, as a share of the panel's width."""
 _STYLE: Any = {
@@ -77,6 +86,8 @@ def drawings(run: Run) -> Iterator[tuple[str, Canvas]]:
     predicted = [v for v in run.variants if any(s.prediction for s in v.stages)]
     grown = [variant for variant in run.variants if component_growth(variant)]
     with rc_context(_STYLE):
+        if run.charts:
+            yield "lesson", _lesson(run.charts)
         if seen:
             yield "resident", _resident(seen)
         if predicted:
@@ -85,38 +96,113 @@ def drawings(run: Run) -> Iterator[tuple[str, Canvas]]:
             yield "growth", _growth(grown)
 
 
+def _lesson(charts: Sequence[Chart]) -> Canvas:
+    """Draw the charts that open the HTML report, one below the other."""
+    heights_in = [
+        1.0 + 0.2 * len(chart.categories) * len(chart.series)
+        if chart.categories
+        else 3.4
+        for chart in charts
+    ]
+    canvas, panels = _panels(heights_in)
+    for panel, chart in zip(panels, charts, strict=True):
+        (_draw_bars if chart.categories else _draw_lines)(panel, chart)
+        panel.set_title(chart.title, pad=18 if chart.marks else 6)
+        below = _below(panel, 4 if chart.categories else 34)
+        panel.legend(
+            loc="upper left", bbox_to_anchor=(0, 0), bbox_transform=below, ncols=2
+        )
+    return canvas
+
+
+def _below(panel: Axes, points: float) -> Any:
+    """Return the panel's coordinates, moved down by a fixed distance."""
+    from matplotlib.transforms import offset_copy
+
+    return offset_copy(
+        panel.transAxes, panel.get_figure(root=True), y=-points, units="points"
+    )
+
+
+def _draw_bars(panel: Axes, chart: Chart) -> None:
+    height = 0.8 / len(chart.series)
+    colours = series_colours(chart.series)
+    for number, series in enumerate(chart.series):
+        known = {n: value for n, value in enumerate(series.values) if value is not None}
+        bars = panel.barh(
+            [place - 0.4 + (number + 0.5) * height for place in known],
+            [max(value, 0) for value in known.values()],
+            height=height,
+            color=colours[number],
+            edgecolor="white",
+            hatch="///" if series.is_predicted else None,
+            label=series.name,
+        )
+        texts = [chart.value_text(series, value) for value in known.values()]
+        panel.bar_label(bars, texts, padding=3, fontsize=8.5)
+    names = [fill(name, 26, break_on_hyphens=False) for name in chart.categories]
+    panel.set_yticks(range(len(chart.categories)), names)
+    panel.invert_yaxis()
+    panel.set_xlim(0, 1.15 * max(chart.highest, 1))
+    panel.set_xticks([])
+    panel.spines.bottom.set_visible(False)
+
+
+def _draw_lines(panel: Axes, chart: Chart) -> None:
+    divisor, unit = 1, chart.unit
+    if unit == BYTES:
+        divisor, unit = (KIB, "KiB") if chart.highest < 4 * MIB else (MIB, "MiB")
+    for series, colour in zip(chart.series, series_colours(chart.series), strict=True):
+        values = [(value or 0) / divisor for value in series.values]
+        style = "--" if series.is_predicted else "-"
+        panel.plot(series.positions, values, style, color=colour, label=series.name)
+    for mark in chart.marks:
+        panel.axvline(mark.position, color="black", linewidth=0.7, linestyle=":")
+        place = panel.get_xaxis_transform()
+        panel.text(mark.position, 1.01, mark.text, transform=place, fontsize=8.5)
+    panel.set(xlabel=chart.axis, ylabel=unit, xlim=(0, None), ylim=(0, None))
+    panel.xaxis.set_major_formatter(_thousands)
+    panel.yaxis.set_major_formatter(_thousands)
+
+
 def _resident(variants: Sequence[Variant]) -> Canvas:
-    """Draw the parts of RSS over time as a stack, with a panel per variant."""
+    """Draw the growth of RSS above the idle server, with a panel per variant."""
     height_in = 2.6 if len(variants) <= 2 else 1.9
-    canvas, panels = _panels([height_in] * len(variants), sharey=True)
+    stacks = [_growth_over_time(variant) for variant in variants]
+    peaks = [max(sum(found.values()) for found in grown) for grown in stacks]
+    is_shared = max(peaks) <= _SHARED_RATIO * min(peaks)
+    canvas, panels = _panels([height_in] * len(variants), sharey=is_shared)
     used: set[Part] = set()
-    for panel, variant in zip(panels, variants, strict=True):
+    for panel, variant, grown in zip(panels, variants, stacks, strict=True):
         points = moments(variant)
-        ledgers = [point.ledger() for point in points]
         times = [point.time_s for point in points]
-        visible = _VISIBLE * max(found.total_bytes for found in ledgers)
-        shown = [
-            part
-            for part in COLOURS
-            if max(found.size(part) for found in ledgers) > visible
+        visible = _VISIBLE * max(sum(found.values()) for found in grown)
+        shown = [part for part in COLOURS if any(part in found for found in grown)] or [
+            Part.UNEXPLAINED
         ]
-        used.update(shown)
+        used.update(part for found in grown for part in found if found[part] > visible)
         panel.stackplot(
             times,
-            *([found.size(part) / MIB for found in ledgers] for part in shown),
+            *([found.get(part, 0) / MIB for found in grown] for part in shown),
             colors=[COLOURS[part] for part in shown],
             linewidth=0,
         )
         panel.set_xlim(times[0], times[-1] or 1)
         levels = _mark_stages(panel, [point for point in points if point.stage])
         panel.set_title(variant.name, pad=6 + 11 * levels)
-        panel.set_ylabel("RSS, MiB")
+        panel.set_ylabel("RSS above\nidle, MiB")
         panel.yaxis.set_major_formatter(_thousands)
-    # Only now: setting a limit fixes the top too, and all panels share it.
-    panels[-1].set_ylim(bottom=0)
+    # Only now: setting a limit fixes the top too, and panels may share it.
+    for panel in panels:
+        panel.set_ylim(bottom=0)
     panels[-1].set_xlabel("time, s")
     _legend(canvas, [(COLOURS[part], part.label) for part in COLOURS if part in used])
     return canvas
+
+
+def _growth_over_time(variant: Variant) -> list[dict[Part, int]]:
+    ledgers = [point.ledger() for point in moments(variant)]
+    return [growth_above(ledgers[0], ledger) for ledger in ledgers]
 
 
 def _mark_stages(panel: Axes, points: Sequence[Moment]) -> int:
@@ -220,7 +306,7 @@ def _growth(variants: Sequence[Variant]) -> Canvas:
     return canvas
 
 
-def _thousands(value: float, _: int | None) -> str:
+def _thousands(value: float, _: float | None) -> str:
     return f"{value:,.4g}" if value < 1000 else f"{value:,.0f}"
 
 

@@ -3,8 +3,12 @@
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
+from miniet.inspection.model import Inspection
 from miniet.memory.capture import Capture
 from miniet.predict.prediction import Prediction
+from miniet.units import number, rough_size, size
+
+BYTES = "bytes"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -16,6 +20,8 @@ class Stage:
     capture: Capture
     prediction: Prediction | None = None
     """The predicted memory of etcd with the same counts."""
+    inspection: Inspection | None = None
+    """The contents of the server's structures; None for a real etcd."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -42,6 +48,54 @@ class Table:
     note: str = ""
 
 
+@dataclass(frozen=True, slots=True)
+class Series:
+    """One line of a chart, or one bar in each of its categories."""
+
+    name: str
+    values: Sequence[int | None]
+    """None if a bar's value is unknown."""
+    positions: Sequence[int] = ()
+    """For a line, the position of each value on the horizontal axis."""
+    is_predicted: bool = False
+    part: str = ""
+    """The part of the ledger whose colour it has, such as `raft-log`."""
+
+
+@dataclass(frozen=True, slots=True)
+class Mark:
+    """A labelled position on the horizontal axis of a line chart."""
+
+    position: int
+    text: str
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Chart:
+    """A picture of a run's answer: bars if it has categories, otherwise lines."""
+
+    title: str
+    series: Sequence[Series]
+    unit: str = BYTES
+    categories: Sequence[str] = ()
+    axis: str = ""
+    """The label of a line chart's horizontal axis."""
+    marks: Sequence[Mark] = ()
+    note: str = ""
+
+    @property
+    def highest(self) -> int:
+        """The largest value of all series."""
+        values = (value for series in self.series for value in series.values)
+        return max(filter(None, values), default=0)
+
+    def value_text(self, series: Series, value: int) -> str:
+        """Return a value with its unit; a predicted size is rounded."""
+        if self.unit != BYTES:
+            return f"{number(value)} {self.unit}"
+        return rough_size(value) if series.is_predicted else size(value)
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Run:
     """All results of one `miniet lab run`."""
@@ -63,3 +117,5 @@ class Run:
     """Paragraphs that answer the question, the main answer first."""
     not_shown: Sequence[str] = field(default_factory=tuple)
     """Figures and variants that are missing, and why."""
+    charts: Sequence[Chart] = field(default_factory=tuple)
+    """The charts that show the main answer."""

@@ -1,9 +1,9 @@
 """Make tables that compare the stages of a variant: counts, process, components."""
 
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import replace
 
-from miniet.memory.accounts import accounts
+from miniet.doctor.ledger import Ledger
+from miniet.doctor.parts import Part
 from miniet.memory.capture import Capture
 from miniet.memory.components import GoComponent
 from miniet.memory.counts import Counts
@@ -12,6 +12,7 @@ from miniet.predict.prediction import Prediction
 from miniet.report.costs import error_text
 from miniet.report.labels import stage_label
 from miniet.report.run import Stage, Table, Variant
+from miniet.report.series import Moment
 from miniet.report.sheet import Column, Scale, Sheet
 from miniet.units import number
 
@@ -130,17 +131,14 @@ def _memory_sheet(stages: Sequence[Stage]) -> Sheet:
 
 def _accounts_sheet(stages: Sequence[Stage]) -> Sheet:
     """Return the resident memory by part; the rows add up to RSS."""
+    ledgers = [Moment(0, stage.capture).ledger() for stage in stages]
+    resident = [each if each.resident_bytes else Ledger() for each in ledgers]
+    shown = [part for part in Part if any(each.size(part) for each in resident)]
     parts = [
-        {account.name: account.bytes for account in accounts(stage.capture)}
-        for stage in stages
+        {part.label: each.size(part) for part in shown if each.entries}
+        for each in resident
     ]
-    sheet = _parts_sheet("Resident memory (RSS)", stages, parts, total="RSS")
-    if all(stage.capture.traced or stage.capture.go for stage in stages):
-        return sheet
-    return replace(
-        sheet,
-        note="Tracing was off, so the unexplained row includes all components.",
-    )
+    return _parts_sheet("Resident memory (RSS)", stages, parts, total="RSS")
 
 
 def _profile(capture: Capture) -> Mapping[str, int]:

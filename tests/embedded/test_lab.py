@@ -64,8 +64,12 @@ def test_case_study_shows_what_frees_the_log(study: Run) -> None:
         for variant in study.variants
     }
     freed = [name for name, size in held.items() if size < 8]
-    if len(held) == 4:
-        assert freed == ["--snapshot-count=10, few catch-up entries"]
+    if len(held) == 5:
+        assert freed == [
+            "--snapshot-count=10, few catch-up entries",
+            "--max-raft-log-bytes=2097152, miniet only",
+        ]
+        assert not any(stage.prediction for stage in study.variants[-1].stages)
         assert any(text.startswith("Fix") for text in study.verdict)
     else:  # etcd 3.4 has no flag for it
         assert not freed
@@ -80,6 +84,7 @@ def test_variant_that_an_etcd_cannot_have_is_left_out_with_the_reason() -> None:
     left_out = [text for text in result.not_shown if "was skipped" in text]
     assert "--emulate=3.6 applies only to miniet" in left_out[0]
     assert "has no --snapshot-catchup-entries flag" in left_out[1]
+    assert "--max-raft-log-bytes applies only to miniet" in left_out[2]
     assert len(result.variants) == 2
 
 
@@ -103,7 +108,7 @@ def test_raft_log_shows_cuts_and_where_there_are_none(target: str) -> None:
     result = run(raft_log, target, 0.02)
     by_name = {variant.name: variant for variant in result.variants}
     whole = by_name["1.0 KiB"].stages[-1].capture.counts
-    assert whole.raft_entry_count >= 6 * 40
+    assert whole.raft_entry_count >= 6 * 60
     assert whole.raft_first_index == 1
     if target == MINIET:
         cut = by_name["1.0 KiB --snapshot-count=100"].stages[-1].capture.counts
@@ -136,12 +141,12 @@ def test_expensive_range_shows_peaks_and_what_asking_for_less_saves(
 ) -> None:
     result = run(expensive_range, target, 0.05)
     peaks = {str(row[0]): row[1] for row in result.tables[0].rows}
-    assert peaks["8 concurrent"] >= peaks["1 concurrent"]  # type: ignore[operator]
-    assert peaks["4 concurrent, count_only"] < 10  # type: ignore[operator]
+    assert peaks["8 clients"] >= peaks["1 client"]  # type: ignore[operator]
+    assert peaks["4 clients, count_only"] < 10  # type: ignore[operator]
     if target == MINIET:
         read = {str(row[0]): row[2] for row in result.tables[0].rows}
-        assert read["4 concurrent, keys_only"] == read["4 concurrent"] == 20
-        assert read["4 concurrent, count_only"] == 0
+        assert read["4 clients, keys_only"] == read["4 clients"] == 20
+        assert read["4 clients, count_only"] == 0
 
 
 class TestRunningServer:
@@ -166,7 +171,7 @@ class TestRunningServer:
         result = run(case_study, server.endpoint, 0.002)
         assert [variant.name for variant in result.variants] == ["default"]
         assert (
-            sum("cannot be set on a running server" in t for t in result.not_shown) == 3
+            sum("cannot be set on a running server" in t for t in result.not_shown) == 4
         )
 
     @pytest.mark.etcd

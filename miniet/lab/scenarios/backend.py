@@ -7,12 +7,13 @@ and the new file are resident; miniet writes the new file in small batches.
 
 from collections.abc import Iterator, Sequence
 
+from miniet.lab.charts import bar_charts
 from miniet.lab.figures import has_stage, stage_of
 from miniet.lab.machine import GIB, Need
 from miniet.lab.runner import Findings, Lab
 from miniet.lab.subject import Subject
 from miniet.lab.target import Setup
-from miniet.report.run import Stage, Table, Variant
+from miniet.report.run import Chart, Series, Stage, Table, Variant
 from miniet.units import MIB, rough_size, size
 
 NAME = "backend"
@@ -95,7 +96,28 @@ def explain(variants: Sequence[Variant]) -> Findings:
     else:
         verdict += _of_go(variant)
     return Findings(
-        verdict=verdict, tables=[_table(variant)], not_shown=tuple(not_shown)
+        verdict=verdict,
+        tables=[_table(variant)],
+        not_shown=tuple(not_shown),
+        charts=_chart(variant),
+    )
+
+
+def _chart(variant: Variant) -> list[Chart]:
+    stages = variant.stages[1:]
+    held = [stage.capture.counts for stage in stages]
+    return bar_charts(
+        "The database file after each stage",
+        (stage.name for stage in stages),
+        [
+            Series(
+                "file size",
+                tuple(c.backend_size_bytes for c in held),
+                part="runtime",
+            ),
+            Series("in use", tuple(c.backend_in_use_bytes for c in held)),
+            Series("resident", tuple(map(_mapped, stages)), part="mapped-file"),
+        ],
     )
 
 

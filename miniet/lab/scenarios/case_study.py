@@ -1,6 +1,6 @@
 """`case-study`: one key of 1 MiB is put 1,000 times; what holds 2 GB at the end?
 
-It runs this workload under four settings. Only half of the 2 GB is the raft log. The
+It runs this workload under five settings. Only half of the 2 GB is the raft log. The
 rest is garbage and freed heap, which Go returns to the OS within minutes, or leaves
 resident until the kernel needs it (MADV_FREE, Go 1.12 to 1.15).
 
@@ -10,7 +10,9 @@ With `--members 3` it runs only the default settings and reports each member.
 from collections.abc import Iterator, Sequence
 from itertools import pairwise
 
+from miniet.lab.charts import PREDICTED, bar_charts
 from miniet.lab.figures import (
+    byte_limit,
     catchup_entries,
     counts_of,
     has_stage,
@@ -20,7 +22,7 @@ from miniet.lab.figures import (
 from miniet.lab.machine import GIB, Need
 from miniet.lab.runner import Findings, Lab
 from miniet.lab.subject import Subject
-from miniet.lab.target import CATCH_UP_FLAG, Setup
+from miniet.lab.target import BYTE_LIMIT_FLAG, CATCH_UP_FLAG, Setup
 from miniet.memory.capture import Capture
 from miniet.memory.counts import Counts
 from miniet.predict import GoModel, profile_of
@@ -28,7 +30,7 @@ from miniet.predict.profiles import Profile
 from miniet.releases import CATCHUP_ENTRIES, release_of
 from miniet.report.document import Bar, BarChart, Document, Paragraph
 from miniet.report.labels import stage_label
-from miniet.report.run import Stage, Table, Variant
+from miniet.report.run import Chart, Series, Stage, Table, Variant
 from miniet.units import MIB, counted, duration, number, percent, rough_size, size
 
 NAME = "case-study"
@@ -43,6 +45,7 @@ PUTS = 1_000
 VALUE_BYTES = MIB
 SNAPSHOT_COUNT = 500
 SMALL_CATCHUP = 100
+LIMIT_MIB, LIMIT_MIB_MIN = 64, 2
 FREED_SHARE = 0.5
 """A variant has freed the log if less than this share of the payload is left."""
 NOTICED_SHARE = 0.1
@@ -53,6 +56,7 @@ KEPT_BYTES_MIN = 64 << 20
 """Fewest such bytes to mention: the allocator and tracing always keep some."""
 
 _KEY = "foo"
+_COMPARED = ("loaded", "compacted", "defragmented", "restarted")
 _TOLD = ("defragmented", "left alone")
 """Stages whose measured RSS the verdict mentions."""
 _IDLE_MINUTES = (0, 2, 5, 8)
@@ -72,11 +76,13 @@ def run(lab: Lab) -> None:
     puts = lab.scaled(PUTS)
     every = f"--snapshot-count={lab.scaled(SNAPSHOT_COUNT)}"
     catchup = f"{CATCH_UP_FLAG}={lab.scaled(SMALL_CATCHUP)}"
+    limit = f"{BYTE_LIMIT_FLAG}={lab.scaled(LIMIT_MIB, LIMIT_MIB_MIN) * MIB}"
     setups = (
         Setup("default", is_traced=lab.members == 1),
         Setup(every, (every,)),
         Setup("--emulate=3.6", emulate="3.6"),
         Setup(f"{every}, few catch-up entries", (every, catchup)),
+        Setup(f"{limit}, miniet only", (limit,)),
     )
     for subject in lab.subjects(setups if lab.members == 1 else setups[:1]):
         key = subject.key(_KEY)
@@ -123,24 +129,68 @@ def explain(variants: Sequence[Variant]) -> Findings:
         verdict += _members(variants)
         others = []
     verdict += [*_others(first, others), _remedy([first, *others])]
-    return Findings(verdict=verdict, tables=[*_ends(variants), *_later(first)])
+    return Findings(
+        verdict=verdict,
+        tables=[*_ends(variants), *_later(first)],
+        charts=[*_sizes([first, *others]), *_resident(first)],
+    )
+
+
+def _compared_stages(variants: Sequence[Variant]) -> dict[str, Counts]:
+    """Return the first variant's stages, then the end of one that freed the log."""
+    stages = {
+        name: counts_of(variants[0], name)
+        for name in _COMPARED
+        if has_stage(variants[0], name)
+    }
+    if fixed := _fixed(variants):
+        stages["with the fix"] = fixed.counts
+    return stages
+
+
+def _sizes(variants: Sequence[Variant]) -> list[Chart]:
+    stages = _compared_stages(variants)
+    for variant in variants:
+        if byte_limit(end := stage_of(variant, "defragmented").capture):
+            stages["miniet's byte limit"] = end.counts
+    log = tuple(counts.raft_payload_bytes for counts in stages.values())
+    file = tuple(counts.backend_size_bytes for counts in stages.values())
+    return bar_charts(
+        "Size after each stage",
+        stages,
+        [
+            Series("raft log", log, part="raft-log"),
+            Series("database file", file, part="mapped-file"),
+        ],
+        _remedy(variants),
+    )
+
+
+def _resident(variant: Variant) -> list[Chart]:
+    stages = variant.stages
+    predicted = (s.prediction.resident.likely if s.prediction else None for s in stages)
+    measured = (
+        s.capture.process.resident_bytes if s.capture.process else None for s in stages
+    )
+    return bar_charts(
+        "RSS after each stage",
+        (stage_label(stage.name) for stage in stages),
+        [
+            Series(PREDICTED, tuple(predicted), is_predicted=True),
+            Series(f"{stages[0].capture.product}, measured", tuple(measured)),
+        ],
+        "Besides the raft log, etcd's RSS includes Go garbage and freed heap.",
+    )
 
 
 def summary(variants: Sequence[Variant]) -> Document:
     """Return the cause, a chart of the stages and the fix, on one screen."""
     first, *others = variants
     puts = counts_of(first, "loaded").put_total - counts_of(first, "started").put_total
-    stages = {
-        name: counts_of(first, name)
-        for name in ("loaded", "compacted", "defragmented", "restarted")
-        if has_stage(first, name)
-    }
     compared = [first] if first.member else [first, *others]
-    if fixed := _fixed(compared):
-        stages["with the fix"] = fixed.counts
     bars = [
         bar
-        for name, counts in stages.items()
+        for name, counts in _compared_stages(compared).items()
         for bar in (
             Bar(f"{name:14}raft log", counts.raft_payload_bytes),
             Bar(f"{'':14}database file", counts.backend_size_bytes),
@@ -338,8 +388,14 @@ def _others(first: Variant, others: Sequence[Variant]) -> Iterator[str]:
         capture = stage_of(variant, "defragmented").capture
         end, catchup = capture.counts, number(catchup_entries(capture))
         freed = whole.raft_payload_bytes - end.raft_payload_bytes
+        if byte_limit(capture):
+            yield (
+                f"With {BYTE_LIMIT_FLAG}={byte_limit(capture)}, the raft log finally "
+                f"holds {_log(end)}. etcd has no such flag: it limits only the number "
+                "of entries."
+            )
         # If all entries stay for catching up, a cut removes only the first.
-        if end.raft_first_index > 2 and freed > 0.01 * whole.raft_payload_bytes:
+        elif end.raft_first_index > 2 and freed > 0.01 * whole.raft_payload_bytes:
             yield (
                 f"In variant '{variant.name}', the raft log finally holds "
                 f"{_log(end)}, which is {size(freed)} less than in variant "
@@ -379,8 +435,10 @@ def _kept_by_allocator(capture: Capture, freed: int) -> str:
 
 
 def _fixed(variants: Sequence[Variant]) -> Capture | None:
-    """Return the final capture of the first variant that freed the log, if any."""
-    first, *others = (stage_of(each, "defragmented").capture for each in variants)
+    """Return the final capture of the first variant whose etcd flags freed the log."""
+    ends = (stage_of(each, "defragmented").capture for each in variants)
+    first = next(ends)
+    others = (end for end in ends if not byte_limit(end))
     limit = FREED_SHARE * first.counts.raft_payload_bytes
     return next((end for end in others if end.counts.raft_payload_bytes < limit), None)
 
@@ -431,7 +489,7 @@ def _ends(variants: Sequence[Variant]) -> Iterator[Table]:
     for variant in variants:
         stage = stage_of(variant, "defragmented")
         counts = stage.capture.counts
-        predicted = stage.prediction.resident.likely if stage.prediction else 0
+        predicted = stage.prediction.resident.likely if stage.prediction else None
         rows.append(
             (
                 variant.name,
@@ -439,7 +497,7 @@ def _ends(variants: Sequence[Variant]) -> Iterator[Table]:
                 round(counts.raft_payload_bytes / MIB, 1),
                 counts.raft_snapshot_index,
                 round(counts.backend_size_bytes / MIB, 1),
-                _rough_mib(predicted),
+                "-" if predicted is None else _rough_mib(predicted),
             )
         )
     yield Table(

@@ -8,19 +8,20 @@ limit, only the returned pairs use memory; count_only uses none.
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
-from miniet.lab.figures import counts_of, has_stage, stage_of
+from miniet.lab.charts import PREDICTED, bar_charts
+from miniet.lab.figures import counts_of, has_stage, peak_growth, stage_of
 from miniet.lab.machine import GIB, Need
 from miniet.lab.runner import Findings, Lab
 from miniet.lab.subject import Subject
 from miniet.lab.target import Setup
 from miniet.report.labels import stage_label
-from miniet.report.run import Stage, Table, Variant
+from miniet.report.run import Chart, Series, Stage, Table, Variant
 from miniet.units import MIB, counted, rough_size, size
 
 NAME = "expensive-range"
 QUESTION = (
-    "How much memory does a 100 MiB range request use with 1 to 8 concurrent "
-    "clients, and what do keys_only, limit and count_only save?"
+    "How much memory do concurrent range requests use, "
+    "and what do keys_only, limit and count_only save?"
 )
 DISTURBS = ""
 MEMBERS = 1
@@ -61,6 +62,7 @@ def run(lab: Lab) -> None:
     keys = lab.scaled(KEYS)
     for subject in lab.subjects([Setup("requests")]):
         pairs = ((subject.key(f"big-{n:04d}"), bytes(VALUE_BYTES)) for n in range(keys))
+        subject.sample()  # the idle server
         subject.put_all(pairs, total=keys, in_flight=4)
         subject.stage(_LOADED)
         for name, count, options in _questions():
@@ -107,7 +109,28 @@ def explain(variants: Sequence[Variant]) -> Findings:
     """Compare the peaks with the size of the reply."""
     (variant,) = variants
     return Findings(
-        verdict=[*_growth(variant), *_cheaper(variant)], tables=[_peaks(variant)]
+        verdict=[*_growth(variant), *_cheaper(variant)],
+        tables=[_peaks(variant)],
+        charts=_chart(variant),
+    )
+
+
+def _chart(variant: Variant) -> list[Chart]:
+    base = _base(variant)
+    reply = counts_of(variant, _LOADED).put_bytes_total
+    names, peaks, in_etcd = [], [], []
+    for name, count, options in _questions():
+        names.append(stage_label(name))
+        peaks.append(_above(base, stage_of(variant, name)))
+        is_predicted = not options and base.capture.go is None
+        in_etcd.append(round(GO_TIMES * count * reply) if is_predicted else None)
+    return bar_charts(
+        f"Peak RSS growth during concurrent range requests over {size(reply)}",
+        names,
+        [
+            Series(f"{base.capture.product}, measured", tuple(peaks), part="ranges"),
+            Series(PREDICTED, tuple(in_etcd), is_predicted=True),
+        ],
     )
 
 
@@ -211,10 +234,7 @@ def _base(variant: Variant) -> Stage:
 
 def _above(base: Stage, stage: Stage) -> int | None:
     """Return how far RSS rose above that of the base stage; None if not known."""
-    before, after = base.capture.process, stage.capture.process
-    if before is None or after is None or after.peak_resident_bytes is None:
-        return None
-    return max(after.peak_resident_bytes - before.resident_bytes, 0)
+    return peak_growth(base.capture, stage.capture)
 
 
 def _read_bytes(stage: Stage) -> int | None:

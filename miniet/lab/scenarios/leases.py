@@ -6,6 +6,7 @@ maps until a restart.
 
 from collections.abc import Iterator, Sequence
 
+from miniet.lab.charts import cost_charts
 from miniet.lab.costs import Cost, cost_of, cost_table, untraced
 from miniet.lab.figures import counts_of
 from miniet.lab.machine import GIB, Need
@@ -13,7 +14,7 @@ from miniet.lab.runner import Findings, Lab
 from miniet.lab.subject import Subject
 from miniet.lab.target import Setup
 from miniet.memory.components import Component
-from miniet.report.run import Table, Variant
+from miniet.report.run import Chart, Table, Variant
 from miniet.units import counted, number
 
 NAME = "leases"
@@ -100,14 +101,48 @@ def _revoked(known: dict[str, int]) -> dict[str, int]:
 def explain(variants: Sequence[Variant]) -> Findings:
     """Say what leases and their keys cost, and what memory stays after revoking."""
     granted = [_of_lease(variant, "granted") for variant in variants]
-    verdict = [f"A lease takes {granted[0]}."] if granted else []
+    verdict = [_answer(variants[0])] if variants else []
     for variant in variants:
         verdict += _of_keys(variant)
     for variant in variants:
         verdict += _of_revoking(variant)
     return Findings(
-        verdict=verdict, tables=[_table(variants)], not_shown=untraced(granted)
+        verdict=verdict,
+        tables=[_table(variants)],
+        not_shown=untraced(granted),
+        charts=_charts(variants),
     )
+
+
+def _answer(variant: Variant) -> str:
+    answer = f"A lease takes {_of_lease(variant, 'granted')}."
+    if _has_other_leases(variant):
+        return answer
+    return f"{answer} After it is revoked, {_of_lease(variant, 'revoked')} remain."
+
+
+def _charts(variants: Sequence[Variant]) -> list[Chart]:
+    """Chart the life of a lease, and what sharing a lease saves."""
+    life = [
+        ("key attached" if name == "attached" else name, _of_lease(variant, name))
+        for variant in variants[:1]
+        for name in ("granted", "attached", "revoked")
+        if name != "revoked" or not _has_other_leases(variant)
+    ]
+    per_key = [
+        (variant.name, _cost(variant, "attached", "started", _key_count(variant)))
+        for variant in variants
+    ]
+    return [
+        *cost_charts("Memory per lease", life),
+        *cost_charts("Lease memory per key, including its share of the lease", per_key),
+    ]
+
+
+def _has_other_leases(variant: Variant) -> bool:
+    """Return whether other clients granted leases during the experiment."""
+    left, before = (counts_of(variant, name) for name in ("revoked", "started"))
+    return left.lease_count > before.lease_count
 
 
 def _of_keys(variant: Variant) -> Iterator[str]:
@@ -121,8 +156,7 @@ def _of_keys(variant: Variant) -> Iterator[str]:
 
 def _of_revoking(variant: Variant) -> Iterator[str]:
     left = counts_of(variant, "revoked")
-    before = counts_of(variant, "started")
-    if left.lease_count > before.lease_count:
+    if _has_other_leases(variant):
         yield (
             f"The server still had {counted(left.lease_count, 'lease')} after the "
             "experiment revoked its own, so the freed memory was not calculated."

@@ -1,6 +1,6 @@
 """`raft-log`: how many entries stay in memory, by value size and --snapshot-count?
 
-It writes a single key, with a stage after every 2,000 puts. The 5,000 catch-up entries
+It writes a single key, with a stage after every 3,000 puts. The 5,000 catch-up entries
 are a minimum, not a maximum. Before the first snapshot the log keeps all entries. Later
 it varies between the catch-up entries and that number plus --snapshot-count.
 """
@@ -8,14 +8,18 @@ it varies between the catch-up entries and that number plus --snapshot-count.
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from itertools import pairwise
+from operator import attrgetter
 
-from miniet.lab.figures import catchup_entries, snapshot_count
+from miniet.lab.charts import PREDICTED, bar_charts
+from miniet.lab.figures import catchup_entries, snapshot_period
 from miniet.lab.machine import GIB, Need
 from miniet.lab.runner import Findings, Lab
+from miniet.lab.sawtooth import entries_written, put_across_snapshots
 from miniet.lab.target import CATCH_UP_FLAG, Setup
 from miniet.memory.counts import Counts
 from miniet.releases import CATCHUP_ENTRIES, release_of
-from miniet.report.run import Table, Variant
+from miniet.report.run import Chart, Series, Table, Variant
+from miniet.report.series import captures_of
 from miniet.units import KIB, number, size
 
 NAME = "raft-log"
@@ -27,7 +31,7 @@ DISTURBS = ""
 MEMBERS = 1
 
 STAGES = 6
-PUTS_PER_STAGE = 2_000
+PUTS_PER_STAGE = 3_000
 SNAPSHOT_COUNT = 5_000
 
 _KEY = "foo"
@@ -55,7 +59,7 @@ def need(scale: float) -> Need:
     """Allow for the variant with the largest values, right before its first cut."""
     return Need(
         memory_bytes=round(0.3 * GIB + 0.3 * GIB * scale),
-        disk_bytes=round(0.5 * GIB + 0.8 * GIB * scale),
+        disk_bytes=round(0.5 * GIB + 1.0 * GIB * scale),
     )
 
 
@@ -69,11 +73,8 @@ def run(lab: Lab) -> None:
         known = {"index_key_bytes": len(key)}
         subject.stage("started", known=known, collect=True)
         for number_ in range(1, STAGES + 1):
-            subject.put_all(
-                ((key, value) for _ in range(puts)),
-                total=puts,
-                text=f"part {number_} of {STAGES}",
-            )
+            text = f"part {number_} of {STAGES}"
+            put_across_snapshots(subject, (key, value), puts, text)
             name = f"{number(number_ * puts)} puts"
             subject.stage(name, known=known, collect=True)
 
@@ -96,34 +97,93 @@ def explain(variants: Sequence[Variant]) -> Findings:
     """Say when the log was cut, and what an entry costs."""
     verdict = [text for variant in variants for text in _life(variant)]
     return Findings(
-        verdict=[*verdict, _NAMING, *_cost(variants)],
+        verdict=[_answer(variants), *verdict, _NAMING, *_cost(variants)],
         tables=[_costs(variants)],
+        charts=[_sawtooth(variants), *_peaks(variants)],
+    )
+
+
+def _extremes(variant: Variant) -> tuple[Counts | None, Counts]:
+    """Return the shortest log after a truncation, if there was one, and the longest."""
+    held = [capture.counts for capture in captures_of(variant)]
+    truncated = [
+        after
+        for before, after in pairwise(held)
+        if after.raft_first_index > before.raft_first_index + 1
+    ]
+    length = attrgetter("raft_entry_count")
+    return min(truncated, key=length, default=None), max(held, key=length)
+
+
+def _answer(variants: Sequence[Variant]) -> str:
+    """Describe the sawtooth of the variant whose truncated log was the largest."""
+    extremes = [(variant, *_extremes(variant)) for variant in variants]
+    truncated = [(each, least, most) for each, least, most in extremes if least]
+    if not truncated:
+        most = max((each[2] for each in extremes), key=attrgetter("raft_payload_bytes"))
+        return (
+            "The raft log keeps every entry until a snapshot truncates it. That did "
+            f"not happen in this run, so the log grew to {_log(most)}."
+        )
+    variant, least, most = max(truncated, key=lambda each: each[2].raft_payload_bytes)
+    return (
+        "The raft log grows until a snapshot truncates it to the catch-up entries. "
+        f"With a snapshot every {number(snapshot_period(variant.stages[-1].capture))} "
+        f"entries, it varies between {_log(least)} and {_log(most)}. The limit is a "
+        "number of entries, so larger values take proportionally more memory."
+    )
+
+
+def _sawtooth(variants: Sequence[Variant]) -> Chart:
+    """Plot the log's length for each truncation rule; value size does not affect it."""
+    by_rule = {}
+    for variant in variants:
+        captures = captures_of(variant)
+        rule = f"snapshot every {number(snapshot_period(captures[-1]))} entries"
+        if release_of(captures[-1].profile).memory_snapshot_count:
+            rule += " (etcd 3.6 and later)"
+        entries = tuple(capture.counts.raft_entry_count for capture in captures)
+        by_rule[rule] = Series(rule, entries, entries_written(captures))
+    return Chart(
+        title="Entries in the raft log",
+        series=tuple(by_rule.values()),
+        unit="entries",
+        axis="entries written",
+    )
+
+
+def _peaks(variants: Sequence[Variant]) -> list[Chart]:
+    peaks = [_extremes(variant)[1] for variant in variants]
+    entries = [_entry(variant) for variant in variants]
+    payload = tuple(counts.raft_payload_bytes for counts in peaks)
+    in_etcd = tuple(
+        entry[2] * counts.raft_entry_count if entry else None
+        for entry, counts in zip(entries, peaks, strict=True)
+    )
+    return bar_charts(
+        "Peak size of the raft log, by value size and flags",
+        (variant.name for variant in variants),
+        [
+            Series("entry data", payload, part="raft-log"),
+            Series(PREDICTED, in_etcd, is_predicted=True),
+        ],
     )
 
 
 def _life(variant: Variant) -> Iterator[str]:
     """Say how many entries the log of a variant had, before and after its cuts."""
-    held = [stage.capture.counts for stage in variant.stages]
-    most = max(held, key=lambda counts: counts.raft_entry_count)
-    cuts = [
-        after
-        for before, after in pairwise(held)
-        if after.raft_first_index > before.raft_first_index + 1
-    ]
+    least, most = _extremes(variant)
     capture = variant.stages[-1].capture
-    every = f"every {number(snapshot_count(capture))} entries"
-    if not cuts:
+    every = f"every {number(snapshot_period(capture))} entries"
+    if least is None:
         yield (
             f"In variant '{variant.name}', the raft log was never truncated. "
-            f"Snapshots are due {every}, and all {_log(held[-1])} are still in memory."
+            f"Snapshots are due {every}, and all {_log(most)} are still in memory."
         )
         return
-    in_memory = release_of(capture.profile).memory_snapshot_count
-    oftener = f"every {number(in_memory)} entries" if in_memory else ""
-    least = min(cuts, key=lambda counts: counts.raft_entry_count)
     yield (
         f"In variant '{variant.name}', the server truncates the raft log "
-        f"{oftener or every} and keeps the last {number(catchup_entries(capture))} "
+        f"{every} and keeps the last {number(catchup_entries(capture))} "
         f"entries for slow followers. The log held up to {_log(most)}; the minimum "
         f"after truncation was {_log(least)}."
     )

@@ -7,6 +7,7 @@ until it must grow.
 
 from collections.abc import Iterator, Sequence
 
+from miniet.lab.charts import cost_charts
 from miniet.lab.costs import Cost, cost_of, cost_table, untraced
 from miniet.lab.figures import counts_of, has_stage
 from miniet.lab.machine import GIB, Need
@@ -15,7 +16,7 @@ from miniet.lab.subject import Subject
 from miniet.lab.target import Setup
 from miniet.memory.components import Component
 from miniet.report.labels import stage_label
-from miniet.report.run import Table, Variant
+from miniet.report.run import Chart, Table, Variant
 from miniet.units import counted, number
 
 NAME = "tree-index"
@@ -27,7 +28,8 @@ DISTURBS = "compacts all history"
 MEMBERS = 1
 
 KEYS = 10_000
-KEY_LENGTHS = {"short keys": 16, "long keys": 256}
+_SHORT = "short keys"
+KEY_LENGTHS = {_SHORT: 16, "long keys": 256}
 HISTORY = "100 revisions"
 HISTORY_KEYS = 500
 HISTORY_KEY_LENGTH = 64
@@ -156,7 +158,7 @@ def _put(subject: Subject, keys: Sequence[bytes], times: int) -> int:
 
 def explain(variants: Sequence[Variant]) -> Findings:
     """Say what keys cost, and what deletion, compaction and a restart free."""
-    verdict: list[str] = []
+    verdict = [*_answer(variants)]
     for variant in variants:
         if has_stage(variant, "deleted"):
             verdict += _of_deletion(variant)
@@ -166,7 +168,40 @@ def explain(variants: Sequence[Variant]) -> Findings:
         verdict=verdict,
         tables=[_table(variants)],
         not_shown=untraced(_cost(variant, "loaded") for variant in variants),
+        charts=[*_charts(variants)],
     )
+
+
+def _answer(variants: Sequence[Variant]) -> Iterator[str]:
+    """Compare a key with one revision and a key with many, if both were measured."""
+    by_name = {variant.name: variant for variant in variants}
+    if HISTORY not in by_name or _SHORT not in by_name:
+        return
+    history = by_name[HISTORY]
+    loaded, compacted = (_cost(history, name) for name in ("loaded", "compacted"))
+    is_kept = _is_same(loaded.predicted, compacted.predicted)
+    yield (
+        f"A short key takes {_cost(by_name[_SHORT], 'loaded')}. With {REVISIONS} "
+        f"revisions, a key takes {loaded.per(REVISIONS)} per revision."
+    ) + (
+        " In etcd, compaction frees deleted keys, but not the revision arrays of live "
+        "keys."
+        if is_kept
+        else ""
+    )
+
+
+def _charts(variants: Sequence[Variant]) -> Iterator[Chart]:
+    deletions, history = [], []
+    for variant in variants:
+        for stage in variant.stages[1:]:
+            cost, label = _cost(variant, stage.name), stage_label(stage.name)
+            if has_stage(variant, "deleted"):
+                deletions.append((f"{variant.name}, {label}", cost))
+            else:
+                history.append((HISTORY if label == "loaded" else label, cost))
+    yield from cost_charts("Index memory per key with one revision", deletions)
+    yield from cost_charts("Index memory per key that is overwritten", history)
 
 
 def _of_deletion(variant: Variant) -> Iterator[str]:

@@ -8,8 +8,9 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from itertools import pairwise
 
 from miniet.client import WatchStream, watcher_of
+from miniet.lab.charts import bar_charts
 from miniet.lab.costs import Cost, cost_of
-from miniet.lab.figures import counts_of, stage_of
+from miniet.lab.figures import counts_of, peak_growth, stage_of
 from miniet.lab.fit import Fit, fit
 from miniet.lab.machine import GIB, Need
 from miniet.lab.runner import Findings, Lab
@@ -18,7 +19,7 @@ from miniet.lab.target import Setup
 from miniet.memory.components import COUNTERPARTS, Component
 from miniet.predict import profile_of
 from miniet.predict.process import stacks
-from miniet.report.run import Stage, Table, Variant
+from miniet.report.run import Chart, Series, Stage, Table, Variant
 from miniet.units import counted, number, rough_size, size
 
 NAME = "watchers"
@@ -157,10 +158,40 @@ def explain(variants: Sequence[Variant]) -> Findings:
     """Fit the three costs, and say what slow watchers cost."""
     fits = dict(_fits(variants))
     verdict = [*_of_fits(fits)]
+    charts = _cost_chart(fits)
     for variant in variants:
         if variant.name == BACKLOG:
             verdict += _of_backlog(variant)
-    return Findings(verdict=verdict, tables=[_table(fits)])
+            charts += _backlog_chart(variant)
+    return Findings(verdict=verdict, tables=[_table(fits)], charts=charts)
+
+
+def _cost_chart(fits: Mapping[str, Fit]) -> list[Chart]:
+    series = [
+        Series(name, tuple(map(round, found.weights)), is_predicted=name == PREDICTED)
+        for name, found in fits.items()
+        if name != RSS  # too coarse for a watcher
+    ]
+    names = ("connection", "watch stream", "watcher")
+    return bar_charts("Memory per idle connection, stream and watcher", names, series)
+
+
+def _backlog_chart(variant: Variant) -> list[Chart]:
+    """Compare what lagging holds with the peaks of reading history."""
+    lagging, caught_up, late = (
+        stage_of(variant, name).capture
+        for name in ("lagging", "caught up", "from the start")
+    )
+    queued = (lagging.counts.held_event_bytes, None, None)
+    peaks = (None, peak_growth(lagging, caught_up), peak_growth(caught_up, late))
+    return bar_charts(
+        f"Slow watchers, {number(_events(variant))} events behind",
+        (f"{SLOW} watchers lag", "they catch up", "1 watcher reads all history"),
+        [
+            Series("queued events", queued, part="watch-backlog"),
+            Series("peak RSS growth", peaks, part="runtime"),
+        ],
+    )
 
 
 Reading = Callable[[Stage], int | None]
@@ -320,8 +351,6 @@ def _table(fits: dict[str, Fit]) -> Table:
         rows=tuple(rows),
         note=(
             "The costs are a least-squares fit over all stages. worst error: the "
-            "fit's largest relative error at any stage. Each stage's name has the "
-            "form connections x streams per connection x watchers per stream. etcd's "
-            "RSS includes garbage."
+            "fit's largest relative error at any stage. etcd's RSS includes garbage."
         ),
     )

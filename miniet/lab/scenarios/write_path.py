@@ -6,6 +6,7 @@ in Go. Then it deletes, compacts and defragments.
 
 from collections.abc import Callable, Iterator, Sequence
 
+from miniet.lab.charts import PREDICTED, bar_charts
 from miniet.lab.figures import counts_of, stage_of
 from miniet.lab.machine import GIB, Need
 from miniet.lab.runner import Findings, Lab
@@ -13,7 +14,7 @@ from miniet.lab.target import Setup
 from miniet.memory.components import COUNTERPARTS, Component
 from miniet.memory.counts import Counts
 from miniet.report.labels import stage_label
-from miniet.report.run import Stage, Table, Variant
+from miniet.report.run import Chart, Series, Stage, Table, Variant
 from miniet.units import KIB, counted, number, size
 
 NAME = "write-path"
@@ -77,7 +78,41 @@ def explain(variants: Sequence[Variant]) -> Findings:
     """Say what the put left in each component, and what is left at the end."""
     (variant,) = variants
     verdict = [*_one(variant), *_many(variant), *_end(variant)]
-    return Findings(verdict=verdict, tables=[_growth(variant), _bytes(variant)])
+    return Findings(
+        verdict=verdict,
+        tables=[_growth(variant), _bytes(variant)],
+        charts=[*_cost_chart(variant), *_life_chart(variant)],
+    )
+
+
+def _cost_chart(variant: Variant) -> list[Chart]:
+    before, many = stage_of(variant, "committed"), stage_of(variant, "put many")
+    rows = [row for row in _per_put(before, many) if max(row[1:]) > 0]
+    traced = tuple(row[1] if many.capture.traced else None for row in rows)
+    return bar_charts(
+        f"Heap retained per put, averaged over {number(_puts(before, many))} puts",
+        (row[0] for row in rows),
+        [
+            Series(PREDICTED, tuple(row[2] for row in rows), is_predicted=True),
+            Series("miniet, traced", traced),
+        ],
+    )
+
+
+def _life_chart(variant: Variant) -> list[Chart]:
+    names = ("put many", "deleted", "compacted", "defragmented")
+    held = [counts_of(variant, name) for name in names]
+    log = tuple(counts.raft_payload_bytes for counts in held)
+    file = tuple(counts.backend_size_bytes for counts in held)
+    return bar_charts(
+        "Where the values are after each stage",
+        map(stage_label, names),
+        [
+            Series("raft log", log, part="raft-log"),
+            Series("database file", file, part="mapped-file"),
+            Series("in use in the file", tuple(c.backend_in_use_bytes for c in held)),
+        ],
+    )
 
 
 def _one(variant: Variant) -> Iterator[str]:

@@ -1,11 +1,13 @@
 """The JSON from which the page's scripts draw ledgers and timelines."""
 
+from dataclasses import replace
 from typing import Any
 
 from miniet.doctor.ledger import Ledger
 from miniet.doctor.timeline import EventKind
 from miniet.memory.records import to_json
 from miniet.report.html.page import Track
+from miniet.report.series import growth_above
 from miniet.terminal import escape
 
 _INCIDENTS = (EventKind.OOM_KILL, EventKind.SPIKE)
@@ -23,6 +25,13 @@ def ledger_json(ledger: Ledger) -> dict[str, Any]:
     }
 
 
+def _growth_json(idle: Ledger, ledger: Ledger) -> dict[str, Any]:
+    """Return the growth above the idle server, in the form of a ledger."""
+    grown = growth_above(idle, ledger)
+    entries = [replace(ledger.entry(part), size_bytes=grown[part]) for part in grown]
+    return ledger_json(Ledger(entries=entries))
+
+
 def track_json(track: Track) -> dict[str, Any]:
     """Return a track's points and events."""
     timeline = track.timeline
@@ -35,6 +44,8 @@ def track_json(track: Track) -> dict[str, Any]:
             {
                 "time": point.time_s,
                 "milestone": to_json(track.milestones.get(index)),
+                "isPeak": index in track.peaks,
+                "growth": track.idle and _growth_json(track.idle, point.ledger),
                 **ledger_json(point.ledger),
             }
             for index, point in enumerate(timeline.points)

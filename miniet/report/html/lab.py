@@ -1,33 +1,54 @@
 """Build the page of a lab run."""
 
+from collections.abc import Iterator
+
 from miniet.doctor.timeline import Point, Timeline
-from miniet.report.document import Block, Heading, Paragraph
-from miniet.report.html.page import Badge, Milestone, Page, Track
-from miniet.report.pages import moment, run_details
+from miniet.report.document import Command, Heading, Paragraph
+from miniet.report.html.page import Badge, Fold, Milestone, Page, Track
+from miniet.report.pages import moment
 from miniet.report.run import Run, Variant
 from miniet.report.series import moments
+from miniet.report.stages import stage_sheets, table_sheet
 
 
 def lab_page(run: Run) -> Page:
-    """Return the question and its answer, a track for each variant, then the tables."""
-    verdict = [Paragraph(text) for text in run.verdict]
-    details: list[Block] = [Heading("Explanation"), *verdict[1:]] if verdict[1:] else []
+    """Return the question, its answer and its charts, then a track for each variant."""
     return Page(
         headline=run.question,
         status=Badge(f"Lab: {run.scenario}"),
         about=(run.target, moment(run.time_s)),
-        summary=verdict[:1],
+        summary=[Paragraph(text) for text in run.verdict[:1]],
+        charts=run.charts,
         tracks=[_track(variant) for variant in run.variants if moments(variant)],
-        details=[*details, *run_details(run), Paragraph(f"Machine: {run.machine}")],
+        folds=[fold for fold in _folds(run) if fold.blocks],
+        details=[
+            Heading("To reproduce"),
+            Command(run.command),
+            Paragraph(f"Machine: {run.machine}"),
+        ],
     )
+
+
+def _folds(run: Run) -> Iterator[Fold]:
+    yield Fold("Explanation", [*map(Paragraph, run.verdict[1:])])
+    yield Fold("Results", [*map(table_sheet, run.tables)])
+    for variant in run.variants:
+        yield Fold(f"Measurements: {variant.name}", stage_sheets(variant))
+    yield Fold("Not measured", [*map(Paragraph, run.not_shown)])
 
 
 def _track(variant: Variant) -> Track:
     found = moments(variant)
     points = [Point(each.time_s, each.ledger()) for each in found]
     milestones = {
-        index: Milestone(each.stage, each.predicted)
+        index: Milestone(each.stage, each.predicted, each.inspection)
         for index, each in enumerate(found)
         if each.stage
     }
-    return Track(variant.name, Timeline(points=points), milestones)
+    return Track(
+        variant.name,
+        Timeline(points=points),
+        milestones,
+        idle=points[0].ledger,
+        peaks={index for index, each in enumerate(found) if each.is_peak},
+    )

@@ -1,13 +1,16 @@
 """`Page`: the contents of the HTML report, from top to bottom."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Literal
 
+from miniet.doctor.ledger import Ledger
 from miniet.doctor.timeline import Timeline
+from miniet.inspection.model import Inspection
 from miniet.predict import Band
 from miniet.report.document import Block
 from miniet.report.html.flame import Flame
+from miniet.report.run import Chart
 
 
 @dataclass(frozen=True, slots=True)
@@ -25,6 +28,7 @@ class Milestone:
     name: str
     predicted: Band | None = None
     """The RSS that the model predicts for etcd."""
+    inspection: Inspection | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,6 +39,18 @@ class Track:
     timeline: Timeline
     milestones: Mapping[int, Milestone] = field(default_factory=dict)
     """By index of the timeline's point. With them, times count from the first point."""
+    idle: Ledger | None = None
+    """The idle server. With it, the page draws only the growth above it."""
+    peaks: Collection[int] = ()
+    """Indexes of the points that are peaks between two readings."""
+
+
+@dataclass(frozen=True, slots=True)
+class Fold:
+    """A section that is closed until the reader opens it."""
+
+    title: str
+    blocks: Sequence[Block]
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,10 +71,12 @@ class Page:
     about: Sequence[str] = ()
     """The product, the source and the time."""
     summary: Sequence[Block] = ()
+    charts: Sequence[Chart] = ()
     tracks: Sequence[Track] = ()
     first_track: int = 0
     """The track that is shown when the page opens."""
     flames: Sequence[Flame] = ()
     """Graphs of traced memory; the first is shown when the page opens."""
     findings: Sequence[Card] = ()
+    folds: Sequence[Fold] = ()
     details: Sequence[Block] = ()

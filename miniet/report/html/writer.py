@@ -4,6 +4,7 @@ from string import Template
 from typing import Any
 
 from miniet.report.doctor_page import ledger_chart
+from miniet.report.html import write_path
 from miniet.report.html.blocks import escape, prose, write_blocks
 from miniet.report.html.bundle import (
     content_policy,
@@ -13,7 +14,8 @@ from miniet.report.html.bundle import (
 )
 from miniet.report.html.chart_data import track_json
 from miniet.report.html.flame import flame_json
-from miniet.report.html.page import Badge, Card, Page
+from miniet.report.html.lesson import lines_json, write_charts
+from miniet.report.html.page import Badge, Card, Fold, Page
 from miniet.report.palette import COLOURS
 from miniet.version import MINIET_VERSION
 
@@ -36,6 +38,10 @@ def write_page(page: Page, *, is_served: bool = False, refresh_s: float = 0) -> 
     if is_served:
         names += ["what_if.js", "live.js"]
     scripts = [read_asset(name) for name in names]
+    style = read_asset("report.css")
+    if page.charts or any(track.milestones for track in page.tracks):
+        scripts += [write_path.script(), read_asset("lab.js")]
+        style += write_path.style() + read_asset("lab.css")
     if _has_chart(page, bool(refresh_s)) and (plotly := _plotly()):
         scripts.append(plotly)  # last, so that the ledger appears without delay
     data = {
@@ -45,6 +51,7 @@ def write_page(page: Page, *, is_served: bool = False, refresh_s: float = 0) -> 
         ],
         "tracks": [track_json(track) for track in page.tracks],
         "flames": [flame_json(flame) for flame in page.flames],
+        "lines": lines_json(page.charts),
         "firstTrack": page.first_track,
         "refreshSeconds": refresh_s,
     }
@@ -53,7 +60,9 @@ def write_page(page: Page, *, is_served: bool = False, refresh_s: float = 0) -> 
         _regions(page),
         title=escape(page.headline),
         policy=content_policy(scripts, is_served=is_served),
-        style=read_asset("report.css"),
+        style=style,
+        charts=write_charts(page.charts, chart_warning(page)),
+        folds="\n".join(map(_fold, page.folds)),
         static_ledgers=write_blocks(ledger_chart(e) for e in latest if e.entries),
         chart_warning=escape(chart_warning(page, is_live=bool(refresh_s))),
         version=MINIET_VERSION,
@@ -74,7 +83,8 @@ def chart_warning(page: Page, *, is_live: bool = False) -> str:
 
 def _has_chart(page: Page, is_live: bool) -> bool:
     has_timeline = any(len(track.timeline.points) > 1 for track in page.tracks)
-    return is_live or has_timeline or bool(page.flames)
+    has_lines = any(not chart.categories for chart in page.charts)
+    return is_live or has_timeline or has_lines or bool(page.flames)
 
 
 def _plotly() -> str:
@@ -101,6 +111,13 @@ def _regions(page: Page) -> dict[str, str]:
 
 def _badge(badge: Badge) -> str:
     return f'<span class="badge {badge.tone}">{escape(badge.text)}</span>'
+
+
+def _fold(fold: Fold) -> str:
+    return (
+        f"<details><summary>{escape(fold.title)}</summary>"
+        f"{write_blocks(fold.blocks)}</details>"
+    )
 
 
 def _card(number: int, card: Card) -> str:

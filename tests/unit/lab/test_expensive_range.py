@@ -71,8 +71,8 @@ def test_go_s_twice_is_told_beside_miniet_only() -> None:
 def test_peaks_are_those_above_what_was_held() -> None:
     (table,) = expensive_range.explain([ranges()]).tables
     assert [row[:2] for row in table.rows][:2] == [
-        ("1 concurrent", 250),
-        ("2 concurrent", 450),
+        ("1 client", 250),
+        ("2 clients", 450),
     ]
     assert len(table.rows) == len(WHOLE | LESS)
 

@@ -1,6 +1,7 @@
 """The verdict of `raft-log` follows its figures."""
 
 from collections.abc import Sequence
+from dataclasses import replace
 
 from miniet.lab.scenarios import raft_log
 from miniet.memory.capture import Capture
@@ -27,7 +28,7 @@ def life(name: str, captures: Sequence[Capture]) -> Variant:
 def test_cut_is_found_and_told_with_the_most_and_the_least() -> None:
     logs = [held(1, n, snapshot_count="50") for n in (40, 80)]
     logs += [held(61, 90, snapshot_count="50"), held(71, 140, snapshot_count="50")]
-    (text, *_) = raft_log.explain([life("small", logs)]).verdict
+    (_, text, *_) = raft_log.explain([life("small", logs)]).verdict
     assert text.startswith(
         "In variant 'small', the server truncates the raft log every 50 entries and "
         "keeps"
@@ -36,14 +37,26 @@ def test_cut_is_found_and_told_with_the_most_and_the_least() -> None:
     assert "minimum after truncation was 30 entries" in text
 
 
+def test_extremes_between_stages_are_stated_and_charted() -> None:
+    logs = [held(1, 5), held(1, 100), held(52, 101), held(52, 120)]
+    first, *between, last = (
+        replace(log, time_s=float(n), flags={"snapshot-count": "50"})
+        for n, log in enumerate(logs)
+    )
+    findings = raft_log.explain([replace(life("v", [first, last]), timeline=between)])
+    assert "between 50 entries (4.9 KiB) and 100 entries" in findings.verdict[0]
+    (line,) = findings.charts[0].series
+    assert (line.positions, line.values) == ((0, 95, 96, 115), (5, 100, 50, 69))
+
+
 def test_log_that_only_grew_was_not_cut() -> None:
-    (text, *_) = raft_log.explain([life("big", [held(1, 10), held(1, 20)])]).verdict
+    (_, text, *_) = raft_log.explain([life("big", [held(1, 10), held(1, 20)])]).verdict
     assert "'big', the raft log was never truncated" in text
     assert "all 20 entries" in text
 
 
 def test_first_snapshot_that_cuts_one_entry_is_no_cut() -> None:
-    (text, *_) = raft_log.explain([life("big", [held(1, 10), held(2, 20)])]).verdict
+    (_, text, *_) = raft_log.explain([life("big", [held(1, 10), held(2, 20)])]).verdict
     assert "the raft log was never truncated" in text
 
 

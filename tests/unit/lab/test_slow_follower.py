@@ -3,8 +3,8 @@
 from dataclasses import replace
 
 from miniet.lab.scenarios import slow_follower
-from miniet.report.run import Variant
-from tests.unit.lab.records import MIB, capture, process, variant
+from miniet.report.run import Stage, Variant
+from tests.unit.lab.records import MIB, capture, live_heap, process, variant
 
 MISSED = (1_000, 10_000)
 
@@ -79,3 +79,31 @@ def test_table_has_a_row_for_each_absence_of_each_setup() -> None:
         ("--emulate=3.6", 10_000, 5_000, "database"),
     ]
     assert table.rows[3][4:] == (round((10_000 << 10) / MIB, 1), 30, 60)
+
+
+def with_hold(leader_capture, follower_capture, kept: int = 5_000) -> list[Variant]:
+    """Add the stage after the writes that follow the follower's return."""
+    captures = (leader_capture, follower_capture)
+    return [
+        replace(each, stages=[*each.stages, Stage(name="snapshot sent", capture=found)])
+        for each, found in zip(pair("default", kept), captures, strict=True)
+    ]
+
+
+def test_log_kept_for_a_snapshot_is_compared_with_the_follower() -> None:
+    logs = (capture(raft_payload_bytes=mib * MIB) for mib in (130, 50))
+    assert (
+        "stops truncating: its raft log grew to 130.0 MiB, against 50.0 MiB on the "
+        "follower" in verdict(*with_hold(*logs))
+    )
+
+
+def test_hold_of_a_real_etcd_is_measured_by_its_live_heap() -> None:
+    heaps = (capture(go=live_heap(mib), raft_payload_bytes=MIB) for mib in (140, 60))
+    assert "its live heap grew to 140.0 MiB" in verdict(*with_hold(*heaps))
+
+
+def test_hold_is_not_claimed_without_a_difference_or_a_snapshot() -> None:
+    large, small = (capture(raft_payload_bytes=mib * MIB) for mib in (130, 50))
+    assert "stops truncating" not in verdict(*with_hold(small, small))
+    assert "stops truncating" not in verdict(*with_hold(large, small, kept=20_000))

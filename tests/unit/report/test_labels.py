@@ -23,7 +23,10 @@ def test_every_reported_field_has_its_own_label():
     [
         ("left alone", "idle"),
         ("28 more", "28 more puts"),
-        ("4 at once, keys_only", "4 concurrent, keys_only"),
+        ("4 at once, keys_only", "4 clients, keys_only"),
+        ("20 x 0 x 0", "+20 connections"),
+        ("4 x 10 x 0", "+40 streams on 4 connections"),
+        ("1 x 1 x 400", "+400 watchers on 1 stream"),
         ("loaded", "loaded"),
     ],
 )

@@ -9,7 +9,7 @@ from miniet.doctor.parts import Part
 from miniet.memory.counts import Counts
 from miniet.memory.process import ProcessMemory
 from miniet.report import plot, series
-from miniet.report.run import Variant
+from miniet.report.run import Chart, Series, Variant
 from miniet.report.series import Moment, component_growth, moments
 from tests.unit.report.records import MIB, START_S, capture, real_run, run, traced
 
@@ -43,8 +43,19 @@ def test_axis_reaches_the_peak_of_a_later_variant() -> None:
     process = ProcessMemory(resident_bytes=60_000 * MIB)
     last = replace(last, capture=replace(last.capture, process=process))
     later = replace(first, name="later", stages=(*stages, last))
+    idle_mib = stages[0].capture.process.resident_bytes / MIB
     resident = dict(plot.drawings(replace(run(), variants=(first, later))))["resident"]
-    assert resident.axes[0].get_ylim()[1] >= 60_000
+    assert resident.axes[1].get_ylim()[1] >= 60_000 - idle_mib
+
+
+def test_charts_of_the_answer_are_drawn_with_their_values() -> None:
+    bars = Chart(
+        title="a", categories=["x", "y"], series=[Series("s", [3 * MIB, None])]
+    )
+    lines = Chart(title="b", unit="entries", series=[Series("t", [0, 900], [0, 5])])
+    canvas = dict(plot.drawings(replace(run(), charts=[bars, lines])))["lesson"]
+    assert [text.get_text() for text in canvas.axes[0].texts] == ["3.0 MiB"]
+    assert canvas.axes[1].dataLim.y1 == 900
 
 
 def _texts(run):
@@ -90,7 +101,7 @@ def test_freed_heap_of_go_is_a_part_of_its_own() -> None:
 
 
 def test_moments_are_stages_and_points_in_order_of_time() -> None:
-    found = moments(run().variants[0])
+    found = [moment for moment in moments(run().variants[0]) if not moment.is_peak]
     assert [moment.time_s for moment in found[:3]] == [0.0, 1.0, 2.0]
     assert [moment.stage for moment in found if moment.stage] == [
         "started",

@@ -7,13 +7,15 @@ const bytesOf = (ledger, part) => ledger.parts[part.id]?.[0] ?? 0;
 const methodOf = (ledger, part) =>
   part.id === "unexplained" ? "unexplained" : (ledger.parts[part.id]?.[1] ?? "");
 const peakOf = (points) => points.reduce((a, b) => (b.total > a.total ? b : a));
+/** Return the ledger to draw for a point: in a lab run, its growth above the idle server. */
+const drawn = (point) => point.growth ?? point;
 const totalLabel = (ledger) => (ledger.isResident ? "RSS" : "Live heap");
 const cell = (className, ...children) => element("td", { className }, ...children);
 
 /** Return the parts that are large enough to see in at least one of the ledgers. */
-function visibleParts(ledgers) {
+function visibleParts(ledgers, scale = 0) {
   return report.parts.filter((part) =>
-    ledgers.some((ledger) => bytesOf(ledger, part) > VISIBLE_SHARE * ledger.total),
+    ledgers.some((ledger) => bytesOf(ledger, part) > VISIBLE_SHARE * (scale || ledger.total)),
   );
 }
 
@@ -64,6 +66,10 @@ function fillTable(table, columns, rows) {
 function showTotals(track, point) {
   const when = track.points.length > 1 ? ` at ${timeLabel(track, point.time)}` : "";
   const totals = [[totalLabel(point) + when, size(point.total)]];
+  if (point.growth) {
+    totals.push(["Above the idle server, drawn below", size(point.growth.total)]);
+    totals.push(["Peak above the idle server", size(peakOf(track.points).growth.total)]);
+  }
   if (point.peak && !track.isRelative) {
     totals.push([point.isPeakMeasured ? "Peak since startup" : "Estimated peak", size(point.peak)]);
   }
@@ -79,9 +85,10 @@ function showTotals(track, point) {
 }
 
 /** Show a point. All tracks share a scale, and all points of a track share their rows. */
-function showLedger(track, point) {
-  const scale = Math.max(1, point.limit ?? 0, ...report.tracks.map(({ points }) => peakOf(points).total));
-  const parts = visibleParts(track.points);
+function showLedger(track, selected) {
+  const point = drawn(selected);
+  const scale = Math.max(1, point.limit ?? 0, ...report.tracks.map(({ points }) => drawn(peakOf(points)).total));
+  const parts = visibleParts(track.points.map(drawn), track.isRelative ? drawn(peakOf(track.points)).total : 0);
   const largest = Math.max(1, ...parts.map((part) => bytesOf(point, part)));
   const amounts = (bytes) => [
     cell("size", bytes ? size(bytes) : "–"),
@@ -106,7 +113,7 @@ function showLedger(track, point) {
   }
   const columns = [["Component", "text"], ["Size"], ["Share"], ["", "share"], ["Source", "text source"]];
   fillTable(byId("ledger"), columns, rows);
-  showTotals(track, point);
+  showTotals(track, selected);
   byId("bar").replaceChildren(ledgerBar(point, scale));
-  byId("mapped").hidden = 2 * bytesOf(point, { id: "mapped-file" }) <= point.total;
+  byId("mapped").hidden = 2 * bytesOf(selected, { id: "mapped-file" }) <= selected.total;
 }

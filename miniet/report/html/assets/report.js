@@ -33,7 +33,7 @@ function selectTrack(index) {
 /** Return the buttons below the chart. Each steps through its points in turn. */
 function jumps({ points, events, isRelative }, selected) {
   const stages = points.filter(({ milestone }) => milestone);
-  const targets = stages.map((point, index) => [`${index + 1} ${point.milestone.name}`, [point]]);
+  const targets = stages.map((point, index) => [`${index + 1}: ${point.milestone.name}`, [point]]);
   for (const [kind, { glyph, label }] of Object.entries(EVENTS)) {
     const found = events.filter((event) => event.kind === kind).map(({ point }) => point);
     const count = found.length > 1 ? ` ×${found.length}` : "";
@@ -49,6 +49,9 @@ function jumps({ points, events, isRelative }, selected) {
 }
 
 function describeMoment(track, point) {
+  if (point.isPeak) {
+    return "The kernel recorded this peak between two readings. Its size is exact; its time and split are approximate.";
+  }
   if (point.milestone?.predicted) {
     const { low, likely, high } = point.milestone.predicted;
     return `Predicted RSS of etcd at this stage: ${size(likely)} (${size(low)} to ${size(high)}).`;
@@ -69,6 +72,7 @@ function showMoment() {
     value: track.points.indexOf(point),
     ariaValueText: `${timeLabel(track, point.time)}, ${size(point.total)}`,
   });
+  document.dispatchEvent(new Event("momentchange"));
 }
 
 function showReport() {

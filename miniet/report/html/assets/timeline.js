@@ -32,7 +32,7 @@ function withGaps({ points, events }) {
 function areaTraces(track, unit) {
   const points = withGaps(track);
   const x = points.map(({ time }) => xOf(track, time));
-  const present = report.parts.filter((part) => points.some((point) => bytesOf(point, part)));
+  const present = report.parts.filter((part) => points.some((point) => bytesOf(drawn(point), part)));
   return present.map((part) => {
     let fillpattern = {};
     if (part.id === "unexplained") {
@@ -40,7 +40,7 @@ function areaTraces(track, unit) {
     } else if (points.some((point) => methodOf(point, part) === "estimated")) {
       fillpattern = { shape: "/", size: 6, solidity: 0.25, bgcolor: part.colour, fgcolor: themed("card"), fgopacity: 0.4 };
     }
-    const y = points.map((point) => bytesOf(point, part) / unit);
+    const y = points.map((point) => bytesOf(drawn(point), part) / unit);
     return { x, y, name: part.label, stackgroup: "memory", mode: "none", fillcolor: part.colour, fillpattern, hoverinfo: "skip" };
   });
 }
@@ -49,8 +49,8 @@ function areaTraces(track, unit) {
 function totalTrace(track, unit) {
   return {
     x: track.points.map(({ time }) => xOf(track, time)),
-    y: track.points.map(({ total }) => total / unit),
-    text: track.points.map(({ total }) => size(total)),
+    y: track.points.map((point) => drawn(point).total / unit),
+    text: track.points.map((point) => size(drawn(point).total)),
     mode: "lines",
     line: { width: 0 },
     hovertemplate: "%{text}<extra></extra>",
@@ -102,7 +102,7 @@ function moveCursor(track, point) {
 function showTimeline(track, point, select) {
   if (!window.Plotly) return;
   const chart = byId("chart");
-  const peak = Math.max(...track.points.map(({ total }) => total));
+  const peak = drawn(peakOf(track.points)).total;
   const [unit, ticksuffix] = peak >= 2 ** 32 ? [2 ** 30, " GiB"] : [2 ** 20, " MiB"];
   const marks = markTrace(track);
   const range = [track.points[0], track.points.at(-1)].map(({ time }) => xOf(track, time));
