@@ -41,6 +41,10 @@ def main(arguments: Sequence[str] | None = None) -> int:
         return 0
     with tempfile.TemporaryDirectory(prefix="miniet-mutations-") as directory:
         outcomes = _run(console, Path(directory), chosen, options.jobs)
+    if options.compaction:
+        console.print(
+            f"not run: {len(compaction.HARMLESS)} mutations that are harmless"
+        )
     return _report(console, outcomes, options.seed if options.random else None)
 
 

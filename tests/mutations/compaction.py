@@ -60,7 +60,26 @@ FUNCTIONS = {
 }
 """The functions of `miniet/mvcc` that accept, run or resume a compaction."""
 
-HARMLESS: dict[str, str] = {}
+_BELOW_ALL_RECORDS = "the first record has revision 2"
+_PACING = "it changes only the size of a step"
+HARMLESS = {
+    "__init__: self.hashed_from = -2 if hashed_from is None else hashed_from": (
+        "a job without a hash never reads it"
+    ),
+    "__init__: self.deleted_count = 1": "the store adds only the difference",
+    "__init__: self._start = revision_key(1, 0)": _BELOW_ALL_RECORDS,
+    "__init__: self._start = revision_key(0, 1)": _BELOW_ALL_RECORDS,
+    "_hashed: for key, record in zip(keys, records, strict=False)": (
+        "the lengths are equal"
+    ),
+    "_count_up_to: if (_unpack_from(revisions, NEWEST)[0] < at):": (
+        "it skips a shortcut, and the bisection finds the same count"
+    ),
+    "forget: if (main >= self.complete_after):": "it forgets the same elements again",
+    "step_compaction: def step_compaction("
+    "self, batch_limit: int = 1001, *, commit: bool = True) -> bool:": _PACING,
+    "_load_steps: yield 2": _PACING,
+}
 """Mutations that change neither a result nor what is retained, with the reason."""
 
 
@@ -85,7 +104,8 @@ def mutations() -> list[Mutation]:
             if place.path == path and place.node.lineno in name_at:
                 # Without a line number, so that `HARMLESS` survives other edits.
                 mutation = mutation_at(ROOT, place)
-                line = mutation.new.splitlines()[place.node.lineno - 1].strip()
+                line = mutation.new.splitlines()[place.node.lineno - 1]
+                line = line.partition("#")[0].strip()
                 if line == "pass":
                     line = f"without {source[place.node.lineno - 1].strip()}"
                 breaks = f"{name_at[place.node.lineno]}: {line}"

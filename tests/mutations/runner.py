@@ -8,6 +8,7 @@ is a fork, which then imports miniet and the tests from its own copy.
 import gc
 import os
 import re
+import resource
 import shutil
 import signal
 import subprocess
@@ -32,7 +33,8 @@ from tests.mutations.mutation import ROOT, Mutation
 
 RUN_SECONDS_MAX = 600.0
 """After which a run hangs; pytest ends a single test much sooner."""
-
+_CPU_SECONDS_MAX = 120
+"""Ends an endless loop sooner, and never a run that is only slow on a busy machine."""
 
 _POLL_SECONDS = 0.02
 _NOT_RUN = 70
@@ -210,6 +212,7 @@ def _become_pytest(tree: Path, log_path: Path, tests: Sequence[str]) -> NoReturn
     code: int = _NOT_RUN
     try:
         os.setpgid(0, 0)
+        resource.setrlimit(resource.RLIMIT_CPU, (_CPU_SECONDS_MAX, _CPU_SECONDS_MAX))
         log = os.open(log_path, os.O_CREAT | os.O_WRONLY)
         for descriptor in (1, 2):
             os.dup2(log, descriptor)

@@ -240,6 +240,8 @@ class StoreMachine(RuleBasedStateMachine):
         for _ in range(count):
             if not self.unfinished or not self.step_compaction(batch_limit):
                 break
+        else:
+            assert count < 1000, "the compaction does not end"
         if self.model.pairs(self.model.revision) and self.model.compact_revision > 0:
             assert self.store.hash_by_revision(0) == before
 
@@ -295,6 +297,8 @@ class StoreMachine(RuleBasedStateMachine):
         assert counts.index_cut_revision_count == self.cut_count
         assert counts.index_compacted_revision_count == left.index_revision_count
         self.cut_count = 0
+        for log in (self.store.index._creations, self.store.index._deletions):
+            assert log.length_after(0) == log.length_after(revision)
 
     def is_lone_tombstone(self, key):
         entry = self.store.index.entry(key)

@@ -12,13 +12,15 @@ the rule in `tests/support/retained.py`. Neither imports miniet.
 """
 
 from dataclasses import dataclass, replace
-from itertools import chain
+from itertools import chain, pairwise
+from math import ceil
 
 import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 from hypothesis.stateful import run_state_machine_as_test
 
+from miniet.errors import InvariantError
 from miniet.mvcc import CompactedError, FutureRevisionError, Store
 from miniet.releases import Release
 from tests.property.machines import effort
@@ -175,6 +177,7 @@ CASES = st.builds(
 # Boundaries that every run must try, whatever else Hypothesis generates.
 ENDS_IN_A_DELETION = Case([[Put(b"a")], [Put(b"b")], [DeleteRange(b"a")]])
 DELETES_AND_PUTS_AGAIN = Case([[Put(b"a")], [DeleteRange(b"a"), Put(b"a")]])
+THEN_DELETES_AGAIN = Case([*DELETES_AND_PUTS_AGAIN.history, [DeleteRange(b"a")]], 1)
 LONG_HISTORY = Case([[Put(b"a", b"%d" % n)] for n in range(33)], batch_limit=20)
 
 
@@ -185,6 +188,7 @@ LONG_HISTORY = Case([[Put(b"a", b"%d" % n)] for n in range(33)], batch_limit=20)
 @given(CASES)
 @example(LONG_HISTORY)
 @example(DELETES_AND_PUTS_AGAIN)
+@example(THEN_DELETES_AGAIN)
 def test_reads_at_or_above_the_compact_revision_never_change(case):
     run = case.compacting()
     for _ in run.steps():
@@ -226,6 +230,32 @@ def test_writes_between_the_steps_are_kept(case, writes):
     assert stored_revisions(run.store) == retained_names(*run.rule)
 
 
+def test_compaction_never_runs_inside_a_write_transaction():
+    run = replace(ENDS_IN_A_DELETION, back=1).compacting()
+    with run.store.write():
+        with pytest.raises(InvariantError):
+            run.store.compact(run.model.revision)
+        with pytest.raises(InvariantError):
+            run.store.step_compaction()
+    assert run.store.compact_revision == run.revision
+
+
+@effort(10)
+@given(CASES)
+def test_only_a_read_from_before_the_compaction_delays_it(case):
+    run = case.written()
+    run.compact(0)
+    run.finished()
+    with run.store.pin() as before:
+        run.compact(run.model.revision)
+        for _ in range(3):
+            assert run.store.step_compaction()
+        assert len(stored_revisions(run.store)) == len(run.model.changes())
+        assert before.range(everything(1)).kvs == []
+    with run.store.pin():
+        assert stored_revisions(run.finished().store) == retained_names(*run.rule)
+
+
 # ---- what is retained
 
 
@@ -261,6 +291,45 @@ def test_retained_records_and_counts_are_those_of_the_model(case):
     assert (statistics.compaction_count, statistics.compaction_keep_count) == (0, 0)
 
 
+@effort(25)
+@given(CASES, st.integers(1, 4))
+@example(ENDS_IN_A_DELETION, 1)
+def test_index_is_compacted_alike_at_once_key_by_key_and_in_steps(case, limit):
+    runs = [replace(case, release=ETCD_3_4).written() for _ in range(3)]
+    at_once, by_key, in_steps = (run.store.index for run in runs)
+    revision, keeps = runs[0].revision, (set(), set(), set())
+    assert at_once.compact(revision, keeps[0]) is None
+    for entry in by_key.entries():
+        entry.compact(revision, keeps[1])
+    start = b""
+    for _ in range(max(ceil(len(in_steps) / limit), 1)):
+        start = in_steps.compact(revision, keeps[2], start, limit)
+    assert start is None
+    assert keeps[0] == keeps[1] == keeps[2]
+    assert len(keeps[0]) == len(runs[0].model.pairs(revision))
+
+
+def test_large_values_end_a_batch_early_but_not_the_compaction():
+    # With the smallest step, a batch reads 8 KiB. One size fills that exactly.
+    for size in range(8192 - 32, 8192):
+        history = [[Put(b"a", bytes(size))]] * 4
+        run = Case(history, batch_limit=20).compacting()
+        left = [len(stored_revisions(run.store)) for _ in run.steps()]
+        assert all(before - after <= 2 for before, after in pairwise(left))
+        assert left[-1] == 1
+
+
+@effort(10)
+@given(CASES)
+def test_compaction_marks_have_the_format_of_etcd(case):
+    run = case.compacting().finished()
+    mark = run.revision.to_bytes(8) + b"_" + bytes(8)
+    assert run.contents()["marks"] == [
+        (b"finishedCompactRev", mark),
+        (b"scheduledCompactRev", mark),
+    ]
+
+
 # ---- crashes
 
 
@@ -273,6 +342,14 @@ def test_compaction_resumes_after_a_crash_at_any_step_with_the_same_result(case)
     for restarted in case.compacting().crashes():
         assert restarted.finished().contents() == expected
     restarted.check_reads()
+
+
+@pytest.mark.parametrize(("options", "left"), [({}, 32), ({"commit": False}, 33)])
+def test_deleted_batch_stays_deleted_after_a_crash_if_committed(options, left):
+    run = LONG_HISTORY.compacting()
+    run.store.step_compaction()  # the index
+    run.store.step_compaction(1, **options)
+    assert len(stored_revisions(run.crashed().store)) == left
 
 
 @effort(30)
