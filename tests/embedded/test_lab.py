@@ -67,7 +67,7 @@ def test_case_study_shows_what_frees_the_log(study: Run) -> None:
     if len(held) == 5:
         assert freed == [
             "--snapshot-count=10, few catch-up entries",
-            "--max-raft-log-bytes=2097152, miniet only",
+            "byte limit, miniet only",
         ]
         assert not any(stage.prediction for stage in study.variants[-1].stages)
         assert any(text.startswith("Fix") for text in study.verdict)

@@ -10,7 +10,7 @@ from miniet.doctor.parts import Part
 from miniet.lab.figures import stage_of
 from miniet.lab.scenarios import SCENARIOS
 from miniet.report import html, plot
-from miniet.report.series import captures_of, moments
+from miniet.report.series import captures_of, growth_above, moments
 from miniet.units import MIB
 from tests.support.lab_runs import MINIET, run
 
@@ -57,8 +57,9 @@ def test_range_spike_is_charted_as_range_responses():
     (variant,), (chart,) = result.variants, result.charts
     before = stage_of(variant, "restarted").capture.process.resident_bytes
     assert max(chart.series[0].values) == peak_bytes(variant) - before
-    top = max((m.ledger() for m in moments(variant)), key=lambda each: each.total_bytes)
-    assert top.entries[0].part is Part.RANGES
+    ledgers = [moment.ledger() for moment in moments(variant)]
+    grown = growth_above(ledgers[0], max(ledgers, key=lambda each: each.total_bytes))
+    assert max(grown, key=grown.get) is Part.RANGES
 
 
 def test_sawtooth_has_the_extremes_that_the_flags_set():

@@ -82,7 +82,7 @@ def run(lab: Lab) -> None:
         Setup(every, (every,)),
         Setup("--emulate=3.6", emulate="3.6"),
         Setup(f"{every}, few catch-up entries", (every, catchup)),
-        Setup(f"{limit}, miniet only", (limit,)),
+        Setup("byte limit, miniet only", (limit,)),
     )
     for subject in lab.subjects(setups if lab.members == 1 else setups[:1]):
         key = subject.key(_KEY)
