@@ -24,6 +24,7 @@ MOVED_MODULES: dict[str, list[str]] = {
     "miniet.backend.schema": ["miniet.schema"],
     "miniet.engine.parts": ["miniet.engine.engine"],
     "miniet.lab.child": ["miniet.cluster.member", "miniet.cluster.ports"],
+    "miniet.memory.accounts": ["miniet.retired"],
     "miniet.raft.membership": ["miniet.raft.configuration"],
     "miniet.report.findings": ["miniet.doctor.diagnosis"],
     "miniet.server.async_server": [

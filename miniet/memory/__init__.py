@@ -7,7 +7,7 @@
   default: it makes puts several times slower and adds at least 60 bytes per block.
 - `ProcessMemory`: RSS, peak RSS and resident database pages, from the OS.
 
-`accounts` splits RSS into rows that add up to it, and `compare` diffs two captures.
+`compare` diffs two captures; `miniet.doctor.ledger` splits RSS into parts.
 `peak` finds the components' highest moment, `estimate` covers memory that is older than
 the trace, and `stacks` builds standard `tracemalloc.Snapshot` objects.
 

@@ -1,13 +1,13 @@
-"""The rows add up to what is resident, whatever is known."""
+"""The retired `accounts`: its rows add up to what is resident, whatever is known."""
 
 from dataclasses import replace
 
 import pytest
 
 from miniet.memory import tracing
-from miniet.memory.accounts import Account, accounts
 from miniet.memory.capture import Capture
 from miniet.memory.process import ProcessMemory, read_process
+from miniet.retired import Account, accounts
 from tests.unit.memory.captures import capture, go_memory, traced
 
 CAPTURES = {
