@@ -15,7 +15,6 @@ Source: etcd v3.4.23 etcdserver/server.go (triggerSnapshot, snapshot); v3.6.14
 server/etcdserver/server.go (snapshotIfNeededAndCompactRaftLog).
 """
 
-
 from miniet.clock import Clock
 from miniet.engine.config import EngineConfig
 from miniet.engine.membership import Membership
