@@ -114,3 +114,14 @@ def test_limit_that_is_too_low_is_never_called_no_problem(limit_mib):
     evidence = replace(scraped(db=800), configuration=limited)
     assert ("No problem" in page(evidence)) == (limit_mib > 1650)
     assert ("too low" in page(evidence)) == (limit_mib < 1650)
+
+
+@pytest.mark.parametrize("peers", [0, 2])
+@pytest.mark.parametrize(
+    "version", ["", "3.4.23", "3.5.33", "3.6.14", "3.7.1", "3.9.0"]
+)
+def test_etcd_is_never_advised_the_byte_limit_that_only_miniet_has(version, peers):
+    evidence = scraped(version, **LARGE_WRITES, peers=peers, uptime_s=100)
+    findings = miniet.diagnose(evidence).findings
+    assert "raft-log" in [finding.kind for finding in findings]
+    assert "max-raft-log-bytes" not in f"{findings} {page(evidence)}"
