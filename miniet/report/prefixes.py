@@ -250,7 +250,7 @@ def _doubts(table: PrefixTable) -> Iterator[str]:
     said = [f"{', '.join(words)} (from {basis})" for basis, words in by_basis.items()]
     doubts = [f"Estimated: {', '.join(said)}."] if said else []
     if unseen := dict.fromkeys(_WORDS[name] for name in table.unseen):
-        doubts.append(f"This source does not show {' or '.join(unseen)}.")
+        doubts.append(f"The table omits {' and '.join(unseen)}.")
     if doubts:
         yield " ".join(doubts)
 
