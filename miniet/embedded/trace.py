@@ -143,7 +143,10 @@ class MemoryTrace:
 
     def _after(self) -> Capture:
         if self.after is None:
-            raise RuntimeError("the trace is incomplete; read it after the with block")
+            raise RuntimeError(
+                "the trace is incomplete: its with block is still running or raised an "
+                "exception; to trace code that fails, catch the error inside the block"
+            )
         return self.after
 
     def _growth(self) -> Growth:

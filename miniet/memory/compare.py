@@ -5,7 +5,11 @@ from dataclasses import dataclass, fields, replace
 
 from miniet.memory.capture import Capture
 from miniet.memory.components import Component
-from miniet.memory.estimate import estimated_bytes, has_dropped_items
+from miniet.memory.estimate import (
+    estimated_bytes,
+    has_dropped_items,
+    has_replaced_items,
+)
 from miniet.memory.traced import Line, Traced
 from miniet.units import KIB
 
@@ -153,6 +157,8 @@ def _with_untraced_frees(
         freed = min(freed, untraced)
     if has_dropped_items(component, a.counts, b.counts):
         is_significant = freed > abs(measured) // 50
+    elif has_replaced_items(component, a.counts, b.counts):
+        is_significant = freed > measured // 2
     else:  # items may have been replaced, but a small gap is the estimate's error
         is_significant = freed > measured // 2 + _NOISE_BYTES
     if freed > 0 and is_significant:

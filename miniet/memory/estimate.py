@@ -70,3 +70,15 @@ def has_dropped_items(component: Component, before: Counts, after: Counts) -> bo
         getattr(after, name) < getattr(before, name)
         for name in _ITEM_BYTES.get(component, ())
     )
+
+
+def has_replaced_items(component: Component, before: Counts, after: Counts) -> bool:
+    """Return whether the counts prove that a component has rebuilt existing items.
+
+    Deleting a key closes its generation, which the index then stores in a new object.
+    """
+    return (
+        component is Component.MVCC
+        and after.index_generation_count - after.index_key_count
+        > before.index_generation_count - before.index_key_count
+    )

@@ -22,9 +22,11 @@ def test_trace_attributes_growth_to_the_server_only(frozen):
 
 
 def test_tracing_stops_when_the_block_fails(frozen):
-    with pytest.raises(KeyError), frozen.trace_memory():
+    with pytest.raises(KeyError), frozen.trace_memory() as trace:
         raise KeyError
     assert not tracemalloc.is_tracing()
+    with pytest.raises(RuntimeError, match="catch the error inside the block"):
+        trace["raft log"]
 
 
 def test_budget_names_the_prefix_of_compacted_writes(frozen):

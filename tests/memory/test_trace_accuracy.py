@@ -247,6 +247,16 @@ def test_estimated_frees_are_labelled_and_close_to_the_measurement(workload):
     assert estimated[component] == pytest.approx(measured[component], rel=0.25)
 
 
+def test_deleting_a_few_old_keys_costs_only_their_tombstones():
+    with miniet.Server() as etcd:
+        client = etcd.client()
+        put_keys(client, 200)
+        with etcd.trace_memory() as trace:
+            client.delete("/pods/", prefix=True)
+    assert Component.MVCC in trace.estimated
+    assert 0 < trace["key index"] < 200 * 30
+
+
 def test_growth_of_a_loaded_server_is_not_estimated():
     with miniet.Server() as etcd:
         etcd.load({f"/old/{n}": "v" for n in range(2000)})
