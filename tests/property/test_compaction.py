@@ -178,6 +178,9 @@ CASES = st.builds(
 ENDS_IN_A_DELETION = Case([[Put(b"a")], [Put(b"b")], [DeleteRange(b"a")]])
 DELETES_AND_PUTS_AGAIN = Case([[Put(b"a")], [DeleteRange(b"a"), Put(b"a")]])
 THEN_DELETES_AGAIN = Case([*DELETES_AND_PUTS_AGAIN.history, [DeleteRange(b"a")]], 1)
+THEN_LIVES_AGAIN = Case(
+    [*THEN_DELETES_AGAIN.history, [Put(b"a")], [DeleteRange(b"a")]], 3
+)
 LONG_HISTORY = Case([[Put(b"a", b"%d" % n)] for n in range(33)], batch_limit=20)
 
 
@@ -189,6 +192,7 @@ LONG_HISTORY = Case([[Put(b"a", b"%d" % n)] for n in range(33)], batch_limit=20)
 @example(LONG_HISTORY)
 @example(DELETES_AND_PUTS_AGAIN)
 @example(THEN_DELETES_AGAIN)
+@example(THEN_LIVES_AGAIN)
 def test_reads_at_or_above_the_compact_revision_never_change(case):
     run = case.compacting()
     for _ in run.steps():
@@ -248,8 +252,9 @@ def test_only_a_read_from_before_the_compaction_delays_it(case):
     run.finished()
     with run.store.pin() as before:
         run.compact(run.model.revision)
-        for _ in range(3):
-            assert run.store.step_compaction()
+        with run.store.pin():  # a newer read must not hide the older one
+            for _ in range(3):
+                assert run.store.step_compaction()
         assert len(stored_revisions(run.store)) == len(run.model.changes())
         assert before.range(everything(1)).kvs == []
     with run.store.pin():
