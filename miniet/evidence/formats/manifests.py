@@ -45,9 +45,8 @@ def load_yaml(text: str) -> list[Any]:
     Raises:
         ValueError: the text is a manifest or configuration file, but cannot be read.
     """
-    if not re.search(
-        rf"(?m)^[ -]*[\"']?(?:image|etcd|{'|'.join(_DISTINCTIVE)})[\"']? *:", text
-    ):
+    keys = "|".join(["image", "containers", "etcd", *_DISTINCTIVE])
+    if not re.search(rf"(?m)^[ -]*[\"']?(?:{keys})[\"']? *:", text):
         return []
     if len(text) > YAML_BYTES_MAX:
         raise ValueError(

@@ -35,7 +35,7 @@ _DOCUMENT = re.compile(
     r"\S{0,99} +0/1 +OOMKilled|(?<![\w-]etcd)(?:\.exe)?\s+(?:--?[a-z]|\\))"
 )
 _CONTAINER = re.compile(r"etcd(?<![\w-]etcd)(?:[\"'@,}\]]|:\w|[ \r]*\n)")
-_OF_CONTAINERS = ("image", "Image", "HostConfig")
+_OF_CONTAINERS = ("image", "Image", "HostConfig", "containers")
 
 
 def may_be_log(text: str) -> bool:

@@ -21,9 +21,7 @@ def findings(folder, command=("etcd",), **metadata):
     pod = {"kind": "Pod", "metadata": metadata, "spec": {"containers": [container]}}
     (folder / "pod.json").write_text(json.dumps(pod))
     scraped("3.5.33", **LARGE_WRITES).save(folder / "member.json")
-    return {
-        each.kind: each for each in miniet.diagnose(*sorted(folder.iterdir())).findings
-    }
+    return {each.kind: each for each in miniet.diagnose(folder).findings}
 
 
 @pytest.mark.parametrize(
@@ -72,7 +70,7 @@ def test_distribution_without_a_setting_gets_no_flag(namespace, tmp_path):
     finding = findings(tmp_path, namespace=namespace)["raft-log"]
     assert not finding.command
     assert "has no known setting" in finding.price
-    assert miniet.diagnose(*tmp_path.iterdir()).limits[0].go_limit_bytes is None
+    assert miniet.diagnose(tmp_path).limits[0].go_limit_bytes is None
 
 
 def test_talos_settings_go_to_its_machine_configuration():
