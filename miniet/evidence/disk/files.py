@@ -25,7 +25,7 @@ from typing import IO
 from miniet.errors import DataError
 from miniet.evidence.disk.places import Place
 from miniet.evidence.disk.skipped import Skipped
-from miniet.evidence.disk.streams import ExhaustedError, Meter, Stream
+from miniet.evidence.disk.streams import ExhaustedError, Meter, Stream, check_text
 from miniet.evidence.errors import (
     EvidenceError,
     ForeignError,
@@ -139,17 +139,20 @@ class _File:
     depth: int = 0
     packed_bytes: int = 0
     """Size of the zip entry that holds it."""
+    stated_bytes: int = 0
+    """Unpacked size of a zip entry, which is known before it is read."""
 
     def unpacked(self) -> "_File":
         return replace(self, path=None, depth=self.depth + 1)
 
-    def entry(self, name: str, packed_bytes: int = 0) -> "_File":
+    def entry(self, name: str, packed_bytes: int = 0, stated_bytes: int = 0) -> "_File":
         return _File(
             f"{self.name}/{name.removeprefix('./')}",
             self.meter,
             is_named=False,
             depth=self.depth + 1,
             packed_bytes=packed_bytes or self.packed_bytes,
+            stated_bytes=stated_bytes,
         )
 
 
@@ -262,7 +265,7 @@ class _Reader:
                 if entry.is_dir() or entry.filename.startswith("__MACOSX/"):
                     continue
                 self._count(at.name)
-                inside = at.entry(entry.filename, entry.compress_size)
+                inside = at.entry(entry.filename, entry.compress_size, entry.file_size)
                 with self._one_of_many(inside.name):
                     # zipfile bounds the output of one read only for deflate.
                     methods = (zipfile.ZIP_STORED, zipfile.ZIP_DEFLATED)
@@ -351,6 +354,7 @@ def _identified(stream: Stream, file: IO[bytes], at: _File) -> list[Evidence]:
             f"{name}: this is the log of the container {place.container}"
         )
     if encoding:
+        check_text(name, at.stated_bytes, at.packed_bytes)
         stream.listeners.append(at.meter.text_counter(name, at.packed_bytes))
     parts = (
         _text(file, encoding, head, at, place)

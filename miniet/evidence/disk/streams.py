@@ -50,15 +50,22 @@ class Meter:
         Args:
             packed_bytes: the size of the text's zip entry, which is read out of order.
         """
-        read_before, text_before = self.read_bytes - packed_bytes, self.text_bytes
+        text_before, read_before = self.text_bytes, 0
+        if name != self.name:
+            # The start of an entry has been read ahead, with the entries before it.
+            ahead = packed_bytes or FREE_TEXT_BYTES // EXPANSION_MAX
+            read_before = self.read_bytes - ahead
 
         def add(size: int) -> None:
             self.text_bytes += size
             packed = max(self.size_bytes, self.read_bytes)
-            if _is_bomb(self.text_bytes, packed, _TEXT_BOMBS_MAX + 1):
+            if self.text_bytes > (
+                (_TEXT_BOMBS_MAX + 1) * FREE_TEXT_BYTES + EXPANSION_MAX * packed
+            ):
                 raise ExhaustedError(_expands(self.name))
-            if _is_bomb(self.text_bytes - text_before, self.read_bytes - read_before):
-                raise LimitError(_expands(name))
+            check_text(
+                name, self.text_bytes - text_before, self.read_bytes - read_before
+            )
 
         return add
 
@@ -73,8 +80,10 @@ class Meter:
             raise ExhaustedError(_expands(self.name))
 
 
-def _is_bomb(text_bytes: int, packed_bytes: int, count: int = 1) -> bool:
-    return text_bytes > count * FREE_TEXT_BYTES + EXPANSION_MAX * packed_bytes
+def check_text(name: str, text_bytes: int, packed_bytes: int) -> None:
+    """Raise `LimitError` if one text expands too much."""
+    if text_bytes > max(FREE_TEXT_BYTES, EXPANSION_MAX * packed_bytes):
+        raise LimitError(_expands(name))
 
 
 def _expands(name: str) -> str:

@@ -146,6 +146,28 @@ def test_log_bomb_is_rejected_long_before_its_end(tmp_path, monkeypatch):
         collect(tmp_path / "log")
 
 
+@pytest.mark.parametrize("form", ["gzip", "zip"])
+def test_text_just_past_the_ratio_is_rejected_early(form, tmp_path, monkeypatch):
+    text = texts.line("x", padding="y" * 9000).encode() * 8000
+    path = tmp_path / "log"
+    if form == "zip":
+        path = pack({"etcd.log": text}, path, form)
+    else:
+        path.write_bytes(gzip.compress(text))
+    monkeypatch.setattr(streams, "FREE_TEXT_BYTES", 8 << 20)
+    monkeypatch.setattr(streams, "EXPANSION_MAX", len(text) / path.stat().st_size / 1.1)
+    monkeypatch.setattr(reader, "_BUFFER_BYTES", 8 << 10)
+    with pytest.raises(EvidenceError, match="expands to more than"):
+        collect(path)
+
+
+def test_manifest_without_an_image_is_read_in_a_folder():
+    patch = "kind: Pod\nspec:\n  containers:\n  - name: etcd\n"
+    patch += "    resources: {limits: {memory: 2Gi}}\n"
+    (member,) = read({"metrics": texts.SCRAPE, "patch.yaml": patch})
+    assert member.configuration.memory_limit_bytes == 2 << 30
+
+
 def test_truncated_archive_keeps_the_files_before_the_damage(tmp_path):
     files = {"metrics": texts.SCRAPE, "noise": random.Random(1).randbytes(1 << 20)}
     path = pack(files, tmp_path / "cut", "tar.gz")
