@@ -89,7 +89,10 @@ class _Members:
 
     def place_all(self, groups: list[Group]) -> None:
         """Add groups that are not linked to each other, the best identified first."""
-        waiting = sorted(groups, key=vagueness)
+        # The collector's copy of the host shows that the files beside it are its own.
+        waiting = sorted(
+            groups, key=lambda each: (vagueness(each), not _has_process(each))
+        )
         rivals = [group for group in waiting if marks_of(group)]
         for group in waiting:
             rivals = [each for each in rivals if each is not group]
@@ -185,7 +188,7 @@ def _join(member: Group, group: Group) -> None:
     first, *others = (part for part in group if not _holds(member, part))
     # The collector saves the files of one member next to its copy of the host.
     both = [*member, first]
-    is_collected = any(kind_of(part) is Kind.PROCESS for part in both) and (
+    is_collected = _has_process(both) and (
         len({dirname(source_of(part)) for part in both}) == 1
     )
     if not (source_of(first) in sources or is_collected or is_same_node(group, member)):
@@ -194,6 +197,10 @@ def _join(member: Group, group: Group) -> None:
             f"{source_of(member[0])}."
         )
     member += [first, *others]
+
+
+def _has_process(group: Group) -> bool:
+    return any(kind_of(part) is Kind.PROCESS for part in group)
 
 
 def _is_listing(parts: Sequence[Evidence]) -> bool:

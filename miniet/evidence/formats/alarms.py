@@ -1,4 +1,4 @@
-"""Parses the alarms that `etcdctl` and `talosctl` print."""
+"""Parses the alarms that `etcdctl`, `talosctl` and `/health` print."""
 
 import re
 from dataclasses import replace
@@ -11,6 +11,7 @@ _KINDS = {"1": "NOSPACE", "2": "CORRUPT", "NOSPACE": "NOSPACE", "CORRUPT": "CORR
 _LISTED = re.compile(r"(?m)^ *(?:memberID:(\d{1,20}) +)?alarm:(NOSPACE|CORRUPT) *$")
 _OF_TALOS = re.compile(r"(?m)^ *\S+ {2,}([0-9a-f]{1,16}) {2,}(NOSPACE|CORRUPT) *$")
 _OF_HEALTH = re.compile(r"Active Alarm\(s\):((?: +(?:NOSPACE|CORRUPT))+)")
+_OF_PAGE = re.compile(r"ALARM (NOSPACE|CORRUPT)")
 _REJECTED_WRITE = re.compile(
     r"(?m)^ *Error: +etcdserver: mvcc: database space exceeded"
 )
@@ -27,8 +28,13 @@ def parse_alarm_text(text: str, name: str) -> list[Evidence]:
 
 
 def parse_alarm_json(document: Any, name: str) -> list[Evidence]:
-    """Read `etcdctl alarm list -w json`."""
-    if not isinstance(document, dict) or not isinstance(document.get("alarms"), list):
+    """Read `etcdctl alarm list -w json`, or the response of `/health`."""
+    if not isinstance(document, dict):
+        return []
+    if document.get("health") == "false":
+        kinds = _OF_PAGE.findall(str(document.get("reason")))
+        return _parts([(0, kind) for kind in kinds], name)
+    if not isinstance(document.get("alarms"), list):
         return []
     found = [
         (int(each.get("memberID", 0)), _KINDS[str(each["alarm"])])

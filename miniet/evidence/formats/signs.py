@@ -14,7 +14,7 @@ _HEAD_SIGNS = (
     '"alarms"', "# TYPE ", "go_memstats_", "process_resident_",
 )  # fmt: skip
 """Formats that need not mention etcd show their kind at the start."""
-_ALARMS = ("NOSPACE", "CORRUPT")
+_OUTAGES = ("NOSPACE", "CORRUPT", "SystemOOM")
 _SIGNS = (
     "alarm:", "Alarm(s)", "space exceeded",
     "ETCD_", '"dbSize"', "-client-urls", "snapshot-c", "quota-backend",
@@ -42,7 +42,7 @@ def may_be_log(text: str) -> bool:
     """Return whether a text may hold lines of etcd, or of its OOM kill."""
     return (
         has_own_lines(text[:_HEAD_CHARACTERS])
-        or any(alarm in text for alarm in _ALARMS)
+        or any(outage in text for outage in _OUTAGES)
         or bool(_LOG.search(text) or _K3S.search(text))
         or (" etcd: " in text and bool(_SYSLOG_TAG.search(text)))
     )

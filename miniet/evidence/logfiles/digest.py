@@ -81,6 +81,7 @@ _EVENTS = {
     "sent merged snapshot": ("snapshot_sent", ""),
     "received signal; shutting down": ("stop", ""),
     "failed to send watch response to gRPC stream": ("watch_send_failed", ""),
+    "message exceeded backend quota; raising alarm": ("no_space", ""),
     "deleted a simple token": ("token_deleted", ""),
 }
 """By zap message: the event's kind, and the field with its value."""
@@ -162,6 +163,7 @@ def _may_matter(line: str) -> bool:
         or "fatal error" in line
         or "Killed process" in line
         or "oom-kill" in line
+        or "SystemOOM" in line
         or ".service" in line
     )
 

@@ -13,6 +13,8 @@ _KERNEL = re.compile(
     r"Killed process \d+,? (?:UID \d+, )?"
     r"\((?:etcd(?:-wrapper|[-_]?v?\d[\w.-]*)?|k3s(?:-server)?)\)"
     r"(?:.*anon-rss:(\d+)kB)?"
+    # The kubelet relays the kernel's report as an event of the node.
+    r"|Warning +SystemOOM .* victim process: (?:etcd|k3s-server),"
 )
 _SYSTEMD = re.compile(
     r"(?<![\w@.-])(?:etcd\d?(?:-member|@[\w.-]+)?|k3s)\.service: "

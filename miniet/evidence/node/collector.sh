@@ -124,13 +124,14 @@ host() {
 }
 
 pod=$(echo "$cgroup" | sed -En 's/.*pod([0-9a-f_-]{32,}).*/\1/p')
-log() {
+log() { # tail seeks, so a huge file does not displace the page cache
     container=$(echo "$cgroup" | sed -En 's/.*[/-]([0-9a-f]{64}).*/\1/p')
-    if [ -n "${LOG:-}" ]; then cat "$LOG"
-    elif [ -f "$proc/fd/2" ]; then cat "$proc/fd/2"
+    if [ -n "${LOG:-}" ]; then tail -n 200000 "$LOG"
+    elif [ -f "$proc/fd/2" ]; then tail -n 200000 "$proc/fd/2"
     elif [ -n "$pod" ]; then cat /var/log/pods/*_"$(echo "$pod" | tr _ -)"/etcd/*.log
     elif [ -n "$container" ]; then docker logs --tail 200000 "$container" 2>&1
-    else journalctl -q -o short-iso -n 200000 -u "${cgroup##*/}"
+    # The journal of a session or scope would be that of other programs.
+    elif [ "${cgroup##*.}" = service ]; then journalctl -q -o short-iso -n 200000 -u "${cgroup##*/}"
     fi
 }
 without_secrets() {

@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -24,6 +25,7 @@ from tests.support.binaries import find_binary
 from tests.support.cgroup import can_create_cgroups, new_cgroup
 from tests.support.real_etcd import ETCD, RealEtcd
 from tests.support.tls_files import Files
+from tests.unit.evidence.bundles import pack
 from tests.unit.evidence.texts import line
 
 BINARY = find_binary("etcd", "3.6") or ETCD
@@ -218,6 +220,14 @@ def test_log_loses_its_secrets_but_not_its_events(cluster, script, tmp_path, she
     log.write_bytes(contents(archive)["etcd.log"])
     assert "SECRET" not in log.read_text()
     assert collect(log).log.event_counts == {"start": 1, "token_deleted": 3}
+
+
+def test_member_without_a_name_needs_no_assumption(cluster, script, tmp_path):
+    files = contents(run(script, cluster[0][0].pid, tmp_path)[0])
+    files["host.txt"] = re.sub(
+        rb"\|--(name|advertise-client-urls)=.*\n", b"", files["host.txt"]
+    )
+    assert not collect(pack(files, tmp_path / "unpacked")).notes
 
 
 def test_host_is_collected_when_etcd_rejects_the_client(cluster, script, tmp_path):

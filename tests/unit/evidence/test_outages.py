@@ -19,6 +19,9 @@ TALOS = """\
 NODE       MEMBER   DB SIZE   IN USE            LEADER   RAFT INDEX   LEARNER   ERRORS
 10.0.0.1   a1       2.1 GB    560 MB (26.33%)   a1       81207        false     {}
 """.format
+NODE_EVENT = (
+    "2m  Warning  SystemOOM  node/n  System OOM encountered, victim process: {}, pid: 7"
+).format
 ALARMS = {
     "rejected request": line("failed to apply request", error="etcdserver: no space"),
     "health of 3.5": line(
@@ -38,12 +41,15 @@ ALARMS = {
     "alarm list": "memberID:161 alarm:NOSPACE \n",
     "alarm list as JSON": '{"header":{},"alarms":[{"memberID":161,"alarm":1}]}',
     "endpoint health": "a:2379 is unhealthy: Active Alarm(s): NOSPACE \n",
+    "health page": '{"health":"false","reason":"ALARM NOSPACE"}',
+    "quota exceeded": line("message exceeded backend quota; raising alarm"),
     "put": "Error: etcdserver: mvcc: database space exceeded\n",
     "talos status": TALOS("memberID:161 alarm:NOSPACE"),
     "talos alarms": "NODE       MEMBER   ALARM\n10.0.0.1   a1       NOSPACE\n",
 }
 KILLS = {
     "kernel": KILL("etcd"),
+    "node event": NODE_EVENT("etcd"),
     "k3s": KILL("k3s-server"),
     "systemd": journal(
         "n",
@@ -125,6 +131,7 @@ def test_named_excerpt_needs_no_container_name(tmp_path):
         journal(
             "n", "systemd[1]", "etcd-backup.service: Failed with result 'oom-kill'."
         ),
+        NODE_EVENT("etcdctl"),
         journal("n", "dockerd[5]", GO_FATAL),
     ],
 )
