@@ -141,11 +141,21 @@ def _term_label(limit: MemoryLimit, term: Term) -> str:
     return _TERMS[term]
 
 
+def _lowered(limit: MemoryLimit, saved_bytes: int) -> str:
+    """Return the limit after a saving, with the GOMEMLIMIT that must fall with it.
+
+    A rounded saving can be off by more than the whole limit that remains.
+    """
+    least = "no less than " if limit.unknown or limit.lacks_write_rate else ""
+    go_limit = limit.go_limit_bytes and limit.go_limit_bytes - saved_bytes
+    return least + limit_text(limit.limit_bytes - saved_bytes, go_limit)
+
+
 def _saving(limit: MemoryLimit, saving: Saving) -> str:
     flags = " ".join(f"--{name}={value}" for name, value in saving.flags.items())
     text = (
-        f"The member needs about {rough_size(saving.saved_bytes)} less with {flags}, "
-        "once new writes have truncated the raft log."
+        f"With {flags}, once new writes have truncated the raft log, the limit can "
+        f"be {_lowered(limit, saving.saved_bytes)}."
     )
     if not limit.has_peers and len(saving.flags.keys() - {SNAPSHOT_COUNT}) > 0:
         text += " A cluster needs more catch-up entries than this single member."
@@ -230,15 +240,16 @@ def _name(situation: Situation, listing_clients: int) -> str:
 
 
 def _remarks(limit: MemoryLimit) -> Iterator[str]:
+    comma = "," if limit.go_limit_bytes else ""
     if limit.compacting_saved_bytes:
         yield (
-            f"The member needs about {rough_size(limit.compacting_saved_bytes)} less "
+            f"The limit can be {_lowered(limit, limit.compacting_saved_bytes)}{comma} "
             "if you always compact before you defragment."
         )
     if limit.paging_saved_bytes:
         streams = release_of(limit.profile).streams_ranges
         yield (
-            f"The member needs about {rough_size(limit.paging_saved_bytes)} less if "
+            f"The limit can be {_lowered(limit, limit.paging_saved_bytes)}{comma} if "
             "clients paginate lists (a few hundred keys per "
             f"page){STREAMED if streams else ''}."
         )

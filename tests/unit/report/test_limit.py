@@ -49,9 +49,9 @@ def test_block_is_of_a_kubernetes_container() -> None:
 
 def test_flags_that_make_it_smaller_have_the_names_of_the_release() -> None:
     count, catch_up = "--snapshot-count=300", "snapshot-catchup-entries"
-    assert f"less with {count} --{catch_up}=200, once" in words("3.7")
+    assert f"With {count} --{catch_up}=200, once" in words("3.7")
     assert f"--experimental-{catch_up}=100, once" in words("3.5.14")
-    assert "less with --snapshot-count=1000, once" in words("3.5.13")
+    assert "With --snapshot-count=1000, once" in words("3.5.13")
 
 
 def test_pages_are_advised_where_lists_decide() -> None:
@@ -66,3 +66,20 @@ def test_log_that_still_grows_is_told() -> None:
     )
     assert "The raft log is still growing" in words("3.6", counts=young)
     assert "still growing" not in words("3.6")
+
+
+def test_smaller_limits_are_exact_and_come_with_their_gomemlimit() -> None:
+    """A rounded saving, subtracted from a large limit, leaves too little."""
+    flags = {"snapshot-count": "1000"}
+    profile = profile_of("3.5.13")
+    shorter = memory_limit(LOADED, profile, flags=flags)
+    assert (
+        f"truncated the raft log, the limit can be {shorter.limit_bytes // MIB} MiB, "
+        f"with GOMEMLIMIT={shorter.go_limit_bytes // MIB}MiB."
+    ) in words("3.5.13")
+
+    paged = memory_limit(LOADED, profile_of("3.6"), listing_clients=0)
+    assert (
+        f"The limit can be {paged.limit_bytes // MIB} MiB, "
+        f"with GOMEMLIMIT={paged.go_limit_bytes // MIB}MiB, if clients paginate"
+    ) in words("3.6", listing_clients=9)
