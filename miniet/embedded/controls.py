@@ -183,6 +183,10 @@ class Controls(ABC):
         compaction, defragmentation or snapshot forces a commit.
 
         Holds may overlap. A block ends when its writes have reached the next hold.
+
+        Raises:
+            RequestError: at the end of the block, a `held.put` was applied and failed,
+                for example because its lease does not exist.
         """
         link = self._link()
         with link.block("hold", stage) as block:

@@ -10,6 +10,7 @@ from google.protobuf.message import Message
 
 from miniet.clock import monotonic
 from miniet.engine import Engine
+from miniet.engine.errors import RequestTimeoutError
 from miniet.keys import to_bytes
 from miniet.pb import rpc_pb2
 from miniet.server.member.driver import Driver
@@ -31,7 +32,7 @@ class Holds:
         self._driver = driver
         self._call = call
         self._stages: dict[object, str] = {}
-        self._puts: set[asyncio.Future[Any]] = set()
+        self._puts: list[asyncio.Future[Any]] = []  # whose outcome is not reported yet
 
     @asynccontextmanager
     async def hold(self, stage: str) -> AsyncIterator["AsyncHold"]:
@@ -45,6 +46,7 @@ class Holds:
             self._commit()  # so that the open transaction has only the block's writes
         self._stages[hold := object()] = stage
         self._update()
+        rejection = None
         try:
             yield AsyncHold(self)
         finally:
@@ -53,9 +55,13 @@ class Holds:
                 await self._settle()
                 if stage == "commit":
                     self._commit()
+                rejection = await self._finish_puts()
+        if rejection:
+            raise rejection
 
     def clear(self) -> None:
         """Release all holds."""
+        self._puts.clear()
         if self._stages:
             self._stages.clear()
             self._update()
@@ -68,19 +74,23 @@ class Holds:
         engine = self._driver.engine
         last = _last_index(engine)
         put = asyncio.ensure_future(self._call("KV/Put", request))
-        self._puts.add(put)
-        put.add_done_callback(self._forget)
+        put.add_done_callback(_rejection)  # so that asyncio never logs its error
         # A follower gets the entry from the leader. Without one, the put times out.
         while not put.done() and _last_index(engine) == last:
             await sleep(_POLL_S)
         await self._settle()
         if put.done() or not self._is_held("wal", "apply"):
             await put
+        else:
+            self._puts.append(put)
 
-    def _forget(self, put: "asyncio.Future[Any]") -> None:
-        self._puts.discard(put)
-        if not put.cancelled():
-            put.exception()  # a put that is held for long times out, but still applies
+    async def _finish_puts(self) -> BaseException | None:
+        """Wait for the puts that are no longer held; return the first rejection."""
+        if not self._puts or self._is_held("wal", "apply"):
+            return None
+        puts, self._puts = self._puts, []
+        await asyncio.wait(puts, timeout=self._driver.engine.config.request_timeout_s)
+        return next(filter(None, map(_rejection, puts)), None)
 
     def _is_held(self, *stages: str) -> bool:
         return any(each in stages for each in self._stages.values())
@@ -118,6 +128,14 @@ class Holds:
         if self._is_held("apply"):
             return engine.committed_index >= index
         return engine.applied_index >= index and not engine.is_applying
+
+
+def _rejection(put: "asyncio.Future[Any]") -> BaseException | None:
+    """Return a put's error. One that is held for long times out, but still applies."""
+    error = put.exception() if put.done() and not put.cancelled() else None
+    if error and isinstance(error.__cause__, RequestTimeoutError):
+        return None
+    return error
 
 
 def _last_index(engine: Engine) -> int:

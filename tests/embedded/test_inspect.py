@@ -284,6 +284,29 @@ def test_invalid_stage_and_put_are_rejected(frozen):
         held.put("foo")
 
 
+@pytest.mark.parametrize("stage", ["wal", "apply"])
+def test_put_rejected_on_apply_is_raised_when_the_hold_ends(frozen, stage):
+    with ExitStack() as block:
+        held = block.enter_context(frozen.hold(stage))
+        held.put("foo", lease=404)
+        held.put("bar")
+        with frozen.hold("commit"):
+            pass
+        with pytest.raises(miniet.RequestError, match="lease not found"):
+            block.close()
+    with frozen.hold(stage) as held:
+        held.put("baz")
+    assert frozen.inspect().revision == 3
+
+
+def test_rejected_put_does_not_hide_an_error_of_the_block(frozen):
+    with pytest.raises(KeyError), frozen.hold("apply") as held:  # noqa: PT012
+        held.put("foo", lease=404)
+        raise KeyError
+    with frozen.hold("apply"):
+        pass
+
+
 def test_hold_on_a_follower_in_another_process():
     with miniet.Cluster(3) as cluster:
         leader = cluster.leader
