@@ -17,6 +17,10 @@ READERS_MAX = 4
 """The most watchers, and the most unread ranges."""
 _FIRST_LEASE = 0xA1
 _LIMIT_MAX = 10_000
+_FULL = (
+    f"the database has exceeded its quota of {size(QUOTA_BYTES)}; press Reset, "
+    "or compact, defragment and disarm the alarm with etcdctl"
+)
 _STEPS = {
     "wal": "step: write to the WAL",
     "apply": "step: apply",
@@ -41,10 +45,7 @@ def run(sandbox: Sandbox, fields: Fields) -> str:
     except MinietError as error:
         if not str(error).endswith("database space exceeded"):
             raise
-        raise ActionError(
-            f"the database has exceeded its quota of {size(QUOTA_BYTES)}; press Reset, "
-            "or compact, defragment and disarm the alarm with etcdctl"
-        ) from error
+        raise ActionError(_FULL) from error
 
 
 def _put(sandbox: Sandbox, fields: Fields) -> str:
@@ -65,7 +66,13 @@ def _put(sandbox: Sandbox, fields: Fields) -> str:
 
 def _step(sandbox: Sandbox, fields: Fields) -> str:
     if paused_at := sandbox.paused_at:
+        revision = sandbox.client.status().header.revision
         sandbox.step()
+        status = sandbox.client.status()
+        if paused_at == "apply" and status.header.revision == revision:
+            sandbox.finish_put()
+            is_full = any("NOSPACE" in each for each in status.errors)
+            raise ActionError(_FULL if is_full else "the server has rejected the put")
         return _STEPS[paused_at]
     key, value_bytes = fields.key(), fields.value_bytes()
     sandbox.begin_put(key, bytes(value_bytes))

@@ -19,6 +19,7 @@ from miniet.inspection import Inspection
 _HISTORY_MAX = 8
 _FIRST_LESSON = next(iter(LESSONS))
 _OUTSIDE = "write by another client"
+_REJECTED = "rejected request"
 
 
 class Explorer:
@@ -54,6 +55,7 @@ class Explorer:
         with self._lock:
             with suppress(MinietError):  # even a failed server can be reset
                 self._refresh(_OUTSIDE)
+            paused_at = self.sandbox.paused_at
             try:
                 if fields.text("action") == "lesson":
                     summary = self._begin_lesson(fields.text("lesson"))
@@ -63,7 +65,11 @@ class Explorer:
                     summary = self._run(fields)
             except MinietError:
                 # The server rejects some requests only when it applies their entries.
-                self._refresh("rejected request")
+                if self.sandbox.paused_at == paused_at:
+                    self._refresh(_REJECTED)
+                else:  # a stepped put, whose entry is in the log already
+                    self._position = None
+                    self._record(_REJECTED)
                 raise
             return self._record(summary)
 

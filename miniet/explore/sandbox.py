@@ -3,13 +3,14 @@
 import shutil
 import threading
 import time
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Any, Final
 
 from miniet.client import EtcdClient
 from miniet.compiled import is_compiled
 from miniet.embedded.server import Server
+from miniet.errors import RequestError
 from miniet.explore.readers import RangeReader, WatchReader
 from miniet.memory.traced import Traced
 from miniet.units import MIB
@@ -69,8 +70,7 @@ class Sandbox:
 
     def stop(self) -> None:
         """Disconnect all clients, and stop the server."""
-        while self._holds:
-            self.step()
+        self.finish_put()
         while self.watchers:
             self.watchers.popitem()[1].close()
         while self.ranges:
@@ -94,13 +94,21 @@ class Sandbox:
                 self._holds[point] = stack
             held.put(key, value)
         except BaseException:
-            while self._holds:
-                self.step()
+            self.finish_put()
             raise
 
     def step(self) -> None:
-        """Let the paused put continue to the next hold, or to the end."""
-        self._holds.pop(next(iter(self._holds))).close()
+        """Let the paused put continue to the next hold, or to the end.
+
+        Its response is ignored: at a reader's pace, that is usually a timeout.
+        """
+        with suppress(RequestError):
+            self._holds.pop(next(iter(self._holds))).close()
+
+    def finish_put(self) -> None:
+        """Let the paused put, if any, run to the end."""
+        while self._holds:
+            self.step()
 
     def settle(self) -> None:
         """Wait briefly for the backend commit and the watch events of an action."""

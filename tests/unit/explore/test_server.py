@@ -11,6 +11,7 @@ from click.testing import CliRunner
 from miniet.cli.group import main
 from miniet.explore.explorer import exploring
 from miniet.explore.server import ExploreServer
+from miniet.pb import rpc_pb2
 
 PUT = {"action": "put", "key": "foo", "size": "1"}
 
@@ -133,6 +134,26 @@ def test_write_by_another_client_ends_the_lesson(server, explorer):
 def test_full_database_is_explained(server, explorer):
     with explorer.sandbox.server.no_space():
         assert "quota of 64.0 MiB; press" in send(server, PUT)[1]
+
+
+def test_full_database_is_explained_to_a_stepped_put(server, explorer):
+    step = PUT | {"action": "step"}
+    with explorer.sandbox.server.no_space():
+        assert [send(server, step)[0] for _ in range(2)] == [200, 200]
+        assert "quota of 64.0 MiB; press" in send(server, step)[1]
+        assert explorer.state()["paused_at"] is None
+        assert explorer.state()["history"][-1]["text"] == "rejected request"
+
+
+def test_reset_discards_a_paused_put_that_would_be_rejected(explorer):
+    explorer.sandbox.client.call(
+        "Maintenance/Alarm",
+        rpc_pb2.AlarmRequest(action="ACTIVATE", alarm="NOSPACE", memberID=1),
+        rpc_pb2.AlarmResponse,
+    )
+    explorer.act(PUT | {"action": "step"})
+    explorer.act({"action": "reset"})
+    assert explorer.act(PUT)["inspection"]["revision"] == 2
 
 
 def test_number_of_watchers_is_limited(server, explorer):
