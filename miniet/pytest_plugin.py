@@ -64,8 +64,18 @@ def etcd_server(pytestconfig: pytest.Config) -> "Iterator[miniet.Server]":
 
 
 @pytest.fixture
-def etcd(etcd_server: "miniet.Server") -> "Iterator[miniet.Server]":
+def etcd(
+    etcd_server: "miniet.Server", pytestconfig: pytest.Config
+) -> "Iterator[miniet.Server]":
     """A running etcd server, reset before this test."""
+    if _BINARY in pytestconfig.stash:
+        from miniet.cluster.real_etcd import RealEtcd
+
+        if not isinstance(etcd_server, RealEtcd):
+            pytest.skip(
+                "your etcd_server fixture runs miniet, not etcd_binary; instead, "
+                "define an etcd fixture that returns etcd_factory(...)"
+            )
     if not etcd_server.is_running:
         etcd_server.start()
     etcd_server.reset()

@@ -1,5 +1,7 @@
 """`pytest -o etcd_binary=PATH`: the fixtures on a real etcd."""
 
+import sys
+
 import pytest
 
 from tests.support.binaries import find_binary
@@ -102,3 +104,22 @@ def test_missing_binary_is_a_usage_error(pytester):
     result = pytester.runpytest_subprocess("-o", "etcd_binary=/nonexistent/etcd")
     assert result.ret == pytest.ExitCode.USAGE_ERROR
     result.stderr.fnmatch_lines(["*/nonexistent/etcd is not executable*"])
+
+
+def test_own_server_does_not_pass_for_the_real_etcd(pytester):
+    pytester.makepyfile("""
+        import pytest
+        import miniet
+
+        @pytest.fixture(scope="session")
+        def etcd_server():
+            with miniet.Server(max_txn_ops=1) as server:
+                yield server
+
+        def test_put(etcd):
+            etcd.load({"a": "1"})
+    """)
+    never_run = sys.executable
+    result = pytester.runpytest_subprocess("-rs", "-o", f"etcd_binary={never_run}")
+    result.assert_outcomes(skipped=1)
+    result.stdout.fnmatch_lines(["SKIPPED *your etcd_server fixture runs miniet*"])
