@@ -158,8 +158,9 @@ class Backend:
         self._require_no_read_tx("cannot close the database")
         try:
             if commit and self._failure is None:
-                # Even without writes: a restart must not replay an applied login.
-                if self.before_commit is not None:
+                # `commit` skips the hook without writes, but a restart must not
+                # replay an applied login.
+                if self.before_commit and not self._batch_tx.operation_count:
                     self.before_commit()
                 self.commit()
         finally:
