@@ -27,7 +27,8 @@ def macos(monkeypatch):
             raise OSError(errno.EINVAL, "Invalid argument")
         synced.append(fd)
 
-    monkeypatch.setattr(system, "sys", SimpleNamespace(platform="darwin"))
+    darwin = SimpleNamespace(platform="darwin", modules=sys.modules)
+    monkeypatch.setattr(system, "sys", darwin)
     monkeypatch.setattr(fcntl, "F_FULLFSYNC", 51, raising=False)
     monkeypatch.setattr(fcntl, "fcntl", control)
     for name in ("fdatasync", "posix_fallocate", "posix_fadvise"):

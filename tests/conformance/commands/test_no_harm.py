@@ -18,7 +18,7 @@ from tests.support.view import get_json, viewing
 
 pytestmark = pytest.mark.etcd
 
-NOT_DIAGNOSTIC = {"serve", "cluster", "lab"}
+NOT_DIAGNOSTIC = {"serve", "cluster", "lab", "explore"}
 OTHER_RELEASES = [
     pytest.param(v, marks=pytest.mark.slow) for v in ("3.4", "3.5", "3.7")
 ]
@@ -137,6 +137,7 @@ def test_diagnostic_commands_change_nothing(cluster, tmp_path, monkeypatch):
         ["view", url, "--cluster", "--interval=1"],
         ["record", url, "-o", tmp_path / "etcd.rec", "--for=0.3", "--interval=0.1"],
         ["doctor", tmp_path / "etcd.rec"],
+        ["inspect", directory],
         ["keys", url],
         ["keys", url, "--exact"],
         ["keys", directory],
