@@ -13,6 +13,7 @@ from miniet.client import NO_CREDENTIALS, ClientError, EtcdClient
 from miniet.cluster.ports import free_ports
 from miniet.doctor.parts import Part
 from miniet.evidence import EvidenceError, collect, series
+from miniet.evidence.history.query_range import CONTAINER_METRICS
 from miniet.evidence.history.recorder import MemberProbe, Recorder
 from miniet.evidence.history.recording import BYTES_MIN, RecordingFile
 from miniet.evidence.metrics import MetricSample
@@ -139,9 +140,8 @@ def test_recordings_and_queries_keep_every_metric_that_the_doctor_reads(
 
     monkeypatch.setattr(MetricSample, "get", spy)
     miniet.diagnose(path)
-    assert [
-        names for names, _ in asked if names and series.KEPT.isdisjoint(names)
-    ] == []
+    kept = series.KEPT | set(CONTAINER_METRICS.values())
+    assert [names for names, _ in asked if names and kept.isdisjoint(names)] == []
     assert {method for _, method in asked} <= set(series.METHODS)
 
 
