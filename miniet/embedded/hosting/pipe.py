@@ -12,6 +12,7 @@ import socket
 import struct
 import threading
 from contextlib import suppress
+from dataclasses import fields, is_dataclass
 from itertools import count
 from typing import Any
 
@@ -27,7 +28,15 @@ class _Pickler(pickle.Pickler):
         # miniet's errors are not the constructor's arguments.
         if isinstance(value, MinietError):
             return _new_error, (type(value), value.args), vars(value)
+        # pickle would assign the fields of a compiled dataclass, even a frozen one.
+        if hasattr(type(value), "__mypyc_attrs__") and is_dataclass(value):
+            values = {each.name: getattr(value, each.name) for each in fields(value)}
+            return _new_record, (type(value), values)
         return NotImplemented
+
+
+def _new_record(kind: type, values: dict[str, Any]) -> Any:
+    return kind(**values)
 
 
 def _new_error(kind: type[MinietError], arguments: tuple[Any, ...]) -> MinietError:
