@@ -31,6 +31,8 @@ _COUNTS = {
     },
     Component.SERVER: {"connection_count": ("connection", "connections")},
 }
+_UNCERTAIN_BYTES = 32 * KIB
+"""Older objects that the server replaces can look like this much growth."""
 _ESTIMATE_NOTE = (
     "~ Estimated from the counts: tracemalloc cannot see frees of memory allocated\n"
     "  before tracing began. To measure them, call set_tracing(True) before writing."
@@ -132,12 +134,15 @@ class MemoryTrace:
         ordered = sorted(Component, key=weight, reverse=True)
         shown = [c for c in ordered if self._contents(c) or weight(c) >= noise_bytes]
         others = [c for c in ordered if c not in shown and weight(c)]
+        name, total, top, note = row("Python heap", ordered)
+        if estimated and abs(self.total_bytes) < _UNCERTAIN_BYTES:
+            total, note = "near 0", "too small to estimate its sign"
         database = signed_size(self._count_growth("backend_size_bytes"))
         return [
             ("Component", "Growth", "At peak", "Contents"),
             *(row(c.label, [c], self._contents(c)) for c in shown),
             *([row("other", others)] if others else []),
-            row("Python heap", ordered),
+            (name, total, top, note),
             ("database file", database, "", "memory-mapped, not on the heap"),
         ]
 

@@ -257,6 +257,19 @@ def test_deleting_a_few_old_keys_costs_only_their_tombstones():
     assert 0 < trace["key index"] < 200 * 30
 
 
+def test_small_estimated_total_is_printed_without_a_sign():
+    with miniet.Server() as etcd:
+        client = etcd.client()
+        leases = [client.lease(60) for _ in range(30)]
+        for lease in leases:
+            client.put(f"k{lease}", "v", lease=lease)
+        with etcd.trace_memory() as trace:
+            for lease in leases:
+                client.revoke(lease)
+    assert trace[Component.LEASE] < 0
+    assert "Python heap near 0" in " ".join(str(trace).split())
+
+
 def test_growth_of_a_loaded_server_is_not_estimated():
     with miniet.Server() as etcd:
         etcd.load({f"/old/{n}": "v" for n in range(2000)})
