@@ -85,6 +85,7 @@ def test_leader_keeps_its_log_after_sending_a_snapshot():
 
 def test_case_study_attributes_the_raft_log_in_every_variant():
     for variant in experiment("case-study").variants:
-        for moment in moments(variant):
+        # Between stages, writes go on while a sample reads RSS and then the counts.
+        for moment in (each for each in moments(variant) if each.stage):
             payload = moment.capture.counts.raft_payload_bytes
             assert moment.ledger().size(Part.RAFT_LOG) >= 0.9 * payload - MIB
