@@ -133,7 +133,8 @@ def test_watcher_lesson_shows_where_events_wait(explorer):
 
 def test_compaction_cancels_a_victim(explorer):
     explorer.press("Reset")
-    for button in ("Watch", "Stall", "Put"):
+    # The buffers, the queue and the victim's batch can hold about 200 events.
+    for button in ("Watch", "Stall", "Put", "Put"):
         explorer.press(button, size="4KiB", count=200)
     expect(explorer.find("watchers", "strong.state")).to_have_text("victim")
     for button in ("Compact", "Resume"):
