@@ -8,7 +8,7 @@ Decoding copies the fields of a protobuf message into a slotted record, so that 
 protobuf object is kept.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from functools import partial
 from typing import Any, Final
 
@@ -256,6 +256,9 @@ def range_query(message: rpc_pb2.RangeRequest) -> RangeQuery:
     Raises:
         InvalidSortOptionError: the sort order or the sort target does not exist.
     """
+    key = message.key
+    if key and len(message.ListFields()) == 1:  # reading 12 defaults takes longer
+        return RangeQuery(key)
     order = _SORT_ORDERS.get(message.sort_order)
     if order is None:
         raise InvalidSortOptionError("sort order", message.sort_order)
@@ -263,7 +266,7 @@ def range_query(message: rpc_pb2.RangeRequest) -> RangeQuery:
     if target is None:
         raise InvalidSortOptionError("sort target", message.sort_target)
     return RangeQuery(
-        key=message.key,
+        key=key,
         range_end=message.range_end,
         limit=message.limit,
         revision=message.revision,
@@ -281,15 +284,12 @@ def range_query(message: rpc_pb2.RangeRequest) -> RangeQuery:
 
 def txn_request(message: rpc_pb2.TxnRequest) -> TxnRequest:
     """Convert the protobuf message of a txn, with nested txns."""
+    # Slices, because iterating over a repeated field ends with a slow IndexError.
     return TxnRequest(
-        [_compare(compare) for compare in message.compare],
-        _operations(message.success),
-        _operations(message.failure),
+        list(map(_compare, message.compare[:])),
+        list(map(_operation, message.success[:])),
+        list(map(_operation, message.failure[:])),
     )
-
-
-def _operations(messages: Sequence[rpc_pb2.RequestOp]) -> list[TxnOp]:
-    return [_operation(message) for message in messages]
 
 
 def _operation(message: rpc_pb2.RequestOp) -> TxnOp:

@@ -53,10 +53,10 @@ class Branch:
 
 def is_read_only(request: TxnRequest) -> bool:
     """Say whether a txn has only ranges, so that it needs no log entry."""
-    return all(
-        isinstance(operation, RangeQuery)
-        for operation in (*request.success, *request.failure)
-    )
+    for operation in (*request.success, *request.failure):
+        if not isinstance(operation, RangeQuery):
+            return False
+    return True
 
 
 def is_serializable(request: TxnRequest) -> bool:
@@ -86,7 +86,19 @@ def execute_steps(
     request: TxnRequest, store: Store, lessor: Lessor, release: Release, view: ReadTxn
 ) -> Steps[TxnResult]:
     """Run `execute` in steps; `view` reads the state before the txn."""
-    branch = yield from _choose(view, request)
+    compares = request.compare
+    if len(compares) == 1 and not compares[0].range_end:
+        # Most txns create or update one key if it is unchanged. They need no steps.
+        succeeded = _holds_for_key(view, compares[0])
+        operations = request.success if succeeded else request.failure
+        if len(operations) == 1 and isinstance(only := operations[0], PutRequest):
+            _check_put(view, only, lessor, release.checks_lease_of_put_first)
+            with store.write() as txn:
+                response = put(txn, only)
+            return TxnResult(response.revision, succeeded, [response])
+    else:
+        succeeded = yield from _compare_steps(view, request)
+    branch = yield from _choose(view, request, succeeded)
     checks = _Checks(view, lessor, release.checks_lease_of_put_first)
     if release.checks_txn_in_order:
         checks.run(branch, puts=True, ranges=True)
@@ -103,19 +115,26 @@ def execute_steps(
     return result
 
 
-def _choose(view: ReadTxn, request: TxnRequest) -> Steps[Branch]:
-    branch = Branch(True, [])
+def _compare_steps(view: ReadTxn, request: TxnRequest) -> Steps[bool]:
+    """Return whether all comparisons of a txn are true."""
     for compare in request.compare:
         if compare.range_end:
-            branch.succeeded = yield from _holds_for_range(view, compare)
+            holds = yield from _holds_for_range(view, compare)
         else:
-            branch.succeeded = _holds(compare, _actuals(view, compare))
+            holds = _holds_for_key(view, compare)
             yield 1
-        if not branch.succeeded:
-            break
-    for operation in request.success if branch.succeeded else request.failure:
+        if not holds:
+            return False
+    return True
+
+
+def _choose(view: ReadTxn, request: TxnRequest, succeeded: bool) -> Steps[Branch]:
+    """Return the branch that runs, with the chosen branches of its nested txns."""
+    branch = Branch(succeeded, [])
+    for operation in request.success if succeeded else request.failure:
         if isinstance(operation, TxnRequest):
-            nested = yield from _choose(view, operation)
+            holds = yield from _compare_steps(view, operation)
+            nested = yield from _choose(view, operation, holds)
             branch.operations.append(nested)
         elif isinstance(operation, EmptyOp):
             raise KeyNotFoundError(b"")
@@ -168,12 +187,14 @@ _PLACES: Final[dict[int, int]] = {
 }
 
 
-def _actuals(view: ReadTxn, compare: Compare) -> list[Any]:
-    """Return the compared field of a single key; see `_fields_of`."""
+def _holds_for_key(view: ReadTxn, compare: Compare) -> bool:
+    """Evaluate a comparison of a single key."""
     place = _PLACES.get(compare.target)
-    if place is not None:
-        return [found[place] for found in view.find(compare.key)] or [0]
-    return _fields_of(view.range(RangeQuery(compare.key)).kvs, compare)
+    if place is None:
+        pairs = view.range(RangeQuery(compare.key)).kvs
+        return _holds(compare, _fields_of(pairs, compare))
+    found = view.find(compare.key)
+    return _holds(compare, [found[0][place] if found else 0])
 
 
 def _fields_of(kvs: Sequence[bytes | memoryview], compare: Compare) -> list[Any]:
@@ -216,9 +237,7 @@ class _Checks:
                 self._deleted_from.append(operation.key)
 
     def _check_put(self, request: PutRequest) -> None:
-        if self._lease_first:
-            check_lease(request.lease, self._lessor)
-        check_put_applies(self._view, request, self._lessor)
+        _check_put(self._view, request, self._lessor, self._lease_first)
         keeps = request.ignore_value or request.ignore_lease
         if keeps and any(key <= request.key for key in self._deleted_from):
             # etcd accepts such a put, finds no pair whose value to keep, and panics.
@@ -231,6 +250,14 @@ class _Checks:
             raise FutureRevisionError(revision, view.revision)
         if revision < view.first_revision:
             raise CompactedError(revision, view.first_revision)
+
+
+def _check_put(
+    view: ReadTxn, request: PutRequest, lessor: Lessor, lease_first: bool
+) -> None:
+    if lease_first:
+        check_lease(request.lease, lessor)
+    check_put_applies(view, request, lessor)
 
 
 def check_lease(lease: int, lessor: Lessor) -> None:

@@ -46,20 +46,22 @@ def check_txn(request: TxnRequest, operations_max: int) -> None:
         request), ValueProvidedError, LeaseProvidedError, DuplicateKeyError.
     """
     _check_operations(request, operations_max)
-    _check_overlaps(request.success)
-    _check_overlaps(request.failure)
+    for branch in (request.success, request.failure):
+        if len(branch) > 1 or (branch and isinstance(branch[0], TxnRequest)):
+            _check_overlaps(branch)
 
 
 def _check_operations(request: TxnRequest, operations_max: int) -> None:
     longest = max(len(request.compare), len(request.success), len(request.failure))
     if longest > operations_max:
         raise TooManyOperationsError(longest, operations_max)
-    if not all(compare.key for compare in request.compare):
-        raise EmptyKeyError
+    for compare in request.compare:
+        if not compare.key:
+            raise EmptyKeyError
     for operation in (*request.success, *request.failure):
         if isinstance(operation, PutRequest):
             check_put(operation)
-        elif isinstance(operation, RangeQuery | DeleteRangeRequest):
+        elif isinstance(operation, (RangeQuery, DeleteRangeRequest)):
             check_range(operation)
         elif isinstance(operation, TxnRequest):
             _check_operations(operation, operations_max - longest)

@@ -112,7 +112,11 @@ class ReadTxn:
         store = self._store
         self._count_operation()
         store.range_total += 1
-        return list(store.index.alive(key, range_end, at or self._seen_revision()))
+        at = at or self._seen_revision()
+        if range_end:
+            return list(store.index.alive(key, range_end, at))
+        found = store.index.get(key, at)
+        return [] if found is None else [found]
 
     def find_steps(self, key: bytes, range_end: bytes, place: int) -> Steps[list[int]]:
         """Run `find` in steps, but return only one field of each `Found`."""

@@ -6,6 +6,7 @@ from functools import partial
 from typing import Any, Final
 
 from miniet.engine import quota, txn, validation
+from miniet.engine.authorization import depends_on_release
 from miniet.engine.request_codec import (
     delete_range_request,
     range_query,
@@ -130,7 +131,9 @@ class KvService(Service):
 
     async def txn(self, call: Call, request: rpc_pb2.TxnRequest) -> TxnResult | bytes:
         """Compare, then run one of two branches; do not log a txn that only reads."""
-        if request.ByteSize() < _LARGE_TXN_BYTES:
+        # Not the client's bytes: Go and Python read a repeated `oneof` differently.
+        body = request.SerializeToString()
+        if len(body) < _LARGE_TXN_BYTES:
             record = txn_request(request)
         else:
             record = await self._workers.do(partial(txn_request, request))
@@ -144,14 +147,10 @@ class KvService(Service):
             execute = partial(txn.execute_steps, record, store, lessor, self._release)
             result = await self._read(call, record, execute)
         else:
-            if self._auth.is_enabled:
+            if self._auth.is_enabled and depends_on_release(record):
                 await self._authorize_early(call, record)
-            result = await self._driver.propose(
-                RequestKind.TXN,
-                request.SerializeToString(),
-                record,
-                self._callers.identity(call),
-            )
+            identity = self._callers.identity(call)
+            result = await self._driver.propose(RequestKind.TXN, body, record, identity)
         return await self._encode_large(result) if is_large(result) else result
 
     async def _authorize_early(self, call: Call, record: TxnRequest) -> None:

@@ -29,6 +29,7 @@ from miniet.mvcc import (
     RangeResult,
     Store,
 )
+from miniet.releases import release_of
 from tests.support.memory_backend import MemoryBackend
 from tests.support.stores import ETCD_3_4, compact, pairs
 
@@ -174,6 +175,38 @@ def outline(result: TxnResult) -> tuple[bool, list[Any]]:
         for answer in result.responses
     ]
     return result.succeeded, answers
+
+
+@pytest.mark.parametrize("line", ["3.4", "3.7"])
+@pytest.mark.parametrize("revision", [4, 3])
+@pytest.mark.parametrize("key", [b"c", b"missing"])
+@pytest.mark.parametrize(
+    "options",
+    [
+        {"prev_kv": True},
+        {"lease": LEASE_ID},
+        {"lease": 99},
+        {"ignore_value": True, "lease": 99},
+        {"ignore_lease": True},
+    ],
+    ids=str,
+)
+def test_update_of_one_key_equals_the_general_path(line, revision, key, options):
+    """A second, equal comparison keeps a txn off the short path."""
+    outcomes = []
+    for count in (1, 2):
+        bench = Bench()
+        request = TxnRequest(
+            [Compare(b"c", b"", EQUAL, MOD, revision)] * count,
+            [PutRequest(key, **options)],
+            [PutRequest(b"b", b"else")],
+        )
+        try:
+            outcome = execute(request, bench.store, bench.lessor, release_of(line))
+        except RequestError as error:
+            outcome = type(error)
+        outcomes.append((outcome, bench.store.hash_by_revision(0)))
+    assert outcomes[0] == outcomes[1]
 
 
 def test_one_branch_runs_and_the_answer_says_which(bench: Bench) -> None:
