@@ -5,12 +5,12 @@ messages in `bulk.proto` read the same bytes in other ways; none outlives its fu
 """
 
 from collections.abc import Sequence
-from typing import Final
+from typing import Any, Final
 
 from miniet.pb import bulk_pb2
 from miniet.protowire import varint
 
-_PAIRS_TAG: Final = b"\x0a"
+_PAIRS_TAG: Final = b"\x12"
 _NO_LEASE: Final = b"\x30\x00"
 """A lease of 0, which no stored pair has. It marks the start of each pair."""
 
@@ -60,13 +60,36 @@ def decode_columns(pairs: Sequence[bytes | memoryview]) -> Columns | None:
     return columns if counts == {len(pairs)} and message.ByteSize() == size else None
 
 
-def without_values(pairs: Sequence[bytes | memoryview]) -> list[bytes]:
-    """Return copies of encoded pairs without their values (for `keys_only`)."""
-    sizes = list(map(len, pairs))
-    heads = {size: _PAIRS_TAG + varint(size) for size in set(sizes)}
-    parts: list[bytes | memoryview] = [b""] * (2 * len(pairs))
-    parts[::2] = [heads[size] for size in sizes]
-    parts[1::2] = pairs
-    bare = bulk_pb2.BareKeyValues.FromString(b"".join(parts))
-    bare.DiscardUnknownFields()
-    return bulk_pb2.EncodedKeyValues.FromString(bare.SerializeToString()).pairs[:]
+class BarePairs(Sequence[bytes]):
+    """Pairs without their values, for `keys_only`; kept as a response encodes them.
+
+    A response needs only `chunks`. Reading a single pair splits them all.
+
+    chunks: the field `kvs` of a `RangeResponse`, in parts.
+    """
+
+    def __init__(self) -> None:
+        self.chunks: list[bytes] = []
+        self._count = 0
+        self._split: list[bytes] = []
+
+    def add(self, pairs: Sequence[bytes | memoryview]) -> None:
+        """Append copies of encoded pairs, without their values."""
+        sizes = list(map(len, pairs))
+        heads = {size: _PAIRS_TAG + varint(size) for size in set(sizes)}
+        parts: list[bytes | memoryview] = [b""] * (2 * len(pairs))
+        parts[::2] = [heads[size] for size in sizes]
+        parts[1::2] = pairs
+        bare = bulk_pb2.BareKeyValues.FromString(b"".join(parts))
+        bare.DiscardUnknownFields()
+        self.chunks.append(bare.SerializeToString())
+        self._count += len(pairs)
+
+    def __len__(self) -> int:
+        return self._count
+
+    def __getitem__(self, position: Any) -> Any:
+        if len(self._split) != self._count:
+            joined = b"".join(self.chunks)
+            self._split = bulk_pb2.EncodedKeyValues.FromString(joined).pairs[:]
+        return self._split[position]

@@ -13,7 +13,7 @@ from enum import IntEnum
 from operator import itemgetter
 from typing import Final, cast
 
-from miniet.mvcc.bulk import without_values
+from miniet.mvcc.bulk import BarePairs
 from miniet.mvcc.key_index import Found, KeyIndex, Match, Revisions
 from miniet.mvcc.kv import decode_key_value, encode_key_value
 from miniet.mvcc.ports import ReadTx
@@ -112,7 +112,8 @@ class RangeResult:
     @property
     def has_views(self) -> bool:
         """Whether the pairs are views; only a result read in one step has them."""
-        return bool(self.kvs) and isinstance(self.kvs[0], memoryview)
+        kvs = self.kvs
+        return isinstance(kvs, list) and bool(kvs) and isinstance(kvs[0], memoryview)
 
     def own(self) -> "RangeResult":
         """Copy the pairs, so that they stay valid after the next write."""
@@ -239,9 +240,9 @@ class RangeReader:
         return selected, count
 
     def _with_values(self, entries: list[KeyIndex]) -> Steps[list[_Row]]:
-        values = yield from self._copy_steps(
-            self._index.backend_keys(entries, self._at), _values_of
-        )
+        values: list[bytes] = []
+        keys = self._index.backend_keys(entries, self._at)
+        yield from self._take_steps(keys, lambda views: values.extend(_values(views)))
         return list(zip(values, entries, strict=True))
 
     def _filter(self, entries: list[KeyIndex]) -> list[KeyIndex]:
@@ -269,29 +270,28 @@ class RangeReader:
         if self._is_in_index:
             return cast("list[bytes]", selected)
         if self._query.keys_only:
-            return (yield from self._copy_steps(selected, without_values))
+            bare = BarePairs()
+            yield from self._take_steps(selected, bare.add)
+            return bare if len(bare) > step_items() else bare[:]
         views = read_pairs(self._tx, selected[: step_items()], step_bytes())
         if len(views) == len(selected):
             return views
-        first = _copies(views)
-        del selected[: len(first)]
+        pairs = _copies(views)
+        del selected[: len(pairs)]
         yield step_items()
-        pairs = yield from self._copy_steps(selected, _copies)
-        pairs[:0] = first
+        yield from self._take_steps(selected, lambda more: pairs.extend(_copies(more)))
         return pairs
 
-    def _copy_steps(
-        self, keys: list[Revisions], copy: Callable[[list[memoryview]], list[bytes]]
-    ) -> Steps[list[bytes]]:
-        """Read stored pairs and return `copy` of them; this empties `keys`."""
-        copies: list[bytes] = []
+    def _take_steps(
+        self, keys: list[Revisions], take: Callable[[list[memoryview]], None]
+    ) -> Steps[None]:
+        """Read stored pairs in batches, which `take` must copy; this empties `keys`."""
         for batch in drain(keys):
             while batch:
                 views = read_pairs(self._tx, batch, step_bytes())
                 del batch[: len(views)]
-                copies += copy(views)
+                take(views)
                 yield cost(len(views), sum(map(len, views)))
-        return copies
 
 
 def _needed(query: RangeQuery) -> int:
@@ -328,5 +328,5 @@ def _copies(pairs: list[memoryview]) -> list[bytes]:
     return list(map(memoryview.tobytes, pairs))
 
 
-def _values_of(pairs: list[memoryview]) -> list[bytes]:
+def _values(pairs: list[memoryview]) -> list[bytes]:
     return [decode_key_value(pair.tobytes())[4] for pair in pairs]

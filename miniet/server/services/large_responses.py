@@ -10,6 +10,7 @@ from io import BytesIO
 
 from miniet.engine.results import DeleteRangeResult, OpResult, PutResult, TxnResult
 from miniet.mvcc import RangeResult
+from miniet.mvcc.bulk import BarePairs
 from miniet.protowire import varint
 from miniet.server.services import convert
 from miniet.steps import Steps, cost, drain, step_bytes, step_items
@@ -58,7 +59,10 @@ def _parts_steps(header: bytes, result: OpResult) -> Steps[list[bytes]]:
         yield _items(result)
         return [convert.put_response(header, result)]
     if isinstance(result, RangeResult):
-        kvs = yield from _repeated_steps(convert.FIELD_2, result.kvs)
+        if isinstance(result.kvs, BarePairs):
+            kvs, result.kvs = result.kvs.chunks, ()
+        else:
+            kvs = yield from _repeated_steps(convert.FIELD_2, result.kvs)
         return [header, *kvs, convert.range_response(b"", replace(result, kvs=()))]
     if isinstance(result, DeleteRangeResult):
         head = convert.delete_range_response(header, replace(result, prev_kvs=()))

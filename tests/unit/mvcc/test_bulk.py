@@ -6,8 +6,9 @@ from random import Random
 import pytest
 
 from miniet.mvcc import KeyValue, StoreDamagedError
-from miniet.mvcc.bulk import decode_columns, without_values
+from miniet.mvcc.bulk import BarePairs, decode_columns
 from miniet.mvcc.revision import revision_key
+from miniet.pb import rpc_pb2
 from miniet.schema import KEY_BUCKET
 from tests.support.lease_stub import LeaseStub
 from tests.support.memory_backend import MemoryBackend
@@ -31,9 +32,14 @@ def test_columns_have_an_item_for_each_pair():
     assert columns.leases == [0, -5, 2**62, 0]
 
 
-def test_without_values_changes_no_other_byte():
-    bare = [replace(pair, value=b"").encode() for pair in PAIRS]
-    assert without_values([memoryview(pair.encode()) for pair in PAIRS]) == bare
+def test_bare_pairs_differ_only_in_their_values():
+    bare, expected = BarePairs(), []
+    for batch in (PAIRS[:1], PAIRS[1:]):
+        bare.add([memoryview(pair.encode()) for pair in batch])
+        expected += [replace(pair, value=b"").encode() for pair in batch]
+        assert (list(bare), len(bare)) == (expected, len(expected))
+    response = rpc_pb2.RangeResponse.FromString(b"".join(bare.chunks))
+    assert [pair.SerializeToString() for pair in response.kvs] == expected
 
 
 def restored(backend, step_items):

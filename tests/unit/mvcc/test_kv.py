@@ -3,7 +3,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from miniet.mvcc import Event, EventType, KeyValue
-from miniet.mvcc.bulk import without_values
+from miniet.mvcc.bulk import BarePairs
 from miniet.mvcc.kv import encode_deleted, encode_tombstone
 
 POSITIVE = st.integers(1, 2**63 - 1)
@@ -65,9 +65,10 @@ def test_decoded_is_what_was_encoded(pair: KeyValue) -> None:
 
 @given(PAIRS)
 def test_without_value_keeps_every_other_field(pair: KeyValue) -> None:
-    bare = KeyValue.decode(without_values([memoryview(pair.encode())])[0])
+    bare = BarePairs()
+    bare.add([memoryview(pair.encode())])
     pair.value = b""
-    assert bare == pair
+    assert KeyValue.decode(bare[0]) == pair
 
 
 @given(PAIRS, st.data())
