@@ -46,6 +46,7 @@ _INTEGER_KEY, _TREE_FLAGS = 0x08, 0xFF
 PAGE: Final = struct.Struct("<QHHHH")
 OVERFLOW_PAGE: Final = struct.Struct("<QHHI")
 NODE: Final = struct.Struct("<HHHH")
+_LEAF_NODE: Final = struct.Struct("<IHH")  # low and high as the size of the data
 TREE: Final = struct.Struct("<IHHQQQQQ")
 _META_HEAD: Final = struct.Struct("<II")
 _META_TAIL: Final = struct.Struct("<QQ")
@@ -114,7 +115,7 @@ def check_pages(fd: int, path: str) -> int:
 
     Raises:
         BackendDamagedError: one of the checks failed.
-    Cost: reads every page and node header once. This takes a ninth of the time needed
+    Cost: reads every page and node header once. This takes a third of the time needed
     to restore the index afterwards.
     """
     meta = read_meta(fd, path)
@@ -284,22 +285,22 @@ class _Walk:
         found.entry_count += len(places)
         base = number * self._page_size
         page = self._view[base : base + self._page_size]
-        unpack = NODE.unpack_from
+        unpack, head_bytes, page_bytes = _LEAF_NODE.unpack_from, NODE.size, len(page)
+        is_special = found.role is not _Role.BUCKET
         filled = 0
-        # No function calls in this loop: it takes most of the time.
+        # No lookups of attributes in this loop: it takes most of the time.
         for place in places:
-            low, high, flags, key_bytes = unpack(page, place)
+            data_bytes, flags, key_bytes = unpack(page, place)
             if flags & BIG_DATA:
-                end = place + NODE.size + key_bytes + PAGE_NUMBER.size
-            else:
-                end = place + NODE.size + key_bytes + (low | high << 16)
+                data_bytes = PAGE_NUMBER.size
+            end = place + head_bytes + key_bytes + data_bytes
             end += end & 1
-            if end > self._page_size:
+            if end > page_bytes:
                 raise self._damage(
                     f"database page {number} has an invalid node offset", number
                 )
             filled += end - place
-            if flags or found.role is not _Role.BUCKET:
+            if flags or is_special:
                 self._visit_value(number, base + place, found)
         self._check_filled(number, places, upper, filled)
         if not places:

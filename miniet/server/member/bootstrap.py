@@ -450,7 +450,9 @@ def _read_log(
     directory: Path, snapshots: SnapshotFiles, open_wal: OpenWal
 ) -> tuple[Wal, WalContents, Snapshot | None]:
     """Load the newest readable snapshot and open the log from there."""
-    snapshot = snapshots.load_newest(valid_snapshots(directory))
+    # Finding the valid snapshots reads the whole log once more.
+    valid = valid_snapshots(directory) if snapshots.names() else []
+    snapshot = snapshots.load_newest(valid)
     at = WalSnapshot(snapshot.index, snapshot.term) if snapshot else WalSnapshot()
     wal, contents = open_wal(directory, at)
     return wal, contents, snapshot
