@@ -22,7 +22,7 @@
 #   make incidents   score the doctor on 100 generated incidents on real etcds
 #   make incidents-over-time   OOM kills, seen by Prometheus and miniet record (root)
 #   make cluster  10 minutes of miniets and real etcds in one cluster, under faults
-#   make large    500,000 keys: no request causes an election or expires a lease
+#   make large    no election with 500,000 keys; 1 GiB of puts with a 64 MiB log limit
 #   make crash    200 kills under load, and bit flips in the file headers
 #   make embedded the fixtures in both modes and on real etcds, 1,000 shuffled tests
 #   make installs miniet beside each Python client, and at its lowest dependencies
@@ -95,7 +95,8 @@ wheel: $(WHEELS)/built
 	@echo dist/$$(basename $(WHEELS)/*.whl)
 
 large: $(INSTALLED)
-	@$(BIN)/python -m pytest -m slow tests/conformance/cluster/test_large_store.py $(ARGS)
+	@$(BIN)/python -m pytest -m slow tests/conformance/cluster/test_large_store.py \
+		tests/memory/test_log_limit.py $(ARGS)
 
 docs: $(INSTALLED)
 	$(BIN)/python -m tests.docs.generate

@@ -1,6 +1,6 @@
 """What a seed decides before anything happens."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from random import Random
 from typing import Any
 
@@ -41,7 +41,7 @@ class Plan:
                 {"auto_compaction_mode": "revision", "auto_compaction_retention": "20"},
             )
         )
-        return cls(
+        plan = cls(
             config=_config(random, retention),
             lies=random.random() < 0.12,
             clients=random.choice((1, 3, 5)),
@@ -54,6 +54,11 @@ class Plan:
             step_items=random.choice((1, 2, 5, 1024)),
             step_s=random.choice((0.0002, 0.002)),
         )
+        if random.random() < 0.75:
+            return plan
+        # The largest request has three values of 3,000 bytes.
+        limits = {"max_raft_log_bytes": 10_000, "max_request_bytes": 10_000}
+        return replace(plan, config=replace(plan.config, **limits))
 
 
 def _config(random: Random, retention: dict[str, str]) -> Config:
