@@ -27,7 +27,7 @@ from miniet.doctor.raft_findings import raft_log
 from miniet.doctor.release_findings import release_leak
 from miniet.doctor.thresholds import LARGE_VALUE_BYTES, POSSIBLE_WEIGHT
 from miniet.doctor.timeline import Timeline
-from miniet.evidence.model import Evidence
+from miniet.evidence.model import Distribution, Evidence
 from miniet.memory.capture import Capture, Source
 from miniet.memory.records import to_json
 from miniet.predict import MemoryLimit
@@ -113,6 +113,8 @@ class Diagnosis:
     """Whether the limits rest on the newest writes, and not only on a mean size."""
     notes: Sequence[str] = ()
     """The deployment context, and what was skipped or assumed."""
+    key_notes: Sequence[str] = ()
+    """The `notes` that name keys. A report with tables of keys omits them."""
     product: str = ""
     source: Source = Source.SERVER
     time_s: float = 0.0
@@ -188,6 +190,7 @@ def diagnose(
         is_reported = any(f.kind in ("memory-limit", "oom-kill") for f in findings)
         if not is_reported and (finding := limit_too_low(case, observed)):
             findings = sorted([*findings, finding], key=_rank)
+    key_notes = list(_key_notes(case, findings))
     return Diagnosis(
         findings=findings,
         not_judged=not_judged,
@@ -197,7 +200,8 @@ def diagnose(
         limit_after_remedies=sizing.after_remedies(limits[0]) if limits else None,
         listing_clients=listing_clients,
         knows_recent_writes=bool(full_log or sizing.case.facts.recent_entry_bytes),
-        notes=[*_context(case, findings), *period.notes(), *evidence.notes],
+        notes=[*_context(case, findings), *key_notes, *period.notes(), *evidence.notes],
+        key_notes=key_notes,
         product=case.capture.product,
         source=case.capture.source,
         time_s=case.capture.time_s,
@@ -278,8 +282,21 @@ def _context(case: Case, findings: Sequence[Finding]) -> Iterator[str]:
             f"etcd is embedded in {context.embedded_in}. RSS and the limit cover "
             "the whole program, and etcd's flags are set through its configuration."
         )
-    is_full = any(finding.kind == "no-space" for finding in findings)
-    if is_full and (hottest := storage.hottest_keys(case)):
-        yield hottest
+    has_commands = any("etcdctl " in finding.command for finding in findings)
+    if context.distribution is Distribution.TALOS and has_commands:
+        yield (
+            "Without etcd's client certificates, use `talosctl --nodes NODE etcd` with "
+            "`snapshot`, `defrag` and `alarm disarm`, and leave compaction to "
+            "kube-apiserver."
+        )
+
+
+def _key_notes(case: Case, findings: Sequence[Finding]) -> Iterator[str]:
+    """Name notable keys, unless a finding does."""
+    notes = []
+    if any(finding.kind == "no-space" for finding in findings):
+        notes.append(storage.hottest_keys(case))
     if any(key.value_bytes >= LARGE_VALUE_BYTES for key in case.facts.largest_keys):
-        yield storage.largest_keys(case)
+        notes.append(storage.largest_keys(case))
+    shown = {sentence for finding in findings for sentence in finding.evidence}
+    return (note for note in notes if note and note not in shown)

@@ -246,7 +246,8 @@ def _free_space(case: Case, raised: Sequence[Alarm]) -> tuple[list[Step], str]:
     if not case.is_running:
         steps.insert(0, by_hand("Start the server if it is not running."))
     why = "If the alarm returns, live keys fill the quota: raise --quota-backend-bytes."
-    return [*steps, *clear(case, after)], why
+    prevention = remedies.regular_compaction(case)
+    return [*steps, *clear(case, after)], f"{prevention} {why}".strip()
 
 
 def _agreeing_majority(case: Case, raised: Sequence[Alarm]) -> list[Member]:

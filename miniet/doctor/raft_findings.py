@@ -21,9 +21,7 @@ from miniet.predict.raft_log import (
 from miniet.releases import CATCHUP_ENTRIES
 from miniet.units import counted, duration, number, rough_size, size
 
-_ONLY_CLIENTS = (
-    "No safe setting shrinks the raft log; only smaller or fewer writes help."
-)
+_ONLY_CLIENTS = "No safe setting shrinks the raft log."
 
 
 def raft_log(case: Case) -> Finding | None:
@@ -44,7 +42,11 @@ def raft_log(case: Case) -> Finding | None:
     if remaining > 0.75 * usage.size_bytes or not flags:
         remaining, price = TARGET_BYTES // 2, _ONLY_CLIENTS
         if shorter.longest < facts.full_log_count:
-            price += " The flags above only limit its growth."
+            price = "These flags only limit the growth of the raft log."
+        elif flags:
+            price += " This flag only limits what a restart reads from the WAL."
+        if not usage.candidate:
+            usage = replace(usage, basis=f"only by changing the client; {usage.basis}")
     finding = usage.finding(
         "raft-log",
         f"The raft log holds {usage.amount} of recent writes",
@@ -145,9 +147,13 @@ def _catch_up_reason(case: Case, shorter: LogLength) -> str:
             "Fewer catch-up entries are safe only for a known write rate, which needs "
             "process_start_time_seconds or a time series."
         )
+    needed = replication.catch_up_min or 0
+    advice = f"Keep at least {number(needed)} catch-up entries"
+    if needed > facts.catch_up_count:
+        advice = "Do not lower the catch-up entries"
     return (
-        f"Keep at least {number(replication.catch_up_min or 0)} catch-up entries: a "
-        f"follower needs about {duration(replication.restart_s)} to restart, at up to "
+        f"{advice}: a follower needs about {duration(replication.restart_s)} to "
+        "restart, at up to "
         f"{number(round(replication.rate.entries_per_s))} writes per second, and is "
         "sent the whole database if it misses more."
     )

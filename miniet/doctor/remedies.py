@@ -4,7 +4,8 @@
   member identified itself. An advertised URL alone is not trusted: from here,
   `localhost:2379` may be another cluster.
 - A backup precedes every step that discards data.
-- Members are defragmented and restarted one at a time, the leader last.
+- Members are defragmented and restarted one at a time, the leader last, and each must
+  serve again before the next one stops.
 - No member is defragmented while a snapshot stream is open.
 """
 
@@ -25,6 +26,11 @@ QUOTA_BYTES_MAX = 8 << 30
 """The largest quota that etcd's documentation recommends."""
 _SLOW_DISK_BYTES_PER_S = 2 * MIB
 _TIMEOUT_MINUTES_MIN = 5
+_AUTO_COMPACTION = (
+    "To compact automatically, set auto-compaction-mode to periodic and "
+    "auto-compaction-retention to 1h."
+)
+"""The mode is essential: in revision mode, etcd reads 1h as 3.6e12 revisions."""
 
 
 def backup(case: Case, member: Member | None = None) -> list[Step]:
@@ -43,17 +49,56 @@ def backup(case: Case, member: Member | None = None) -> list[Step]:
 
 def compact(case: Case, revision: int | None = None) -> list[Step]:
     """Back up, then discard the history before `revision` (default: the current)."""
-    if revision is None and not case.knows("current_revision"):
-        return [*backup(case), by_hand("Compact the history at the current revision.")]
-    if revision is None:
+    if revision is None and case.knows("current_revision"):
         revision = case.counts.current_revision
-    if revision <= case.capture.counts.compact_revision:
+    if revision is None:
+        words = case.ctl("compact", "--physical", timeout_flag(case)).stages[0]
+        compaction = (
+            case.ctl("endpoint", "status", "--write-out=fields")
+            | command("sed", "-n", 's/^"Revision" : //p')
+            | command("xargs", *words)
+        )
+    elif revision > case.capture.counts.compact_revision:
+        compaction = case.ctl(
+            "compact", "--physical", str(revision), timeout_flag(case)
+        )
+    else:
         return []
-    step = run(
-        case.ctl("compact", "--physical", str(revision), timeout_flag(case)),
-        side_effect="Compacted revisions can no longer be read or watched.",
+    effect = "Compacted revisions can no longer be read or watched."
+    return [*backup(case), run(compaction, side_effect=effect)]
+
+
+def regular_compaction(case: Case) -> str:
+    """Return how to keep the history short from now on; empty if it is kept short."""
+    facts = case.facts
+    if case.evidence.context.kubernetes:
+        if facts.compacts_regularly:
+            return ""
+        return (
+            "kube-apiserver should compact every 5 minutes: check its "
+            "--etcd-compaction-interval. A manual compaction makes lagging watchers "
+            "list again."
+        )
+    retention = facts.setting("auto-compaction-retention")
+    if retention in ("", "0", "0s"):
+        if facts.compacts_regularly:
+            return "The history is compacted regularly; to keep less, compact sooner."
+        return _AUTO_COMPACTION
+    mode = facts.setting("auto-compaction-mode")
+    if mode == "revision" and not retention.isdecimal():
+        return (
+            f"In revision mode, etcd reads auto-compaction-retention={retention} as "
+            "billions of revisions and never compacts. Set auto-compaction-mode to "
+            "periodic."
+        )
+    return (
+        f"To keep less history, lower auto-compaction-retention (now {retention}). It "
+        + (
+            "counts revisions, because auto-compaction-mode is revision."
+            if mode == "revision"
+            else "is a duration if auto-compaction-mode is periodic, the default."
+        )
     )
-    return [*backup(case), step]
 
 
 def defragment(case: Case) -> list[Step]:
@@ -191,10 +236,12 @@ def _defragment_online(case: Case) -> list[Step]:
     if _is_alone(case):
         steps = [run(case.ctl(*words), side_effect=effect)]
     elif voters and all(endpoints):
-        steps = [
-            run(case.ctl.at(endpoint)(*words), member=member.label, side_effect=effect)
-            for member, endpoint in zip(voters, endpoints, strict=True)
-        ]
+        steps = []
+        for member, endpoint in zip(voters, endpoints, strict=True):
+            ctl = case.ctl.at(endpoint)
+            steps.append(run(ctl(*words), member=member.label, side_effect=effect))
+            if member is not voters[-1]:
+                steps.append(_caught_up(case, member))
     else:
         steps = [run(case.ctl(*words), side_effect=effect)]
         check += (
@@ -202,6 +249,19 @@ def _defragment_online(case: Case) -> list[Step]:
             f"endpoint, one at a time, {_leader_last(case)}."
         )
     return [replace(steps[0], precondition=check), *steps[1:]]
+
+
+def _caught_up(case: Case, member: Member) -> Step:
+    """Return a read that needs a quorum, and a member that has applied its backlog.
+
+    `endpoint health` makes the same read, but also fails while an alarm is active.
+    """
+    ctl = case.ctl.at(endpoint_of(case, member))
+    return run(
+        ctl("get", "health", "--keys-only", timeout_flag(case)),
+        member=member.label,
+        side_effect="Each `get` waits until that member has caught up.",
+    )
 
 
 def _no_backup(case: Case) -> str:

@@ -9,6 +9,7 @@ from miniet.doctor.remedies import (
     knows_alarms,
     larger_quota,
     make_room,
+    regular_compaction,
     restart,
 )
 from miniet.doctor.thresholds import QUOTA_SHARE, WASTE_BYTES_MIN, WASTE_SHARE
@@ -21,11 +22,6 @@ _REVISION_BYTES = 22
 """A revision in the key index, with the spare capacity of its array."""
 _KEY_BYTES = 170
 """A key in the index, without its name."""
-_AUTO_COMPACTION = (
-    "To compact automatically, set auto-compaction-mode to periodic and "
-    "auto-compaction-retention to 1h."
-)
-"""The mode is essential: in revision mode, etcd reads 1h as 3.6e12 revisions."""
 
 
 def history(case: Case) -> Finding | None:
@@ -69,7 +65,7 @@ def history(case: Case) -> Finding | None:
             hottest_keys(case),
         ),
         steps=steps,
-        price=_prevention(case),
+        price=regular_compaction(case),
     )
 
 
@@ -119,7 +115,9 @@ def quota(case: Case) -> Finding | None:
         at_stake_bytes=counts.backend_size_bytes,
         basis="the whole database, which becomes read-only",
         steps=steps,
-        price="A larger database also maps more memory." if larger else "",
+        price="A larger database also maps more memory."
+        if larger
+        else regular_compaction(case),
     )
 
 
@@ -266,35 +264,6 @@ def _drop_history(case: Case) -> list[Step]:
             )
         ]
     return [*_start(case), *make_room(case)]
-
-
-def _prevention(case: Case) -> str:
-    if case.evidence.context.kubernetes:
-        if case.facts.compacts_regularly:
-            return ""
-        return (
-            "kube-apiserver should compact every 5 minutes: check its "
-            "--etcd-compaction-interval. A manual compaction makes lagging watchers "
-            "list again."
-        )
-    retention = case.facts.setting("auto-compaction-retention")
-    if retention in ("", "0", "0s"):
-        return _AUTO_COMPACTION
-    mode = case.facts.setting("auto-compaction-mode")
-    if mode == "revision" and not retention.isdecimal():
-        return (
-            f"In revision mode, etcd reads auto-compaction-retention={retention} as "
-            "billions of revisions and never compacts. Set auto-compaction-mode to "
-            "periodic."
-        )
-    return (
-        f"To keep less history, lower auto-compaction-retention (now {retention}). It "
-        + (
-            "counts revisions, because auto-compaction-mode is revision."
-            if mode == "revision"
-            else "is a duration if auto-compaction-mode is periodic, the default."
-        )
-    )
 
 
 def _last_compaction(case: Case) -> str:

@@ -179,8 +179,13 @@ def members_sheet(members: Sequence[MemberReport]) -> Sheet:
     """Return a table with a column for each member."""
     ledgers = [member.diagnosis.ledger for member in members]
     captures = [member.evidence.capture for member in members]
+    containers = [ledger.container for ledger in ledgers]
     sizes: dict[str, Sequence[int | None]] = {
-        "RSS": [ledger.resident_bytes for ledger in ledgers]
+        "container working set": [
+            c.working_set_bytes if c else None for c in containers
+        ],
+        "- unreclaimable": [c.unreclaimable_bytes if c else None for c in containers],
+        "RSS": [ledger.resident_bytes for ledger in ledgers],
     }
     for part in Part:
         if part is Part.UNEXPLAINED or any(
@@ -268,17 +273,19 @@ def _limit_blocks(cluster: Sequence[MemberReport]) -> Iterator[Block]:
 
 
 def member_notes(
-    members: Sequence[MemberReport], *, summaries: bool = True
+    members: Sequence[MemberReport], *, summaries: bool = True, keys: bool = True
 ) -> Iterator[str]:
     """Yield each note once, with member names unless it applies to all.
 
     Args:
         summaries: include the summary of each member's period.
+        keys: include the notes that name keys.
     """
     names: dict[str, list[str]] = {}
     for member in members:
         summary = member.diagnosis.timeline.summary if summaries else ""
-        notes = list(filter(None, (summary, *member.diagnosis.notes)))
+        omitted = ("", *(() if keys else member.diagnosis.key_notes))
+        notes = [n for n in (summary, *member.diagnosis.notes) if n not in omitted]
         if subjects := ", ".join(dict(member.diagnosis.not_judged)):
             notes.append(f"Not checked, for lack of data: {subjects}.")
         for note in notes:

@@ -1,6 +1,7 @@
 """Write a page about the memory limit that a member needs, with settings to paste."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import replace
 
 from miniet.doctor.limit import limit_text
 from miniet.memory.components import GoComponent
@@ -23,16 +24,16 @@ _TERMS = {
     Term.PEAK: "reserve for the observed peak RSS",
 }
 _SMALLER_OPERATION = {
-    Situation.RESTART: "a lower --snapshot-count or smaller writes",
-    Situation.DEFRAGMENTATION: "compaction first, or an offline defragmentation",
-    Situation.LISTING: "pagination for all lists",
-    Situation.SPIKE: "the fix for the cause of the spike",
-    Situation.SNAPSHOT_SEND: "smaller or fewer writes",
+    Situation.RESTART: "lower --snapshot-count or write smaller values",
+    Situation.DEFRAGMENTATION: "compact before you defragment",
+    Situation.LISTING: "paginate all lists",
+    Situation.SPIKE: "fix the cause of the spike",
+    Situation.SNAPSHOT_SEND: "write less",
 }
 _SMALLER_TERM = {
-    Term.STATE: "fewer keys, revisions, leases or watchers",
-    Term.RAFT_LOG: "smaller or fewer writes",
-    Term.PINNED: "a data directory on disk, without --memory-mlock",
+    Term.STATE: "keep fewer keys, revisions, leases or watchers",
+    Term.RAFT_LOG: "write smaller values",
+    Term.PINNED: "keep the data directory on disk, without --memory-mlock",
 }
 _REDUCIBLE_SHARE = 0.2
 """The fixed terms dominate a small limit, and no change is worth naming."""
@@ -71,7 +72,7 @@ def terms_sheet(limit: MemoryLimit, observed: MemoryLimit | None = None) -> Shee
     columns = {"limit": limit}
     if observed and observed.limit_bytes < limit.limit_bytes:
         columns = {"observed": observed, "worst case": limit}
-    scale = Scale.of([limit.limit_bytes]).whole()
+    scale = _scale([limit.limit_bytes]).whole()
     rows: dict[tuple[Term, str], dict[str, int]] = {}
     for term in Term:
         for column, each in columns.items():
@@ -112,15 +113,18 @@ def largest_term(limit: MemoryLimit, *, fixed_by: str = "") -> str:
         term is Term.OPERATION and situation is Situation.RESTART
     )
     if is_log and limit.savings and fixed_by:
-        change = fixed_by
+        change = f"apply {fixed_by}"
     elif is_log and limit.savings:
         return f"{text} {_saving(limit, limit.savings[0])}"
-    text = f"{text} To reduce it, use {change}"
+    text = f"{text} To reduce it, {change}."
     if term is Term.OPERATION:
         *_, second, first = sorted(limit.needs, key=lambda need: need.live_bytes)
         if 2 * (first.live_bytes - second.live_bytes) < held:
-            text += f"; but the member needs nearly as much {second.situation.label}"
-    return f"{text}."
+            text += (
+                " That alone saves little, because the member needs nearly as much "
+                f"{second.situation.label}."
+            )
+    return text
 
 
 def missing_terms(limit: MemoryLimit) -> Iterator[str]:
@@ -133,6 +137,11 @@ def missing_terms(limit: MemoryLimit) -> Iterator[str]:
             "The limit does not cover these components, for which no data is "
             f"available: {names}."
         )
+
+
+def _scale(sizes: Iterable[int]) -> Scale:
+    """Write numbers as the text and the settings have them: 1216, not 1,216."""
+    return replace(Scale.of(sizes), separator="")
 
 
 def _term_label(limit: MemoryLimit, term: Term) -> str:
@@ -186,7 +195,7 @@ def limit_verdict(
 
 def releases_sheet(limits: Sequence[MemoryLimit]) -> Sheet:
     """Return a table of the memory that a member needs under several releases."""
-    scale = Scale.of(limit.limit_bytes for limit in limits).whole()
+    scale = _scale(limit.limit_bytes for limit in limits).whole()
     rows = []
     for limit in limits:
         live = {need.situation: need.live_bytes for need in limit.needs}
@@ -220,7 +229,7 @@ def settings(limit: MemoryLimit) -> str:
 
 
 def _needs(limit: MemoryLimit, listing_clients: int) -> Sheet:
-    scale = Scale.of(need.live_bytes for need in limit.needs)
+    scale = _scale(need.live_bytes for need in limit.needs)
     return Sheet(
         title=f"Peak memory that the kernel cannot reclaim, {scale.unit}",
         columns=[Column(name="when", is_text=True), Column(name="live memory")],

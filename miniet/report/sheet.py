@@ -57,6 +57,8 @@ class Scale:
     bytes: int
     digits: int = 1
     """Digits after the decimal point."""
+    separator: str = ","
+    """Between thousands."""
 
     @classmethod
     def of(cls, sizes: Iterable[int | None]) -> "Scale":
@@ -72,10 +74,10 @@ class Scale:
         """Return a size without its unit; `0` for 0 bytes, `-` if not known."""
         if size is None:
             return "-"
-        return f"{size / self.bytes:,.{self.digits}f}" if size else "0"
+        return f"{size / self.bytes:{self.separator}.{self.digits}f}" if size else "0"
 
     def estimate(self, size: int | None) -> str:
         """Return a predicted size like `cell`, with at most 3 significant digits."""
         if size is None or abs(size) < 99.95 * self.bytes:
             return self.cell(size)
-        return f"{float(f'{size / self.bytes:.3g}'):,.0f}"
+        return f"{float(f'{size / self.bytes:.3g}'):{self.separator}.0f}"

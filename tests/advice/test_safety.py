@@ -16,6 +16,7 @@ from tests.advice.patient import Patient
 from tests.support.binaries import find_binary
 from tests.support.real_etcd import RealEtcd
 from tests.support.served import wait_until
+from tests.unit.doctor.members import first, read
 
 TOOLS = [("etcd", "3.5"), ("etcd", "3.6"), ("etcdctl", "3.4")]
 pytestmark = [
@@ -60,11 +61,21 @@ def test_pasted_page_fixes_only_the_examined_cluster(cluster, tmp_path, monkeypa
         with other.client() as client:
             assert client.range(b"afterwards", revision=2).kvs
     cluster.write()
-    first, second, last = sorted(map(defragmentation, cluster.members.values()))
-    assert first[1] <= second[0] <= second[1] <= last[0]
+    early, second, last = sorted(map(defragmentation, cluster.members.values()))
+    assert early[1] <= second[0] <= second[1] <= last[0]
     with EtcdClient(last[2]) as client:
         status = client.status()
     assert status.leader == status.header.member_id
+
+
+def test_compaction_finds_the_revision_that_a_status_table_lacks(tmp_path):
+    with Patient("3.6", tmp_path) as patient:
+        for _ in range(3):
+            patient.write()
+        row = "db:2379, a1, 3.5.33, 2.1 GB, true, false, 4, 9, 9, alarm:NOSPACE"
+        _, compaction, *_ = first(read(row)).steps
+        patient.run(compaction.text)
+        assert patient.capture().counts.compact_revision == 4
 
 
 def test_false_corrupt_alarm_without_a_member_replaces_nobody(cluster):

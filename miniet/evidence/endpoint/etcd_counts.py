@@ -108,8 +108,11 @@ def _add_told(seen: SeenCounts, server: EtcdView) -> None:
             "watcher_count": get(f"{_MVCC}watcher_total"),
             "slow_watcher_count": get(f"{_MVCC}slow_watcher_total"),
             "pending_event_count": get(f"{_MVCC}pending_events_total"),
+            # A member without peers does not export this metric.
             "peer_received_bytes_total": (
                 get("etcd_network_peer_received_bytes_total") or 0
+                if server.metrics.sample.series
+                else None
             ),
             "calls_in_flight": (
                 None

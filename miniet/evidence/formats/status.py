@@ -9,7 +9,14 @@ from dataclasses import replace
 from typing import Any
 
 from miniet.evidence.endpoint.health import parse_alarms
-from miniet.evidence.model import Evidence, Identity, Kind, MemberStatus
+from miniet.evidence.model import (
+    Context,
+    Distribution,
+    Evidence,
+    Identity,
+    Kind,
+    MemberStatus,
+)
 from miniet.evidence.text import mappings
 
 _SIZE = re.compile(r"([\d.]+) ?([kKMGT]?)(i?)B")
@@ -67,8 +74,11 @@ def parse_status_json(document: Any, name: str) -> list[Evidence]:
 def parse_status_text(text: str, name: str) -> list[Evidence]:
     """Return one part per member in etcdctl's text output."""
     rows = [*map(_row, _table(text)), *map(_row, _simple(text)), *_fields(text)]
-    rows += map(_row, _of_talos(text))
-    return [_part(row, name) for row in rows]
+    talos = Context(kubernetes="it is part of Talos", distribution=Distribution.TALOS)
+    return [
+        *(_part(row, name) for row in rows),
+        *(replace(_part(_row(row), name), context=talos) for row in _of_talos(text)),
+    ]
 
 
 def _table(text: str) -> Iterator[dict[str, str]]:

@@ -10,6 +10,7 @@ from miniet.report.document import Block, Heading, Paragraph
 from miniet.report.html.page import Badge, Card, Page, Track
 from miniet.report.pages import moment
 from miniet.report.prefixes import keys_page
+from miniet.report.process import container_blocks
 from miniet.units import counted
 
 _SEVERITIES = {
@@ -34,7 +35,9 @@ def diagnosis_page(members: Sequence[MemberReport]) -> Page:
             counted(len(members), "member") if is_cluster else main.where,
             moment(capture.time_s) if capture.time_s else "",
         ),
-        summary=[*map(Paragraph, cluster.differences(members))],
+        summary=[*map(Paragraph, cluster.differences(members))]
+        if is_cluster
+        else [*container_blocks(main.diagnosis.ledger)],
         tracks=[Track(member.name, member.diagnosis.timeline) for member in members],
         first_track=members.index(main),
         findings=[_card(group, is_cluster=is_cluster) for group in groups],
@@ -67,8 +70,8 @@ def _details(members: Sequence[MemberReport]) -> Iterator[Block]:
         yield from limit_blocks(members[0].evidence.capture, members[0].diagnosis)
     for group in cluster.clusters_of(members):
         yield from _prefixes(group, is_named=len(members) > 1)
-    # The chart's caption has the summary of the period.
-    if notes := list(cluster.member_notes(members, summaries=False)):
+    # The chart's caption has the summary of the period, and the tables have the keys.
+    if notes := list(cluster.member_notes(members, summaries=False, keys=False)):
         yield Heading("Notes")
         yield from map(Paragraph, notes)
 

@@ -5,7 +5,12 @@ from dataclasses import replace
 import pytest
 
 import miniet
-from miniet.evidence.model import Cgroup, Configuration, ProcessFacts
+from miniet.evidence.model import Cgroup, Configuration, KeyFacts, KeySize, ProcessFacts
+from miniet.memory.prefix_table import PrefixTable
+from miniet.memory.prefixes import PrefixCounts
+from miniet.report.cluster_page import MemberReport
+from miniet.report.html.diagnosis import diagnosis_page
+from miniet.report.html.writer import write_page
 from miniet.units import MIB
 from tests.unit.doctor.members import causes, configured, first, page, scraped
 
@@ -115,3 +120,27 @@ def test_gomemlimit_above_the_container_limit_is_reported(go_mib, is_high):
     )
     found = [f for f in miniet.diagnose(evidence).findings if "too high" in f.title]
     assert [f.command for f in found] == ["GOMEMLIMIT=762MiB"] * is_high
+
+
+def html_page(*members):
+    reports = [MemberReport(each, miniet.diagnose(each)) for each in members]
+    return write_page(diagnosis_page(reports))
+
+
+def test_html_report_starts_from_the_container():
+    evidence = contained(usage=900, inactive_file=200)
+    assert "Container usage 900.0 MiB, working set 700.0 MiB" in html_page(evidence)
+    assert "container working set" in html_page(evidence, evidence)
+
+
+def test_html_report_names_the_largest_keys_once():
+    keys = KeyFacts(
+        live_bytes=MIB,
+        history_bytes=0,
+        is_exact=True,
+        is_complete=True,
+        prefixes=PrefixTable(rows=(), total=PrefixCounts()),
+        largest=[KeySize(key="/large", value_bytes=MIB)],
+    )
+    evidence = replace(scraped(), keys=keys)
+    assert page(evidence).count("/large") == html_page(evidence).count("/large") == 1

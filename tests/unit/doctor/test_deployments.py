@@ -11,7 +11,7 @@ from miniet.evidence import collect
 from miniet.evidence.deployment import of_process
 from miniet.evidence.model import Configuration
 from miniet.units import MIB
-from tests.unit.doctor.members import STARTED_S, scraped
+from tests.unit.doctor.members import STARTED_S, first, page, read, scraped
 
 LARGE_WRITES = {"live": 320, "db": 300, "keys": 5, "put_bytes": 300 * MIB}
 
@@ -79,3 +79,13 @@ def test_talos_settings_go_to_its_machine_configuration():
     assert yaml.safe_load(step.text) == {
         "cluster": {"etcd": {"extraArgs": {"snapshot-count": "100"}}}
     }
+
+
+def test_full_talos_member_gets_every_command_and_its_own_tool():
+    evidence = read(
+        "NODE  MEMBER  DB SIZE  IN USE  LEADER  ERRORS\n"
+        "192.0.2.1  a1  2.1 GB  2.0 GB (95.00%)  a1  memberID:161 alarm:NOSPACE\n"
+    )
+    assert "| xargs etcdctl" in first(evidence).command
+    assert "talosctl" in page(evidence)
+    assert "auto-compaction" not in page(evidence)

@@ -5,6 +5,7 @@ from dataclasses import replace
 import pytest
 
 import miniet
+from miniet.doctor.facts import Facts
 from miniet.evidence.model import (
     Configuration,
     History,
@@ -12,7 +13,7 @@ from miniet.evidence.model import (
 )
 from miniet.predict.limit import Situation, Term
 from miniet.units import MIB
-from tests.unit.doctor.members import configured, first, page, scraped
+from tests.unit.doctor.members import configured, first, page, read, scraped
 
 LARGE_WRITES = {"live": 520, "put_bytes": 500 * MIB}
 HISTORY = {"db": 300, "puts": 300_000, "put_bytes": 230 * MIB}
@@ -30,7 +31,9 @@ def test_lower_limit_of_a_cluster_covers_a_snapshot_send():
 def test_busy_cluster_is_told_that_only_the_writes_can_change():
     finding = first(scraped(**LARGE_WRITES, peers=2, uptime_s=4))
     assert CATCH_UP not in finding.command
-    assert "only smaller or fewer writes help" in finding.price
+    assert "only limits what a restart reads" in finding.price
+    assert "Do not lower the catch-up entries" in finding.price
+    assert finding.basis.startswith("only by changing the client")
 
 
 def test_cluster_without_a_write_rate_keeps_its_catch_up_entries():
@@ -44,6 +47,12 @@ def test_cluster_without_a_write_rate_keeps_its_catch_up_entries():
 def test_time_series_without_peer_metrics_is_not_taken_for_a_single_member():
     evidence = replace(scraped(**LARGE_WRITES, uptime_s=100), history=History())
     assert first(evidence).flags[CATCH_UP] >= 300
+
+
+def test_status_alone_does_not_show_a_single_member():
+    status = read("db:2379, 8e9e05c52164694d, 3.5.33, 2.1 GB, true, false, 4, 9, 9, ")
+    assert Facts(status).has_peers
+    assert not Facts(scraped()).has_peers
 
 
 @pytest.mark.parametrize("version", ["", "3.5", "3.9.0"])
@@ -70,6 +79,24 @@ def test_retention_comes_with_its_mode(settings):
     finding = first(configured(scraped(**HISTORY), settings))
     assert "auto-compaction-retention" in finding.price
     assert "auto-compaction-mode" in finding.price
+
+
+@pytest.mark.parametrize(("alarm", "kind"), [(0, "quota"), (1, "no-space")])
+def test_full_database_is_advised_regular_compaction(alarm, kind):
+    series = {
+        "etcd_server_quota_backend_bytes": 310 * MIB,
+        'etcd_debugging_server_alarms{alarm_type="NOSPACE",server_id="1"}': alarm,
+    }
+    finding = first(scraped(**HISTORY, series=series))
+    assert finding.kind == kind
+    assert "auto-compaction-retention" in finding.price
+
+
+def test_member_that_is_compacted_regularly_is_not_given_a_longer_retention():
+    regular = {"compactions": 50, "compacted": 297_000, "dropped": 296_000}
+    evidence = scraped(**HISTORY | {"put_bytes": 30_000 * MIB}, **regular)
+    assert "compact sooner" in page(evidence)
+    assert "1h" not in page(evidence)
 
 
 def test_duration_in_revision_mode_is_named_as_the_cause():
@@ -125,3 +152,11 @@ def test_etcd_is_never_advised_the_byte_limit_that_only_miniet_has(version, peer
     findings = miniet.diagnose(evidence).findings
     assert "raft-log" in [finding.kind for finding in findings]
     assert "max-raft-log-bytes" not in f"{findings} {page(evidence)}"
+
+
+def test_limit_is_written_the_same_in_text_and_table():
+    text = page(scraped(db=800))
+    limit = miniet.diagnose(scraped(db=800)).limits[0].limit_bytes // MIB
+    assert limit > 1000
+    assert f"limit of {limit} MiB" in text
+    assert f"{limit:,}" not in text

@@ -108,7 +108,8 @@ def test_backup_comes_first_and_the_leader_is_defragmented_last():
     assert [(step.arguments[3], step.member) for step in found] == [
         ("snapshot", ""),
         ("compact", ""),
-        *(("defrag", name) for name in ("m2", "m3", "m1")),
+        *((word, name) for name in ("m2", "m3") for word in ("defrag", "get")),
+        ("defrag", "m1"),
         ("alarm", ""),
     ]
     assert found[2].arguments[-1] == "--command-timeout=68m"
