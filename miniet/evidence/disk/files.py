@@ -1,7 +1,7 @@
 """Opens files, folders, archives and stdin, and detects each file's kind by content.
 
-Archives are streamed. Only a database or a nested zip is copied to a temporary file;
-names inside an archive are never used as paths.
+Archives are streamed. Only databases, data directories and nested zips are copied to
+temporary files; an archive never chooses their paths.
 """
 
 import bz2
@@ -16,13 +16,14 @@ import tempfile
 import zipfile
 import zlib
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from dataclasses import dataclass, replace
 from itertools import islice
 from pathlib import Path
 from typing import IO
 
 from miniet.errors import DataError
+from miniet.evidence.disk.packed_data import PackedData
 from miniet.evidence.disk.places import Place
 from miniet.evidence.disk.skipped import Skipped
 from miniet.evidence.disk.streams import ExhaustedError, Meter, Stream, check_text
@@ -140,7 +141,7 @@ class _File:
     packed_bytes: int = 0
     """Size of the zip entry that holds it."""
     stated_bytes: int = 0
-    """Unpacked size of a zip entry, which is known before it is read."""
+    """Unpacked size of a zip or tar entry, which is known before it is read."""
 
     def unpacked(self) -> "_File":
         return replace(self, path=None, depth=self.depth + 1)
@@ -258,8 +259,28 @@ class _Reader:
         else:
             self.parts += [(at.name, part) for part in _identified(stream, file, at)]
 
+    @contextmanager
+    def _packed_data(self) -> Iterator[PackedData]:
+        """Collect the data directories of an archive, and read them at its end."""
+        with closing(PackedData()) as data:
+            try:
+                yield data
+            except Exception:
+                self._read_copies(data.copies(is_truncated=True))
+                raise
+            self._read_copies(data.copies(is_truncated=False))
+
+    def _read_copies(self, copies: Iterator[tuple[str, Path]]) -> None:
+        for name, path in copies:
+            with self._one_of_many(name):
+                self.parts.append((name, self._copy(path, name)))
+
+    def _entry(self, stream: Stream, at: _File, data: PackedData) -> None:
+        if not data.take(at.name, stream):
+            self._stream(stream, at)
+
     def _zip(self, path: Path, at: _File) -> None:
-        with zipfile.ZipFile(path) as archive:
+        with zipfile.ZipFile(path) as archive, self._packed_data() as data:
             done_bytes = 0
             for entry in archive.infolist():
                 if entry.is_dir() or entry.filename.startswith("__MACOSX/"):
@@ -275,26 +296,29 @@ class _Reader:
                             "compression method; unpack it first"
                         )
                     with archive.open(entry) as inner:
-                        self._stream(Stream(inner, at.meter.add_unpacked), inside)
+                        self._entry(Stream(inner, at.meter.add_unpacked), inside, data)
                 done_bytes += entry.compress_size
                 if at.path:
                     self._progress(done_bytes, at.meter.size_bytes)
 
     def _tar(self, file: IO[bytes], at: _File) -> None:
         # The default block size would cost a Python call for every 10 KiB.
-        with tarfile.open(fileobj=file, mode="r|", bufsize=_BUFFER_BYTES) as archive:
+        with (
+            tarfile.open(fileobj=file, mode="r|", bufsize=_BUFFER_BYTES) as archive,
+            self._packed_data() as data,
+        ):
             while entry := archive.next():
                 archive.members.clear()  # type: ignore[attr-defined]
                 if not entry.isfile():
                     at.meter.text_counter(at.name)(_HEADER_COST_BYTES)
                     continue
                 self._count(at.name)
-                inside = at.entry(entry.name)
+                inside = at.entry(entry.name, stated_bytes=entry.size)
                 with self._one_of_many(inside.name):
                     if inner := archive.extractfile(entry):
                         # Only a sparse file is larger than its bytes in the archive.
                         at.meter.add_unpacked(entry.size * entry.issparse())
-                        self._stream(Stream(inner, lambda _: None), inside)
+                        self._entry(Stream(inner, lambda _: None), inside, data)
 
     def _data(self, path: Path) -> Evidence:
         try:
@@ -306,7 +330,7 @@ class _Reader:
         return read_data(path, self._options)
 
     def _copy(self, path: Path, name: str) -> Evidence:
-        """Read a temporary copy of a database under the name of its source."""
+        """Read a temporary copy of a database or data directory under its own name."""
         try:
             part = self._data(path)
         except DataError as error:
@@ -314,13 +338,16 @@ class _Reader:
             raise
         files = part.capture.files
         assert files is not None
-        damages = tuple(replace(damage, path=name) for damage in files.damages)
-        files = replace(files, path=name, damages=damages)
+        # No command may name the copy.
+        files = replace(files, path=name, data_dir="", is_in_use=None)
+        if path.is_file():
+            damages = tuple(replace(damage, path=name) for damage in files.damages)
+            files = replace(files, damages=damages)
         return replace(
             part,
             capture=replace(part.capture, files=files),
             origins=(Origin(Kind.DATA, name),),
-            notes=(f"Unpack {name} to a file before you pass it to etcdutl.",),
+            notes=(f"Unpack {name} before you pass it to etcdutl.",),
         )
 
 
@@ -354,7 +381,9 @@ def _identified(stream: Stream, file: IO[bytes], at: _File) -> list[Evidence]:
             f"{name}: this is the log of the container {place.container}"
         )
     if encoding:
-        check_text(name, at.stated_bytes, at.packed_bytes)
+        # A tar entry takes at most the whole archive, whose size a pipe does not tell.
+        if packed_bytes := at.packed_bytes or at.meter.size_bytes:
+            check_text(name, at.stated_bytes, packed_bytes)
         stream.listeners.append(at.meter.text_counter(name, at.packed_bytes))
     parts = (
         _text(file, encoding, head, at, place)

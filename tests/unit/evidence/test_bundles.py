@@ -146,14 +146,14 @@ def test_log_bomb_is_rejected_long_before_its_end(tmp_path, monkeypatch):
         collect(tmp_path / "log")
 
 
-@pytest.mark.parametrize("form", ["gzip", "zip"])
+@pytest.mark.parametrize("form", ["gzip", "zip", "tar.gz"])
 def test_text_just_past_the_ratio_is_rejected_early(form, tmp_path, monkeypatch):
     text = texts.line("x", padding="y" * 9000).encode() * 8000
     path = tmp_path / "log"
-    if form == "zip":
-        path = pack({"etcd.log": text}, path, form)
-    else:
+    if form == "gzip":
         path.write_bytes(gzip.compress(text))
+    else:
+        path = pack({"etcd.log": text}, path, form)
     monkeypatch.setattr(streams, "FREE_TEXT_BYTES", 8 << 20)
     monkeypatch.setattr(streams, "EXPANSION_MAX", len(text) / path.stat().st_size / 1.1)
     monkeypatch.setattr(reader, "_BUFFER_BYTES", 8 << 10)
