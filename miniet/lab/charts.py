@@ -24,6 +24,6 @@ def cost_charts(title: str, rows: Sequence[tuple[str, Cost]]) -> list[Chart]:
     series = (
         Series(PREDICTED, tuple(cost.predicted for cost in costs), is_predicted=True),
         Series("etcd, measured", tuple(cost.measured for cost in costs)),
-        Series("miniet, traced", tuple(cost.booked for cost in costs)),
+        Series("miniet, traced", tuple(cost.traced for cost in costs)),
     )
     return bar_charts(title, (name for name, _ in rows), series)

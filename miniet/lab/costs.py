@@ -19,7 +19,7 @@ class Cost:
 
     predicted: int | None
     """Growth of Go's live heap, as predicted."""
-    booked: int | None = None
+    traced: int | None = None
     """Growth of the traced bytes in Python; None unless both stages were traced."""
     measured: int | None = None
     """Growth of a real etcd's live heap, less the predicted growth of all other
@@ -38,15 +38,15 @@ class Cost:
         return Cost(
             *(
                 None if size is None else round(size / count)
-                for size in (self.predicted, self.booked, self.measured)
+                for size in (self.predicted, self.traced, self.measured)
             )
         )
 
     def __str__(self) -> str:
         """Return the known sizes: `about 164 B in etcd (345 B in miniet)`."""
-        if self.booked is None:
+        if self.traced is None:
             return self.in_go
-        traced = f"{number(self.booked)} B in miniet"
+        traced = f"{number(self.traced)} B in miniet"
         return f"{self.in_go} ({traced})" if self.in_go else traced
 
     @property
@@ -71,7 +71,7 @@ def cost_table(
     columns = {
         "etcd, predicted": [cost.predicted for _, _, cost in rows],
         "etcd, measured": [cost.measured for _, _, cost in rows],
-        "miniet, traced": [cost.booked for _, _, cost in rows],
+        "miniet, traced": [cost.traced for _, _, cost in rows],
     }
     known = {
         name: [size for size in sizes if size is not None]
@@ -95,7 +95,7 @@ def cost_table(
 
 def untraced(costs: Iterable[Cost]) -> tuple[str, ...]:
     """Return a sentence if the costs have no traced bytes from Python."""
-    if any(cost.booked is not None for cost in costs):
+    if any(cost.traced is not None for cost in costs):
         return ()
     return (
         "Python memory was not measured, because tracemalloc is not enabled on this "
@@ -123,7 +123,7 @@ def cost_of(
     others = _growth(*(_others(stage, parts) for stage in ends))
     return Cost(
         predicted,
-        _growth(*(_booked(stage, components) for stage in ends)),
+        _growth(*(_traced(stage, components) for stage in ends)),
         None if whole is None or others is None else whole - others,
     )
 
@@ -145,7 +145,7 @@ def _others(stage: Stage, parts: Collection[str]) -> int | None:
     return stage.prediction.live_heap.likely - mine
 
 
-def _booked(stage: Stage, components: Collection[Component]) -> int | None:
+def _traced(stage: Stage, components: Collection[Component]) -> int | None:
     traced = stage.capture.traced
     if traced is None:
         return None

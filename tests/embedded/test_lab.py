@@ -146,6 +146,7 @@ def test_expensive_range_shows_peaks_and_what_asking_for_less_saves(
     if target == MINIET:
         read = {str(row[0]): row[2] for row in result.tables[0].rows}
         assert read["4 clients, keys_only"] == read["4 clients"] == 20
+        assert read["4 clients, limit 10"] == 2
         assert read["4 clients, count_only"] == 0
 
 

@@ -59,9 +59,12 @@ def need(scale: float) -> Need:
 
 
 def run(lab: Lab) -> None:
-    keys = lab.scaled(KEYS)
+    # A small scale shrinks the values, so that the limit still selects few of the keys.
+    keys = lab.scaled(KEYS, at_least=KEYS)
+    value_bytes = min(VALUE_BYTES, lab.scaled(VALUE_BYTES))
+    reply = keys * value_bytes
     for subject in lab.subjects([Setup("requests")]):
-        pairs = ((subject.key(f"big-{n:04d}"), bytes(VALUE_BYTES)) for n in range(keys))
+        pairs = ((subject.key(f"big-{n:04d}"), bytes(value_bytes)) for n in range(keys))
         subject.sample()  # the idle server
         subject.put_all(pairs, total=keys, in_flight=4)
         subject.stage(_LOADED)
@@ -70,9 +73,9 @@ def run(lab: Lab) -> None:
                 # Memory that the last ranges left in the heap would hide the new peak.
                 subject.restart()
                 if count == AT_ONCE[0]:
-                    subject.stage(_BEFORE, known=_known(keys), collect=True)
+                    subject.stage(_BEFORE, known=_known(reply), collect=True)
             _ask(subject, count, options)
-            subject.stage(name, known=_known(keys, 0 if options else count))
+            subject.stage(name, known=_known(reply, 0 if options else count))
 
 
 def _questions() -> Iterator[tuple[str, int, Mapping[str, Any]]]:
@@ -83,9 +86,8 @@ def _questions() -> Iterator[tuple[str, int, Mapping[str, Any]]]:
         yield f"{CLIENTS} at once, {name}", CLIENTS, options
 
 
-def _known(keys: int, at_once: int = 0) -> dict[str, int]:
+def _known(reply: int, at_once: int = 0) -> dict[str, int]:
     """Return the counts that follow from the load, which a real etcd does not show."""
-    reply = keys * VALUE_BYTES
     return {
         "raft_payload_bytes": reply,
         "range_response_bytes_max": reply if at_once else 0,

@@ -297,12 +297,12 @@ def _agrees(before: Cost, after: Cost) -> str:
 
 def _shrinks_here(before: Cost, after: Cost) -> str:
     """Say whether compaction frees memory in Python, whose lists shrink when cut."""
-    if before.booked is None or after.booked is None:
+    if before.traced is None or after.traced is None:
         return ""
-    if after.booked < (1 - SAME_SHARE) * before.booked:
+    if after.traced < (1 - SAME_SHARE) * before.traced:
         return (
-            f" In miniet a key shrinks from {number(before.booked)} to "
-            f"{number(after.booked)} B: the remaining revisions are copied into a new "
+            f" In miniet a key shrinks from {number(before.traced)} to "
+            f"{number(after.traced)} B: the remaining revisions are copied into a new "
             "array."
         )
     return " The index entry does not shrink in miniet either."

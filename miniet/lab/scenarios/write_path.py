@@ -148,7 +148,7 @@ def _many(variant: Variant) -> Iterator[str]:
     before, many = stage_of(variant, "committed"), stage_of(variant, "put many")
     puts = _puts(before, many)
     per_put = _per_put(before, many)
-    python = {name: booked for name, booked, _ in per_put if booked}
+    python = {name: traced for name, traced, _ in per_put if traced}
     go = {name: predicted for name, _, predicted in per_put if predicted}
     for who, sizes in (("miniet", python), ("etcd (predicted)", go)):
         if sizes:
@@ -203,12 +203,12 @@ def _per_put(before: Stage, after: Stage) -> list[tuple[str, int, int]]:
         return round((read(after, component) - read(before, component)) / puts)
 
     return [
-        (component.label, growth(_booked, component), growth(_predicted, component))
+        (component.label, growth(_traced, component), growth(_predicted, component))
         for component in Component
     ]
 
 
-def _booked(stage: Stage, component: Component) -> int:
+def _traced(stage: Stage, component: Component) -> int:
     traced = stage.capture.traced
     return traced.bytes_by_component[component] if traced else 0
 

@@ -41,20 +41,20 @@ def test_prediction_is_that_of_the_component_alone() -> None:
     grown = variant("v", {"started": capture(), "loaded": capture(**index(), **log)})
     cost = cost_of(grown, "loaded", [Component.MVCC]).per(KEYS)
     assert cost.predicted == pytest.approx(169, abs=5)
-    assert (cost.booked, cost.measured) == (None, None)
+    assert (cost.traced, cost.measured) == (None, None)
 
 
-def test_booked_is_the_growth_of_the_component() -> None:
+def test_traced_is_the_growth_of_the_component() -> None:
     stages = {
         "started": capture(traced=traced(500)),
         "loaded": capture(traced=traced(2_500)),
     }
-    assert cost_of(variant("v", stages), "loaded", [Component.MVCC]).booked == 2_000
+    assert cost_of(variant("v", stages), "loaded", [Component.MVCC]).traced == 2_000
 
 
-def test_booked_needs_tracing_at_both_ends() -> None:
+def test_traced_needs_tracing_at_both_ends() -> None:
     stages = {"started": capture(), "loaded": capture(traced=traced(2_500))}
-    assert cost_of(variant("v", stages), "loaded", [Component.MVCC]).booked is None
+    assert cost_of(variant("v", stages), "loaded", [Component.MVCC]).traced is None
 
 
 def test_measured_leaves_out_what_is_predicted_for_the_rest() -> None:

@@ -27,17 +27,17 @@ def held(count: int, keys: int = 0, queued: int | None = None) -> Capture:
 
 
 def run(
-    *, left: int = 0, queued: int = 0, booked: tuple[int, int, int] | None = None
+    *, left: int = 0, queued: int = 0, traced_bytes: tuple[int, int, int] | None = None
 ) -> Variant:
-    """Follow leases with a key each; `booked`: in all, when granted and so on."""
+    """Follow leases with a key each; `traced_bytes`: in all, when granted and so on."""
     stages = {
         "started": capture(),
         "granted": held(LEASES),
         "attached": held(LEASES, LEASES),
         "revoked": held(left, queued=queued),
     }
-    for name, size in zip(stages, (0, *(booked or ())), strict=False):
-        if booked:
+    for name, size in zip(stages, (0, *(traced_bytes or ())), strict=False):
+        if traced_bytes:
             found = replace(traced(0), bytes_by_component={Component.LEASE: size})
             stages[name] = replace(stages[name], traced=found)
     return variant("1 key per lease", stages)
@@ -63,7 +63,7 @@ def test_lease_and_key_cost_what_is_predicted_for_each() -> None:
 
 
 def test_python_s_bytes_stand_beside_it() -> None:
-    text = verdict(run(booked=(3_180_000, 6_210_000, 890_000)))
+    text = verdict(run(traced_bytes=(3_180_000, 6_210_000, 890_000)))
     assert "B in etcd (318 B in miniet)." in text
     assert "B in etcd (303 B in miniet), in addition" in text
     assert (

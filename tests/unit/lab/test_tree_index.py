@@ -46,7 +46,7 @@ def deleted(keys_left: int = 0) -> Variant:
     return variant("short keys", stages)
 
 
-def history(*, booked: tuple[int, int] | None = None, **fields: Any) -> Variant:
+def history(*, traced_bytes: tuple[int, int] | None = None, **fields: Any) -> Variant:
     """Follow keys that are compacted, put again, and read back after a restart."""
     cut = {
         "index_cut_revision_count": (REVISIONS - 1) * KEYS,
@@ -55,10 +55,10 @@ def history(*, booked: tuple[int, int] | None = None, **fields: Any) -> Variant:
     }
     loaded, compacted = index(REVISIONS, **fields), index(1, **cut, **fields)
     started = capture(**fields)
-    if booked is not None:
+    if traced_bytes is not None:
         started = replace(started, traced=traced(0))
-        loaded = replace(loaded, traced=traced(booked[0] * KEYS))
-        compacted = replace(compacted, traced=traced(booked[1] * KEYS))
+        loaded = replace(loaded, traced=traced(traced_bytes[0] * KEYS))
+        compacted = replace(compacted, traced=traced(traced_bytes[1] * KEYS))
     stages = {
         "started": started,
         "loaded": loaded,
@@ -116,8 +116,10 @@ def test_array_goes_with_the_put_that_makes_it_grow() -> None:
 
 
 def test_python_list_that_is_cut_is_said_to_shrink_only_if_it_did() -> None:
-    assert "a key shrinks from 1,900 to 340 B" in verdict(history(booked=(1900, 340)))
-    assert "not shrink in miniet either" in verdict(history(booked=(1900, 1900)))
+    assert "a key shrinks from 1,900 to 340 B" in verdict(
+        history(traced_bytes=(1900, 340))
+    )
+    assert "not shrink in miniet either" in verdict(history(traced_bytes=(1900, 1900)))
     assert "Here" not in verdict(history())
 
 

@@ -19,7 +19,7 @@ def idle(
     name: str = IDLE,
     *,
     resident: tuple[int, int, int] = (22_000, 20_000, 500),
-    booked: tuple[int, int, int] | None = None,
+    traced_bytes: tuple[int, int, int] | None = None,
     live: tuple[int, int, int] | None = None,
 ) -> Variant:
     """Make a server that takes so much of each thing, by what it shows."""
@@ -36,8 +36,10 @@ def idle(
             watched_key_count=counts[2],
             process=process(total(resident) / MIB),
         )
-        if booked is not None:
-            found = replace(found, traced=replace(traced(0), other_bytes=total(booked)))
+        if traced_bytes is not None:
+            found = replace(
+                found, traced=replace(traced(0), other_bytes=total(traced_bytes))
+            )
         if live is not None:
             found = replace(found, go=live_heap(total(live) / MIB))
         stages["started" if step == 0 else f"step {step}"] = found
@@ -104,12 +106,12 @@ def test_measured_costs_of_a_real_etcd_come_before_the_prediction() -> None:
 
 
 def test_growth_of_the_process_is_said() -> None:
-    text = verdict(idle(), idle(TRACED, booked=(2_000, 8_000, 490)))
+    text = verdict(idle(), idle(TRACED, traced_bytes=(2_000, 8_000, 490)))
     assert "RSS grew by 22,000 B per connection, 20,000 B per stream and 500 B" in text
 
 
 def test_table_has_the_documented_costs_the_measured_and_each_witness() -> None:
-    found = table(idle(), idle(TRACED, booked=(2_000, 8_000, 490)))
+    found = table(idle(), idle(TRACED, traced_bytes=(2_000, 8_000, 490)))
     assert [row[1:4] for row in found.rows[:2]] == [
         (17_000, 18_000, 350),
         (119_000, 28_000, 470),

@@ -10,7 +10,7 @@ from tests.unit.lab.records import capture, variant
 
 
 def traced(**sizes: int) -> Traced:
-    """Make booked bytes by component."""
+    """Make traced bytes by component."""
     nothing = dict.fromkeys(Component, 0)
     return Traced(
         since_s=0.0,
