@@ -3,6 +3,7 @@
 from collections.abc import Callable
 from itertools import count
 
+from miniet.client.etcd import CALLS_IN_FLIGHT
 from miniet.errors import MinietError
 from miniet.explore.fields import ActionError, Fields
 from miniet.explore.readers import RangeReader, WatchReader
@@ -59,7 +60,9 @@ def _put(sandbox: Sandbox, fields: Fields) -> str:
     value = bytes(value_bytes)
     numbers = range(1, puts + 1) if fields.is_prefix else ()
     keys = [b"%s%d" % (key, number) for number in numbers] or [key] * puts
-    sandbox.client.put_all((each, value) for each in keys)
+    # Concurrent puts can share a watch response, which etcd's never do.
+    in_flight = 1 if sandbox.watchers else CALLS_IN_FLIGHT
+    sandbox.client.put_all(((each, value) for each in keys), in_flight=in_flight)
     times = f"{puts} \N{MULTIPLICATION SIGN} " if puts > 1 else ""
     return f"put {_label(key, fields)}, {times}{size(value_bytes)}"
 

@@ -96,7 +96,10 @@ class Explorer:
         steps, position = LESSONS[self._lesson].steps, self._position
         if position is None or position == len(steps):
             raise ActionError("the lesson has ended; select a lesson to begin one")
-        summaries = [self._run(Fields(each)) for each in steps[position].actions]
+        step = steps[position]
+        summaries = [self._run(Fields(each)) for each in step.actions]
+        for reader in self.sandbox.watchers.values():
+            reader.wait_for(step.event_count)
         self._position = position + 1
         return "; ".join(summaries)
 

@@ -23,6 +23,8 @@ class Step:
     """The box of the drawing that the text is about."""
     revision: int | None = None
     """A revision to select."""
+    event_count: int = 0
+    """The text is true once the watch client has received this many events."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -213,6 +215,7 @@ _WATCHERS = Lesson(
             "only the first.\n\nThe watcher is **synced**: its client has read both "
             "events, and its queue is empty.",
             "leases",
+            event_count=2,
         ),
         Step(
             "Advance the clock by 30 s",
@@ -222,6 +225,7 @@ _WATCHERS = Lesson(
             "tombstone for `job/b`, and the client received a DELETE event.",
             "leases",
             revision=4,
+            event_count=3,
         ),
         Step(
             "Stall the client, and put 70 values",
@@ -251,6 +255,7 @@ _WATCHERS = Lesson(
             "again. All 153 events arrived.\n\nHad those revisions been compacted, the "
             "server would have cancelled the watcher.",
             "watchers",
+            event_count=153,
         ),
     ),
 )

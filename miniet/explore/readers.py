@@ -8,6 +8,8 @@ from miniet.client.slow import SlowClient
 from miniet.keys import key_text
 from miniet.pb import rpc_pb2
 
+_WAIT_S_MAX = 10.0
+
 
 class WatchReader:
     """One watcher on its own connection, and a thread that reads its events."""
@@ -18,6 +20,7 @@ class WatchReader:
         self.last_event = ""
         self.compact_revision = 0
         """Not 0 if the server has cancelled the watcher because of a compaction."""
+        self._has_read = threading.Condition()
         self._may_read = threading.Event()
         self._may_read.set()
         with ExitStack() as stack:
@@ -40,6 +43,13 @@ class WatchReader:
         """Read again."""
         self._may_read.set()
 
+    def wait_for(self, event_count: int) -> None:
+        """Wait, for a limited time, until the client has received this many events."""
+        with self._has_read:
+            self._has_read.wait_for(
+                lambda: self.event_count >= event_count, _WAIT_S_MAX
+            )
+
     def close(self) -> None:
         """Disconnect."""
         self._connection.close()
@@ -56,6 +66,8 @@ class WatchReader:
                     kind = "DELETE" if event.type else "PUT"
                     self.last_event = f"{kind} {key_text(event.kv.key)}"
                     self.event_count += 1
+                with self._has_read:
+                    self._has_read.notify_all()
 
 
 class RangeReader:

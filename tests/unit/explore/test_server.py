@@ -2,6 +2,7 @@
 
 import json
 import tempfile
+import time
 from contextlib import closing
 from http.client import HTTPConnection
 
@@ -9,8 +10,10 @@ import pytest
 from click.testing import CliRunner
 
 from miniet.cli.group import main
+from miniet.explore import readers, sandbox
 from miniet.explore.explorer import exploring
 from miniet.explore.server import ExploreServer
+from miniet.keys import key_text
 from miniet.pb import rpc_pb2
 
 PUT = {"action": "put", "key": "foo", "size": "1"}
@@ -170,3 +173,18 @@ def test_port_in_use_is_reported_and_leaves_no_data(server, tmp_path, monkeypatc
     assert result.exit_code == 2
     assert "choose another --port" in result.stderr
     assert [*tmp_path.iterdir()] == []
+
+
+def test_watcher_lesson_waits_for_a_slow_client(explorer, monkeypatch):
+    def slow_key_text(key):
+        time.sleep(0.003)
+        return key_text(key)
+
+    monkeypatch.setattr(readers, "key_text", slow_key_text)
+    monkeypatch.setattr(sandbox, "_SETTLE_S_MAX", 0.05)
+    explorer.act({"action": "lesson", "lesson": "watchers"})
+    states = [explorer.act({"action": "next"}) for _ in range(5)]
+    received = [state["watch_clients"][0]["event_count"] for state in states]
+    assert received == [2, 3, 3, 3, 153]
+    (victim,) = states[3]["inspection"]["watchers"]["watchers"]
+    assert (victim["queued_count"], victim["event_count"]) == (128, 129)

@@ -293,7 +293,7 @@ const drawWritePath = (() => {
     return div(
       "watcher",
       div("line", keyText(`${item.key}${item.is_prefix ? "*" : range}`), span("states", ...states)),
-      div("line", span("queue-text", `queue ${item.queued_count} of ${item.queue_limit}`), div("queue", ...slots)),
+      div("line", span("queue-text", `${item.queued_count} of ${item.queue_limit} responses`), div("queue", ...slots)),
       div("brackets", ...waiting),
     );
   }
