@@ -214,6 +214,18 @@ class StoreMachine(RuleBasedStateMachine):
             self.close_read(newest=True)
         self.write_and_compact(transactions, 0, limit, 1000)
 
+    @rule(transactions=LIVES, limit=BATCH_LIMITS, newest=st.booleans())
+    def compact_between_two_reads(self, transactions, limit, newest):
+        """Only the older read delays it, whichever ends first."""
+        while self.open_reads:
+            self.close_read(newest=True)
+        self.open_read()
+        self.write_and_compact(transactions, len(transactions) // 2, limit, 0)
+        self.open_read()
+        self.run_compaction(limit, 1000)
+        self.close_read(newest)
+        self.run_compaction(limit, 1000)
+
     @rule(back=BACK, batch_limit=BATCH_LIMITS, count=STEP_COUNTS)
     def compact(self, back, batch_limit, count):
         """Request a compaction, then run some steps of the oldest one."""
@@ -248,8 +260,11 @@ class StoreMachine(RuleBasedStateMachine):
     def step_compaction(self, batch_limit):
         """Run and check one step; return False if an open read blocks it."""
         store, revision = self.store, self.unfinished[0]
-        is_blocked = any(old.compact_revision < revision for _, old in self.open_reads)
+        are_older = {old.compact_revision < revision for _, old in self.open_reads}
+        is_blocked = True in are_older
         reach("compaction waits for an open read", is_blocked)
+        reach("open reads from before and after a compaction", len(are_older) == 2)
+        reach("compaction runs beside a newer open read", are_older == {False})
         is_index_step, counts = store.is_compacting_index, store.statistics()
         index = self.index_contents() if is_index_step else {}
         is_more = store.step_compaction(batch_limit)
@@ -273,7 +288,12 @@ class StoreMachine(RuleBasedStateMachine):
     def index_contents(self):
         """Return each key's revision count, and how its generations are stored."""
         return {
-            each.key: (each.revision_count, type(each.revisions), type(each._closed))
+            each.key: (
+                each.revision_count,
+                type(each.revisions),
+                type(each._closed),
+                len(each.closed or ()),
+            )
             for each in self.store.index.entries()
         }
 
@@ -282,12 +302,15 @@ class StoreMachine(RuleBasedStateMachine):
         changed = [key for key in before if after.get(key) != before[key]]
         assert len(changed) <= 2 * self.step_items
         for key in changed:
-            count, newest, closed = before[key]
+            count, newest, closed, closed_count = before[key]
             reach(f"newest generation in {newest.__name__}")
             reach(f"closed generations in {closed.__name__}")
             reach("key removed", key not in after)
             if key in after:
                 reach("only a tombstone left", self.is_lone_tombstone(key))
+                closed_left = after[key][3]
+                reach("several generations removed", closed_count - closed_left > 1)
+                reach("several closed generations left", closed_left > 1)
                 self.cut_count += count - after[key][0]
         if self.store.is_compacting_index:
             reach("index compacted in several steps")

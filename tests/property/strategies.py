@@ -41,7 +41,7 @@ BURSTS = st.builds(
 LIVES = st.builds(
     lambda key, count: [[Put(key, b"1")], [DeleteRange(key)]] * count,
     KEYS,
-    st.integers(1, 3),
+    st.sampled_from([3, 1, 2, 5]),
 )
 """Transactions that create and delete one key, which gives it several generations."""
 MANY_KEYS = st.builds(

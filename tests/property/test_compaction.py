@@ -169,7 +169,7 @@ HISTORIES = st.lists(
 CASES = st.builds(
     Case,
     HISTORIES,
-    back=st.sampled_from([0, 0, 0, 1, 1, 2, 3, 5, 33]),
+    back=st.sampled_from([0, 0, 0, 1, 1, 2, 3, 4, 5, 33]),
     batch_limit=st.sampled_from([1, 2, 3, 5, 20]),
     release=st.sampled_from((ETCD_3_6, ETCD_3_4)),
 )
@@ -466,6 +466,8 @@ SITUATIONS = {
     "closed generations in list",
     "only a tombstone left",
     "key removed",
+    "several generations removed",
+    "several closed generations left",
     # Both sides of the index's thresholds.
     "index compacted in several steps",
     "count from the key logs",
@@ -476,6 +478,8 @@ SITUATIONS = {
     "write during a compaction",
     "restart during a compaction",
     "compaction waits for an open read",
+    "open reads from before and after a compaction",
+    "compaction runs beside a newer open read",
     "watcher behind a compaction",
 }
 
