@@ -62,6 +62,9 @@ def _counted(before: Case, after: Case, least: float) -> Cause | None:
     part = max(grown, key=grown.__getitem__, default=None)
     if part is None or part in (Part.RAFT_LOG, Part.BUFFERS) or grown[part] < least:
         return None
+    if part is Part.OPEN_CALLS:
+        old, new = (number(c.facts.open_call_counts.total()) for c in (before, after))
+        return Cause(part, f"Open calls went from {old} to {new}.")
     if part not in _COUNTS:
         return Cause(part, f"Heap profiles show a growth of {size(grown[part])}.")
     noun, name = _COUNTS[part]

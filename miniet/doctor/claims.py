@@ -25,6 +25,10 @@ from miniet.units import MIB
 
 _TOKEN_BYTES = 170
 """A simple token, its user name, and their entries in two maps."""
+_CALL_BYTES = 5_000
+"""The HTTP/2 stream, the metadata and the contexts of an open call."""
+_CALL_BYTES_MAX = 32_000
+"""With its last request and, before 3.5, its copy of the backend's read buffer."""
 _V2_NODE_BYTES = 300
 _V2_COPIES = 2
 """The v2 store itself, and its JSON form in the latest raft snapshot."""
@@ -126,6 +130,8 @@ def _claims(facts: Facts) -> Iterator[Entry]:
         fixed = model[GoComponent.WAL] + model[GoComponent.FIXED] + peers
         buffers = fixed + model[GoComponent.BACKEND]
         yield Entry(Part.BUFFERS, buffers, Method.ESTIMATED, "memory model")
+    if calls := facts.open_call_counts.total():
+        yield Entry(Part.OPEN_CALLS, calls * _CALL_BYTES, method, "open call count")
     yield _raft_log(facts)
     yield _backlog(facts)
     yield _v2_store(facts)
@@ -218,6 +224,8 @@ def _upper_bounds(facts: Facts) -> Iterator[_Room]:
         stored = max(facts.written_bytes, counts.backend_in_use_bytes)
         backlog = 2 * stored * max(1, counts.watcher_count)
     yield _Room(Part.WATCH_BACKLOG, backlog, facts.has_backlog)
+    calls = facts.open_call_counts.total() * _CALL_BYTES_MAX
+    yield _Room(Part.OPEN_CALLS, calls, is_shown=True)
     if writes := facts.v2_write_count:
         yield _Room(Part.V2_STORE, _V2_COPIES * (other_bytes + writes * _V2_NODE_BYTES))
     if facts.token_count:
@@ -263,6 +271,13 @@ def _profiled(facts: Facts, claims: dict[Part, Entry]) -> list[Entry]:
     fixed = min(sizes[Part.UNEXPLAINED], fitted.FIXED_BYTES)
     sizes[Part.UNEXPLAINED] -= fixed
     sizes[Part.BUFFERS] += fixed
+    if calls := claims.get(Part.OPEN_CALLS):
+        # gRPC allocates the same objects for every method.
+        for part in (Part.WATCHERS, Part.CONNECTIONS):
+            spare = max(0, sizes[part] - claims[part].size_bytes)
+            moved = min(spare, calls.size_bytes - sizes[Part.OPEN_CALLS])
+            sizes[part] -= moved
+            sizes[Part.OPEN_CALLS] += moved
     if facts.knows("connection_count", "stream_count"):
         # The transport allocates HTTP/2 streams before it knows their method.
         streams = facts.counts.stream_count * max(fitted.HTTP_STREAM_BYTES)

@@ -1,4 +1,4 @@
-"""Rules about memory that clients cause: watches, connections, leases and tokens."""
+"""Rules about memory that clients cause: watches, calls, leases and tokens."""
 
 from miniet.commands import command
 from miniet.doctor.case import Case
@@ -11,6 +11,25 @@ from miniet.memory.go_numbers import go_integer
 from miniet.units import counted, number, rough_size
 
 _TOKEN_TTL_S = 300
+_WAITS = (
+    "These calls wait for a lock or an election, and etcd opens a watch for each. Find "
+    "the holder, which has the key with the lowest create revision under that name, "
+    "and make it release or resign. Give such calls a deadline."
+)
+_CALL_REMEDIES = {
+    "LeaseKeepAlive": "Restart the client that leaves keep-alive streams open, and fix "
+    "or upgrade it. One stream can renew any number of leases.",
+    "Lock": _WAITS,
+    "Campaign": _WAITS,
+    "Put": "These writes wait for raft. Check the disk latency of all members, and "
+    "limit the client's concurrent writes.",
+}
+_CLOSE_CALLS = "Restart the client that leaves these calls open, and make it end them."
+_ONE_WATCH_EACH = (
+    "Make the client watch one common prefix, or share a gRPC connection among its "
+    "watches. If it uses the JSON gateway, where each POST to /v3/watch takes a "
+    "connection, `etcd grpc-proxy` does not help."
+)
 
 
 def slow_watchers(case: Case) -> Finding | None:
@@ -75,6 +94,23 @@ def watchers(case: Case) -> Finding | None:
     )
 
 
+def open_calls(case: Case) -> Finding | None:
+    """Find leaked streams and calls that wait, each of which has its own goroutines."""
+    usage, counts = usage_of(case, Part.OPEN_CALLS), case.facts.open_call_counts
+    if usage is None or not counts:
+        return None
+    [(method, count)] = counts.most_common(1)
+    return usage.finding(
+        "open-calls",
+        f"Open {method} calls take {usage.amount}",
+        evidence=(
+            f"Clients have {counted(count, f'{method} call')} open.",
+            _client_hosts(case),
+        ),
+        steps=[by_hand(_CALL_REMEDIES.get(method, _CLOSE_CALLS))],
+    )
+
+
 def connections(case: Case) -> Finding | None:
     """Find leaked connections, each of which has its own buffers and goroutines."""
     usage, count = usage_of(case, Part.CONNECTIONS), case.facts.counts.connection_count
@@ -86,11 +122,16 @@ def connections(case: Case) -> Finding | None:
         f"Client connections take {usage.amount}",
         evidence=(
             f"Clients hold {counted(count, 'connection')}." if count else "",
+            "There is about one watch for each." * _has_connection_per_watch(case),
             _client_hosts(case),
         ),
         steps=[
             *_list_clients(case),
-            by_hand("Make each process share one etcd client, and close unused ones."),
+            by_hand(
+                _ONE_WATCH_EACH
+                if _has_connection_per_watch(case)
+                else "Make each process share one etcd client, and close unused ones."
+            ),
         ],
     )
 
@@ -149,6 +190,12 @@ def auth_tokens(case: Case) -> Finding | None:
         steps=steps,
         price="A client whose token has expired must log in again.",
     )
+
+
+def _has_connection_per_watch(case: Case) -> bool:
+    counts = case.facts.counts
+    sizes = (counts.connection_count, counts.stream_count, counts.watcher_count)
+    return min(sizes) > 0.8 * max(sizes)
 
 
 def _client_hosts(case: Case) -> str:

@@ -80,6 +80,7 @@ RULES = (
     ),
     Rule("leases", clients.leases, _MEMBER),
     Rule("connections", clients.connections, _RUNNING),
+    Rule("open calls", clients.open_calls, _RUNNING),
     Rule("watchers", clients.watchers, _RUNNING),
     Rule("auth tokens", clients.auth_tokens, _RUNNING),
     Rule("known leaks", release_leak, _RUNNING),

@@ -46,6 +46,9 @@ _EVENT_COPIES = 6
 encoded, and all that again for the next event while gRPC sends the first."""
 _OWN_PROCESSES_MAX = 4
 """A container may also have an init process, a wrapper script and a probe."""
+_OWN_PARTS = {"Watch", "Range", "RangeStream", "Txn", "DeleteRange", "Snapshot"}
+"""Methods whose calls the ledger counts as watchers or as operations."""
+_WATCHING = ("Lock", "Campaign", "Observe")
 
 
 class Facts(Traffic):
@@ -239,14 +242,22 @@ class Facts(Traffic):
         return (process and process.tmpfs_bytes) or 0
 
     @property
-    def locked_bytes(self) -> int:
-        """Pages of the database that --memory-mlock keeps in memory."""
-        process = self.evidence.process
+    def lockable_bytes(self) -> int:
+        """The part of the database that --memory-mlock locks at startup."""
         names = ("memory-mlock", "experimental-memory-mlock")
         is_set = any(self.setting(name) in ("true", "1") for name in names)
-        if process is None or process.locked_bytes is None:
-            return is_set * self.counts.backend_size_bytes
-        return process.locked_bytes
+        return is_set * self.counts.backend_size_bytes
+
+    @property
+    def locked_bytes(self) -> int:
+        """Pages of the database that are locked now, and are therefore part of RSS."""
+        process, memory = self.evidence.process, self.capture.process
+        if process and process.locked_bytes is not None:
+            return process.locked_bytes
+        if memory is None:
+            return self.lockable_bytes
+        heap = self.capture.go.heap_in_use_bytes if self.capture.go else 0
+        return min(self.lockable_bytes, max(0, memory.resident_bytes - heap))
 
     @property
     def was_oom_killed(self) -> bool:
@@ -281,6 +292,11 @@ class Facts(Traffic):
     def allocated(self) -> Counter[Part]:
         """Bytes ever allocated; empty without a heap profile."""
         return +self._profiled.allocated
+
+    @property
+    def unread_count(self) -> int:
+        """Responses that waited for their clients; 0 without a whole heap profile."""
+        return self._profiled.unread_count
 
     def largest_object_bytes(self, part: Part) -> int:
         """Return the largest object that a part ever allocated; 0 without a profile."""
@@ -356,6 +372,17 @@ class Facts(Traffic):
         """Entries in the raft log; 0 if unknown."""
         count = self.counts.raft_entry_count
         return count if self.is_log_read else min(count, self.full_log_count)
+
+    @property
+    def collected_log_count(self) -> int:
+        """The entries over which to average the raft log's heap; never 0.
+
+        A log that is truncated every 100 entries had any length at the last collection.
+        """
+        is_cycling = self.release.memory_snapshot_count and not self.is_log_read
+        if is_cycling and self.applied_count > self.full_log_count:
+            return self.full_log_count
+        return self.log_count or self.catch_up_count
 
     @cached_property
     def recent_entry_bytes(self) -> int:
@@ -462,6 +489,22 @@ class Facts(Traffic):
         return self.total("etcd_disk_backend_defrag_duration_seconds_count")
 
     # Clients
+
+    @cached_property
+    def open_call_counts(self) -> Counter[str]:
+        """Open calls by method, without watches and operations."""
+        methods = self.sample.by_label("grpc_server_started_total", "grpc_method")
+        # Each has a goroutine. Filtered metrics may lack the calls that failed.
+        most = self.total("go_goroutines")
+        return +Counter(
+            {m: min(self.open_calls(m), most) for m in methods if m not in _OWN_PARTS}
+        )
+
+    @property
+    def waiting_call_count(self) -> int:
+        """Lock and election calls, for each of which etcd opens a watch stream."""
+        waiting = sum(self.open_call_counts[method] for method in _WATCHING)
+        return min(waiting, max(0, self.counts.stream_count))
 
     @property
     def has_backlog(self) -> bool:

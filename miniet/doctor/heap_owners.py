@@ -1,12 +1,15 @@
 """Add up the owners of a heap profile's stacks into the parts of the ledger."""
 
 from collections import Counter
+from collections.abc import Iterable
 from dataclasses import dataclass, field
 
 from miniet.doctor.parts import Part
-from miniet.evidence.model import HeapProfile
+from miniet.doctor.thresholds import LARGE_RESPONSE_BYTES, QUEUED_RESPONSES
+from miniet.evidence.model import HeapProfile, HeapStack
 from miniet.evidence.profiles.components import Owner, owner_of
 from miniet.memory.components import GoComponent
+from miniet.units import KIB
 
 _PARTS = {
     Owner.RAFT_LOG: Part.RAFT_LOG,
@@ -16,6 +19,7 @@ _PARTS = {
     Owner.WATCH_HISTORY: Part.WATCH_BACKLOG,
     Owner.CONNECTIONS: Part.CONNECTIONS,
     Owner.RANGES: Part.RANGES,
+    Owner.RANGE_RESPONSES: Part.RANGES,
     Owner.DELETES: Part.DELETES,
     Owner.DEFRAGMENTATION: Part.DEFRAGMENTATION,
     Owner.AUTH_TOKENS: Part.AUTH_TOKENS,
@@ -49,6 +53,8 @@ class Attribution:
     """Since startup, including what was freed."""
     largest: Counter[Part] = field(default_factory=Counter)
     """The largest object since startup, such as the buffer of a response."""
+    unread_count: int = 0
+    """The responses in `Part.UNREAD`."""
 
 
 def attribute(
@@ -74,7 +80,8 @@ def attribute(
         in_use[owner] += stack.in_use_bytes
     has_backlog |= in_use[Owner.WATCH_RESPONSES] > fan_out_bytes_max
     events = Part.WATCH_BACKLOG if has_backlog else Part.FAN_OUT
-    are_deletes = allocated[Owner.DELETES] > allocated[Owner.RANGES]
+    ranges = allocated[Owner.RANGES] + allocated[Owner.RANGE_RESPONSES]
+    are_deletes = allocated[Owner.DELETES] > ranges
     parts = _PARTS | {
         Owner.WATCH_RESPONSES: events,
         Owner.APPLIED_VALUES: Part.WATCH_BACKLOG if has_backlog else Part.BUFFERS,
@@ -88,4 +95,28 @@ def attribute(
         if stack.allocated_count:
             mean = stack.allocated_bytes // stack.allocated_count
             sums.largest[part] = max(sums.largest[part], mean, stack.largest_bytes)
+    count, held = _small_responses(
+        stack
+        for owner, stack in zip(owners, profile.stacks, strict=True)
+        if owner in (Owner.RANGE_RESPONSES, Owner.RESPONSES)
+    )
+    # A call in progress also holds its decoded values; a finished one does not.
+    if (
+        count >= QUEUED_RESPONSES
+        and held > 4 * in_use[Owner.RANGES]
+        and not are_deletes
+    ):
+        sums.in_use[Part.RANGES] -= held
+        sums.in_use[Part.UNREAD], sums.unread_count = held, count
     return sums
+
+
+def _small_responses(stacks: Iterable[HeapStack]) -> tuple[int, int]:
+    """Count and add up the buffers that pagination would not make smaller."""
+    small = [
+        stack
+        for stack in stacks
+        if stack.in_use_count
+        and KIB <= stack.in_use_bytes / stack.in_use_count < LARGE_RESPONSE_BYTES
+    ]
+    return sum(s.in_use_count for s in small), sum(s.in_use_bytes for s in small)

@@ -35,6 +35,7 @@ _FREED_BY = {
     "slow-watchers": Part.WATCH_BACKLOG,
     "watchers": Part.WATCHERS,
     "connections": Part.CONNECTIONS,
+    "open-calls": Part.OPEN_CALLS,
     "leases": Part.LEASES,
     "leases-without-keys": Part.LEASES,
     "auth-tokens": Part.AUTH_TOKENS,
@@ -105,7 +106,7 @@ class Sizing:
     def observed_workload(self) -> MemoryLimit:
         """Return the limit for a running member's load so far."""
         facts, ledger = self.case.facts, self.case.ledger
-        mean = ledger.size(Part.RAFT_LOG) // (facts.log_count or facts.catch_up_count)
+        mean = ledger.size(Part.RAFT_LOG) // facts.collected_log_count
         observed = replace(self._measurements(), entry_bytes=mean, fills_log=False)
         return self._limit(self._capture(facts.log_length), observed, 0)
 
@@ -224,7 +225,7 @@ def pinned_bytes(facts: Facts) -> int:
     """Return the most that files on tmpfs, or locked pages, will take."""
     counts = facts.counts
     if not facts.tmpfs_bytes:
-        return facts.locked_bytes
+        return max(facts.locked_bytes, facts.lockable_bytes)
     rate = facts.replication.rate
     # etcd preallocates one more WAL file, and deletes none newer than its snapshot.
     files = (go_integer(facts.setting("max-wals")) or _MAX_WALS) + 1

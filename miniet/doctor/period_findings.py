@@ -29,6 +29,7 @@ _CAUSES: dict[Part, tuple[str, str, Callable[[Case], Finding | None]]] = {
     Part.WATCHERS: ("watchers", "open watches", clients.watchers),
     Part.WATCH_BACKLOG: ("slow-watchers", "slow watchers", clients.slow_watchers),
     Part.CONNECTIONS: ("connections", "client connections", clients.connections),
+    Part.OPEN_CALLS: ("open-calls", "calls that stay open", clients.open_calls),
     Part.LEASES: ("leases", "leases", clients.leases),
     Part.INDEX: ("keys", "new keys and revisions", storage.many_keys),
     Part.AUTH_TOKENS: ("auth-tokens", "auth tokens", clients.auth_tokens),

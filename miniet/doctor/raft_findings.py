@@ -68,7 +68,7 @@ def entry_bytes(case: Case) -> int:
     facts, ledger = case.facts, case.ledger
     held = ledger.size(Part.RAFT_LOG)
     held += sum(s.size_bytes for s in ledger.suspects if s.part is Part.RAFT_LOG)
-    mean = held // (facts.log_count or facts.catch_up_count)
+    mean = held // facts.collected_log_count
     most = round(ALLOCATION_FACTOR * facts.request_bytes_max)
     return max(1, min(mean, most), facts.recent_entry_bytes)
 

@@ -74,6 +74,8 @@ LARGE_SORT_S = 0.5
 """A sort returns little, so only its duration shows that it loaded much."""
 BACKLOG_EVENTS = 100
 """A stream's channel holds 128 responses; a client that is only busy leaves a few."""
+QUEUED_RESPONSES = 500
+"""Few calls run at a time, so this many encoded responses wait for their clients."""
 BATCHED_SHARE = 0.1
 """Transactions and expiring leases also put some events into shared responses."""
 FAN_OUT_MIN = 10

@@ -89,7 +89,7 @@ CALL_METRICS = _family(
 )
 METHODS = (
     "Range", "RangeStream", "Put", "Txn", "Watch", "Snapshot", "Authenticate",
-    "LeaseKeepAlive", "DeleteRange",
+    "LeaseKeepAlive", "DeleteRange", "Lock", "Campaign", "Observe",
 )  # fmt: skip
 KEPT = frozenset((*METRICS, *CALL_METRICS))
 _KEPT_LABELS = {"grpc_method", "server_id", "server_version", "op", "To", "alarm_type"}

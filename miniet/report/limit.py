@@ -15,7 +15,7 @@ from miniet.units import MIB, counted, rough_size, size
 
 STREAMED = " or use RangeStream"
 _TERMS = {
-    Term.STATE: "key index, leases, watchers and buffers",
+    Term.STATE: "key index, leases, clients and buffers",
     Term.RAFT_LOG: "raft log",
     Term.GARBAGE: "room for Go garbage",
     Term.PROGRAM: "program",
@@ -31,7 +31,7 @@ _SMALLER_OPERATION = {
     Situation.SNAPSHOT_SEND: "write less",
 }
 _SMALLER_TERM = {
-    Term.STATE: "keep fewer keys, revisions, leases or watchers",
+    Term.STATE: "keep fewer keys, revisions, leases, watches or connections",
     Term.RAFT_LOG: "write smaller values",
     Term.PINNED: "keep the data directory on disk, without --memory-mlock",
 }

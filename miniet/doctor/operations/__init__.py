@@ -9,11 +9,12 @@ read this table before they blame a structure.
 from miniet.doctor.operations.maintenance import BACKUP, DEFRAGMENTATION
 from miniet.doctor.operations.model import Activity, Operation
 from miniet.doctor.operations.replication import SLOW_PEER, SNAPSHOT_SEND
-from miniet.doctor.operations.responses import DELETES, FAN_OUT, RANGES
+from miniet.doctor.operations.responses import DELETES, FAN_OUT, RANGES, UNREAD
 
 OPERATIONS = {
     operation.part: operation
     for operation in (
+        UNREAD,
         DELETES,
         RANGES,
         FAN_OUT,

@@ -1,4 +1,4 @@
-"""Operations that build large responses: ranges, deletes and watch fan-out."""
+"""Operations that hold responses: ranges, deletes, watch fan-out and slow readers."""
 
 from collections.abc import Iterator, Sequence
 
@@ -65,11 +65,17 @@ def _range_remedy(facts: Facts) -> str:
             change = f"read smaller pages (limit={limit}), fewer at a time,"
         elif group.method == "Txn":
             change = f"paginate the ranges in its transactions (limit={limit})"
-    if not facts.evidence.context.kubernetes:
-        return f"Make the client {change.rstrip(',')}."
+    if facts.evidence.context.kubernetes:
+        return (
+            "Find the client in kube-apiserver's audit log (verb list), and make it "
+            f"{change} or use an informer."
+        )
+    advice = f"Make the client {change.rstrip(',')}."
+    if facts.logged_ranges or facts.concurrent_range_bytes:
+        return advice
     return (
-        "Find the client in kube-apiserver's audit log (verb list), and make it "
-        f"{change} or use an informer."
+        f"{advice} No source shows the size of single responses: if they are small "
+        "already, look for a client that has stopped reading them."
     )
 
 
@@ -85,6 +91,32 @@ def _page_key_count(facts: Facts) -> int:
         if group.response_count_max and not group.is_sorted:
             each = group.response_bytes_max // group.response_count_max
     return next((count for count in (500, 200, 100, 50, 20) if count * each <= MIB), 10)
+
+
+def _unread(facts: Facts) -> Activity:
+    held = facts.profiled[Part.UNREAD]
+    if not held:
+        return Activity()
+    most = max(held, READ_COPIES * facts.sent_bytes)
+    return Activity(
+        held_bytes_max=most,
+        peak_bytes_max=facts.heap_factor * most,
+        measured_bytes=held,
+        is_shown=True,
+        is_current=True,
+    )
+
+
+def _unread_signs(facts: Facts) -> Iterator[str]:
+    if count := facts.unread_count:
+        each = rough_size(facts.profiled[Part.UNREAD] / count)
+        yield (
+            f"The heap profile shows about {counted(count, 'encoded response')} of "
+            f"{each} each, whose calls have ended."
+        )
+    sockets = facts.evidence.process.sockets if facts.evidence.process else ()
+    if full := [host.client for host in sockets if host.queued_connection_count]:
+        yield f"These hosts have not received all their data: {', '.join(full[:3])}."
 
 
 def _deletes(facts: Facts) -> Activity:
@@ -178,6 +210,20 @@ RANGES = Operation(
     "in RSS for minutes.",
     remedy=_range_remedy,
     price=f"No server flag limits the size of a response. {_STAYS}",
+)
+UNREAD = Operation(
+    part=Part.UNREAD,
+    kind="unread-responses",
+    name="responses that a client does not read",
+    title="Responses that a client does not read add about {}",
+    activity=_unread,
+    signs=_unread_signs,
+    cost="gRPC keeps a response until the client reads it, cancels the call or "
+    "disconnects.",
+    remedy=lambda _: (
+        "Restart the client that keeps sending requests without reading, and give its "
+        "calls a deadline. Pagination does not help."
+    ),
 )
 DELETES = Operation(
     part=Part.DELETES,

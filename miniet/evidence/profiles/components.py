@@ -40,6 +40,8 @@ class Owner(Enum):
     TRANSPORT = auto()
     """Queues for peers, and gRPC's pooled buffers."""
     RANGES = auto()
+    RANGE_RESPONSES = auto()
+    """Their encoded form, which outlives the call until the client has read it."""
     DELETES = auto()
     RESPONSES = auto()
     """Encoded responses whose stack does not show their type."""
@@ -72,6 +74,7 @@ _COMPONENTS = {
     Owner.CONNECTIONS: GoComponent.CONNECTIONS,
     Owner.TRANSPORT: GoComponent.CONNECTIONS,
     Owner.RANGES: GoComponent.REQUESTS,
+    Owner.RANGE_RESPONSES: GoComponent.REQUESTS,
     Owner.DELETES: GoComponent.REQUESTS,
     Owner.RESPONSES: GoComponent.REQUESTS,
     Owner.REQUESTS: GoComponent.REQUESTS,
@@ -90,11 +93,8 @@ _BY_ANY_FRAME = _compiled(
     ),
     (Owner.DELETES, r"\)\.rangeKeys\n(?s:.*)\.[dD]eleteRange$"),
     (Owner.DELETES, r"\(\*DeleteRangeResponse\)\.(XXX_)?Marshal"),
-    (
-        Owner.RANGES,
-        r"\)\.rangeKeys$|\(\*(Range|Txn)Response\)\.(XXX_)?Marshal"
-        r"|\(\*EtcdServer\)\.Range|_KV_RangeStream_Handler",
-    ),
+    (Owner.RANGE_RESPONSES, r"\(\*(Range|Txn)Response\)\.(XXX_)?Marshal"),
+    (Owner.RANGES, r"\)\.rangeKeys$|\(\*EtcdServer\)\.Range|_KV_RangeStream_Handler"),
     (Owner.RESPONSES, r"\(\*Server\)\.sendResponse"),
     (Owner.DEFRAGMENTATION, r"/backend\.defragdb"),
     (

@@ -13,7 +13,7 @@ from miniet.evidence.model import (
 )
 from miniet.predict.limit import Situation, Term
 from miniet.units import MIB
-from tests.unit.doctor.members import configured, first, page, read, scraped
+from tests.unit.doctor.members import configured, first, page, profiled, read, scraped
 
 LARGE_WRITES = {"live": 520, "put_bytes": 500 * MIB}
 HISTORY = {"db": 300, "puts": 300_000, "put_bytes": 230 * MIB}
@@ -160,3 +160,21 @@ def test_limit_is_written_the_same_in_text_and_table():
     assert limit > 1000
     assert f"limit of {limit} MiB" in text
     assert f"{limit:,}" not in text
+
+
+def test_no_more_is_locked_than_is_resident():
+    """Without fsync, bbolt locks the pages that it adds only at the next startup."""
+    evidence = configured(scraped(db=500, rss=70), {"memory-mlock": "true"})
+    diagnosis = miniet.diagnose(evidence)
+    assert not diagnosis.findings
+    assert diagnosis.limits[0].terms[Term.PINNED] == 500 * MIB
+
+
+def test_entry_size_does_not_depend_on_the_phase_of_a_short_log():
+    """The profile has 110 entries of 100 KiB, and the log was just truncated to 10."""
+    evidence = scraped(live=20, puts=3000, put_bytes=300 * MIB, keys=3000)
+    evidence = configured(evidence, {CATCH_UP: "10"})
+    counts = replace(evidence.capture.counts, raft_entry_count=10)
+    evidence = replace(evidence, capture=replace(evidence.capture, counts=counts))
+    evidence = profiled(evidence, 11, "etcdserverpb.(*InternalRaftRequest).Marshal")
+    assert miniet.diagnose(evidence).limits[0].terms[Term.RAFT_LOG] < 13 * MIB
