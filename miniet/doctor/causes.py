@@ -9,15 +9,15 @@ from dataclasses import dataclass
 from miniet.doctor.case import Case
 from miniet.doctor.facts import Facts
 from miniet.doctor.parts import Method, Part
-from miniet.doctor.thresholds import FAN_OUT_MIN
+from miniet.doctor.thresholds import (
+    CAUSE_SHARE,
+    FAN_OUT_MIN,
+    STUCK_RANGES,
+    UNUSUAL_FACTOR,
+)
 from miniet.predict.calibration import READ_COPIES
 from miniet.units import counted, number, size
 
-_SHARE = 0.35
-"""The share of a rise that a cause must explain."""
-_UNUSUAL = 3
-"""Reads count only beyond this multiple of their earlier rate."""
-_STUCK_RANGES = 4
 _COUNTS = {
     Part.WATCHERS: ("Watchers", "watcher_count"),
     Part.CONNECTIONS: ("Connections", "connection_count"),
@@ -39,7 +39,7 @@ class Cause:
 def cause_of(before: Case, after: Case, rise_bytes: float) -> Cause | None:
     """Return the best-supported cause that is large enough; None if there is none."""
     old, new = before.facts, after.facts
-    least = _SHARE * rise_bytes / new.heap_factor
+    least = CAUSE_SHARE * rise_bytes / new.heap_factor
     return (
         _counted(before, after, least)
         or _backlog(old, new, least)
@@ -159,7 +159,7 @@ def _ranges(old: Facts, new: Facts, least: float) -> Cause | None:
     calls = new.calls("Range") - old.calls("Range")
     unusual = read - _usual(old, new, old.range_bytes)
     # A response is counted only when it is complete, which an OOM kill prevents.
-    is_stuck = running >= _UNUSUAL * old.open_calls("Range") + _STUCK_RANGES
+    is_stuck = running >= UNUSUAL_FACTOR * old.open_calls("Range") + STUCK_RANGES
     is_stuck &= running * new.counts.backend_in_use_bytes >= least
     if READ_COPIES * unusual < least and not is_stuck:
         return None
@@ -181,4 +181,4 @@ def _usual(old: Facts, new: Facts, total: int) -> float:
     """Return the growth of a total that its rate since startup would still explain."""
     uptime_s = old.capture.time_s - old.total("process_start_time_seconds")
     elapsed_s = new.capture.time_s - old.capture.time_s
-    return _UNUSUAL * total * elapsed_s / max(1, uptime_s)
+    return UNUSUAL_FACTOR * total * elapsed_s / max(1, uptime_s)

@@ -13,8 +13,10 @@ from miniet.doctor.finding import Confidence
 from miniet.doctor.moments import Run, explained
 from miniet.doctor.parts import Part
 from miniet.doctor.thresholds import (
+    GROWTH_S_MIN,
     HEALTHY_LOG_BYTES,
     LIMIT_SHARE,
+    PEAK_RATIO,
     RISE_BYTES_MIN,
     SUDDEN_S,
 )
@@ -22,8 +24,6 @@ from miniet.evidence.series import AFTER_OOM_KILL, OOM_KILLS
 from miniet.predict.calibration import READ_COPIES
 from miniet.units import size
 
-_GROWTH_S_MIN = 60
-"""A shorter rise is a spike, however even it is."""
 _PEAKS_MAX = 8
 _TOP_SHARE = 0.8
 """Memory below this share of a peak has receded from it."""
@@ -112,7 +112,7 @@ def episodes_of(run: Run) -> Iterator[Episode]:
         part = _part(episode)
         if growing and peak >= growing.start and part in (None, _part(growing)):
             continue
-        alike = sum(trends.PEAK_RATIO * used[other] > used[peak] for other in peaks)
+        alike = sum(PEAK_RATIO * used[other] > used[peak] for other in peaks)
         if part is Part.RAFT_LOG and alike >= TEETH_MIN:
             yield replace(episode, shape=Shape.SAWTOOTH)
         # Without a cause, a peak must stand out from garbage and from a sawtooth.
@@ -219,7 +219,7 @@ def _is_steady(episode: Episode, end: int) -> bool:
     return (
         _part(episode) is not Part.RANGES
         and episode.rise_bytes >= RISE_BYTES_MIN
-        and run.times[end] - run.times[episode.start] >= _GROWTH_S_MIN
+        and run.times[end] - run.times[episode.start] >= GROWTH_S_MIN
         and trends.is_steady(run.times[period], run.used[period])
     )
 

@@ -48,7 +48,6 @@ _OWN_PROCESSES_MAX = 4
 """A container may also have an init process, a wrapper script and a probe."""
 _OWN_PARTS = {"Watch", "Range", "RangeStream", "Txn", "DeleteRange", "Snapshot"}
 """Methods whose calls the ledger counts as watchers or as operations."""
-_WATCHING = ("Lock", "Campaign", "Observe")
 
 
 class Facts(Traffic):
@@ -499,12 +498,6 @@ class Facts(Traffic):
         return +Counter(
             {m: min(self.open_calls(m), most) for m in methods if m not in _OWN_PARTS}
         )
-
-    @property
-    def waiting_call_count(self) -> int:
-        """Lock and election calls, for each of which etcd opens a watch stream."""
-        waiting = sum(self.open_call_counts[method] for method in _WATCHING)
-        return min(waiting, max(0, self.counts.stream_count))
 
     @property
     def has_backlog(self) -> bool:

@@ -74,7 +74,7 @@ def ledger_of(evidence: Evidence | Facts) -> Ledger:
     if not is_observed and not facts.knows("key_count"):
         return Ledger(limit_bytes=facts.limit_bytes)
     heap, process = split_heap(facts), capture.process
-    entries = _with_waiting_calls(facts, _with_stacks(facts, heap.entries))
+    entries = _with_stacks(facts, heap.entries)
     peak = None
     if process is not None:
         entries = _split_resident(facts, process, entries, total(heap.entries))
@@ -131,19 +131,6 @@ def _with_stacks(facts: Facts, entries: list[Entry]) -> list[Entry]:
     each = min(stacks // sum(weights.values()), _STACK_BYTES_MAX // 2)
     return [
         replace(entry, size_bytes=entry.size_bytes + each * weights.get(entry.part, 0))
-        for entry in entries
-    ]
-
-
-def _with_waiting_calls(facts: Facts, entries: list[Entry]) -> list[Entry]:
-    """Give lock and election calls the watch streams that etcd opened for them."""
-    if not facts.waiting_call_count:
-        return entries
-    watchers = total(entry for entry in entries if entry.part is Part.WATCHERS)
-    moved = watchers * facts.waiting_call_count // facts.counts.stream_count
-    changes = {Part.WATCHERS: -moved, Part.OPEN_CALLS: moved}
-    return [
-        replace(entry, size_bytes=entry.size_bytes + changes.get(entry.part, 0))
         for entry in entries
     ]
 

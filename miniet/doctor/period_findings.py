@@ -19,11 +19,14 @@ from miniet.doctor.operations import OPERATIONS
 from miniet.doctor.parts import Part
 from miniet.doctor.period import Period
 from miniet.doctor.raft_findings import raft_log
-from miniet.doctor.thresholds import HEALTHY_LOG_BYTES, RISE_BYTES_MIN, SOON_S
+from miniet.doctor.thresholds import (
+    EXTRAPOLATION_MAX,
+    HEALTHY_LOG_BYTES,
+    RISE_BYTES_MIN,
+    SOON_S,
+)
 from miniet.units import counted, duration, size, utc
 
-_EXTRAPOLATION_MAX = 20
-"""A forecast is urgent only within this multiple of the observed period."""
 _CAUSES: dict[Part, tuple[str, str, Callable[[Case], Finding | None]]] = {
     Part.RAFT_LOG: ("raft-log", "writes in the raft log", raft_log),
     Part.WATCHERS: ("watchers", "open watches", clients.watchers),
@@ -251,7 +254,7 @@ def _quota(period: Period) -> Iterator[Finding]:
 
 def _is_soon(period: Period, reached_s: float) -> bool:
     left_s = reached_s - period.runs[-1].times[-1]
-    return left_s <= min(SOON_S, _EXTRAPOLATION_MAX * period.duration_s)
+    return left_s <= min(SOON_S, EXTRAPOLATION_MAX * period.duration_s)
 
 
 def _reaches(period: Period, subject: str, limit: str, reached_s: float) -> str:

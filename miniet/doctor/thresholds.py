@@ -56,10 +56,22 @@ PAST_SPIKE_BYTES_MIN = 256 * MIB
 """A spike that Go has returned to the OS matters only if it could reach a limit."""
 RISE_BYTES_MIN = 64 * MIB
 """The garbage of a healthy member moves its RSS by less between two samples."""
+PEAK_RATIO = 1.5
+"""Go's collections move the RSS of a member under steady load by a smaller factor."""
+GROWTH_RATIO = 1.2
+"""Growth must also persist, so a smaller factor is enough to tell it from noise."""
+GROWTH_S_MIN = 60
+"""A shorter rise is a spike, however even it is."""
 SUDDEN_S = 900
 """A rise within this time is a spike: it outruns an alert and its operator."""
 SOON_S = 7 * 86400
 """A forecast within a week cannot wait for the next maintenance window."""
+EXTRAPOLATION_MAX = 20
+"""A trend says little beyond this multiple of the period that shows it."""
+CAUSE_SHARE = 0.35
+"""The share of a rise that its cause must explain; garbage makes up half of it."""
+UNUSUAL_FACTOR = 3
+"""Ordinary traffic stays below this multiple of its mean since startup."""
 RECENT_S = 600
 """Go collects every two minutes, so an operation that runs this often is likely
 enough to have been in the heap at the last collection."""
@@ -72,6 +84,8 @@ LARGE_MEAN_BYTES = 64 * KIB
 """Most calls return one key, so a mean this high implies some large responses."""
 LARGE_SORT_S = 0.5
 """A sort returns little, so only its duration shows that it loaded much."""
+STUCK_RANGES = 4
+"""Small reads take a millisecond, so a scrape seldom meets this many in progress."""
 BACKLOG_EVENTS = 100
 """A stream's channel holds 128 responses; a client that is only busy leaves a few."""
 QUEUED_RESPONSES = 500

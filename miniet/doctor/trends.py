@@ -6,10 +6,8 @@ from dataclasses import dataclass
 from itertools import groupby, pairwise
 from statistics import linear_regression
 
-from miniet.doctor.thresholds import RISE_BYTES_MIN
+from miniet.doctor.thresholds import GROWTH_RATIO, PEAK_RATIO, RISE_BYTES_MIN
 
-PEAK_RATIO = 1.5
-_GROWTH_RATIO = 1.2
 _WINDOWS = 6
 _LEAD_UP = 30
 """Samples before a peak in which its rise is looked for first."""
@@ -61,7 +59,7 @@ def growth_of(times: Sequence[float], sizes: Sequence[float]) -> Growth | None:
         if (
             len(lows) >= _WINDOWS - 1
             and all(b - a > least for a, b in pairwise(floor))
-            and is_rise(max(usual, floor[0]), floor[-1], _GROWTH_RATIO)
+            and is_rise(max(usual, floor[0]), floor[-1], GROWTH_RATIO)
         ):
             fitted = linear_regression([times[n] for n in lows[1:]], floor[1:])
             window_s = (times[-1] - times[edges[0]]) / _WINDOWS

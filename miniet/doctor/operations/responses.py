@@ -5,7 +5,12 @@ from collections.abc import Iterator, Sequence
 from miniet.doctor.facts import Facts
 from miniet.doctor.operations.model import Activity, Operation
 from miniet.doctor.parts import Part
-from miniet.doctor.thresholds import FAN_OUT_MIN, LARGE_MEAN_BYTES, LARGE_RESPONSE_BYTES
+from miniet.doctor.thresholds import (
+    FAN_OUT_MIN,
+    LARGE_MEAN_BYTES,
+    LARGE_RESPONSE_BYTES,
+    STUCK_RANGES,
+)
 from miniet.evidence.model import RequestGroup
 from miniet.predict.calibration import READ_COPIES
 from miniet.units import MIB, counted, number, rough_size, size
@@ -16,17 +21,21 @@ _STAYS = "This finding stays until etcd restarts."
 def _ranges(facts: Facts) -> Activity:
     largest = facts.concurrent_range_bytes
     sorts = sum(group.count for group in facts.logged_ranges if group.is_sorted)
+    running = facts.open_calls("Range")
+    # However little it returns, a sort or a filter loads its whole range.
+    loading = max(sorts, running if running >= STUCK_RANGES else 0)
+    loaded = loading * facts.counts.backend_in_use_bytes
     peak = max(
         READ_COPIES * max(facts.range_bytes_max, largest),
         facts.allocated[Part.RANGES],
-        sorts * facts.counts.backend_in_use_bytes,
+        loaded,
     )
     if not facts.has_large_reads:
         # A range that returns only keys still decodes all values.
-        held = max(0, facts.range_bytes - facts.replayed_bytes)
+        held = max(loaded, facts.range_bytes - facts.replayed_bytes)
         return Activity(held_bytes_max=held, peak_bytes_max=peak / 2)
     return Activity(
-        held_bytes_max=READ_COPIES * facts.range_bytes_max,
+        held_bytes_max=max(loaded, READ_COPIES * facts.range_bytes_max),
         peak_bytes_max=peak,
         measured_bytes=round(READ_COPIES * largest),
         is_shown=True,
@@ -46,6 +55,8 @@ def _range_signs(facts: Facts) -> Iterator[str]:
             f"{counted(facts.read_count, f'{method} call')} returned about "
             f"{rough_size(facts.range_bytes)} since startup."
         )
+    if (running := facts.open_calls("Range")) >= STUCK_RANGES:
+        yield f"{counted(running, 'Range call')} are in progress."
     if facts.calls("DeleteRange") and largest < LARGE_RESPONSE_BYTES:
         yield "Deletes with prev_kv may have returned a part of that."
     if facts.evidence.log is None and not facts.is_miniet:
@@ -58,8 +69,9 @@ def _range_remedy(facts: Facts) -> str:
     for group in facts.logged_ranges[:1]:
         if group.is_sorted:
             return (
-                "Make the client sort or filter a smaller range, or read pages in key "
-                f"order (limit={limit}) and sort them itself."
+                "Make the client omit sort_order if it needs ascending keys, which is "
+                "the default order. Otherwise it must sort or filter a smaller range, "
+                f"or read pages in key order (limit={limit}) and sort them itself."
             )
         if group.has_limit:
             change = f"read smaller pages (limit={limit}), fewer at a time,"
@@ -75,7 +87,7 @@ def _range_remedy(facts: Facts) -> str:
         return advice
     return (
         f"{advice} No source shows the size of single responses: if they are small "
-        "already, look for a client that has stopped reading them."
+        "already, look for a client that sorts or filters, or has stopped reading."
     )
 
 

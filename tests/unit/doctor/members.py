@@ -43,7 +43,7 @@ METRICS = {
     "ranges": ('grpc_server_started_total{grpc_method="Range"}', 100),
     "logins": ('grpc_server_started_total{grpc_method="Authenticate"}', 0),
     "watch_calls": ('grpc_server_started_total{grpc_method="Watch"}', 0),
-    "handled": ('grpc_server_handled_total{grpc_code="OK"}', 100),
+    "handled": ('grpc_server_handled_total{grpc_method="Range"}', 100),
     "backups": ('grpc_server_started_total{grpc_method="Snapshot"}', 0),
     "txns": ('grpc_server_started_total{grpc_method="Txn"}', 0),
     "deletes": ('grpc_server_started_total{grpc_method="DeleteRange"}', 0),
@@ -58,6 +58,7 @@ METRICS = {
 
 def scraped(version="3.6.14", *, live=8, freed=0, released=0, db=2, rss=None, **values):
     """Return the evidence of one scrape. The named sizes are in MiB."""
+    values.setdefault("handled", values.get("ranges", 100))
     series = {name: values.pop(key, usual) for key, (name, usual) in METRICS.items()}
     puts = series["etcd_mvcc_put_total"]
     revision = values.pop("revision", puts + 1)

@@ -15,7 +15,6 @@ def calling(method, started, handled=0, **values):
     series = {
         f'grpc_server_started_total{{grpc_method="{method}"}}': started,
         f'grpc_server_handled_total{{grpc_method="{method}"}}': handled,
-        'grpc_server_handled_total{grpc_method="Range"}': 100,
     }
     values = {"live": 60, "stacks": 80 * MIB, "goroutines": 10_200} | values
     return scraped(series=series, **values)
@@ -36,7 +35,7 @@ def test_profile_does_not_count_open_calls_as_connections_too():
 
 
 def test_watches_of_waiting_lock_calls_are_not_blamed_on_a_watch_leak():
-    evidence = calling("Lock", 3_000, streams=3_000, watchers=3_000, live=45)
+    evidence = calling("Lock", 3_000, streams=1, watchers=3_000, live=30)
     assert causes(evidence) == [("open-calls", "certain")]
     assert "Find the holder" in page(evidence)
 

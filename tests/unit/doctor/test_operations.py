@@ -156,3 +156,25 @@ def test_fan_out_to_watchers_that_keep_up_is_no_backlog(source):
     if source == "profile":
         evidence = replace(evidence, heap=HeapProfile(stacks=[stack]))
     assert [kind for kind, _ in causes(evidence)] == ["watch-fan-out"]
+
+
+SORTING = {"live": 280, "db": 60, "keys": 15_000, "puts": 15_000, "uptime_s": 900}
+
+
+def test_sorted_pages_hold_their_whole_range():
+    group = replace(
+        request("Range", 900),
+        count=40,
+        response_bytes=MIB,
+        response_bytes_max=40_000,
+        duration_s_max=0.8,
+        is_sorted=True,
+    )
+    evidence = logged(scraped(**SORTING), requests=[group])
+    assert causes(evidence) == [("large-ranges", "likely")]
+    assert "omit sort_order" in first(evidence).steps[0].text
+
+
+@pytest.mark.parametrize(("ended", "kind"), [(90, "large-ranges"), (99, "unexplained")])
+def test_ranges_in_progress_may_hold_more_than_they_return(ended, kind):
+    assert first(scraped(**SORTING, handled=ended)).kind == kind
