@@ -48,6 +48,12 @@ def slow_watchers(case: Case) -> Finding | None:
         f"{number(counts.slow_watcher_count)} of "
         f"{counted(counts.watcher_count, 'watcher')} as slow."
     )
+    culprits = "Restart or fix the clients that do not read their watch events."
+    if case.knows("pending_event_count") and not case.facts.has_backlog:
+        culprits = (
+            "Fix the clients that watch from an old revision, or stop reading such a "
+            "watch. Compacting more often limits how far back they can start."
+        )
     return usage.finding(
         "slow-watchers",
         f"A backlog of watch events takes {usage.amount}",
@@ -62,9 +68,8 @@ def slow_watchers(case: Case) -> Finding | None:
         steps=[
             *_list_clients(case),
             by_hand(
-                "Restart or fix the clients that do not read their watch events. A "
-                "client that is far behind should read the keys again, then watch "
-                "from the revision of that read."
+                f"{culprits} A client that is far behind should read the keys again, "
+                "then watch from the revision of that read."
             ),
         ],
     )

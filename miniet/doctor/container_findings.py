@@ -1,6 +1,7 @@
 """Rules about the container: its limit, past kills, and memory outside the process."""
 
 from collections.abc import Iterator
+from math import ceil
 
 from miniet.doctor.case import Case
 from miniet.doctor.container import Charge
@@ -9,7 +10,8 @@ from miniet.doctor.operations import BACKUP
 from miniet.doctor.parts import Part
 from miniet.doctor.thresholds import CACHE_BYTES_MIN, CACHE_RATIO, LIMIT_SHARE
 from miniet.doctor.usage import is_large
-from miniet.units import counted, size
+from miniet.predict.limit import CACHE_BYTES, STEP_BYTES
+from miniet.units import MIB, counted, size
 
 
 def unreclaimable_bytes(case: Case) -> int:
@@ -27,6 +29,8 @@ def near_limit(case: Case) -> Finding | None:
     # The kernel reclaims mapped pages before it kills.
     peak = max(0, (ledger.peak_bytes or 0) - case.facts.counts.backend_size_bytes)
     used = max(peak, unreclaimable_bytes(case))
+    if limit and not case.is_running and used >= limit:
+        return _cannot_start(case, limit, used)
     if case.facts.was_oom_killed:
         title = "was OOM-killed"
     elif limit and used >= LIMIT_SHARE * limit:
@@ -47,6 +51,26 @@ def near_limit(case: Case) -> Finding | None:
         evidence=[*evidence, *_past_kills(case)],
         steps=[by_hand("Raise the memory limit until the cause is fixed.")],
         price="",
+    )
+
+
+def _cannot_start(case: Case, limit: int, used: int) -> Finding:
+    """Describe files that need more memory than the limit before etcd serves."""
+    facts = case.facts
+    needed = facts.heap_factor * used + facts.release.program_bytes + CACHE_BYTES
+    advised = ceil(needed / STEP_BYTES) * STEP_BYTES // MIB
+    return Finding(
+        kind="memory-limit",
+        severity=Severity.SOON if case.files.is_in_use else Severity.STOPPED,
+        title=f"The member cannot start under its memory limit of {size(limit)}",
+        evidence=[
+            "Before it serves, etcd loads the key index and the whole WAL since its "
+            f"last raft snapshot. That takes at least {size(used)}.",
+            *_past_kills(case),
+        ],
+        steps=[by_hand(f"First raise the memory limit to at least {advised} MiB.")],
+        price="Other settings take effect only after a successful startup. Do not "
+        "delete WAL files: they hold acknowledged writes.",
     )
 
 

@@ -16,7 +16,12 @@ from miniet.doctor.finding import Confidence, Finding, by_hand
 from miniet.doctor.operations import OPERATIONS
 from miniet.doctor.parts import Part
 from miniet.doctor.peak import heap_peak_bytes
-from miniet.doctor.raft_findings import advised_flags, burst_bytes, entry_bytes
+from miniet.doctor.raft_findings import (
+    advised_flags,
+    burst_bytes,
+    entry_bytes,
+    mean_entry_bytes,
+)
 from miniet.doctor.setting_forms import can_configure
 from miniet.doctor.thresholds import WORTH_SHARE
 from miniet.evidence.traffic import ALLOCATION_FACTOR
@@ -106,7 +111,7 @@ class Sizing:
     def observed_workload(self) -> MemoryLimit:
         """Return the limit for a running member's load so far."""
         facts, ledger = self.case.facts, self.case.ledger
-        mean = ledger.size(Part.RAFT_LOG) // facts.collected_log_count
+        mean = mean_entry_bytes(self.case, ledger.size(Part.RAFT_LOG))
         observed = replace(self._measurements(), entry_bytes=mean, fills_log=False)
         return self._limit(self._capture(facts.log_length), observed, 0)
 

@@ -41,7 +41,8 @@ def no_evidence(case: Case) -> Finding | None:
             run(scrape),
             by_hand(
                 "Add metrics.txt to this command. If the client port does not serve "
-                "/metrics, use the port of --listen-metrics-urls (often 2381)."
+                "/metrics, use the port of --listen-metrics-urls (often 2381). If the "
+                "member does not start, add its data directory instead."
             ),
         ],
         price="",

@@ -11,6 +11,7 @@ from miniet.doctor.setting_forms import can_configure, no_setting
 from miniet.doctor.thresholds import HOT_SHARE, LOG_BYTES_MIN
 from miniet.doctor.usage import usage_of
 from miniet.evidence.traffic import ALLOCATION_FACTOR
+from miniet.predict.limit import LEARNT_BYTES, LEARNT_ENTRIES
 from miniet.predict.raft_log import (
     CATCH_UP,
     TARGET_BYTES,
@@ -68,9 +69,26 @@ def entry_bytes(case: Case) -> int:
     facts, ledger = case.facts, case.ledger
     held = ledger.size(Part.RAFT_LOG)
     held += sum(s.size_bytes for s in ledger.suspects if s.part is Part.RAFT_LOG)
-    mean = held // facts.collected_log_count
+    mean = mean_entry_bytes(case, held)
     most = round(ALLOCATION_FACTOR * facts.request_bytes_max)
     return max(1, min(mean, most), facts.recent_entry_bytes)
+
+
+def mean_entry_bytes(case: Case, held_bytes: int) -> int:
+    """Return the mean size of the entries in a raft log that takes `held_bytes`.
+
+    Only the WAL shows how many entries a startup has read. A small log divided by a
+    guess of that number would be mostly error, so writes and stored values bound it.
+    """
+    facts = case.facts
+    mean = held_bytes // facts.collected_log_count
+    is_replayed = facts.is_restarted and facts.applied_count < facts.full_log_count
+    if is_replayed and not facts.is_log_read and held_bytes < LEARNT_BYTES:
+        usual = facts.mean_record_bytes
+        if facts.applied_count >= LEARNT_ENTRIES:
+            usual = max(usual, facts.mean_entry_bytes)
+        return min(mean, facts.log_heap_bytes(usual, 1))
+    return mean
 
 
 def burst_bytes(case: Case, count: int) -> int:

@@ -36,6 +36,10 @@ _FULL_LOG_OF_MEAN = (
     "The worst case assumes a full raft log of entries of the present mean size, and "
     "is too low if large writes continue."
 )
+_NO_GROWTH = (
+    "This is a minimum for the present data and clients. If you set a limit, add room "
+    "for their growth to it and to any GOMEMLIMIT."
+)
 _VERDICTS = {
     Confidence.CERTAIN: "{}.",
     Confidence.LIKELY: "{} (likely).",
@@ -186,6 +190,7 @@ def limit_blocks(capture: Capture, diagnosis: Diagnosis) -> list[Block]:
         * (10 * added > limit.limit_bytes),
         largest_term(limit, fixed_by=_number_of_raft_finding(diagnosis)),
         _reduced_limit(diagnosis),
+        _NO_GROWTH * (not diagnosis.findings and not diagnosis.ledger.limit_bytes),
     ]
     return [
         Heading("Memory limit"),

@@ -37,6 +37,8 @@ _SMALLER_TERM = {
 }
 _REDUCIBLE_SHARE = 0.2
 """The fixed terms dominate a small limit, and no change is worth naming."""
+_PEAK_SHARE = 0.15
+"""A situation that adds less to the normal load is not what decides the limit."""
 _NO_WRITE_RATE = (
     "The limit does not cover a snapshot send to a follower, because the write rate "
     "is unknown. Add 35 seconds of writes to it."
@@ -175,7 +177,9 @@ def limit_verdict(
     limit: MemoryLimit, *, listing_clients: int, observed: MemoryLimit | None = None
 ) -> str:
     """Say which limit the member needs, and which situation decides it."""
-    what = _name(limit.largest.situation, listing_clients)
+    peak = f" Usage peaks {_name(limit.largest.situation, listing_clients)}."
+    if limit.terms.get(Term.OPERATION, 0) < _PEAK_SHARE * limit.largest.live_bytes:
+        peak = ""
     least = "at least " if limit.unknown or limit.lacks_write_rate else ""
     subject = "The member"
     if observed and observed.limit_bytes < limit.limit_bytes:
@@ -188,8 +192,7 @@ def limit_verdict(
         )
     return (
         f"{subject} needs a container memory limit of "
-        f"{least}{limit_text(limit.limit_bytes, limit.go_limit_bytes)}. Usage peaks "
-        f"{what}."
+        f"{least}{limit_text(limit.limit_bytes, limit.go_limit_bytes)}.{peak}"
     )
 
 

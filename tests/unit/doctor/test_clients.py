@@ -66,3 +66,11 @@ def test_pprof_top_cannot_tell_unread_responses_from_large_ones():
     [step] = first(read(table)).steps
     assert "paginate" in step.text
     assert "stopped reading" in step.text
+
+
+@pytest.mark.parametrize(
+    ("pending", "words"), [(0, "from an old revision"), (5_000, "do not read")]
+)
+def test_replay_of_history_is_told_from_a_client_that_does_not_read(pending, words):
+    evidence = profiled(scraped(live=200, pending=pending), 190, "mvcc.kvsToEvents")
+    assert words in first(evidence).steps[-1].text

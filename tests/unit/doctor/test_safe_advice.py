@@ -8,12 +8,16 @@ import miniet
 from miniet.doctor.facts import Facts
 from miniet.evidence.model import (
     Configuration,
+    Evidence,
     History,
     ProcessFacts,
 )
+from miniet.memory.capture import Source
+from miniet.memory.files import Files
 from miniet.predict.limit import Situation, Term
 from miniet.units import MIB
 from tests.unit.doctor.members import configured, first, page, profiled, read, scraped
+from tests.unit.report.ill_members import IDLE, capture
 
 LARGE_WRITES = {"live": 520, "put_bytes": 500 * MIB}
 HISTORY = {"db": 300, "puts": 300_000, "put_bytes": 230 * MIB}
@@ -178,3 +182,33 @@ def test_entry_size_does_not_depend_on_the_phase_of_a_short_log():
     evidence = replace(evidence, capture=replace(evidence.capture, counts=counts))
     evidence = profiled(evidence, 11, "etcdserverpb.(*InternalRaftRequest).Marshal")
     assert miniet.diagnose(evidence).limits[0].terms[Term.RAFT_LOG] < 13 * MIB
+
+
+def test_limit_is_not_extrapolated_from_a_guessed_handful_of_entries():
+    """A startup has read 1 MiB of entries, and the guess is that there is one."""
+    restarted = {"puts": 0, "put_bytes": 0, "wal": 0, "revision": 40_001}
+    evidence = scraped(**restarted, entries=40_005, db=150, keys=40_000, live=20)
+    assert evidence.capture.counts.raft_entry_count < 10
+    evidence = profiled(evidence, 1, "etcdserverpb.(*InternalRaftRequest).Marshal")
+    assert miniet.diagnose(evidence).limits[0].terms[Term.RAFT_LOG] < 32 * MIB
+
+
+def test_healthy_member_without_a_limit_is_told_that_the_figure_is_a_minimum():
+    assert "add room for their growth" in page(scraped())
+
+
+def test_small_extra_at_startup_is_not_called_the_peak():
+    assert "Usage peaks" not in page(scraped(live=500, watchers=900_000))
+    assert "Usage peaks" in page(scraped(db=800))
+
+
+@pytest.mark.parametrize(("limit_mib", "can_start"), [(512, False), (2000, True)])
+def test_wal_that_exceeds_the_limit_needs_a_higher_limit_first(limit_mib, can_start):
+    counts = replace(IDLE, raft_entry_count=6000, raft_payload_bytes=600 * MIB)
+    files = Files(path="db", store="bbolt", disk_bytes=MIB, data_dir="/etcd")
+    stored = capture(counts, product="etcd 3.5", source=Source.DIRECTORY, files=files)
+    limited = Configuration(memory_limit_bytes=limit_mib * MIB)
+    finding = first(Evidence(capture=stored, configuration=limited))
+    assert ("cannot start" not in finding.title) == can_start
+    if not can_start:
+        assert finding.steps[0].text.endswith("at least 1392 MiB.")
