@@ -4,7 +4,7 @@ A txn needs the permissions of both branches, whichever will run.
 
 Older releases check less of a txn. A committed entry must have the same outcome on all
 members, so `check` follows the release. For those releases the server runs the full
-`check_operation` before it proposes such a txn, so its own clients gain nothing.
+`check_operation` before it proposes a txn, so its own clients gain nothing.
 
 Source: etcd v3.6.14 server/etcdserver/apply/apply_auth.go.
 """
@@ -28,16 +28,6 @@ from miniet.releases import NEWEST_RELEASE, Release, release_of
 # A constant, because making the union anew takes longer than the check of a put.
 _KEYED: Final = (PutRequest, DeleteRangeRequest)
 _STRICT: Final = release_of(NEWEST_RELEASE)
-
-
-def depends_on_release(txn: TxnRequest) -> bool:
-    """Return whether a txn has an operation that older releases check less."""
-    for op in txn.success + txn.failure:
-        if isinstance(op, TxnRequest):
-            return True
-        if isinstance(op, PutRequest) and (op.lease or op.prev_kv):
-            return True
-    return False
 
 
 class Authorization:

@@ -6,7 +6,6 @@ from functools import partial
 from typing import Any, Final
 
 from miniet.engine import quota, txn, validation
-from miniet.engine.authorization import depends_on_release
 from miniet.engine.request_codec import (
     delete_range_request,
     range_query,
@@ -147,16 +146,17 @@ class KvService(Service):
             execute = partial(txn.execute_steps, record, store, lessor, self._release)
             result = await self._read(call, record, execute)
         else:
-            if self._auth.is_enabled and depends_on_release(record):
+            if self._auth.is_enabled:
                 await self._authorize_early(call, record)
             identity = self._callers.identity(call)
             result = await self._driver.propose(RequestKind.TXN, body, record, identity)
         return await self._encode_large(result) if is_large(result) else result
 
     async def _authorize_early(self, call: Call, record: TxnRequest) -> None:
-        """Keep a txn out of the log if some releases would deny it and others not.
+        """Keep a txn out of the log if some members would deny it and others not.
 
-        Older releases check too little at apply; see `engine.authorization`.
+        Older releases check too little at apply; see `engine.authorization`. Up to 3.6,
+        an etcd also skips the ranges of a txn that another member proposed.
         """
         check = self._engine.authorization.check_operation
         if self._release.authorizes_txn_put_options:

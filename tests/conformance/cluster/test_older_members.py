@@ -45,8 +45,11 @@ def test_join_and_newer_requests(tmp_path):
         assert_all_serve(cluster)
 
 
-def test_a_denied_txn_is_not_applied_by_a_more_lenient_member(tmp_path):
-    cluster = Cluster(tmp_path, [OLD, DEFAULT], election_ms=1000)
+@pytest.mark.parametrize("kind", [OLD, Kind(ETCD, "3.6")], ids=["3.4", "3.6"])
+def test_a_denied_txn_is_not_applied_by_a_more_lenient_member(tmp_path, kind):
+    if not kind.is_here:
+        pytest.skip("that etcd is not installed")
+    cluster = Cluster(tmp_path, [kind, DEFAULT], election_ms=1000)
     old, new = cluster.nodes
     with cluster, ApiClient(old.endpoint) as etcd, ApiClient(new.endpoint) as client:
         etcd.call("RoleAdd", name="writer")
@@ -60,8 +63,14 @@ def test_a_denied_txn_is_not_applied_by_a_more_lenient_member(tmp_path):
         client.log_in("writer", "pw")
         put = rpc_pb2.RequestOp(request_put={"key": b"k", "prev_kv": True})
         assert client.refusal("Txn", success=[put]).code == "PERMISSION_DENIED"
+        # etcd would drop the range before it checks the permissions.
+        branches = {
+            "success": [{"request_put": {"key": b"k"}}],
+            "failure": [{"request_range": {"key": b"k"}}],
+        }
+        assert client.refusal("Txn", **branches).code == "PERMISSION_DENIED"
         assert not etcd.everything().kvs
-        assert "start with --emulate=3.4." in new.server.log
+        assert ("start with --emulate=3.4." in new.server.log) == (kind is OLD)
 
 
 @pytest.mark.parametrize("release", ["3.5", "3.7"])

@@ -1,7 +1,6 @@
 """Requests of users, from the log entry to the refusal."""
 
 from base64 import b64encode
-from contextlib import suppress
 from typing import Any
 
 import pytest
@@ -14,12 +13,10 @@ from miniet.auth.errors import (
     PermissionDeniedError,
 )
 from miniet.engine.auth_calls import AuthKind, AuthRequest
-from miniet.engine.authorization import Authorization, depends_on_release
-from miniet.engine.request_codec import decode, encode, txn_request
+from miniet.engine.request_codec import decode, encode
 from miniet.engine.requests import AnyKind, RequestKind
 from miniet.engine.results import AuthResult, LeaseRevokeResult, PutResult
 from miniet.pb import auth_pb2, raft_internal_pb2, rpc_pb2
-from miniet.releases import release_of
 from tests.support.engine_rig import EngineRig
 from tests.support.stores import ETCD_3_6
 
@@ -177,18 +174,6 @@ def test_a_user_may_do_nothing_else(rig: EngineRig, name: str) -> None:
 @pytest.mark.parametrize("name", DENIED)
 def test_a_request_without_a_user_is_refused(rig: EngineRig, name: str) -> None:
     assert isinstance(as_user(rig, None, *DENIED[name]), NoUserError)
-
-
-@pytest.mark.parametrize("line", ["3.4", "3.5"])
-def test_txn_that_an_older_release_lets_pass_depends_on_the_release(rig, line):
-    engine = rig.engine
-    older = Authorization(engine.auth, engine.access, engine.lessor, release_of(line))
-    denied = [message for kind, message in DENIED.values() if kind == RequestKind.TXN]
-    for request in map(txn_request, [*denied, txn(put_op(b"a", lease=7))]):
-        with suppress(PermissionDeniedError):
-            older.check(Identity("ann", engine.auth.revision), request)
-            assert depends_on_release(request)
-    assert not depends_on_release(txn_request(ALLOWED["txn"][1]))
 
 
 def test_a_change_of_roles_overtakes_a_write_that_is_on_its_way(rig: EngineRig) -> None:
