@@ -174,9 +174,8 @@ def _read_file(
     # Only a server with a file needs the module, and PyYAML.
     from miniet.server.settings.config_file import read_file
 
-    kinds = {name: kind for name, kind in KINDS.items() if name not in _OWN_FLAGS}
     has_flag = partial(by_release.has_flag, release)
-    pairs, warnings = read_file(path, kinds, has_flag)
+    pairs, warnings = read_file(path, KINDS, has_flag, _OWN_FLAGS)
     if any(name not in _OWN_FLAGS and name != CONFIG_FILE for name, _ in arguments):
         warnings.append(f"using {path}; etcd flags on the command line are ignored")
     warnings += by_release.check_names([name for name, _ in pairs], release)

@@ -8,7 +8,7 @@ Source: etcd v3.6.14, tried.
 """
 
 import re
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from typing import Any
 
 import yaml
@@ -69,13 +69,17 @@ _LISTS = frozenset(
 
 
 def read_file(
-    path: str, kinds: Mapping[str, Kind], has_flag: Callable[[str], bool]
+    path: str,
+    kinds: Mapping[str, Kind],
+    has_flag: Callable[[str], bool],
+    own_flags: Collection[str] = (),
 ) -> tuple[list[tuple[str, str]], list[str]]:
     """Read a file.
 
     Args:
         kinds: the type of every flag, by name.
         has_flag: says whether the emulated release has a flag.
+        own_flags: the flags that etcd lacks, and its file therefore too.
     Returns:
         Pairs (flag name, value as on a command line), and a warning for each key that
         is ignored.
@@ -84,7 +88,12 @@ def read_file(
     """
     pairs, warnings = [], []
     for key, name, value in _entries(_load(path)):
-        if name not in kinds or not has_flag(name):
+        if name in own_flags:
+            warnings.append(
+                f"{path}: {key} is ignored, because etcd has no such setting; pass "
+                f"--{name} on the command line, beside --config-file"
+            )
+        elif name not in kinds or not has_flag(name):
             warnings.append(f"{path}: unknown key {key} is ignored")
         elif value is not None and value != "":
             try:

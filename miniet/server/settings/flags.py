@@ -503,7 +503,7 @@ class Settings:
         "max-raft-log-bytes",
         UINT,
         "0",
-        "Maximum size of the raft log in memory, also after a restart; 0 is unlimited.",
+        "Most bytes of raft log in memory, also after a restart; 0 is unlimited.",
     )
     emulate: str = _own(
         "emulate",

@@ -72,6 +72,12 @@ def test_file_replaces_flags_except_those_of_miniet(tmp_path: Path) -> None:
     assert warnings == [f"using {path}; etcd flags on the command line are ignored"]
 
 
+def test_flag_of_miniet_in_the_file_is_sent_to_the_command_line(tmp_path):
+    config, [warning] = read(tmp_path, "max-raft-log-bytes: 67108864")
+    assert config == Config()
+    assert "pass --max-raft-log-bytes on the command line" in warning
+
+
 def test_variable_names_the_file(tmp_path: Path) -> None:
     path = tmp_path / "etcd.yaml"
     path.write_text("name: y")
