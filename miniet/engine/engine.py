@@ -674,6 +674,11 @@ class Engine:
         """The entries that are not yet in the WAL; do not change the list."""
         return self._raft.unstable_entries
 
+    @property
+    def is_log_held(self) -> bool:
+        """Whether a snapshot send keeps the raft log from being truncated."""
+        return self._snapshots.is_held()
+
     def revision_of(self, index: int) -> int | None:
         """Return the revision that an applied entry created; None: none, or unknown."""
         return self._entry_revisions.revision_of(

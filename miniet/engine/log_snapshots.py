@@ -86,7 +86,7 @@ class LogSnapshots:
 
     def begin_sending(self, member_id: int, index: int) -> None:
         """Note that the snapshot at `index` is on its way to another member."""
-        if not self._is_needed():
+        if not self.is_held():
             self._sent_indexes.clear()
         self._sending_count += 1
         self._sent_indexes[member_id] = index
@@ -99,7 +99,7 @@ class LogSnapshots:
         else:
             self._sent_indexes.pop(member_id, None)
 
-    def _is_needed(self) -> bool:
+    def is_held(self) -> bool:
         """Return whether a member may need the entries after a snapshot that it got."""
         return bool(self._sending_count) or (
             self._needed_until_s > 0
@@ -111,7 +111,7 @@ class LogSnapshots:
 
         Do nothing while a member gets a snapshot, or it would need the next at once.
         """
-        if self._is_needed():
+        if self.is_held():
             return
         keep_from = max(snapshot.index - self._config.catchup_entries, 1)
         if keep_from >= self._storage.first_index():
@@ -127,7 +127,7 @@ class LogSnapshots:
         if not bytes_max:
             return
         index = min(storage.index_to_fit(bytes_max), storage.snapshot().index)
-        if index >= storage.first_index() and self._is_needed():
+        if index >= storage.first_index() and self.is_held():
             for member_id, sent_index in self._sent_indexes.items():
                 index = min(index, max(sent_index, self._peers.match_index(member_id)))
         if index >= storage.first_index():

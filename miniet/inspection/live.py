@@ -1,5 +1,6 @@
 """`LiveScan`: inspects a running member without changing it."""
 
+from collections.abc import Iterator
 from dataclasses import replace
 from functools import partial
 
@@ -15,6 +16,7 @@ from miniet.inspection.selection import Selection
 from miniet.memory.capture import Capture
 from miniet.raft import Entry
 from miniet.raft.sizes import NO_LIMIT
+from miniet.releases import SNAPSHOT_HOLD_S
 from miniet.schema import KEY_BUCKET
 from miniet.steps import Steps
 
@@ -73,7 +75,6 @@ class LiveScan:
             backend_in_use_bytes=backend.size_in_use_bytes,
         )
         records, keys = self._store.records_and_keys()
-        is_compacting = engine.store.compaction_pending
         found = Findings(
             scan=self._log,
             held=self._held,
@@ -98,6 +99,15 @@ class LiveScan:
             leases=self._store.leases(),
             selected_lease_count=self._store.lease_count,
             watchers=self._watchers.describe,
-            notes=("A compaction is still running.",) if is_compacting else (),
+            notes=tuple(self._notes()),
         )
         return assemble(replace(capture, counts=counts), self._selection, found)
+
+    def _notes(self) -> Iterator[str]:
+        if self._engine.store.compaction_pending:
+            yield "A compaction is still running."
+        if self._engine.is_log_held:
+            yield (
+                "The raft log's truncation is delayed for a follower: during a "
+                f"snapshot send, and for up to {SNAPSHOT_HOLD_S:.0f} s afterwards."
+            )
