@@ -1,24 +1,29 @@
 """Plant memory problems in real etcds and score `miniet doctor` on them.
 
 Results are cached by seed, so an interrupted run resumes and rescoring is quick. The
-exit status is 1 if a target is missed or a seed could not be run. Linux only.
+exit status is 1 if a target is missed or a seed could not be run. Generating needs
+Linux and root.
 """
 
 import argparse
 import json
 import resource
+import shutil
 import sys
 from collections.abc import Callable, Sequence
 from concurrent.futures import ProcessPoolExecutor, as_completed
+from functools import partial
 from multiprocessing import get_context
 from pathlib import Path
 
 import miniet
 from miniet.evidence import EvidenceError
+from tests.support.cgroup import can_create_cgroups
 
-from .advice import ADVICE_FILE, follow_advice
+from .advice import ADVICE_FILE, can_follow, follow_advice
+from .apiserver import find_apiserver
 from .generate import RUN_ERRORS, TRUTH_FILE, generate
-from .plan import MIB, plan_incident
+from .plan import MIB, RELEASES, plan_incident
 from .score import (
     KINDS,
     PROMISE_FACTOR,
@@ -31,10 +36,11 @@ from .score import (
     rates,
     table,
 )
+from .servers import ServerError, find_etcd
 from .truth import Truth
 from .views import VIEWS, load_evidence
 
-_SEEDS = range(1000, 1100)
+_SEEDS = range(1100, 1200)
 _ADVICE_SAMPLE = 20
 
 
@@ -58,11 +64,11 @@ def _parse_arguments() -> argparse.Namespace:
         choices=("run", "plan", "generate", "score", "advice"),
         default="run",
         help="run (default) generates and scores; plan lists the incidents; "
-        "advice follows the remedies for the first 20 that have a cause (needs root)",
+        "advice follows the remedies for the first 20 whose clients it can fix",
     )
-    add("--seeds", type=_parse_seeds, help="such as 3,10-19 (default: 1000-1099)")
+    add("--seeds", type=_parse_seeds, help="such as 3,10-19 (default: 1100-1199)")
     add("--cache", type=Path, default=Path("build/incidents"), help="results folder")
-    add("--jobs", type=int, default=2, help="concurrent incidents, up to 3 GiB each")
+    add("--jobs", type=int, default=2, help="concurrent incidents, up to 4 GiB each")
     add("--view", action="append", choices=VIEWS, help="score only this view")
     add(
         "--healthy",
@@ -75,6 +81,22 @@ def _parse_arguments() -> argparse.Namespace:
     return parser.parse_args()
 
 
+def _check_requirements() -> None:
+    """Exit with a list of all that is missing, before any server starts."""
+    missing = []
+    for find in (*(partial(find_etcd, each) for each in RELEASES), find_apiserver):
+        try:
+            find()
+        except ServerError as error:
+            missing.append(str(error))
+    if shutil.which("openssl") is None:
+        missing.append("openssl not found; install it")
+    if not can_create_cgroups():
+        missing.append("cannot create a memory cgroup; run as root on Linux")
+    if missing:
+        sys.exit("\n  ".join(["Cannot generate incidents:", *missing]))
+
+
 def _run_missing(
     work: Callable[[int, Path], str],
     result: str,
@@ -82,15 +104,16 @@ def _run_missing(
     options: argparse.Namespace,
 ) -> bool:
     """Run `work` for the seeds that have no `result` file; return whether all ran."""
+    seeds = [n for n in seeds if not (options.cache / str(n) / result).exists()]
+    if seeds:
+        _check_requirements()
     _, most_files = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (most_files, most_files))
     is_complete = True
     pool = ProcessPoolExecutor(options.jobs, get_context("spawn"))
     try:
         futures = {
-            pool.submit(work, seed, options.cache / str(seed)): seed
-            for seed in seeds
-            if not (options.cache / str(seed) / result).exists()
+            pool.submit(work, seed, options.cache / str(seed)): seed for seed in seeds
         }
         for done, future in enumerate(as_completed(futures), 1):
             try:
@@ -106,9 +129,16 @@ def _run_missing(
 
 def _diagnose(folder: Path, view: str, truth: Truth) -> Outcome:
     findings = miniet.diagnose(load_evidence(folder, view)).findings
-    return Outcome(
-        truth, [Claim(f.kind, f.confidence, f.at_stake_bytes or 0) for f in findings]
-    )
+    claims = [
+        Claim(
+            each.kind,
+            each.confidence,
+            each.at_stake_bytes or 0,
+            any("are resident" in sentence for sentence in each.evidence),
+        )
+        for each in findings
+    ]
+    return Outcome(truth, claims)
 
 
 def _score(seeds: Sequence[int] | None, options: argparse.Namespace) -> bool:
@@ -123,14 +153,16 @@ def _score(seeds: Sequence[int] | None, options: argparse.Namespace) -> bool:
     for seed in found:
         folder = options.cache / str(seed)
         record = json.loads((folder / TRUTH_FILE).read_text())
-        truth = Truth(record["planted"], record["side_effects"])
+        truth = Truth(
+            record["planted"], record["side_effects"], record["history_bytes"]
+        )
         redrawn += len(record["rejected"])
         lines = []
         for view, results in outcomes.items():
             results.append(outcome := _diagnose(folder, view, truth))
             is_miss = outcome.is_certain_and_wrong or not outcome.is_right
             if options.verbose >= (1 if is_miss else 2):
-                lines.append(f"  {view:7}{outcome}")
+                lines.append(f"  {view:15}{outcome}")
         if lines:
             sizes = {**truth.planted, **truth.side_effects}
             measured = ", ".join(f"{name} {n // MIB} MiB" for name, n in sizes.items())
@@ -158,7 +190,9 @@ def _print_scores(outcomes: dict[str, list[Outcome]]) -> bool:
 
 def _check_advice(seeds: Sequence[int], options: argparse.Namespace) -> bool:
     """Follow the advice and print the results. A seed that fails to run is a miss."""
-    sample = [seed for seed in seeds if plan_incident(seed).planted][:_ADVICE_SAMPLE]
+    sample = [seed for seed in seeds if can_follow(plan_incident(seed))][
+        :_ADVICE_SAMPLE
+    ]
     _run_missing(follow_advice, ADVICE_FILE, sample, options)
     results = {seed: Followed(str(plan_incident(seed)), "FAILED") for seed in sample}
     for seed in sample:

@@ -18,15 +18,20 @@ from .connection import TIMEOUT_S
 from .fixes import fix_client, run_fixed_client
 from .generate import RUN_ERRORS, write_json
 from .incident import Incident, run_incident
-from .plan import IN_BACKEND, MIB, Planted, plan_incident
+from .plan import CAUSES, IN_BACKEND, MIB, Plan, Planted, plan_incident
 from .score import KINDS, Followed, Trial
 from .servers import ServerError
 from .truth import Reading, read
 from .views import collect_live, credentials_for
 
 ADVICE_FILE = "advice.json"
-_ENDED_BY_RESTART = ("token-leak", "watch-leak", "connection-leak", "watch-backlog")
+_ENDED_BY_RESTART = ("watch-leak", "connection-leak", "watch-backlog")
 _RESTART = re.compile(r"Restart (the server|one member)")
+
+
+def can_follow(plan: Plan) -> bool:
+    """Return whether `fixes` can change the clients of all causes in a plan."""
+    return bool(plan.causes) and not any(CAUSES[name].is_alone for name in plan.causes)
 
 
 def follow_advice(seed: int, folder: Path) -> str:

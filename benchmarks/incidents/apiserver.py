@@ -57,7 +57,8 @@ def kube_apiserver(etcd_url: str, folder: Path, rng: random.Random) -> Iterator[
         process.wait()
 
 
-def _command(etcd_url: str, folder: Path, port: int, token: str) -> list[str]:
+def find_apiserver() -> str:
+    """Return its path; raise `ServerError` if it is not installed."""
     path = os.pathsep.join([*os.get_exec_path(), str(PREFIX / "bin")])
     binary = shutil.which("kube-apiserver", path=path)
     if binary is None:
@@ -65,11 +66,15 @@ def _command(etcd_url: str, folder: Path, port: int, token: str) -> list[str]:
             "kube-apiserver not found; run "
             f"micromamba create -p {PREFIX} -c conda-forge kubernetes-server"
         )
+    return binary
+
+
+def _command(etcd_url: str, folder: Path, port: int, token: str) -> list[str]:
     key, tokens = folder / "service-account.key", folder / "tokens.csv"
     subprocess.run(["openssl", "genrsa", "-out", key], check=True, capture_output=True)
     tokens.write_text(f"{token},admin,admin,system:masters\n")
     return [
-        binary,
+        find_apiserver(),
         f"--etcd-servers={etcd_url}",
         "--bind-address=127.0.0.1",
         "--advertise-address=127.0.0.1",

@@ -7,7 +7,7 @@ from itertools import accumulate
 from miniet.pb import rpc_pb2 as pb
 
 from .client import Call, Client, get, grant, guarded_put, put, put_batch, watch
-from .plan import Plan, log_uniform
+from .plan import GIB, Plan, log_uniform
 
 _ROOTS = {
     "application": (b"/service/", b"/gateway/", b"/prod/eu/", b"cluster/"),
@@ -45,6 +45,7 @@ class Background:
             self.put(root + b"leases/node-%d" % n, rng.randint(60, 400))
             for n in range(log_uniform(rng, 5, 200))
         ]
+        self._archive_bytes = 2 * GIB * plan.is_huge
         self._sessions = root + b"sessions/"
 
     def key_in(self, prefix: bytes) -> bytes:
@@ -56,6 +57,7 @@ class Background:
         """Create the objects and leases."""
         rng, send = self._rng, self._client.send
         send(self.put(*each) for each in self._objects)
+        send(self._archive())
         leases = [rng.getrandbits(62) for _ in range(log_uniform(rng, 3, 300))]
         send(grant(lease, 3600) for lease in leases)
         send(put_batch([(self.key_in(self._sessions), 80, each)]) for each in leases)
@@ -107,6 +109,20 @@ class Background:
             self._client.send([("KV/Put", marker.SerializeToString())])
         request = pb.CompactionRequest(revision=revision, physical=True)
         self._client.send([("KV/Compact", request.SerializeToString())])
+
+    def _archive(self) -> Iterator[Call]:
+        """Write the objects that are only ever listed, until the database is full."""
+        rng, median = self._rng, log_uniform(self._rng, 3000, 8000)
+        while self._archive_bytes and self._database_bytes() < self._archive_bytes:
+            for _ in range(200):
+                prefix = rng.choice(self._prefixes)
+                sizes = [value_size(rng, median) for _ in range(12)]
+                yield put_batch(
+                    (self.key_in(prefix), min(n, 100_000), 0) for n in sizes
+                )
+
+    def _database_bytes(self) -> float:
+        return self._client.member.metrics()["etcd_mvcc_db_total_size_in_bytes"]
 
     def _request(self) -> Call:
         rng = self._rng

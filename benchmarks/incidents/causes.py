@@ -1,78 +1,23 @@
-"""The misbehaving clients, one function for each cause.
+"""The clients that leave memory behind, one function for each cause.
 
 Bytes per key, lease, watcher and connection only size the load. The truth is measured.
 """
 
 import http.client
-import random
-import time
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable
 from contextlib import closing
-from dataclasses import dataclass
 
 from . import client as calls
-from .background import Background, value_size
-from .client import Call, Client
+from . import operations
+from .background import value_size
+from .client import Call
 from .connection import DEFAULT_WINDOW, TIMEOUT_S, CallError
-from .plan import MIB, Plan, log_uniform
+from .load import Load
+from .plan import MIB, log_uniform
 from .servers import wait_for
 
 LEAKED_LEASES = range(1 << 62, 1 << 63)
 _BATCH = 100
-_SLOW_GROWTH_ENTRIES = 25_000
-
-
-@dataclass(frozen=True)
-class Load:
-    """What one misbehaving client works with."""
-
-    plan: Plan
-    client: Client
-    background: Background
-    rng: random.Random
-    cause: str
-    variant: str
-    size: int
-    prefix: bytes
-
-    def keys(self, count: int) -> list[bytes]:
-        """Return keys below the prefix, the same ones if the load runs again."""
-        bits = self.rng.getrandbits
-        return [
-            self.prefix + b"team-%d/%012x" % (bits(2), bits(48)) for _ in range(count)
-        ]
-
-    def updates(self, keys: list[bytes], count: int, total: int) -> Iterator[Call]:
-        """Build `count` writes of about `total` bytes in all."""
-        for _ in range(count):
-            key = self.rng.choice(keys)
-            size = int(total / count * self.rng.uniform(0.7, 1.3))
-            if self.variant == "failed-txn":
-                yield calls.guarded_put(key, size, succeeds=False)
-            else:
-                yield self.background.put(key, size)
-
-    def objects(self, total: int, median: int) -> list[Call]:
-        """Build writes of new keys of mixed sizes, `total` bytes in all."""
-        writes = []
-        while total > 0:
-            size = value_size(self.rng, median)
-            writes.append(self.background.put(*self.keys(1), size))
-            total -= size
-        return writes
-
-    def grow_slowly(self, writes: Iterable[Call], count: int) -> None:
-        """Spread writes out, so that the raft log never holds most of them."""
-        ratio = max(_SLOW_GROWTH_ENTRIES / count - 1, 0)
-        self.client.send(self.background.among_heartbeats(writes, ratio))
-
-    def store(self, writes: Iterable[Call], count: int) -> None:
-        """Fill the backend as weeks of use would, and make its pages resident."""
-        if self.plan.is_restarted:  # startup maps the file and drops the old raft log
-            self.client.send(writes)
-        else:
-            self.grow_slowly(writes, count)
-            self.client.send([("Maintenance/HashKV", b"")])  # a corruption check
 
 
 def _raft_log(load: Load) -> None:
@@ -174,18 +119,6 @@ def _lease_leak(load: Load) -> None:
         load.client.send(batches)
 
 
-def _token_leak(load: Load) -> None:
-    """A login for every operation, with tokens that do not expire.
-
-    A real leak has about a million tokens, and each costs a bcrypt check. A token holds
-    a copy of the user name, so a long name reaches the same size with a few thousand.
-    """
-    name = f"{load.client.status().raftIndex}".ljust(30_000, "u")
-    load.client.send([calls.add_user(name)])
-    count = load.size // 32_768
-    load.grow_slowly([calls.authenticate(name)] * count, count)
-
-
 def _watch_leak(load: Load) -> None:
     """Watches that are never cancelled, each on its own stream or on shared ones."""
     gauge = "etcd_debugging_mvcc_watcher_total"
@@ -214,7 +147,7 @@ def _connection_leak(load: Load) -> None:
     """A new client for every read, never closed."""
     each = 115_000 if load.plan.release == "3.4" else 50_000
     for _ in range(load.size // each // 50):
-        _read_concurrently(load, calls.get(*load.keys(1)), 50)
+        load.call_concurrently([calls.get(*load.keys(1))] * 50)
 
 
 def _watch_backlog(load: Load) -> None:
@@ -239,38 +172,6 @@ def _watch_backlog(load: Load) -> None:
         watcher.consume(stream, history // 4)
 
 
-def list_shape(load: Load) -> tuple[int, int]:
-    """Draw the size of a large range's response, and the number of its clients."""
-    response = load.rng.randint(12, 40) * MIB
-    return response, max(round(load.size / (1.7 * response)), 3)
-
-
-def _large_ranges(load: Load) -> None:
-    """Clients that list a large prefix concurrently, without pagination."""
-    response, clients = list_shape(load)
-    load.client.send(load.objects(response, log_uniform(load.rng, 2000, 16_000)))
-    for _ in range(load.rng.randint(2, 4)):
-        load.client.disconnect(load.cause)
-        _read_concurrently(load, calls.get(load.prefix), clients)
-    if load.variant == "ongoing":  # responses are in transit during the diagnosis
-        for _ in range(clients // 2):
-            reader = load.client.connect(load.cause, window=DEFAULT_WINDOW)
-            reader.wait(reader.open(*calls.get(load.prefix), is_last=True))
-    elif load.variant == "past":
-        load.client.disconnect(load.cause)
-        load.client.member.collect_garbage()
-        time.sleep(load.rng.uniform(2, 15))  # Go starts to return memory to the OS
-
-
-def _read_concurrently(load: Load, read: Call, clients: int) -> None:
-    connections = [load.client.connect(load.cause) for _ in range(clients)]
-    for connection in connections:
-        connection.open(*read, is_last=True)
-        connection.flush()
-    for connection in connections:
-        connection.finish()
-
-
 LOADS: dict[str, Callable[[Load], None]] = {
     "raft-log": _raft_log,
     "hot-key-history": _hot_key_history,
@@ -279,9 +180,8 @@ LOADS: dict[str, Callable[[Load], None]] = {
     "many-revisions": _many_revisions,
     "v2-store": _v2_store,
     "lease-leak": _lease_leak,
-    "token-leak": _token_leak,
     "watch-leak": _watch_leak,
     "connection-leak": _connection_leak,
     "watch-backlog": _watch_backlog,
-    "large-ranges": _large_ranges,
+    **operations.LOADS,
 }

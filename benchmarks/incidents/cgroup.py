@@ -16,20 +16,21 @@ def memory_limit(member: Member, size: int) -> Iterator[Callable[[], bool]]:
 
     On exit, the member is killed if it still runs, and the cgroup is removed.
     """
-    command = member.command
+    command, outer = member.command, member.cgroup
     with new_cgroup() as group:
         try:
             group.set_limit(size)
-            _evict(member.data_dir)
+            evict(member.data_dir)
             # With fsync, as in production: dirty pages count against the limit.
-            member.command = [*group.enter, *command, "--unsafe-no-fsync=false"]
+            member.command = [*command, "--unsafe-no-fsync=false"]
+            member.cgroup = group
             yield group.is_oom_killed
         finally:
-            member.command = command
+            member.command, member.cgroup = command, outer
             member.kill()
 
 
-def _evict(folder: Path) -> None:
+def evict(folder: Path) -> None:
     """Drop files from the page cache, so that their next reader is charged for them."""
     for path in filter(Path.is_file, folder.rglob("*")):
         with path.open("rb") as file:

@@ -2,17 +2,17 @@
 
 import random
 from collections.abc import Iterable, Iterator
+from typing import Any
 
 from miniet.pb import rpc_pb2 as pb
 
 from .connection import Connection
-from .plan import MIB, OLD_RELEASES
+from .plan import MIB, OLD_RELEASES, Plan
 from .servers import Member
 
 Call = tuple[str, bytes]
 USER, PASSWORD = "root", "incident"
 _NOISE = random.Random(0).randbytes(MIB + MIB // 4)
-_CATCH_UP_ENTRIES = 5000
 _ENTRY_OVERHEAD = 80
 
 
@@ -46,22 +46,36 @@ def grant(lease: int, ttl: int) -> Call:
     ).SerializeToString()
 
 
-def get(key: bytes, limit: int = 0) -> Call:
+def get(key: bytes, limit: int = 0, **options: Any) -> Call:
     """Build a read of a key, or of a prefix that ends in a slash."""
-    request = pb.RangeRequest(key=key, range_end=_range_end(key), limit=limit)
+    request = pb.RangeRequest(
+        key=key, range_end=_range_end(key), limit=limit, **options
+    )
     return "KV/Range", request.SerializeToString()
 
 
-def delete_prefix(prefix: bytes) -> Call:
+def delete_prefix(prefix: bytes, *, prev_kv: bool = False) -> Call:
     """Build a deletion of all keys with a prefix."""
-    request = pb.DeleteRangeRequest(key=prefix, range_end=prefix + b"\xff")
+    request = pb.DeleteRangeRequest(
+        key=prefix, range_end=prefix + b"\xff", prev_kv=prev_kv
+    )
     return "KV/DeleteRange", request.SerializeToString()
 
 
-def watch(key: bytes, revision: int = 0) -> Call:
+def in_txn(call: Call) -> Call:
+    """Wrap a read or a deletion in a transaction."""
+    (method, request), txn = call, pb.TxnRequest()
+    operation = txn.success.add()
+    is_read = method == "KV/Range"
+    inner = operation.request_range if is_read else operation.request_delete_range
+    inner.MergeFromString(request)
+    return "KV/Txn", txn.SerializeToString()
+
+
+def watch(key: bytes, revision: int = 0, *, prev_kv: bool = False) -> Call:
     """Build a watch on a key, or on a prefix that ends in a slash."""
     create = pb.WatchCreateRequest(
-        key=key, range_end=_range_end(key), start_revision=revision
+        key=key, range_end=_range_end(key), start_revision=revision, prev_kv=prev_kv
     )
     return "Watch/Watch", pb.WatchRequest(create_request=create).SerializeToString()
 
@@ -86,10 +100,10 @@ def _range_end(key: bytes) -> bytes:
 class Client:
     """Makes all connections to the diagnosed member, and sends all writes."""
 
-    def __init__(self, member: Member, release: str) -> None:
+    def __init__(self, member: Member, plan: Plan) -> None:
         self.member = member
         self.entry_sizes: list[int] = []
-        self._release = release
+        self._plan = plan
         self._token = ""
         self._connections: dict[str, list[Connection]] = {}
         self.reconnect()
@@ -139,12 +153,18 @@ class Client:
         """Return the member's status."""
         return pb.StatusResponse.FromString(self._main.call("Maintenance/Status"))
 
+    def back_up(self) -> None:
+        """Stream a snapshot, as `etcdctl snapshot save` does, and discard it."""
+        self._main.pipeline([("Maintenance/Snapshot", b"")])
+
     def log_bytes(self) -> int:
         """Add up the requests that etcd's retention rule keeps in the raft log."""
         last = self.status().raftIndex
-        is_old = self._release in OLD_RELEASES
+        is_old = self._plan.release in OLD_RELEASES
         truncated_at = self.member.snapshot_index() if is_old else last
-        count = last - max(self._first_index, truncated_at - _CATCH_UP_ENTRIES)
+        count = last - max(
+            self._first_index, truncated_at - self._plan.catch_up_entries
+        )
         return sum(self.entry_sizes[-max(count, 1) :]) + count * _ENTRY_OVERHEAD
 
     def _log_in(self) -> None:

@@ -5,10 +5,11 @@ import urllib.request
 
 from miniet.pb import rpc_pb2 as pb
 
-from .causes import LEAKED_LEASES, list_shape
+from .causes import LEAKED_LEASES
 from .client import delete_prefix, get
 from .connection import TIMEOUT_S
 from .incident import Incident
+from .operations import list_shape
 from .plan import IN_BACKEND, Planted
 from .servers import HTTP
 

@@ -7,11 +7,15 @@ from contextlib import ExitStack, contextmanager
 from dataclasses import replace
 from pathlib import Path
 
+from tests.support.cgroup import new_cgroup
+
 from .apiserver import kube_apiserver
 from .background import Background
-from .causes import LOADS, Load
+from .causes import LOADS
 from .client import Client
-from .plan import STORED, Plan, Planted, log_uniform
+from .load import Load
+from .operations import DATA
+from .plan import SPIKES, STORED, Plan, Planted, log_uniform
 from .servers import configure_members, wait_for
 from .truth import NOTABLE_BYTES, Reading, Truth, effect, read
 
@@ -22,16 +26,21 @@ class Incident:
     def __init__(self, plan: Plan, stack: ExitStack) -> None:
         self.plan = plan
         self._stack = stack
-        scratch = tempfile.TemporaryDirectory(prefix="miniet-incident-")
+        parent = "/dev/shm" if "tmpfs" in plan.causes else None
+        scratch = tempfile.TemporaryDirectory(prefix="miniet-incident-", dir=parent)
         self.folder = Path(stack.enter_context(scratch))
         self.members = configure_members(plan, self.folder)
         self.member = self.members[0]
+        if plan.limit_bytes is not None:
+            self.member.cgroup = stack.enter_context(new_cgroup())
+            if plan.limit_bytes:
+                self.member.cgroup.set_limit(plan.limit_bytes)
         for member in self.members:
             member.start()
             stack.callback(member.kill)
         for member in self.members:
             wait_for(member.is_healthy, member.name)
-        self.client = Client(self.member, plan.release)
+        self.client = Client(self.member, plan)
         stack.callback(self.client.disconnect)
         self.background = Background(plan, self.client)
         self._readings: dict[str, tuple[Reading, Reading]] = {}
@@ -42,6 +51,9 @@ class Incident:
         if plan.has_auth:
             self.client.enable_auth()
         self.background.populate()
+        for planted in plan.planted:
+            if store := DATA.get(planted.cause):
+                store(self.load_of(planted))
         self.background.connect()
         self.background.run(log_uniform(rng, 500, 2500 if plan.planted else 12_000))
         if plan.background != "application" or plan.is_large or rng.random() < 0.4:
@@ -51,28 +63,33 @@ class Incident:
             before = read(self.client)
             self.run_load(stored)
         if plan.is_restarted:
-            if stored or plan.is_large:
+            if stored or plan.is_large or any(p.needs_bulk_load for p in plan.planted):
                 self.write_until_snapshot()
             self.restart()
-        for _ in range(rng.randint(1, 3) if plan.is_large else 0):
+        for _ in range(rng.randint(1, 1 if plan.is_huge else 3) * plan.is_large):
             self.background.list_all()
             self.background.run(1000)
             self.background.compact()
         if stored:
             self._readings[stored.cause] = before, read(self.client)
+        if plan.has_backup:
+            self.client.back_up()
         if plan.background == "kube-apiserver":
             self._stack.enter_context(kube_apiserver(self.member.url, self.folder, rng))
         for planted in plan.planted:
             if planted is not stored:
-                before = read(self.client)
+                # A forced collection would remove garbage that is itself the cause.
+                is_idle = planted.cause != "garbage"
+                before = read(self.client, collect=is_idle)
                 self.run_load(planted)
-                after = read(self.client, collect=planted.cause != "large-ranges")
+                is_idle &= planted.cause not in SPIKES
+                after = read(self.client, collect=is_idle)
                 self._readings[planted.cause] = before, after
         # The evidence must not come from a quiet server with a freshly collected heap.
         self.background.run(rng.randint(300, 1500))
         self.commit()
-        # Read now: the kernel may evict pages while the evidence is collected.
-        self._mapped = self.member.mapped_bytes()
+        # Read now: collecting the evidence changes the page cache and the garbage.
+        self._diagnosed = read(self.client, collect=False)
 
     def prefix_of(self, planted: Planted) -> bytes:
         """Return the prefix of the keys that a cause uses."""
@@ -88,6 +105,8 @@ class Incident:
             plan=self.plan,
             client=self.client,
             background=self.background,
+            followers=self.members[1:],
+            stack=self._stack,
             rng=self.plan.random(planted.cause),
             cause=planted.cause,
             variant=planted.variant,
@@ -120,7 +139,13 @@ class Incident:
 
     def measure_truth(self) -> tuple[Truth, Reading]:
         """Measure the causes. This compacts the history, so save the evidence first."""
-        final = replace(read(self.client), mapped=self._mapped)
+        seen = self._diagnosed
+        final = replace(
+            read(self.client),
+            mapped=seen.mapped,
+            anonymous=seen.anonymous,
+            cache=seen.cache,
+        )
         planted = {
             cause: effect(cause, before, after, final)
             for cause, (before, after) in self._readings.items()
@@ -128,7 +153,15 @@ class Incident:
         others = {
             "raft-log": self.client.peak_log_bytes,
             "fragmentation": final.resident(final.backend - final.backend_in_use),
+            "page-cache": final.cache,
         }
+        if self.plan.environment.get("GOGC") in ("150", "200"):
+            others["garbage"] = final.excess_garbage
+        if "slow-peer" in planted and final.snapshots_sent:
+            others["snapshot-send"] = planted["slow-peer"]
+        if self.plan.is_harmless:
+            others, planted = others | planted, {}
+        history = 0
         if planted.keys().isdisjoint({"hot-key-history", "many-revisions"}):
             self.background.compact()
             self.commit()
@@ -139,7 +172,7 @@ class Incident:
             for cause, size in others.items()
             if size >= NOTABLE_BYTES and cause not in planted
         }
-        return Truth(planted, side_effects), final
+        return Truth(planted, side_effects, history), final
 
     def write_until_snapshot(self) -> None:
         """Keep a restart from reading the writes so far back into the raft log."""

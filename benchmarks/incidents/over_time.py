@@ -101,6 +101,8 @@ def _plan(seed: int, *, is_healthy: bool) -> Plan:
         keys=min(plan.keys, 1000),
         planted=(),
         is_large=False,
+        is_huge=False,
+        environment={},
         flags=("--logger=zap", *["--snapshot-count=15000"] * is_healthy),
     )
 
@@ -134,7 +136,7 @@ def generate(seed: int, folder: Path) -> None:
         was_killed = stack.enter_context(memory_limit(member, limit * MIB))
         member.start()
         wait_for(member.is_healthy, "etcd")
-        client = Client(member, plan.release)
+        client = Client(member, plan)
         stack.callback(client.disconnect)
         usual = Background(plan, client)
         usual.populate()

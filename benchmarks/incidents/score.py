@@ -4,8 +4,8 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 
-from .plan import MIB
-from .truth import Truth
+from .plan import IN_CONTAINER, MIB
+from .truth import NOTABLE_BYTES, Truth
 
 KINDS = {
     "raft-log": {"raft-log"},
@@ -18,13 +18,21 @@ KINDS = {
     "watch-leak": {"watchers"},
     "connection-leak": {"connections"},
     "lease-leak": {"leases", "leases-without-keys"},
-    "token-leak": {"auth-tokens"},
     "v2-store": {"v2-store"},
+    "large-deletes": {"large-deletes"},
+    "watch-fan-out": {"watch-fan-out"},
+    "defragmentation": {"defragmentation"},
+    "snapshot-send": {"snapshot-send"},
+    "slow-peer": {"slow-peer", "member-behind"},
+    "page-cache": {"page-cache"},
+    "tmpfs": {"tmpfs"},
+    "garbage": {"gogc", "gomemlimit"},
+    "frequent-collections": {"gogc", "gomemlimit"},
 }
 """The kinds of finding that name each cause."""
 UNDECIDED = {"unexplained", "freed-heap", "no-evidence"}
 """Findings that name no cause. They are never right, and never a wrong cause."""
-RANKED_FIRST_PERCENT = {"host": 95, "files": 90, "remote": 80}
+RANKED_FIRST_PERCENT = {"host": 95, "files": 90, "scrape-and-log": 85, "remote": 80}
 WRONG_PERCENT = 2
 PROMISE_FACTOR = 1.5
 
@@ -36,6 +44,8 @@ class Claim:
     kind: str
     confidence: str
     size: int = 0
+    states_residency: bool = False
+    """Whether it reports how much of its size is resident."""
 
 
 @dataclass(frozen=True)
@@ -62,10 +72,19 @@ class Outcome:
     def is_certain_and_wrong(self) -> bool:
         """A finding of any rank is certain of a cause that was not measured."""
         allowed = UNDECIDED | _kinds([*self.truth.planted, *self.truth.side_effects])
+        has_history = self.truth.history_bytes >= NOTABLE_BYTES
         return any(
-            claim.confidence == "certain" and claim.kind not in allowed
+            claim.confidence == "certain"
+            and claim.kind not in allowed
+            and not (claim.kind == "history" and has_history and claim.states_residency)
             for claim in self.claims
         )
+
+    @property
+    def is_complete(self) -> bool:
+        """Each planted cause has a finding, of any rank."""
+        kinds = {claim.kind for claim in self.claims}
+        return all(kinds & KINDS[cause] for cause in self.truth.planted)
 
     @property
     def cause(self) -> str:
@@ -166,19 +185,25 @@ class Rate:
 
 
 def rates(view: str, outcomes: Sequence[Outcome]) -> dict[str, Rate]:
-    """Score one view. Healthy servers do not count towards "ranks first"."""
+    """Score one view. Healthy servers do not count towards "ranks first".
+
+    A view without the host cannot show the container. Such a cause is a miss, but the
+    process is rightly called healthy.
+    """
     planted = [each for each in outcomes if each.truth.planted]
+    visible = [e for e in planted if "host" in view or e.cause not in IN_CONTAINER]
     healthy = [each for each in outcomes if not each.truth.planted]
     return {
         "Planted cause first": Rate.of(
             (each.is_right for each in planted),
             at_least=RANKED_FIRST_PERCENT.get(view, 0),
         ),
+        "Every planted cause named": Rate.of(each.is_complete for each in planted),
         "Wrong cause as certain": Rate.of(
             (each.is_certain_and_wrong for each in outcomes), at_most=WRONG_PERCENT
         ),
         "Finding when healthy": Rate.of((not e.is_right for e in healthy), at_most=0),
-        "Healthy when planted": Rate.of((not e.claims for e in planted), at_most=0),
+        "Healthy when planted": Rate.of((not e.claims for e in visible), at_most=0),
     }
 
 

@@ -6,17 +6,20 @@ import socket
 import subprocess
 import time
 import urllib.request
+from collections import defaultdict
 from collections.abc import Callable
 from contextlib import suppress
 from itertools import cycle
 from pathlib import Path
 
 from tests.support.binaries import find_binary
+from tests.support.cgroup import Cgroup
 
 from .connection import TIMEOUT_S
 from .plan import CAUSES, Plan
 
 HTTP = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+FORCED_COLLECTIONS = 2
 _PORT_OFFSETS = cycle(range(20))
 
 
@@ -56,6 +59,7 @@ class Member:
         self.data_dir = folder / name
         self.log = folder / f"{name}.log"
         self.environment: dict[str, str] = {}
+        self.cgroup: Cgroup | None = None
         self.command = [
             binary,
             f"--name={name}",
@@ -70,9 +74,10 @@ class Member:
 
     def start(self) -> None:
         """Start the process with an empty log, as a new container does."""
+        command = [*(self.cgroup.enter if self.cgroup else ()), *self.command]
         with self.log.open("wb") as log:
             self.process = subprocess.Popen(
-                self.command, env=self.environment, stdout=log, stderr=log
+                command, env=self.environment, stdout=log, stderr=log
             )
 
     def is_healthy(self) -> bool:
@@ -98,13 +103,15 @@ class Member:
             return response.read()
 
     def metrics(self) -> dict[str, float]:
-        """Return the metrics that have no labels."""
-        found = re.findall(r"^(\w+) (\S+)$", self.get("/metrics").decode(), re.M)
-        return {name: float(value) for name, value in found}
+        """Return each metric, summed over its labels; 0 for one that is absent."""
+        text, totals = self.get("/metrics").decode(), defaultdict[str, float](float)
+        for name, value in re.findall(r"^(\w+)(?:{.*})? (\S+)$", text, re.M):
+            totals[name] += float(value)
+        return totals
 
     def collect_garbage(self) -> None:
         """Stand in for four minutes, in which Go collects twice and empties pools."""
-        for _ in range(2):
+        for _ in range(FORCED_COLLECTIONS):
             self.get("/debug/pprof/heap?gc=1")
 
     def status_bytes(self, field: str) -> int:
@@ -125,13 +132,19 @@ class Member:
         return 1024 * sum(map(int, re.findall(pattern, text)))
 
 
-def configure_members(plan: Plan, folder: Path) -> list[Member]:
-    """Return the members of a plan's cluster, not yet started."""
-    binary = find_binary("etcd", plan.release)
+def find_etcd(release: str) -> str:
+    """Return the path of a release; raise `ServerError` if it is not installed."""
+    binary = find_binary("etcd", release)
     if binary is None:
         raise ServerError(
-            f"etcd {plan.release} not found; run tests/conformance/api/install_etcd"
+            f"etcd {release} not found; run tests/conformance/api/install_etcd"
         )
+    return binary
+
+
+def configure_members(plan: Plan, folder: Path) -> list[Member]:
+    """Return the members of a plan's cluster, not yet started."""
+    binary = find_etcd(plan.release)
     members = [Member(binary, f"etcd-{n}", folder) for n in range(plan.members)]
     peers = ",".join(f"{member.name}={member.peer_url}" for member in members)
     # Long enough for a busy machine. etcd derives its request timeout from it, too.
@@ -144,4 +157,5 @@ def configure_members(plan: Plan, folder: Path) -> list[Member]:
         ]
         if any(CAUSES[each.cause].is_slow for each in plan.planted):
             member.environment["GOMAXPROCS"] = "1"  # less CPU time per request
+    members[0].environment |= plan.environment
     return members

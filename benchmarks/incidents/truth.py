@@ -4,13 +4,18 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 from .client import Client
-from .plan import IN_BACKEND, MIB
+from .plan import IN_BACKEND, MIB, REPLICATION, SPIKES
+from .servers import FORCED_COLLECTIONS
 
 NOTABLE_BYTES = 32 * MIB
 """About the RSS of an empty etcd. Anything smaller is not a cause."""
 MAIN_BYTES = 48 * MIB
 """The least that the largest planted cause must take."""
 HEALTHY_HEAP_BYTES = 64 * MIB
+HEALTHY_HEAP_SHARE = 0.03
+"""Of the database, in addition: its keys need an index."""
+FREQUENT_FACTOR = 4
+"""How many times as often as by default Go must collect for that to be a cause."""
 
 
 @dataclass(frozen=True)
@@ -26,6 +31,19 @@ class Reading:
     mapped: int
     raft_log: int
     """From the sizes of the requests sent; the other fields are measured."""
+    anonymous: int = 0
+    cache: int = 0
+    """The cgroup's active page cache, without the mapped database."""
+    tmpfs: int = 0
+    allocated: int = 0
+    """Since startup, as are the two counts below."""
+    collections: int = 0
+    snapshots_sent: int = 0
+
+    @property
+    def excess_garbage(self) -> int:
+        """Anonymous memory beyond twice the live heap, Go's default."""
+        return max(0, self.anonymous - 2 * self.heap)
 
     def resident(self, backend_bytes: int) -> int:
         """Scale a part of the backend file by the share of the file that is in RSS."""
@@ -39,21 +57,39 @@ def read(client: Client, *, collect: bool = True) -> Reading:
         member.collect_garbage()
     metrics = member.metrics()
     stacks = metrics["go_memstats_stack_inuse_bytes"]
+    mapped, group = member.mapped_bytes(), member.cgroup
+    sends = ("success", "failure", "inflights_total")
     return Reading(
         rss=member.status_bytes("VmRSS"),
         peak=member.status_bytes("VmHWM"),
         heap=int(metrics["go_memstats_heap_alloc_bytes"] + stacks),
         backend=int(metrics["etcd_mvcc_db_total_size_in_bytes"]),
         backend_in_use=int(metrics["etcd_mvcc_db_total_size_in_use_in_bytes"]),
-        mapped=member.mapped_bytes(),
+        mapped=mapped,
         raft_log=client.log_bytes(),
+        anonymous=member.status_bytes("RssAnon"),
+        cache=max(0, group.stat("active_file") - mapped) if group else 0,
+        tmpfs=group.stat("shmem") if group else 0,
+        allocated=int(metrics["go_memstats_alloc_bytes_total"]),
+        collections=int(metrics["go_gc_duration_seconds_count"]),
+        snapshots_sent=sum(
+            int(metrics[f"etcd_network_snapshot_send_{n}"]) for n in sends
+        ),
     )
 
 
 def effect(cause: str, before: Reading, after: Reading, final: Reading) -> int:
     """Return the bytes that a cause added, and that the final reading still shows."""
-    if cause == "large-ranges":
+    if cause in SPIKES:
         return after.peak - before.rss if after.peak > before.peak else 0
+    if cause in REPLICATION:  # the leader may have freed it by the final reading
+        return after.heap - before.heap - max(0, after.raft_log - before.raft_log)
+    if cause == "frequent-collections":
+        return _extra_marked_bytes(before, after)
+    if cause == "garbage":
+        return final.excess_garbage
+    if cause in ("page-cache", "tmpfs"):
+        return final.cache if cause == "page-cache" else final.tmpfs
     if cause == "fragmentation":
         return final.resident(final.backend - final.backend_in_use)
     heap = min(after.heap, final.heap) - before.heap
@@ -65,6 +101,15 @@ def effect(cause: str, before: Reading, after: Reading, final: Reading) -> int:
     return heap
 
 
+def _extra_marked_bytes(before: Reading, after: Reading) -> int:
+    """Return the live heap that Go scanned in collections beyond its default rate."""
+    usual = (after.allocated - before.allocated) / after.heap
+    count = after.collections - before.collections - FORCED_COLLECTIONS
+    return (
+        round((count - usual) * after.heap) if count >= FREQUENT_FACTOR * usual else 0
+    )
+
+
 @dataclass(frozen=True)
 class Truth:
     """The causes of an incident, with their sizes in bytes."""
@@ -72,16 +117,22 @@ class Truth:
     planted: Mapping[str, int]
     side_effects: Mapping[str, int]
     """Notable, but not planted. Naming one is not wrong; ranking it first is a miss."""
+    history_bytes: int = 0
+    """Old revisions in the database that were not planted, resident or not."""
 
     def flaw(self, final: Reading) -> str:
         """Explain why the measurements contradict the plan; empty if they do not."""
-        largest = max(self.planted.values(), default=0)
+        held = (
+            n for cause, n in self.planted.items() if cause != "frequent-collections"
+        )
+        largest = max(held, default=0)
         for cause, size in self.planted.items():
             if size < (MAIN_BYTES if size == largest else NOTABLE_BYTES):
                 return f"{cause} took only {size // MIB} MiB"
         for cause, size in self.side_effects.items():
             if size > largest:
                 return f"{cause} was not planted but took {size // MIB} MiB"
-        if not self.planted and final.heap > HEALTHY_HEAP_BYTES:
+        most = HEALTHY_HEAP_BYTES + HEALTHY_HEAP_SHARE * final.backend
+        if not self.planted and final.heap > most:
             return f"nothing was planted but {final.heap // MIB} MiB of heap are live"
         return ""

@@ -11,14 +11,18 @@ from .client import PASSWORD, USER
 from .incident import Incident
 
 _SCRAPE, _PROFILE, _LOG = "metrics.txt", "heap.pb.gz", "etcd.log"
-_FILE_VIEWS = {"files": (_SCRAPE, _PROFILE, _LOG), "scrape": (_SCRAPE,)}
+_FILE_VIEWS = {
+    "files": (_SCRAPE, _PROFILE, _LOG),
+    "scrape-and-log": (_SCRAPE, _LOG),
+    "scrape": (_SCRAPE,),
+}
 # In the order of collection: the remote view's key scan disturbs the server most.
 _LIVE_VIEWS = {
     "host": {},
     "host-no-pprof": {"pprof": False},
     "remote": {"remote": True, "pprof": False},
 }
-VIEWS = ("host", "files", "remote", "scrape", "host-no-pprof")
+VIEWS = ("host", "host-no-pprof", "files", "scrape-and-log", "remote", "scrape")
 
 
 def credentials_for(incident: Incident) -> Credentials:

@@ -4,7 +4,7 @@ import os
 import re
 import shlex
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from itertools import count
 from pathlib import Path
@@ -42,6 +42,12 @@ class Cgroup:
         (self.path / f"memory.{limit}").write_text(str(size))
         if (file := self.path / f"memory.{swap}").exists():
             file.write_text("0")
+
+    def reclaim(self) -> None:
+        """Free all clean page cache, as memory pressure on the node would."""
+        name = "memory.force_empty" if self.is_v1 else "memory.reclaim"
+        with suppress(BlockingIOError):  # version 2 freed less than was asked for
+            (self.path / name).write_text(str(1 << 40))
 
     def is_oom_killed(self) -> bool:
         """Return whether the kernel has killed a process of this cgroup."""

@@ -5,8 +5,17 @@ from dataclasses import replace
 
 import pytest
 
+from benchmarks.incidents import apiserver
 from benchmarks.incidents.causes import LOADS
-from benchmarks.incidents.plan import BLOCK, CAUSES, MIB, STORED, plan_incident
+from benchmarks.incidents.plan import (
+    BLOCK,
+    CAUSES,
+    IN_CONTAINER,
+    MIB,
+    REPLICATION,
+    STORED,
+    plan_incident,
+)
 from benchmarks.incidents.score import (
     KINDS,
     Claim,
@@ -17,6 +26,7 @@ from benchmarks.incidents.score import (
     confusion,
     rates,
 )
+from benchmarks.incidents.servers import ServerError
 from benchmarks.incidents.truth import Reading, Truth, effect
 
 HEALTHY = Truth({}, {})
@@ -24,7 +34,7 @@ TWO_CAUSES = Truth({"raft-log": 200, "watch-leak": 90}, {"hot-key-history": 50})
 
 
 def causes(plan):
-    return {each.cause for each in plan.planted}
+    return set(plan.causes)
 
 
 def outcome(truth, *kinds, confidence="certain"):
@@ -42,18 +52,27 @@ def reading(**mib):
 @pytest.mark.parametrize("first", [0, 7 * BLOCK])
 def test_block_has_every_cause_and_a_fifth_healthy(first):
     plans = [plan_incident(seed) for seed in range(first, first + BLOCK)]
-    counts = Counter(len(plan.planted) for plan in plans)
+    counts = Counter(len(plan.causes) for plan in plans)
     assert (counts[0], set(counts)) == (BLOCK / 5, {0, 1, 2})
     assert set().union(*map(causes, plans)) == set(CAUSES) == set(LOADS) == set(KINDS)
     assert {plan.release for plan in plans} == {"3.4", "3.5", "3.6", "3.7"}
     assert {plan.members for plan in plans} == {1, 3}
+    assert [plan.causes for plan in plans if plan.is_huge] == [[], []]
+
+
+def test_three_blocks_have_every_variant():
+    plans = map(plan_incident, range(3 * BLOCK))
+    planted = {
+        (p.cause, p.variant) for plan in plans if plan.causes for p in plan.planted
+    }
+    assert planted >= {(name, v) for name, c in CAUSES.items() for v in c.variants}
 
 
 def test_plan_is_repeatable_and_a_redraw_keeps_the_cause():
     for seed in range(BLOCK):
         plan, redrawn = plan_incident(seed), plan_incident(seed, attempt=1)
         assert plan == plan_incident(seed)
-        assert causes(plan) & causes(redrawn) or plan.planted == redrawn.planted == ()
+        assert causes(plan) & causes(redrawn) or plan.causes == redrawn.causes == []
 
 
 def test_plans_are_possible_on_their_release():
@@ -61,7 +80,8 @@ def test_plans_are_possible_on_their_release():
         assert len(causes(plan) & set(STORED)) <= 1
         assert "v2-store" not in causes(plan) or "--enable-v2" in plan.flags
         assert "--enable-v2" not in plan.flags or plan.release in ("3.4", "3.5")
-        assert "token-leak" not in causes(plan) or plan.has_auth
+        assert causes(plan).isdisjoint(IN_CONTAINER) or plan.limit_bytes is not None
+        assert causes(plan).isdisjoint(REPLICATION) or plan.members == 3
         assert plan.background == "application" or not plan.has_auth
 
 
@@ -73,10 +93,18 @@ def test_plans_are_possible_on_their_release():
         ("fragmentation", {"backend": 210, "mapped": 105}, 100),
         ("hot-key-history", {"backend": 200, "backend_in_use": 200, "mapped": 0}, 0),
         ("large-ranges", {"peak": 410}, 400),
+        ("snapshot-send", {"heap": 210, "raft_log": 30}, 180),
+        ("garbage", {"heap": 40, "anonymous": 300}, 220),
     ],
 )
 def test_effect_counts_only_memory_that_the_cause_took(cause, after, mib):
     assert effect(cause, reading(), reading(**after), reading(**after)) == mib * MIB
+
+
+@pytest.mark.parametrize(("collections", "mib"), [(12, 0), (41, 0), (102, 900)])
+def test_collections_are_a_cause_from_four_times_the_default(collections, mib):
+    after = replace(reading(allocated=100), collections=collections)
+    assert effect("frequent-collections", reading(), after, after) == mib * MIB
 
 
 @pytest.mark.parametrize(
@@ -89,6 +117,8 @@ def test_effect_counts_only_memory_that_the_cause_took(cause, after, mib):
         ({"v2-store": 90, "watch-leak": 5}, {}, 100, False),
         ({"v2-store": 90}, {"raft-log": 40}, 140, True),
         ({"v2-store": 90}, {"raft-log": 95}, 190, False),
+        ({"frequent-collections": 900}, {}, 20, True),
+        ({"frequent-collections": 900}, {"raft-log": 40}, 60, False),
     ],
 )
 def test_measurements_must_confirm_the_plan(planted, side_effects, heap, is_valid):
@@ -114,6 +144,36 @@ def test_outcome(result, is_right, is_wrong):
     assert (result.is_right, result.is_certain_and_wrong) == (is_right, is_wrong)
 
 
+@pytest.mark.parametrize(
+    ("history_mib", "states_residency", "is_wrong"),
+    [(200, True, False), (200, False, True), (5, True, True)],
+)
+def test_history_on_disk_needs_its_resident_size(
+    history_mib, states_residency, is_wrong
+):
+    truth = Truth({"raft-log": 200 * MIB}, {}, history_mib * MIB)
+    claims = [
+        Claim("raft-log", "certain"),
+        Claim("history", "certain", 0, states_residency),
+    ]
+    assert Outcome(truth, claims).is_certain_and_wrong == is_wrong
+
+
+def test_container_cause_is_a_miss_in_every_view():
+    unseen = [outcome(Truth({"page-cache": 300}, {}))]
+    host, scrape = rates("host", unseen), rates("scrape-and-log", unseen)
+    assert not scrape["Planted cause first"].is_met
+    assert scrape["Healthy when planted"].is_met
+    assert not host["Healthy when planted"].is_met
+
+
+def test_missing_apiserver_names_its_package(monkeypatch, tmp_path):
+    monkeypatch.setenv("PATH", str(tmp_path))
+    monkeypatch.setattr(apiserver, "PREFIX", tmp_path)
+    with pytest.raises(ServerError, match="conda-forge kubernetes-server"):
+        apiserver.find_apiserver()
+
+
 def test_rates_and_confusion():
     outcomes = [
         *[outcome(TWO_CAUSES, "raft-log")] * 8,
@@ -123,6 +183,7 @@ def test_rates_and_confusion():
     ]
     assert {name: str(rate) for name, rate in rates("host", outcomes).items()} == {
         "Planted cause first": "9/10 (90%), MISSES 95%",
+        "Every planted cause named": "0/10 (0%)",
         "Wrong cause as certain": "0/20 (0%)",
         "Finding when healthy": "0/10 (0%)",
         "Healthy when planted": "1/10 (10%), MISSES 0%",
