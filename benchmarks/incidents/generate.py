@@ -2,6 +2,7 @@
 
 import json
 import os
+import sys
 from dataclasses import asdict
 from pathlib import Path
 
@@ -32,6 +33,7 @@ def generate(seed: int, folder: Path) -> str:
             truth, final = incident.measure_truth()
         if flaw := truth.flaw(final):
             rejected.append(f"{plan}: {flaw}")
+            sys.stderr.write(f"seed {seed}: redrawing {rejected[-1]}\n")
             continue
         seconds = round(_cpu_seconds() - started, 1)
         record = {

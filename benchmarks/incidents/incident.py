@@ -19,6 +19,9 @@ from .plan import SPIKES, STORED, Plan, Planted, log_uniform
 from .servers import configure_members, wait_for
 from .truth import NOTABLE_BYTES, Reading, Truth, effect, read
 
+_WAL_BYTES = 2 * 64_000_000
+"""Every member has two WAL files in use, so this much page cache is normal."""
+
 
 class Incident:
     """A running cluster. Clients use its first member, which is the one diagnosed."""
@@ -153,7 +156,7 @@ class Incident:
         others = {
             "raft-log": self.client.peak_log_bytes,
             "fragmentation": final.resident(final.backend - final.backend_in_use),
-            "page-cache": final.cache,
+            "page-cache": final.cache - _WAL_BYTES,
         }
         if self.plan.environment.get("GOGC") in ("150", "200"):
             others["garbage"] = final.excess_garbage

@@ -74,14 +74,14 @@ def _watch_fan_out(load: Load) -> None:
     count = max(log_uniform(load.rng, 60, 200), total // MIB)
     write = load.background.put(key, total // count)
     client.send([write])
-    watchers = [client.connect(load.cause) for _ in range(count)]
+    watchers = [client.connect(load.cause, window=DEFAULT_WINDOW) for _ in range(count)]
     streams = {w: w.open(*calls.watch(key, prev_kv=has_previous)) for w in watchers}
     for watcher, stream in streams.items():
         watcher.wait(stream)
-    for number in range(1, load.rng.randint(3, 6)):
+    for _ in range(load.rng.randint(2, 5)):
         client.send([write])
         for watcher, stream in streams.items():
-            watcher.wait(stream, number * (1 + has_previous) * (total // count))
+            watcher.consume(stream, (1 + has_previous) * (total // count))
         client.drain(load.cause)
 
 

@@ -12,8 +12,8 @@ NOTABLE_BYTES = 32 * MIB
 MAIN_BYTES = 48 * MIB
 """The least that the largest planted cause must take."""
 HEALTHY_HEAP_BYTES = 64 * MIB
-HEALTHY_HEAP_SHARE = 0.03
-"""Of the database, in addition: its keys need an index."""
+HEALTHY_SHARE = 0.05
+"""Of the database. A large one needs more heap, and a side effect matters less."""
 FREQUENT_FACTOR = 4
 """How many times as often as by default Go must collect for that to be a cause."""
 
@@ -130,9 +130,9 @@ class Truth:
             if size < (MAIN_BYTES if size == largest else NOTABLE_BYTES):
                 return f"{cause} took only {size // MIB} MiB"
         for cause, size in self.side_effects.items():
-            if size > largest:
+            if size > max(largest, HEALTHY_SHARE * final.backend):
                 return f"{cause} was not planted but took {size // MIB} MiB"
-        most = HEALTHY_HEAP_BYTES + HEALTHY_HEAP_SHARE * final.backend
+        most = HEALTHY_HEAP_BYTES + HEALTHY_SHARE * final.backend
         if not self.planted and final.heap > most:
             return f"nothing was planted but {final.heap // MIB} MiB of heap are live"
         return ""
