@@ -13,7 +13,6 @@ from miniet.doctor.thresholds import (
     BATCHED_SHARE,
     LARGE_MEAN_BYTES,
     LARGE_RESPONSE_BYTES,
-    LARGE_SORT_S,
     NOISE_BYTES,
     RECENT_S,
 )
@@ -40,10 +39,13 @@ _OFF = 1 << 60
 """Go reports a GOGC or GOMEMLIMIT that is off, and the goal then, as at least this."""
 _GOAL_RATIO_MAX = 2.5
 """With the default GOGC, the collector's goal is at most twice the heap."""
+_COLLECTIONS = "go_gc_duration_seconds_count"
 _COLLECTED = "go_memstats_last_gc_time_seconds"
 _EVENT_COPIES = 6
 """Copies of a value for each watcher with prev_kv: the previous value decoded, both
 encoded, and all that again for the next event while gRPC sends the first."""
+_READ_ALLOCATIONS = 4
+"""Bytes that a range allocates for each byte that it returns; 2.2 to 4.2 were seen."""
 _OWN_PROCESSES_MAX = 4
 """A container may also have an init process, a wrapper script and a probe."""
 _OWN_PARTS = {"Watch", "Range", "RangeStream", "Txn", "DeleteRange", "Snapshot"}
@@ -139,19 +141,24 @@ class Facts(Traffic):
 
     @cached_property
     def gogc(self) -> int | None:
-        """GOGC; None if it is off. If unknown, the least that explains the goal."""
+        """GOGC; None if it is off. If unknown, the least that Go's statistics allow."""
         text, go = self.setting("GOGC"), self.capture.go
         stated = self.total("go_gc_gogc_percent") or go_integer(text.lstrip("-"))
         if text == "off" or (stated and text.startswith("-")) or (stated or 0) >= _OFF:
             return None
         if stated or go is None:
             return stated or 100
+        collections = self.sample.get(_COLLECTIONS)
+        peak = go.heap_in_use_bytes + go.heap_idle_bytes
+        if go.next_gc_bytes >= _OFF or (collections == 0 and peak > NOISE_BYTES):
+            return None
         heap = max(go.heap_alloc_bytes + go.stack_in_use_bytes, 2 * HEAP_MIN_BYTES)
-        if go.next_gc_bytes <= _GOAL_RATIO_MAX * heap:
-            return 100
-        return (
-            None if go.next_gc_bytes >= _OFF else 100 * go.next_gc_bytes // heap - 100
-        )
+        ratio = go.next_gc_bytes / heap
+        if collections:
+            # The live heap was at most the peak, less what a mean cycle allocated.
+            cycle = self.total("go_memstats_alloc_bytes_total") / (collections + 1)
+            ratio = max(ratio, peak / max(peak - cycle, 2 * HEAP_MIN_BYTES))
+        return 100 if ratio <= _GOAL_RATIO_MAX else int(100 * ratio) - 100
 
     @cached_property
     def go_limit_bytes(self) -> int | None:
@@ -285,7 +292,12 @@ class Facts(Traffic):
     @property
     def profiled(self) -> Counter[Part]:
         """Live bytes at the last collection; empty without a heap profile."""
-        return +self._profiled.in_use
+        return +self._profiled.in_use if self._shows_live_heap else Counter()
+
+    @cached_property
+    def _shows_live_heap(self) -> bool:
+        heap, is_early = self.evidence.heap, self.sample.get(_COLLECTIONS) in (0, 1)
+        return heap is None or (heap.shows_live_heap and not is_early)
 
     @property
     def allocated(self) -> Counter[Part]:
@@ -557,6 +569,8 @@ class Facts(Traffic):
         largest = self.largest_object_bytes(Part.RANGES)
         if self.logged_ranges or largest >= LARGE_RESPONSE_BYTES:
             return True
+        if self.profiled_discarded_bytes:
+            return True
         usual = max(LARGE_MEAN_BYTES * self.read_count, self.replayed_bytes)
         # A profile records every allocation of several MiB, so it outranks the mean.
         return not largest and self.range_bytes > usual
@@ -578,6 +592,7 @@ class Facts(Traffic):
 
     def _of_ranges(self, unary_bytes: int) -> int:
         deleted = max(self.logged_delete_bytes, self.concurrent_delete_bytes)
+        deleted = max(deleted, self.has_large_deletes * self.allocated[Part.DELETES])
         return max(0, unary_bytes - deleted) if self.read_count else 0
 
     def _unary_bytes(self, values_per_event: int) -> int:
@@ -587,14 +602,41 @@ class Facts(Traffic):
         backups = self.calls("Snapshot") * self.counts.backend_size_bytes
         return max(0, self.sent_bytes - events - headers - backups)
 
+    def discarded_bytes(self, group: RequestGroup) -> int:
+        """Return the most that one logged read can have loaded without returning it."""
+        if group.is_sorted:
+            return self.counts.backend_in_use_bytes
+        if group.is_keys_only and self.release.reads_values_for_keys:
+            return group.response_count_max * self.mean_record_bytes
+        return 0
+
+    @property
+    def profiled_discarded_bytes(self) -> int:
+        """What reads allocated since startup beyond any use; 0 without a profile."""
+        # A transaction's compare also reads the value that it replaces.
+        used = _READ_ALLOCATIONS * self.range_bytes_max + 2 * self.written_bytes
+        unused = self.allocated[Part.RANGES] - used
+        return unused if unused > max(used, NOISE_BYTES) else 0
+
+    @property
+    def has_large_deletes(self) -> bool:
+        """Whether the log or the profile shows deletes that returned much."""
+        if (
+            max(self.concurrent_delete_bytes, self.profiled[Part.DELETES])
+            >= LARGE_RESPONSE_BYTES
+        ):
+            return True
+        count = max(1, self.write_count - self.counts.put_total)
+        return self.allocated[Part.DELETES] >= LARGE_RESPONSE_BYTES * count
+
     @cached_property
     def _logged_responses(self) -> Sequence[RequestGroup]:
         groups = self.evidence.log.requests if self.evidence.log else ()
         large = (
             group
             for group in groups
-            if group.response_bytes_max >= LARGE_RESPONSE_BYTES
-            or (group.is_sorted and group.duration_s_max >= LARGE_SORT_S)
+            if max(group.response_bytes_max, self.discarded_bytes(group))
+            >= LARGE_RESPONSE_BYTES
         )
         return sorted(large, key=lambda g: (not g.client, -g.response_bytes))
 

@@ -34,6 +34,7 @@ def operation_finding(operation: Operation, case: Case) -> Finding | None:
         steps=[by_hand(operation.remedy(facts))],
         price=operation.price,
     )
-    if operation.is_routine and is_past:
+    # A peak that has doubled the process decides its memory limit.
+    if operation.is_routine and is_past and peak < case.ledger.total_bytes:
         return replace(finding, severity=Severity.PASSES)
     return finding

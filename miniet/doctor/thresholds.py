@@ -82,8 +82,6 @@ LARGE_RESPONSE_BYTES = 4 * MIB
 """A larger response has many keys: a single value is limited to 1.5 MiB by default."""
 LARGE_MEAN_BYTES = 64 * KIB
 """Most calls return one key, so a mean this high implies some large responses."""
-LARGE_SORT_S = 0.5
-"""A sort returns little, so only its duration shows that it loaded much."""
 STUCK_RANGES = 4
 """Small reads take a millisecond, so a scrape seldom meets this many in progress."""
 BACKLOG_EVENTS = 100

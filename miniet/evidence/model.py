@@ -111,6 +111,14 @@ class HeapProfile:
     has_callers: bool = True
     """False for `pprof top`: only some callers are known; omitted rows have none."""
 
+    @property
+    def shows_live_heap(self) -> bool:
+        """False also before Go's second collection, when garbage counts as in use."""
+        allocated = sum(stack.allocated_bytes for stack in self.stacks)
+        in_use = sum(stack.in_use_bytes for stack in self.stacks)
+        is_early = 0 < allocated == in_use or self.memstats.get("NumGC") in (0, 1)
+        return self.has_in_use and not is_early
+
 
 @dataclass(slots=True, kw_only=True)
 class RequestGroup:
@@ -144,6 +152,7 @@ class RequestGroup:
     """When `concurrent_bytes_max` was reached."""
     is_sorted: bool = False
     """The requests sort or filter, so etcd loads the whole range despite a limit."""
+    is_keys_only: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -40,7 +40,10 @@ METRICS = (
     STARTED,
     ALARMS,
     *_family("process", "open_fds cpu_seconds_total"),
-    *_family("go", "info goroutines gc_gogc_percent gc_gomemlimit_bytes"),
+    *_family(
+        "go",
+        "info goroutines gc_gogc_percent gc_gomemlimit_bytes gc_duration_seconds_count",
+    ),
     *_family(
         "go_memstats",
         "heap_alloc_bytes heap_inuse_bytes heap_idle_bytes heap_released_bytes "
@@ -78,7 +81,7 @@ METRICS = (
     *_family(
         "etcd_network",
         "client_grpc_received_bytes_total client_grpc_sent_bytes_total active_peers "
-        "peer_received_bytes_total peer_sent_bytes_total "
+        "peer_received_bytes_total peer_sent_bytes_total disconnected_peers_total "
         "snapshot_send_inflights_total snapshot_send_success",
     ),
     "kubernetes_build_info",

@@ -5,8 +5,9 @@ from collections.abc import Iterator
 from miniet.doctor.facts import Facts
 from miniet.doctor.operations.model import Activity, Operation
 from miniet.doctor.parts import Part
+from miniet.doctor.thresholds import NOISE_BYTES
 from miniet.evidence.traffic import ALLOCATION_FACTOR
-from miniet.units import MIB, counted, number
+from miniet.units import MIB, counted, number, size
 
 _PAUSE_S = 60
 """A send pauses truncation for 30 s, and the next truncation needs further writes."""
@@ -21,9 +22,23 @@ def _send_count(facts: Facts) -> int:
     return max(sent + running, len(facts.logged_times("snapshot_sent")))
 
 
+def _unsent_bytes(facts: Facts) -> int:
+    """Return how far a follower that now needs a snapshot fell behind while connected.
+
+    A new member has been sent no entries, and one that restarted has disconnected.
+    """
+    if facts.total("etcd_network_disconnected_peers_total"):
+        return 0
+    sent = facts.sample.by_label("etcd_network_peer_sent_bytes_total", "To")
+    sending = facts.sample.by_label("etcd_network_snapshot_send_inflights_total", "To")
+    slow = [n for peer, n in sent.items() if sending.get(peer)]
+    unsent = max((max(sent.values()) - n for n in slow if n > MIB), default=0)
+    return int(unsent) if unsent > NOISE_BYTES else 0
+
+
 def _snapshot_send(facts: Facts) -> Activity:
     count, skips = _send_count(facts), facts.logged_times(_SKIPPED)
-    if not count and not skips:
+    if (not count and not skips) or _unsent_bytes(facts):
         return Activity()
     logged = [*skips, *facts.logged_times("snapshot_sent")]
     is_current = facts.total("etcd_network_snapshot_send_inflights_total") > 0
@@ -76,7 +91,7 @@ def _lag(facts: Facts) -> int:
 
 def _slow_peer(facts: Facts) -> Activity:
     drops = facts.logged_times("peer_buffer_full")
-    is_behind = _lag(facts) > facts.full_log_count
+    is_behind = _lag(facts) > facts.full_log_count or _unsent_bytes(facts) > 0
     if not drops and not is_behind:
         return Activity()
     written = ALLOCATION_FACTOR * facts.written_bytes
@@ -93,6 +108,11 @@ def _slow_peer(facts: Facts) -> Activity:
 def _slow_peer_signs(facts: Facts) -> Iterator[str]:
     if lag := _lag(facts):
         yield f"A follower is {number(lag)} entries behind."
+    if unsent := _unsent_bytes(facts):
+        yield (
+            f"A connected follower has accepted {size(unsent)} less than another. It "
+            "is being sent a snapshot, during which the raft log is not truncated."
+        )
     if facts.logged_times("peer_buffer_full"):
         yield "The log shows messages dropped because a peer's queue was full."
 

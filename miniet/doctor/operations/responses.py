@@ -20,18 +20,19 @@ _STAYS = "This finding stays until etcd restarts."
 
 def _ranges(facts: Facts) -> Activity:
     largest = facts.concurrent_range_bytes
-    sorts = sum(group.count for group in facts.logged_ranges if group.is_sorted)
     running = facts.open_calls("Range")
-    # However little it returns, a sort or a filter loads its whole range.
-    loading = max(sorts, running if running >= STUCK_RANGES else 0)
-    loaded = loading * facts.counts.backend_in_use_bytes
+    # A sort, a filter or a list of keys loads all values, however little it returns.
+    loaded = max(
+        sum(g.count * facts.discarded_bytes(g) for g in facts.logged_ranges),
+        facts.profiled_discarded_bytes,
+        (running >= STUCK_RANGES) * running * facts.counts.backend_in_use_bytes,
+    )
     peak = max(
         READ_COPIES * max(facts.range_bytes_max, largest),
         facts.allocated[Part.RANGES],
         loaded,
     )
     if not facts.has_large_reads:
-        # A range that returns only keys still decodes all values.
         held = max(loaded, facts.range_bytes - facts.replayed_bytes)
         return Activity(held_bytes_max=held, peak_bytes_max=peak / 2)
     return Activity(
@@ -55,10 +56,20 @@ def _range_signs(facts: Facts) -> Iterator[str]:
             f"{counted(facts.read_count, f'{method} call')} returned about "
             f"{rough_size(facts.range_bytes)} since startup."
         )
+    if discarded := facts.profiled_discarded_bytes:
+        yield (
+            f"The heap profile shows that reads loaded {rough_size(discarded)} more "
+            "than they returned, as sorts, filters and keys-only lists do."
+        )
     if (running := facts.open_calls("Range")) >= STUCK_RANGES:
         yield f"{counted(running, 'Range call')} are in progress."
     if facts.calls("DeleteRange") and largest < LARGE_RESPONSE_BYTES:
         yield "Deletes with prev_kv may have returned a part of that."
+    if not facts.allocated and facts.counts.watcher_count >= FAN_OUT_MIN:
+        yield (
+            "Large values that went to many watchers would look the same; a heap "
+            "profile shows the difference."
+        )
     if facts.evidence.log is None and not facts.is_miniet:
         yield "Add etcd's log to see the client and prefix of slow reads."
 
@@ -73,7 +84,9 @@ def _range_remedy(facts: Facts) -> str:
                 "the default order. Otherwise it must sort or filter a smaller range, "
                 f"or read pages in key order (limit={limit}) and sort them itself."
             )
-        if group.has_limit:
+        if group.is_keys_only and facts.discarded_bytes(group):
+            change = f"paginate its keys-only lists (limit={limit})"
+        elif group.has_limit:
             change = f"read smaller pages (limit={limit}), fewer at a time,"
         elif group.method == "Txn":
             change = f"paginate the ranges in its transactions (limit={limit})"
@@ -100,7 +113,7 @@ def _page_key_count(facts: Facts) -> int:
         )
         each = most.value_bytes // max(1, most.key_count)
     for group in facts.logged_ranges[:1]:
-        if group.response_count_max and not group.is_sorted:
+        if group.response_count_max and not facts.discarded_bytes(group):
             each = group.response_bytes_max // group.response_count_max
     return next((count for count in (500, 200, 100, 50, 20) if count * each <= MIB), 10)
 
@@ -135,10 +148,10 @@ def _deletes(facts: Facts) -> Activity:
     calls, largest = facts.calls("DeleteRange"), facts.concurrent_delete_bytes
     # Metrics do not split response bytes by method, so they decide only without reads.
     is_only = not facts.read_count and facts.unary_bytes > LARGE_MEAN_BYTES * calls > 0
-    if largest < LARGE_RESPONSE_BYTES and not is_only:
+    if not facts.has_large_deletes and not is_only:
         return Activity()
     returned = max(largest, facts.logged_delete_bytes, is_only * facts.unary_bytes)
-    most = max(READ_COPIES * returned, facts.allocated[Part.DELETES])
+    most = READ_COPIES * max(returned, facts.allocated[Part.DELETES])
     return Activity(
         held_bytes_max=most,
         peak_bytes_max=facts.heap_factor * most,
@@ -154,6 +167,8 @@ def _delete_signs(facts: Facts) -> Iterator[str]:
         yield from _logged(facts.logged_deletes, "slow delete")
     elif largest := facts.concurrent_delete_bytes:
         yield f"The heap profile shows a delete response of {size(largest)}."
+    elif loaded := max(facts.allocated[Part.DELETES], facts.profiled[Part.DELETES]):
+        yield f"The heap profile shows that deletes loaded {rough_size(loaded)}."
     else:
         yield (
             f"{counted(facts.calls('DeleteRange'), 'DeleteRange call')} returned about "
@@ -207,6 +222,9 @@ def _logged(groups: Sequence[RequestGroup], noun: str) -> Iterator[str]:
         )
         if group.is_sorted:
             yield f"{text} with a sort or filter, for which etcd loads the whole range."
+        elif group.is_keys_only and group.response_bytes_max < LARGE_RESPONSE_BYTES:
+            keys = counted(group.response_count_max, "key")
+            yield f"{text}, of up to {keys}. etcd loads their values despite keys_only."
         else:
             yield f"{text}, of up to {size(group.response_bytes_max)} each."
 

@@ -44,7 +44,7 @@ def go_memory(
     if not size("HeapAlloc", "heap_alloc") or not size("NextGC", "next_gc"):
         return None
     components = None
-    if profile is not None and profile.has_in_use:
+    if profile is not None and profile.shows_live_heap:
         components = GoProfile.of(profile).bytes_by_component
     return GoMemory(
         version=metrics.label("go_info", "version").removeprefix("go"),

@@ -35,7 +35,7 @@ _TEXT_SLOW = re.compile(
     r"took too long \(([^)]*)\)"
 )
 
-_Key = tuple[str, str, str, str, bool, bool, bool]
+_Key = tuple[str, str, str, str, bool, bool, bool, bool]
 """The identifying fields of a `RequestGroup`."""
 
 
@@ -67,8 +67,9 @@ class Requests:
         method = _RPCS.get(get("response type", ""), "other")
         client = _host(get("remote", ""))
         sent, size = int(get("request size", 0)), int(get("response size", 0))
+        request = get("request content", "")
         self._add(
-            ("request stats", method, client, *_scope(get("request content", ""))),
+            ("request stats", _refined(method, request), client, *_scope(request)),
             time_s,
             _seconds(get("time spent", "")),
             request_bytes=sent if sent > 0 else 0,  # -1 means unknown
@@ -88,7 +89,7 @@ class Requests:
             written = sum(map(int, _VALUE_SIZE.findall(request)))
         response = _RESPONSE.search(record.get("response", ""))
         self._add(
-            ("took too long", method, "", *_scope(request)),
+            ("took too long", _refined(method, request), "", *_scope(request)),
             time_s,
             _seconds(record.get("took", "")),
             request_bytes=written,
@@ -142,7 +143,7 @@ class Requests:
             for small in _ranked(self._groups.values())[_TRACKED_MAX // 2 :]:
                 del self._groups[_key(small)]
                 self._ends.pop(_key(small), None)
-        message, method, client, prefix, has_range_end, has_limit, is_sorted = key
+        message, method, client, prefix, has_range_end, has_limit = key[:6]
         self._groups[key] = RequestGroup(
             message=message,
             method=method,
@@ -150,7 +151,8 @@ class Requests:
             prefix=prefix,
             has_range_end=has_range_end,
             has_limit=has_limit,
-            is_sorted=is_sorted,
+            is_sorted=key[6],
+            is_keys_only=key[7],
             first_s=time_s,
         )
         return self._groups[key]
@@ -187,7 +189,7 @@ def _ranked(groups: Iterable[RequestGroup]) -> list[RequestGroup]:
 
 
 def _key(of: RequestGroup) -> _Key:
-    scope = of.prefix, of.has_range_end, of.has_limit, of.is_sorted
+    scope = of.prefix, of.has_range_end, of.has_limit, of.is_sorted, of.is_keys_only
     return of.message, of.method, of.client, *scope
 
 
@@ -195,16 +197,24 @@ def _host(address: str) -> str:
     return address.rpartition(":")[0].strip("[]")[:64]
 
 
-def _scope(request: str) -> tuple[str, bool, bool, bool]:
-    """Return a request's prefix, and whether it has a range end, a limit and a sort."""
+def _refined(method: str, request: str) -> str:
+    """Count a transaction that can only return deleted values as a delete."""
+    if method == "Txn" and "request_delete_range" in request:
+        return method if "request_range" in request else "DeleteRange"
+    return method
+
+
+def _scope(request: str) -> tuple[str, bool, bool, bool, bool]:
+    """Return a request's prefix, and the flags of its `RequestGroup` in their order."""
     found = _RANGE.search(request, 0, 2048)
     if found is None:
-        return "", False, False, False
+        return "", False, False, False, False
     key, end, limit = found.groups("")
     if not end:  # only the directories matter, and they repeat
         key = key[: key.rfind("/", 1) + 1] or key
     is_sorted = bool(end and _SORTED.match(request, found.end()))
-    return _prefix(key, end), bool(end), bool(limit), is_sorted
+    is_keys_only = bool(end) and "keys_only:" in request[found.end() :]
+    return _prefix(key, end), bool(end), bool(limit), is_sorted, is_keys_only
 
 
 @lru_cache(maxsize=4096)

@@ -12,7 +12,7 @@ from miniet.report.cluster_page import MemberReport
 from miniet.report.html.diagnosis import diagnosis_page
 from miniet.report.html.writer import write_page
 from miniet.units import MIB
-from tests.unit.doctor.members import causes, configured, first, page, scraped
+from tests.unit.doctor.members import causes, configured, first, page, profiled, scraped
 
 
 def contained(evidence=None, *, tmpfs=0, processes=1, kills=0, **mib):
@@ -83,6 +83,15 @@ def collecting(goal_mib, *, heap_mib=300, **series):
         (configured(collecting(340), {"GOGC": "2000"}), "GOGC=2000"),
         (collecting(1 << 43, go_gc_gogc_percent=2**64 - 1), "GOGC=off"),
         (collecting(1 << 43), "GOGC=off"),
+        (collecting(370, go_gc_duration_seconds_count=0), "GOGC=off"),
+        (
+            collecting(
+                370,
+                go_gc_duration_seconds_count=19,
+                go_memstats_alloc_bytes_total=5600 * MIB,
+            ),
+            "A GOGC of at least",
+        ),
         (
             configured(collecting(370), {"GOGC": "off", "GOMEMLIMIT": "400MiB"}),
             "GOGC=off",
@@ -94,6 +103,23 @@ def test_garbage_of_a_high_gogc_is_blamed_on_it(evidence, title):
     assert finding.title.startswith(title)
     assert finding.command == "GOGC=100"
     assert 200 * MIB < finding.at_stake_bytes < 300 * MIB
+
+
+@pytest.mark.parametrize("collections", [0, 1])
+def test_profile_before_the_second_collection_shows_garbage(collections):
+    evidence = collecting(
+        340, go_gc_gogc_percent=2000, go_gc_duration_seconds_count=collections
+    )
+    evidence = profiled(evidence, 280, "mvcc.(*storeTxnRead).rangeKeys")
+    assert causes(evidence) == [("gogc", "certain")]
+
+
+def test_default_rate_of_collections_implies_no_high_gogc():
+    series = {
+        "go_gc_duration_seconds_count": 99,
+        "go_memstats_alloc_bytes_total": 100 * 200 * MIB,
+    }
+    assert "gogc" not in dict(causes(scraped(live=200, freed=100, series=series)))
 
 
 def test_unknown_gogc_is_named_as_a_candidate():

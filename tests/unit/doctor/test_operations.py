@@ -1,10 +1,12 @@
 """Memory of a passing operation is attributed to it, and not to the raft log."""
 
+import json
 from dataclasses import replace
 
 import pytest
 
 import miniet
+from miniet.doctor.finding import Severity
 from miniet.doctor.parts import Part
 from miniet.evidence.model import HeapProfile, HeapStack, RequestGroup
 from miniet.memory.health import Health, Member
@@ -178,3 +180,89 @@ def test_sorted_pages_hold_their_whole_range():
 @pytest.mark.parametrize(("ended", "kind"), [(90, "large-ranges"), (99, "unexplained")])
 def test_ranges_in_progress_may_hold_more_than_they_return(ended, kind):
     assert first(scraped(**SORTING, handled=ended)).kind == kind
+
+
+def slow_log(request, response, prefix="read-only range ", count=20):
+    line = {
+        "level": "warn",
+        "ts": "2025-03-01T04:00:00Z",
+        "caller": "etcdserver/util.go:183",
+        "msg": "apply request took too long",
+        "took": "220ms",
+        "expected-duration": "100ms",
+        "prefix": prefix,
+        "request": request,
+        "response": response,
+    }
+    return read(f"{json.dumps(line, separators=(',', ':'))}\n" * count).log
+
+
+@pytest.mark.parametrize(
+    ("version", "options", "kind"),
+    [
+        ("3.5.33", "keys_only:true", "large-ranges"),
+        ("3.7.1", "keys_only:true", "freed-heap"),
+        ("3.7.1", "limit:10 sort_order:DESCEND sort_target:MOD", "large-ranges"),
+        ("3.5.33", "", "freed-heap"),
+    ],
+)
+def test_read_that_loads_more_than_it_returns(version, options, kind):
+    log = slow_log(
+        f'key:"/jobs/" range_end:"/jobs0" {options} ',
+        "range_response_count:2000 size:90000",
+    )
+    evidence = scraped(version, **RESTARTED, db=120, keys=2000, released=900)
+    assert first(replace(evidence, log=log)).kind == kind
+
+
+@pytest.mark.parametrize(
+    ("failure", "kind"),
+    [("", "large-deletes"), ('request_range:<key:"/jobs/a" >', "large-ranges")],
+)
+def test_transaction_that_only_deletes_is_a_delete(failure, kind):
+    delete = 'request_delete_range:<key:"/jobs/" range_end:"/jobs0" prev_kv:true >'
+    request = f"header:<ID:1 > txn:<success:<{delete}> failure:<{failure}>>"
+    log = slow_log(request, f"size:{180 * MIB}", prefix="", count=1)
+    evidence = scraped(**RESTARTED, db=200, released=600, sent=181 * MIB)
+    assert first(replace(evidence, log=log)).kind == kind
+
+
+@pytest.mark.parametrize(
+    ("caller", "values", "kind"),
+    [
+        ("txn.Range", {}, "large-ranges"),
+        ("txn.Range", {"put_bytes": 500 * MIB}, "freed-heap"),
+        ("txn.deleteRange", {"sent": 900 * MIB}, "large-deletes"),
+    ],
+)
+def test_allocations_name_an_operation_that_has_ended(caller, values, kind):
+    stack = HeapStack(
+        frames=[f"{MVCC}(*storeTxnCommon).rangeKeys", f"etcdserver/{caller}"],
+        allocated_bytes=900 * MIB,
+        allocated_count=100_000,
+    )
+    evidence = scraped(db=2, released=900, entries=1_000_000, **values)
+    assert first(replace(evidence, heap=HeapProfile(stacks=[stack]))).kind == kind
+
+
+@pytest.mark.parametrize(
+    ("sent_mib", "disconnects", "kind"),
+    [(20, 0, "slow-peer"), (20, 1, "snapshot-send"), (0, 0, "snapshot-send")],
+    ids=["slow", "restarted", "new"],
+)
+def test_why_a_follower_is_being_sent_a_snapshot(sent_mib, disconnects, kind):
+    series = {
+        'etcd_network_peer_sent_bytes_total{To="0"}': 150 * MIB,
+        'etcd_network_peer_sent_bytes_total{To="1"}': sent_mib * MIB,
+        'etcd_network_snapshot_send_inflights_total{To="1"}': 1,
+        'etcd_network_disconnected_peers_total{Remote="1"}': disconnects,
+    }
+    assert causes(leader(series=series)) == [(kind, "likely")]
+
+
+def test_past_defragmentation_that_doubled_the_process_is_no_minor_finding():
+    evidence = scraped(**RESTARTED, db=230, keys=2000, released=600, defrags=1)
+    assert (first(evidence).kind, first(evidence).severity) == (
+        "defragmentation",
+        Severity.COSTS,
+    )
