@@ -4,6 +4,7 @@
                              └──────► limit
 
     facts, rates  values derived from whichever source has them
+    pending_pages database pages that only an open backup keeps in use
     thresholds    when something is worth reporting, each with its reason
     operations    work in flight: its signs, its cost and its remedy
     heap_owners   heap profile stacks -> the parts that retain them

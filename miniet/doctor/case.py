@@ -12,6 +12,7 @@ from miniet.commands import Etcdctl
 from miniet.deprecated import warn
 from miniet.doctor.facts import Facts
 from miniet.doctor.ledger import Ledger, ledger_of
+from miniet.doctor.pending_pages import pending_bytes
 from miniet.evidence.model import Evidence
 from miniet.memory.capture import Capture, Source
 from miniet.memory.counts import Counts
@@ -62,7 +63,7 @@ class Case:
     def live_data_bytes(self) -> int:
         """Size of the database after a compaction and a defragmentation."""
         self.require("backend_in_use_bytes")
-        return self.facts.live_data_bytes
+        return max(0, self.facts.live_data_bytes - pending_bytes(self.facts))
 
     def require(self, *names: str) -> None:
         """Raise `NotKnownError` unless these counts are known or estimated."""

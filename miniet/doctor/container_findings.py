@@ -17,6 +17,8 @@ from miniet.units import MIB, counted, size
 def unreclaimable_bytes(case: Case) -> int:
     """Return the memory that counts towards an OOM kill now."""
     ledger, facts = case.ledger, case.facts
+    if ledger.container and ledger.container.is_measured:
+        return ledger.container.unreclaimable_bytes
     own = ledger.total_bytes - ledger.size(Part.MAPPED_FILE)
     own += facts.tmpfs_bytes or facts.locked_bytes
     return max(own, ledger.container.unreclaimable_bytes if ledger.container else 0)
@@ -27,7 +29,8 @@ def near_limit(case: Case) -> Finding | None:
     ledger, cgroup = case.ledger, case.facts.own_cgroup
     limit, high = ledger.limit_bytes, cgroup.high_bytes if cgroup else None
     # The kernel reclaims mapped pages before it kills.
-    peak = max(0, (ledger.peak_bytes or 0) - case.facts.counts.backend_size_bytes)
+    mapped = case.facts.counts.backend_size_bytes + case.release.program_bytes
+    peak = max(0, (ledger.peak_bytes or 0) - mapped)
     used = max(peak, unreclaimable_bytes(case))
     if limit and not case.is_running and used >= limit:
         return _cannot_start(case, limit, used)

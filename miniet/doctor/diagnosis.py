@@ -61,6 +61,7 @@ RULES = (
     Rule("the other members", health.member_behind, _RUNNING),
     Rule("the other members", health.abandoned_observer, _RUNNING),
     Rule("the quota", storage.quota, _MEMBER),
+    Rule("open backups", storage.open_backup, _RUNNING),
     Rule("the memory limit", container.near_limit, _MEMBER),
     Rule("the container", container.page_cache, _RUNNING),
     Rule("the container", container.pinned_files, _RUNNING),

@@ -126,12 +126,24 @@ def make_room(case: Case) -> list[Step]:
 
 
 def larger_quota(case: Case) -> list[Step]:
-    """Raise the quota if live keys need that; [] if `make_room` is enough."""
+    """Raise the quota if live keys are known to need that; otherwise []."""
     limit = case.flag("quota-backend-bytes") or QUOTA_BYTES
-    if limit < 0 or case.live_data_bytes < QUOTA_SHARE * QUOTA_SHARE * limit:
+    if limit < 0 or least_live_bytes(case) < QUOTA_SHARE * QUOTA_SHARE * limit:
         return []
     larger = 2 * limit if limit >= QUOTA_BYTES_MAX else min(2 * limit, QUOTA_BYTES_MAX)
     return change_settings(case, {"quota-backend-bytes": larger})
+
+
+def least_live_bytes(case: Case) -> int:
+    """Return the part of the database that no compaction is known to free."""
+    facts, live = case.facts, case.live_data_bytes
+    if not facts.knows("index_revision_count", "key_count"):
+        return 0
+    if facts.has_key_sizes or facts.compacts_regularly:
+        return live
+    # A few old revisions can be most of the database.
+    most = facts.old_revision_count * facts.request_bytes_max
+    return max(0, min(live, facts.counts.backend_in_use_bytes - most))
 
 
 def change_settings(case: Case, settings: Mapping[str, int | str]) -> list[Step]:

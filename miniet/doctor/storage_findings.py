@@ -1,8 +1,11 @@
 """Rules about stored data: history, free pages, the quota, keys and the v2 store."""
 
+from dataclasses import replace
+
 from miniet.doctor.case import Case
 from miniet.doctor.finding import Confidence, Finding, Severity, Step, by_hand, run
 from miniet.doctor.parts import Part
+from miniet.doctor.pending_pages import pending_bytes
 from miniet.doctor.remedies import (
     check_and_disarm,
     defragment,
@@ -22,6 +25,7 @@ _REVISION_BYTES = 22
 """A revision in the key index, with the spare capacity of its array."""
 _KEY_BYTES = 170
 """A key in the index, without its name."""
+_STILL_FULL = "If the database does not shrink, raise --quota-backend-bytes."
 
 
 def history(case: Case) -> Finding | None:
@@ -88,6 +92,33 @@ def free_pages(case: Case) -> Finding | None:
     )
 
 
+def open_backup(case: Case) -> Finding | None:
+    """Find a stalled backup, which keeps compacted pages from being reused."""
+    facts = case.facts
+    pending, in_use = pending_bytes(facts), facts.counts.backend_in_use_bytes
+    if not _is_waste(pending, in_use):
+        return None
+    usage = Usage(pending, _mapped(case, pending), Confidence.LIKELY, "database pages")
+    finding = usage.finding(
+        "open-backup",
+        f"An unfinished backup keeps {usage.amount} of the database from being reused",
+        evidence=(
+            f"The member has {counted(facts.open_backup_count, 'open snapshot stream')}"
+            f", and reports {size(in_use)} in use, far more than its revisions need.",
+            "Until the backup ends, compaction frees nothing and the file grows.",
+        ),
+        steps=[
+            by_hand(
+                "Stop the client that runs the backup, such as a stalled `etcdctl "
+                "snapshot save`, then run this command again."
+            )
+        ],
+        price="Do not defragment before that: it would block the member until the "
+        "backup ends.",
+    )
+    return replace(finding, severity=Severity.SOON)
+
+
 def quota(case: Case) -> Finding | None:
     """Find a database near its quota, at which etcd rejects all writes."""
     counts, health = case.counts, case.capture.health
@@ -97,13 +128,18 @@ def quota(case: Case) -> Finding | None:
     if health is not None and any(alarm.kind == "NOSPACE" for alarm in health.alarms):
         return None  # reported as `no-space`
     larger, share = larger_quota(case), counts.backend_size_bytes / limit
+    live = f"Live keys need about {rough_size(case.live_data_bytes)}."
     evidence = (
-        f"The database file is {size(counts.backend_size_bytes)}, the quota is "
-        f"{size(limit)}, and live keys need about {size(case.live_data_bytes)}.",
+        f"The database file is {size(counts.backend_size_bytes)}, and the quota is "
+        f"{size(limit)}.",
+        live if case.knows("index_revision_count") else "",
         "At the quota, etcd raises NOSPACE and rejects all writes.",
         largest_keys(case) if larger else hottest_keys(case),
     )
     steps = larger or [*_start(case), *make_room(case)]
+    price = "A larger database also maps more memory."
+    if not larger:
+        price = f"{regular_compaction(case)} {_STILL_FULL}".strip()
     if not knows_alarms(case):
         check = "Then check whether the alarm was already raised:"
         steps = [*steps, *check_and_disarm(case, check)]
@@ -115,9 +151,7 @@ def quota(case: Case) -> Finding | None:
         at_stake_bytes=counts.backend_size_bytes,
         basis="the whole database, which becomes read-only",
         steps=steps,
-        price="A larger database also maps more memory."
-        if larger
-        else regular_compaction(case),
+        price=price,
     )
 
 

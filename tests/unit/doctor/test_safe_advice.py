@@ -212,3 +212,46 @@ def test_wal_that_exceeds_the_limit_needs_a_higher_limit_first(limit_mib, can_st
     assert ("cannot start" not in finding.title) == can_start
     if not can_start:
         assert finding.steps[0].text.endswith("at least 1392 MiB.")
+
+
+def test_status_alone_does_not_show_that_compaction_is_useless():
+    row = "db:2379, a1, 3.6.14, 3.6.0, 2.1 GB, 2.1 GB, 0%, 2.1 GB, true, false, 4, 9, 9"
+    for errors in ("", "memberID:161 alarm:NOSPACE"):
+        finding = first(read(f"{row}, {errors}"))
+        assert " compact " in finding.command
+        assert "quota-backend-bytes" not in finding.command
+        assert "Live keys need" not in " ".join(finding.evidence)
+
+
+@pytest.mark.parametrize(("old", "is_raised"), [(10, True), (500, False)])
+def test_quota_is_raised_only_if_old_revisions_cannot_fill_it(old, is_raised):
+    series = {"etcd_server_quota_backend_bytes": 310 * MIB}
+    finding = first(scraped(db=300, keys=9000, puts=9000 + old, series=series))
+    assert ("--quota-backend-bytes=" in finding.command) == is_raised
+
+
+COMPACTED = {
+    "db": 230,
+    "keys": 7_000,
+    "puts": 56_000,
+    "put_bytes": 205 * MIB,
+    "compacted": 56_001,
+    "dropped": 49_000,
+    "compactions": 8,
+    "live": 30,
+}
+
+
+def test_stalled_backup_is_stopped_before_anything_else():
+    series = {"etcd_server_quota_backend_bytes": 250 * MIB}
+    findings = miniet.diagnose(scraped(**COMPACTED, backups=1, series=series)).findings
+    assert [each.kind for each in findings] == ["open-backup", "quota"]
+    assert not findings[0].command
+    assert "quota-backend-bytes" not in findings[1].command
+
+
+@pytest.mark.parametrize(("backups", "in_use_mib"), [(0, 230), (1, 200)])
+def test_backup_is_not_blamed_while_pages_are_free(backups, in_use_mib):
+    series = {"etcd_mvcc_db_total_size_in_use_in_bytes": in_use_mib * MIB}
+    evidence = scraped(**COMPACTED, backups=backups, series=series)
+    assert not miniet.diagnose(evidence).findings
