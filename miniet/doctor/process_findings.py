@@ -14,7 +14,7 @@ from miniet.doctor.usage import (
     spike_bytes,
     usage_of,
 )
-from miniet.units import duration, rough_size, size
+from miniet.units import counted, duration, rough_size, size
 
 _SPIKE_CAUSES = {
     Part.RAFT_LOG: "a burst of writes",
@@ -74,14 +74,34 @@ def unexplained(case: Case) -> Finding | None:
         names = ", ".join(suspect.part.label for suspect in ledger.suspects)
         evidence = f"Possible owners of this memory, likeliest first: {names}."
     may_be_garbage = case.capture.go is not None and not case.facts.knows_gogc
+    sentences, steps = (evidence, *[_HIGH_GOGC] * may_be_garbage), settle(case)
+    if 2 * (stacks := _spare_stack_bytes(case)) >= rest:
+        goroutines = counted(case.facts.total("go_goroutines"), "goroutine")
+        sentences = (
+            f"At least {rough_size(stacks)} are the stacks of {goroutines}, which no "
+            "heap profile shows.",
+        )
+        steps = [
+            run(
+                case.ctl.curl("/debug/pprof/goroutine?debug=1", "goroutines.txt"),
+                precondition="List the goroutines; this needs --enable-pprof.",
+            ),
+            by_hand("The first entry of that file shows where most of them wait."),
+        ]
     return Finding(
         kind="unexplained",
         title=f"About {rough_size(rest)} of {size(ledger.total_bytes)} are unexplained",
-        evidence=(evidence, *[_HIGH_GOGC] * may_be_garbage),
-        steps=settle(case),
+        evidence=sentences,
+        steps=steps,
         price="",
         resident_bytes=rest,
     )
+
+
+def _spare_stack_bytes(case: Case) -> int:
+    """Return the goroutine stacks that cannot belong to any part."""
+    go, owners = case.capture.go, (Part.WATCHERS, Part.CONNECTIONS, Part.OPEN_CALLS)
+    return go.stack_in_use_bytes - sum(map(case.ledger.size, owners)) if go else 0
 
 
 def freed_heap(case: Case) -> Finding | None:

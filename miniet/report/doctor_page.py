@@ -188,7 +188,7 @@ def limit_blocks(capture: Capture, diagnosis: Diagnosis) -> list[Block]:
     last = [
         (_FULL_LOG if diagnosis.knows_recent_writes else _FULL_LOG_OF_MEAN)
         * (10 * added > limit.limit_bytes),
-        largest_term(limit, fixed_by=_number_of_raft_finding(diagnosis)),
+        _largest_term(diagnosis),
         _reduced_limit(diagnosis),
         _NO_GROWTH * (not diagnosis.findings and not diagnosis.ledger.limit_bytes),
     ]
@@ -203,6 +203,14 @@ def limit_blocks(capture: Capture, diagnosis: Diagnosis) -> list[Block]:
 def _paragraph(sentences: Sequence[str]) -> list[Block]:
     text = " ".join(filter(None, sentences))
     return [Paragraph(text)] if text else []
+
+
+def _largest_term(diagnosis: Diagnosis) -> str:
+    limit, rest = diagnosis.limits[0], diagnosis.ledger.size(Part.UNEXPLAINED)
+    state = limit.terms.get(Term.STATE, 0)
+    if state == max(limit.terms.values()) and 2 * rest > state:
+        return "Most of the first term is the unexplained memory."
+    return largest_term(limit, fixed_by=_number_of_raft_finding(diagnosis))
 
 
 def _number_of_raft_finding(diagnosis: Diagnosis) -> str:

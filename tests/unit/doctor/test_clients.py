@@ -74,3 +74,10 @@ def test_pprof_top_cannot_tell_unread_responses_from_large_ones():
 def test_replay_of_history_is_told_from_a_client_that_does_not_read(pending, words):
     evidence = profiled(scraped(live=200, pending=pending), 190, "mvcc.kvsToEvents")
     assert words in first(evidence).steps[-1].text
+
+
+def test_stacks_without_an_owner_are_not_sought_in_a_heap_profile():
+    evidence = scraped(stacks=300 * MIB, goroutines=40_000)
+    assert "/debug/pprof/goroutine" in first(evidence).command
+    assert "the stacks of 40,000 goroutines" in page(evidence)
+    assert "keep fewer keys" not in page(evidence)
