@@ -191,8 +191,7 @@ def _backlog(facts: Facts) -> Entry:
 
 
 def _v2_store(facts: Facts) -> Entry:
-    wal = facts.evidence.wal
-    saved = (wal.snapshot_file_bytes or 0) if wal else 0
+    saved = facts.snapshot_file_bytes or 0
     size = _V2_COPIES * saved if saved > MIB else 0
     return Entry(Part.V2_STORE, size, Method.ESTIMATED, "size of the .snap file")
 

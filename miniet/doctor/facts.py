@@ -155,9 +155,10 @@ class Facts(Traffic):
         heap = max(go.heap_alloc_bytes + go.stack_in_use_bytes, 2 * HEAP_MIN_BYTES)
         ratio = go.next_gc_bytes / heap
         if collections:
-            # The live heap was at most the peak, less what a mean cycle allocated.
-            cycle = self.total("go_memstats_alloc_bytes_total") / (collections + 1)
-            ratio = max(ratio, peak / max(peak - cycle, 2 * HEAP_MIN_BYTES))
+            # The live heap was at most the peak, less what a mean collection freed.
+            freed = self.total("go_memstats_alloc_bytes_total") - go.heap_alloc_bytes
+            live = max(peak - freed / collections, 2 * HEAP_MIN_BYTES)
+            ratio = max(ratio, peak / live)
         return 100 if ratio <= _GOAL_RATIO_MAX else int(100 * ratio) - 100
 
     @cached_property
@@ -685,8 +686,18 @@ class Facts(Traffic):
         return int(self.login_count * ttl_s / max(ttl_s, self.uptime_s))
 
     @property
+    def snapshot_file_bytes(self) -> int | None:
+        """The `.snap` file, which holds the v2 store; None if no source shows it."""
+        wal, log = self.evidence.wal, self.evidence.log
+        if wal is not None:
+            return wal.snapshot_file_bytes or 0
+        events, started_s = log.events if log else (), self.total(STARTED)
+        loaded = (e for e in reversed(events) if e.kind == "v2_store_loaded")
+        return next((e.value for e in loaded if (e.time_s or 0) >= started_s), None)
+
+    @property
     def may_have_v2_data(self) -> bool:
         """Whether startup may have loaded v2 keys, which no metric counts."""
-        evidence = self.evidence
-        is_ruled_out = evidence.wal is not None or bool(evidence.context.kubernetes)
+        is_known = self.snapshot_file_bytes is not None
+        is_ruled_out = is_known or bool(self.evidence.context.kubernetes)
         return self.release.writes_v2_facts and self.is_restarted and not is_ruled_out

@@ -163,12 +163,12 @@ class LogEvent:
     """`start`, `stop`, `oom`, `compaction`, `defragment`, `snapshot`,
     `log_compaction`, `log_compaction_skipped`, `snapshot_sent`,
     `peer_buffer_full`, `no_space`, `corrupt`,
-    `no_space_cleared`, `corrupt_cleared`, `election`, `watch_send_failed` or
-    `token_deleted`."""
+    `no_space_cleared`, `corrupt_cleared`, `election`, `watch_send_failed`,
+    `token_deleted` or `v2_store_loaded`."""
     time_s: float | None = None
     value: int | None = None
     """Revision of a compaction, index of a snapshot or log compaction, member ID
-    of an alarm, or anonymous RSS in bytes at an OOM kill."""
+    of an alarm, anonymous RSS in bytes at an OOM kill, or bytes of a v2 store."""
     stamp: str = ""
     """The time as it was logged, if it has no year and no other source shows one."""
 

@@ -93,6 +93,7 @@ _REJECTIONS = {
 _TEXT_REJECTION = re.compile(
     rf"""(?:err is |with result "error:)({"|".join(_REJECTIONS)})(?:" took|\s*$)"""
 )
+_DECIMAL_SIZE = re.compile(r"(\d{1,4}(?:\.\d)?) ([kMG]?)B")
 _HEALTH_ALARM = re.compile(r"(?:memberID:(\d+) +alarm:|ALARM )(NOSPACE|CORRUPT)")
 _TEXT_EVENT = re.compile(
     r"finished scheduled compaction at (?P<compaction>\d+)"
@@ -313,6 +314,10 @@ class _Stream:
             self._event(ALARM_EVENTS[record["alarm"]], int(get("from", "0"), 16))
         elif message == "alarm disarmed" and get("alarm") in ALARM_EVENTS:
             self._event(f"{ALARM_EVENTS[record['alarm']]}_cleared")
+        elif message == "recovered v2 store from snapshot":
+            if found := _DECIMAL_SIZE.fullmatch(str(get("snapshot-size"))):
+                unit = 1000 ** " kMG".index(found[2] or " ")
+                self._event("v2_store_loaded", round(float(found[1]) * unit))
         elif message == "Running: ":
             self._words = [str(word) for word in get("args", ())]
         elif message == "starting an etcd server":

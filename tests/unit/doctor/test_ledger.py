@@ -150,3 +150,16 @@ def test_predict_gives_no_limit_below_the_observed_peak(tmp_path):
     scraped(freed=900).capture.save(file := tmp_path / "capture.json")
     page = CliRunner().invoke(main, ["predict", f"--counts={file}", "--limit"]).output
     assert int(re.search(r"memory: (\d+)Mi", page)[1]) > 950
+
+
+@pytest.mark.parametrize(
+    ("logged", "kinds"), [("82 MB", {"v2-store"}), ("7.1 kB", {"raft-log"})]
+)
+def test_startup_log_shows_the_size_of_the_v2_store(logged, kinds):
+    log = read(
+        '{"level":"info","ts":"2025-03-01T04:00:00Z","caller":"etcdserver/server.go:513",'
+        f'"msg":"recovered v2 store from snapshot","snapshot-size":"{logged}"}}\n'
+    ).log
+    evidence = scraped("3.5.33", live=165, revision=11_000)
+    assert "unexplained" in dict(causes(evidence))
+    assert dict(causes(replace(evidence, log=log))).keys() - {"unexplained"} == kinds
