@@ -1,12 +1,14 @@
 """Rules about GOGC and GOMEMLIMIT, which decide how much garbage Go lets pile up."""
 
+from math import ceil
+
 from miniet.doctor.case import Case
 from miniet.doctor.finding import Confidence, Finding, Severity, by_hand
 from miniet.doctor.parts import Part
 from miniet.doctor.remedies import change_settings
 from miniet.doctor.thresholds import GOGC_MIN, LIMIT_SHARE
 from miniet.doctor.usage import is_large
-from miniet.predict.limit import CACHE_BYTES
+from miniet.predict.limit import CACHE_BYTES, STEP_BYTES
 from miniet.units import MIB, rough_size, size
 
 _DEFAULT_GOGC = 100
@@ -93,7 +95,8 @@ def ineffective_limit(case: Case) -> Finding | None:
     if case.capture.go is None or not limit or not go_limit:
         return None
     beside = facts.release.program_bytes + (facts.tmpfs_bytes or facts.locked_bytes)
-    room, live = limit - beside - CACHE_BYTES, _live_bytes(case)
+    reserve = ceil((beside + CACHE_BYTES) / STEP_BYTES) * STEP_BYTES
+    room, live = limit - reserve, _live_bytes(case)
     goal = go_limit if facts.gogc is None else facts.heap_factor * live
     # If the live heap does not fit either, a lower GOMEMLIMIT would not help.
     if min(goal, go_limit) + beside < limit or live > LIMIT_SHARE * room:

@@ -58,7 +58,9 @@ def raft_log(case: Case) -> Finding | None:
             "Compaction and defragmentation do not shrink the raft log.",
         ),
         steps=steps,
-        price=f"{price} {_catch_up_reason(case, shorter)}".strip(),
+        price=" ".join(
+            filter(None, (price, _catch_up_reason(case, shorter), _byte_limit(case)))
+        ),
         remaining_bytes=remaining,
     )
     return finding if usage.candidate else replace(finding, flags=flags)
@@ -174,6 +176,20 @@ def _catch_up_reason(case: Case, shorter: LogLength) -> str:
         "restart, at up to "
         f"{number(round(replication.rate.entries_per_s))} writes per second, and is "
         "sent the whole database if it misses more."
+    )
+
+
+def _byte_limit(case: Case) -> str:
+    if not case.is_miniet:
+        return ""
+    limit = max(TARGET_BYTES, case.facts.request_bytes_max)
+    return (
+        (
+            "Unlike etcd, miniet can also limit the log in bytes: pass "
+            f"--max-raft-log-bytes={limit} on its command line."
+        )
+        + " A follower that misses more is sent the whole database."
+        * case.facts.has_peers
     )
 
 

@@ -45,7 +45,8 @@ def history(case: Case) -> Finding | None:
     # Without compaction, history only grows, so it need not be half of the file yet.
     is_growing = case.evidence.metrics and not facts.compacts_regularly
     growing = _mapped(case, held) if is_growing else 0
-    if not _is_waste(held, in_use) and not is_large(case, index + growing):
+    is_small = not _is_waste(held, in_use) and not is_large(case, index + growing)
+    if is_small or (_has_small_writes(case) and not is_large(case, index)):
         held = _hidden_history_bytes(case)
         if not held:
             return None
@@ -249,6 +250,17 @@ def v2_store(case: Case) -> Finding | None:
 
 def _is_waste(waste: int, whole: int) -> bool:
     return waste >= max(WASTE_BYTES_MIN, WASTE_SHARE * whole)
+
+
+def _has_small_writes(case: Case) -> bool:
+    """Return whether history from before startup is small if it is like later writes.
+
+    Its size then rests only on the mean revision, which large live values dominate.
+    """
+    facts = case.facts
+    if facts.has_key_sizes or not 0 < facts.counts.put_total < facts.old_revision_count:
+        return False
+    return facts.old_revision_count * facts.mean_put_bytes < WASTE_BYTES_MIN
 
 
 def _hidden_history_bytes(case: Case) -> int:

@@ -127,6 +127,13 @@ def _derive(evidence: Evidence, release: Release) -> Capture:
     seen = count(view, go, peer_count=evidence.peer_count, samples=False)
     resident = metrics.get("process_resident_memory_bytes")
     memory = ProcessMemory(resident_bytes=resident) if resident else None
+    product = f"etcd {evidence.identity.version}".strip()
+    if (own := _raft_log_of_miniet(metrics)) is not None:
+        product = f"miniet as {product}"
+        seen.add(own)
+        seen.estimated = {n: why for n, why in seen.estimated.items() if n not in own}
+        mapped = metrics.get("miniet_memory_mapped_bytes")
+        memory = memory and replace(memory, mapped_bytes=mapped)
     if not evidence.capture.product and evidence.capture.process:
         memory = evidence.capture.process  # from the collector's copy of the host
     # Go collects at least every two minutes, which dates a saved scrape.
@@ -135,7 +142,7 @@ def _derive(evidence: Evidence, release: Release) -> Capture:
     return Capture(
         label="",
         time_s=max(filter(None, times), default=time.time()),
-        product=f"etcd {evidence.identity.version}".strip(),
+        product=product,
         profile=release.name,
         flags=view.flags,
         counts=seen.counts,
@@ -145,6 +152,16 @@ def _derive(evidence: Evidence, release: Release) -> Capture:
         go=go,
         health=_health(evidence),
     )
+
+
+def _raft_log_of_miniet(metrics: Metrics) -> dict[str, int] | None:
+    """Return the exact counts that only miniet exports; None for an etcd."""
+    get = metrics.sample.get
+    entries = get("miniet_memory_items", component="raft", kind="entries")
+    payload = get("miniet_memory_payload_bytes", component="raft")
+    if entries is None or payload is None:
+        return None
+    return {"raft_entry_count": int(entries), "raft_payload_bytes": int(payload)}
 
 
 def _status(metrics: Metrics, row: MemberStatus) -> Any:

@@ -7,6 +7,7 @@ from miniet.doctor.finding import Confidence, Finding, Severity
 from miniet.doctor.ledger import Ledger, ledger_of
 from miniet.doctor.limit import limit_text
 from miniet.doctor.parts import Method, Part
+from miniet.doctor.thresholds import NOISE_BYTES
 from miniet.evidence.model import Evidence
 from miniet.memory.capture import Capture, Source
 from miniet.predict.limit import Term
@@ -35,6 +36,13 @@ _FULL_LOG = "The worst case assumes that writes like the recent ones fill the ra
 _FULL_LOG_OF_MEAN = (
     "The worst case assumes a full raft log of entries of the present mean size, and "
     "is too low if large writes continue."
+)
+_NO_BYTE_LIMIT = (
+    "etcd has no --max-raft-log-bytes, so its raft log would outgrow this server's."
+)
+_FILLED_LOG = (
+    "The table assumes that entries like the present ones fill the raft log up to the "
+    "snapshot count."
 )
 _NO_GROWTH = (
     "This is a minimum for the present data and clients. If you set a limit, add room "
@@ -172,11 +180,16 @@ def limit_blocks(capture: Capture, diagnosis: Diagnosis) -> list[Block]:
         blocks: list[Block] = [releases_sheet(diagnosis.limits)]
         if "raft_entry_count" in capture.unseen:
             blocks.append(Paragraph("These are lower bounds: they omit the raft log."))
+        elif diagnosis.limits[0].terms.get(Term.RAFT_LOG, 0) > max(
+            NOISE_BYTES, 2 * diagnosis.ledger.size(Part.RAFT_LOG)
+        ):
+            blocks.append(Paragraph(_FILLED_LOG))
         return blocks
     limit, observed = diagnosis.limits[0], diagnosis.observed_limit
     first = [
         "These limits are for a real etcd with the same load."
         * capture.product.startswith("miniet"),
+        _NO_BYTE_LIMIT * ("max-raft-log-bytes" in capture.flags),
         limit_verdict(
             limit, listing_clients=diagnosis.listing_clients, observed=observed
         ),

@@ -141,6 +141,8 @@ def test_recordings_and_queries_keep_every_metric_that_the_doctor_reads(
     monkeypatch.setattr(MetricSample, "get", spy)
     miniet.diagnose(path)
     kept = series.KEPT | set(CONTAINER_METRICS.values())
+    # These only identify a whole scrape as miniet's; etcd does not export them.
+    kept |= {"miniet_memory_items", "miniet_memory_payload_bytes"}
     assert [names for names, _ in asked if names and kept.isdisjoint(names)] == []
     assert {method for _, method in asked} <= set(series.METHODS)
 

@@ -9,7 +9,13 @@ from hypothesis import strategies as st
 import miniet
 from miniet.doctor.facts import Facts
 from miniet.doctor.parts import Method, Part
-from miniet.evidence.model import HeapProfile, HeapStack, RequestGroup
+from miniet.evidence.model import (
+    Cgroup,
+    HeapProfile,
+    HeapStack,
+    ProcessFacts,
+    RequestGroup,
+)
 from miniet.quantities import parse_size
 from miniet.releases import MAX_REQUEST_BYTES
 from miniet.units import MIB
@@ -35,7 +41,11 @@ SIZES = dict.fromkeys(
     ("live", "freed", "released", "db", "uptime_s"), st.integers(1, 3000)
 )
 COUNTS = dict.fromkeys(METRICS, st.sampled_from([0, 1, 300, 10**5, 10**8]))
-FLAGS = {"snapshot-catchup-entries": "100", "max-request-bytes": str(MAX_REQUEST_BYTES)}
+FLAGS = {
+    "snapshot-catchup-entries": "100",
+    "memory-mlock": "true",
+    "max-request-bytes": str(MAX_REQUEST_BYTES),
+}
 
 scrapes = st.builds(
     lambda version, values: scraped(version, **values),
@@ -69,6 +79,19 @@ def with_profile(evidence, sizes):
     return replace(evidence, heap=HeapProfile(stacks=stacks)) if stacks else evidence
 
 
+def in_cgroup(evidence, ledger):
+    """Add a cgroup that agrees with the ledger, and has the whole file in its cache."""
+    anonymous = ledger.total_bytes - ledger.size(Part.MAPPED_FILE)
+    cgroup = Cgroup(
+        version=2,
+        path="/etcd",
+        process_count=1,
+        anonymous_bytes=anonymous,
+        usage_bytes=anonymous + evidence.capture.counts.backend_size_bytes,
+    )
+    return replace(evidence, process=ProcessFacts(pid=1, cgroup=cgroup))
+
+
 @settings(max_examples=80)
 @given(scrapes, logs, profiles)
 def test_no_claim_exceeds_a_physical_bound(scrape, log, sizes):
@@ -77,6 +100,7 @@ def test_no_claim_exceeds_a_physical_bound(scrape, log, sizes):
     ledger, file_bytes = diagnosis.ledger, evidence.capture.counts.backend_size_bytes
     assert ledger.total_bytes == ledger.resident_bytes
     assert ledger.size(Part.MAPPED_FILE) <= file_bytes + facts.release.file_step_bytes
+    assert facts.locked_bytes <= ledger.resident_bytes
     raft = ledger.entry(Part.RAFT_LOG)
     if raft.method is Method.ESTIMATED:
         assert raft.size_bytes <= 1.1 * MAX_REQUEST_BYTES * facts.full_log_count
@@ -100,7 +124,7 @@ def test_no_estimate_replaces_a_profile_that_fits_the_heap(scrape, sizes):
 
 
 @settings(max_examples=60)
-@given(scrapes, logs, st.sampled_from(["log", "flags", "profile"]))
+@given(scrapes, logs, st.sampled_from(["log", "flags", "profile", "cgroup"]))
 def test_added_source_weakens_no_certain_finding_without_a_reason(scrape, log, source):
     """The only reason here is that the source explains what was unexplained."""
     before = miniet.diagnose(scrape)
@@ -109,6 +133,7 @@ def test_added_source_weakens_no_certain_finding_without_a_reason(scrape, log, s
         "log": logged(scrape, **log),
         "flags": configured(scrape, {"GOGC": "100", "name": "a"}),
         "profile": with_profile(scrape, agreeing),
+        "cgroup": in_cgroup(scrape, before.ledger),
     }[source]
 
     def certain(diagnosis):

@@ -145,7 +145,7 @@ def test_gomemlimit_above_the_container_limit_is_reported(go_mib, is_high):
         evidence, configuration=Configuration(memory_limit_bytes=850 * MIB)
     )
     found = [f for f in miniet.diagnose(evidence).findings if "too high" in f.title]
-    assert [f.command for f in found] == ["GOMEMLIMIT=762MiB"] * is_high
+    assert [f.command for f in found] == ["GOMEMLIMIT=754MiB"] * is_high
 
 
 def html_page(*members):

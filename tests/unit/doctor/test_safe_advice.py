@@ -255,3 +255,30 @@ def test_backup_is_not_blamed_while_pages_are_free(backups, in_use_mib):
     series = {"etcd_mvcc_db_total_size_in_use_in_bytes": in_use_mib * MIB}
     evidence = scraped(**COMPACTED, backups=backups, series=series)
     assert not miniet.diagnose(evidence).findings
+
+
+OF_MINIET = {
+    'miniet_memory_items{component="raft",kind="entries"}': 200,
+    'miniet_memory_payload_bytes{component="raft"}': 190 * MIB,
+}
+
+
+def test_scrape_of_miniet_gets_its_exact_log_and_its_byte_limit():
+    evidence = scraped(live=200, series=OF_MINIET)
+    assert page(evidence).startswith("miniet as etcd 3.6.14")
+    assert first(evidence).title.startswith("The raft log holds 190.0 MiB")
+    assert "--max-raft-log-bytes=33554432" in first(evidence).price
+
+
+def test_limit_for_etcd_explains_that_it_lacks_the_byte_limit():
+    evidence = scraped(live=200, series=OF_MINIET)
+    capped = replace(evidence.capture, flags={"max-raft-log-bytes": str(200 * MIB)})
+    assert "etcd has no --max-raft-log-bytes" in page(replace(evidence, capture=capped))
+
+
+@pytest.mark.parametrize(("put_kib", "confidence"), [(1, "possible"), (30, "likely")])
+def test_history_before_startup_is_doubted_if_writes_are_small(put_kib, confidence):
+    evidence = scraped(
+        db=230, keys=4000, revision=10_000, puts=400, put_bytes=400 * put_kib * 1024
+    )
+    assert (first(evidence).kind, first(evidence).confidence) == ("history", confidence)
