@@ -185,11 +185,13 @@ $(WHEELS)/built: setup.py pyproject.toml $(shell find miniet -type f ! -name '*.
 	@rm -rf $(COMPILED_SOURCE)
 	@touch $@
 
-# Twice: pip keeps an installed wheel of the same version unless it is forced.
-$(COMPILED): $(WHEELS)/built
+# The dependencies are those in .venv: installing them again would take over a minute.
+$(COMPILED): $(WHEELS)/built | $(INSTALLED)
 	@echo "installing into .venv-compiled"
+	@rm -f .venv-compiled/lib/python*/site-packages/dependencies.pth
 	@$(COMPILED_PIP) install --force-reinstall --no-deps $(WHEELS)/*.whl
-	@$(COMPILED_PIP) install "$$(echo $(WHEELS)/*.whl)[dev]"
+	@echo "$(CURDIR)"/.venv/lib/python*/site-packages \
+		>"$$(echo .venv-compiled/lib/python*/site-packages)/dependencies.pth"
 	@rm -f .venv-compiled/.installed-*
 	@touch $@
 

@@ -14,6 +14,7 @@ repeats it.
 has the marker `compiled` is not.
 """
 
+import gc
 import os
 from pathlib import Path
 
@@ -34,8 +35,10 @@ NOT_COMPILED = {
             "tests/advice/",
             "tests/browser/",
             "tests/conformance/client/",
+            "tests/conformance/commands/test_doctor_context.py",
             "tests/conformance/commands/test_no_harm.py",
             "tests/docs/",
+            "tests/embedded/test_real_etcd.py",
             "tests/monitoring/",
             "tests/property/test_commands.py",
             "tests/unit/client/",
@@ -66,12 +69,15 @@ NOT_COMPILED = {
     **dict.fromkeys(
         (
             "tests/compatibility/",
+            "tests/conformance/api/test_metric_values.py",
             "tests/conformance/cluster/",
             "tests/conformance/commands/test_doctor.py",
             "tests/conformance/commands/test_inspect.py",
             "tests/conformance/commands/test_keys",
             "tests/conformance/commands/test_lab.py",
             "tests/conformance/commands/test_memory.py",
+            "tests/conformance/commands/test_one_ledger.py",
+            "tests/conformance/commands/test_packed_data.py",
             "tests/conformance/crash/",
             "tests/conformance/etcd/",
             "tests/conformance/etcdctl/",
@@ -173,6 +179,11 @@ def pytest_collection_modifyitems(
     left_out = {item for item in items if _is_left_out(item, compiled)}
     config.hook.pytest_deselected(items=[*left_out])
     items[:] = [item for item in items if item not in left_out]
+
+
+def pytest_collection_finish() -> None:
+    """Hide the modules and test items from `gc.collect`, which memory tests call."""
+    gc.freeze()
 
 
 def _is_left_out(item: pytest.Item, compiled: bool) -> bool:

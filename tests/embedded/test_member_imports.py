@@ -1,7 +1,6 @@
 """Where the members of a `miniet.Cluster` import their modules from."""
 
 import os
-import site
 import subprocess
 import sys
 
@@ -21,7 +20,8 @@ def test_member_ignores_modules_in_the_working_directory(tmp_path, monkeypatch):
 
 def test_member_command_finds_a_miniet_that_is_not_installed(tmp_path):
     # -S skips the .pth file of an editable install; the dependencies stay importable.
-    environment = os.environ | {"PYTHONPATH": os.pathsep.join(site.getsitepackages())}
+    packages = [path for path in sys.path if path.endswith("-packages")]
+    environment = os.environ | {"PYTHONPATH": os.pathsep.join(packages)}
     command = [sys.executable, "-S", *MINIET[1:], "--help"]
 
     done = subprocess.run(
