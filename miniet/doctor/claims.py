@@ -243,7 +243,8 @@ def _upper_bounds(facts: Facts) -> Iterator[_Room]:
     yield from (room for room in operations if room.is_shown)
     if not facts.is_log_read:
         is_replayed = facts.is_restarted and facts.applied_count < facts.full_log_count
-        most = max(facts.log_count, facts.full_log_count) * facts.request_bytes_max
+        entries = min(facts.full_log_count, counts.raft_last_index or _UNBOUNDED)
+        most = entries * facts.request_bytes_max
         written = round(ALLOCATION_FACTOR * facts.written_bytes)
         yield _Room(Part.RAFT_LOG, most if is_replayed else min(most, written))
     yield from (room for room in operations if not room.is_shown)

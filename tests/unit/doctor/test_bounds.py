@@ -3,7 +3,8 @@
 import re
 from dataclasses import replace
 
-from hypothesis import given, settings
+import pytest
+from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 import miniet
@@ -44,6 +45,7 @@ COUNTS = dict.fromkeys(METRICS, st.sampled_from([0, 1, 300, 10**5, 10**8]))
 FLAGS = {
     "snapshot-catchup-entries": "100",
     "memory-mlock": "true",
+    "snapshot-count": "10000",
     "max-request-bytes": str(MAX_REQUEST_BYTES),
 }
 
@@ -54,6 +56,12 @@ scrapes = st.builds(
         {}, optional=SIZES | COUNTS | {"revision": st.just(10**8), "peers": st.just(2)}
     ),
 )
+leaks = st.builds(
+    lambda name, count: scraped(live=count / 2000, **{name: count}),
+    st.sampled_from(["watchers", "granted"]),
+    st.integers(200_000, 2_000_000),
+)
+"""Members with a certain finding, which few arbitrary scrapes have."""
 requests = st.builds(
     RequestGroup,
     message=st.just("request stats"),
@@ -94,6 +102,9 @@ def in_cgroup(evidence, ledger):
 
 @settings(max_examples=80)
 @given(scrapes, logs, profiles)
+@example(scraped(live=300, puts=9, wal=280 * MIB), {}, {})  # 31 MiB per entry
+@example(scraped(live=3000, puts=0, revision=10**6), {}, {})  # a log read at startup
+@example(scraped(live=900), {}, {Part.RAFT_LOG: 890 * MIB})
 def test_no_claim_exceeds_a_physical_bound(scrape, log, sizes):
     evidence = with_profile(logged(configured(scrape, FLAGS), **log), sizes)
     diagnosis, facts = miniet.diagnose(evidence), Facts(evidence)
@@ -103,7 +114,9 @@ def test_no_claim_exceeds_a_physical_bound(scrape, log, sizes):
     assert facts.locked_bytes <= ledger.resident_bytes
     raft = ledger.entry(Part.RAFT_LOG)
     if raft.method is Method.ESTIMATED:
-        assert raft.size_bytes <= 1.1 * MAX_REQUEST_BYTES * facts.full_log_count
+        count = min(facts.full_log_count, facts.counts.raft_last_index or 10**9)
+        suspected = sum(s.size_bytes for s in ledger.suspects if s.part is raft.part)
+        assert raft.size_bytes + suspected <= 1.1 * MAX_REQUEST_BYTES * count
     for finding in diagnosis.findings:
         assert (finding.at_stake_bytes or 0) <= ledger.peak_bytes + file_bytes
     text = page(evidence)
@@ -123,8 +136,9 @@ def test_no_estimate_replaces_a_profile_that_fits_the_heap(scrape, sizes):
         assert ledger.entry(part).method is not Method.ESTIMATED
 
 
-@settings(max_examples=60)
-@given(scrapes, logs, st.sampled_from(["log", "flags", "profile", "cgroup"]))
+@settings(max_examples=20)
+@given(scrape=scrapes | leaks, log=logs)
+@pytest.mark.parametrize("source", ["log", "flags", "profile", "cgroup"])
 def test_added_source_weakens_no_certain_finding_without_a_reason(scrape, log, source):
     """The only reason here is that the source explains what was unexplained."""
     before = miniet.diagnose(scrape)
