@@ -217,7 +217,7 @@ def _upper_bounds(facts: Facts) -> Iterator[_Room]:
     """Yield the most that each open-ended part can hold, rarest symptom first."""
     counts = facts.counts
     other_bytes = facts.written_bytes - counts.put_bytes_total
-    backlog = min(3 * facts.replayed_bytes, 2 * facts.sent_bytes)
+    backlog = 2 * facts.replayed_bytes_max
     if facts.has_backlog:
         # A watcher that catches up has its own decoded and encoded copy of the history.
         stored = max(facts.written_bytes, counts.backend_in_use_bytes)

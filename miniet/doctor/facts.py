@@ -44,6 +44,8 @@ _COLLECTED = "go_memstats_last_gc_time_seconds"
 _EVENT_COPIES = 6
 """Copies of a value for each watcher with prev_kv: the previous value decoded, both
 encoded, and all that again for the next event while gRPC sends the first."""
+_REPLAYED_SPREAD = 6
+"""How far replayed events may exceed the mean write; 4 to 6 times were measured."""
 _READ_ALLOCATIONS = 4
 """Bytes that a range allocates for each byte that it returns; 2.2 to 4.2 were seen."""
 _OWN_PROCESSES_MAX = 4
@@ -555,6 +557,11 @@ class Facts(Traffic):
         return min(batched * each, self.sent_bytes)
 
     @property
+    def replayed_bytes_max(self) -> int:
+        """The same if those events were large, which makes watchers fall behind."""
+        return min(_REPLAYED_SPREAD * self.replayed_bytes, self.sent_bytes)
+
+    @property
     def sent_bytes(self) -> int:
         """Size of all responses to clients."""
         return self.total("etcd_network_client_grpc_sent_bytes_total")
@@ -572,7 +579,7 @@ class Facts(Traffic):
             return True
         if self.profiled_discarded_bytes:
             return True
-        usual = max(LARGE_MEAN_BYTES * self.read_count, self.replayed_bytes)
+        usual = max(LARGE_MEAN_BYTES * self.read_count, self.replayed_bytes_max)
         # A profile records every allocation of several MiB, so it outranks the mean.
         return not largest and self.range_bytes > usual
 

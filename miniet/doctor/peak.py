@@ -78,8 +78,8 @@ def _upper_bounds(
     factor = facts.heap_factor
     if facts.has_backlog:
         yield Part.WATCH_BACKLOG, heap_peak_bytes(facts)
-    elif facts.replayed_bytes > facts.range_bytes:
-        yield Part.WATCH_BACKLOG, 2 * factor * facts.replayed_bytes
+    elif facts.replayed_bytes_max > facts.range_bytes:
+        yield Part.WATCH_BACKLOG, 2 * factor * facts.replayed_bytes_max
     seen = {part: operation.activity(facts) for part, operation in OPERATIONS.items()}
     routine = {
         part: seen.pop(part).peak_bytes_max

@@ -33,7 +33,7 @@ def _ranges(facts: Facts) -> Activity:
         loaded,
     )
     if not facts.has_large_reads:
-        held = max(loaded, facts.range_bytes - facts.replayed_bytes)
+        held = max(loaded, facts.range_bytes - facts.replayed_bytes_max)
         return Activity(held_bytes_max=held, peak_bytes_max=peak / 2)
     return Activity(
         held_bytes_max=max(loaded, READ_COPIES * facts.range_bytes_max),

@@ -266,3 +266,16 @@ def test_past_defragmentation_that_doubled_the_process_is_no_minor_finding():
         "defragmentation",
         Severity.COSTS,
     )
+
+
+@pytest.mark.parametrize(
+    ("sent_mib", "kind"), [(145, "slow-watchers"), (2000, "large-ranges")]
+)
+def test_replayed_events_above_the_mean_size_are_not_taken_for_ranges(sent_mib, kind):
+    writes = {"puts": 5700, "put_bytes": 21 * MIB, "wal": 21 * MIB}
+    events = {"events": 8500, "responses": 1800}
+    evidence = scraped(
+        **writes, **events, live=148, db=24, sent=sent_mib * MIB, ranges=390
+    )
+    assert kind in dict(causes(evidence))
+    assert (causes(evidence) == [("slow-watchers", "likely")]) == (sent_mib == 145)
