@@ -3,6 +3,7 @@
 import json
 import random
 from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -34,12 +35,29 @@ class Target:
     data_dir: Path
 
 
-@pytest.fixture(params=["miniet", pytest.param("etcd", marks=NEEDS_ETCD)])
-def server(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Target]:
+_KINDS = ["miniet", pytest.param("etcd", marks=NEEDS_ETCD)]
+
+
+@pytest.fixture(scope="module", params=_KINDS)
+def server(request, tmp_path_factory):
+    """A loaded server that the tests only read."""
+    with _loaded(request.param, tmp_path_factory.mktemp("keys")) as target:
+        yield target
+
+
+@pytest.fixture(params=_KINDS)
+def own_server(request, tmp_path):
+    """A loaded server that a test may change."""
+    with _loaded(request.param, tmp_path) as target:
+        yield target
+
+
+@contextmanager
+def _loaded(kind: str, directory: Path) -> Iterator[Target]:
     """Run a server with a small Kubernetes in it."""
-    data, flag = tmp_path / "data", "--unsafe-no-fsync"
+    data, flag = directory / "data", "--unsafe-no-fsync"
     running: ForkedServed | RealEtcd
-    if request.param == "miniet":
+    if kind == "miniet":
         running = ForkedServed(data, flag)
         endpoint = running.endpoint
     else:
@@ -88,15 +106,15 @@ def _counts(answer: Mapping[str, Any], *, without: str = "") -> dict[str, Any]:
     }
 
 
-def test_hot_key_among_small_ones_is_named(server: Target) -> None:
+def test_hot_key_among_small_ones_is_named(own_server: Target) -> None:
     hot = "/registry/leases/ns1/hot\x1b[2J"
-    with EtcdClient(server.endpoint) as client:
+    with EtcdClient(own_server.endpoint) as client:
         client.put_all((hot.encode(), bytes(400_000)) for _ in range(60))
-    for answer in (_keys(server.endpoint), _keys(server.endpoint, "--exact")):
+    for answer in (_keys(own_server.endpoint), _keys(own_server.endpoint, "--exact")):
         assert answer["rows"][0]["prefix"] == "/registry/leases/"
         for first, *_ in (answer["hottest_keys"], answer["largest_keys"]):
             assert (first["key"], first["value_bytes"]) == (hot, 400_000)
-    page = CliRunner().invoke(main, ["keys", server.endpoint], color=True).stdout
+    page = CliRunner().invoke(main, ["keys", own_server.endpoint], color=True).stdout
     assert "/registry/leases/ns1/hot\\x1b[2J" in page
     assert "\x1b" not in page
 
@@ -152,8 +170,8 @@ def _read(
         return tally, reader.read()
 
 
-def test_keys_are_of_one_revision_whatever_is_written(server: Target) -> None:
-    with EtcdClient(server.endpoint) as client:
+def test_keys_are_of_one_revision_whatever_is_written(own_server: Target) -> None:
+    with EtcdClient(own_server.endpoint) as client:
         count = client.range(b"/", b"0", count_only=True).count
         revision = client.status().header.revision
 
@@ -161,20 +179,20 @@ def test_keys_are_of_one_revision_whatever_is_written(server: Target) -> None:
             client.put(b"/registry/secrets/new/%d" % rest, bytes(20_000))
             client.delete(b"/registry/pods/ns1/%d" % rest)
 
-        tally, reading = _read(server.endpoint, write)
+        tally, reading = _read(own_server.endpoint, write)
     assert (reading.revision, reading.compacted_count) == (revision, 0)
     assert tally.root.total().key_count == reading.key_count == count
 
 
-def test_reading_survives_compactions(server: Target) -> None:
-    with EtcdClient(server.endpoint) as client:
+def test_reading_survives_compactions(own_server: Target) -> None:
+    with EtcdClient(own_server.endpoint) as client:
         count = client.range(b"/", b"0", count_only=True).count
 
         def compact(rest: int) -> None:
             if rest in (2, 5):
                 client.compact(client.put(b"/registry/events/ns0/0", bytes(900)))
 
-        tally, reading = _read(server.endpoint, compact)
+        tally, reading = _read(own_server.endpoint, compact)
     assert reading.compacted_count == 2
     assert tally.root.total().key_count == count
     for node in tally.root.walk():

@@ -21,8 +21,11 @@ PUT = {"action": "put", "key": "foo", "size": "1"}
 
 @pytest.fixture(scope="module")
 def server():
-    with exploring() as explorer, ExploreServer(explorer) as server:
-        yield server
+    with pytest.MonkeyPatch.context() as patch:
+        # Without tracing, which is slow; the browser tests cover it.
+        patch.setattr(sandbox, "is_compiled", lambda: True)
+        with exploring() as explorer, ExploreServer(explorer) as server:
+            yield server
 
 
 @pytest.fixture
