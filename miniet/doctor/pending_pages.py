@@ -25,6 +25,4 @@ def pending_bytes(facts: Facts) -> int:
         mean = facts.mean_put_bytes
     else:
         return 0  # most revisions are older than the counters
-    removed = facts.total("etcd_debugging_mvcc_db_compaction_keys_total")
-    freed = removed * pair_bytes(max(mean, facts.mean_put_bytes))
-    return max(0, round(min(freed, in_use - revisions * pair_bytes(mean))))
+    return max(0, round(in_use - revisions * pair_bytes(mean)))

@@ -15,6 +15,7 @@ from miniet.pb import rpc_pb2
 from tests.advice.cluster import Cluster
 from tests.advice.dead_patient import DeadPatient
 from tests.advice.patient import MINIET, SERVERS, Patient
+from tests.support.http2 import Wire, call
 from tests.support.served import wait_until
 
 MIB = 1 << 20
@@ -122,7 +123,7 @@ def many_watchers(patient: Patient) -> Iterator[None]:
 def leases_without_keys(patient: Patient) -> Iterator[None]:
     """Have a client that grants leases and never uses them."""
     with patient.client() as client:
-        leases = client.grant_all(3_600, [0] * 110_000)
+        leases = client.grant_all(3_600, [0] * 200_000)
         yield
         client.revoke_all(leases)
 
@@ -158,6 +159,48 @@ def slow_watcher(patient: Patient) -> Iterator[None]:
         client.put_all((b"news", bytes(100_000)) for _ in range(400))
         yield
         stream.cancel()
+
+
+def unread_calls(
+    patient: Patient, method: str, request: bytes, count: int, *, end: bool = True
+) -> Wire:
+    """Start calls on one connection, and read none of their responses."""
+    wire = Wire.http2(int(patient.endpoint.rpartition(":")[2]))
+    for number in range(count):
+        wire.pour(
+            call(2 * number + 1, f"/etcdserverpb.{method}", request, end_stream=end)
+        )
+    return wire
+
+
+@contextmanager
+def leaked_keep_alives(patient: Patient) -> Iterator[None]:
+    """Have a client that opens a stream for each renewal."""
+    with unread_calls(patient, "Lease/LeaseKeepAlive", b"", 6_000, end=False):
+        yield
+
+
+@contextmanager
+def unread_responses(patient: Patient) -> Iterator[None]:
+    """Have a client that keeps asking for a value, but has stopped reading."""
+    with patient.client() as client:
+        client.put(b"value", bytes(100_000))
+    request = rpc_pb2.RangeRequest(key=b"value").SerializeToString()
+    with unread_calls(patient, "KV/Range", request, 1_000):
+        yield
+    patient.restart()  # the peak stays a finding until then
+
+
+@contextmanager
+def stalled_backup(patient: Patient) -> Iterator[None]:
+    """Rewrite and compact a few keys while a backup hangs."""
+    with patient.client() as client:
+        put_large(client, 4, keys=4)
+        with unread_calls(patient, "Maintenance/Snapshot", b"", 1):
+            for _ in range(15):
+                put_large(client, 4, keys=4)
+                client.compact(client.status().header.revision)
+            yield
 
 
 @contextmanager
@@ -372,6 +415,21 @@ SITUATIONS = (
         servers=(MINIET,),
         is_clients_fault=True,
         is_slow=True,
+    ),
+    *(
+        Situation(
+            kind=kind,
+            fall=fall,
+            flags=("--snapshot-catchup-entries=10",),
+            servers=("3.6",),
+            is_clients_fault=True,
+            is_slow=True,
+        )
+        for kind, fall in {
+            "open-calls": leaked_keep_alives,
+            "unread-responses": unread_responses,
+            "open-backup": stalled_backup,
+        }.items()
     ),
     Situation(
         kind="large-ranges",

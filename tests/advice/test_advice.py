@@ -22,7 +22,7 @@ def _cases() -> Iterator[Any]:
         for kind in situation.servers:
             # The default run has each situation once; `make advice` has all.
             is_slow = situation.is_slow or kind != situation.servers[0]
-            marks = [pytest.mark.slow] if is_slow else []
+            marks = [pytest.mark.slow, pytest.mark.timeout(300)] if is_slow else []
             if kind != MINIET:
                 is_there = find_binary("etcd", kind) and find_binary("etcdctl", "3.4")
                 reason = f"no etcd {kind} with an etcdctl 3.4"
