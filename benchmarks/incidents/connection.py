@@ -21,6 +21,7 @@ _SETTING = struct.Struct(">HI")
 _FRAME_BYTES = 16384
 DEFAULT_WINDOW = 65535
 _LARGE_WINDOW = 1 << 30
+_REFILL = _LARGE_WINDOW // 2
 
 
 class CallError(Exception):
@@ -155,10 +156,12 @@ class Connection:
     def _handle(self, kind: int, flags: int, stream: int, payload: bytes) -> None:
         if kind == _DATA:
             self._received[stream] += len(payload)
+            if self._received[stream] % _REFILL < len(payload):  # a large backup
+                self._frame(_WINDOW_UPDATE, 0, stream, _REFILL.to_bytes(4))
             if stream in self._bodies:
                 self._bodies[stream] += payload
             self._consumed += len(payload)
-            if self._consumed > _LARGE_WINDOW // 2:
+            if self._consumed > _REFILL:
                 self._frame(_WINDOW_UPDATE, 0, 0, self._consumed.to_bytes(4))
                 self._consumed = 0
         elif kind == _HEADERS and flags & _END_STREAM:
