@@ -88,7 +88,8 @@ class Work(Generic[T]):
         try:
             while left > 0:
                 left -= next(steps)
-                checkpoint()
+                if _observers:  # saves a call for each put
+                    checkpoint()
         except StopIteration as end:
             self.result = end.value
             return True

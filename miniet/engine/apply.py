@@ -164,7 +164,8 @@ class Applier:
         return not cost_bytes or self.quota.allows(self.backend.size_bytes, cost_bytes)
 
     def _put(self, request: PutRequest) -> PutResult:
-        txn.check_lease(request.lease, self.lessor)
+        if request.lease:
+            txn.check_lease(request.lease, self.lessor)
         if request.ignore_value or request.ignore_lease:
             txn.check_put_applies(self.store.read(), request, self.lessor)
         with self.store.write() as write:

@@ -83,6 +83,6 @@ class KeySpace:
             raise InvariantError("the store is loading")
 
     def _refuse_inside_write(self) -> None:
-        self._require_readable()
-        if self._is_writing:
+        if self.is_poisoned or self.is_loading or self._is_writing:
+            self._require_readable()
             raise InvariantError("a write transaction is open")

@@ -5,7 +5,7 @@ Source: etcd v3.4.9 mvcc/kvstore_txn.go.
 
 from collections.abc import Callable
 from types import TracebackType
-from typing import Final, cast
+from typing import Final
 
 from miniet.errors import InvariantError
 from miniet.mvcc.errors import CompactedError, FutureRevisionError
@@ -204,7 +204,7 @@ class WriteTxn(ReadTxn):
         """One event for each change so far; its position is the sub revision."""
         if self._has_deletions:
             return [self._event_of(change) for change in self._changes]
-        return cast("list[Event]", self._changes)
+        return self._changes  # type: ignore[return-value]  # only deletions are keys
 
     def _event_of(self, change: Event | bytes) -> Event:
         if isinstance(change, Event):

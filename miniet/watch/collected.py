@@ -42,27 +42,22 @@ class Collected:
     """Revisions with a single change that the synced watchers have not yet received.
 
     The synced watchers must not change between `add` and `take`.
+
+    is_full: whether to `take` the changes before adding another one.
     """
 
-    __slots__ = ("_byte_count", "_revision_count", "_revisions_max", "_runs")
+    __slots__ = ("_byte_count", "_revision_count", "_revisions_max", "_runs", "is_full")
 
     def __init__(self, revisions_max: int) -> None:
         self._revisions_max = revisions_max
         self._revision_count = self._byte_count = 0
         self._runs: dict[int, Run] = {}  # by the identity of the place
+        self.is_full = False
 
     @property
     def is_empty(self) -> bool:
         """Whether there is nothing to take."""
         return not self._runs
-
-    @property
-    def is_full(self) -> bool:
-        """Whether to `take` the changes before adding another one."""
-        return (
-            self._byte_count >= _BYTES_MAX
-            or self._revision_count >= self._revisions_max
-        )
 
     def add(self, event: Event, places: list[Place]) -> int:
         """Add an event for the watchers in `places`; see `WatcherGroup.places_of`.
@@ -74,6 +69,10 @@ class Collected:
         single.add(WatchEvent(event))
         self._revision_count += 1
         self._byte_count += single.byte_count
+        self.is_full = (
+            self._byte_count >= _BYTES_MAX
+            or self._revision_count >= self._revisions_max
+        )
         new_count = 0
         for place in places:
             run = self._runs.get(id(place))
@@ -88,4 +87,5 @@ class Collected:
         runs = list(self._runs.values())
         self._runs.clear()
         self._revision_count = self._byte_count = 0
+        self.is_full = False
         return runs
