@@ -207,8 +207,8 @@ MUTATIONS = (
     _apply(
         name="engine/lease-unchecked",
         breaks="a put with an unknown lease fails half-way",
-        old="        txn.check_lease(request.lease, self.lessor)\n",
-        new="",
+        old="txn.check_lease(request.lease, self.lessor)",
+        new="pass",
     ),
     _alarms(
         name="engine/alarm-forgotten",
