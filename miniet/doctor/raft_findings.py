@@ -183,14 +183,13 @@ def _byte_limit(case: Case) -> str:
     if not case.is_miniet:
         return ""
     limit = max(TARGET_BYTES, case.facts.request_bytes_max)
-    return (
-        (
-            "Unlike etcd, miniet can also limit the log in bytes: pass "
-            f"--max-raft-log-bytes={limit} on its command line."
-        )
-        + " A follower that misses more is sent the whole database."
-        * case.facts.has_peers
+    text = (
+        "Unlike etcd, miniet can also limit the log in bytes: pass "
+        f"--max-raft-log-bytes={limit} on its command line."
     )
+    if case.facts.has_peers:
+        text += " A follower that misses more is sent the whole database."
+    return text
 
 
 def _growth(case: Case, each: int) -> str:
