@@ -252,6 +252,7 @@ def test_flag_that_is_refused_leaves_the_other_variants() -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.timeout(600)  # four clusters, and etcd's 30 s wait after a snapshot
 @TARGETS
 def test_member_that_comes_back_gets_what_it_has_missed(target: str) -> None:
     result = run(slow_follower, target, 0.05)
