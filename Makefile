@@ -19,7 +19,7 @@
 #   make simulate 10 minutes of deterministic simulation with injected faults
 #   make hostile  malformed input, floods and slow clients, compared with etcd
 #   make advice   follow the doctor's advice on miniet and etcd, and check the result
-#   make incidents   score the doctor on 100 generated incidents on real etcds
+#   make incidents   score the doctor on 100 generated incidents on real etcds (root)
 #   make incidents-over-time   OOM kills, seen by Prometheus and miniet record (root)
 #   make cluster  10 minutes of miniets and real etcds in one cluster, under faults
 #   make large    no election with 500,000 keys; 1 GiB of puts with a 64 MiB log limit
