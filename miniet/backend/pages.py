@@ -115,8 +115,8 @@ def check_pages(fd: int, path: str) -> int:
 
     Raises:
         BackendDamagedError: one of the checks failed.
-    Cost: reads every page and node header once. This takes a third of the time needed
-    to restore the index afterwards.
+    Cost: reads every page and node header once. That takes about a third as long as
+    rebuilding the key index from the same file.
     """
     meta = read_meta(fd, path)
     with mmap.mmap(fd, 0, prot=mmap.PROT_READ) as view:
@@ -288,7 +288,7 @@ class _Walk:
         unpack, head_bytes, page_bytes = _LEAF_NODE.unpack_from, NODE.size, len(page)
         is_special = found.role is not _Role.BUCKET
         filled = 0
-        # No lookups of attributes in this loop: it takes most of the time.
+        # This loop takes most of the time, so it uses local variables.
         for place in places:
             data_bytes, flags, key_bytes = unpack(page, place)
             if flags & BIG_DATA:

@@ -391,7 +391,8 @@ class Facts(Traffic):
     def collected_log_count(self) -> int:
         """The entries over which to average the raft log's heap; never 0.
 
-        A log that is truncated every 100 entries had any length at the last collection.
+        From 3.6 on, etcd truncates the log every 100 entries. Its length at Go's last
+        garbage collection is then unknown, so this assumes the maximum.
         """
         is_cycling = self.release.memory_snapshot_count and not self.is_log_read
         if is_cycling and self.applied_count > self.full_log_count:

@@ -44,7 +44,7 @@ class WatchReader:
         self._may_read.set()
 
     def wait_for(self, event_count: int) -> None:
-        """Wait, for a limited time, until the client has received this many events."""
+        """Wait until `event_count` events have arrived, or for `_WAIT_S_MAX`."""
         with self._has_read:
             self._has_read.wait_for(
                 lambda: self.event_count >= event_count, _WAIT_S_MAX

@@ -100,7 +100,7 @@ class Sandbox:
     def step(self) -> None:
         """Let the paused put continue to the next hold, or to the end.
 
-        Its response is ignored: at a reader's pace, that is usually a timeout.
+        Errors are ignored: the put usually times out while the user reads the page.
         """
         with suppress(RequestError):
             self._holds.pop(next(iter(self._holds))).close()

@@ -45,7 +45,7 @@ def _entries_until_snapshot(capture: Capture) -> int:
 
 
 def _await_truncation(subject: Subject, before: Capture) -> None:
-    """Wait for a snapshot on disk; the server truncates its log after saving it."""
+    """Wait until the raft log is truncated, if that follows a snapshot on disk."""
     if snapshot_period(before) < snapshot_count(before):
         return
     for _ in range(_POLLS):

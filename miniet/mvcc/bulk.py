@@ -61,9 +61,9 @@ def decode_columns(pairs: Sequence[bytes | memoryview]) -> Columns | None:
 
 
 class BarePairs(Sequence[bytes]):
-    """Pairs without their values, for `keys_only`; kept as a response encodes them.
+    """The result of a `keys_only` range, already encoded for a `RangeResponse`.
 
-    A response needs only `chunks`. Reading a single pair splits them all.
+    Sending it needs only `chunks`. Indexing it first splits the chunks into pairs.
 
     chunks: the field `kvs` of a `RangeResponse`, in parts.
     """

@@ -116,7 +116,7 @@ def _lesson(charts: Sequence[Chart]) -> Canvas:
 
 
 def _below(panel: Axes, points: float) -> Any:
-    """Return the panel's coordinates, moved down by a fixed distance."""
+    """Return the panel's axes transform, shifted down by `points`."""
     from matplotlib.transforms import offset_copy
 
     return offset_copy(

@@ -50,7 +50,7 @@ class Table:
 
 @dataclass(frozen=True, slots=True)
 class Series:
-    """One line of a chart, or one bar in each of its categories."""
+    """Named values of a chart: the points of a line, or one bar per category."""
 
     name: str
     values: Sequence[int | None]

@@ -1,8 +1,9 @@
 """`raft-log`: how many entries stay in memory, by value size and --snapshot-count?
 
-It writes a single key, with a stage after every 3,000 puts. The 5,000 catch-up entries
-are a minimum, not a maximum. Before the first snapshot the log keeps all entries. Later
-it varies between the catch-up entries and that number plus --snapshot-count.
+The experiment overwrites one key, and measures the server after every 3,000 puts. The
+5,000 catch-up entries are a minimum, not a maximum. Before the first snapshot the log
+keeps all entries. Later it varies between the catch-up entries and that number plus
+--snapshot-count.
 """
 
 from collections.abc import Iterator, Sequence

@@ -70,7 +70,7 @@ def _details(members: Sequence[MemberReport]) -> Iterator[Block]:
         yield from limit_blocks(members[0].evidence.capture, members[0].diagnosis)
     for group in cluster.clusters_of(members):
         yield from _prefixes(group, is_named=len(members) > 1)
-    # The chart's caption has the summary of the period, and the tables have the keys.
+    # Omit notes that the page already shows: the period's summary, the largest keys.
     if notes := list(cluster.member_notes(members, summaries=False, keys=False)):
         yield Heading("Notes")
         yield from map(Paragraph, notes)

@@ -79,7 +79,7 @@ def read_file(
     Args:
         kinds: the type of every flag, by name.
         has_flag: says whether the emulated release has a flag.
-        own_flags: the flags that etcd lacks, and its file therefore too.
+        own_flags: miniet's own flags; they are accepted only outside the file.
     Returns:
         Pairs (flag name, value as on a command line), and a warning for each key that
         is ignored.
