@@ -45,7 +45,9 @@ MAY_IMPORT: dict[str, set[str]] = {
     "report": LEAVES | {"doctor", "evidence", "inspection.model", "memory", "predict"},
     "inspection": LEAVES | COMPONENTS | {"datadir", "memory", "predict"},
     "explore": LEAVES
-    | {"client", "embedded", "inspection", "memory", "pb", "report", "view.local"},
+    | {"client", "cluster", "embedded", "inspection", "memory", "pb", "predict"}
+    | {"report", "view.local"},
+    "testing": LEAVES | {"client", "cluster", "directories", "embedded", "pb"},
     "view": LEAVES | {"doctor", "evidence", "inspection", "report"},
     "client": LEAVES | {"inspection.model", "pb"},
     "evidence": LEAVES
@@ -106,7 +108,7 @@ ALSO_MAY_IMPORT = {"engine.request_codec": {"pb"}, "mvcc.bulk": {"pb"}}
 # Rule 3, and who may use which library at all. A dotted name is one module.
 ONLY_IN: dict[str, set[str]] = {
     "asyncio": {"server", "embedded"} | COMMANDS,
-    "grpc": {"client"} | COMMANDS,
+    "grpc": {"client", "testing"} | COMMANDS,
     "uvloop": {"server"} | COMMANDS,
     **{name: {"system"} for name in ("ctypes", "fcntl", "resource")},
     "hpack": {"wire"},
@@ -122,6 +124,7 @@ ONLY_IN: dict[str, set[str]] = {
     "plotly": {"report.html.writer"},
     "matplotlib": {"report.plot"},
     "pytest": {"pytest_plugin"},
+    "hypothesis": {"testing"},
     "bcrypt": {"server.services.passwords", "server.member.logged_passwords"},
     "jwt": {"server.member.tokens"},
     "websockets": {"server.transport.websocket"},
