@@ -11,8 +11,8 @@ import tracemalloc
 import pytest
 
 from miniet.mvcc import TreeIndex
-from tests.support.model import Model
-from tests.support.model_api import Change, DeleteRange, Put, Txn
+from miniet.testing.api import Change, DeleteRange, Put, Txn
+from miniet.testing.model import Model
 from tests.support.retained import retained_by_key, retained_counts
 
 KEYS = [b"key-%012d" % number for number in range(400)]

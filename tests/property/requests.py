@@ -15,9 +15,9 @@ from miniet.engine.results import LeaseGrantResult, LeaseRevokeResult
 from miniet.engine.validation import check_txn
 from miniet.errors import RequestError
 from miniet.pb import rpc_pb2
+from miniet.testing.api import DeleteRange, Put, Txn
+from miniet.testing.model import Model
 from tests.property.strategies import DELETES, LEASE_IDS, puts, txns
-from tests.support.model import Model
-from tests.support.model_api import DeleteRange, Put, Txn
 from tests.support.model_bridge import key_value, message, outcome, plain
 from tests.support.stores import decoded, everything
 

@@ -30,6 +30,8 @@ from miniet.engine.results import DeleteRangeResult, PutResult, TxnResult
 from miniet.errors import DataError
 from miniet.lease import Lessor
 from miniet.mvcc import EventType, Store, StorePoisonedError
+from miniet.testing.api import DeleteRange, Put, Range, Txn
+from miniet.testing.model import Model
 from tests.property.strategies import (
     BURSTS,
     DELETES,
@@ -42,8 +44,6 @@ from tests.property.strategies import (
     ranges,
 )
 from tests.support.memory_backend import MemoryBackend
-from tests.support.model import Model
-from tests.support.model_api import DeleteRange, Put, Range, Txn
 from tests.support.model_bridge import outcome, plain, query
 from tests.support.retained import retained_counts, retained_names
 from tests.support.small_steps import small_steps

@@ -4,7 +4,7 @@ from typing import Any
 
 from hypothesis import strategies as st
 
-from tests.support.model_api import (
+from miniet.testing.api import (
     Compare,
     CompareResult,
     CompareTarget,

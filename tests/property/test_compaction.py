@@ -5,7 +5,7 @@ check the property between all steps of the compaction, often after a crash ther
 The memory properties run on a real server. The state machines at the end interleave
 compactions with everything else.
 
-The oracle is `tests/support/model.py`, which keeps every change in a dictionary, and
+The oracle is `miniet/testing/model.py`, which keeps every change in a dictionary, and
 the rule in `tests/support/retained.py`. Neither imports miniet.
 
 `make compaction-mutants` checks that this file alone catches planted bugs.
@@ -23,11 +23,11 @@ from hypothesis.stateful import run_state_machine_as_test
 from miniet.errors import InvariantError
 from miniet.mvcc import CompactedError, FutureRevisionError, Store
 from miniet.releases import Release
+from miniet.testing.api import DeleteRange, Put, Txn
+from miniet.testing.model import Model
 from tests.property.machines import effort
 from tests.property.store_machine import REACHED, LmdbMachine, MemoryMachine
 from tests.property.strategies import BURSTS, CHANGES, HISTORY, LIVES, MANY_KEYS
-from tests.support.model import Model
-from tests.support.model_api import DeleteRange, Put, Txn
 from tests.support.model_bridge import key_value
 from tests.support.retained import retained_by_key, retained_counts, retained_names
 from tests.support.small_steps import small_steps

@@ -8,10 +8,10 @@ from miniet.errors import InvariantError
 from miniet.mvcc import KeyIndex, TreeIndex
 from miniet.mvcc.key_index import Found
 from miniet.mvcc.revision import parse_revision_key
+from miniet.testing.api import Change, DeleteRange, Put, Txn
+from miniet.testing.model import Model
 from tests.property.machines import effort
 from tests.property.strategies import HISTORY
-from tests.support.model import Model
-from tests.support.model_api import Change, DeleteRange, Put, Txn
 from tests.support.retained import RetainedCounts, retained, retained_counts
 
 KEY = b"k"

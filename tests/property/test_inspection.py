@@ -12,8 +12,8 @@ from miniet.inspection.files import inspect_files
 from miniet.inspection.selection import Selection
 from miniet.keys import key_text
 from miniet.releases import release_of
-from tests.support.model import Model, in_range
-from tests.support.model_api import DeleteRange, Put, Refused, Txn
+from miniet.testing.api import DeleteRange, Put, Refused, Txn
+from miniet.testing.model import Model, in_range
 from tests.support.retained import retained_by_key
 from tests.support.small_steps import small_steps
 

@@ -7,9 +7,9 @@ from typing import Any
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
+from miniet.testing.api import Put, Reason
+from miniet.testing.model import Model
 from tests.property.machines import effort
-from tests.support.model import Model
-from tests.support.model_api import Put, Reason
 from tests.support.model_bridge import outcome
 from tests.unit.lease.support import Bench
 

@@ -17,6 +17,7 @@ from miniet.pb import rpc_pb2
 from miniet.server.member.bootstrap import build_member
 from miniet.server.rpc.recorders import Durations
 from miniet.server.settings.config import Config
+from miniet.testing.model import Model
 from tests.property.machines import effort
 from tests.property.requests import (
     WRITES,
@@ -29,7 +30,6 @@ from tests.property.requests import (
 )
 from tests.support.crash_files import Disk, PowerFailure
 from tests.support.driven_member import DrivenMember
-from tests.support.model import Model
 from tests.support.small_segments import small_segments
 
 SEGMENT_BYTES = 4096

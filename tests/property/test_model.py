@@ -4,8 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from tests.support.model import Model
-from tests.support.model_api import (
+from miniet.testing.api import (
     Compare,
     CompareResult,
     CompareTarget,
@@ -19,6 +18,7 @@ from tests.support.model_api import (
     Txn,
     Watch,
 )
+from miniet.testing.model import Model
 from tests.support.retained import retained, retained_counts, retained_names
 
 

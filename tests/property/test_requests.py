@@ -14,6 +14,8 @@ from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 from miniet.engine.requests import RequestKind
 from miniet.errors import RequestError
 from miniet.pb import rpc_pb2
+from miniet.testing.api import Range
+from miniet.testing.model import Model
 from tests.property.machines import effort
 from tests.property.requests import (
     SOME_LEASE,
@@ -28,8 +30,6 @@ from tests.property.requests import (
 )
 from tests.property.strategies import ranges
 from tests.support.engine_rig import EngineRig
-from tests.support.model import Model
-from tests.support.model_api import Range
 from tests.support.model_bridge import outcome, plain, query
 from tests.support.retained import retained_counts, retained_names
 from tests.support.stores import stored_revisions

@@ -20,8 +20,7 @@ from miniet.mvcc import Store
 from miniet.server.services.convert import txn_response
 from miniet.server.services.large_responses import response_steps
 from miniet.steps import Work
-from tests.support.model import Model
-from tests.support.model_api import (
+from miniet.testing.api import (
     Compare,
     CompareResult,
     CompareTarget,
@@ -32,6 +31,7 @@ from tests.support.model_api import (
     SortTarget,
     Txn,
 )
+from miniet.testing.model import Model
 from tests.support.model_bridge import message, outcome, plain, query
 from tests.support.small_steps import small_steps
 from tests.support.stores import ETCD_3_4, ETCD_3_6

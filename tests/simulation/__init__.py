@@ -28,7 +28,7 @@ in flight. One run in eight ends with lost syncs.
 What must hold (`audit.py`, `judge.py`):
 
 - all answers, with the calls whose answer was lost, are linearizable against the
-  tiny etcd of `tests.support.model`; a serializable read shows a state of before,
+  tiny etcd of `miniet.testing.model`; a serializable read shows a state of before,
   and says which; a lease does not end before its time, and does end;
 - no renewal or TTL request finds a lease after any member has applied its revocation;
 - each watcher hears exactly its changes, in order, none twice, none left out, across

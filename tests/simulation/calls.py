@@ -1,6 +1,6 @@
 """What clients ask, as requests of the API; what they hear, in comparable form.
 
-The calls are those of `tests.support.model`, and a few that it has as methods. An
+The calls are those of `miniet.testing.model`, and a few that it has as methods. An
 answer becomes a tuple of plain values, the same one whether the server or the model
 gave it; a refusal becomes its text.
 """
@@ -12,8 +12,8 @@ from typing import Any, TypeAlias
 from google.protobuf.message import Message
 
 from miniet.pb import kv_pb2, rpc_pb2
-from tests.support import model_api as model
-from tests.support.model_api import Change, DeleteRange, Put, Range, Reason, Txn
+from miniet.testing import api as model
+from miniet.testing.api import Change, DeleteRange, Put, Range, Reason, Txn
 
 KV = "/etcdserverpb.KV"
 LEASE = "/etcdserverpb.Lease"

@@ -8,6 +8,15 @@ from random import Random
 from typing import Any
 
 from miniet.pb import rpc_pb2
+from miniet.testing.api import (
+    Compare,
+    CompareTarget,
+    DeleteRange,
+    Put,
+    Range,
+    Reason,
+    Txn,
+)
 from tests.simulation.calls import (
     LEASE,
     REFUSALS,
@@ -29,15 +38,6 @@ from tests.simulation.network import (
     UnreachableError,
 )
 from tests.support.linearizability import Operation
-from tests.support.model_api import (
-    Compare,
-    CompareTarget,
-    DeleteRange,
-    Put,
-    Range,
-    Reason,
-    Txn,
-)
 
 KEYS = [b"key/%d" % number for number in range(8)]
 EVERY_KEY = Range(b"key/", b"key0")

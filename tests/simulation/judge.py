@@ -3,11 +3,11 @@
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
+from miniet.testing.api import Change, Reason
 from tests.simulation.calls import Compact, Expire, Grant, Reached, Renew
 from tests.simulation.specification import Etcd, State, told_form
 from tests.simulation.watchers import Session, WatchClient
 from tests.support.linearizability import Operation, Verdict, check
-from tests.support.model_api import Change, Reason
 
 _STEPS_MAX = 200_000
 """Many calls without an answer make the search long; more than this is ten seconds."""

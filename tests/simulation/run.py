@@ -18,6 +18,7 @@ from typing import Any, ClassVar
 from miniet.errors import DataError
 from miniet.pb import etcdserver_pb2
 from miniet.server.settings.config import Config
+from miniet.testing.api import Watch
 from tests.simulation import audit
 from tests.simulation.clients import Client, Seen
 from tests.simulation.disk import DiskSpeed, SimulatedDisk
@@ -29,7 +30,6 @@ from tests.simulation.network import Connection
 from tests.simulation.plan import Plan
 from tests.simulation.watchers import EVERYTHING, WatchClient, random_watch
 from tests.support.linearizability import Operation
-from tests.support.model_api import Watch
 from tests.support.small_segments import small_segments
 from tests.support.small_steps import small_steps
 

@@ -1,9 +1,18 @@
-"""The tiny etcd of `tests.support.model` as a specification for linearizability."""
+"""The tiny etcd of `miniet.testing.model` as a specification for linearizability."""
 
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from typing import Any, TypeAlias
 
+from miniet.testing.api import (
+    Change,
+    DeleteRange,
+    Put,
+    Reason,
+    Refused,
+    Txn,
+)
+from miniet.testing.model import Lease, Model
 from tests.simulation.calls import (
     Call,
     Compact,
@@ -17,15 +26,6 @@ from tests.simulation.calls import (
     shown,
 )
 from tests.support.linearizability import Operation, Specification
-from tests.support.model import Lease, Model
-from tests.support.model_api import (
-    Change,
-    DeleteRange,
-    Put,
-    Reason,
-    Refused,
-    Txn,
-)
 
 Told: TypeAlias = Mapping[int, list[Change]]
 """Revision -> all its changes in order, as somebody heard them from the server."""

@@ -3,10 +3,10 @@
 from math import inf
 from typing import Any
 
+from miniet.testing.api import Change, Put, Range
 from tests.simulation.calls import Expire, Grant, Read
 from tests.simulation.specification import Etcd
 from tests.support.linearizability import Operation, check
-from tests.support.model_api import Change, Put, Range
 
 
 def etcd_verdict(told: Any, *operations: Operation) -> bool:

@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 from random import Random
 
 from miniet.pb import rpc_pb2
+from miniet.testing.api import Change, Watch
 from tests.simulation.calls import heard_event
 from tests.simulation.clients import KEYS, Seen
 from tests.simulation.network import (
@@ -14,7 +15,6 @@ from tests.simulation.network import (
     StreamCall,
     UnreachableError,
 )
-from tests.support.model_api import Change, Watch
 
 EVERYTHING = Watch(b"\0", b"\0", 1)
 

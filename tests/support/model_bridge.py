@@ -25,7 +25,7 @@ from miniet.mvcc import (
     SortTarget,
 )
 from miniet.pb import rpc_pb2
-from tests.support.model_api import (
+from miniet.testing.api import (
     Change,
     Compare,
     CompareTarget,

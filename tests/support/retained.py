@@ -11,8 +11,8 @@ generations in etcd's documents and shares no line with the index that it judges
 
 from dataclasses import dataclass
 
-from tests.support.model import Model
-from tests.support.model_api import Change
+from miniet.testing.api import Change
+from miniet.testing.model import Model
 
 
 def retained(

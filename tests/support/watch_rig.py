@@ -8,6 +8,8 @@ from miniet.clock import ManualClock
 from miniet.mvcc import EventType, KeyValue, Store
 from miniet.protowire import fields
 from miniet.releases import Release
+from miniet.testing.api import DeleteRange, Put, Txn, Watch
+from miniet.testing.model import Model
 from miniet.watch import (
     STREAM_WATCH_ID,
     WatchableStore,
@@ -15,8 +17,6 @@ from miniet.watch import (
     WatchResponse,
     WatchStream,
 )
-from tests.support.model import Model
-from tests.support.model_api import DeleteRange, Put, Txn, Watch
 from tests.support.stores import ETCD_3_4, new_store
 
 

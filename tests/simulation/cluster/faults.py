@@ -13,6 +13,7 @@ from miniet.errors import RequestError
 from miniet.pb import rpc_pb2
 from miniet.raft import Message as RaftMessage
 from miniet.raft import MessageType
+from miniet.testing.api import Put
 from tests.simulation.clients import KEYS
 from tests.simulation.faults import Faults
 from tests.simulation.loop import wait_until
@@ -23,7 +24,6 @@ from tests.simulation.network import (
     RefusedError,
     UnreachableError,
 )
-from tests.support.model_api import Put
 
 if TYPE_CHECKING:
     from tests.simulation.cluster.run import ClusterRun

@@ -9,6 +9,7 @@ from typing import Any
 
 from miniet.pb import rpc_pb2
 from miniet.server.settings.config import Config
+from miniet.testing.api import DeleteRange, Put, Range, Txn
 from tests.simulation.calls import KV, Compact, Grant, Read, Renew
 from tests.simulation.clients import KEYS, Client
 from tests.simulation.cluster.run import ClusterRun
@@ -19,7 +20,6 @@ from tests.simulation.plan import Plan
 from tests.simulation.run import cancelled
 from tests.simulation.stalled_readers import stall_readers
 from tests.simulation.watchers import EVERYTHING
-from tests.support.model_api import DeleteRange, Put, Range, Txn
 
 BOUND_S = 10.0
 """Time for each piece of work, including the wait for a lease's TTL."""

@@ -5,10 +5,10 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from miniet.errors import InvariantError
+from miniet.testing.model import in_range
 from miniet.watch import WatchCreate, Watcher, WatcherGroup
 from miniet.watch.outbox import Outbox
 from miniet.watch.undelivered import Undelivered
-from tests.support.model import in_range
 
 OUTBOX = Outbox(Undelivered(), lambda: None, responses_max=1, controls_max=1)
 

@@ -12,16 +12,14 @@ imports nothing of miniet, so a mistake there cannot be made here by the same li
 Rules are those of etcd 3.4. Left to the caller: what a server refuses before it
 looks at its data (an empty key, a txn that puts a key twice) and when to expire a
 lease: `expired` names those whose time is over, `revoke` ends one.
-
-What a compaction may leave is in `tests.support.retained`.
 """
 
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field, replace
 from math import ceil
-from typing import Any
+from typing import Any, cast
 
-from tests.support.model_api import (
+from miniet.testing.api import (
     Answer,
     Change,
     Compare,
@@ -128,13 +126,13 @@ class Model:
         """Carry out a put; alone it is asked for its lease before its key."""
         if request.lease and request.lease not in self.leases:
             raise Refused(Reason.LEASE_NOT_FOUND)
-        return self._alone(request)
+        return cast(PutAnswer, self._alone(request))
 
     def delete_range(self, request: DeleteRange) -> DeleteAnswer:
         """Carry out a deletion."""
-        return self._alone(request)
+        return cast(DeleteAnswer, self._alone(request))
 
-    def _alone(self, request: Put | DeleteRange) -> Any:
+    def _alone(self, request: Put | DeleteRange) -> Answer:
         [answer] = self.txn(Txn(success=(request,))).answers
         return answer
 

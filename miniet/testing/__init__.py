@@ -1,0 +1,1 @@
+"""Property-based tests of compaction, for any etcd v3 server."""
