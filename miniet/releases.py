@@ -7,11 +7,12 @@ Many changes came with patch releases, so every patch release has its own record
 `_CHANGES` lists which patch releases brought each change. Other code reads a field of
 the record, such as `tells_space_in_use`, and never compares versions.
 
-How long the raft log in memory gets with the default flags:
+`Truncation` is the one statement of when the raft log in memory is truncated. With the
+default flags:
 
-    release         log in memory is cut            entries kept, at rest
+    release         log in memory is truncated      entries kept, at rest
     3.3 to 3.5      with each snapshot on disk      5,000 to 105,000
-    3.6, 3.7        every 100 applied entries       5,000 to 5,100
+    3.6, 3.7        every 101 applied entries       5,000 to 5,100
 
 Sizes are bytes of Go structs on amd64, for the model of a Go etcd's memory.
 
@@ -148,6 +149,82 @@ _GATE_OF_FLAG = {
     "stop-grpc-service-on-defrag": "StopGRPCServiceOnDefrag",
 }
 """Flags of 3.5 that became feature gates, without `experimental-`."""
+
+
+@dataclass(frozen=True, slots=True)
+class LogPosition:
+    """A member's applied index, and the indexes of its last raft snapshots."""
+
+    applied_index: int = 0
+    snapshot_index: int = 0
+    """The newest snapshot, on disk or in memory only."""
+    disk_index: int = 0
+    """The newest snapshot on disk."""
+
+
+@dataclass(frozen=True, slots=True)
+class Truncation:
+    """When a member takes a raft snapshot, and which entries it then drops from memory.
+
+    A snapshot is due when more entries than a count were applied since the last one. A
+    member checks that once per batch, so under load a snapshot comes later than here.
+
+    Source: etcd v3.4.23 etcdserver/server.go (triggerSnapshot, snapshot); v3.6.14
+    server/etcdserver/server.go (snapshotIfNeededAndCompactRaftLog, compactRaftLog).
+    """
+
+    snapshot_count: int
+    memory_snapshot_count: int
+    """0 if every snapshot is written to disk."""
+    catchup_entries: int
+
+    @property
+    def interval(self) -> int:
+        """The longest distance between two snapshots, in entries."""
+        return self.next_snapshot(LogPosition())
+
+    @property
+    def longest(self) -> int:
+        """The most entries that stay in memory until the next write."""
+        return self.catchup_entries + self.interval - 1
+
+    def due_on_disk(self, disk_index: int) -> int:
+        """Return the index at which the next snapshot on disk is due."""
+        return disk_index + self.snapshot_count + 1
+
+    def due_in_memory(self, snapshot_index: int) -> int | None:
+        """Return the index at which a snapshot in memory is due; None for never."""
+        count = self.memory_snapshot_count
+        return snapshot_index + count + 1 if count else None
+
+    def first_kept(self, snapshot_index: int) -> int:
+        """Return the first entry that a snapshot keeps; entry 1 is always dropped."""
+        return max(snapshot_index - self.catchup_entries, 1) + 1
+
+    def next_snapshot(self, at: LogPosition) -> int:
+        """Return the index of the next snapshot of either kind."""
+        on_disk = self.due_on_disk(at.disk_index)
+        due = min(on_disk, self.due_in_memory(at.snapshot_index) or on_disk)
+        return max(due, at.applied_index + 1)
+
+    def advance(self, at: LogPosition, applied_index: int) -> LogPosition:
+        """Return the position after applying one entry at a time up to an index."""
+
+        def last(due: int, every: int) -> int:
+            due = max(due, at.applied_index + 1)
+            beyond = applied_index - due
+            return applied_index - beyond % every if beyond >= 0 else 0
+
+        on_disk = last(self.due_on_disk(at.disk_index), self.snapshot_count + 1)
+        newest = on_disk or at.snapshot_index
+        if due := self.due_in_memory(newest):
+            newest = last(due, self.memory_snapshot_count + 1) or newest
+        return LogPosition(applied_index, newest, on_disk or at.disk_index)
+
+    def dropped_at(self, index: int, at: LogPosition) -> int:
+        """Return the index of the snapshot that will drop an entry from memory."""
+        last_spared = index + self.catchup_entries - 1 if index > 1 else 0
+        return self.next_snapshot(self.advance(at, max(last_spared, at.applied_index)))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -334,6 +411,16 @@ class Release:
     def storage_version(self) -> str:
         """Version of the backend's layout; empty if this release does not have one."""
         return self.cluster_version if self.has_storage_version else ""
+
+    def truncation(
+        self, snapshot_count: int | None = None, catchup_entries: int | None = None
+    ) -> Truncation:
+        """Return the rule of the raft log under these flags; None is the default."""
+        return Truncation(
+            self.snapshot_count if snapshot_count is None else snapshot_count,
+            self.memory_snapshot_count,
+            CATCHUP_ENTRIES if catchup_entries is None else catchup_entries,
+        )
 
     def has_flag(self, name: str) -> bool:
         """Say whether this release knows a flag of etcd, given without dashes.

@@ -1,18 +1,10 @@
 """`LogSnapshots`: takes raft snapshots, and drops the entries that they replace.
 
-    entries since the last        snapshot is kept
-    snapshot_count + 1            on disk
-    memory_snapshot_count + 1     in memory only (etcd 3.6 and later)
-
-After each snapshot, the entries before it are dropped from memory, except for the last
-`catchup_entries`.
+`miniet.releases.Truncation` says when a snapshot is due, and which entries it drops.
 
 `log_bytes_max`, which etcd lacks, adds two rules. A snapshot is saved after half that
 many bytes, because a restart loads all entries since the last one. And whenever the log
 exceeds the limit, its oldest entries are dropped, even catch-up entries.
-
-Source: etcd v3.4.23 etcdserver/server.go (triggerSnapshot, snapshot); v3.6.14
-server/etcdserver/server.go (snapshotIfNeededAndCompactRaftLog).
 """
 
 from miniet.clock import Clock
@@ -22,7 +14,14 @@ from miniet.engine.peers import Peers
 from miniet.engine.v2_tree import encode_members
 from miniet.raft import ConfState, Entry, MemoryStorage, Snapshot
 from miniet.raft.sizes import payload_bytes
-from miniet.releases import SNAPSHOT_HOLD_S
+from miniet.releases import SNAPSHOT_HOLD_S, Truncation
+
+
+def truncation_of(config: EngineConfig) -> Truncation:
+    """Return the rule by which an engine truncates its raft log."""
+    return Truncation(
+        config.snapshot_count, config.memory_snapshot_count, config.catchup_entries
+    )
 
 
 class LogSnapshots:
@@ -40,6 +39,7 @@ class LogSnapshots:
         clock: Clock,
     ) -> None:
         self._config = config
+        self._rule = truncation_of(config)
         self._clock = clock
         # Snapshots on their way to other members, and until when the last one that
         # arrived may need the entries after it.
@@ -66,14 +66,14 @@ class LogSnapshots:
     def is_due(self, applied_index: int) -> bool:
         """Say whether a snapshot for the disk is due."""
         return (
-            applied_index - self.disk_index > self._config.snapshot_count
+            applied_index >= self._rule.due_on_disk(self.disk_index)
             or self._applied_bytes > self._config.log_bytes_max // 2
         )
 
     def is_due_in_memory(self, applied_index: int) -> bool:
         """Say whether a snapshot that stays in memory is due."""
-        count = self._config.memory_snapshot_count
-        return 0 < count < applied_index - self._storage.snapshot().index
+        due = self._rule.due_in_memory(self._storage.snapshot().index)
+        return due is not None and applied_index >= due
 
     def take(self, applied_index: int, conf_state: ConfState) -> Snapshot:
         """Return the snapshot for `applied_index`; create it if it does not exist."""
@@ -113,9 +113,9 @@ class LogSnapshots:
         """
         if self.is_held():
             return
-        keep_from = max(snapshot.index - self._config.catchup_entries, 1)
-        if keep_from >= self._storage.first_index():
-            self._storage.compact(keep_from)
+        first_kept = self._rule.first_kept(snapshot.index)
+        if first_kept > self._storage.first_index():
+            self._storage.compact(first_kept - 1)
 
     def enforce_limit(self) -> None:
         """Drop the oldest entries until the log fits into `log_bytes_max`.

@@ -7,11 +7,12 @@ from typing import Final
 from miniet.inspection import model
 from miniet.inspection.holders import Holdings, holders
 from miniet.inspection.model import Inspection, Size, Structure
-from miniet.inspection.raft_log import LogScan, Retention
+from miniet.inspection.raft_log import LogScan
 from miniet.inspection.selection import Selection
 from miniet.inspection.sizes import sizes
 from miniet.memory.capture import Capture
 from miniet.memory.counts import Counts
+from miniet.releases import LogPosition, Truncation
 from miniet.units import MIB
 
 _NOTED_FREE_BYTES: Final = MIB
@@ -23,20 +24,20 @@ class LogFindings:
 
     entries: tuple[model.LogEntry, ...]
     commit_index: int
-    applied_index: int
-    retention: Retention
+    position: LogPosition
+    truncation: Truncation
+    bytes_max: int = 0
+    """miniet's --max-raft-log-bytes; 0 without one."""
 
     def dropped_in(self, index: int, counts: Counts) -> int:
         """Return how many more entries are applied before `index` is dropped."""
-        by_count = self.retention.entries_until_dropped(
-            index, counts.raft_snapshot_index, self.applied_index
-        )
-        bytes_max = self.retention.log_bytes_max
+        applied, bytes_max = self.position.applied_index, self.bytes_max
+        by_count = self.truncation.dropped_at(index, self.position) - applied
         if not bytes_max or not counts.raft_payload_bytes:
             return by_count
         # Assume that later entries have the mean size of the present ones.
         fitting = bytes_max * counts.raft_entry_count // counts.raft_payload_bytes
-        return min(by_count, max(1, index + fitting - self.applied_index))
+        return min(by_count, max(1, index + fitting - applied))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -125,8 +126,9 @@ def _raft_log(
         last_index=counts.raft_last_index + counts.raft_unstable_count,
         snapshot_index=counts.raft_snapshot_index,
         commit_index=log.commit_index,
-        applied_index=log.applied_index,
-        truncation_in=log.dropped_in(counts.raft_first_index, counts),
+        applied_index=log.position.applied_index,
+        # Any snapshot drops entry 1, which frees nothing.
+        truncation_in=log.dropped_in(max(2, counts.raft_first_index), counts),
         entries=log.entries,
         omitted_count=max(0, selected_count - len(log.entries)),
     )

@@ -14,7 +14,7 @@ from miniet.inspection.assembly import Findings, LogFindings, assemble
 from miniet.inspection.holders import Holdings
 from miniet.inspection.keyspace import key_history, lease_text, pair_of
 from miniet.inspection.model import Inspection, KeyHistory, Lease, Record
-from miniet.inspection.raft_log import LogScan, Retention, stage_of
+from miniet.inspection.raft_log import LogScan, stage_of
 from miniet.inspection.selection import Selection
 from miniet.keys import key_text
 from miniet.memory.capture import Capture
@@ -22,7 +22,7 @@ from miniet.mvcc.key_index import REVISION_BYTES
 from miniet.mvcc.revision import parse_revision_key
 from miniet.protowire import fields
 from miniet.raft import Entry
-from miniet.releases import CATCHUP_ENTRIES, release_of
+from miniet.releases import LogPosition, release_of
 from miniet.steps import finish
 from miniet.units import MIB
 
@@ -188,16 +188,14 @@ class _FileScan:
     def _log_findings(self, capture: Capture) -> LogFindings | None:
         if "raft_entry_count" in capture.unseen:
             return None
-        release = release_of(capture.profile)
+        on_disk = capture.counts.raft_snapshot_index
         last_index = capture.counts.raft_last_index
         stage = partial(stage_of, last_index, self._commit_index, self._applied_index)
         return LogFindings(
             entries=self._log.entries(stage, lambda _: None),
             commit_index=self._commit_index,
-            applied_index=self._applied_index,
-            retention=Retention(
-                release.snapshot_count, release.memory_snapshot_count, CATCHUP_ENTRIES
-            ),
+            position=LogPosition(self._applied_index, on_disk, on_disk),
+            truncation=release_of(capture.profile).truncation(),
         )
 
 

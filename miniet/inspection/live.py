@@ -6,17 +6,18 @@ from functools import partial
 
 from miniet.backend import Backend
 from miniet.engine import Engine
+from miniet.engine.log_snapshots import truncation_of
 from miniet.inspection.assembly import Findings, LogFindings, assemble
 from miniet.inspection.holders import Holdings
 from miniet.inspection.live_store import StoreScan
 from miniet.inspection.live_watchers import WatcherScan
 from miniet.inspection.model import Inspection
-from miniet.inspection.raft_log import LogScan, Retention, stage_of
+from miniet.inspection.raft_log import LogScan, stage_of
 from miniet.inspection.selection import Selection
 from miniet.memory.capture import Capture
 from miniet.raft import Entry
 from miniet.raft.sizes import NO_LIMIT
-from miniet.releases import SNAPSHOT_HOLD_S
+from miniet.releases import SNAPSHOT_HOLD_S, LogPosition
 from miniet.schema import KEY_BUCKET
 from miniet.steps import Steps
 
@@ -81,13 +82,13 @@ class LiveScan:
             log=LogFindings(
                 entries=self._log.entries(stage, engine.revision_of),
                 commit_index=committed,
-                applied_index=applied,
-                retention=Retention(
-                    config.snapshot_count,
-                    config.memory_snapshot_count,
-                    config.catchup_entries,
-                    config.log_bytes_max,
+                position=LogPosition(
+                    applied,
+                    counts.raft_snapshot_index,
+                    engine.statistics().snapshot_index,
                 ),
+                truncation=truncation_of(config),
+                bytes_max=config.log_bytes_max,
             ),
             keys=keys,
             records=records,

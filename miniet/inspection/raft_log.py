@@ -51,26 +51,6 @@ class _Summary:
     described: tuple[Write, ...] = ()
 
 
-@dataclass(frozen=True, slots=True)
-class Retention:
-    """When a member drops entries from memory; see `miniet.engine.log_snapshots`."""
-
-    snapshot_count: int
-    memory_snapshot_count: int
-    catchup_entries: int
-    log_bytes_max: int = 0
-
-    def entries_until_dropped(
-        self, index: int, snapshot_index: int, applied_index: int
-    ) -> int:
-        """Return how many more entries are applied before `index` is dropped."""
-        count = self.snapshot_count
-        period = min(count, self.memory_snapshot_count or count) + 1
-        next_snapshot = max(snapshot_index + period, applied_index + 1)
-        missing = max(0, index + self.catchup_entries - next_snapshot)
-        return next_snapshot + -(-missing // period) * period - applied_index
-
-
 class LogScan:
     """Keeps the newest entries that write a selected key, and counts all of them."""
 

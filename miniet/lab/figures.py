@@ -36,9 +36,9 @@ def snapshot_count(capture: Capture) -> int:
 
 
 def snapshot_period(capture: Capture) -> int:
-    """Return the entries between two truncations of the raft log."""
-    on_disk = snapshot_count(capture)
-    return min(on_disk, release_of(capture.profile).memory_snapshot_count or on_disk)
+    """Return the entries between two that each cause a truncation of the raft log."""
+    rule = release_of(capture.profile).truncation(snapshot_count(capture))
+    return rule.interval - 1
 
 
 def peak_growth(before: Capture, after: Capture) -> int | None:

@@ -6,12 +6,13 @@ batch ends, which pages are free), it uses the mean.
 """
 
 from collections import deque
+from dataclasses import replace
 from math import ceil
 
 from miniet.memory.counts import Counts
 from miniet.predict.calibration import puts_per_batch
 from miniet.predict.profiles import Profile
-from miniet.releases import CATCHUP_ENTRIES
+from miniet.releases import CATCHUP_ENTRIES, LogPosition
 
 PAGE_BYTES = 4096
 FILL_SHARE = 0.9
@@ -50,16 +51,14 @@ class PlannedMember:
             snapshot_count: --snapshot-count; None for the release's default.
             catch_up: entries that stay in the log after a cut.
         """
-        self._snapshot_count = snapshot_count or profile.release.snapshot_count
-        self._cut_every = profile.release.memory_snapshot_count
+        self._rule = profile.release.truncation(snapshot_count or None, catch_up)
         self._keeps_deletes = profile.release.keeps_deletes_at_compaction
-        self._catch_up = catch_up
         self._log: deque[list[int]] = deque()  # [entries, bytes of each]
         self._on_disk: list[list[int]] = []  # cut since the last snapshot
-        self._started_index = 0
         self._first_index = 1
         self._last_index = 0
-        self._snapshot_index = 0
+        self._snapshot_index = 0  # on disk
+        self._truncated_at = 0  # the newest snapshot, on disk or in memory
         self._snapshot_range = (0, 0)  # lowest and highest possible snapshot index
         self._in_flight = 1
         self._keys = self._dead_keys = 0
@@ -91,9 +90,11 @@ class PlannedMember:
         first, last = self._snapshot_range
         if self._last_index < last:
             return self._first_index > 1
-        due = self._snapshot_count + first < self._last_index
-        made = self._last_index >= self._snapshot_count + last + self._in_flight
-        drops = self._last_index - self._catch_up > self._first_index + self._in_flight
+        rule = self._rule
+        due = self._last_index >= rule.due_on_disk(first)
+        made = self._last_index >= rule.due_on_disk(last) + self._in_flight - 1
+        kept = rule.first_kept(self._last_index)
+        drops = kept - 1 > self._first_index + self._in_flight
         return due and drops and not made
 
     def put(
@@ -195,7 +196,7 @@ class PlannedMember:
         self._first_index -= sum(count for count, _ in self._on_disk)
         self._on_disk.clear()
         self._drop(self._snapshot_index + 1 - self._first_index)
-        self._started_index = self._last_index
+        self._truncated_at = self._last_index
         self._snapshot_range = (self._snapshot_index, self._snapshot_index)
         self._opened_bytes = self._file_bytes
         self._read_bytes = self._put_total = self._put_bytes = 0
@@ -333,74 +334,33 @@ class PlannedMember:
         self._file_bytes = max(self._file_bytes, round(self._in_use() + free))
 
     def _append(self, count: int, size: int) -> None:
-        """Append entries; make the snapshots and cuts that are due on the way."""
-        while count > 0:
-            step = min(count, max(1, self._next_cut() - self._last_index))
-            self._extend(step, size)
-            count -= step
-            if self._last_index >= self._next_cut():
-                self._cut()
-                count -= self._skip_snapshots(count, size)
-                count -= self._skip_cuts(count, size)
+        """Append entries; make the snapshots and truncations that are due on the way.
 
-    def _extend(self, count: int, size: int) -> None:
+        A member checks once per batch of applied entries, so on average a snapshot on
+        disk comes half a batch late.
+        """
+        if count <= 0:
+            return
         if self._log and self._log[-1][1] == size:
             self._log[-1][0] += count
-        elif count:
+        else:
             self._log.append([count, size])
+        every = self._rule.snapshot_count
+        late = replace(self._rule, snapshot_count=every + self._in_flight // 2)
+        before = LogPosition(self._last_index, self._truncated_at, self._snapshot_index)
         self._last_index += count
-
-    def _skip_snapshots(self, count: int, size: int) -> int:
-        """Append whole snapshot cycles in one step; return the entries appended."""
-        if self._last_index != self._snapshot_index:
-            return 0
-        cycle = self._snapshot_count + 1 + self._in_flight // 2
-        cycles = count // cycle
-        self._extend(cycles * cycle, size)
-        self._snapshot_index = self._last_index
-        first, last = self._snapshot_range
-        self._snapshot_range = (
-            first + cycles * (self._snapshot_count + 1),
-            last + cycles * (self._snapshot_count + self._in_flight),
-        )
-        self._cut()
-        return cycles * cycle
-
-    def _skip_cuts(self, count: int, size: int) -> int:
-        """Do the same for the in-memory truncations before the next snapshot."""
-        if self._next_cut() != self._last_index + self._cut_every:
-            return 0
-        cycle = self._snapshot_count + self._in_flight // 2
-        room = min(count, self._snapshot_index + cycle - self._last_index)
-        skipped = room // self._cut_every * self._cut_every
-        self._extend(skipped, size)
-        self._cut()
-        return skipped
-
-    def _next_cut(self) -> int:
-        """Return the index at which the next snapshot or cut is made.
-
-        A member checks once per batch of applied entries, so on average the cut comes
-        half a batch late.
-        """
-        late = self._in_flight // 2
-        snapshot = self._snapshot_index + self._snapshot_count + 1 + late
-        if not self._cut_every:
-            return snapshot
-        spared = self._first_index - 1 + self._catch_up
-        return min(snapshot, max(spared, self._started_index) + self._cut_every)
-
-    def _cut(self) -> None:
-        late = self._in_flight // 2
-        if self._last_index > self._snapshot_index + self._snapshot_count + late:
-            self._snapshot_index = self._last_index
+        after = late.advance(before, self._last_index)
+        if taken := (after.disk_index - before.disk_index) // late.due_on_disk(0):
+            self._snapshot_index = after.disk_index
             self._on_disk.clear()
             first, last = self._snapshot_range
             self._snapshot_range = (
-                first + self._snapshot_count + 1,
-                last + self._snapshot_count + self._in_flight,
+                first + taken * (every + 1),
+                last + taken * (every + self._in_flight),
             )
-        self._drop(self._last_index - self._catch_up + 1 - self._first_index)
+        if after.snapshot_index > self._truncated_at:
+            self._truncated_at = after.snapshot_index
+            self._drop(late.first_kept(self._truncated_at) - self._first_index)
 
     def _drop(self, count: int) -> None:
         """Remove `count` entries from the front of the log."""

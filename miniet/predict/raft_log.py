@@ -13,7 +13,7 @@ from math import ceil
 from typing import Self
 
 from miniet.memory.go_numbers import go_integer
-from miniet.releases import CATCHUP_ENTRIES, SNAPSHOT_HOLD_S, Release
+from miniet.releases import CATCHUP_ENTRIES, SNAPSHOT_HOLD_S, Release, Truncation
 from miniet.units import MIB
 
 SNAPSHOT_COUNT = "snapshot-count"
@@ -54,14 +54,19 @@ class LogLength:
         )
 
     @property
+    def truncation(self) -> Truncation:
+        """The rule that these flags give."""
+        return self.release.truncation(self.snapshot_count, self.catch_up_count)
+
+    @property
     def interval(self) -> int:
-        """Entries between two truncations."""
-        return self.release.memory_snapshot_count or self.snapshot_count
+        """Entries from one truncation to the next."""
+        return self.truncation.interval
 
     @property
     def longest(self) -> int:
         """Entries in memory right before a truncation."""
-        return self.interval + self.catch_up_count
+        return self.truncation.longest
 
     def with_flags(self, flags: Mapping[str, int]) -> Self:
         """Return the length after the change that `advise_flags` returned."""

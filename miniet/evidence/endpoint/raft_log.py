@@ -1,23 +1,18 @@
 """Finds out where a real etcd's raft log begins in memory, and its entries' sizes.
 
-etcd writes a snapshot to the disk when more than `--snapshot-count` entries were
-applied since the last snapshot. Up to 3.5 this also cuts the log in memory: it keeps
-the last `catch-up` entries before the snapshot. Later releases cut the log every 100
-entries. A started process reads only the entries after the last snapshot on the disk.
-
-Sources: etcd v3.4.9 etcdserver/server.go, triggerSnapshot and snapshot; v3.6
-server/etcdserver/server.go, snapshotIfNeededAndCompactRaftLog.
+`miniet.releases.Truncation` has the rule. A started process reads only the entries
+after the last snapshot on disk.
 """
 
 import re
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from miniet.errors import MinietError
 from miniet.evidence.etcd_flags import CATCH_UP
 from miniet.evidence.node.etcd_process import EtcdProcess, exact_start_of
-from miniet.releases import CATCHUP_ENTRIES, Release
+from miniet.releases import CATCHUP_ENTRIES, LogPosition, Release, Truncation
 
 _BATCH_ENTRIES = 256
 """etcd takes a due snapshot only after it has applied the current batch of entries; a
@@ -49,9 +44,15 @@ class LogRule:
         return int(self.flags.get("snapshot-count", self.release.snapshot_count))
 
     @property
+    def truncation(self) -> Truncation:
+        """The rule under the known flags."""
+        catch_up = int(self.flags.get(CATCH_UP, CATCHUP_ENTRIES))
+        return self.release.truncation(self.snapshot_count, catch_up)
+
+    @property
     def basis(self) -> str:
         """The basis of this rule, as a text for users."""
-        if every := self.release.memory_snapshot_count:
+        if (every := self.truncation.interval) <= self.snapshot_count:
             return (
                 f"etcd {self.release.line}'s raft log compaction interval ({every} "
                 "entries)"
@@ -69,17 +70,13 @@ class LogRule:
             last_snapshot: index of the last snapshot on the disk.
             applied: the applied index.
         """
-        catch_up = int(self.flags.get(CATCH_UP, CATCHUP_ENTRIES))
-        if every := self.release.memory_snapshot_count:
-            cut = applied - applied % every
-            left = max(cut - catch_up, 0)
-        elif last_snapshot > began_at:
-            cut = last_snapshot
-            # With fewer entries than `catch_up`, etcd cuts the log at index 1.
-            left = max(cut - catch_up, 1)
-        else:
-            cut = left = 0
-        return LogStart(max(began_at, left) + 1, max(began_at, cut))
+        # Only snapshots in memory followed `last_snapshot`, whatever the flags say.
+        rule = replace(self.truncation, snapshot_count=applied)
+        on_disk = LogPosition(last_snapshot, last_snapshot, last_snapshot)
+        cut = rule.advance(on_disk, applied).snapshot_index
+        if cut <= began_at:
+            return LogStart(began_at + 1, began_at)
+        return LogStart(max(began_at + 1, rule.first_kept(cut)), cut)
 
     def guess(self, applied: int, snapshots_taken: int | None) -> LogStart:
         """Estimate where the log begins, assuming that all snapshots came when due.
@@ -88,7 +85,7 @@ class LogRule:
             applied: the applied index.
             snapshots_taken: snapshots written to the disk since the process started.
         """
-        every = self.snapshot_count + 1
+        every = self.truncation.due_on_disk(0)
         count, beyond = divmod(applied, every)
         taken = count if snapshots_taken is None else snapshots_taken
         if beyond < _BATCH_ENTRIES and taken == count - 1:

@@ -25,10 +25,12 @@ LOGS = [
      12_000, "3.4", {"snapshot-count": "5000"}, 0, 10_003),
     ("a snapshot just due is not taken before the batch is over",
      10_010, "3.4", {"snapshot-count": "5000"}, 1, 2),
-    ("3.6 cuts every 100 entries", 7_050, "3.6", {}, 0, 2_001),
+    ("3.6 cuts every 101 entries", 7_050, "3.6", {}, 0, 1_970),
+    ("3.6 also cuts at each snapshot on disk", 120, "3.6",
+     {"snapshot-count": "12", "snapshot-catchup-entries": "3"}, 9, 115),
     ("3.6 cuts nothing of few", 99, "3.6", {}, 0, 1),
     ("3.6 also begins with a snapshot", 12_050, "3.6", {}, 0, 10_002),
-    ("and cuts what came since, once it is enough", 19_050, "3.6", {}, 0, 14_001),
+    ("and cuts what came since, once it is enough", 19_050, "3.6", {}, 0, 13_991),
 ]  # fmt: skip
 
 
@@ -41,4 +43,5 @@ def test_log_is_worked_out_from_the_applied_index(case: tuple[Any, ...]) -> None
 def test_rule_says_what_it_rests_on() -> None:
     assert rule("3.4", {"snapshot-count": "777"}).basis == "--snapshot-count=777"
     assert rule("3.4").basis == "the default of --snapshot-count (100,000)"
-    assert rule("3.6").basis == "etcd 3.6's raft log compaction interval (100 entries)"
+    assert rule("3.6").basis == "etcd 3.6's raft log compaction interval (101 entries)"
+    assert rule("3.6", {"snapshot-count": "12"}).basis == "--snapshot-count=12"
