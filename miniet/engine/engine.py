@@ -454,9 +454,7 @@ class Engine:
         assert self._work is not None
         self._consistent_index.is_between_steps = False
         try:
-            self.watch.collect()
             is_done = self._work.step()
-            self.watch.flush()
         except BaseException:
             self.abort_apply()
             raise

@@ -26,6 +26,9 @@ of these states (`watcher.TRANSITIONS` has the rules):
 Invariants
 - Each watcher gets its revisions in ascending order, none missing, none twice. All
   events of a revision are in one response, or in fragments of one response.
+- A synced watcher gets one response per revision, and the synced watchers of a stream
+  get their responses in the order of the revisions.
+- An unsynced watcher whose client reads becomes synced, also while writes continue.
 - The revision of a response is not below that of its last event. A progress notice with
   revision r comes after all events up to r: progress ticks go to synced watchers only,
   and a manual request is served when all watchers of the stream are synced.
@@ -44,9 +47,6 @@ watcher, and 8 bytes per event. Events are encoded here, so that tracemalloc att
 waiting events to this package; `Undelivered` counts them.
 
 Differences from etcd
-- Revisions that are applied in one step share a response, up to 64 KiB, if the stream
-  has sent all earlier ones. A stream that lags gets one per revision, as in etcd, so it
-  becomes a victim after the same number of responses.
 - An event is encoded when the first watcher wants it; only the encoded bytes are kept.
 - Each stream has one queue instead of two channels and parked responses, so no event of
   a watcher can come after its canceled response.

@@ -34,10 +34,11 @@ class CatchUp:
     __slots__ = (
         "_batch_revisions_max",
         "_batches",
-        "_bytes_max",
-        "_events_max",
+        "_bytes_left",
+        "_events_left",
         "_first_alike",
         "_group",
+        "_taken",
         "_unfilled_count",
     )
 
@@ -52,10 +53,17 @@ class CatchUp:
         self._group = WatcherGroup(rng)
         self._first_alike: dict[_Wanted, Watcher] = {}
         self._batch_revisions_max = batch_revisions_max
-        self._events_max = events_max
-        self._bytes_max = bytes_max
+        self._events_left = events_max
+        self._bytes_left = bytes_max
         self._batches: dict[Watcher, EventBatch] = {}
+        # Watchers whose batch an alike watcher has taken, so that it must not change.
+        self._taken: set[Watcher] = set()
         self._unfilled_count = 0
+
+    @property
+    def is_full(self) -> bool:
+        """Whether the pass reads no further revision."""
+        return min(self._unfilled_count, self._events_left, self._bytes_left) <= 0
 
     def add(self, watcher: Watcher) -> None:
         """Add a watcher to read for; call this before `read_steps`."""
@@ -67,35 +75,40 @@ class CatchUp:
         """Add the events of `history` to the batches of their watchers.
 
         Args:
-            history: events in ascending order, up to `current_revision`.
+            history: events in ascending order, up to `current_revision`; a further
+                call continues with later ones.
         Returns:
             The first revision that was not read; `current_revision` + 1 if all were.
         """
-        revision = byte_count = 0
-        for read_count, event in enumerate(history):
+        revision = 0
+        for event in history:
             if event.mod_revision != revision:
                 revision = event.mod_revision
-                if (
-                    not self._unfilled_count
-                    or read_count >= self._events_max
-                    or byte_count >= self._bytes_max
-                ):
+                if self.is_full:
                     return revision
             watchers = self._group.watchers_of(event.key)
-            byte_count += self._hand_out(event, watchers)
+            self._events_left -= 1
+            self._bytes_left -= self._hand_out(event, watchers)
             yield cost(1 + len(watchers) // WATCHERS_PER_ITEM, len(event.kv))
         return current_revision + 1
 
-    def batch_of(self, watcher: Watcher) -> EventBatch | None:
-        """Return a watcher's batch, or None; ask before its `min_revision` changes.
+    def take_batch(self, watcher: Watcher) -> EventBatch | None:
+        """Return a watcher's batch, or None, and read no more for this watcher.
 
-        Ask in the reverse order of `add`. A very large batch is emptied once it is
-        sent, so all but the last of its watchers get a copy.
+        Call this in the reverse order of `add`, and before the watcher's `min_revision`
+        changes. A very large batch is emptied once it is sent, so all but the last of
+        its watchers get a copy.
         """
         first = self._first_alike[_wanted_by(watcher)]
         batch = self._batches.get(first)
-        if batch is not None and first is not watcher and exceeds_step(len(batch)):
-            return batch.copy()
+        if first is watcher:
+            self._group.remove(watcher)
+            if batch is None or not batch.more_revision:
+                self._unfilled_count -= 1
+        elif batch is not None:
+            if exceeds_step(len(batch)):
+                return batch.copy()
+            self._taken.add(first)
         return batch
 
     def _hand_out(self, event: Event, watchers: Collection[Watcher]) -> int:
@@ -109,6 +122,9 @@ class CatchUp:
                 batch = self._batches[watcher] = EventBatch()
             if batch.more_revision:
                 continue
+            if watcher in self._taken:
+                self._taken.remove(watcher)
+                batch = self._batches[watcher] = batch.copy()
             if batch.admits(event.mod_revision, self._batch_revisions_max):
                 if shared is None:
                     shared = WatchEvent(event)

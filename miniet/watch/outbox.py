@@ -133,9 +133,9 @@ class Outbox:
         return self._responses_max - self._response_count
 
     @property
-    def has_responses(self) -> bool:
-        """Whether anything but control answers waits."""
-        return self._response_count > 0
+    def is_half_full(self) -> bool:
+        """Whether exactly half of the room is taken."""
+        return self._response_count == self._responses_max // 2
 
     @property
     def accepts_requests(self) -> bool:

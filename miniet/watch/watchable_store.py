@@ -10,12 +10,12 @@ from random import Random
 from typing import Final
 
 from miniet.clock import Clock
+from miniet.deprecated import warn
 from miniet.errors import InvariantError
 from miniet.mvcc import CompactedError, Event, FutureRevisionError, RangeQuery, Store
 from miniet.releases import BASE_RELEASE, Release
 from miniet.steps import Steps, drain, finish, step_items
 from miniet.watch.catch_up import CatchUp
-from miniet.watch.collected import Collected, Run
 from miniet.watch.event_batch import WATCHERS_PER_ITEM, EventBatch, WatchEvent
 from miniet.watch.outbox import Outbox, QueuedResponses
 from miniet.watch.statistics import WatchStatistics
@@ -23,7 +23,6 @@ from miniet.watch.tick_schedule import TickSchedule
 from miniet.watch.undelivered import Undelivered, exceeds_step
 from miniet.watch.watch_stream import WatchStream
 from miniet.watch.watcher import Watcher, WatcherChange, WatcherState
-from miniet.watch.watcher_group import watchers_in
 from miniet.watch.watcher_places import WatcherPlaces
 
 # With this many waiting control answers, a stream accepts no more requests. The control
@@ -95,9 +94,9 @@ class WatchableStore:
         self._told_revision = 0
         # Watchers that became synced during `_prepare_steps`; None at other times.
         self._latecomers: list[Watcher] | None = None
-        self._notified_count = 0  # see `take_cost`
-        self._collected = Collected(watch_batch_revisions_max)
-        self._is_collecting = False
+        # See `take_cost`.
+        self._notified_count = 0
+        self._is_outbox_filling = False
         store.on_changes = self.notify
         store.prepare_changes = self._prepare_steps
 
@@ -189,44 +188,32 @@ class WatchableStore:
     def notify(self, revision: int, events: list[Event]) -> None:
         """Pass the changes of one transaction to the synced watchers of their keys.
 
-        A watcher whose stream is full becomes a victim and keeps its batch.
+        Each watcher gets one response with its events of this revision. A watcher whose
+        stream is full becomes a victim and keeps its batch.
 
         Args:
             revision: main revision of the transaction, now current in the store.
             events: events in the order of the changes; encoded once each, not kept.
         """
         self._told_revision = revision
-        synced = self._places.synced
-        if not synced:
-            return
-        if len(events) == 1:
-            self._collect(events[0])
+        if not self._places.synced:
             return
         batches: dict[Watcher, EventBatch] = {}
-        for event in events:
-            self._add_to_batches(event, batches)
+        if len(events) == 1:
+            batches = self._shared_batch(events[0])
+        else:
+            for event in events:
+                self._add_to_batches(event, batches)
         self._send_batches(revision, batches)
 
-    def collect(self) -> None:
-        """Hold changes back until `flush`, so that they can share a response.
-
-        Until then, only `notify` and `take_cost` may be called, and no stream be used.
-        """
-        self._is_collecting = True
-
-    def flush(self) -> None:
-        """Send the changes since `collect`."""
-        self._is_collecting = False
-        if not self._collected.is_empty:
-            self._send_collected()
-
-    def take_cost(self) -> int:
-        """Return the step items that notifying watchers took since the last call.
-
-        That is a whole step if the collected changes are due to be flushed.
-        """
-        count, self._notified_count = self._notified_count, 0
-        return step_items() if self._collected.is_full else count // WATCHERS_PER_ITEM
+    def _shared_batch(self, event: Event) -> dict[Watcher, EventBatch]:
+        """Give the same batch to all watchers of a revision's only event."""
+        watchers = self._places.synced.watchers_of(event.key)
+        if not watchers:
+            return {}
+        batch = EventBatch()
+        batch.add(WatchEvent(event))
+        return {watcher: batch for watcher in watchers if watcher.wants(event)}
 
     def _add_to_batches(self, event: Event, batches: dict[Watcher, EventBatch]) -> int:
         """Add an event to its synced watchers' batches; return how many watch it."""
@@ -243,13 +230,28 @@ class WatchableStore:
         return len(watchers)
 
     def _send_batches(self, revision: int, batches: dict[Watcher, EventBatch]) -> None:
-        self._send_collected()
         self._notified_count += len(batches)
         self._undelivered.defers = exceeds_step(sum(map(len, batches.values())))
         for watcher, batch in batches.items():
-            if watcher.state is WatcherState.SYNCED:
-                self._send(watcher, revision, batch)
+            if watcher.state is not WatcherState.SYNCED:  # left since `_prepare_steps`
+                continue
+            if not watcher.send(revision, batch):
+                watcher.min_revision = revision + 1
+                self._move(watcher, WatcherChange.NO_ROOM, batch)
+            elif watcher.outbox.is_half_full:
+                self._is_outbox_filling = True
         self._undelivered.defers = False
+
+    def take_cost(self) -> int:
+        """Return the step items that notifying watchers took since the last call.
+
+        That is a whole step if an outbox has become half full. etcd sends while it
+        applies entries; here, a stream can send only between steps. Without this pause,
+        a burst of writes would make victims of watchers whose clients keep up.
+        """
+        count, self._notified_count = self._notified_count, 0
+        is_filling, self._is_outbox_filling = self._is_outbox_filling, False
+        return step_items() if is_filling else count // WATCHERS_PER_ITEM
 
     def _prepare_steps(
         self, revision: int, events: Iterable[Event]
@@ -270,60 +272,6 @@ class WatchableStore:
             if watcher.state is WatcherState.SYNCED:
                 self._move(watcher, WatcherChange.BEHIND)
         self._send_batches(revision, batches)
-
-    def _collect(self, event: Event) -> None:
-        """Keep a revision with a single change, the usual case, for `flush`."""
-        places = self._places.synced.places_of(event.key)
-        if not places:
-            return
-        if self._collected.is_full:
-            self._send_collected()
-        new_count = self._collected.add(event, places)
-        # Only a stream that still has responses gets one for each event.
-        watcher_count = sum([len(watchers_in(place)) for place in places])
-        lagging_count = min(watcher_count, self._undelivered.response_count)
-        self._notified_count += max(new_count, lagging_count)
-        if not self._is_collecting:
-            self._send_collected()
-
-    def _send_collected(self) -> None:
-        """Send merged responses to streams that keep up, and single ones to others."""
-        keeps_up: dict[Outbox, bool] = {}
-        runs = self._collected.take()
-        for run in runs:
-            if len(run.changes) > 1:
-                for watcher in run.watchers:
-                    keeps_up[watcher.outbox] = not watcher.outbox.has_responses
-        for run in runs:
-            if len(run.changes) == 1:
-                self._send_singly(run, list(run.watchers))
-                continue
-            lagging: list[Watcher] = []
-            for watcher in list(run.watchers):
-                if not keeps_up[watcher.outbox]:
-                    lagging.append(watcher)
-                elif batch := run.merged_for(watcher):
-                    self._send(watcher, batch.events[-1].mod_revision, batch)
-            self._send_singly(run, lagging)
-
-    def _send_singly(self, run: Run, watchers: list[Watcher]) -> None:
-        for event, batch in run.changes:
-            watchers = [
-                watcher
-                for watcher in watchers
-                if not watcher.wants(event)
-                or self._send(watcher, event.mod_revision, batch)
-            ]
-            if not watchers:
-                return
-
-    def _send(self, watcher: Watcher, revision: int, batch: EventBatch) -> bool:
-        """Send to a synced watcher; return False if it became a victim instead."""
-        if watcher.send(revision, batch):
-            return True
-        watcher.min_revision = revision + 1
-        self._move(watcher, WatcherChange.NO_ROOM, batch)
-        return False
 
     # Steps
 
@@ -379,10 +327,12 @@ class WatchableStore:
         need no revision of the window keep their place in the queue. So every watcher
         gets its turn, however many new watchers come. (etcd begins at the lowest
         revision and always reads to the end.)
+
+        Writes continue between the steps. The pass reads them as well, right before it
+        serves a watcher: otherwise, no watcher of a long pass would become synced.
         """
-        current = self.current_revision
-        begin = chosen[0].min_revision
-        ahead = [watcher for watcher in chosen if watcher.min_revision >= begin]
+        unread = chosen[0].min_revision
+        ahead = [watcher for watcher in chosen if watcher.min_revision >= unread]
         more_events = _PASS_EVENTS_PER_WATCHER * (len(ahead) - 1)
         catch_up = CatchUp(
             self._rng,
@@ -393,18 +343,18 @@ class WatchableStore:
         for watcher in reversed(ahead):
             catch_up.add(watcher)
             yield 1
-        history = self._store.read_events(begin, current)
-        unread = yield from catch_up.read_steps(history, current)
         for watcher in ahead:
-            batch = catch_up.batch_of(watcher)
+            while unread <= (current := self.current_revision) and not catch_up.is_full:
+                history = self._store.read_events(unread, current)
+                unread = yield from catch_up.read_steps(history, current)
+            batch = catch_up.take_batch(watcher)
+            if watcher.min_revision < unread and watcher in self._places.unsynced:
+                watcher.min_revision = (batch and batch.more_revision) or unread
+                if batch and not watcher.send(current, batch):
+                    self._move(watcher, WatcherChange.NO_ROOM, batch)
+                else:
+                    self._settle(watcher)
             yield 1 + len(batch or ()) // WATCHERS_PER_ITEM
-            if watcher.min_revision >= unread or watcher.state is WatcherState.CANCELED:
-                continue
-            watcher.min_revision = (batch and batch.more_revision) or unread
-            if batch and not watcher.send(current, batch):
-                self._move(watcher, WatcherChange.NO_ROOM, batch)
-            else:
-                self._settle(watcher)
 
     def step_victims(self) -> bool:
         """Try again to put the batches of victims into their outboxes.
@@ -475,6 +425,16 @@ class WatchableStore:
         """Change a watcher's state; send a progress answer that waited for it."""
         self._places.move(watcher, change, batch)
         watcher.outbox.answer_progress(self.current_revision)
+
+    # Deprecated
+
+    def collect(self) -> None:
+        """Do nothing: each revision is sent as it happens."""
+        warn("miniet.watch.WatchableStore.collect", "no call; it does nothing")
+
+    def flush(self) -> None:
+        """Do nothing: each revision is sent as it happens."""
+        warn("miniet.watch.WatchableStore.flush", "no call; it does nothing")
 
     # Accounts
 

@@ -96,12 +96,6 @@ class WatcherGroup:
             found += watchers_in(place)
         return found
 
-    def places_of(self, key: bytes) -> list[Place]:
-        """Return the watchers of `key`, grouped by the key or range that they watch."""
-        places = self._by_range.values_at(key)
-        exact = self._by_key.get(key)
-        return places if exact is None else [exact, *places]
-
     def _place_of(self, watcher: Watcher) -> Place | None:
         """Return the watchers of the same key or range, or None if there are none."""
         if watcher.range_end:

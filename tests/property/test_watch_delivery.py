@@ -3,14 +3,21 @@
 A watcher must hear of all changes ever made those that it asked for, in order,
 nothing missing, nothing twice, or be told that a compaction took them away. The
 client checks order, headers, ids and progress notices of each response as it comes;
-here is what must hold when all is quiet.
+here is what must hold when all is quiet, and under load.
 """
 
+from hypothesis import given
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
+from miniet.engine.requests import RequestKind
+from miniet.pb import rpc_pb2
+from miniet.steps import Work
+from miniet.watch import WatchCreate
 from tests.property.machines import effort
-from tests.support.watch_rig import Client, Rig
+from tests.support.engine_rig import EngineRig
+from tests.support.small_steps import small_steps
+from tests.support.watch_rig import Client, Rig, decode
 
 KEYS = st.sampled_from([b"a", b"ab", b"b", b"c"])
 ENDS = st.sampled_from([b"", b"", b"\x00", b"b", b"ab"])
@@ -57,12 +64,14 @@ class WatchDelivery(RuleBasedStateMachine):
     def write(self, changes: dict[bytes, bytes | None]) -> None:
         self.rig.write(changes)
 
-    @rule(changes=st.lists(SINGLE_WRITES | WRITES, min_size=2, max_size=6))
-    def write_in_one_step(self, changes: list[dict[bytes, bytes | None]]) -> None:
-        self.rig.watch.collect()
-        for each in changes:
-            self.rig.write(each)
-        self.rig.watch.flush()
+    @rule(between=st.lists(SINGLE_WRITES | WRITES, max_size=6), place=PLACES)
+    def step_unsynced_between_writes(self, between, place) -> None:
+        with small_steps(1):
+            work = Work(self.rig.watch.unsynced_steps())
+            while not work.step():
+                if between:
+                    self.rig.write(between.pop())
+                    self.client(place).read(1)
 
     @rule(place=PLACES)
     def compact(self, place: int) -> None:
@@ -170,3 +179,73 @@ class WatchDelivery(RuleBasedStateMachine):
 
 TestWatchDelivery = WatchDelivery.TestCase
 TestWatchDelivery.settings = effort(45, 50)
+
+
+RANGES = st.sampled_from([(b"a", b""), (b"b", b""), (b"a", b"c"), (b"a", b"\x00")])
+
+
+@effort(25)
+@given(
+    watched=st.lists(st.tuples(RANGES, st.booleans()), min_size=1, max_size=5),
+    writes=st.lists(st.tuples(KEYS, st.booleans()), min_size=2, max_size=8),
+    repeats=st.sampled_from([1, 40]),
+)
+def test_stream_that_keeps_up_gets_each_revision_alone_and_in_order(
+    watched, writes, repeats
+):
+    """As in etcd, however many writes are applied together.
+
+    So no response is larger than etcd's, whatever previous values are added.
+    """
+    rig = EngineRig().started()
+    engine, stream = rig.engine, rig.engine.watch.new_stream(lambda: None)
+    for (key, end), prev_kv in watched:
+        stream.create(WatchCreate(key, end, prev_kv=prev_kv))
+    for key, is_put in writes * repeats:
+        if is_put:
+            rig.ask(RequestKind.PUT, rpc_pb2.PutRequest(key=key, value=b"v"))
+        else:
+            rig.ask(RequestKind.DELETE_RANGE, rpc_pb2.DeleteRangeRequest(key=key))
+    responses = []
+    while ready := engine.ready():
+        rig.log.write(ready)
+        engine.begin_apply(ready)
+        responses += stream.take(1000)
+        while engine.is_applying:
+            engine.step_apply()
+            responses += stream.take(1000)
+        engine.persisted(ready)
+    assert engine.watch.statistics().slow_watcher_count == 0
+    revisions = [
+        [decode(event).revision for event in response.events]
+        for response in responses
+        if response.events
+    ]
+    assert all(len(each) == 1 for each in revisions)
+    assert revisions == sorted(revisions)
+
+
+@effort(25)
+@given(
+    watched=st.lists(RANGES, min_size=8, max_size=30),
+    history=st.lists(WRITES, min_size=1, max_size=10),
+    written=st.sampled_from([b"a", b"0"]),
+)
+def test_reading_watchers_become_synced_while_writes_continue(
+    watched, history, written
+):
+    rig = Rig()
+    rig.put(b"a")
+    for changes in history:
+        rig.write(changes)
+    client = rig.client()
+    for key, end in watched:
+        client.create(key, end, start_revision=2)
+    with small_steps(4):
+        work = Work(rig.watch.unsynced_steps())
+        while not work.step():
+            rig.put(written)
+            client.read()
+    assert rig.watch.statistics().synced_count == len(watched)
+    client.read()
+    client.check_complete()

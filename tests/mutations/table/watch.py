@@ -144,11 +144,11 @@ MUTATIONS = (
         new="kind = _TYPE_DELETE if event.type == -1 else b",
     ),
     Mutation(
-        name="watch/merged-unfiltered",
-        breaks="a watcher gets the merged batch of one with other filters",
-        file="miniet/watch/collected.py",
-        old="(start, watcher.no_put, watcher.no_delete)",
-        new="(start, False, False)",
+        name="watch/taken-batch-grows",
+        breaks="a batch that is already queued gets the events of a later write",
+        file="miniet/watch/catch_up.py",
+        old="            self._taken.add(first)\n",
+        new="",
         tests=(_UNIT + "test_shared_work.py",),
     ),
     Mutation(

@@ -10,6 +10,7 @@ from typing import Any
 from miniet.pb import rpc_pb2
 from miniet.server.settings.config import Config
 from miniet.testing.api import DeleteRange, Put, Range, Txn
+from miniet.watch import STREAM_WATCH_ID
 from tests.simulation.calls import KV, Compact, Grant, Read, Renew
 from tests.simulation.clients import KEYS, Client
 from tests.simulation.cluster.run import ClusterRun
@@ -26,6 +27,7 @@ BOUND_S = 10.0
 
 _TTL_S = 3
 _PUTS_PER_SYNC = 2
+_IDLE_WATCHERS = 150
 _LOG_ENTRIES = 40
 """Between two raft snapshots, and kept after one; a member that is away misses more."""
 
@@ -76,7 +78,7 @@ class LivenessRun(ClusterRun):
         load = self.start(self._load())
         await asyncio.sleep(20 * self._sync_s)
         await asyncio.gather(
-            self._bounded("a compaction", self._compact()),
+            self._compact_then_resume(),
             self._bounded("the expiry of a lease", self._expire()),
             self._bounded("the renewal of a lease", self._renew()),
             self._bounded("watch delivery", self._watch()),
@@ -120,6 +122,44 @@ class LivenessRun(ClusterRun):
         return self.clients[-1]
 
     # ---- the work
+
+    async def _compact_then_resume(self) -> None:
+        await self._bounded("a compaction", self._compact())
+        await self._bounded("the catch-up of many watchers", self._resume())
+
+    async def _resume(self) -> None:
+        """Resume many watchers on one stream, and follow them once they are synced."""
+        client = self._new_client("resumer")
+        revision = (await client.ask(Read(Range(KEYS[0])), BOUND_S))[0]
+        stream = await client.connection.open("/etcdserverpb.Watch/Watch", window=1000)
+
+        async def receive() -> rpc_pb2.WatchResponse:
+            return rpc_pb2.WatchResponse.FromString(await stream.responses.get())
+
+        async def ask_for_progress() -> None:
+            while True:
+                stream.send(rpc_pb2.WatchRequest(progress_request={}))
+                await asyncio.sleep(0.1)
+
+        keys = (*KEYS, *(b"idle/%d" % number for number in range(_IDLE_WATCHERS)))
+        for key, end in ((min(KEYS), max(KEYS) + b"\0"), *((key, b"") for key in keys)):
+            create = rpc_pb2.WatchCreateRequest(
+                key=key, range_end=end, start_revision=revision, prev_kv=True
+            )
+            stream.send(rpc_pb2.WatchRequest(create_request=create))
+        asking = self.start(ask_for_progress())
+        try:
+            while (await receive()).watch_id != STREAM_WATCH_ID:
+                pass
+            seen: list[list[int]] = []
+            while len(seen) < 4 * len(KEYS):
+                if events := (await receive()).events:
+                    seen.append([event.kv.mod_revision for event in events])
+        finally:
+            await cancelled(asking)
+            stream.close()
+        if seen != sorted(seen) or any(len(each) > 1 for each in seen):
+            self.findings.bugs.append(f"synced watchers got the revisions {seen}")
 
     async def _compact(self) -> None:
         client = self._new_client("compactor")

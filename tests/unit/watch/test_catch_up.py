@@ -39,7 +39,7 @@ def a_pass(watchers: list[Watcher], **limits: int) -> CatchUp:
 
 
 def revisions(catch_up: CatchUp, watcher: Watcher) -> list[int]:
-    batch = catch_up.batch_of(watcher)
+    batch = catch_up.take_batch(watcher)
     return [event.mod_revision for event in batch.events] if batch else []
 
 
@@ -55,7 +55,7 @@ def test_equal_watchers_share_the_batch() -> None:
     first, second = watchers_of(b"a", b"a")
     catch_up = a_pass([first, second])
     finish(catch_up.read_steps(History(b"a"), 2))
-    one, other = catch_up.batch_of(first), catch_up.batch_of(second)
+    other, one = catch_up.take_batch(second), catch_up.take_batch(first)
     assert one is not None
     assert one is other
 
@@ -65,8 +65,9 @@ def test_stops_when_every_batch_is_full() -> None:
     history = History(*[b"a"] * 50)
     catch_up = a_pass([a], batch_revisions_max=3)
     unread = finish(catch_up.read_steps(history, history.current))
-    assert revisions(catch_up, a) == [2, 3, 4]
-    assert catch_up.batch_of(a).more_revision == 5  # type: ignore[union-attr]
+    batch = catch_up.take_batch(a)
+    assert [event.mod_revision for event in batch.events] == [2, 3, 4]
+    assert batch.more_revision == 5
     assert unread == 6
     assert history.read_count == 5
 

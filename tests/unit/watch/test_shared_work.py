@@ -1,5 +1,7 @@
 """Watchers share batches, encodings and reads; stalled streams cause no work."""
 
+import pytest
+
 from miniet.steps import Work
 from tests.support.small_steps import small_steps
 from tests.support.watch_rig import Rig
@@ -12,70 +14,73 @@ def client_of(rig, key=b"a", range_end=b"", **options):
     return client
 
 
-def write_in_one_step(rig, *changes):
-    rig.watch.collect()
-    for each in changes:
-        rig.write(each)
-    rig.watch.flush()
-
-
 def sizes(client):
     return [len(response.events) for response in client.read()]
 
 
-def test_revisions_of_one_step_share_a_response_and_a_batch():
+def test_watchers_of_a_single_change_share_its_batch():
     rig = Rig()
-    clients = [client_of(rig), client_of(rig)]
-    write_in_one_step(rig, {b"a": b"1"}, {b"a": b"2"}, {b"a": None}, {b"b": b"1"})
+    clients = [client_of(rig), client_of(rig, b"a", b"z")]
+    rig.put(b"a")
     [first], [second] = (list(each.stream.queued()) for each in clients)
     assert first.batch is second.batch
-    for client in clients:
-        [response] = client.read()
-        assert (response.revision, len(response.events)) == (4, 3)
-        client.check_complete()
 
 
-def test_merged_responses_respect_filters_and_start_revisions():
+def test_shared_batch_respects_filters_and_start_revisions():
     rig = Rig()
     options = [{}, {"no_put": True}, {"no_delete": True}, {"start_revision": 4}]
     clients = [client_of(rig, **each) for each in options]
-    write_in_one_step(rig, {b"a": b"1"}, {b"a": None}, {b"a": b"2"}, {b"a": b"3"})
-    assert [sizes(each) for each in clients] == [[4], [1], [3], [2]]
+    for value in (b"1", None, b"2", b"3"):
+        rig.write({b"a": value})
+    assert [len(each.read()) for each in clients] == [4, 1, 3, 2]
     for client in clients:
         client.check_complete()
 
 
-def test_txn_with_several_changes_keeps_its_place():
+def test_each_revision_gets_its_own_response():
     rig = Rig()
     client = client_of(rig, b"a", b"z")
     one, two = {b"a": b"1"}, {b"a": b"2", b"b": b"2"}
-    write_in_one_step(rig, one, one, one, two, one)
-    assert sizes(client) == [3, 2, 1]
+    for changes in (one, one, two, one):
+        rig.write(changes)
+    assert sizes(client) == [1, 1, 2, 1]
     client.check_complete()
 
 
-def test_stream_that_lags_gets_a_response_per_revision_until_it_is_full():
-    rig = Rig(buffer_responses_max=4)
-    slow, fast = client_of(rig), client_of(rig)
-    for _ in range(2):
-        write_in_one_step(rig, *[{b"a": b"1"}] * 10)
-        assert sizes(fast) == [10]
-    assert rig.watch.statistics().victim_event_count == 1
-    assert sizes(slow) == [10, 1, 1, 1]
-    slow.drain()
-    slow.check_complete()
+def test_step_ends_once_when_an_outbox_becomes_half_full():
+    rig = Rig(buffer_responses_max=6)
+    client_of(rig)
+    costs = []
+    with small_steps(7):
+        for _ in range(10):
+            rig.put(b"a")
+            costs.append(rig.watch.take_cost())
+    assert costs == [0, 0, 7, 0, 0, 0, 0, 0, 0, 0]
 
 
-def test_large_values_end_the_step_and_are_not_merged():
+@pytest.mark.parametrize("method", ["collect", "flush"])
+def test_deprecated_collection_holds_nothing_back(method):
     rig = Rig()
     client = client_of(rig)
-    rig.watch.collect()
-    rig.put(b"a", bytes(70_000))
-    with small_steps(7):
-        assert rig.watch.take_cost() == 7
-    rig.put(b"a", bytes(70_000))
-    rig.watch.flush()
-    assert sizes(client) == [1, 1]
+    with pytest.deprecated_call():
+        getattr(rig.watch, method)()
+    rig.put(b"a")
+    assert sizes(client) == [1]
+
+
+def test_batch_that_one_watcher_has_taken_does_not_grow_for_the_next():
+    rig = Rig()
+    rig.put(b"a")
+    clients = [client_of(rig, start_revision=2) for _ in range(6)]
+    with small_steps(2):
+        work = Work(rig.watch.unsynced_steps())
+        while not work.step():
+            if rig.watch.statistics().synced_count:
+                rig.put(b"a")
+    assert not rig.watch.has_unsynced
+    for client in clients:
+        client.read()
+        client.check_complete()
 
 
 def test_streams_share_the_previous_values_that_one_has_read():
