@@ -9,7 +9,7 @@ import lmdb
 
 from miniet.backend.batch_tx import BatchTx
 from miniet.backend.committer import Committer
-from miniet.backend.defragment import replace_file_steps
+from miniet.backend.defragment import replace_file_steps, write_file
 from miniet.backend.errors import (
     BackendBusyError,
     BackendClosedError,
@@ -21,7 +21,9 @@ from miniet.backend.extents import Extents
 from miniet.backend.files import (
     DAMAGE,
     close_locked,
+    copy_beside,
     map_size_bytes,
+    move_into_place,
     open_locked,
     reader_table,
     remove_leftovers,
@@ -136,6 +138,8 @@ class Backend:
             remove_leftovers(self._path)
             if os.fstat(self._fd).st_size > 0:
                 check_pages(self._fd, str(self._path))
+            elif self._durable:
+                self._create()
             if self._durable:
                 # A server that was killed may not have synced the file's name.
                 sync_directory(self._path.parent)
@@ -143,6 +147,24 @@ class Backend:
         except BaseException:
             self._release()
             raise
+
+    def _create(self) -> None:
+        """Replace the empty file, which only holds the lock, by one with all buckets.
+
+        LMDB does not sync a new file's first pages before it writes more. In place, a
+        power loss could leave a file that is neither empty nor valid.
+        """
+        assert self._fd is not None
+        with copy_beside(self._path) as new:
+            try:
+                map_bytes = map_size_bytes(self._quota_bytes, 0, self._map_spare_bytes)
+                write_file(new, map_bytes, ((bucket, ()) for bucket in BUCKETS))
+                fd = move_into_place(new, self._path, sync=True)
+            except (lmdb.Error, OSError) as error:
+                trouble = write_trouble(error, new)
+                raise BackendFailedError(str(self._path), trouble) from error
+        close_locked(self._fd)
+        self._fd = fd
 
     def close(self, *, commit: bool = True) -> None:
         """Commit and close; a second call does nothing.

@@ -1,6 +1,5 @@
 """Replaces the store's file by a copy without free space."""
 
-import os
 from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import Final
@@ -8,10 +7,9 @@ from typing import Final
 import lmdb
 
 from miniet.backend.errors import DefragmentError
-from miniet.backend.files import copy_beside, lock, write_trouble
+from miniet.backend.files import copy_beside, move_into_place, write_trouble
 from miniet.schema import BUCKETS
 from miniet.steps import Steps, finish, step_bytes, step_items
-from miniet.system import sync_file
 
 _BATCHES_PER_SYNC: Final = 16
 """A single sync at the end would block the server for a long time."""
@@ -37,19 +35,9 @@ def replace_file_steps(
     with copy_beside(path) as copy:
         try:
             yield from _copy_steps(source, databases, copy, sync)
-            fd = os.open(copy, os.O_RDWR | os.O_CLOEXEC)
-            try:
-                # Lock before the rename: the file at `path` is always locked.
-                lock(fd, copy)
-                if sync:
-                    sync_file(fd)
-                copy.rename(path)
-            except BaseException:
-                os.close(fd)
-                raise
+            return move_into_place(copy, path, sync=sync)
         except (lmdb.Error, OSError) as error:
             raise DefragmentError(str(copy), write_trouble(error, copy)) from error
-        return fd
 
 
 def _copy_steps(

@@ -10,7 +10,7 @@ from typing import Final
 import lmdb
 
 from miniet.backend.errors import BackendFailedError, BackendLockedError
-from miniet.system import lock_file, reserve_space, unlock_file
+from miniet.system import lock_file, reserve_space, sync_file, unlock_file
 
 # LMDB writes up to 64 pages at once, so a disk with less free space counts as full.
 _FULL_BYTES: Final = 1 << 18
@@ -125,6 +125,21 @@ def copy_beside(path: Path) -> Iterator[Path]:
         yield temporary
     finally:
         temporary.unlink(missing_ok=True)
+
+
+def move_into_place(complete: Path, path: Path, *, sync: bool) -> int:
+    """Give a complete file the name `path`; return a descriptor that holds its lock."""
+    fd = os.open(complete, os.O_RDWR | os.O_CLOEXEC)
+    try:
+        # Lock before the rename: the file at `path` is always locked.
+        lock(fd, complete)
+        if sync:
+            sync_file(fd)
+        complete.rename(path)
+    except BaseException:
+        os.close(fd)
+        raise
+    return fd
 
 
 def map_size_bytes(quota_bytes: int, file_bytes: int, spare_bytes: int) -> int:

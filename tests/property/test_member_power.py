@@ -3,10 +3,13 @@
 import shutil
 import tempfile
 from collections.abc import Callable
+from contextlib import suppress
+from itertools import count
 from pathlib import Path
 from random import Random
 from typing import Any
 
+import pytest
 from google.protobuf.message import Message
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, rule
@@ -186,3 +189,25 @@ class MemberMachine(RuleBasedStateMachine):
 
 TestMember = MemberMachine.TestCase
 TestMember.settings = effort(12, 10)
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_member_starts_after_a_power_loss_at_any_call_of_its_first_start(seed):
+    for calls_left in count():
+        machine = MemberMachine()
+        try:
+            machine.disk.calls_left = calls_left
+            with (
+                small_segments(SEGMENT_BYTES),
+                machine.disk.watched(),
+                suppress(PowerFailure),
+            ):
+                machine.start()
+            has_started = machine.member is not None
+            machine.lose_power(seed)
+            machine.call(None, seed, lambda: None)
+            assert machine.member.engine.is_serving
+        finally:
+            machine.teardown()
+        if has_started:
+            break

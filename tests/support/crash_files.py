@@ -204,8 +204,6 @@ def _database(versions: list[bytes], rng: Random) -> bytes:
     if len(versions) == 1 or rng.random() < 0.5:
         return new
     old = versions[-2]
-    if not old:
-        return old
     pages = []
     for start in range(0, max(len(old), len(new)), PAGE_BYTES):
         is_meta = start < META_PAGES * PAGE_BYTES
