@@ -290,6 +290,9 @@ class Release:
     later, as internal requests, which 3.4 cannot read."""
     lowers_cluster_version: bool = False
     """The leader lowers the cluster version if a member is one minor release older."""
+    adds_members_with_quorum: bool = False
+    """MemberAdd needs only as many connected voters as the quorum after the addition.
+    Before, it needs all of them."""
     sends_snapshots_of_learners: bool = False
     """A learner answers Snapshot."""
     has_storage_version: bool = False
@@ -509,6 +512,7 @@ _CHANGES = (
     _Change({4: 25, 5: 8}, {"validates_permission_ranges": True}),
     _Change({4: 42, 5: 28, 6: 11}, {"authorizes_nested_txns": True}),
     _Change({4: 44, 5: 30, 6: 11}, {"authorizes_txn_put_options": True}),
+    _Change({5: 30, 6: 11}, {"adds_members_with_quorum": True}),
     _Change({5: 8}, {"file_step_bytes": 16 << 20}),
     _Change({5: 10}, {"keeps_compaction_hashes": True}),
     _Change({4: 29, 5: 0}, {"health_has_reason": True}),

@@ -14,6 +14,7 @@ from miniet.clock import Clock
 from miniet.engine.errors import NotEnoughStartedMembersError, UnhealthyError
 from miniet.engine.membership import Member, Membership
 from miniet.engine.ports import Connections
+from miniet.releases import BASE_RELEASE, Release
 
 HEALTHY_S: Final = 5.0
 
@@ -38,7 +39,9 @@ class QuorumChecks:
         self._clock = clock
         self._own_id = own_id
 
-    def check_addition(self, *, is_learner: bool) -> None:
+    def check_addition(
+        self, *, is_learner: bool, release: Release = BASE_RELEASE
+    ) -> None:
         """Check that a member may be added.
 
         Raises:
@@ -51,7 +54,10 @@ class QuorumChecks:
         if not is_learner and not is_first and started < _quorum(len(voters) + 1):
             raise NotEnoughStartedMembersError
         since_s = self._clock.monotonic_s() - HEALTHY_S
-        if self._connected_count(voters, since_s) < len(voters):
+        needed = len(voters)
+        if release.adds_members_with_quorum:
+            needed = min(needed, _quorum(len(voters) + 1))
+        if self._connected_count(voters, since_s) < needed:
             raise UnhealthyError
 
     def check_removal(self, member_id: int) -> None:

@@ -69,7 +69,9 @@ class ClusterService(Service):
         self._callers.check_root(call)
         engine = self._engine
         if engine.config.strict_reconfig_check:
-            engine.quorum_checks.check_addition(is_learner=request.isLearner)
+            engine.quorum_checks.check_addition(
+                is_learner=request.isLearner, release=self._release
+            )
         try:
             self._open_peer_port()
         except (OSError, ConfigError, StartError) as error:
