@@ -38,7 +38,7 @@ class FirstConnected:
 def test_addition(version, size, connected, is_accepted, is_learner):
     clock, membership = ManualClock(), Membership(MemoryBackend(), 1)
     for number in range(1, size + 1):
-        membership.add(Member(number, (f"http://m{number}:2380",), f"m{number}"))
+        membership.save(Member(number, (f"http://m{number}:2380",), f"m{number}"))
     checks = QuorumChecks(membership, clock, 1)
     checks.connections = FirstConnected(connected, clock.monotonic_s())
     clock.advance(HEALTHY_S)
