@@ -71,6 +71,7 @@ from miniet.raft import (
     Ready,
     Snapshot,
     SoftState,
+    Status,
     decode_conf_change,
 )
 from miniet.steps import Steps, Work, finish
@@ -676,6 +677,10 @@ class Engine:
     def is_log_held(self) -> bool:
         """Whether a snapshot send keeps the raft log from being truncated."""
         return self._snapshots.is_held()
+
+    def raft_status(self) -> Status:
+        """Return raft's role and term and, on a leader, each member's progress."""
+        return self._raft.status()
 
     def revision_of(self, index: int) -> int | None:
         """Return the revision that an applied entry created; None: none, or unknown."""

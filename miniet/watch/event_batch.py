@@ -69,6 +69,7 @@ class EventBatch:
     __slots__ = (
         "byte_count",
         "events",
+        "history_end",
         "holder_count",
         "more_revision",
         "revision_count",
@@ -82,6 +83,9 @@ class EventBatch:
         self.revision_count = 0
         # First revision that did not fit into the batch; 0 if all did.
         self.more_revision = 0
+        # The store's revision when the events were read from the backend; 0 if they
+        # were not. Inspections derive from it how far etcd would have read.
+        self.history_end = 0
         # Number of waiting responses and victims with this batch; `Undelivered`
         # updates it.
         self.holder_count = 0
@@ -123,6 +127,7 @@ class EventBatch:
         batch.byte_count = self.byte_count
         batch.revision_count = self.revision_count
         batch.more_revision = self.more_revision
+        batch.history_end = self.history_end
         return batch
 
     def _check(self) -> None:

@@ -349,6 +349,8 @@ class WatchableStore:
                 unread = yield from catch_up.read_steps(history, current)
             batch = catch_up.take_batch(watcher)
             if watcher.min_revision < unread and watcher in self._places.unsynced:
+                if batch:
+                    batch.history_end = current
                 watcher.min_revision = (batch and batch.more_revision) or unread
                 if batch and not watcher.send(current, batch):
                     self._move(watcher, WatcherChange.NO_ROOM, batch)
