@@ -5,9 +5,22 @@ change; the caller can react. `DataError`: a file on the disk is damaged or miss
 process stops and names the file. `InvariantError`: a bug in miniet.
 """
 
+from typing import Any
+
 
 class MinietError(Exception):
     """Base class of all errors that miniet raises on purpose."""
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        # By default, pickle and copy call the class with `args`, which for most of
+        # these errors are not the arguments of the constructor.
+        return _new_error, (type(self), self.args), vars(self)
+
+
+def _new_error(kind: type[MinietError], arguments: tuple[Any, ...]) -> MinietError:
+    error = kind.__new__(kind)
+    error.args = arguments
+    return error
 
 
 class RequestError(MinietError):

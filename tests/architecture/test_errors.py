@@ -2,6 +2,7 @@
 
 import importlib
 import inspect
+import pickle
 import pkgutil
 from collections.abc import Iterator
 from pathlib import Path
@@ -9,7 +10,7 @@ from pathlib import Path
 import pytest
 
 import miniet
-from miniet.errors import RequestError
+from miniet.errors import MinietError, RequestError
 from miniet.server.rpc.rpc_errors import STATUSES
 from tests.architecture.sources import ROOT
 
@@ -73,3 +74,17 @@ def test_every_refusal_has_a_status() -> None:
 
 def test_table_names_only_refusals_of_ours() -> None:
     assert set(STATUSES) <= refusals()
+
+
+def test_every_error_survives_pickling():
+    """Else `multiprocessing.Pool.map` would wait forever for a worker that raised."""
+    refusals()  # imports all modules
+    kinds = set(_below(MinietError))
+    assert len(kinds) > 80
+    for kind in kinds:
+        error = kind.__new__(kind)
+        error.args = ("a text that is not the constructor's argument",)
+        vars(error).update(path="db", offset=3, remedy=None)
+        error.add_note("a note")
+        copy = pickle.loads(pickle.dumps(error))
+        assert (type(copy), copy.args, vars(copy)) == (kind, error.args, vars(error))

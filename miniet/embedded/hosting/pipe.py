@@ -16,18 +16,12 @@ from dataclasses import fields, is_dataclass
 from itertools import count
 from typing import Any
 
-from miniet.errors import MinietError
-
 HEADER = struct.Struct("!QQ")
 _READ_BYTES = 1 << 16
 
 
 class _Pickler(pickle.Pickler):
     def reducer_override(self, value: Any) -> Any:
-        # By default pickle calls an error's class with its `args`, which for most of
-        # miniet's errors are not the constructor's arguments.
-        if isinstance(value, MinietError):
-            return _new_error, (type(value), value.args), vars(value)
         # pickle would assign the fields of a compiled dataclass, even a frozen one.
         if hasattr(type(value), "__mypyc_attrs__") and is_dataclass(value):
             values = {each.name: getattr(value, each.name) for each in fields(value)}
@@ -37,12 +31,6 @@ class _Pickler(pickle.Pickler):
 
 def _new_record(kind: type, values: dict[str, Any]) -> Any:
     return kind(**values)
-
-
-def _new_error(kind: type[MinietError], arguments: tuple[Any, ...]) -> MinietError:
-    error = kind.__new__(kind)
-    error.args = arguments
-    return error
 
 
 def encode(number: int, value: object) -> bytes:
