@@ -257,8 +257,15 @@ class EtcdClient:
             timeout_s=LONG_TIMEOUT_S,
         )
 
-    def lease(self, ttl_s: int) -> int:
-        """Create a lease and return its ID, for `put(key, value, lease=ID)`."""
+    def lease(self, ttl_s: int | None = None, *, ttl: int | None = None) -> int:
+        """Create a lease and return its ID, for `put(key, value, lease=ID)`.
+
+        `ttl` is another name for `ttl_s`, the time to live in seconds.
+        """
+        if ttl is not None and ttl_s is None:
+            ttl_s = ttl
+        elif ttl is not None or ttl_s is None:
+            raise TypeError("lease() takes exactly one ttl")
         return self.grant(ttl_s)
 
     def ttl(self, lease: int) -> int:
@@ -356,8 +363,9 @@ class EtcdClient:
 
     def watch(
         self,
-        creates: str | bytes | Iterable[rpc_pb2.WatchCreateRequest],
+        creates: str | bytes | Iterable[rpc_pb2.WatchCreateRequest] | None = None,
         *,
+        key: str | bytes | None = None,
         prefix: bool = False,
         start_revision: int = 0,
     ) -> WatchStream:
@@ -369,8 +377,13 @@ class EtcdClient:
         Args:
             creates: the key or prefix. To open several watchers on one stream, pass
                 their requests instead; the call then returns without waiting.
+            key: the key or prefix, as a keyword argument.
             start_revision: the first revision to report; by default, the next write.
         """
+        if key is not None and creates is None:
+            creates = key
+        elif key is not None or creates is None:
+            raise TypeError("watch() takes exactly one key")
         if not isinstance(creates, str | bytes):
             return self._open_watch(creates)
         if self.credentials.user:
