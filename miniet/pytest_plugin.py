@@ -151,10 +151,23 @@ def pytest_runtest_makereport(
     """Skip a test that asked the real etcd of `etcd_binary` for a miniet control."""
     report = (yield).get_result()
     error = call.excinfo and call.excinfo.value
-    if _BINARY in item.config.stash and isinstance(error, miniet.UnsupportedError):
+    if _BINARY in item.config.stash and error and (reason := _unsupported(error)):
         path, line, _ = item.reportinfo()
         report.outcome = "skipped"
-        report.longrepr = os.fspath(path), (line or 0) + 1, f"Skipped: {error}"
+        report.longrepr = os.fspath(path), (line or 0) + 1, f"Skipped: {reason}"
+
+
+def _unsupported(error: BaseException) -> str:
+    """Return what a real etcd lacks, if that is the only cause of an error."""
+    if isinstance(error, BaseExceptionGroup):
+        reasons = [*map(_unsupported, error.exceptions)]
+        return reasons[0] if all(reasons) else ""
+    if isinstance(error, miniet.UnsupportedError):
+        return str(error)
+    is_unimplemented = getattr(error, "code", None) == "UNIMPLEMENTED"
+    if is_unimplemented and "unknown service miniet." in str(error):
+        return "a real etcd has no miniet.Memory service, which inspect() needs"
+    return ""
 
 
 @pytest.hookimpl(tryfirst=True)

@@ -3,7 +3,7 @@
 import os
 import ssl
 from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from dataclasses import asdict
 from functools import cached_property
 from pathlib import Path
@@ -11,6 +11,7 @@ from tempfile import TemporaryDirectory
 from typing import TYPE_CHECKING, Any
 
 from miniet.cluster import status
+from miniet.cluster.gate_faults import GateFaults
 from miniet.embedded.hosting.link import Link
 from miniet.embedded.hosting.process import Process
 from miniet.embedded.own_clients import OwnClients
@@ -25,10 +26,22 @@ if TYPE_CHECKING:
 
 
 class ApiLink(Link):
-    """Reaches a server over the network, as the default user of `clients`."""
+    """Reaches a server over the network, as the default user of `clients`.
 
-    def __init__(self, process: Process, url: str, clients: OwnClients) -> None:
+    Args:
+        url: where the server itself listens, behind any gate.
+        faults: the network faults, if the server is behind a gate.
+    """
+
+    def __init__(
+        self,
+        process: Process,
+        url: str,
+        clients: OwnClients,
+        faults: GateFaults | None = None,
+    ) -> None:
         self._process = process
+        self._faults = faults
         self._api = _Api(process, url, clients)
 
     @property
@@ -36,24 +49,39 @@ class ApiLink(Link):
         return self._process.is_running
 
     def call(self, name: str, /, *arguments: Any, **keywords: Any) -> Any:
-        method = getattr(self._api, name, None)
+        method = getattr(self._api, name, None) or getattr(self._faults, name, None)
         if method is None:
             raise UnsupportedError(f"a real etcd has no {name}(); only miniet does")
-        try:
+        with _as_control_errors(name):
             return method(*arguments, **keywords)
-        except MinietError as error:
-            # `ClientError` has a code, but importing it would bring grpcio along.
-            if not hasattr(error, "code"):
-                raise
-            raise RequestError(str(error)) from error
 
     @contextmanager
     def within(self, name: str, /, *arguments: Any, **keywords: Any) -> Iterator[Any]:
-        with self.call(name, *arguments, **keywords) as value:
+        with ExitStack() as block:
+            context = self.call(name, *arguments, **keywords)
+            with _as_control_errors(name):
+                value = block.enter_context(context)
             yield value
 
     def block(self, name: str, /, *arguments: Any, **keywords: Any) -> Any:
         raise UnsupportedError(f"a real etcd has no {name}(); only miniet does")
+
+
+@contextmanager
+def _as_control_errors(name: str) -> Iterator[None]:
+    """Turn the client's errors into those that miniet's controls raise."""
+    try:
+        yield
+    except MinietError as error:
+        # `ClientError` has a code, but importing it would bring grpcio along.
+        if not hasattr(error, "code"):
+            raise
+        if "user name is empty" in str(error):
+            raise UnsupportedError(
+                f"on a real etcd, {name}() cannot bypass the authentication that "
+                "the test has enabled; use users= instead"
+            ) from error
+        raise RequestError(str(error)) from error
 
 
 class _Api:

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, Literal, Self, overload
 
 from miniet.clock import monotonic
 from miniet.cluster.gate import UNNAMED
+from miniet.cluster.gate_faults import GateFaults
 from miniet.cluster.gates import Gates
 from miniet.cluster.layout import Address as Address
 from miniet.cluster.layout import checked_flags, read_addresses
@@ -68,6 +69,8 @@ class Cluster:
     Raises:
         ConfigError: a setting is unknown, invalid, or managed by the cluster.
     """
+
+    _has_client_gates = False
 
     def __init__(
         self,
@@ -371,13 +374,23 @@ class Cluster:
         ports = {each.peer_port: each.peer_port for each in addresses}
         if self._has_gates:
             ports = dict(zip(ports, free_ports(len(ports)), strict=True))
-        held = [*ports, *ports.values(), *(each.client_port for each in addresses)]
+        client_ports = [each.client_port for each in addresses]
+        gated: dict[int, int] = {}  # the same for clients
+        if self._has_gates and self._has_client_gates:
+            gated = dict(zip(client_ports, free_ports(len(ports)), strict=True))
+        held = [*ports, *ports.values(), *client_ports, *gated.values()]
         self._to_stop.callback(release_ports, held)
         if self._has_gates:
-            self._gates = Gates(ports, group.id)
+            self._gates = Gates(ports, group.id, gated)
             self._to_stop.callback(self._close_gates)
         members = [
-            self._member(each, ports[each.peer_port], directory, group.id)
+            self._member(
+                each,
+                ports[each.peer_port],
+                gated.get(each.client_port),
+                directory,
+                group.id,
+            )
             for each in addresses
         ]
         self.members = tuple(members)
@@ -389,10 +402,19 @@ class Cluster:
         self._to_stop.callback(self._end_members, end)
 
     def _member(
-        self, address: Address, listen_port: int, directory: Path, process_group: int
+        self,
+        address: Address,
+        listen_port: int,
+        gated_port: int | None,
+        directory: Path,
+        process_group: int,
     ) -> Member:
         client = f"127.0.0.1:{address.client_port}"
         url = f"http{'s' if self.certificates else ''}://{client}"
+        clients, faults, own_url = OwnClients(self._users, self.certificates), None, url
+        if self._gates and gated_port:
+            faults = GateFaults(self._gates, address.client_port, gated_port, clients)
+            own_url = f"{url.rpartition(':')[0]}:{gated_port}"
         peers = ",".join(f"{each.name}={each.peer_url}" for each in self._addresses)
         settings = self._users.settings
         if self.certificates:
@@ -401,7 +423,7 @@ class Cluster:
         flags = [
             # Two arguments: some clients' tests look for a process `--name pifpaf1`.
             *("--name", address.name),
-            f"--listen-client-urls={url}",
+            f"--listen-client-urls={own_url}",
             f"--advertise-client-urls={url}",
             f"--listen-peer-urls=http://127.0.0.1:{listen_port}",
             f"--initial-advertise-peer-urls={address.peer_url}",
@@ -421,7 +443,8 @@ class Cluster:
             self._environment,
             process_group,
             lambda member: member in self._majority(),
-            clients=OwnClients(self._users, self.certificates),
+            clients=clients,
+            faults=faults,
             is_tls=self.certificates is not None,
             is_frozen=self._is_frozen,
         )

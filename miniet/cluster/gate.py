@@ -1,9 +1,9 @@
-"""`PeerGate`: a proxy in front of a member's peer port, for partitions."""
+"""Proxies in front of a member's ports, for partitions and network faults."""
 
 import re
 import socket
 import threading
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from socketserver import BaseRequestHandler, ThreadingTCPServer
 
@@ -34,21 +34,7 @@ class PeerGate:
         self._shut_out: frozenset[str] = frozenset()
         self._open: dict[socket.socket, str] = {}
         """Each open connection, and the peer URLs of the member that opened it."""
-        gate = self
-
-        class Connection(BaseRequestHandler):
-            def handle(self) -> None:
-                with suppress(OSError):  # either side may leave at any time
-                    gate._serve(self.request)
-
-        class Proxy(ThreadingTCPServer):
-            allow_reuse_address = True
-            daemon_threads = True
-
-        self._proxy = Proxy(("127.0.0.1", port), Connection)
-        threading.Thread(
-            target=self._proxy.serve_forever, args=(0.01,), daemon=True
-        ).start()
+        self._proxy = _listen(port, self._serve)
 
     def shut_out(self, senders: Iterable[str]) -> None:
         """Block these senders, and unblock all others.
@@ -83,19 +69,99 @@ class PeerGate:
                 return
             with socket.create_connection(("127.0.0.1", self._member_port)) as member:
                 member.sendall(head)
-                back = threading.Thread(
-                    target=forward, args=(member, client), daemon=True
-                )
-                back.start()
-                forward(client, member)
-                back.join()
+                _join(client, member)
         finally:
             del self._open[client]
 
 
-def forward(source: socket.socket, target: socket.socket) -> None:
-    """Send on what arrives, until the source ends or one of the two is closed."""
+class ClientGate:
+    """Forwards client connections to a real etcd, with the faults of `Server`."""
+
+    def __init__(self, port: int, member_port: int) -> None:
+        """Listen on `port`, and forward to `member_port`; see `PeerGate`."""
+        self._member_port = member_port
+        self._is_refusing = False
+        self._is_passing = threading.Event()
+        self._is_passing.set()
+        self._open: set[socket.socket] = set()
+        _listen(port, self._serve)
+
+    def set_faults(self, is_refusing: bool, is_silent: bool) -> None:
+        """Drop all connections, now and as they come; or hold all traffic back."""
+        self._is_refusing = is_refusing
+        if is_refusing:
+            self.drop()
+        if is_silent:
+            self._is_passing.clear()
+        else:
+            self._is_passing.set()
+
+    def drop(self) -> None:
+        """Drop the open connections, with what is held back for them."""
+        for connection in list(self._open):
+            with suppress(OSError):
+                connection.shutdown(socket.SHUT_RDWR)
+
+    def _serve(self, client: socket.socket) -> None:
+        ends = [client]
+        self._open.add(client)
+        try:
+            if self._is_refusing:
+                return
+            with socket.create_connection(("127.0.0.1", self._member_port)) as member:
+                ends.append(member)
+                self._open.add(member)
+                for end in ends:
+                    end.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+                _join(client, member, self._is_passing)
+        finally:
+            self._open.difference_update(ends)
+
+
+def _listen(port: int, serve: Callable[[socket.socket], None]) -> ThreadingTCPServer:
+    """Serve each connection on a thread of its own."""
+
+    class Connection(BaseRequestHandler):
+        def handle(self) -> None:
+            with suppress(OSError):  # either side may leave at any time
+                serve(self.request)
+
+    class Proxy(ThreadingTCPServer):
+        allow_reuse_address = True
+        daemon_threads = True
+        request_queue_size = socket.SOMAXCONN
+
+    proxy = Proxy(("127.0.0.1", port), Connection)
+    threading.Thread(target=proxy.serve_forever, args=(0.01,), daemon=True).start()
+    return proxy
+
+
+def _join(
+    one: socket.socket, other: socket.socket, passing: threading.Event | None = None
+) -> None:
+    back = threading.Thread(target=forward, args=(other, one, passing), daemon=True)
+    back.start()
+    forward(one, other, passing)
+    back.join()
+
+
+def forward(
+    source: socket.socket, target: socket.socket, passing: threading.Event | None = None
+) -> None:
+    """Send on what arrives, until the source ends or one of the two is closed.
+
+    Args:
+        passing: data and the end of the data wait while this is not set.
+    """
     with suppress(OSError):
-        while data := source.recv(_CHUNK_BYTES):
+        while True:
+            try:
+                data = source.recv(_CHUNK_BYTES)
+            except ConnectionResetError:  # the other side must learn of it, too
+                data = b""
+            if passing is not None:
+                passing.wait()
+            if not data:
+                break
             target.sendall(data)
         target.shutdown(socket.SHUT_WR)

@@ -3,11 +3,13 @@
 import re
 import signal
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from miniet.clock import monotonic
 from miniet.cluster.api_link import ApiLink
+from miniet.cluster.gate_faults import GateFaults
 from miniet.cluster.status import MemberStatus
 from miniet.embedded.controls import Controls
 from miniet.embedded.hosting.child_link import COMMAND, ChildLink
@@ -41,7 +43,7 @@ class Member(Controls):
     """One member of a `Cluster`. It keeps its ports and data across restarts.
 
     It has the faults and the data and memory methods of `Server`. Faults affect its
-    clients, not its peers. On a real etcd, most of them raise `UnsupportedError`.
+    clients, not its peers. On a real etcd, many raise `UnsupportedError`.
 
     name: `infra1`, as in etcd's own example of a cluster.
     endpoint: `host:port` for clients.
@@ -62,6 +64,7 @@ class Member(Controls):
         clients: OwnClients | None = None,
         is_tls: bool = False,
         is_frozen: bool = False,
+        faults: GateFaults | None = None,
     ) -> None:
         """Prepare a member.
 
@@ -72,6 +75,7 @@ class Member(Controls):
             process_group: a process group other than the caller's, so that Ctrl-C
                 reaches only the caller, which then stops all members.
             can_serve: returns whether this member is part of a quorum.
+            faults: those of the gate on `endpoint`, if a real etcd listens behind one.
         """
         self.name = name
         self.endpoint = endpoint
@@ -85,6 +89,10 @@ class Member(Controls):
         self._process_group = process_group
         self._can_serve = can_serve
         self._url = f"http{'s' if is_tls else ''}://{endpoint}"
+        self._faults = faults
+        self._own_url = self._url  # where the process listens
+        if faults is not None:
+            self._own_url = f"{self._url.rpartition(':')[0]}:{faults.member_port}"
         self._clients = clients or OwnClients(Users(), None)
         self._is_frozen = is_frozen
         self._advanced_s = 0.0
@@ -172,7 +180,7 @@ class Member(Controls):
             clock = self._is_frozen, self._advanced_s
             self._run = ChildLink(process, self._clients, self.name, clock)
         else:
-            self._run = ApiLink(process, self._url, self._clients)
+            self._run = ApiLink(process, self._own_url, self._clients, self._faults)
 
     def wait_serving(self) -> None:
         """Wait until the member serves clients; kill it after a timeout.
@@ -198,6 +206,11 @@ class Member(Controls):
         """Crash the member (SIGKILL), if it is running."""
         self._end(signal.SIGKILL)
 
+    def restart(self) -> None:
+        """Stop the member gracefully, and start it again with its data."""
+        self.stop()
+        self.start()
+
     def pause(self) -> None:
         """Freeze the member (SIGSTOP): connections stay open but get no response."""
         if self._run is not None:
@@ -216,12 +229,15 @@ class Member(Controls):
         Raises:
             ClientError: the member does not respond.
         """
+        if self._has_pipe and self.state == "running":
+            with suppress(NotRunningError):  # the client reports that
+                return super().capture(label)
         # Imported here because it brings grpcio along.
         from miniet.evidence import read_capture
 
         credentials = self.client().credentials
         return read_capture(
-            self._url, credentials=credentials, pid=self.pid, label=label
+            self._own_url, credentials=credentials, pid=self.pid, label=label
         )
 
     def has_crashed(self, wait_s: float) -> bool:
@@ -253,6 +269,8 @@ class Member(Controls):
         self._advanced_s = 0.0
         if self.is_running:
             self._link().call("restore_member")
+        if self._faults is not None:
+            self._faults.clear()
         self._clients.disconnect()
 
     def _end(self, number: signal.Signals) -> None:
@@ -260,7 +278,10 @@ class Member(Controls):
             self._link().update_values()
             self._clients.disconnect(is_outage=True)
             self._process.end(number)
+            self._link().update_values()  # ends the recorded calls that were open
             self._process = self._run = None
+            if self._faults is not None:
+                self._faults.clear()
 
     def _send(self, number: signal.Signals) -> None:
         if self._process is not None:

@@ -8,8 +8,11 @@ from dataclasses import fields
 from functools import cache
 from pathlib import Path
 from typing import Any
+from urllib.parse import urlsplit
 
 from miniet.cluster.cluster import Cluster
+from miniet.cluster.gate_faults import GateFaults
+from miniet.cluster.gates import Gates
 from miniet.cluster.member import Member
 from miniet.cluster.ports import free_ports, release_ports
 from miniet.directories import TemporaryDirectory
@@ -69,7 +72,11 @@ def real_cluster(path: str, /, *arguments: Any, **keywords: Any) -> Cluster:
     names = {each.name for each in fields(Config)} - {"data_dir"}
     settings = {name: keywords.pop(name) for name in names & keywords.keys()}
     flags = [*keywords.pop("flags", ()), *etcd_flags(path, settings)]
-    return Cluster(*arguments, command=path, flags=flags, **keywords)
+    return _GatedCluster(*arguments, command=path, flags=flags, **keywords)
+
+
+class _GatedCluster(Cluster):
+    _has_client_gates = True
 
 
 class RealEtcd(Server):
@@ -118,6 +125,10 @@ class _Run(ServerLink):
         if name == "start_up":
             return self._start_up(*arguments)
         assert self._member is not None
+        if name == "is_up":
+            return self.is_open
+        if name == "restart":
+            return self._member.restart()
         return self._member._link().call(name, *arguments, **keywords)
 
     def within(self, name: str, /, *arguments: Any, **keywords: Any) -> Any:
@@ -154,8 +165,14 @@ class _Run(ServerLink):
         settings.setdefault("initial_cluster", founders)
         if options.data_dir is None:
             settings.setdefault("unsafe_no_fsync", True)
+        group = ProcessGroup()
+        self._to_close.callback(group.close)
+        faults = self._gate(urls[0], group)
+        if faults is not None:
+            own_url = f"{urls[0].rpartition(':')[0]}:{faults.member_port}"
+            settings["listen_client_urls"] = (own_url, *urls[1:])
         flags = etcd_flags(self._path, {**settings, "emulate": config.emulate})
-        member = self._start_member(flags, urls[0])
+        member = self._start_member(flags, urls[0], group, faults)
         if options.users:
             options.users.default = self.call("add_users", options.users)
         listeners = Listeners(
@@ -167,13 +184,24 @@ class _Run(ServerLink):
         )
         return listeners, options.users.default
 
-    def _start_member(self, flags: list[str], url: str) -> Member:
+    def _gate(self, url: str, group: ProcessGroup) -> GateFaults | None:
+        """Put a gate on a client URL of 127.0.0.1; others get no network faults."""
+        address = urlsplit(url)
+        if address.hostname != "127.0.0.1" or not address.port:
+            return None
+        [own_port] = ports = free_ports(1)
+        self._to_close.callback(release_ports, ports)
+        gates = Gates({}, group.id, {address.port: own_port})
+        self._to_close.callback(gates.close)
+        return GateFaults(gates, address.port, own_port, self._clients)
+
+    def _start_member(
+        self, flags: list[str], url: str, group: ProcessGroup, faults: GateFaults | None
+    ) -> Member:
         scheme, _, endpoint = url.partition("://")
         if scheme not in ("http", "https"):
             raise UnsupportedError("the fixtures run a real etcd only on TCP ports")
         directory = Path(self._to_close.enter_context(TemporaryDirectory()))
-        group = ProcessGroup()
-        self._to_close.callback(group.close)
         member = self._member = Member(
             "etcd",
             [self._path, *flags],
@@ -184,6 +212,7 @@ class _Run(ServerLink):
             lambda _: True,
             clients=self._clients,
             is_tls=scheme == "https",
+            faults=faults,
         )
         if (data_dir := self._options.data_dir) is not None:
             member.data_dir = Path(data_dir)

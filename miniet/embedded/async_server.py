@@ -16,8 +16,10 @@ from miniet.embedded.arguments import to_seconds
 from miniet.embedded.data import RootClient, restore
 from miniet.embedded.faults import Faults
 from miniet.embedded.holds import AsyncHold
+from miniet.embedded.methods import Selector, calls_of
 from miniet.embedded.options import Options
 from miniet.embedded.own_clients import OwnClients
+from miniet.embedded.recorder import Recorder
 from miniet.embedded.results import Failure, Recording
 from miniet.embedded.security import Users
 from miniet.errors import RequestError
@@ -71,6 +73,7 @@ class AsyncServer(Node):
             seed=partial(restore, options.snapshot) if options.snapshot else None,
             stop_grace_s=options.stop_grace_s,
         )
+        self._recorder = Recorder()
         self._generation = 0  # rises with each startup and reset
 
     def client(
@@ -91,23 +94,33 @@ class AsyncServer(Node):
             )
         self._movable_clock.reset()
         if not await self._reset_in_place():
+            self._recorder.clear()
             await self.stop()
             await self.start()
         if self._clients.had_outage:
             await asyncio.to_thread(self._clients.wait_out_backoff, self.client_urls[0])
 
+    async def restart(self) -> None:
+        """Stop and start with the same data and ports; see `Server.restart`."""
+        self._check_running()
+        await self._restart()
+        await asyncio.to_thread(self._clients.wait_out_backoff, self.client_urls[0])
+
     async def advance(self, seconds: float | timedelta) -> None:
         """Move the clock forward and run what is due; see `Server.advance`."""
         self._check_running()
         await time_travel.advance(
-            self._driver, self._movable_clock, to_seconds(seconds)
+            self._driver,
+            self._movable_clock,
+            to_seconds(seconds),
+            is_held=self._is_held,
         )
 
     # ---- data
 
     async def load(self, data: Mapping[Any, str | bytes], *, lease: int = 0) -> None:
         """Put each key of a mapping; see `Server.load`."""
-        self._check_running()
+        self._check_writable("load")
         await self._root.load(data, lease)
 
     @overload
@@ -117,22 +130,35 @@ class AsyncServer(Node):
     async def dump(self, prefix: Any = "") -> dict[Any, Any]:
         """Return the keys under a prefix with their values; see `Server.dump`."""
         self._check_running()
-        return await self._root.dump(prefix)
+        return await self._root.dump(prefix, serializable=self._is_held)
 
     async def delete(self, key: str | bytes, *, prefix: bool = False) -> int:
         """Delete a key or a prefix; see `Server.delete`."""
-        self._check_running()
+        self._check_writable("delete")
         return await self._root.delete(key, prefix)
 
     async def compact(self, revision: int | None = None) -> int:
         """Compact the history; see `Server.compact`."""
-        self._check_running()
-        return await self._root.compact(revision)
+        self._check_writable("compact")
+        return await self._root.compact(revision, serializable=self._is_held)
 
     async def save(self, path: DataDir) -> None:
         """Write a snapshot file; see `Server.save`."""
         self._check_running()
+        engine = self._member.engine
+        if self._is_held and engine.committed_index > engine.applied_index:
+            raise RequestError(
+                "save() would wait for the held writes; call it outside the hold"
+            )
         await self._root.save(Path(path))
+
+    @property
+    def _is_held(self) -> bool:
+        return self._faults.holds.stop_writes
+
+    def _check_writable(self, control: str) -> None:
+        self._check_running()
+        self._faults.holds.refuse_write(control)
 
     # ---- faults
 
@@ -151,34 +177,51 @@ class AsyncServer(Node):
         self._check_running()
         return self._faults.black_hole()
 
-    def slow(self, seconds: float) -> AbstractAsyncContextManager[None]:
-        """Delay each new call; see `Server.slow`."""
-        self._check_running()
-        return self._faults.slow(seconds)
+    def slow(
+        self,
+        seconds: float,
+        method: str | None = None,
+        *,
+        key: str | bytes | None = None,
+        prefix: bool = False,
+    ) -> AbstractAsyncContextManager[None]:
+        """Delay new calls; see `Server.slow`."""
+        selector = self._select(method, key, prefix)
+        return self._faults.slow(seconds, selector)
 
     def failing(
         self,
-        method: str,
+        method: str | None = None,
         code: str = "UNAVAILABLE",
         *,
+        key: str | bytes | None = None,
+        prefix: bool = False,
         times: int | None = None,
         message: str | None = None,
     ) -> AbstractAsyncContextManager[Failure]:
-        """Fail calls of a gRPC method; see `Server.failing`."""
-        self._check_running()
-        return self._faults.failing(method, code, times, message)
+        """Fail new calls; see `Server.failing`."""
+        selector = self._select(method, key, prefix)
+        return self._faults.failing(selector, code, times, message)
 
     def losing_responses(
         self,
-        method: str,
+        method: str | None = None,
         code: str = "UNAVAILABLE",
         *,
+        key: str | bytes | None = None,
+        prefix: bool = False,
         times: int | None = None,
         message: str | None = None,
     ) -> AbstractAsyncContextManager[Failure]:
-        """Run calls of a method, then fail them; see `Server.losing_responses`."""
+        """Run new calls, then fail them; see `Server.losing_responses`."""
+        selector = self._select(method, key, prefix)
+        return self._faults.failing(selector, code, times, message, is_applied=True)
+
+    def _select(
+        self, method: str | None, key: str | bytes | None, prefix: bool
+    ) -> Selector:
         self._check_running()
-        return self._faults.failing(method, code, times, message, is_applied=True)
+        return Selector.of(self._calls, method, key, prefix)
 
     def no_space(self) -> AbstractAsyncContextManager[None]:
         """Raise the NOSPACE alarm; see `Server.no_space`."""
@@ -206,7 +249,9 @@ class AsyncServer(Node):
     def recording(self, *methods: str) -> AbstractAsyncContextManager[Recording]:
         """Record the calls that the server receives; see `Server.recording`."""
         self._check_running()
-        return self._faults.recording(methods)
+        for method in methods:
+            calls_of(self._calls, method)
+        return self._recorder.recording(methods)
 
     # ---- memory
 
@@ -214,7 +259,7 @@ class AsyncServer(Node):
         """Trace the server's allocations in a block; see `Server.trace_memory`."""
         from miniet.embedded.trace import trace_memory
 
-        return trace_memory(self, self._commit)
+        return trace_memory(self, self._commit, self._clients.are_local)
 
     @asynccontextmanager
     async def memory_budget(self, limit: str | int) -> AsyncIterator[None]:
@@ -236,7 +281,10 @@ class AsyncServer(Node):
 
     async def _commit(self) -> None:
         self._check_running()
-        await time_travel.settle(self._driver)
+        if self._is_held:
+            await self._driver.wait_idle()
+        else:
+            await time_travel.settle(self._driver)
         self._member.backend.commit()
 
     # ---- lifecycle
@@ -252,6 +300,7 @@ class AsyncServer(Node):
         self._loop_thread = threading.current_thread()
         await super()._start(listening)
         self._generation += 1
+        self._call_metrics.observe = partial(self._recorder.observe, self._calls)
         self._root = RootClient(each.method for each in self._calls.values())
         self._faults = Faults(self._driver, self._calls, self._grpc.clients, self._root)
         self._to_stop.push_async_callback(self._release)
@@ -267,6 +316,7 @@ class AsyncServer(Node):
     async def _clear_faults(self) -> None:
         if self._faults.affects_connections:
             self._clients.disconnect(is_outage=True)
+        self._recorder.clear()
         await self._faults.clear()
 
     async def _add_users(self, users: Users) -> None:

@@ -120,47 +120,65 @@ class Controls(ABC):
         """
         return self._link().within("black_hole")
 
-    def slow(self, seconds: float) -> AbstractContextManager[None]:
-        """Delay each new call (in wall-clock seconds); open streams are unaffected."""
-        return self._link().within("slow", seconds)
+    def slow(
+        self,
+        seconds: float,
+        method: str | None = None,
+        *,
+        key: str | bytes | None = None,
+        prefix: bool = False,
+    ) -> AbstractContextManager[None]:
+        """Delay new calls, in wall-clock seconds; open streams are unaffected.
+
+        `method`, `key` and `prefix` select the calls, as in `failing`.
+        """
+        return self._link().within("slow", seconds, method, key=key, prefix=prefix)
 
     def failing(
         self,
-        method: str,
+        method: str | None = None,
         code: str = "UNAVAILABLE",
         *,
+        key: str | bytes | None = None,
+        prefix: bool = False,
         times: int | None = None,
         message: str | None = None,
     ) -> AbstractContextManager[Failure]:
-        """Fail new calls of a method without running them.
+        """Fail new calls without running them.
 
         With `as failure`, `failure.count` is the number of failed calls.
 
         Args:
-            method: a gRPC method, such as `Put`, `Range`, `Txn` or `Watch`.
+            method: a gRPC method, such as `Put`, `Range`, `Txn` or `Watch`; by default,
+                all.
             code: the name of a gRPC status code.
+            key: only calls that name this key, or a range that contains it. For a txn,
+                its comparisons and both branches count.
+            prefix: select all keys that start with `key`.
             times: how many calls fail; by default, all.
             message: defaults to a text that etcd sends with this code.
         """
-        return self._link().within(
-            "failing", method, _name_of(code), times=times, message=message
-        )
+        options = {"key": key, "prefix": prefix, "times": times, "message": message}
+        return self._link().within("failing", method, _name_of(code), **options)
 
     def losing_responses(
         self,
-        method: str,
+        method: str | None = None,
         code: str = "UNAVAILABLE",
         *,
+        key: str | bytes | None = None,
+        prefix: bool = False,
         times: int | None = None,
         message: str | None = None,
     ) -> AbstractContextManager[Failure]:
-        """Run new calls of a method, but send an error instead of the response.
+        """Run new unary calls, but send an error instead of the response.
 
         The client cannot tell this from `failing`, whose arguments it has. A client
         that simply retries applies its write twice.
         """
+        options = {"key": key, "prefix": prefix, "times": times, "message": message}
         return self._link().within(
-            "losing_responses", method, _name_of(code), times=times, message=message
+            "losing_responses", method, _name_of(code), **options
         )
 
     def no_space(self) -> AbstractContextManager[None]:
@@ -181,6 +199,10 @@ class Controls(ABC):
 
         `"commit"` keeps applied writes in the backend's open transaction, until a
         compaction, defragmentation or snapshot forces a commit.
+
+        No control waits for the first two. `dump` and the memory methods show what is
+        applied, and `advance` only proposes its writes. Controls that write raise
+        `RequestError`.
 
         Holds may overlap. A block ends when its writes have reached the next hold.
 
@@ -209,7 +231,7 @@ class Controls(ABC):
         return int(self._link().call("cancel_watches", reason))
 
     def recording(self, *methods: str) -> AbstractContextManager[Recording]:
-        """Record the calls that begin during a block, including those that fail.
+        """Record the calls that arrive during a block, however they end.
 
             with etcd.recording("Put") as calls:
                 ...

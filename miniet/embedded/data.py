@@ -62,10 +62,12 @@ class RootClient:
                     result.add_note(f"while loading the key {put.key[:200]!r}")
                     raise result
 
-    async def dump(self, prefix: AnyStr) -> dict[AnyStr, AnyStr]:
+    async def dump(self, prefix: AnyStr, serializable: bool) -> dict[AnyStr, AnyStr]:
         """Return the keys under a prefix, as strings of the prefix's type."""
         key, range_end = prefix_range(to_bytes(prefix))
-        request = rpc_pb2.RangeRequest(key=key, range_end=range_end)
+        request = rpc_pb2.RangeRequest(
+            key=key, range_end=range_end, serializable=serializable
+        )
         found = (await self.call("KV/Range", request)).kvs
         return decode_pairs({kv.key: kv.value for kv in found}, prefix)
 
@@ -75,10 +77,11 @@ class RootClient:
         request = rpc_pb2.DeleteRangeRequest(key=key, range_end=range_end)
         return int((await self.call("KV/DeleteRange", request)).deleted)
 
-    async def compact(self, revision: int | None) -> int:
+    async def compact(self, revision: int | None, serializable: bool) -> int:
         """Compact up to a revision, by default the current one, and return it."""
         if revision is None:
-            now = await self.call("KV/Range", rpc_pb2.RangeRequest(key=b"\0"))
+            read = rpc_pb2.RangeRequest(key=b"\0", serializable=serializable)
+            now = await self.call("KV/Range", read)
             revision = int(now.header.revision)
         request = rpc_pb2.CompactionRequest(revision=revision, physical=True)
         await self.call("KV/Compact", request)

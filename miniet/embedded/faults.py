@@ -1,10 +1,9 @@
 """Faults that a test injects into one run of an embedded server."""
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
-from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
-from difflib import get_close_matches
 from functools import partial
 from typing import Any
 
@@ -12,9 +11,8 @@ from miniet.embedded.arguments import to_seconds
 from miniet.embedded.black_hole import BlackHole
 from miniet.embedded.data import RootClient
 from miniet.embedded.holds import Holds
-from miniet.embedded.recorder import Recorder
+from miniet.embedded.methods import Selector, calls_of, name_of
 from miniet.embedded.results import Failure as Failure
-from miniet.embedded.results import Recording
 from miniet.engine.errors import StoppedError
 from miniet.engine.requests import AlarmAction, AlarmType, RequestKind
 from miniet.errors import RequestError
@@ -35,15 +33,13 @@ _MESSAGES = {
     Code.NOT_FOUND: "etcdserver: requested lease not found",
     Code.DATA_LOSS: "etcdserver: corrupt cluster",
 }
-# Client libraries have their own names for these methods.
-_GRPC_NAMES = {"Get": "Range", "Delete": "DeleteRange", "Transaction": "Txn"}
 
 
 class Faults:
     """The active faults. They may overlap, and each may outlive `clear`.
 
-    Calls are intercepted from the first fault or recording that needs it; until then,
-    they pay nothing.
+    Calls are intercepted from the first fault that needs it; until then, they pay
+    nothing.
     """
 
     def __init__(
@@ -58,11 +54,10 @@ class Faults:
         self._calls = calls
         self._clients = clients
         self._is_intercepting = False
-        self._recorder = Recorder()
-        # For each failure, whether its calls run first.
-        self._failures: dict[Failure, bool] = {}
-        # Seconds of each delay, by a future that is done when the delay is lifted.
-        self._delays: dict[asyncio.Future[None], float] = {}
+        # For each failure, its calls, and whether they run first.
+        self._failures: dict[Failure, tuple[Selector, bool]] = {}
+        # Each delay's calls and seconds, by a future that is done when it is lifted.
+        self._delays: dict[asyncio.Future[None], tuple[Selector, float]] = {}
         self._outages: set[object] = set()
         self._silences: set[object] = set()
         self._black_hole: BlackHole | None = None
@@ -80,7 +75,6 @@ class Faults:
         self._clear_count += 1
         self.holds.clear()
         self._failures.clear()
-        self._recorder.clear()
         while self._delays:
             self._delays.popitem()[0].cancel()
         if self._had_black_hole:
@@ -125,12 +119,12 @@ class Faults:
             black_hole.close()
 
     @asynccontextmanager
-    async def slow(self, seconds: float) -> AsyncIterator[None]:
-        """Delay each new call."""
+    async def slow(self, seconds: float, selector: Selector) -> AsyncIterator[None]:
+        """Delay each new call that is selected."""
         seconds = to_seconds(seconds)
         self._intercept()
         lifted = asyncio.get_running_loop().create_future()
-        self._delays[lifted] = seconds
+        self._delays[lifted] = selector, seconds
         try:
             yield
         finally:
@@ -140,20 +134,16 @@ class Faults:
     @asynccontextmanager
     async def failing(
         self,
-        method: str,
+        selector: Selector,
         code: str,
         times: int | None,
         message: str | None,
         *,
         is_applied: bool = False,
     ) -> AsyncIterator[Failure]:
-        """Fail new calls of a method, instead of running them or afterwards."""
-        if not isinstance(method, str):
-            raise TypeError(
-                f"a fault takes one method name, not {method!r}; nest one block for "
-                "each method"
-            )
-        if not self._calls_of(method).is_unary and is_applied:
+        """Fail the new calls that are selected, instead of running them or after."""
+        method = selector.method
+        if is_applied and method and not calls_of(self._calls, method).is_unary:
             raise ValueError(
                 f"{method} is a stream; use black_hole() or drop_connections() to lose "
                 "its responses"
@@ -164,7 +154,7 @@ class Faults:
         message = message or _MESSAGES.get(status, "miniet: injected failure")
         failure = Failure(method, status, message, times)
         self._intercept()
-        self._failures[failure] = is_applied
+        self._failures[failure] = selector, is_applied
         try:
             yield failure
         finally:
@@ -183,18 +173,10 @@ class Faults:
             stream.cancel(watch_id, reason)
         return len(watchers)
 
-    def recording(
-        self, methods: Sequence[str]
-    ) -> AbstractAsyncContextManager[Recording]:
-        """Record new calls of these methods, or of all."""
-        for method in methods:
-            self._calls_of(method)
-        self._intercept()
-        return self._recorder.recording(methods)
-
     @asynccontextmanager
     async def no_space(self) -> AsyncIterator[None]:
         """Raise the NOSPACE alarm. An alarm that the quota has raised stays."""
+        self.holds.refuse_write("no_space")
         alarm = object()
         if self._alarms or not self._driver.engine.alarms.is_up(AlarmType.NOSPACE):
             self._alarms.add(alarm)
@@ -214,46 +196,82 @@ class Faults:
             alarm="NOSPACE",
             memberID=self._driver.engine.config.member.member_id,
         )
-        await self._driver.propose(RequestKind.ALARM, request.SerializeToString())
-
-    def _calls_of(self, method: str) -> MethodCalls:
-        """Look up a method by its name; raise `ValueError` with similar names."""
-        methods = {_name(path): calls for path, calls in self._calls.items()}
-        if not isinstance(method, str) or method not in methods:
-            name = str(method).title()
-            similar = get_close_matches(_GRPC_NAMES.get(name, name), methods)
-            names = ", ".join(similar or sorted(methods))
-            raise ValueError(f"unknown method {method!r}; try {names}")
-        return methods[method]
+        applied = self._driver.propose(RequestKind.ALARM, request.SerializeToString())
+        if action is AlarmAction.DEACTIVATE and self.holds.stop_writes:
+            applied.cancel()  # the entry is applied when the hold ends
+        else:
+            await applied
 
     def _intercept(self) -> None:
         if not self._is_intercepting:
             self._is_intercepting = True
             for path, calls in self._calls.items():
                 method: Any = calls.method
-                faulty = partial(self._handle, _name(path), method.handler)
-                handler = partial(self._recorder.handle, _name(path), calls, faulty)
-                calls.method = replace(method, handler=handler)
+                handle = self._handle if calls.is_unary else self._handle_stream
+                calls.method = replace(
+                    method, handler=partial(handle, name_of(path), method)
+                )
 
-    async def _handle(
-        self, method: str, handler: Callable[..., Awaitable[Any]], *arguments: Any
-    ) -> Any:
+    async def _handle(self, name: str, method: Any, caller: Any, request: Any) -> Any:
+        def selects(selector: Selector) -> bool:
+            if selector.keys is None:
+                return selector.selects_call(name)
+            # The parser of Put returns the original bytes beside its own form.
+            is_put = isinstance(request, tuple)
+            message = method.request_type.FromString(request[0]) if is_put else request
+            return selector.selects_request(name, message)
+
+        run = partial(method.handler, caller, request)
+        await self._strike(name, selects, run)
+        return await run()
+
+    async def _handle_stream(self, name: str, method: Any, stream: Any) -> None:
+        async def check(request: Any) -> None:
+            await self._strike(name, lambda each: each.selects_request(name, request))
+
+        await self._strike(name, lambda each: each.selects_call(name))
+        await method.handler(_CheckedStream(stream, check))
+
+    async def _strike(
+        self,
+        name: str,
+        selects: Callable[[Selector], bool],
+        run: Callable[[], Awaitable[Any]] | None = None,
+    ) -> None:
+        """Wait for the delays that select a call; raise the first failure that does.
+
+        Args:
+            run: runs the call, if its response is to be lost; None for a stream.
+        """
         clear_count = self._clear_count
-        for lifted, seconds in [*self._delays.items()]:
-            await asyncio.wait([lifted], timeout=seconds)
+        for lifted, (selector, seconds) in [*self._delays.items()]:
+            if selects(selector):
+                await asyncio.wait([lifted], timeout=seconds)
         if clear_count != self._clear_count:
             raise StoppedError
-        failure = next((each for each in self._failures if each.takes(method)), None)
-        if failure is None:
-            return await handler(*arguments)
-        if self._failures[failure]:
-            with suppress(RequestError):  # a rejection is lost too
-                await handler(*arguments)
-        raise CallError(failure.code, failure.message)
+        for failure, (selector, is_applied) in self._failures.items():
+            if (run or not is_applied) and selects(selector) and failure.takes(name):
+                if run and is_applied:
+                    with suppress(RequestError):  # a rejection is lost too
+                        await run()
+                raise CallError(failure.code, failure.message)
 
 
-def _name(path: str) -> str:
-    return path.rpartition("/")[2]
+class _CheckedStream:
+    """A stream that passes each request to `check` before its handler gets it."""
+
+    def __init__(self, stream: Any, check: Callable[[Any], Awaitable[None]]) -> None:
+        self._stream = stream
+        self._check = check
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._stream, name)
+
+    async def receive(self) -> Any:
+        request = await self._stream.receive()
+        if request is not None:
+            await self._check(request)
+        return request
 
 
 def _code_of(code: str) -> Code:

@@ -4,6 +4,7 @@ import asyncio
 from asyncio.tasks import sleep
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
+from contextvars import ContextVar
 from typing import Any, Final
 
 from google.protobuf.message import Message
@@ -11,12 +12,16 @@ from google.protobuf.message import Message
 from miniet.clock import monotonic
 from miniet.engine import Engine
 from miniet.engine.errors import RequestTimeoutError
+from miniet.errors import RequestError
 from miniet.keys import to_bytes
 from miniet.pb import rpc_pb2
 from miniet.server.member.driver import Driver
 
 _STAGES: Final = ("wal", "apply", "commit")
 _POLL_S: Final = 0.001
+
+calling_thread: ContextVar[int | None] = ContextVar("calling_thread", default=None)
+"""The thread of the test that waits for the current control; None in `AsyncServer`."""
 
 
 class Holds:
@@ -32,7 +37,22 @@ class Holds:
         self._driver = driver
         self._call = call
         self._stages: dict[object, str] = {}
+        self._holders: dict[object, object] = {}  # the thread or task that began each
         self._puts: list[asyncio.Future[Any]] = []  # whose outcome is not reported yet
+
+    @property
+    def stop_writes(self) -> bool:
+        """Whether a hold keeps writes from being applied."""
+        return self._is_held("wal", "apply")
+
+    def refuse_write(self, control: str) -> None:
+        """Raise `RequestError` if a write would wait for its own caller's hold."""
+        for hold, stage in self._stages.items():
+            if stage != "commit" and self._holders[hold] == _caller():
+                raise RequestError(
+                    f'{control}() would wait for the end of hold("{stage}"); call it '
+                    "outside the block, or write with the hold's put()"
+                )
 
     @asynccontextmanager
     async def hold(self, stage: str) -> AsyncIterator["AsyncHold"]:
@@ -45,11 +65,13 @@ class Holds:
         if stage == "commit":
             self._commit()  # so that the open transaction has only the block's writes
         self._stages[hold := object()] = stage
+        self._holders[hold] = _caller()
         self._update()
         rejection = None
         try:
             yield AsyncHold(self)
         finally:
+            del self._holders[hold]
             if self._stages.pop(hold, None):
                 self._update()
                 await self._settle()
@@ -79,14 +101,14 @@ class Holds:
         while not put.done() and _last_index(engine) == last:
             await sleep(_POLL_S)
         await self._settle()
-        if put.done() or not self._is_held("wal", "apply"):
+        if put.done() or not self.stop_writes:
             await put
         else:
             self._puts.append(put)
 
     async def _finish_puts(self) -> BaseException | None:
         """Wait for the puts that are no longer held; return the first rejection."""
-        if not self._puts or self._is_held("wal", "apply"):
+        if not self._puts or self.stop_writes:
             return None
         puts, self._puts = self._puts, []
         await asyncio.wait(puts, timeout=self._driver.engine.config.request_timeout_s)
@@ -128,6 +150,10 @@ class Holds:
         if self._is_held("apply"):
             return engine.committed_index >= index
         return engine.applied_index >= index and not engine.is_applying
+
+
+def _caller() -> object:
+    return calling_thread.get() or asyncio.current_task()
 
 
 def _rejection(put: "asyncio.Future[Any]") -> BaseException | None:

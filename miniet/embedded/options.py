@@ -84,9 +84,15 @@ def _configure(
 ) -> Config:
     """Apply settings on top of a free loopback port and generated certificates."""
     defaults: dict[str, Any] = {}
-    if has_default_address(config):
+    settings = dict(settings)
+    address = {
+        name: settings.pop(name) for name in ("host", "port") if name in settings
+    }
+    if address and "listen_client_urls" in settings:
+        raise ConfigError("pass either host and port, or listen_client_urls")
+    if address or has_default_address(config):
         is_tls = certificates or settings.get("cert_file") or settings.get("auto_tls")
-        defaults["listen_client_urls"] = f"http{'s' if is_tls else ''}://127.0.0.1:0"
+        defaults["listen_client_urls"] = _url(bool(is_tls), **address)
     if certificates:
         is_mutual = settings.get("client_cert_auth", config.client_cert_auth)
         defaults |= certificates.settings(is_mutual=is_mutual)
@@ -94,3 +100,10 @@ def _configure(
     if certificates and not config.https_urls:
         raise ConfigError("tls=True needs an https:// URL in listen_client_urls")
     return config
+
+
+def _url(is_tls: bool, host: str | None = None, port: int | None = None) -> str:
+    host = host or "127.0.0.1"
+    if ":" in host and not host.startswith("["):
+        host = f"[{host}]"
+    return f"http{'s' if is_tls else ''}://{host}:{port or 0}"

@@ -10,15 +10,18 @@ if TYPE_CHECKING:
 
 
 class OwnClients:
-    """One client per login. They live in the test's process, wherever the server runs.
+    """One client per URL and login, in the test's process, wherever the server runs.
 
     had_outage: whether connections were refused since the last `wait_out_backoff`.
     """
 
+    are_local = True
+    """False in a child process, where this object stands for its parent's clients."""
+
     def __init__(self, users: Users, certificates: Certificates | None) -> None:
         self._users = users
         self._certificates = certificates
-        self._clients: dict[tuple[str, str], SharedClient] = {}
+        self._clients: dict[tuple[str, tuple[str, str]], SharedClient] = {}
         self.had_outage = False
 
     def get(self, url: str, user: str | None, password: str | None) -> "SharedClient":
@@ -28,7 +31,7 @@ class OwnClients:
         from miniet.client.etcd import SharedClient
 
         login = self._users.login(user, password)
-        if login not in self._clients:
+        if (url, login) not in self._clients:
             own = self._certificates
             credentials = Credentials(
                 cacert=own.ca if own else "",
@@ -39,8 +42,8 @@ class OwnClients:
                 user=login[0],
                 password=login[1],
             )
-            self._clients[login] = SharedClient(url, credentials=credentials)
-        return self._clients[login]
+            self._clients[url, login] = SharedClient(url, credentials=credentials)
+        return self._clients[url, login]
 
     def disconnect(self, is_outage: bool = False) -> None:
         """Make the clients reconnect without waiting for gRPC's backoff."""

@@ -1,13 +1,11 @@
 """Records the calls that an embedded server receives."""
 
-import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable, Collection
+from collections.abc import AsyncIterator, Collection, Mapping
 from contextlib import asynccontextmanager
-from typing import Any
 
 from miniet.clock import monotonic
+from miniet.embedded.methods import name_of
 from miniet.embedded.results import Call, Recording
-from miniet.errors import RequestError
 from miniet.server.rpc.calls import MethodCalls
 from miniet.server.rpc.rpc_errors import Code
 
@@ -32,65 +30,34 @@ class Recorder:
         finally:
             self._open.pop(key, None)
 
-    async def handle(
-        self,
-        method: str,
-        calls: MethodCalls,
-        handler: Callable[..., Awaitable[Any]],
-        caller: Any,
-        *request: Any,
-    ) -> Any:
-        """Run a handler, which for a stream has no `request`, and record its call."""
-        recordings = [
-            recording
-            for recording, methods in self._open.values()
-            if not methods or method in methods
-        ]
-        if not recordings:
-            return await handler(caller, *request)
+    def observe(
+        self, calls: Mapping[str, MethodCalls], path: str, metadata: Mapping[str, str]
+    ) -> "_Observer | None":
+        """Add a call that has just arrived to the recordings that want it.
+
+        Args:
+            calls: the methods of the server; `path` may name another one.
+        """
+        if not self._open:
+            return None
         call = Call(
-            method=method,
+            method=name_of(path),
             time_s=monotonic(),
-            metadata=dict(caller.metadata),
-            request_type=calls.method.request_type,
-            encoded=[*map(_encode, request)],
+            metadata=dict(metadata),
+            request_type=calls[path].method.request_type if path in calls else None,
         )
-        for recording in recordings:
-            recording.append(call)
-        code = Code.UNKNOWN
-        try:
-            result = await handler(caller if request else _Tap(caller, call), *request)
-            code = Code.OK
-        except RequestError as error:
-            code = calls.status_of(error).code
-            raise
-        except asyncio.CancelledError:
-            code = Code.CANCELED
-            raise
-        finally:
-            call.code = code.name.replace("CANCELED", "CANCELLED")  # as in grpcio
-        return result
+        for recording, methods in self._open.values():
+            if not methods or call.method in methods:
+                recording.append(call)
+        return _Observer(call)
 
 
-class _Tap:
-    """A stream that records each request that its handler receives."""
-
-    def __init__(self, stream: Any, call: Call) -> None:
-        self._stream = stream
+class _Observer:
+    def __init__(self, call: Call) -> None:
         self._call = call
 
-    def __getattr__(self, name: str) -> Any:
-        return getattr(self._stream, name)
+    def received(self, request: bytes) -> None:
+        self._call.encoded.append(bytes(request))
 
-    async def receive(self) -> Any:
-        request = await self._stream.receive()
-        if request is not None:
-            self._call.encoded.append(_encode(request))
-        return request
-
-
-def _encode(request: Any) -> bytes:
-    # The parser of Put returns the original bytes beside its own form of the request.
-    return bytes(
-        request[0] if isinstance(request, tuple) else request.SerializeToString()
-    )
+    def ended(self, code: Code) -> None:
+        self._call.end(code.name.replace("CANCELED", "CANCELLED"))  # as in grpcio

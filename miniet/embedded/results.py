@@ -1,7 +1,6 @@
 """What the blocks of faults and recordings give to a test."""
 
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Self, overload
 
 if TYPE_CHECKING:
@@ -9,12 +8,24 @@ if TYPE_CHECKING:
 
 
 class Live:
-    """A result that changes while its block runs.
+    """A result that changes while its block runs, or while it `is_open`.
 
     In a copy of a child process's result, `update` is replaced and fetches the state.
     """
 
     update: Callable[[], None] = staticmethod(lambda: None)
+
+    @property
+    def is_open(self) -> bool:
+        """Whether it can still change after its block."""
+        return False
+
+    def adopt(self, newer: Self) -> None:
+        """Take the state of a newer copy."""
+        vars(self).update(vars(newer))
+
+    def abandon(self) -> None:
+        """Make the last known state final: the server's process has ended."""
 
     def _current(self) -> Self:
         self.update()
@@ -25,7 +36,12 @@ class Failure(Live):
     """An injected error."""
 
     def __init__(
-        self, method: str, code: "Code", message: str, times: int | None, count: int = 0
+        self,
+        method: str | None,
+        code: "Code",
+        message: str,
+        times: int | None,
+        count: int = 0,
     ) -> None:
         self.method = method
         self.code = code
@@ -34,7 +50,8 @@ class Failure(Live):
         self._count = count
 
     def __repr__(self) -> str:
-        return f"<Failure of {self.method} with {self.code.name}, count={self.count}>"
+        method = self.method or "any method"
+        return f"<Failure of {method} with {self.code.name}, count={self.count}>"
 
     @property
     def count(self) -> int:
@@ -42,8 +59,8 @@ class Failure(Live):
         return self._current()._count
 
     def takes(self, method: str) -> bool:
-        """Return whether a new call of this method must fail, and count it if so."""
-        is_due = method == self.method and self._count != self.times
+        """Return whether a selected call must fail, and count it if so."""
+        is_due = self.method in (None, method) and self._count != self.times
         self._count += is_due
         return is_due
 
@@ -66,31 +83,74 @@ class Hold:
         self._put(key, value, lease)
 
 
-@dataclass(slots=True, kw_only=True)
-class Call:
-    """A call that the server received."""
+class Call(Live):
+    """A call that the server received. It stays current after its recording has ended.
 
-    method: str
-    """The gRPC method, such as `Put`."""
-    time_s: float
-    """When it arrived, in seconds of `time.monotonic`; `advance` does not move it."""
-    metadata: dict[str, str] = field(repr=False)
-    """The request's headers."""
-    code: str | None = None
-    """The name of its status, such as `OK`; None while it is open. It is `CANCELLED` if
-    the client left, its deadline passed, or the server ended the stream."""
-    request_type: Any = field(repr=False)
-    encoded: list[bytes] = field(default_factory=list, repr=False)
+    method: the gRPC method, such as `Put`.
+    time_s: when it arrived, in seconds of `time.monotonic`; `advance` does not move it.
+    metadata: the request's headers.
+    """
+
+    def __init__(
+        self,
+        *,
+        method: str,
+        time_s: float,
+        metadata: dict[str, str],
+        code: str | None = None,
+        request_type: Any,
+        encoded: list[bytes] | None = None,
+    ) -> None:
+        self.method = method
+        self.time_s = time_s
+        self.metadata = metadata
+        self.request_type = request_type
+        self.encoded = encoded or []
+        self._code = code
+
+    def __repr__(self) -> str:
+        return f"Call(method={self.method!r}, time_s={self.time_s}, code={self.code!r})"
+
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, Call) and self._state() == other._state()
+
+    def __getstate__(self) -> dict[str, Any]:
+        return {name: each for name, each in vars(self).items() if name != "update"}
+
+    @property
+    def is_open(self) -> bool:
+        """Whether the call had no status when it was last read."""
+        return self._code is None
+
+    @property
+    def code(self) -> str | None:
+        """The name of its status, such as `OK`; None while it is open.
+
+        It is `CANCELLED` if the client left, its deadline passed, or the server ended
+        the stream.
+        """
+        return self._current()._code
 
     @property
     def requests(self) -> list[Any]:
         """The protobuf messages that the server has read; a stream can have many."""
-        return [self.request_type.FromString(each) for each in self.encoded]
+        return [self.request_type.FromString(each) for each in self._current().encoded]
 
     @property
     def request(self) -> Any:
         """The first of `requests`, or None."""
-        return self.request_type.FromString(self.encoded[0]) if self.encoded else None
+        encoded = self._current().encoded
+        return self.request_type.FromString(encoded[0]) if encoded else None
+
+    def end(self, code: str) -> None:
+        """Set the status, unless the call has one."""
+        self._code = self._code or code
+
+    def _current(self) -> Self:
+        return super()._current() if self.is_open else self
+
+    def _state(self) -> tuple[Any, ...]:
+        return self.method, self.time_s, self.metadata, self.code, self.encoded
 
 
 class Recording(Live, Sequence[Call]):
@@ -121,3 +181,22 @@ class Recording(Live, Sequence[Call]):
     def append(self, call: Call) -> None:
         """Add a call that has just begun."""
         self._calls.append(call)
+
+    @property
+    def is_open(self) -> bool:
+        """Whether any of its calls is open."""
+        return any(call.is_open for call in self._calls)
+
+    def adopt(self, newer: Self) -> None:
+        """Take the state of a newer copy; calls that the test holds stay current."""
+        for call, later in zip(self._calls, newer._calls, strict=False):
+            if call.is_open:
+                call.adopt(later)
+        for call in newer._calls[len(self._calls) :]:
+            call.update = self.update
+            self._calls.append(call)
+
+    def abandon(self) -> None:
+        """End the open calls, as a server does when it stops."""
+        for call in self._calls:
+            call.end("CANCELLED")

@@ -61,7 +61,8 @@ class Server(Controls):
             authentication enabled, these users must exist with these passwords.
         process: run the server in a child process, out of reach of the test's mocks.
             By default it runs on a thread, except under gevent or eventlet.
-        **settings: any field of `Config`, such as `snapshot_count=500`.
+        **settings: `host` and `port`, or any field of `Config`, such as
+            `snapshot_count=500`.
     Raises:
         ConfigError: a setting is unknown or invalid.
     """
@@ -196,14 +197,18 @@ class Server(Controls):
         Raises:
             StartError: the server has a `data_dir`, or the restart failed.
         """
-        link = self._link()
-        try:
-            link.call("reset")
-        except Exception:
-            if not (link.is_open and link.call("is_up")):
-                self.stop()
-            raise
-        self._clients.wait_out_backoff(self.client_urls[0])
+        self._call_or_stop("reset")
+
+    def restart(self) -> None:
+        """Stop the server and start it again, with its data and on its ports.
+
+        Clients lose their connections and streams. As in etcd, leases start over, and
+        simple auth tokens become invalid. Faults, holds and tracing end.
+
+        Raises:
+            StartError: the server could not start again; it is stopped then.
+        """
+        self._call_or_stop("restart")
 
     def advance(self, seconds: float | timedelta) -> None:
         """Move the server's clock forward.
@@ -220,6 +225,18 @@ class Server(Controls):
 
     def __exit__(self, *error: object) -> None:
         self.stop()
+
+    def _call_or_stop(self, name: str) -> None:
+        """Call a method that may restart the server; clean up if that fails."""
+        link = self._link()
+        try:
+            link.call(name)
+        except Exception:
+            if not (link.is_open and link.call("is_up")):
+                self.stop()
+            raise
+        link.update_values()  # releases the recordings of the streams that have ended
+        self._clients.wait_out_backoff(self.client_urls[0])
 
     def _link(self) -> Link:
         run = self._run

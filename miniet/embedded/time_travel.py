@@ -4,10 +4,12 @@ from asyncio.tasks import sleep
 
 from miniet.clock import monotonic, time
 from miniet.engine.requests import RequestKind
+from miniet.errors import RequestError
 from miniet.server.errors import ConfigError
 from miniet.server.member.driver import Driver
 
 _POLL_S = 0.001
+_NO_QUORUM = "advance() timed out: no quorum commits the revocations of the leases"
 _NS = 10**9
 _TICKS_PER_S = 1 << 20
 """A power of two, so that floats add whole seconds to a reading without rounding."""
@@ -40,8 +42,16 @@ class MovableClock:
         return self._epoch_s + self.monotonic_s()
 
 
-async def advance(driver: Driver, clock: MovableClock, seconds: float) -> None:
-    """Move the clock, and return when all effects are visible to clients."""
+async def advance(
+    driver: Driver, clock: MovableClock, seconds: float, *, is_held: bool = False
+) -> None:
+    """Move the clock, and return when all effects are visible to clients.
+
+    Args:
+        is_held: writes cannot be applied now, so only propose them.
+    Raises:
+        RequestError: the writes are not committed, for lack of a quorum.
+    """
     engine = driver.engine
     if not engine.is_leader:
         raise ConfigError(
@@ -52,14 +62,31 @@ async def advance(driver: Driver, clock: MovableClock, seconds: float) -> None:
     clock.advance(seconds)
     engine.auth.tokens.expire()
     engine.step_leases()
-    while engine.is_expiring_leases:
-        await driver.read_point()
-        engine.step_leases()
+    if not is_held:
+        await _wait_revocations(driver)
     if engine.compactor is not None:
         engine.step_auto_compaction()
-        await settle(driver)
+        if not is_held:
+            await settle(driver)
     engine.watch.step_progress()
     driver.kick_watchers()
+    driver.wake()
+
+
+async def _wait_revocations(driver: Driver) -> None:
+    engine = driver.engine
+    applied_index, progress_s = engine.applied_index, monotonic()
+    while engine.is_expiring_leases:
+        try:
+            await driver.read_point()
+        except RequestError as error:
+            driver.check_running()
+            raise RequestError(_NO_QUORUM) from error
+        engine.step_leases()
+        if engine.applied_index != applied_index:
+            applied_index, progress_s = engine.applied_index, monotonic()
+        elif monotonic() > progress_s + engine.config.request_timeout_s:
+            raise RequestError(_NO_QUORUM)
 
 
 def advance_follower(driver: Driver, clock: MovableClock, seconds: float) -> None:

@@ -1,10 +1,13 @@
 """`MemoryTrace`: a tracemalloc diff of a block of code, by server component."""
 
+import gc
 import os
 import tracemalloc
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from functools import cached_property
+from html import escape
+from importlib import import_module
 from pathlib import Path
 
 from miniet.memory import stacks
@@ -14,9 +17,11 @@ from miniet.memory.components import Component
 from miniet.memory.peak import PeakFinder
 from miniet.memory.traced import Traced
 from miniet.server.node import Node
+from miniet.server.rpc.workers import in_thread
 from miniet.units import KIB, signed_size
 
 _Row = tuple[str, str, str, str]
+_SIDES = ("left", "right", "right", "left")
 
 _COUNTS = {
     Component.RAFT: {"raft_entry_count": ("entry", "entries")},
@@ -31,6 +36,15 @@ _COUNTS = {
     },
     Component.SERVER: {"connection_count": ("connection", "connections")},
 }
+_LATE_IMPORTS = (
+    "miniet.embedded.budget",
+    "miniet.server.cluster",
+    "miniet.server.member.inspector",
+    "miniet.server.web",
+)
+"""Modules that a server imports on first use. They are no part of a block's growth."""
+_CLIENT_IMPORTS = ("miniet.client.etcd", "grpc._channel")
+"""The same for the built-in client; grpcio imports the second for its first channel."""
 _UNCERTAIN_BYTES = 32 * KIB
 """Older objects that the server replaces can look like this much growth."""
 _ESTIMATE_NOTE = (
@@ -118,6 +132,20 @@ class MemoryTrace:
         ]
         return "\n".join([*lines, _ESTIMATE_NOTE] if self.estimated else lines)
 
+    def _repr_html_(self) -> str | None:
+        if self.after is None:
+            return None
+        rows = [
+            "".join(
+                f'<{tag} style="text-align:{side}">{escape(cell)}</{tag}>'
+                for cell, side in zip(row, _SIDES, strict=True)
+            )
+            for position, row in enumerate(self._rows())
+            for tag in ["td" if position else "th"]
+        ]
+        note = f"<p>{escape(_ESTIMATE_NOTE)}</p>" if self.estimated else ""
+        return f"<table><tr>{'</tr><tr>'.join(rows)}</tr></table>{note}"
+
     def _rows(self) -> list[_Row]:
         grown, peak = self.by_component, self.peak_by_component
         estimated = self.estimated
@@ -178,21 +206,26 @@ class MemoryTrace:
 
 @asynccontextmanager
 async def trace_memory(
-    server: Node, settle: Callable[[], Awaitable[None]]
+    server: Node, settle: Callable[[], Awaitable[None]], has_clients: bool = True
 ) -> AsyncIterator[MemoryTrace]:
     """Trace a block. Run this in the server's process; the trace can be pickled.
 
     Args:
         settle: waits until the server is idle and has committed.
+        has_clients: whether `client()` creates its clients in this process.
     """
+    modules = _LATE_IMPORTS + (_CLIENT_IMPORTS if has_clients else ())
+    await in_thread(lambda: [*map(import_module, modules)])
 
     async def read() -> Capture:
         await settle()
+        # Garbage and the interpreter's free lists are traced, but nobody holds them.
+        gc.collect()
         return await server.capture(with_snapshot=True)
 
     await settle()
-    was_tracing = tracemalloc.is_tracing()
-    await server.set_tracing(True)
+    reader, holder = server._memory_reader(), object()
+    await reader.set_tracing(True, holder=holder)
     try:
         trace = MemoryTrace(await read())
         with PeakFinder() as peak:
@@ -203,13 +236,13 @@ async def trace_memory(
             or after.traced.since_s != _traced(trace.before).since_s
         ):
             raise RuntimeError(
-                "tracing was turned off inside trace_memory(); keep tracing on until "
-                "the block ends"
+                "tracing was turned off inside trace_memory(), or the server has "
+                "restarted; end the block before that"
             )
         trace.after, trace._highest = after, stacks.with_source(peak.lines())
     finally:
-        if server.is_running and not was_tracing:
-            await server.set_tracing(False)
+        if server.is_running and server._memory_reader() is reader:
+            await reader.set_tracing(False, holder=holder)
 
 
 def _traced(capture: Capture) -> Traced:

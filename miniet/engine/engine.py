@@ -708,6 +708,7 @@ class Engine:
         """
         is_primary = self.lessor.is_primary
         self._state.reset()
+        self._consistent_index.value = self._applied_index
         self._entry_revisions.forget(self._applied_index)
         self._lease_expiry.reset()
         self._renewals.reset()

@@ -14,7 +14,7 @@ from miniet.clock import Clock, SystemClock
 from miniet.compiled import CompiledError
 from miniet.directories import TemporaryDirectory
 from miniet.server.errors import NotRunningError, StartError
-from miniet.server.member.bootstrap import build_member, has_log
+from miniet.server.member.bootstrap import BuiltMember, build_member, has_log
 from miniet.server.member.driver import Driver
 from miniet.server.member.leader_calls import LeaderCalls
 from miniet.server.member.tracing import TracingSwitch, read_memory
@@ -98,6 +98,7 @@ class Node:
         self._listen_client_urls = self.config.listen_client_urls
         self._listen_metrics_urls = self.config.listen_metrics_urls
         self._is_started = self._is_serving = False
+        self._restarting: BuiltMember | None = None  # see `_restart`
         self._to_stop = AsyncExitStack()
 
     @property
@@ -241,6 +242,18 @@ class Node:
     async def __aexit__(self, *error: object) -> None:
         await self.stop()
 
+    async def _restart(self) -> None:
+        """Stop and start. A memory-only member hands its files and its log on."""
+        if self._member.temporary_directory is not None:
+            self._restarting = self._member
+        try:
+            await self.stop()
+            await self.start()
+        finally:
+            if self._restarting is not None:  # no new member has taken its files
+                self._restarting.discard()
+            self._restarting = None
+
     def _check_running(self) -> None:
         if not self._is_serving:
             raise NotRunningError("the server is not running; call start() first")
@@ -263,7 +276,7 @@ class Node:
         self._memory: MemoryReader | None = None
         self._web: Web | None = None
         config = self.config
-        is_new = not has_log(config, self.data_dir)
+        is_new = not (self._restarting or has_log(config, self.data_dir))
         if is_new:
             config.check_initial_cluster()
         if config.makes_certificate:
@@ -311,7 +324,7 @@ class Node:
 
     async def _wait_serving(self) -> None:
         await self._driver.wait_serving()
-        if self._seed is not None:
+        if self._seed is not None and self._restarting is None:
             # The log lacks the seeded data, so new members must get a snapshot.
             await self._driver.wait_idle()
             self._member.engine.truncate_log()
@@ -349,6 +362,7 @@ class Node:
             self._check_peer_port,
             timer_clock=self._timer_clock,
             seed=self._seed,
+            previous=self._restarting,
         )
         self._member.backend.commit_in_background()
         self._driver = Driver(
@@ -458,7 +472,7 @@ class Node:
         try:
             await driver.stop()
         finally:
-            member.close(commit=not driver.failed)
+            member.close(commit=not driver.failed, keep=member is self._restarting)
 
     def _methods(self) -> list[Method]:
         driver = self._driver

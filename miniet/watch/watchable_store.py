@@ -198,12 +198,12 @@ class WatchableStore:
         self._told_revision = revision
         if not self._places.synced:
             return
-        batches: dict[Watcher, EventBatch] = {}
         if len(events) == 1:
-            batches = self._shared_batch(events[0])
-        else:
-            for event in events:
-                self._add_to_batches(event, batches)
+            self._send_batches(events[0].mod_revision, self._shared_batch(events[0]))
+            return
+        batches: dict[Watcher, EventBatch] = {}
+        for event in events:
+            self._add_to_batches(event, batches)
         self._send_batches(revision, batches)
 
     def _shared_batch(self, event: Event) -> dict[Watcher, EventBatch]:

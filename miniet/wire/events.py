@@ -5,7 +5,7 @@ takes three times as long. `CallStarted` and `MessageReceived` define `__init__`
 themselves, because the `__init__` that `dataclass` generates is never compiled.
 """
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import TypeAlias
 
 from miniet.wire.call import Call
@@ -56,6 +56,8 @@ class CallAborted:
     stream_id: int
     code: ErrorCode | int
     """The error code that the client or this server sent."""
+    status: int | None = field(default=None, compare=False)
+    """The gRPC status, if the client got one: a message was refused."""
 
 
 @dataclass(slots=True)

@@ -58,7 +58,9 @@ def take_frame(
     except StreamError as error:
         session.reset(error.stream_id, error.code)
     except CallRefusedError as refusal:
-        session.events.append(CallAborted(stream_id, ErrorCode.NO_ERROR))
+        session.events.append(
+            CallAborted(stream_id, ErrorCode.NO_ERROR, refusal.status)
+        )
         session.end(session.streams[stream_id], refusal.status, refusal.text)
 
 

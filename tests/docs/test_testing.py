@@ -32,5 +32,5 @@ def test_recipes_pass(pytester, process):
 def test_recipes_pass_on_etcd_or_are_skipped(pytester, release):
     binary = find_binary("etcd", release) or pytest.skip(f"needs etcd {release}")
     result, count = run_recipes(pytester, "-o", f"etcd_binary={binary}")
-    passed = 5 + (release == "3.5")  # one recipe asks for 3.5
+    passed = 8 + (release == "3.5")  # one recipe asks for 3.5
     result.assert_outcomes(passed=passed, skipped=count - passed)

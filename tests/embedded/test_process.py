@@ -7,6 +7,7 @@ import sys
 import threading
 import tracemalloc
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
 from types import MappingProxyType
 
 import pytest
@@ -80,10 +81,12 @@ def test_interrupted_call_does_not_confuse_the_next(etcd):
 
     before = signal.signal(signal.SIGUSR1, interrupt)
     try:
-        with etcd.hold("wal"), pytest.raises(KeyboardInterrupt):  # noqa: PT012
+        with ExitStack() as holds, ThreadPoolExecutor(1) as other:
+            other.submit(holds.enter_context, etcd.hold("wal")).result()
             main = threading.get_ident()
             threading.Timer(0.1, signal.pthread_kill, (main, signal.SIGUSR1)).start()
-            etcd.compact()  # waits for the hold; its reply comes too late
+            with pytest.raises(KeyboardInterrupt):
+                etcd.compact()  # waits for the other's hold; its reply comes too late
     finally:
         signal.signal(signal.SIGUSR1, before)
     assert etcd.dump() == {}

@@ -9,9 +9,12 @@ from tests.support.binaries import find_binary
 pytest_plugins = ["pytester"]
 
 TESTS = """
+import asyncio
 import pytest
 import miniet
-from miniet.client import ClientError
+from miniet.client import ClientError, EtcdClient
+from miniet.embedded.security import Users
+from miniet.pb import rpc_pb2
 
 
 @pytest.mark.parametrize("n", range(2))
@@ -46,19 +49,62 @@ def test_settings(etcd_factory, tmp_path):
 def test_cluster(etcd_cluster_factory):
     cluster = etcd_cluster_factory(1, max_txn_ops=1)
     assert cluster.leader.capture().product.startswith("etcd")
+    test_network_faults_and_restart(cluster.leader)
 
 
-def test_time(etcd):
-    etcd.advance(1)
+def test_network_faults_and_restart(etcd):
+    client, port = etcd.client(), etcd.port
+    with etcd.unreachable():
+        etcd.load({"a": "1"})
+        with pytest.raises(ClientError, match="cannot reach"):
+            client.get("a")
+    with EtcdClient(etcd.endpoint, timeout_s=0.2) as impatient, etcd.black_hole():
+        with pytest.raises(ClientError, match="in time"):
+            impatient.get("a")
+        assert etcd.dump() == {"a": "1"}
+    with EtcdClient(etcd.endpoint) as own, own.watch("a") as events:
+        etcd.drop_connections()
+        with pytest.raises(ClientError) as dropped:
+            next(events)
+        assert dropped.value.code == "UNAVAILABLE"
+    with etcd.black_hole():
+        etcd.restart()
+        assert (etcd.port, client.get("a")) == (port, b"1")
 
 
-def test_fault(etcd):
-    with etcd.slow(1):
+def test_inspect(etcd_server):
+    etcd_server.client().inspect()
+
+
+def test_dump_after_enabling_auth(etcd):
+    for method, request in Users({"root": "x"}).requests():
+        etcd.client().call(method, request, rpc_pb2.AuthEnableResponse)
+    etcd.dump()
+
+
+def test_task_group(etcd_server):
+    async def main():
+        async with asyncio.TaskGroup():
+            etcd_server.statistics()
+
+    asyncio.run(main())
+
+
+def test_failure_beside_a_missing_control_is_not_hidden():
+    raise ExceptionGroup("both", [miniet.UnsupportedError("x"), ValueError()])
+
+
+def test_time(etcd_server):
+    etcd_server.advance(1)
+
+
+def test_fault(etcd_server):
+    with etcd_server.slow(1):
         pass
 
 
-def test_hold(etcd):
-    with etcd.hold("wal"):
+def test_hold(etcd_server):
+    with etcd_server.hold("wal"):
         pass
 
 
@@ -88,12 +134,15 @@ def test_tests_run_or_are_skipped_with_the_reason(pytester, release):
     binary = find_binary("etcd", release) or pytest.skip(f"needs etcd {release}")
     pytester.makepyfile(TESTS)
     result = pytester.runpytest_subprocess("-rs", "-o", f"etcd_binary={binary}")
-    result.assert_outcomes(passed=4, skipped=5, failed=1)
+    result.assert_outcomes(passed=5, skipped=8, failed=2)
     result.stdout.fnmatch_lines_random(
         [
             "SKIPPED *a real etcd has no advance()*",
             "SKIPPED *a real etcd has no slow()*",
             "SKIPPED *a real etcd has no hold()*",
+            "SKIPPED *a real etcd has no statistics()*",
+            "SKIPPED *which inspect() needs",
+            "SKIPPED *dump() cannot bypass the authentication*",
             f"SKIPPED *etcd {release} has no flag --memory-trace",
             f"SKIPPED *the test needs etcd 3.5, not {release}",
         ]

@@ -147,3 +147,14 @@ def test_cluster_explains_wrong_arguments():
         miniet.Cluster(3).partition("infra1")
     with pytest.raises(miniet.StartError, match="/nonexistent/etcd"):
         miniet.Cluster(1, command="/nonexistent/etcd").start()
+
+
+def test_host_and_port_choose_the_address():
+    with miniet.Server(port=0) as first:
+        port = first.port
+        with pytest.raises(miniet.StartError, match=str(port)):
+            miniet.Server(host="127.0.0.1", port=port).start()
+    with pytest.raises(miniet.ConfigError, match="either"):
+        miniet.Server(port=0, listen_client_urls="http://127.0.0.1:0")
+    with pytest.raises(miniet.ConfigError, match="70000"):
+        miniet.Server(port=70000)

@@ -4,10 +4,14 @@ The reference runs the same workload on a server in a process of its own. No cli
 allocates there, so tracemalloc's total and peak are the server's without attribution.
 """
 
+import gc
 import pickle
 import random
+import re
+import subprocess
+import sys
 import tracemalloc
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 
 import pytest
 
@@ -28,7 +32,9 @@ pytestmark = pytest.mark.traced
 
 
 def large_values(client, measure):
-    sizes = random.Random(1).choices(range(100 * KIB, MIB), k=30)
+    # Largest first: how many copies of a request exist at once depends on how its
+    # bytes arrive, and must not decide the peak.
+    sizes = sorted(random.Random(1).choices(range(100 * KIB, MIB), k=30), reverse=True)
     with measure():
         for n, size in enumerate(sizes):
             client.put(f"/large/{n % 3}", bytes(size))
@@ -292,3 +298,64 @@ def test_snapshots_work_with_the_standard_library(tmp_path):
     assert largest.size_diff == pytest.approx(trace["raft log"], rel=0.01)
     assert largest.count_diff == 20
     assert len(loaded.statistics("traceback")[0].traceback) == after.traceback_limit
+
+
+def test_table_snapshots_and_report_agree_in_a_new_process(tmp_path):
+    """Also when miniet first needs the client, the gateway and the inspector."""
+    program = """
+import sys, urllib.request
+import miniet
+from miniet.memory import stacks
+
+with miniet.Server() as etcd, etcd.trace_memory() as trace:
+    modules = set(sys.modules)
+    etcd.client().put("key", bytes(1_000_000))
+    etcd.inspect("key")
+    urllib.request.urlopen(etcd.client_urls[0] + "/health").close()
+    with etcd.memory_budget("1 GiB"), etcd.recording():
+        etcd.dump()
+    late = set(sys.modules) - modules
+assert not late, late
+before, after = trace.snapshots
+grown = sum(each.size_diff for each in after.compare_to(before, "filename"))
+assert 1_000_000 < trace.total_bytes <= grown < 1_300_000, (trace.total_bytes, grown)
+trace.save_report(sys.argv[1])
+print(trace)
+"""
+    command = [sys.executable, "-c", program, tmp_path / "trace.html"]
+    done = subprocess.run(command, capture_output=True, text=True)
+    assert done.returncode == 0, done.stderr
+    growth = re.search(r"raft log +(\S+ \S+)", done.stdout)[1]
+    assert growth in (tmp_path / "trace.html").read_text()
+
+
+def test_trace_does_not_count_what_a_collection_would_free():
+    totals = []
+    for collect in (lambda: None, gc.collect):
+        with miniet.Server() as etcd:
+            etcd.set_tracing(True)
+            with etcd.trace_memory() as trace:
+                etcd.load({f"/app/{n}": "" for n in range(300)})
+                collect()
+        totals.append(trace.total_bytes)
+    assert totals[0] == pytest.approx(totals[1], rel=0.1)
+
+
+@pytest.mark.parametrize("is_shared", [False, True], ids=["two servers", "one server"])
+def test_trace_outlives_the_one_that_started_tracing(is_shared):
+    with miniet.Server() as etcd, ExitStack() as first:
+        other = etcd if is_shared else first.enter_context(miniet.Server())
+        first.enter_context(other.trace_memory())
+        with etcd.trace_memory() as trace:
+            first.close()
+            etcd.load({"key": bytes(500_000)})
+        assert not tracemalloc.is_tracing()
+    assert trace["raft log"] == pytest.approx(500_000, rel=0.02)
+
+
+def test_notebook_shows_the_printed_table():
+    with miniet.Server() as etcd, etcd.trace_memory() as trace:
+        assert trace._repr_html_() is None
+        etcd.load({"key": bytes(100_000)})
+    cells = re.findall(r">([^<]+)</t[dh]>", trace._repr_html_())
+    assert " ".join(cells).split() == str(trace).split()

@@ -32,6 +32,8 @@ from miniet.terminal import escape
 class _ParentsClients(OwnClients):
     """Notes each `disconnect`; the next reply makes the parent carry it out."""
 
+    are_local = False
+
     def __init__(self) -> None:
         super().__init__(Users(), None)
         self._disconnects: list[bool] = []

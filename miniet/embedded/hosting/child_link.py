@@ -4,6 +4,7 @@ import signal
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
+from threading import get_ident
 from typing import Any
 
 from miniet.embedded.hosting.launch import python_command
@@ -31,7 +32,9 @@ class ChildLink(Link):
         self._process = process
         self._clients = clients
         self._name = name
-        self._values: dict[int, Any] = {}  # of the open blocks
+        # Of the open blocks, and of ended ones whose value is still open.
+        self._values: dict[int, Any] = {}
+        self._ended: set[int] = set()
         with suppress(OSError):  # the first call reports that the process has ended
             process.pipe.send(setup)
 
@@ -40,7 +43,7 @@ class ChildLink(Link):
         return self._process.is_running
 
     def call(self, name: str, /, *arguments: Any, **keywords: Any) -> Any:
-        return self._ask((name, arguments, keywords), None)
+        return self._ask((name, arguments, keywords, get_ident()), None)
 
     def probe(self, timeout_s: float, name: str, /, *arguments: Any) -> Any:
         with suppress(NotRunningError, TimeoutError):
@@ -86,24 +89,42 @@ class ChildLink(Link):
         return value
 
     def _update(self, block: int) -> None:
-        if (value := self._values.get(block)) is not None:
-            with suppress(NotRunningError):  # the last known state remains
-                vars(value).update(vars(self.call("read_block", block)))
+        if (value := self._values.get(block)) is None:
+            return
+        try:
+            value.adopt(self.call("read_block", block))
+        except NotRunningError:  # the last known state remains
+            if not self.is_open:
+                value.abandon()
+            return
+        if block in self._ended and not value.is_open:
+            self._forget(block)
 
     def _exit(self, block: int, *, has_failed: bool) -> None:
-        value = self._values.pop(block, None)
-        if isinstance(value, Live):
-            del value.update
+        value = self._values.get(block)
         try:
             final = self.call_or_queue(
                 "exit_block", block, has_failed, value is not None
             )
-        except NotRunningError:
-            if self.is_open:
+        except BaseException as error:
+            if self.is_open or not isinstance(error, NotRunningError):
+                self._values.pop(block, None)
                 raise
             return  # the process has just been killed, which ended the block
-        if final is not None:
+        if isinstance(value, Live):
+            if final is not None:
+                value.adopt(final)
+            self._ended.add(block)
+            if final is not None and not value.is_open:
+                self._forget(block)
+        elif self._values.pop(block, None) is not None and final is not None:
             vars(value).update(vars(final))
+
+    def _forget(self, block: int) -> None:
+        self._ended.discard(block)
+        if self._values.pop(block, None) is not None:
+            with suppress(NotRunningError):
+                self.call("forget_block", block)
 
 
 class ServerProcess(ChildLink, ServerLink):

@@ -11,9 +11,11 @@ from typing import Any
 
 from miniet.embedded import time_travel
 from miniet.embedded.async_server import AsyncServer
+from miniet.embedded.holds import calling_thread
 from miniet.embedded.hosting.link import Listeners
 from miniet.embedded.options import Options
 from miniet.embedded.own_clients import OwnClients
+from miniet.embedded.results import Live
 from miniet.embedded.security import Users
 from miniet.errors import RequestError
 from miniet.server.errors import StartError
@@ -29,9 +31,14 @@ class HostedServer(AsyncServer):
         self._block_numbers = count()
 
     async def dispatch(
-        self, name: str, arguments: Sequence[Any], keywords: Mapping[str, Any]
+        self,
+        name: str,
+        arguments: Sequence[Any],
+        keywords: Mapping[str, Any],
+        thread_id: int | None = None,
     ) -> Any:
-        """Call a method by name."""
+        """Call a method by name, in a task of its own, for a thread of the test."""
+        calling_thread.set(thread_id)
         return await _result_of(getattr(self, name)(*arguments, **keywords))
 
     # ---- lifecycle
@@ -95,14 +102,23 @@ class HostedServer(AsyncServer):
         return await _result_of(getattr(self.read_block(block), name)(*arguments))
 
     async def exit_block(self, block: int, has_failed: bool, wants_value: bool) -> Any:
-        """Exit a block, and optionally return its final value."""
-        context, value = self._blocks.pop(block)
+        """Exit a block, and optionally return its value.
+
+        A `Live` value that is returned can be read until `forget_block`.
+        """
+        context, value = self._blocks[block]
+        if not (wants_value and isinstance(value, Live)):
+            self.forget_block(block)
         if has_failed:
             # A stand-in: KeyboardInterrupt or SystemExit would end the event loop.
             await context.__aexit__(Exception, Exception(), None)
         else:
             await context.__aexit__(None, None, None)
         return value if wants_value else None
+
+    def forget_block(self, block: int) -> None:
+        """Drop the value of a block that has ended."""
+        self._blocks.pop(block, None)
 
     # ---- a member of a cluster; no fault or login is in the way of these
 
@@ -119,8 +135,12 @@ class HostedServer(AsyncServer):
         }
 
     async def is_serving(self, timeout_s: float) -> bool:
-        """Return whether a linearizable read succeeds in time."""
-        if not self.is_running or not self._member.engine.leader_id:
+        """Return whether a linearizable read succeeds, or only a hold delays it."""
+        if not self.is_running:
+            return False
+        if self._faults.holds.stop_writes:
+            return True
+        if not self._member.engine.leader_id:
             return False
         try:
             await asyncio.wait_for(self._driver.read_point(), timeout_s)

@@ -31,7 +31,7 @@ class ThreadLink(ServerLink):
     def call(self, name: str, /, *arguments: Any, **keywords: Any) -> Any:
         if not self.is_open:
             raise NotRunningError("the server is not running; call start() first")
-        work = self._server.dispatch(name, arguments, keywords)
+        work = self._server.dispatch(name, arguments, keywords, threading.get_ident())
         return asyncio.run_coroutine_threadsafe(work, self._loop).result()
 
     def close(self) -> None:

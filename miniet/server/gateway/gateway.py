@@ -28,6 +28,7 @@ from miniet.server.rpc.calls import MethodCalls
 from miniet.server.rpc.local_calls import LocalStream
 from miniet.server.rpc.method import Kind, StreamMethod, UnaryMethod
 from miniet.server.rpc.pacer import Pacer
+from miniet.server.rpc.recorders import CallObserver
 from miniet.server.rpc.rpc_errors import CallError, Code, Status
 from miniet.server.rpc.workers import Workers
 from miniet.terminal import get_logger
@@ -178,9 +179,11 @@ async def _unary(
     try:
         message = await _convert(workers, len(request.body), read)
     except MalformedJsonError as error:
+        if observer := calls.observer(call.metadata):
+            observer.ended(Code.INVALID_ARGUMENT)
         raise CallError(Code.INVALID_ARGUMENT, str(error)) from error
-    with _Counted(calls, call):
-        handling = method.handler(call, calls.parse(message))
+    with _Counted(calls, call) as observer:
+        handling = method.handler(call, calls.parse(message, observer))
         if call.deadline_s is None:  # even a timeout that never ends takes its time
             result = await handling
         else:
@@ -247,9 +250,9 @@ async def _lines(
 ) -> AsyncGenerator[bytes, None]:
     """Yield a line of JSON for each response of a streaming method."""
     method = cast("StreamMethod[Any, Any]", calls.method)
-    receive = _receiver(calls, workers, request)
-    stream = LocalStream(method, call, receive, calls.encode_all)
-    with _Counted(calls, call):
+    with _Counted(calls, call) as observer:
+        receive = _receiver(calls, workers, request, observer)
+        stream = LocalStream(method, call, receive, calls.encode_all)
         async with aclosing(stream.responses()) as responses:
             async for response in responses:
                 yield await pacer.run(
@@ -258,7 +261,10 @@ async def _lines(
 
 
 def _receiver(
-    calls: MethodCalls, workers: Workers, request: Request
+    calls: MethodCalls,
+    workers: Workers,
+    request: Request,
+    observer: CallObserver | None,
 ) -> Callable[[], Awaitable[Any | None]]:
     """Return a function that returns the next request of a stream, or None.
 
@@ -276,7 +282,7 @@ def _receiver(
             except MalformedJsonError:
                 return None
             if message is not None:
-                return calls.parse(message)
+                return calls.parse(message, observer)
             if request.arriving is None:
                 return None
             body = await anext(request.arriving)  # the next WebSocket message
@@ -288,21 +294,27 @@ def _receiver(
 class _Counted:
     """A block that counts a call, and turns each error into a `CallError`."""
 
-    __slots__ = ("_begun_s", "_calls")
+    __slots__ = ("_begun_s", "_calls", "_observer")
 
     def __init__(self, calls: MethodCalls, call: GatewayCall) -> None:
         self._calls = calls
         self._begun_s = calls.begin(call.metadata)
+        self._observer = calls.observer(call.metadata)
 
-    def __enter__(self) -> None:
-        pass
+    def __enter__(self) -> CallObserver | None:
+        return self._observer
 
     def __exit__(self, kind: object, error: BaseException | None, _: object) -> None:
         if isinstance(error, Exception):
             status = _status(error, self._calls)
-            self._calls.end(status.code, self._begun_s)
+            self._end(status.code, is_cut=isinstance(error, TimeoutError))
             raise CallError(status.code, status.message) from error
-        self._calls.end(Code.OK if error is None else Code.CANCELED, self._begun_s)
+        self._end(Code.OK if error is None else Code.CANCELED)
+
+    def _end(self, code: Code, *, is_cut: bool = False) -> None:
+        self._calls.end(code, self._begun_s)
+        if self._observer is not None:
+            self._observer.ended(Code.CANCELED if is_cut else code)
 
 
 def _status(error: Exception, calls: MethodCalls) -> Status:

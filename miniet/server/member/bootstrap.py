@@ -94,19 +94,25 @@ class BuiltMember:
             network=self.network.statistics() if self.network else NetworkStatistics(),
         )
 
-    def close(self, *, commit: bool = True) -> None:
+    def close(self, *, commit: bool = True, keep: bool = False) -> None:
         """Close all files, and delete the data of a memory-only member.
 
         Args:
             commit: False after a failure, when a change may be incomplete: the log has
                 the whole change, and the next start replays it.
+            keep: keep the data of a memory-only member, for `build_member`.
         """
         try:
             self.backend.close(commit=commit)
         finally:
             self.log.close()
-            if self.temporary_directory is not None:
-                self.temporary_directory.cleanup()
+            if not keep:
+                self.discard()
+
+    def discard(self) -> None:
+        """Delete the data of a closed memory-only member, unless another has it now."""
+        if self.temporary_directory is not None:
+            self.temporary_directory.cleanup()
 
 
 def build_member(
@@ -122,6 +128,7 @@ def build_member(
     *,
     timer_clock: Clock | None = None,
     seed: Callable[[Path], None] | None = None,
+    previous: BuiltMember | None = None,
 ) -> BuiltMember:
     """Open or create the data of a member and restore its state.
 
@@ -134,6 +141,8 @@ def build_member(
         timer_clock: replaces `clock` for leases, tokens, automatic compaction and watch
             progress.
         seed: writes the initial database of a memory-only member to the given path.
+        previous: a closed memory-only member to continue; its raft log stands in for
+            the WAL.
     Raises:
         ConfigError: a new member cannot start with this initial cluster, or the options
             of `--auth-token` are invalid.
@@ -143,7 +152,11 @@ def build_member(
     """
     timer_clock = timer_clock or clock
     tokens = tokens_of(config, timer_clock)
-    temporary = TemporaryDirectory(config.quota_bytes) if data_dir is None else None
+    temporary = None
+    if previous is not None:
+        temporary, previous.temporary_directory = previous.temporary_directory, None
+    elif data_dir is None:
+        temporary = TemporaryDirectory(config.quota_bytes)
     root = Path(temporary.name if temporary else data_dir or "") / "member"
     storage = MemoryStorage()
     log: LogStore = MemoryLog()
@@ -156,6 +169,8 @@ def build_member(
                 check_voter(identity.NodeID, storage, storage.last_index())
             finish_install(root / "snap" / "db", storage.snapshot().index)
             take_over(root / "snap" / "db", storage, config, check_peer_port)
+        elif previous is not None:
+            identity = _continue_log(previous, storage, log)
         else:
             identity = joined or _new_identity(config)
             if seed is not None:
@@ -201,6 +216,25 @@ def _restore(
     backend.forget_reads()
     if storage.last_index() == 0 and _founds(config, identity):
         member.engine.bootstrap()
+
+
+def _continue_log(
+    previous: BuiltMember, storage: MemoryStorage, log: LogStore
+) -> etcdserver_pb2.Metadata:
+    """Load what a WAL of a memory-only member would hold; return the member's ids."""
+    assert isinstance(previous.log, MemoryLog)
+    engine, state = previous.engine, previous.log.hard_state
+    snapshot, last = engine.raft_storage.snapshot(), engine.raft_storage.last_index()
+    if not snapshot.is_empty:
+        storage.apply_snapshot(snapshot)
+    if snapshot.index < last:
+        first = snapshot.index + 1
+        storage.append(engine.raft_storage.entries(first, last + 1, NO_LIMIT))
+    storage.set_hard_state(state)
+    log.append(state, ())
+    return etcdserver_pb2.Metadata(
+        NodeID=engine.config.member.member_id, ClusterID=engine.config.cluster_id
+    )
 
 
 def _make_directories(root: Path, *, is_durable: bool) -> None:

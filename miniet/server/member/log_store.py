@@ -114,13 +114,16 @@ class DiskLog:
 
 
 class MemoryLog:
-    """A log that stores nothing, for memory-only servers."""
+    """A log that stores no entries, for memory-only servers."""
 
     is_durable = False
     last_sync_s = 0.0
 
+    def __init__(self) -> None:
+        self.hard_state = HardState()
+
     def append(self, hard_state: HardState | None, entries: Sequence[Entry]) -> None:
-        pass
+        self.hard_state = hard_state or self.hard_state
 
     def flush(self, sync: bool) -> None:
         pass

@@ -167,11 +167,14 @@ class MemoryReader:
             traced=traced,
         )
 
-    async def set_tracing(self, on: bool, frame_count: int = 0) -> None:
+    async def set_tracing(
+        self, on: bool, frame_count: int = 0, holder: object = None
+    ) -> None:
         """Switch tracing on or off; do nothing if it is already so.
 
         Args:
             frame_count: frames kept per block; 0: `tracing.FRAME_COUNT`.
+            holder: see `TracingSwitch.set`.
         Raises:
             CallError: more than `FRAME_COUNT_MAX` frames, or miniet runs compiled.
         """
@@ -184,9 +187,8 @@ class MemoryReader:
             connections = await in_thread(partial(connection_count, self._ports))
             statistics = self._member.statistics()
             counts = Counts.of(statistics, connection_count=connections or 0)
-            work = partial(
-                self._switch.set, on, frame_count, self._path, estimated_bytes(counts)
-            )
+            held = estimated_bytes(counts)
+            work = partial(self._switch.set, on, frame_count, self._path, held, holder)
             try:
                 await in_thread(work)
             except CompiledError as error:

@@ -5,6 +5,7 @@
 
 import os
 from collections.abc import Mapping
+from threading import Lock
 from tracemalloc import is_tracing
 
 from miniet.memory import tracing
@@ -14,12 +15,17 @@ from miniet.terminal import get_logger
 
 logger = get_logger(__name__)
 
+_switching = Lock()
+_users: "set[TracingSwitch]" = set()
+"""The servers that need tracing; empty if it is off, or if miniet did not start it."""
+
 
 class TracingSwitch:
-    """Switches tracemalloc for one server, and off again when that server stops.
+    """Switches tracemalloc for one server.
 
-    Tracing covers the whole process. If another server or Python's `-X tracemalloc` has
-    already switched it on, this server uses it and has no baseline.
+    Tracing covers the whole process. It stays on until no server and no trace needs it
+    any more, or until somebody switches it off. If another server or Python's
+    `-X tracemalloc` has already switched it on, this server has no baseline.
 
     baseline: memory of the process when this server switched tracing on, else None.
     untraced_bytes: see `Traced.untraced_bytes`.
@@ -31,7 +37,7 @@ class TracingSwitch:
         self.untraced_bytes: Mapping[Component, int] | None = (
             {} if is_tracing() else None
         )
-        self._is_ours = False
+        self._holders: set[object] = set()
 
     def set(
         self,
@@ -39,33 +45,62 @@ class TracingSwitch:
         frame_count: int = 0,
         path: os.PathLike[str] | None = None,
         held_bytes: Mapping[Component, int] | None = None,
+        holder: object = None,
     ) -> None:
-        """Switch on or off; do nothing if it is already so. May take 200 ms.
+        """Switch on or off. May take 200 ms.
 
         Args:
             frame_count: frames kept per block; 0: `tracing.FRAME_COUNT`.
             path: the backend's file, for the baseline.
             held_bytes: what the components hold now; None before they exist.
+            holder: a trace that needs tracing, or no longer does; None: the user, who
+                switches it off for all.
         Raises:
             CompiledError: miniet runs compiled, which cannot be traced.
         """
-        if on == is_tracing():
-            return
-        if on:
-            baseline = read_memory(path)
-            tracing.start(frame_count or tracing.FRAME_COUNT)
-            self.baseline, self.untraced_bytes = baseline, held_bytes or {}
-            logger.info("memory tracing enabled; requests are several times slower")
-        else:
-            tracing.stop()
-            self.baseline = self.untraced_bytes = None
-            logger.info("memory tracing disabled")
-        self._is_ours = on
+        with _switching:
+            if not on:
+                self._holders.discard(holder)
+                if holder is None:
+                    _stop()
+                    self._forget()
+                elif not self._holders:
+                    self._leave()
+                return
+            if not is_tracing():
+                _stop()  # the program may have stopped tracemalloc by itself
+                baseline = read_memory(path)
+                tracing.start(frame_count or tracing.FRAME_COUNT)
+                self.baseline, self.untraced_bytes = baseline, held_bytes or {}
+                logger.info("memory tracing enabled; requests are several times slower")
+            elif not _users:
+                return
+            self._holders.add(holder)
+            _users.add(self)
 
     def close(self) -> None:
-        """Switch tracing off if this server switched it on."""
-        if self._is_ours:
-            self.set(False)
+        """Switch tracing off, unless another server or the program needs it."""
+        with _switching:
+            self._leave()
+
+    def _leave(self) -> None:
+        if _users == {self}:
+            _stop()
+        elif self in _users:
+            _users.remove(self)
+            self._forget()
+
+    def _forget(self) -> None:
+        self._holders.clear()
+        self.baseline = self.untraced_bytes = None
+
+
+def _stop() -> None:
+    while _users:
+        _users.pop()._forget()
+    if is_tracing():
+        tracing.stop()
+        logger.info("memory tracing disabled")
 
 
 def read_memory(path: os.PathLike[str] | None) -> ProcessMemory | None:

@@ -13,7 +13,7 @@ from miniet.clock import monotonic
 from miniet.errors import RequestError
 from miniet.releases import Release
 from miniet.server.rpc.method import Kind, Method
-from miniet.server.rpc.recorders import CallCounters, CallMetrics
+from miniet.server.rpc.recorders import CallCounters, CallMetrics, CallObserver
 from miniet.server.rpc.rpc_errors import CallError, Code, Status, status_of
 from miniet.steps import checkpoint
 
@@ -71,7 +71,11 @@ class MethodCalls:
         self._counters.end(code, monotonic() - begun_s)
         self._call_metrics.calls_in_flight -= 1
 
-    def parse(self, request: bytes) -> Any:
+    def observer(self, metadata: Mapping[str, str]) -> CallObserver | None:
+        """Return the observer of a call that has just arrived, if it has one."""
+        return self._call_metrics.observer_of(self.method.path, metadata)
+
+    def parse(self, request: bytes, observer: CallObserver | None = None) -> Any:
         """Count and parse one message from the client.
 
         Raises:
@@ -87,11 +91,14 @@ class MethodCalls:
                 f"{self._bytes_max})",
             )
         try:
-            return self._parse(request)
+            parsed = self._parse(request)
         except DecodeError as error:
             raise CallError(
                 Code.INTERNAL, f"grpc: error unmarshalling request: {error}"
             ) from error
+        if observer is not None:
+            observer.received(request)
+        return parsed
 
     def encode(self, result: Any) -> bytes:
         """Encode and count the result of a unary method."""

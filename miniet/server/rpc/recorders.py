@@ -9,10 +9,11 @@ Memory: fixed; about 0.5 KiB per gRPC method and per histogram, none per call.
 
 from bisect import bisect_left
 from collections import Counter
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from functools import partial
 from itertools import accumulate
-from typing import Final
+from typing import Final, Protocol
 
 from miniet.engine.auth_calls import AuthRequest
 from miniet.engine.requests import Request
@@ -261,6 +262,16 @@ class CallCounters:
         )
 
 
+class CallObserver(Protocol):
+    """Follows one call, from its headers to its end."""
+
+    def received(self, request: bytes) -> None:
+        """Take a request that was parsed."""
+
+    def ended(self, code: Code) -> None:
+        """Take the status; CANCELED if the call was cut short by either side."""
+
+
 @dataclass(slots=True)
 class CallMetrics:
     """All calls of one member."""
@@ -285,6 +296,15 @@ class CallMetrics:
 
     response_in_flight_bytes_max: int = 0
     """The highest value of `response_in_flight_bytes` so far."""
+
+    observe: Callable[[str, Mapping[str, str]], CallObserver | None] | None = None
+    """If set, gets the path and the metadata of each call that arrives."""
+
+    def observer_of(
+        self, path: str, metadata: Mapping[str, str]
+    ) -> CallObserver | None:
+        """Return the observer of a call that has just arrived, if it has one."""
+        return None if self.observe is None else self.observe(path, metadata)
 
     def count_request(self, kind: str, version: str) -> None:
         """Count the start of a call.

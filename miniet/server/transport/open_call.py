@@ -129,6 +129,7 @@ class OpenCall:
         "_code",
         "_deadline",
         "_headers",
+        "_observer",
         "state",
         "stream_id",
     )
@@ -150,6 +151,7 @@ class OpenCall:
         self._deadline: asyncio.TimerHandle | None = None
         self._headers = headers = event.call
         self._begun_s = calls.begin(headers.metadata)
+        self._observer = calls.observer(headers.metadata)
         if headers.timeout_s is not None:
             self._deadline = client.loop.call_later(headers.timeout_s, self._expire)
 
@@ -189,10 +191,10 @@ class OpenCall:
         """The client sends no more requests; called if the last one did not say so."""
         raise NotImplementedError
 
-    def abandon(self) -> None:
-        """The client has left, or reset the call."""
+    def abandon(self, status: int | None = None) -> None:
+        """The client has left or reset the call, or has got `status` for a message."""
         if self._change(CallEvent.CLIENT_LEFT):
-            self._code = Code.CANCELED
+            self._code = Code.CANCELED if status is None else Code(status)
             self._leave()
 
     def stop(self) -> None:
@@ -227,11 +229,14 @@ class OpenCall:
 
     def _over(self) -> None:
         """Remove and count the call; its handler has ended or never began."""
+        assert self._code is not None
+        if self._observer is not None:
+            is_cut = self.state in (CallState.EXPIRED, CallState.STOPPED)
+            self._observer.ended(Code.CANCELED if is_cut else self._code)
         self._change(_HANDLER_ENDED)
         if self._deadline is not None:
             self._deadline.cancel()
         self._client.forget(self.stream_id)
-        assert self._code is not None
         self._calls.end(self._code, self._begun_s)
 
     def _tell(self, code: Code, text: str) -> None:

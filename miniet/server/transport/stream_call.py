@@ -63,7 +63,7 @@ class StreamCall(OpenCall):
         self._messages.popleft()
         if not self._messages:
             self._messages = None
-        return self._calls.parse(request)
+        return self._calls.parse(request, self._observer)
 
     async def send(self, result: object) -> None:
         """Send one result; wait while the client reads too slowly."""

@@ -49,7 +49,7 @@ class UnaryCall(OpenCall):
         if not self._change(_REQUEST):
             return  # as in etcd, only the first request counts
         try:
-            request = self._calls.parse(message)
+            request = self._calls.parse(message, self._observer)
         except CallError as error:
             self._fail(error)
             return

@@ -131,7 +131,7 @@ class ClientProtocol(asyncio.Protocol):
             elif isinstance(event, CallAborted):
                 call = self._calls.get(event.stream_id)
                 if call is not None:
-                    call.abandon()
+                    call.abandon(event.status)
             else:
                 self._flush()
                 self._transport.close()
@@ -147,6 +147,9 @@ class ClientProtocol(asyncio.Protocol):
         if calls is None:
             text = self._context.unknown(event.call.path)
             self.connection.end(event.stream_id, Code.UNIMPLEMENTED, text)
+            metrics = self._context.call_metrics
+            if observer := metrics.observer_of(event.call.path, event.call.metadata):
+                observer.ended(Code.UNIMPLEMENTED)
             return
         kind = UnaryCall if calls.is_unary else StreamCall
         self._calls[event.stream_id] = kind(self, calls, event)

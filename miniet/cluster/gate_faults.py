@@ -1,0 +1,64 @@
+"""`GateFaults`: the network faults of `Server`, for a real etcd behind a gate."""
+
+from collections.abc import Iterator
+from contextlib import AbstractContextManager, contextmanager
+
+from miniet.cluster.gates import Gates
+from miniet.embedded.own_clients import OwnClients
+
+
+class GateFaults:
+    """The active faults of one `ClientGate`. They may overlap, and outlive `clear`.
+
+    member_port: the port behind the gate, which no fault affects.
+    """
+
+    def __init__(
+        self, gates: Gates, port: int, member_port: int, clients: OwnClients
+    ) -> None:
+        self.member_port = member_port
+        self._gates = gates
+        self._port = port
+        self._clients = clients
+        self._active: dict[object, str] = {}
+
+    @contextmanager
+    def unreachable(self) -> Iterator[None]:
+        """See `Server.unreachable`."""
+        try:
+            with self._fault("unreachable"):
+                yield
+        finally:
+            self._clients.disconnect(is_outage=True)
+
+    def black_hole(self) -> AbstractContextManager[None]:
+        """See `Server.black_hole`."""
+        return self._fault("black_hole")
+
+    def drop_connections(self) -> None:
+        """See `Server.drop_connections`."""
+        self._gates.call(self._port, "drop")
+        self._clients.disconnect()
+
+    def clear(self) -> None:
+        """End all faults; what a black hole held back is never delivered."""
+        if self._active:
+            self._active.clear()
+            self._gates.call(self._port, "drop")
+            self._clients.disconnect(is_outage=True)
+            self._update()
+
+    @contextmanager
+    def _fault(self, name: str) -> Iterator[None]:
+        self._active[fault := object()] = name
+        self._update()
+        try:
+            yield
+        finally:
+            if self._active.pop(fault, None):
+                self._update()
+
+    def _update(self) -> None:
+        names = self._active.values()
+        faults = "unreachable" in names, "black_hole" in names
+        self._gates.call(self._port, "set_faults", *faults)

@@ -1,0 +1,97 @@
+"""`Selector`: chooses calls by their gRPC method and by the keys that they name."""
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+from difflib import get_close_matches
+from typing import Any, Self
+
+from miniet.keys import prefix_range, to_bytes
+from miniet.server.rpc.calls import MethodCalls
+
+# Client libraries have their own names for these methods.
+_GRPC_NAMES = {"Get": "Range", "Delete": "DeleteRange", "Transaction": "Txn"}
+_KEYED = ("Put", "Range", "RangeStream", "DeleteRange", "Txn", "Watch")
+
+_Interval = tuple[bytes, bytes]
+"""A key and a range end, as in etcd's requests."""
+
+
+def name_of(path: str) -> str:
+    """Return the method of a gRPC path, such as `Put`."""
+    return path.rpartition("/")[2]
+
+
+def calls_of(calls: Mapping[str, MethodCalls], method: str) -> MethodCalls:
+    """Look up a method by its name; raise `ValueError` with similar names."""
+    methods = {name_of(path): each for path, each in calls.items()}
+    if not isinstance(method, str) or method not in methods:
+        name = str(method).title()
+        similar = get_close_matches(_GRPC_NAMES.get(name, name), methods)
+        names = ", ".join(similar or sorted(methods))
+        raise ValueError(f"unknown method {method!r}; try {names}")
+    return methods[method]
+
+
+@dataclass(frozen=True, slots=True)
+class Selector:
+    """The calls that a fault applies to; a field that is None selects all."""
+
+    method: str | None
+    keys: _Interval | None
+
+    @classmethod
+    def of(
+        cls,
+        calls: Mapping[str, MethodCalls],
+        method: str | None,
+        key: str | bytes | None,
+        prefix: bool,
+    ) -> Self:
+        """Check the arguments of a fault."""
+        if method is not None:
+            if not isinstance(method, str):
+                raise TypeError(
+                    f"a fault takes one method name, not {method!r}; nest one block "
+                    "for each method"
+                )
+            calls_of(calls, method)
+        if key is None:
+            if prefix:
+                raise TypeError("prefix=True needs a key")
+            return cls(method, None)
+        if method is not None and method not in _KEYED:
+            raise ValueError(
+                f"a {method} request has no key; key= works with {', '.join(_KEYED)}"
+            )
+        key = to_bytes(key)
+        return cls(method, prefix_range(key) if prefix else (key, b""))
+
+    def selects_call(self, method: str) -> bool:
+        """Return whether a new call is selected, whatever its requests are."""
+        return self.keys is None and self.method in (None, method)
+
+    def selects_request(self, method: str, request: Any) -> bool:
+        """Return whether a request is selected by a key that it reads or writes."""
+        if self.keys is None or self.method not in (None, method):
+            return False
+        return method in _KEYED and any(
+            _overlap(self.keys, named) for named in _intervals(request)
+        )
+
+
+def _intervals(message: Any) -> Iterator[_Interval]:
+    """Yield the keys in a request; of a txn, those of its comparisons and branches."""
+    if hasattr(message, "key"):
+        yield message.key, getattr(message, "range_end", b"")
+        return
+    for field, value in message.ListFields():
+        if field.message_type is not None:
+            for part in [value] if hasattr(value, "ListFields") else value:
+                yield from _intervals(part)
+
+
+def _overlap(one: _Interval, other: _Interval) -> bool:
+    first = max(one[0], other[0])
+    return all(
+        end == b"\0" or first < (end or key + b"\0") for key, end in (one, other)
+    )

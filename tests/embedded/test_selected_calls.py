@@ -1,0 +1,123 @@
+"""Faults select calls by method and key; recordings list every call."""
+
+import urllib.error
+import urllib.request
+from contextlib import suppress
+
+import pytest
+
+import miniet
+from miniet.client import ClientError, EtcdClient
+from miniet.pb import rpc_pb2
+from tests.support.served import wait_until
+
+NESTED = rpc_pb2.TxnRequest(
+    failure=[{"request_txn": {"success": [{"request_put": {"key": b"/b"}}]}}]
+)
+CALLS = {
+    "put": lambda client: client.put("/b"),
+    "put longer": lambda client: client.put("/b/1"),
+    "put other": lambda client: client.put("/c"),
+    "get": lambda client: client.get("/b"),
+    "range around": lambda client: client.range("/a", "/c"),
+    "range before": lambda client: client.range("/a", "/b"),
+    "range from": lambda client: client.range("/b/", b"\0"),
+    "delete": lambda client: client.delete("/", prefix=True),
+    "compare": lambda client: client.txn(compare={"/b": None}),
+    "nested": lambda client: client.txn(NESTED),
+    "watch": lambda client: client.watch(key="/b").cancel(),
+    "watch other": lambda client: client.watch(key="/c").cancel(),
+    "lease": lambda client: client.lease(ttl=5),
+}
+ON_KEY = {"put", "get", "range around", "delete", "compare", "nested", "watch"}
+
+
+def failed_calls(client):
+    failed = set(CALLS)
+    for name, call in CALLS.items():
+        with suppress(ClientError):
+            call(client)
+            failed.remove(name)
+    return failed
+
+
+@pytest.mark.parametrize(
+    ("selection", "expected"),
+    [
+        ({}, set(CALLS)),
+        ({"key": "/b"}, ON_KEY),
+        ({"key": b"/b", "prefix": True}, ON_KEY | {"put longer", "range from"}),
+        ({"method": "Range", "key": "/b"}, {"get", "range around"}),
+        ({"method": "Watch", "key": "/b"}, {"watch"}),
+    ],
+)
+def test_failing_selects_calls(frozen, selection, expected):
+    with frozen.failing(**selection) as failure:
+        assert failed_calls(frozen.client()) == expected
+    assert failure.count == len(expected)
+
+
+def test_losing_responses_counts_only_selected_calls(frozen):
+    with frozen.losing_responses(key="/b", times=1):
+        frozen.client().put("/a")
+        with frozen.client().watch("/b"), pytest.raises(ClientError):
+            frozen.client().put("/b", "lost")
+    assert frozen.dump("/b") == {"/b": "lost"}
+
+
+def test_slow_delays_only_selected_calls(frozen):
+    with (
+        frozen.slow(600, "Put", key="/b"),
+        EtcdClient(frozen.endpoint, timeout_s=0.2) as impatient,
+    ):
+        frozen.client().put("/a")
+        frozen.client().get("/b")
+        with pytest.raises(ClientError, match="in time"):
+            impatient.put("/b")
+
+
+@pytest.mark.parametrize(
+    ("selection", "error", "text"),
+    [
+        ({"method": "LeaseGrant", "key": "a"}, ValueError, "has no key"),
+        ({"prefix": True}, TypeError, "needs a key"),
+        ({"key": 1}, TypeError, "str"),
+    ],
+)
+def test_impossible_selection_is_rejected(frozen, selection, error, text):
+    with pytest.raises(error, match=text), frozen.failing(**selection):
+        pass
+
+
+def test_calls_that_reach_no_handler_are_recorded(frozen):
+    client = frozen.client()
+    request, response = rpc_pb2.PutRequest(), rpc_pb2.PutResponse
+    with frozen.recording() as calls:
+        with pytest.raises(ClientError):
+            client.put("large", bytes(3 << 20))
+        with pytest.raises(ClientError):
+            client.call("KV/Unknown", request, response)
+        with pytest.raises(urllib.error.HTTPError) as refusal:
+            urllib.request.urlopen(f"{frozen.client_urls[0]}/v3/kv/put", b"{]")
+        refusal.value.close()
+    assert [(call.method, call.code, call.request) for call in calls] == [
+        ("Put", "RESOURCE_EXHAUSTED", None),
+        ("Unknown", "UNIMPLEMENTED", None),
+        ("Put", "INVALID_ARGUMENT", None),
+    ]
+
+
+def test_recorded_call_stays_current_after_its_block(frozen):
+    with frozen.recording("Watch") as calls:
+        watch = frozen.client().watch("a")
+        kept = calls[0]
+    assert kept.code is None
+    watch.cancel()
+    wait_until(lambda: kept.code == "CANCELLED", "the call has ended")
+    assert calls == [kept]
+
+
+def test_stop_ends_the_recorded_calls(process):
+    with miniet.Server(process=process) as etcd, etcd.recording("Watch") as calls:
+        etcd.client().watch("a")
+    assert [call.code for call in calls] == ["CANCELLED"]
