@@ -13,6 +13,7 @@ from miniet.memory.go_memory import GoMemory
 from miniet.memory.process import ProcessMemory
 from miniet.memory.traced import Traced
 from miniet.predict import profile_of
+from miniet.predict.profiles import Profile
 from miniet.raft import ConfState
 from miniet.releases import BASE_RELEASE
 from miniet.report.document import Figure
@@ -22,6 +23,17 @@ from miniet.report.run import Run
 BUDGET_BYTES = 64 << 20
 VERSION = BASE_RELEASE.name
 PROFILES = {name: profile_of(name) for name in ("3.4.9", "3.4", "3.5", "3.6")}
+
+
+@dataclass(frozen=True, slots=True)
+class LiveHeap:
+    """The heap of a real etcd, and the data for the model that explains it."""
+
+    go: GoMemory
+    profile: Profile
+    gogc: int = 100
+    peer_count: int = 0
+    is_young: bool = False
 
 
 @dataclass(frozen=True, slots=True, order=True)

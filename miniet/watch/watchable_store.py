@@ -432,11 +432,11 @@ class WatchableStore:
 
     def collect(self) -> None:
         """Do nothing: each revision is sent as it happens."""
-        warn("miniet.watch.WatchableStore.collect", "no call; it does nothing")
+        warn("WatchableStore.collect", "remove the call")
 
     def flush(self) -> None:
         """Do nothing: each revision is sent as it happens."""
-        warn("miniet.watch.WatchableStore.flush", "no call; it does nothing")
+        warn("WatchableStore.flush", "remove the call")
 
     # Accounts
 

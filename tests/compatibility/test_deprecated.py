@@ -93,3 +93,11 @@ def test_removed_metrics_remain_unless_emulate_is_set(emulate):
     with miniet.Server(emulate=emulate) as server, connect(server.endpoint) as client:
         metrics = client.http("/metrics")
     assert ("etcd_debugging_mvcc_put_total" in metrics) == (emulate is None)
+
+
+@pytest.mark.filterwarnings("ignore:miniet.*deprecated:DeprecationWarning")
+@pytest.mark.parametrize(
+    "name", ["parse_commands", "parse_described", "parse_manifest", "load_yaml"]
+)
+def test_module_that_was_split_keeps_its_functions(name):
+    assert callable(resolve_name(f"miniet.evidence.manifests:{name}"))
