@@ -19,6 +19,7 @@ COMMANDS = {
     "view": "Show a live diagnosis in a browser, and compare settings.",
     "keys": "Show disk and memory usage by key prefix.",
     "lab": "Run experiments on etcd's memory usage.",
+    "check": "Run property-based tests on miniet or another etcd.",
     "observe": "Join a cluster as a learner to count its keys and writes.",
 }
 """Modules of this package, each with a `command`, and the commands' short help.

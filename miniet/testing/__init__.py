@@ -1,1 +1,41 @@
-"""Property-based tests of compaction, for any etcd v3 server."""
+"""Property-based tests of compaction, for miniet or any other etcd v3 server.
+
+    @given(histories())
+    def test_compaction(etcd_server, history):
+        etcd_server.reset()
+        check_history(history, etcd_server)
+
+A history is a list of the requests in `miniet.testing.api`. `histories` needs the extra
+`miniet[hypothesis]`.
+
+    api, model, hashes       requests, and the responses that they must get
+    generator, strategies    random histories
+    properties               plays a history, and names the property that it violates
+    wire, remote, servers    protobuf, gRPC, and server processes
+    shrinking, etcdctl, counterexample, known_issues    what a person reads
+    search, saved            `miniet check compaction` and its JSON
+"""
+
+from importlib import import_module
+from typing import TYPE_CHECKING, Any
+
+if TYPE_CHECKING:
+    from miniet.testing.model import Model
+    from miniet.testing.remote import check_history
+    from miniet.testing.strategies import histories
+
+__all__ = ["Model", "check_history", "histories"]
+
+_MODULES = {"Model": "model", "check_history": "remote", "histories": "strategies"}
+
+
+def __getattr__(name: str) -> Any:
+    """Import on first use: the model needs neither Hypothesis nor gRPC."""
+    if name not in _MODULES:
+        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+    try:
+        return getattr(import_module(f"{__name__}.{_MODULES[name]}"), name)
+    except ModuleNotFoundError as error:
+        if error.name == "hypothesis":
+            error.msg = f"{name} needs Hypothesis: pip install 'miniet[hypothesis]'"
+        raise

@@ -3,9 +3,9 @@
 They are the API's, without protobuf and without miniet's records.
 """
 
-from dataclasses import dataclass
+from dataclasses import dataclass, fields
 from enum import Enum, IntEnum
-from typing import TypeAlias
+from typing import Any, TypeAlias
 
 
 class Reason(Enum):
@@ -80,8 +80,28 @@ class CompareTarget(IntEnum):
     LEASE = 4
 
 
-@dataclass(frozen=True)
-class Range:
+@dataclass(frozen=True, repr=False)
+class _Request:
+    """Prints only the fields that are set, so that a history is easy to read."""
+
+    def given(self) -> dict[str, Any]:
+        """Return the fields that differ from their defaults."""
+        return {
+            each.name: getattr(self, each.name)
+            for each in fields(self)
+            if getattr(self, each.name) != each.default
+        }
+
+    def __repr__(self) -> str:
+        given = ", ".join(f"{name}={value!r}" for name, value in self.given().items())
+        return f"{type(self).__name__}({given})"
+
+    def _repr_pretty_(self, printer: Any, cycle: bool) -> None:
+        printer.text(repr(self))  # Hypothesis ignores a dataclass's __repr__
+
+
+@dataclass(frozen=True, repr=False)
+class Range(_Request):
     """0 and empty mean what they mean in the API: one key, now, no limit, no filter."""
 
     key: bytes
@@ -98,8 +118,8 @@ class Range:
     max_create_revision: int = 0
 
 
-@dataclass(frozen=True)
-class Put:
+@dataclass(frozen=True, repr=False)
+class Put(_Request):
     key: bytes
     value: bytes = b""
     lease: int = 0
@@ -108,15 +128,15 @@ class Put:
     ignore_lease: bool = False
 
 
-@dataclass(frozen=True)
-class DeleteRange:
+@dataclass(frozen=True, repr=False)
+class DeleteRange(_Request):
     key: bytes
     range_end: bytes = b""
     prev_kv: bool = False
 
 
-@dataclass(frozen=True)
-class Compare:
+@dataclass(frozen=True, repr=False)
+class Compare(_Request):
     """A condition on every pair of a range; `operand` is bytes for target VALUE."""
 
     key: bytes
@@ -126,8 +146,8 @@ class Compare:
     operand: int | bytes = 0
 
 
-@dataclass(frozen=True)
-class Txn:
+@dataclass(frozen=True, repr=False)
+class Txn(_Request):
     compare: tuple[Compare, ...] = ()
     success: "tuple[Operation, ...]" = ()
     failure: "tuple[Operation, ...]" = ()
@@ -169,8 +189,8 @@ class TxnAnswer:
 Answer: TypeAlias = RangeAnswer | PutAnswer | DeleteAnswer | TxnAnswer
 
 
-@dataclass(frozen=True)
-class Watch:
+@dataclass(frozen=True, repr=False)
+class Watch(_Request):
     """Who wants to hear what; `start_revision` is resolved: never 0."""
 
     key: bytes
@@ -178,3 +198,71 @@ class Watch:
     start_revision: int = 1
     no_put: bool = False
     no_delete: bool = False
+    prev_kv: bool = False
+
+
+@dataclass(frozen=True, repr=False)
+class Grant(_Request):
+    lease_id: int
+    ttl_s: int = 3600
+
+
+@dataclass(frozen=True, repr=False)
+class Revoke(_Request):
+    lease_id: int
+
+
+@dataclass(frozen=True, repr=False)
+class Compact(_Request):
+    """With `physical`, the response waits until the old revisions are deleted."""
+
+    revision: int
+    physical: bool = False
+
+
+@dataclass(frozen=True, repr=False)
+class HashKV(_Request):
+    revision: int = 0
+
+
+@dataclass(frozen=True, repr=False)
+class Defragment(_Request):
+    pass
+
+
+@dataclass(frozen=True, repr=False)
+class Restart(_Request):
+    """Stop the server with SIGTERM or SIGKILL, and start it on the same data."""
+
+    kill: bool = False
+
+
+Request: TypeAlias = (
+    Operation | Watch | Grant | Revoke | Compact | HashKV | Defragment | Restart
+)
+History: TypeAlias = list[Request]
+
+
+@dataclass(frozen=True)
+class Done:
+    """The answer to a compaction or a revocation, with the current revision."""
+
+    revision: int
+
+
+@dataclass(frozen=True)
+class HashAnswer:
+    hash: int
+    compact_revision: int
+
+
+@dataclass(frozen=True)
+class WatchAnswer:
+    """Events with their previous pairs; `compact_revision` if it was canceled."""
+
+    events: list[tuple[Change, Change | None]]
+    compact_revision: int = 0
+
+
+Outcome: TypeAlias = Answer | Done | HashAnswer | WatchAnswer | Reason | str | None
+"""What a request led to. `str`: an unexpected error. None: success without data."""

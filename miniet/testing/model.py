@@ -2,7 +2,7 @@
 
 It is a dictionary: key -> all changes that were ever made to it. Nothing is
 forgotten, nothing is indexed, every answer is found by walking over everything. It
-imports nothing of miniet, so a mistake there cannot be made here by the same line.
+imports nothing from the engine, so the two cannot share a mistake.
 
     model = Model()
     model.put(Put(b"a", b"1"))                  # PutAnswer(revision=2, previous=None)
@@ -22,22 +22,30 @@ from typing import Any, cast
 from miniet.testing.api import (
     Answer,
     Change,
+    Compact,
     Compare,
     CompareResult,
     CompareTarget,
     DeleteAnswer,
     DeleteRange,
+    Done,
+    Grant,
+    HashKV,
+    Outcome,
     Put,
     PutAnswer,
     Range,
     RangeAnswer,
     Reason,
     Refused,
+    Request,
+    Revoke,
     SortOrder,
     SortTarget,
     Txn,
     TxnAnswer,
     Watch,
+    WatchAnswer,
 )
 
 
@@ -156,6 +164,33 @@ class Model:
             raise Refused(Reason.FUTURE_REVISION)
         self.compactions.append(revision)
         return self.revision
+
+    def apply(self, request: Request) -> Outcome:
+        """Carry out any request of a history; a refusal is returned, not raised."""
+        try:
+            match request:
+                case Range():
+                    return self.range(request)
+                case Put():
+                    return self.put(request)
+                case DeleteRange():
+                    return self.delete_range(request)
+                case Txn():
+                    return self.txn(request)
+                case Compact():
+                    return Done(self.compact(request.revision))
+                case Watch():
+                    return self.watch(request)
+                case HashKV():
+                    self._check_readable(request.revision or self.revision)
+                case Grant():
+                    self.grant(request.lease_id, request.ttl_s)
+                case Revoke():
+                    self.revoke(request.lease_id)
+                    return Done(self.revision)
+        except Refused as refused:
+            return refused.reason
+        return None
 
     # ---- txn: all choices and all checks are made on the state before it
 
@@ -288,6 +323,17 @@ class Model:
         if watch.start_revision < self.compact_revision:
             raise Refused(Reason.COMPACTED)
         return self.wanted(watch)
+
+    def watch(self, watch: Watch) -> WatchAnswer:
+        """Answer a new watcher with its events up to now, or cancel it."""
+        if watch.start_revision < self.compact_revision:
+            return WatchAnswer([], self.compact_revision)
+        events = []
+        for change in self.wanted(watch):
+            is_known = change.version != 1 and change.revision > self.compact_revision
+            previous = self.pair(change.key, change.revision - 1)
+            events.append((change, previous if watch.prev_kv and is_known else None))
+        return WatchAnswer(events)
 
     def wanted(self, watch: Watch) -> list[Change]:
         """Return all that a watcher asked for, compacted or not."""

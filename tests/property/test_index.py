@@ -10,8 +10,8 @@ from miniet.mvcc.key_index import Found
 from miniet.mvcc.revision import parse_revision_key
 from miniet.testing.api import Change, DeleteRange, Put, Txn
 from miniet.testing.model import Model
+from miniet.testing.strategies import HISTORY
 from tests.property.machines import effort
-from tests.property.strategies import HISTORY
 from tests.support.retained import RetainedCounts, retained, retained_counts
 
 KEY = b"k"

@@ -16,6 +16,7 @@ from miniet.errors import RequestError
 from miniet.pb import rpc_pb2
 from miniet.testing.api import Range
 from miniet.testing.model import Model
+from miniet.testing.strategies import ranges
 from tests.property.machines import effort
 from tests.property.requests import (
     SOME_LEASE,
@@ -28,7 +29,6 @@ from tests.property.requests import (
     state_of,
     state_of_model,
 )
-from tests.property.strategies import ranges
 from tests.support.engine_rig import EngineRig
 from tests.support.model_bridge import outcome, plain, query
 from tests.support.retained import retained_counts, retained_names

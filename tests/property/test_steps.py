@@ -32,7 +32,8 @@ from miniet.testing.api import (
     Txn,
 )
 from miniet.testing.model import Model
-from tests.support.model_bridge import message, outcome, plain, query
+from miniet.testing.wire import message
+from tests.support.model_bridge import outcome, plain, query
 from tests.support.small_steps import small_steps
 from tests.support.stores import ETCD_3_4, ETCD_3_6
 

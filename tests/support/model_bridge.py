@@ -3,8 +3,6 @@
 from collections.abc import Callable, Iterable
 from typing import Any
 
-from google.protobuf.message import Message
-
 from miniet.engine.errors import KeyNotFoundError
 from miniet.engine.results import DeleteRangeResult, PutResult, TxnResult
 from miniet.errors import RequestError
@@ -24,21 +22,14 @@ from miniet.mvcc import (
     SortOrder,
     SortTarget,
 )
-from miniet.pb import rpc_pb2
 from miniet.testing.api import (
     Change,
-    Compare,
-    CompareTarget,
     DeleteAnswer,
-    DeleteRange,
-    Operation,
-    Put,
     PutAnswer,
     Range,
     RangeAnswer,
     Reason,
     Refused,
-    Txn,
     TxnAnswer,
 )
 
@@ -134,51 +125,3 @@ def query(request: Range) -> RangeQuery:
         "sort_target": SortTarget(request.sort_target),
     }
     return RangeQuery(**fields)
-
-
-def message(request: Operation) -> Message:
-    """Return a request as a client sends it."""
-    match request:
-        case Put():
-            return rpc_pb2.PutRequest(**vars(request))
-        case DeleteRange():
-            return rpc_pb2.DeleteRangeRequest(**vars(request))
-        case Range():
-            return rpc_pb2.RangeRequest(**vars(request))
-        case Txn():
-            return rpc_pb2.TxnRequest(
-                compare=map(_compare, request.compare),
-                success=map(_operation, request.success),
-                failure=map(_operation, request.failure),
-            )
-
-
-def _operation(request: Operation) -> rpc_pb2.RequestOp:
-    kinds = {
-        Put: "request_put",
-        DeleteRange: "request_delete_range",
-        Range: "request_range",
-        Txn: "request_txn",
-    }
-    fields: dict[str, Any] = {kinds[type(request)]: message(request)}
-    return rpc_pb2.RequestOp(**fields)
-
-
-_OPERANDS = {
-    CompareTarget.VERSION: "version",
-    CompareTarget.CREATE: "create_revision",
-    CompareTarget.MOD: "mod_revision",
-    CompareTarget.VALUE: "value",
-    CompareTarget.LEASE: "lease",
-}
-
-
-def _compare(compare: Compare) -> rpc_pb2.Compare:
-    fields: dict[str, Any] = {
-        "key": compare.key,
-        "range_end": compare.range_end,
-        "result": compare.result,
-        "target": compare.target,
-        _OPERANDS[CompareTarget(compare.target)]: compare.operand,
-    }
-    return rpc_pb2.Compare(**fields)

@@ -1,4 +1,7 @@
-"""Requests drawn from so few keys, values and revisions that they keep meeting."""
+"""Hypothesis strategies: `histories`, and single requests with all their options.
+
+They use so few keys, values and revisions that requests keep meeting.
+"""
 
 from typing import Any
 
@@ -9,12 +12,33 @@ from miniet.testing.api import (
     CompareResult,
     CompareTarget,
     DeleteRange,
+    History,
     Put,
     Range,
     SortOrder,
     SortTarget,
     Txn,
 )
+from miniet.testing.generator import Generator
+
+
+@st.composite
+def histories(
+    draw: st.DrawFn, *, min_steps: int = 1, max_steps: int = 40, restarts: bool = True
+) -> History:
+    """Draw a list of requests for an empty server.
+
+    Args:
+        min_steps, max_steps: a step is a request, with the reads that check it.
+        restarts: include restarts and kills.
+    """
+    generator = Generator(
+        lambda count: draw(st.integers(0, count - 1)), restarts=restarts
+    )
+    # As elements of a list, whole steps can be deleted when Hypothesis shrinks.
+    draw(st.lists(st.builds(generator.step), min_size=min_steps, max_size=max_steps))
+    return generator.history
+
 
 KEYS = st.sampled_from([b"a", b"ab", b"b", b"c", b"\xff"])
 ENDS = st.sampled_from([b"", b"", b"\x00", b"ab", b"b", b"c\x00", b"\xff\xff"])

@@ -1,0 +1,178 @@
+"""`miniet check`: property-based tests on servers that the command starts."""
+
+import json
+import secrets
+import sys
+import tempfile
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+import click
+
+from miniet.cli.bounds import hide_bounds
+from miniet.cli.reading import give_up
+from miniet.cli.signals import exit_on_signals
+from miniet.clock import monotonic
+from miniet.cluster.member import MINIET
+from miniet.commands import join
+from miniet.errors import MinietError
+from miniet.releases import CURRENT
+from miniet.system import unsupported
+from miniet.terminal import escape
+from miniet.testing.counterexample import violation_text
+from miniet.testing.saved import read_histories, to_json
+from miniet.testing.search import Finding, Search
+
+_LOG_INTERVAL_S = 10.0
+
+
+@click.group("check")
+def command() -> None:
+    """Run property-based tests on miniet or another etcd."""
+
+
+@command.command("compaction", short_help="Check what compaction must guarantee.")
+@click.argument("program", metavar="[-- COMMAND...]", nargs=-1, type=click.UNPROCESSED)
+@click.option("--seed", type=int, help="Try the histories of an earlier run.")
+@click.option(
+    "--time-limit",
+    type=hide_bounds(click.IntRange(min=1, max=10**9)),
+    default=45,
+    show_default=True,
+    metavar="SECONDS",
+    help="Stop after this time. Shrinking may take 10 s more.",
+)
+@click.option(
+    "--emulate",
+    type=click.Choice(CURRENT),
+    help="Without COMMAND: the etcd release that miniet behaves as.",
+)
+@click.option(
+    "--replay",
+    type=click.Path(dir_okay=False, path_type=Path),
+    help="Run the counterexamples in a saved result, instead of searching.",
+)
+@click.option("--json", "as_json", is_flag=True, help="Print JSON, also for --replay.")
+def compaction(
+    program: tuple[str, ...],
+    seed: int | None,
+    time_limit: int,
+    emulate: str | None,
+    replay: Path | None,
+    as_json: bool,
+) -> None:
+    """Send random histories to new servers, and compare each response with a model.
+
+    \b
+    miniet check compaction            check miniet
+    miniet check compaction -- etcd    check any program that takes etcd's flags
+
+    Each server runs on loopback, in a temporary directory. The check compacts, deletes
+    and kills, so it never connects to a running server. It prints each violation as a
+    few etcdctl commands.
+
+    Exit status: 0 if no property is violated, 1 if one is, 2 on error or if the result
+    is inconclusive.
+    """
+    if program and emulate:
+        raise click.UsageError("--emulate applies only without COMMAND.")
+    if replay and seed is not None:
+        raise click.UsageError("Pass either --seed or --replay.")
+    if reason := unsupported("miniet check"):
+        give_up(MinietError(reason))
+    own = [f"--emulate={emulate}"] if emulate else []
+    deadline_s, is_complete = monotonic() + time_limit, False
+    try:
+        histories = read_histories(replay) if replay else None
+        with exit_on_signals(), _progress(None if replay else time_limit) as show:
+            search = Search(program or [*MINIET, *own], show)
+            try:
+                search.prepare()
+                if histories:
+                    search.replay(histories)
+                else:
+                    seed = secrets.randbelow(10**6) if seed is None else seed
+                    search.run(seed, deadline_s)
+                is_complete = True
+            except (KeyboardInterrupt, MinietError) as error:
+                click.echo(f"miniet: {escape(str(error)) or 'interrupted'}", err=True)
+                if not search.history_count:
+                    raise SystemExit(2) from None
+        if as_json:
+            click.echo(json.dumps(to_json(search), indent=1))
+        else:
+            _print(search, join(program) or "miniet")
+            if search.findings and not replay:
+                _save(search, ["--", *program] if program else own)
+    except (MinietError, OSError) as error:
+        give_up(error)
+    is_decided = "inconclusive" not in map(search.status, search.properties)
+    raise SystemExit(1 if search.findings else 0 if is_complete and is_decided else 2)
+
+
+@contextmanager
+def _progress(limit_s: int | None) -> Iterator[Callable[[str], None]]:
+    """Show one line on a terminal, or log a line now and then."""
+    begun_s = logged_s = monotonic()
+    is_terminal = sys.stderr.isatty()
+
+    def show(text: str) -> None:
+        nonlocal logged_s
+        limit = f" of {limit_s}" if limit_s else ""
+        line = f"{monotonic() - begun_s:.0f}{limit} s: {text}"
+        if is_terminal:
+            click.echo(f"\r\x1b[K{line}\r", err=True, nl=False)
+        elif monotonic() - logged_s >= _LOG_INTERVAL_S:
+            logged_s = monotonic()
+            click.echo(line, err=True)
+
+    try:
+        yield show
+    finally:
+        if is_terminal:
+            click.echo("\x1b[K", err=True, nl=False)
+
+
+def _print(search: Search, name: str) -> None:
+    version = f"etcd {search.version}" if search.version else "unknown version"
+    source = "replayed" if search.seed is None else f"from seed {search.seed}"
+    count = (
+        f"{search.history_count} histor{'y' if search.history_count == 1 else 'ies'}"
+    )
+    click.echo(escape(f"{name} ({version}): {count} {source}"))
+    if search.added_flags:
+        click.echo(f"Added flags: {join(search.added_flags)}")
+    click.echo(f"\n{'Result':15}{'Checks':>6}  Property")
+    for each in search.properties:
+        click.echo(f"{search.status(each):15}{search.checks[each]:6,}  {each.value}")
+        if reason := search.reason(each):
+            click.echo(f"{'':23}({escape(reason)})")
+    for finding in search.findings:
+        click.echo(f"\n{violation_text(finding.reported, _notes(search, finding))}")
+
+
+def _notes(search: Search, finding: Finding) -> list[str]:
+    notes = []
+    if issue := finding.violation.issue:
+        notes += [f"This matches a known bug: {issue.summary}.", issue.url]
+        if search.is_emulated(issue):
+            notes.append(f"miniet has it on purpose, to emulate etcd {search.version}.")
+    if not finding.is_minimal:
+        notes.append(
+            "Shrinking did not finish; a longer --time-limit may shorten this."
+        )
+    if finding.is_confirmed is False:
+        notes.append("It did not occur again on a new server; it may depend on timing.")
+    elif finding.is_confirmed and search.seed is not None:
+        notes.append("Confirmed on a new server.")
+    return notes
+
+
+def _save(search: Search, arguments: list[str]) -> None:
+    with tempfile.NamedTemporaryFile(
+        "w", prefix="compaction-", suffix=".json", delete=False
+    ) as file:
+        json.dump(to_json(search), file, indent=1)
+    again = ["miniet", "check", "compaction", "--replay", file.name, *arguments]
+    click.echo(f"\nTo run the counterexamples again: {join(again)}")

@@ -1,0 +1,230 @@
+"""Random histories, biased toward the boundaries of a compaction.
+
+Every decision is one call of `choose`, so a history can come from a seed or from
+Hypothesis. The first option of each decision is the simplest.
+"""
+
+from collections.abc import Callable, Sequence
+from random import Random
+from typing import TypeVar
+
+from miniet.keys import prefix_range
+from miniet.testing.api import (
+    Compact,
+    Compare,
+    Defragment,
+    DeleteRange,
+    Grant,
+    HashKV,
+    History,
+    Operation,
+    Put,
+    Range,
+    Request,
+    Restart,
+    Revoke,
+    Txn,
+    Watch,
+)
+from miniet.testing.model import Model, in_range
+
+_Option = TypeVar("_Option")
+_KEYS = (b"a", b"b", b"ab", b"c")
+_FROM_KEY = b"\0"
+_EVERYTHING = min(_KEYS), _FROM_KEY
+_SOMETIMES = (False, False, True)
+
+
+def random_history(random: Random, steps: int, *, restarts: bool = True) -> History:
+    """Return a history that depends only on the state of `random`."""
+    generator = Generator(random.randrange, restarts=restarts)
+    for _ in range(steps):
+        generator.step()
+    return generator.history
+
+
+def has_last_event(model: Model, watch: Watch) -> bool:
+    """Return whether the watch ends with an event that no compaction may touch.
+
+    That event shows when the server has sent everything. Without it, a lost event would
+    look like a slow server.
+    """
+    return any(each.revision > model.compact_revision for each in model.wanted(watch))
+
+
+def overlaps(put: Put, other: Operation) -> bool:
+    """Return whether `other` writes the key of `put`."""
+    if isinstance(other, DeleteRange):
+        return in_range(put.key, other.key, other.range_end)
+    return isinstance(other, Put) and other.key == put.key
+
+
+def _conflicts(first: Operation, second: Operation) -> bool:
+    """Return whether etcd rejects a txn with both; it overlooks deletes from a key."""
+    return any(
+        isinstance(put, Put)
+        and overlaps(put, other)
+        and not (isinstance(other, DeleteRange) and other.range_end == _FROM_KEY)
+        for put, other in ((first, second), (second, first))
+    )
+
+
+class Generator:
+    """Appends requests to `history`; a model tells it where the boundaries are.
+
+    Args:
+        choose: returns a number from 0 to below its argument.
+    """
+
+    def __init__(self, choose: Callable[[int], int], *, restarts: bool) -> None:
+        self.history: History = []
+        self._choose = choose
+        self._model = Model()
+        self._restarts = restarts
+        self._put_count = 0
+
+    def step(self) -> None:
+        """Append one request, and the reads that check it."""
+        weights = {
+            self._put: 8,
+            self._delete: 2,
+            self._compact: 4,
+            self._txn: 9,
+            self._read: 2,
+            self._lease: 2,
+            self._hash: 1,
+            self._watch: 1,
+            self._maintain: 1,
+        }
+        self._pick([step for step, count in weights.items() for _ in range(count)])()
+
+    def _pick(self, options: Sequence[_Option]) -> _Option:
+        return options[self._choose(len(options))]
+
+    def _add(self, request: Request) -> None:
+        self.history.append(request)
+        self._model.apply(request)
+
+    def _interval(self, key: bytes) -> tuple[bytes, bytes]:
+        return self._pick([(key, b""), prefix_range(key), (key, _FROM_KEY)])
+
+    def _live_key(self) -> bytes:
+        """Pick a key that exists, if there is one."""
+        live = [pair.key for pair in self._model.pairs(self._model.revision)]
+        return self._pick(live or _KEYS)
+
+    def _revision(self) -> int:
+        """Pick a revision at or next to one of the two ends of the readable history."""
+        now, oldest = self._model.revision, self._model.compact_revision
+        near = [now, oldest, oldest, oldest - 1, oldest + 1, now - 1, now + 1]
+        earlier = self._model.compactions[-2:-1] or [1]
+        return max(self._pick([*near, (oldest + now) // 2, *earlier]), 1)
+
+    def _new_put(self, key: bytes, lease: int = 0) -> Put:
+        self._put_count += 1
+        return Put(key, b"v%d" % self._put_count, lease)
+
+    # ---- writes
+
+    def _put(self) -> None:
+        self._add(self._new_put(self._pick(_KEYS)))
+
+    def _delete(self) -> None:
+        interval = self._interval(self._live_key())
+        self._add(DeleteRange(*interval, prev_kv=self._pick(_SOMETIMES)))
+
+    def _txn(self) -> None:
+        key, before = self._live_key(), self._model.revision
+        if self._pick(_SOMETIMES):
+            self._add(Txn((Compare(key),), self._branch(key), self._branch(key)))
+        else:
+            self._add(Txn(success=self._branch(key)))
+        # A revision with several changes is a boundary of its own.
+        changes = [each for each in self._model.changes() if each.revision > before]
+        if len(changes) > 1 and self._pick([False, True]):
+            self._compact_at(self._model.revision)
+
+    def _branch(self, key: bytes) -> tuple[Operation, ...]:
+        """Return operations that a server accepts together; many touch `key`."""
+        operations: list[Operation] = []
+        for _ in range(self._pick([1, 2, 3, 4, 5])):
+            target = self._pick([key, key, key, *_KEYS])
+            kind = self._pick([Put, Put, DeleteRange, DeleteRange, Range])
+            new: Operation
+            if kind is Put:
+                new = self._new_put(target)
+            elif kind is DeleteRange:
+                new = DeleteRange(*self._interval(target))
+            else:
+                new = Range(*self._interval(target), revision=self._revision())
+            if not any(_conflicts(new, other) for other in operations):
+                operations.append(new)
+        return tuple(operations)
+
+    def _lease(self) -> None:
+        lease = self._pick([1, 1, 2])
+        if lease not in self._model.leases:
+            self._add(Grant(lease))
+        elif self._pick([True, True, False]):
+            self._add(Revoke(lease))
+            return
+        for _ in range(self._pick([1, 2])):
+            self._add(self._new_put(self._pick(_KEYS), lease))
+
+    # ---- compaction and maintenance
+
+    def _compact(self) -> None:
+        """Compact mostly where a key was deleted, or at the newest revision."""
+        model = self._model
+        now, oldest = model.revision, model.compact_revision
+        deletions = [
+            each.revision
+            for each in model.changes()
+            if each.is_deletion and each.revision > oldest
+        ] or [now]
+        usual = [now, now, deletions[0], deletions[-1], deletions[-1], now - 1]
+        self._compact_at(max(self._pick([*usual, self._revision()]), 1))
+
+    def _compact_at(self, revision: int) -> None:
+        physical = self._pick([True, False])
+        self._add(Compact(revision, physical))
+        if not physical and self._pick(_SOMETIMES):
+            self._maintain()  # while the compaction is running
+        self._check_boundary()
+
+    def _maintain(self) -> None:
+        restarts: History = [Restart(), Restart(kill=True), Restart(kill=True)]
+        options: History = [Defragment(), *restarts * self._restarts]
+        self._add(self._pick(options))
+        self._add(Range(*_EVERYTHING))
+        self._check_boundary()
+
+    # ---- reads
+
+    def _check_boundary(self) -> None:
+        oldest = max(self._model.compact_revision, 1)
+        if self._pick([False, True, True]):
+            self._add(Range(*_EVERYTHING, revision=oldest))
+        if self._pick(_SOMETIMES):
+            self._add(Range(*_EVERYTHING, revision=oldest - 1))
+        if self._pick(_SOMETIMES):
+            self._add(HashKV(self._pick([oldest, oldest, 0])))
+        if self._pick([False, False, False, True]):
+            self._add_watch(Watch(*_EVERYTHING, max(oldest - self._pick([0, 0, 1]), 1)))
+
+    def _read(self) -> None:
+        interval = self._interval(self._pick(_KEYS))
+        self._add(Range(*interval, self._pick([0, 0, 1]), self._revision()))
+
+    def _hash(self) -> None:
+        self._add(HashKV(self._revision()))
+
+    def _watch(self) -> None:
+        interval = self._interval(self._pick(_KEYS))
+        start = min(self._revision(), self._model.revision + 1)
+        self._add_watch(Watch(*interval, start, prev_kv=self._pick([False, True])))
+
+    def _add_watch(self, watch: Watch) -> None:
+        if not has_last_event(self._model, watch):
+            self._add(self._new_put(watch.key))
+        self._add(watch)

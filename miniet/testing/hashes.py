@@ -1,0 +1,50 @@
+"""The HashKV that etcd reports for a model's history."""
+
+from miniet.checksum import crc32c
+from miniet.pb import kv_pb2
+from miniet.testing.api import Change, HashAnswer, Outcome, Reason
+from miniet.testing.model import Model
+
+
+def expected_hash(model: Model, revision: int, actual: Outcome) -> Outcome:
+    """Return what HashKV must report; where releases differ, follow `actual`.
+
+    Releases before 3.5.10 reject the compact revision itself. Later ones may remember
+    the hash that they computed during a compaction, which starts at the one before.
+    """
+    if revision > model.revision:
+        return Reason.FUTURE_REVISION
+    if 0 < revision <= model.compact_revision and actual is Reason.COMPACTED:
+        return actual
+    revision, start = revision or model.revision, model.compact_revision
+    if isinstance(actual, HashAnswer) and revision in model.compactions:
+        before = [-1, *model.compactions][model.compactions.index(revision)]
+        if actual.compact_revision == before:
+            start = before
+    if revision < start:
+        return Reason.COMPACTED
+    live = model.pairs(revision)
+    if not live and start > 0 and isinstance(actual, HashAnswer):
+        # etcd then hashes whatever the compaction has not deleted yet.
+        return HashAnswer(actual.hash, start)
+    crc = crc32c(b"key")
+    for change in model.changes():
+        if start < change.revision <= revision or change in live:
+            crc = crc32c(_record(change), crc)
+    return HashAnswer(crc, start)
+
+
+def _record(change: Change) -> bytes:
+    """Return the key and value under which etcd's backend stores a change."""
+    key = change.revision.to_bytes(8) + b"_" + change.sub.to_bytes(8)
+    if change.value is None:
+        return key + b"t" + bytes(kv_pb2.KeyValue(key=change.key).SerializeToString())
+    pair = kv_pb2.KeyValue(
+        key=change.key,
+        create_revision=change.create_revision,
+        mod_revision=change.revision,
+        version=change.version,
+        value=change.value,
+        lease=change.lease,
+    )
+    return key + bytes(pair.SerializeToString())

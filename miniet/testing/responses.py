@@ -1,0 +1,67 @@
+"""Responses as lines of text. Two responses are equal if their lines are."""
+
+from miniet.keys import key_text
+from miniet.testing.api import (
+    Answer,
+    Change,
+    DeleteAnswer,
+    Done,
+    HashAnswer,
+    Outcome,
+    PutAnswer,
+    RangeAnswer,
+    Reason,
+    WatchAnswer,
+)
+
+
+def describe(outcome: Outcome) -> list[str]:
+    """Return everything in a response that the properties compare."""
+    match outcome:
+        case None:
+            return ["success"]
+        case str():
+            return [outcome]
+        case Reason():
+            return [f"error: {outcome.value}"]
+        case Done():
+            return [f"success at revision {outcome.revision}"]
+        case HashAnswer():
+            return [f"hash {outcome.hash}, compact revision {outcome.compact_revision}"]
+        case WatchAnswer():
+            lines = [_event(*each) for each in outcome.events]
+            if outcome.compact_revision:
+                lines.append(f"canceled, compact revision {outcome.compact_revision}")
+            return lines or ["no events"]
+    first, *rest = _answer(outcome)
+    return [f"{first} at revision {outcome.revision}", *rest]
+
+
+def _answer(answer: Answer) -> list[str]:
+    match answer:
+        case RangeAnswer():
+            more = " (more)" if answer.more else ""
+            return [f"count {answer.count}{more}", *map(_pair, answer.pairs)]
+        case PutAnswer():
+            return ["put", *([_pair(answer.previous)] if answer.previous else [])]
+        case DeleteAnswer():
+            return [f"deleted {answer.deleted}", *map(_pair, answer.previous)]
+    parts = [f"  {line}" for each in answer.answers for line in _answer(each)]
+    return ["SUCCESS" if answer.succeeded else "FAILURE", *parts]
+
+
+def _event(change: Change, previous: Change | None) -> str:
+    after = f", previously {_pair(previous)}" if previous else ""
+    if change.is_deletion:
+        return f"DELETE {key_text(change.key)} (mod {change.revision}){after}"
+    return f"PUT {_pair(change)}{after}"
+
+
+def _pair(pair: Change) -> str:
+    lease = f", lease {pair.lease}" if pair.lease else ""
+    value = pair.value or b""
+    return (
+        f"{key_text(pair.key, len(pair.key))}={key_text(value, len(value))} "
+        f"(create {pair.create_revision}, mod {pair.revision}, "
+        f"version {pair.version}{lease})"
+    )

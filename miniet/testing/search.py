@@ -1,0 +1,246 @@
+"""`Search`: plays histories on new servers, and shrinks those that fail."""
+
+from collections import Counter
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from random import Random
+
+from miniet.client import ClientError
+from miniet.clock import monotonic
+from miniet.releases import Release, release_of
+from miniet.testing.api import Compact, Defragment, HashKV, History, Put, Restart
+from miniet.testing.generator import random_history
+from miniet.testing.known_issues import LOST_DELETION, KnownIssue
+from miniet.testing.properties import (
+    PROPERTY_OF,
+    Property,
+    StricterServerError,
+    UndecidedError,
+    UnsupportedRequestError,
+    Violation,
+    play,
+)
+from miniet.testing.remote import Remote
+from miniet.testing.servers import CommandError, check_command, new_server
+from miniet.testing.shrinking import shrink, without
+
+SHRINK_GRACE_S = 10.0
+"""How long shrinking may continue after the time limit."""
+_SHRINK_S = 60.0
+"""Shrinking begins this long before the time limit, or at half of it."""
+_STEPS = 30
+_FAST_STARTUP = ("--heartbeat-interval=2", "--election-timeout=10")
+_BATCH_FLAGS = ("compaction-batch-limit", "experimental-compaction-batch-limit")
+_BATCH_LIMIT = 2
+"""With etcd's pause of 10 ms per batch, a kill can hit a running compaction."""
+
+
+@dataclass
+class Finding:
+    """A violation, as short as it has become so far.
+
+    is_confirmed: whether it occurred again after shrinking; None if not tried.
+    """
+
+    violation: Violation
+    is_minimal: bool = False
+    is_confirmed: bool | None = None
+
+    @property
+    def reported(self) -> Violation:
+        """The violation; it is one of the maintenance that shrinking could not drop."""
+        kinds = {type(request) for request in self.violation.history}
+        if self.is_minimal and self.violation.property is not Property.AVAILABILITY:
+            for kind in (Restart, Defragment):
+                if kind in kinds:
+                    return replace(self.violation, property=PROPERTY_OF[kind])
+        return self.violation
+
+
+def _shrinking_cost(finding: Finding) -> tuple[bool, int]:
+    """A failure that follows a restart is slow to try, and may depend on timing."""
+    history = finding.violation.history
+    return any(isinstance(each, Restart) for each in history[-2:]), len(history)
+
+
+class Search:
+    """Checks the servers of one command. The results so far are always valid.
+
+    added_flags: those that `prepare` appends to the command, if it accepts them.
+    version: what the server's Status reports; empty if it has none.
+    checks: how many responses were compared for each property.
+    unsupported, undecided: why a property was not checked, or not always.
+    """
+
+    def __init__(
+        self,
+        command: Sequence[str],
+        on_progress: Callable[[str], None] = lambda _: None,
+    ) -> None:
+        check_command(command)
+        self.command = [*command]
+        self.added_flags: list[str] = []
+        self.version = ""
+        self.is_miniet = False
+        self.seed: int | None = None  # None in a replay
+        self.history_count = 0
+        self.findings: list[Finding] = []
+        self.checks: Counter[Property] = Counter()
+        self.unsupported: dict[Property, str] = {}
+        self.undecided: dict[Property, str] = {}
+        self._skipped_kinds: tuple[type, ...] = ()
+        self._on_progress = on_progress
+
+    def prepare(self) -> None:
+        """Find out what the server is and supports, or raise `CommandError`."""
+        self._on_progress("Starting a server")
+        with new_server(self.command) as server:
+            with suppress(ClientError):
+                self.version = server.client().status().version
+                server.client().inspect()
+                self.is_miniet = True
+            with suppress(UndecidedError):  # the search will run into it, too
+                for found in play([Put(b"a", b"1"), HashKV()], Remote(server)):
+                    if found.property is Property.HASHES:
+                        self._skip(HashKV, found.property, "it is not etcd's hash")
+        flags = [*_FAST_STARTUP]
+        if self.release is not None:
+            names = [*filter(self.release.has_flag, _BATCH_FLAGS)]
+            flags += [f"--{name}={_BATCH_LIMIT}" for name in names[:1]]
+        given = " ".join(self.command)
+        flags = [f for f in flags if f.partition("=")[0].lstrip("-") not in given]
+        with suppress(CommandError), new_server([*self.command, *flags]):
+            self.added_flags = flags
+
+    @property
+    def release(self) -> Release | None:
+        """The etcd release that the server claims to be."""
+        try:
+            return release_of(self.version)
+        except ValueError:
+            return None
+
+    def is_emulated(self, issue: KnownIssue | None) -> bool:
+        """Return whether miniet has this bug on purpose."""
+        return self.is_miniet and issue is LOST_DELETION
+
+    @property
+    def properties(self) -> list[Property]:
+        """All properties; in a replay, those that its histories reached."""
+        reached = self.checks.keys() | self.unsupported.keys() | self.undecided.keys()
+        return [each for each in Property if self.seed is not None or each in reached]
+
+    def reason(self, checked: Property) -> str | None:
+        """Return why a property is not supported or inconclusive."""
+        if self.status(checked) in ("held", "violated"):
+            return None
+        reasons = self.undecided | self.unsupported
+        return reasons.get(checked, "no history reached it in time")
+
+    def status(self, checked: Property) -> str:
+        """Return `held`, `violated`, `not supported` or `inconclusive`."""
+        if any(checked is finding.reported.property for finding in self.findings):
+            return "violated"
+        if checked in self.unsupported:
+            return "not supported"
+        if checked in self.undecided or not self.checks[checked]:
+            return "inconclusive"
+        return "held"
+
+    def run(self, seed: int, deadline_s: float) -> None:
+        """Try the histories of a seed until `monotonic()` reaches the deadline.
+
+        Shrinking comes last, so that it starts from the shortest of many failures.
+        """
+        self.seed, random = seed, Random(seed)
+        shrink_from_s = deadline_s - min((deadline_s - monotonic()) / 2, _SHRINK_S)
+        end_s = deadline_s + SHRINK_GRACE_S
+        while monotonic() < deadline_s:
+            self._on_progress(
+                f"{self.history_count} histories, {len(self.findings)} violations"
+            )
+            history = without(random_history(random, _STEPS), self._skipped_kinds)
+            for violation in self._check(history):
+                self._note(violation)
+            if monotonic() >= shrink_from_s:
+                for finding in sorted(self.findings, key=_shrinking_cost):
+                    if finding.is_confirmed is None and monotonic() < end_s:
+                        self._shrink(finding, end_s)
+
+    def replay(self, histories: Iterable[History]) -> None:
+        """Play saved histories as they are."""
+        for history in histories:
+            self._on_progress(f"Replaying history {self.history_count + 1}")
+            for violation in self._check(history)[:1]:
+                self.findings.append(Finding(violation, True, True))
+
+    def _check(self, history: History, *, may_retry: bool = True) -> list[Violation]:
+        found: list[Violation] = []
+        try:
+            self._play(history, found, self.checks)
+        except UnsupportedRequestError as error:
+            if isinstance(error.request, Compact):
+                raise CommandError(f"the server cannot compact: {error}") from None
+            self._skip(type(error.request), error.property, str(error))
+        except StricterServerError:
+            pass
+        except UndecidedError as error:
+            if may_retry and error.property not in self.undecided:
+                return found + self._check(history, may_retry=False)
+            self.undecided[error.property] = str(error)
+        self.history_count += 1
+        return found
+
+    def _play(
+        self,
+        history: History,
+        found: list[Violation],
+        checks: "Counter[Property] | None" = None,
+    ) -> None:
+        """Play a history on a new server; `found` keeps its items after an error."""
+        with new_server([*self.command, *self.added_flags]) as server:
+            for violation in play(history, Remote(server), checks):
+                issue = violation.issue if self._can_have(violation.issue) else None
+                found.append(replace(violation, issue=issue))
+
+    def _can_have(self, issue: KnownIssue | None) -> bool:
+        if issue is None or self.release is None or not issue.affects(self.release):
+            return False
+        return self.is_emulated(issue) or not self.is_miniet
+
+    def _skip(self, kind: type, checked: Property, reason: str) -> None:
+        self._skipped_kinds += (kind,)
+        self.unsupported[checked] = reason
+        if checked is Property.WATCHES:
+            self.unsupported[Property.CANCELLATION] = reason
+
+    def _note(self, violation: Violation) -> None:
+        """Keep one violation per property and known issue."""
+        for finding in self.findings:
+            known = finding.violation
+            if (known.property, known.issue) == (violation.property, violation.issue):
+                is_shorter = len(violation.history) < len(known.history)
+                if is_shorter and not finding.is_confirmed:
+                    finding.violation, finding.is_confirmed = violation, None
+                    finding.is_minimal = False
+                return
+        self.findings.append(Finding(violation))
+
+    def _shrink(self, finding: Finding, deadline_s: float) -> None:
+        def attempt(history: History) -> Violation | None:
+            wanted, found = finding.violation, list[Violation]()
+            with suppress(UndecidedError):
+                self._play(history, found)
+            # An unknown bug must not turn into a known one.
+            same = (each for each in found if each.issue in (wanted.issue, None))
+            return next((v for v in same if v.property is wanted.property), None)
+
+        for violation in shrink(finding.violation, attempt):
+            finding.violation = violation
+            self._on_progress(f"Shrinking: {len(violation.history)} requests left")
+            if monotonic() > deadline_s:
+                break
+        else:
+            finding.is_minimal = True
+        finding.is_confirmed = attempt(finding.violation.history) is not None

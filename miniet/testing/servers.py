@@ -1,0 +1,179 @@
+"""Starts throwaway servers from a command that takes etcd's flags."""
+
+import json
+import re
+import signal
+import socket
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, contextmanager, suppress
+from pathlib import Path
+
+from miniet.client import ClientError, EtcdClient
+from miniet.clock import monotonic
+from miniet.cluster.ports import free_ports, release_ports
+from miniet.directories import TemporaryDirectory
+from miniet.embedded.hosting.process import Process, ProcessGroup, pause
+from miniet.errors import MinietError
+from miniet.testing.api import Restart
+from miniet.testing.properties import CrashError, UndecidedError
+from miniet.testing.remote import TIMEOUT_S, is_empty
+
+START_S_MAX = 20.0
+_POLL_S = 0.005
+_EXIT_S = 1.0
+"""A crashing server closes its connections shortly before it exits."""
+_DATA_BYTES = 512 << 20
+_LINE_CHARACTERS_MAX = 200
+_FATAL = re.compile(r'"level":"(fatal|panic)"|^panic: | [CF] \| |not defined|^Error')
+_FORBIDDEN = re.compile(
+    r"--?(config-file|data-dir|wal-dir|name|endpoints?|force-new-cluster|proxy"
+    r"|(listen|advertise|initial-advertise|discovery|auto-compaction)(-[\w-]+)?"
+    r"|initial-cluster(-state)?)(=|$)"
+)
+"""Flags that could reach real data or another cluster, or compact without a request."""
+_ENDPOINT = re.compile(r"\w+://.*|[^/]*:\d+(,.*)?")
+
+
+class CommandError(MinietError):
+    """The command does not give a usable server."""
+
+
+def check_command(command: Sequence[str]) -> None:
+    """Raise `CommandError` if a command could touch a server that is not ours."""
+    if _ENDPOINT.fullmatch(command[0]):
+        raise CommandError(
+            f"{command[0]} looks like an endpoint. This check deletes data and can "
+            "crash a server, so it starts its own; pass a program, as in `-- etcd`"
+        )
+    for word in command[1:]:
+        if found := _FORBIDDEN.match(word):
+            raise CommandError(
+                f"remove --{found[1]} from the command; the check sets up each "
+                "server's data, addresses and compactions itself"
+            )
+
+
+@contextmanager
+def new_server(command: Sequence[str]) -> Iterator["ServerProcess"]:
+    """Run an empty server on loopback; then kill it and remove its data.
+
+    Raises:
+        CommandError: it did not start, or it is not empty.
+    """
+    with ExitStack() as stack:
+        directory = Path(stack.enter_context(TemporaryDirectory(_DATA_BYTES)))
+        ports = free_ports(2)
+        stack.callback(release_ports, ports)
+        server = ServerProcess(command, directory, *ports)
+        stack.callback(server.stop, signal.SIGKILL)
+        server.start()
+        if not is_empty(server.client()):
+            raise CommandError(
+                "the server has data at startup, so the check will not write to it; "
+                "the command must keep all its data in --data-dir"
+            )
+        yield server
+
+
+class ServerProcess:
+    """One server, which keeps its ports and data across restarts."""
+
+    def __init__(
+        self, command: Sequence[str], directory: Path, port: int, peer_port: int
+    ) -> None:
+        url, peer_url = (f"http://127.0.0.1:{each}" for each in (port, peer_port))
+        self._command = [
+            *command,
+            f"--data-dir={directory / 'data'}",
+            f"--listen-client-urls={url}",
+            f"--advertise-client-urls={url}",
+            f"--listen-peer-urls={peer_url}",
+            f"--initial-advertise-peer-urls={peer_url}",
+            f"--initial-cluster=default={peer_url}",
+        ]
+        self._port = port
+        self._log = directory / "output"
+        self._running = ExitStack()
+        self._process: Process | None = None
+        self._client: EtcdClient | None = None
+
+    def client(self) -> EtcdClient:
+        assert self._client is not None
+        return self._client
+
+    def start(self) -> None:
+        """Return when the server has a leader; else raise `CommandError`."""
+        # The group also holds the children of a wrapper script.
+        group = ProcessGroup()
+        self._running.callback(group.close)
+        try:
+            with self._log.open("wb") as log:
+                process = self._process = Process(self._command, group.id, output=log)
+        except MinietError as error:
+            raise CommandError(f"cannot run the command: {error}") from None
+        deadline_s = monotonic() + START_S_MAX
+        while not self._connect():
+            if not process.is_running:
+                raise CommandError(self._ending())
+            if monotonic() > deadline_s:
+                raise CommandError(
+                    f"the server did not respond on its --listen-client-urls within "
+                    f"{START_S_MAX:g} s; its last output: {self._last_line()}"
+                )
+            pause(_POLL_S)
+
+    def _connect(self) -> bool:
+        try:
+            # gRPC would back off for a second after a refused connection.
+            socket.create_connection(("127.0.0.1", self._port), TIMEOUT_S).close()
+        except OSError:
+            return False
+        client = EtcdClient(f"127.0.0.1:{self._port}", timeout_s=TIMEOUT_S)
+        try:
+            client.get("-")  # no history has this key, so the read cannot crash
+        except ClientError:
+            client.close()
+            return False
+        self._client = self._running.enter_context(client)
+        return True
+
+    def stop(self, number: signal.Signals) -> None:
+        with self._running:
+            if self._client is not None and number != signal.SIGKILL:
+                self._client.close()  # a graceful stop waits for open connections
+            if self._process is not None:
+                self._process.end(number)
+
+    def restart(self, request: Restart) -> None:
+        assert self._process is not None
+        if not self._process.is_running:
+            raise CrashError(self._ending())
+        self.stop(signal.SIGKILL if request.kill else signal.SIGTERM)
+        try:
+            self.start()
+        except CommandError as error:
+            if self._process.is_running:
+                raise UndecidedError(request, str(error)) from None
+            raise CrashError(str(error)) from None
+
+    def last_output(self) -> str | None:
+        assert self._process is not None
+        return self._ending() if self._process.wait(_EXIT_S) else None
+
+    def _ending(self) -> str:
+        assert self._process is not None
+        return f"the server {self._process.ending}: {self._last_line()}"
+
+    def _last_line(self) -> str:
+        """Return the fatal error, which a stack trace may follow, or the last line."""
+        text = self._log.read_text(errors="replace")
+        lines = [line.strip() for line in text.splitlines() if line.strip()]
+        line = next(filter(_FATAL.search, lines), lines[-1] if lines else "no output")
+        with suppress(ValueError, KeyError, TypeError):
+            entry = json.loads(line)
+            line = (
+                f"{entry['msg']}: {entry['error']}"
+                if "error" in entry
+                else entry["msg"]
+            )
+        return str(line)[:_LINE_CHARACTERS_MAX]

@@ -1,0 +1,354 @@
+"""`miniet check compaction`, with real processes."""
+
+import json
+import os
+import signal
+import subprocess
+import sys
+import tempfile
+from contextlib import contextmanager, nullcontext
+from pathlib import Path
+from random import Random
+
+import pytest
+from click.testing import CliRunner
+
+from miniet.cli.group import main
+from miniet.cluster.member import MINIET
+from miniet.testing import remote, search, servers
+from miniet.testing.api import (
+    Compact,
+    DeleteRange,
+    HashKV,
+    Put,
+    Range,
+    Restart,
+    Txn,
+    Watch,
+)
+from miniet.testing.etcdctl import PREAMBLE, commands
+from miniet.testing.generator import random_history
+from miniet.testing.model import Model
+from miniet.testing.properties import Property, Violation
+from miniet.testing.remote import EmbeddedHost
+from miniet.testing.saved import FORMAT, read_histories, to_json
+from miniet.testing.search import Finding, Search
+from miniet.testing.shrinking import without
+from tests.support.binaries import find_binary
+
+PUT = Put(b"a", b"1")
+LOST_EVENT = [PUT, DeleteRange(b"a"), Compact(3, True), PUT, Watch(b"a", b"", 3)]
+
+
+@pytest.fixture(autouse=True)
+def _saves_into_tmp_path(tmp_path, monkeypatch):
+    monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
+
+
+def check(*arguments):
+    return CliRunner().invoke(main, ["check", "compaction", *map(str, arguments)])
+
+
+def save(path, *histories):
+    found = Search(["etcd"])
+    found.findings = [Finding(Violation(Property.READS, h, [], [])) for h in histories]
+    path.write_text(json.dumps(to_json(found)))
+    return path
+
+
+def statuses(result):
+    return {p["name"]: p["status"] for p in json.loads(result.stdout)["properties"]}
+
+
+@pytest.fixture
+def histories(monkeypatch):
+    """Make a search try exactly the given histories, however fast this machine is."""
+    waiting = []
+    monkeypatch.setattr(search, "random_history", lambda *_: waiting.pop(0))
+    monkeypatch.setattr(search, "monotonic", lambda: 0 if waiting else 1e12)
+    monkeypatch.setattr(search, "SHRINK_GRACE_S", 1e13)
+    return waiting
+
+
+@pytest.fixture
+def embedded(monkeypatch, etcd_factory):
+    """Give the check one embedded server that it resets, instead of new processes."""
+
+    def use(fault=None, **settings):
+        server = etcd_factory(**settings)
+
+        @contextmanager
+        def new_server(command):
+            server.reset()
+            with fault(server) if fault else nullcontext():
+                yield EmbeddedHost(server)
+
+        monkeypatch.setattr(search, "new_server", new_server)
+
+    return use
+
+
+# ---- results
+
+
+def test_search_goes_on_after_a_violation_and_saves_it_for_replay(histories, embedded):
+    embedded(emulate="3.4")
+    histories += [random_history(Random(n), 30, restarts=False) for n in range(6)]
+    result = check("--seed", 7)
+    assert result.exit_code == 1
+    assert result.stdout.startswith("miniet (etcd 3.4.23): 6 histories from seed 7\n")
+    assert result.stdout.count("\nviolated ") == result.stdout.count("Violated:") == 1
+    assert "miniet has it on purpose" in result.stdout
+    assert "Confirmed on a new server." in result.stdout
+    saved = Path(result.stdout.split()[-1])
+    assert len(read_histories(saved)[0]) <= 8
+    assert statuses(check("--replay", saved, "--json"))["watches"] == "violated"
+
+
+def test_replay_on_a_process_that_is_killed_and_restarted(tmp_path):
+    history = [*LOST_EVENT, Restart(kill=True), Restart(), Range(b"a"), HashKV()]
+    result = check("--replay", save(tmp_path / "saved.json", history), "--json")
+    assert result.exit_code == 0
+    assert {*statuses(result).values()} == {"held"}
+    assert "restarts" in statuses(result)
+
+
+@pytest.mark.parametrize(
+    ("method", "code", "name", "status", "exit_code"),
+    [
+        ("HashKV", "UNIMPLEMENTED", "hashes", "not supported", 0),
+        ("LeaseGrant", "UNIMPLEMENTED", "leases", "not supported", 0),
+        ("Watch", "UNIMPLEMENTED", "watches", "not supported", 0),
+        ("Defragment", "DEADLINE_EXCEEDED", "defragmentation", "inconclusive", 2),
+        ("Defragment", "INTERNAL", "defragmentation", "violated", 1),
+    ],
+)
+def test_failing_method(
+    histories, embedded, monkeypatch, method, code, name, status, exit_code
+):
+    embedded(lambda server: server.failing(method, code))
+    monkeypatch.setattr(EmbeddedHost, "restart", lambda *_: None)  # it ends faults
+    histories += [random_history(Random(n), 30) for n in range(6)]
+    result = check("--json")
+    found = statuses(result)
+    assert (found.pop(name), result.exit_code) == (status, exit_code)
+    assert found["reads"] == found["writes"] == found["availability"] == "held"
+
+
+def test_watch_that_stays_silent_is_inconclusive(embedded, monkeypatch, tmp_path):
+    embedded()
+    history = [PUT, Watch(b"a")]
+    watch = remote.Remote.watch
+
+    def wait_for_more(self, request, until):
+        with monkeypatch.context() as patch:
+            patch.setattr(remote, "TIMEOUT_S", 0.05)
+            return watch(self, request, until + 1)
+
+    monkeypatch.setattr(remote.Remote, "watch", wait_for_more)
+    result = check("--replay", save(tmp_path / "saved.json", history), "--json")
+    assert (statuses(result)["watches"], result.exit_code) == ("inconclusive", 2)
+
+
+def test_server_that_cannot_compact_is_an_error(histories, embedded):
+    embedded(lambda server: server.failing("Compact", "UNIMPLEMENTED"))
+    histories.append(LOST_EVENT)
+    result = check()
+    assert result.exit_code == 2
+    assert "the server cannot compact" in result.stderr
+
+
+# ---- saved results
+
+
+def test_saved_histories_are_read_back(tmp_path):
+    saved = [random_history(Random(n), 30) for n in range(5)] + [[Put(b"\xff\0")]]
+    path = save(tmp_path / "saved.json", *saved)
+    assert read_histories(path) == saved
+    path.write_text(path.read_text(), "utf-16")  # as PowerShell redirects
+    assert read_histories(path) == saved
+
+
+def with_request(request):
+    return json.dumps({"format": FORMAT, "counterexamples": [{"history": [request]}]})
+
+
+@pytest.mark.parametrize(
+    ("text", "problem"),
+    [
+        ("Violated: A read", "Expecting value"),
+        ("[]", '"format"'),
+        (json.dumps({"format": FORMAT}), "'counterexamples' is missing"),
+        (json.dumps({"format": FORMAT, "counterexamples": []}), "no counterexample"),
+        (with_request({"type": "Reboot"}), "is not a request"),
+        (with_request({"type": "Put"}), "'key'"),
+        (with_request({"type": "Put", "key": ""}), "cannot have key=''"),
+        (with_request({"type": "Compact", "revision": "3"}), "cannot have revision"),
+        (with_request({"type": "Compact", "revision": 1 << 70}), "out of range"),
+        (
+            with_request({"type": "Txn", "success": [{"type": "Restart"}]}),
+            "not a valid",
+        ),
+    ],
+)
+def test_bad_replay_file_is_refused(tmp_path, text, problem):
+    (tmp_path / "saved.json").write_text(text)
+    result = check("--replay", tmp_path / "saved.json")
+    assert result.exit_code == 2
+    assert problem in result.stderr
+
+
+# ---- commands
+
+
+@pytest.mark.parametrize(
+    "flag",
+    ["--data-dir=/x", "-wal-dir", "--config-file=x", "--auto-compaction-retention=1"],
+)
+def test_flags_that_reach_other_data_are_refused(flag):
+    result = check("--", "true", flag)
+    assert result.exit_code == 2
+    assert f"remove --{flag.lstrip('-').partition('=')[0]} " in result.stderr
+
+
+@pytest.mark.parametrize("form", ["{}", "http://{}"])
+def test_endpoint_is_refused(etcd, form):
+    with etcd.recording() as calls:
+        result = check(form.format(etcd.endpoint))
+    assert (result.exit_code, [*calls]) == (2, [])
+    assert "looks like an endpoint" in result.stderr
+
+
+@pytest.mark.parametrize(
+    ("script", "error"),
+    [
+        ("echo one; printf 'no \\033licence'; exit 3", r"exit code 3: no \x1blicence"),
+        ("echo waiting; exec sleep 60", "its last output: waiting"),
+    ],
+)
+def test_command_that_does_not_serve_shows_its_last_output(monkeypatch, script, error):
+    ticks = iter(range(10**6))
+
+    def clock():  # the timeout passes only after the output is there
+        logs = Path(tempfile.gettempdir()).glob("miniet-*/output")
+        return next(ticks) * 1e3 * any(b"waiting" in log.read_bytes() for log in logs)
+
+    monkeypatch.setattr(servers, "monotonic", clock)
+    monkeypatch.setattr(servers, "_DATA_BYTES", None)
+    result = check("--", "sh", "-c", script)
+    assert (result.exit_code, result.stdout) == (2, "")
+    assert error in result.stderr
+
+
+def test_missing_program_is_an_error(tmp_path):
+    result = check("--", tmp_path / "etcd")
+    assert result.exit_code == 2
+    assert "No such file" in result.stderr
+
+
+def test_server_that_starts_with_data_is_not_written_to(etcd_factory, tmp_path):
+    etcd = etcd_factory(tmp_path / "data")
+    etcd.load({"a": "mine"})
+    etcd.stop()
+    script = f'exec "$@" --data-dir={tmp_path}/data'
+    result = check("--", "sh", "-c", script, "sh", *MINIET)
+    assert result.exit_code == 2
+    assert "has data at startup" in result.stderr
+    etcd.start()
+    assert (etcd.dump(), etcd.client().status().header.revision) == ({"a": "mine"}, 2)
+
+
+@pytest.mark.parametrize(
+    ("number", "code"), [(signal.SIGINT, 2), (signal.SIGTERM, 143)]
+)
+def test_signal_stops_the_server_and_its_children(tmp_path, number, code):
+    os.mkfifo(fifo := tmp_path / "fifo")
+    script = f'exec >{fifo}; sleep 600 & echo "$1"; wait'
+    line = ["-m", "miniet", "check", "compaction", "--", "sh", "-c", script, "sh"]
+    with (
+        subprocess.Popen(
+            [sys.executable, *line],
+            stderr=subprocess.DEVNULL,
+            preexec_fn=lambda: signal.signal(signal.SIGINT, signal.SIG_DFL),
+        ) as process,
+        fifo.open() as output,
+    ):
+        directory = Path(output.readline().strip().partition("=")[2]).parent
+        assert directory.exists()
+        process.send_signal(number)
+        assert output.read() == ""  # it ends when its last writer has exited
+    assert (process.returncode, directory.exists()) == (code, False)
+
+
+# ---- real etcds
+
+
+def run_commands(lines, release, *, until=None):
+    """Paste commands into a shell; return the output, and the keys or the crash."""
+    etcdctl = find_binary("etcdctl", release) or pytest.skip(f"needs etcdctl {release}")
+    with servers.new_server([find_binary("etcd", release), *search._FAST_STARTUP]) as s:
+        environment = {
+            "PATH": f"{Path(etcdctl).parent}:{os.defpath}",
+            "TEST_ENDPOINT": s.client().endpoint.address,
+            "ETCDCTL_COMMAND_TIMEOUT": "2s",
+        }
+        with subprocess.Popen(
+            ["sh", "-c", "\n".join(lines)],
+            env=environment,
+            stdout=subprocess.PIPE,
+            text=True,
+            process_group=0,
+        ) as shell:
+            output = []
+            for each in shell.stdout:
+                output.append(each.strip())
+                if until and output[-1] == until:
+                    os.killpg(shell.pid, signal.SIGKILL)
+        if ending := s.last_output():
+            return output, ending
+        return output, s.client().range(b"", prefix=True)
+
+
+def shrunk(histories, release, left_out):
+    """Return the counterexamples that the command finds in a few random histories."""
+    etcd = find_binary("etcd", release) or pytest.skip(f"needs etcd {release}")
+    generated = (random_history(Random(n), 30, restarts=False) for n in range(12))
+    histories += [without(each, left_out) for each in generated]
+    return json.loads(check("--json", "--", etcd).stdout)["counterexamples"]
+
+
+@pytest.mark.etcd
+@pytest.mark.extended
+def test_lost_deletion_of_etcd_3_4_is_found_and_reproduces(histories):
+    [found] = shrunk(histories, "3.4", (HashKV, Txn))
+    assert (found["etcd_issue"], found["confirmed"]) == (18089, True)
+    assert len(found["history"]) <= 8
+    last_value = [each for each in found["history"] if "value" in each][-1]["value"]
+    output, _ = run_commands(found["commands"], "3.4", until=last_value)
+    assert found["expected"][0].startswith("DELETE")
+    assert "PUT" in output
+    assert "DELETE" not in output
+
+
+@pytest.mark.etcd
+@pytest.mark.extended
+def test_lost_value_of_etcd_3_6_is_found_and_reproduces(histories):
+    [found] = shrunk(histories, "3.6", (HashKV, Watch))
+    assert (found["etcd_issue"], found["confirmed"]) == (22376, True)
+    assert len(found["history"]) <= 8
+    assert found["actual"] == [run_commands(found["commands"], "3.6")[1]]
+    assert "range failed to find revision pair" in found["actual"][0]
+
+
+@pytest.mark.etcd
+@pytest.mark.extended
+def test_commands_do_what_their_requests_do():
+    history = without(random_history(Random(3), 40), (Watch, Restart))
+    model = Model()
+    for request in history:
+        model.apply(request)
+    _, found = run_commands([*PREAMBLE, *commands(history)], "3.4")
+    assert found.header.revision == model.revision
+    assert [(kv.key, kv.value, kv.version) for kv in found.kvs] == [
+        (pair.key, pair.value, pair.version) for pair in model.pairs(model.revision)
+    ]

@@ -1,0 +1,267 @@
+"""Generating, judging, shrinking and printing histories, without a server."""
+
+import subprocess
+import sys
+from collections import Counter
+from dataclasses import replace
+from random import Random
+
+import pytest
+
+from miniet.engine.request_codec import txn_request
+from miniet.engine.validation import check_txn
+from miniet.testing import wire
+from miniet.testing.api import (
+    Compact,
+    Compare,
+    Defragment,
+    DeleteRange,
+    Grant,
+    HashAnswer,
+    HashKV,
+    Put,
+    Range,
+    Reason,
+    Restart,
+    Revoke,
+    Txn,
+    Watch,
+    WatchAnswer,
+)
+from miniet.testing.counterexample import counterexample_text, violation_text
+from miniet.testing.etcdctl import commands, line
+from miniet.testing.generator import has_last_event, random_history
+from miniet.testing.hashes import expected_hash
+from miniet.testing.known_issues import (
+    LOST_DELETION,
+    LOST_REVISIONS,
+    LOST_VALUE,
+    REPLAYED_TXN,
+    known_issue,
+)
+from miniet.testing.model import Model
+from miniet.testing.properties import CrashError, Property, play
+from miniet.testing.shrinking import edit, shrink
+
+HISTORIES = [random_history(Random(seed), 30) for seed in range(40)]
+PUT, DELETE = Put(b"a", b"1"), DeleteRange(b"a")
+
+
+def model_of(history):
+    model = Model()
+    for request in history:
+        model.apply(request)
+    return model
+
+
+class Correct:
+    """A server that is the model."""
+
+    def __init__(self):
+        self.model = Model()
+
+    def send(self, request):
+        if isinstance(request, HashKV):
+            return expected_hash(self.model, request.revision, None)
+        return self.model.apply(request)
+
+    def watch(self, request, until):
+        return self.model.watch(request)
+
+
+class DropsDeletions(Correct):
+    def watch(self, request, until):
+        answer = self.model.watch(request)
+        left = [each for each in answer.events if not self.model.may_be_missed(each[0])]
+        return replace(answer, events=left)
+
+
+class ForgetsCompactions(Correct):
+    def send(self, request):
+        if request == Restart(kill=True):
+            self.model.compactions.clear()
+        return super().send(request)
+
+
+class CrashesOnRevoke(Correct):
+    def send(self, request):
+        if isinstance(request, Revoke) and self.model.compactions:
+            raise CrashError("the server ended")
+        return super().send(request)
+
+
+def test_model_imports_neither_the_engine_nor_hypothesis():
+    code = "import sys, miniet.testing.model; print(*sys.modules)"
+    loaded = subprocess.check_output([sys.executable, "-c", code], text=True).split()
+    assert not {"miniet.engine", "miniet.mvcc", "hypothesis", "grpc"} & {*loaded}
+
+
+def test_missing_hypothesis_names_the_extra():
+    code = "import sys; sys.modules['hypothesis'] = None; import miniet.cli.check\n"
+    code += "from miniet.testing import histories"
+    done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True)
+    assert done.stderr.endswith("pip install 'miniet[hypothesis]'\n")
+
+
+def test_seed_decides_the_history():
+    assert random_history(Random(0), 30) == HISTORIES[0] != HISTORIES[1]
+
+
+def test_histories_are_valid_and_have_every_kind_of_request():
+    kinds = set()
+    for history in HISTORIES:
+        model = Model()
+        for request in history:
+            kinds.add(type(request))
+            assert model.apply(request) is not Reason.LEASE_NOT_FOUND
+            assert not line(request).startswith("# Send")
+            if isinstance(request, Txn):
+                check_txn(txn_request(wire.message(request)), 128)
+            if isinstance(request, Watch):
+                assert has_last_event(model, request)
+    assert kinds == {*wire.METHODS, Watch, Restart}
+
+
+def test_correct_server_has_no_violation_and_every_property_is_checked():
+    checks = Counter()
+    assert [v for each in HISTORIES for v in play(each, Correct(), checks)] == []
+    assert checks.keys() == {*Property}
+
+
+@pytest.mark.parametrize(
+    ("server", "violated", "length"),
+    [
+        (DropsDeletions, Property.WATCHES, 5),
+        (ForgetsCompactions, Property.BOUNDS, 4),
+        (CrashesOnRevoke, Property.AVAILABILITY, 3),
+    ],
+)
+def test_failures_shrink_to_a_few_requests_in_few_attempts(server, violated, length):
+    lengths, attempts = [], []
+
+    def attempt(history):
+        attempts.append(history)
+        return next(
+            (v for v in play(history, server()) if v.property is violated), None
+        )
+
+    for found in filter(None, map(attempt, HISTORIES[:20])):
+        attempts.clear()
+        *_, shortest = shrink(found, attempt)
+        assert len(attempts) < 80
+        lengths.append(len(shortest.history))
+    assert min(lengths) <= length
+    assert max(lengths) <= 8
+
+
+def test_dropping_a_write_renumbers_the_later_revisions():
+    history = [PUT, PUT, DELETE, Compact(4), Range(b"a", revision=3), HashKV(5)]
+    shorter = [PUT, DELETE, Compact(3), Range(b"a", revision=2), HashKV(4)]
+    assert edit(history, {0: None}) == shorter
+
+
+def test_dropping_a_grant_drops_the_uses_of_its_lease():
+    assert edit([Grant(1), replace(PUT, lease=1), Revoke(1)], {0: None}) == [PUT]
+
+
+@pytest.mark.parametrize(
+    ("revision", "actual", "is_accepted"),
+    [
+        (4, Reason.COMPACTED, True),  # before 3.5.10
+        (3, Reason.COMPACTED, True),  # not remembered
+        (5, Reason.COMPACTED, False),
+        (6, Reason.COMPACTED, False),
+        (3, HashAnswer(1, -1), False),
+        (2, HashAnswer(1, 4), False),
+    ],
+)
+def test_hashes_allow_only_the_differences_between_releases(
+    revision, actual, is_accepted
+):
+    model = model_of([PUT, PUT, Compact(3), PUT, Compact(4), PUT])
+    assert (expected_hash(model, revision, actual) == actual) == is_accepted
+
+
+REWRITE = Txn(success=(DeleteRange(b"a", b"\0"), PUT))
+FAILING = Txn(success=(PUT, Range(b"a", revision=9)))
+KILL, GET = Restart(kill=True), Range(b"a")
+
+
+@pytest.mark.parametrize(
+    ("history", "actual", "issue"),
+    [
+        ([PUT, REWRITE, Compact(3), GET], "it ended", LOST_VALUE),
+        ([PUT, REWRITE, Compact(2), GET], "it ended", None),
+        ([PUT, DELETE, Compact(3), KILL, GET], Model().range(GET), LOST_REVISIONS),
+        ([PUT, DELETE, KILL, GET], Model().range(GET), None),
+        ([FAILING, KILL, GET], model_of([PUT]).range(GET), REPLAYED_TXN),
+        ([FAILING, GET], model_of([PUT]).range(GET), None),
+        (
+            [PUT, DELETE, Compact(3), Watch(b"a", b"", 3)],
+            WatchAnswer([]),
+            LOST_DELETION,
+        ),
+        ([PUT, DELETE, Compact(2), Watch(b"a", b"", 3)], WatchAnswer([]), None),
+    ],
+)
+def test_known_issue_needs_its_cause_and_its_symptom(history, actual, issue):
+    model = model_of(history)
+    assert known_issue(history, model, model.apply(history[-1]), actual) is issue
+
+
+def test_counterexample_has_the_property_the_commands_and_both_responses():
+    history = [PUT, DELETE, Compact(3, True), PUT, Watch(b"a", start_revision=3)]
+    [found] = play(history, DropsDeletions())
+    assert violation_text(found).splitlines() == [
+        f"Violated: {Property.WATCHES.value}",
+        "",
+        "    # Set TEST_ENDPOINT to a new, empty server: these commands destroy data.",
+        '    test_etcdctl() { etcdctl --endpoints="${TEST_ENDPOINT:?}" '
+        '--discovery-srv= "$@"; }',
+        "    test_etcdctl put a 1  # revision 2",
+        "    test_etcdctl del a  # revision 3",
+        "    test_etcdctl compact 3 --physical",
+        "    test_etcdctl put a 1  # revision 4",
+        "    test_etcdctl watch a --rev=3",
+        "",
+        "Expected: DELETE a (mod 3)",
+        "          PUT a=1 (create 4, mod 4, version 1)",
+        "Actual:   PUT a=1 (create 4, mod 4, version 1)",
+    ]
+
+
+def test_long_counterexample_is_cut_but_shows_the_first_difference():
+    same = [f"line {n}" for n in range(50)]
+    text = counterexample_text("", same, [*same, "this"], [*same, "\x1bthat", *same])
+    assert len(text.splitlines()) < 38
+    assert "this" in text
+    assert r"\x1bthat" in text
+
+
+@pytest.mark.parametrize(
+    "request_",
+    [
+        Put(b"$(reboot)"),
+        Put(b"--help"),
+        Put(b"a", b"1\nreboot"),
+        Range(b"a", count_only=True),
+        Txn(success=(Txn(),)),
+        Txn((Compare(b"a", operand=2),)),
+    ],
+)
+def test_request_without_a_plain_command_is_a_comment(request_):
+    assert line(request_) == f"# Send {request_!r}"
+    assert line(request_).isprintable()
+
+
+def test_commands_do_nothing_without_their_variable(tmp_path):
+    (tmp_path / "etcdctl").write_text("#!/bin/sh\necho called\n")
+    (tmp_path / "etcdctl").chmod(0o755)
+    text = counterexample_text("", commands([DELETE, Defragment()]), [], [])
+    script = "\n".join(each for each in text.splitlines() if each.startswith("    "))
+    for variables, output in [({}, ""), ({"TEST_ENDPOINT": "x"}, "called\n" * 2)]:
+        environment = {"PATH": str(tmp_path), **variables}
+        done = subprocess.run(
+            ["/bin/sh", "-c", script], env=environment, capture_output=True, text=True
+        )
+        assert done.stdout == output
