@@ -1,6 +1,6 @@
 """Mutations that `tests/property/test_compaction.py` must catch without other tests.
 
-They are three bugs that etcd has had, one that only long histories show, and every
+They are five bugs that etcd has had, a few that no generic mutation produces, and every
 generic mutation of the functions that a compaction runs.
 """
 
@@ -37,6 +37,41 @@ ETCD_BUGS = (
         new="elif False:",
     ),
     _bug(
+        name="mvcc/etcd-15919",
+        breaks="a compaction that resumes after a crash stores a wrong hash",
+        file="miniet/mvcc/store.py",
+        old="CompactionJob(scheduled)",
+        new="CompactionJob(scheduled, finished if self._keeps_hashes else None)",
+    ),
+    _bug(
+        name="mvcc/etcd-22376",
+        breaks="a key that one txn deleted and put again loses its value",
+        file="miniet/mvcc/key_index.py",
+        old=" and not self._is_put_again(closed, at)",
+        new="",
+    ),
+    _bug(
+        name="engine/physical-responds-early",
+        breaks="a physical compaction responds before it has deleted anything",
+        file="miniet/engine/apply.py",
+        old="self.store.current_revision, request.physical)",
+        new="self.store.current_revision, False)",
+    ),
+    _bug(
+        name="engine/followers-compact",
+        breaks="a member that is not the leader proposes automatic compactions",
+        file="miniet/engine/engine.py",
+        old="step_automatic(is_leader=self.is_leader)",
+        new="step_automatic(is_leader=True)",
+    ),
+    _bug(
+        name="server/compaction-never-runs",
+        breaks="the server accepts a compaction, but never runs it",
+        file="miniet/server/member/driver.py",
+        old="            self._compaction.set()",
+        new="            pass",
+    ),
+    _bug(
         name="mvcc/long-history",
         breaks="a key with more than 31 revisions loses its current value",
         file="miniet/mvcc/key_index.py",
@@ -46,19 +81,24 @@ ETCD_BUGS = (
 )
 
 FUNCTIONS = {
-    "compaction.py": (
+    "mvcc/compaction.py": (
         "write_mark __init__ is_index_done step_index step_records _hashed"
     ),
-    "key_index.py": "_count_up_to closed is_empty compact _is_put_again",
-    "key_log.py": "forget",
-    "restore.py": "read_marks _read_mark",
-    "store.py": (
+    "mvcc/hash.py": "steps _kept",
+    "mvcc/key_index.py": "_count_up_to closed is_empty compact _is_put_again",
+    "mvcc/key_log.py": "forget",
+    "mvcc/restore.py": "read_marks _read_mark",
+    "mvcc/store.py": (
         "compact compaction_pending is_compacting_index _is_pinned step_compaction "
-        "_known_hash _load_steps"
+        "_known_hash _hash_job_steps _load_steps"
     ),
-    "tree_index.py": "compact restore_tombstone",
+    "mvcc/tree_index.py": "compact restore_tombstone",
+    "engine/apply.py": "_compact",
+    "engine/compactions.py": "answer_when_done stop step step_automatic",
+    "engine/compactor.py": "__init__ record reset step succeeded",
+    "engine/txn.py": "_check_revision",
 }
-"""The functions of `miniet/mvcc` that accept, run or resume a compaction."""
+"""The functions that propose, accept, run or resume a compaction, or depend on one."""
 
 _BELOW_ALL_RECORDS = "the first record has revision 2"
 _PACING = "it changes only the size of a step"
@@ -87,7 +127,7 @@ def mutations() -> list[Mutation]:
     """Return the planted bugs and all generic mutations, also the harmless ones."""
     found = list(ETCD_BUGS)
     for file, names in FUNCTIONS.items():
-        path = ROOT / "miniet" / "mvcc" / file
+        path = ROOT / "miniet" / file
         functions: dict[str, list[range]] = {}
         for node in ast.walk(ast.parse(path.read_text())):
             if isinstance(node, ast.FunctionDef):

@@ -1,13 +1,41 @@
-"""Property tests end by themselves: hypothesis bounds what it tries, and how long."""
+"""Time limits of the property tests, and short reports for those of compaction."""
 
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 
-_LIMIT_S = 3600.0  # against a loop without end; a thorough run takes minutes
+pytest.register_assert_rewrite(
+    "tests.property.engine_target", "tests.property.store_machine"
+)
+
+# Hypothesis bounds what it tries; this is only against an endless loop.
+_LIMIT_S = 3600.0
+_SHRINKING = "hypothesis.internal.conjecture.engine.MAX_SHRINKING_SECONDS"
+_SHRINKING_S = 10
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     for item in items:
         if Path(__file__).parent in item.path.parents:
             item.add_marker(pytest.mark.timeout(_LIMIT_S))
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_pyfunc_call(pyfuncitem: pytest.Function):
+    """Replace a traceback and Hypothesis's example with a counterexample."""
+    from tests.property.reports import TRACE, Counterexample, traced_report
+
+    if pyfuncitem.config.getoption("fulltrace"):
+        return (yield)
+    TRACE.entries.clear()
+    try:
+        with patch(_SHRINKING, _SHRINKING_S):
+            return (yield)
+    except Counterexample as found:
+        report = str(found)
+    except (Exception, pytest.fail.Exception) as error:
+        if not TRACE.entries:
+            raise
+        report = traced_report(pyfuncitem.originalname, error)
+    pytest.fail(report, pytrace=False)

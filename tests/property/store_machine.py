@@ -32,7 +32,7 @@ from miniet.lease import Lessor
 from miniet.mvcc import EventType, Store, StorePoisonedError
 from miniet.testing.api import DeleteRange, Put, Range, Txn
 from miniet.testing.model import Model
-from tests.property.strategies import (
+from miniet.testing.strategies import (
     BURSTS,
     DELETES,
     ENDS,
@@ -43,11 +43,13 @@ from tests.property.strategies import (
     MANY_KEYS,
     ranges,
 )
+from tests.property.engine_target import check_retained
+from tests.property.reports import TRACE
 from tests.support.memory_backend import MemoryBackend
 from tests.support.model_bridge import outcome, plain, query
-from tests.support.retained import retained_counts, retained_names
+from tests.support.retained import retained_counts
 from tests.support.small_steps import small_steps
-from tests.support.stores import ETCD_3_4, ETCD_3_6, stored_revisions
+from tests.support.stores import ETCD_3_4, ETCD_3_6
 from tests.support.watch_rig import Rig
 
 # In a write transaction ranges read the present; the rest is the engine's.
@@ -97,6 +99,7 @@ class StoreMachine(RuleBasedStateMachine):
         """Start with a history that is worth compacting, and a watcher behind it."""
         self.cleanup.enter_context(small_steps(step_items))
         self.release, self.step_items = release, step_items
+        TRACE.begin(f"the rules of {release.line} and steps of {step_items} items")
         self.open(self.first_backend())
         for transactions in history:
             self.write(transactions)
@@ -153,6 +156,7 @@ class StoreMachine(RuleBasedStateMachine):
         for steps in transactions:
             self.grant_leases(steps)
             expected = self.model.txn(Txn(success=tuple(steps)))
+            TRACE.write(steps, self.model.revision)
             with self.store.write() as txn:
                 results = [self.execute(txn, step) for step in steps]
             result = TxnResult(self.store.current_revision, True, results)
@@ -170,6 +174,7 @@ class StoreMachine(RuleBasedStateMachine):
     @rule(key=KEYS, lease=st.sampled_from(LEASE_IDS))
     def revoke_lease(self, key, lease):
         self.write([[Put(key, b"leased", lease)]])
+        TRACE.note(f"Revoke lease {lease}.")
         self.model.revoke(lease)
         self.lessor.revoke(lease)
 
@@ -177,11 +182,13 @@ class StoreMachine(RuleBasedStateMachine):
     @rule()
     def open_read(self):
         """Begin a long read; its results must stay those of this moment."""
+        TRACE.note("Begin a long read.")
         self.open_reads.append((self.store.pin().__enter__(), self.model.copy()))
 
     @precondition(lambda self: self.open_reads)
     @rule(newest=st.booleans())
     def close_read(self, newest):
+        TRACE.note(f"End the {'newest' if newest else 'oldest'} long read.")
         view, _ = self.open_reads.pop(-newest)
         view.__exit__(None, None, None)
 
@@ -191,11 +198,13 @@ class StoreMachine(RuleBasedStateMachine):
     def watch(self, key, end, offset):
         """Start near the compaction revision, and read nothing yet."""
         start = max(self.model.compact_revision + offset, 1)
+        TRACE.note(f"Watch from {key} to {end} at revision {start}; read later.")
         self.client.create(key, end, start_revision=start)
 
     @precondition(lambda self: self.client.asked or self.client.heard)
     @rule()
     def watchers_catch_up(self):
+        TRACE.note("Read all watches.")
         self.client.drain()
         self.client.check_complete()
 
@@ -230,6 +239,7 @@ class StoreMachine(RuleBasedStateMachine):
     def compact(self, back, batch_limit, count):
         """Request a compaction, then run some steps of the oldest one."""
         revision = self.model.revision - back
+        TRACE.compact(revision)
         before = outcome(lambda: self.store.hash_by_revision(revision).hash)
         accepted = outcome(lambda: self.model.compact(revision))
         refused = outcome(lambda: self.store.compact(revision))
@@ -259,6 +269,7 @@ class StoreMachine(RuleBasedStateMachine):
 
     def step_compaction(self, batch_limit):
         """Run and check one step; return False if an open read blocks it."""
+        TRACE.note(f"Run a compaction step of up to {batch_limit} records.")
         store, revision = self.store, self.unfinished[0]
         are_older = {old.compact_revision < revision for _, old in self.open_reads}
         is_blocked = True in are_older
@@ -331,6 +342,7 @@ class StoreMachine(RuleBasedStateMachine):
 
     @rule(commit=st.booleans())
     def crash(self, commit):
+        TRACE.note(f"{'Commit, then crash' if commit else 'Crash'} and restart.")
         before = self.store.hash_by_revision(0).hash
         if commit:
             self.backend.commit()
@@ -379,11 +391,7 @@ class StoreMachine(RuleBasedStateMachine):
     @precondition(lambda self: not self.unfinished)
     @invariant()
     def nothing_else_is_retained(self):
-        rule = self.model, self.model.compact_revision, self.store.keeps_deletes
-        statistics = self.store.statistics()
-        for name, count in vars(retained_counts(*rule)).items():
-            assert getattr(statistics, name) == count, name
-        assert stored_revisions(self.store) == retained_names(*rule)
+        check_retained(self.store, self.model)
 
 
 class MemoryMachine(StoreMachine):
@@ -397,6 +405,7 @@ class MemoryMachine(StoreMachine):
 
     @rule(steps=CHANGES, writes=st.integers(0, 4))
     def disk_fails_in_a_write(self, steps, writes):
+        TRACE.note(f"The disk fails after {writes} writes of {steps}; restart.")
         self.grant_leases(steps)
         self.backend.batch_tx.writes_left = writes
         try:
@@ -412,6 +421,7 @@ class MemoryMachine(StoreMachine):
     @precondition(lambda self: self.unfinished and not self.open_reads)
     @rule(batch_limit=BATCH_LIMITS, writes=st.integers(0, 4))
     def disk_fails_in_a_compaction(self, batch_limit, writes):
+        TRACE.note(f"The disk will fail after {writes} writes; then restart.")
         self.backend.batch_tx.writes_left = writes
         with suppress(DataError):
             self.run_compaction(batch_limit, 1000)
@@ -435,6 +445,7 @@ class LmdbMachine(StoreMachine):
 
     @rule()
     def defragment(self):
+        TRACE.note("Defragment.")
         reach("defragmentation during a compaction", self.unfinished)
         self.backend.defragment()
         self.backend._check()

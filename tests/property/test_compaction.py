@@ -1,18 +1,19 @@
 """What a compaction guarantees, for any history.
 
-The first tests each state one property. They compact a generated history once, and
-check the property between all steps of the compaction, often after a crash there.
-The memory properties run on a real server. The state machines at the end interleave
-compactions with everything else.
+The first tests play the histories of `miniet check compaction` on a whole engine, a
+cluster and a server. The next ones each state one property of `Store`: they compact a
+history once, and check between all steps of the compaction, often after a crash there.
+The state machines at the end interleave compactions with everything else.
 
 The oracle is `miniet/testing/model.py`, which keeps every change in a dictionary, and
-the rule in `tests/support/retained.py`. Neither imports miniet.
+the rule in `tests/support/retained.py`. Neither imports the engine.
 
 `make compaction-mutants` checks that this file alone catches planted bugs.
 """
 
 from dataclasses import dataclass, replace
-from itertools import chain, pairwise
+from functools import partial
+from itertools import chain, cycle, pairwise
 from math import ceil
 
 import pytest
@@ -20,14 +21,48 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 from hypothesis.stateful import run_state_machine_as_test
 
+import miniet
+from miniet.clock import ManualClock, monotonic
+from miniet.directories import TemporaryDirectory
+from miniet.embedded.hosting.process import pause
+from miniet.engine.compactor import PeriodicCompactor, RevisionCompactor
+from miniet.engine.errors import StoppedError
+from miniet.engine.requests import AlarmAction, AlarmType, RequestKind
+from miniet.engine.results import CompactionResult
 from miniet.errors import InvariantError
 from miniet.mvcc import CompactedError, FutureRevisionError, Store
 from miniet.releases import Release
-from miniet.testing.api import DeleteRange, Put, Txn
+from miniet.testing import histories, wire
+from miniet.testing.api import (
+    Compact,
+    DeleteRange,
+    Done,
+    HashKV,
+    Put,
+    Range,
+    Restart,
+    Txn,
+    Watch,
+)
+from miniet.testing.known_issues import LOST_DELETION
 from miniet.testing.model import Model
+from miniet.testing.properties import play
+from miniet.testing.remote import EmbeddedHost, Remote
+from miniet.testing.shrinking import without
+from miniet.testing.strategies import BURSTS, CHANGES, HISTORY, LIVES, MANY_KEYS
+from tests.property.engine_target import (
+    ALL,
+    KINDS,
+    SETUPS,
+    EngineTarget,
+    Setup,
+    check_retained,
+)
 from tests.property.machines import effort
+from tests.property.reports import TRACE, require
 from tests.property.store_machine import REACHED, LmdbMachine, MemoryMachine
-from tests.property.strategies import BURSTS, CHANGES, HISTORY, LIVES, MANY_KEYS
+from tests.support.engine_cluster import EngineCluster
+from tests.support.engine_rig import EngineRig
 from tests.support.model_bridge import key_value
 from tests.support.retained import retained_by_key, retained_counts, retained_names
 from tests.support.small_steps import small_steps
@@ -57,6 +92,7 @@ class Case:
 
     def written(self):
         """Return a store with the history, not compacted yet."""
+        TRACE.begin(f"the rules of {self.release.line}")
         run = Run(self, new_store(release=self.release), Model())
         for changes in self.history:
             run.write(changes)
@@ -81,6 +117,7 @@ class Run:
 
     def write(self, changes):
         self.model.txn(Txn(success=tuple(changes)))
+        TRACE.write(changes, self.model.revision)
         with self.store.write() as txn:
             for change in changes:
                 if isinstance(change, Put):
@@ -89,6 +126,7 @@ class Run:
                     txn.delete_range(change.key, change.range_end)
 
     def compact(self, revision):
+        TRACE.compact(revision)
         self.revision = revision
         self.model.compact(revision)
         self.store.compact(revision)
@@ -98,6 +136,7 @@ class Run:
         yield
         # Each step visits at least one key or record, so it must end by then.
         for _ in range(2 * len(self.model.changes()) + 2):
+            TRACE.note(f"Run a compaction step of {self.case.batch_limit} records.")
             with small_steps(1):
                 is_more = self.store.step_compaction(self.case.batch_limit)
             yield
@@ -113,6 +152,7 @@ class Run:
 
     def crashed(self):
         """Return a second store, started on what the first has committed."""
+        TRACE.note("Start a second store on what a crash would leave now.")
         backend = self.store.backend.crashed()
         return replace(self, store=new_store(backend, release=self.case.release))
 
@@ -182,6 +222,319 @@ THEN_LIVES_AGAIN = Case(
     [*THEN_DELETES_AGAIN.history, [Put(b"a")], [DeleteRange(b"a")]], 3
 )
 LONG_HISTORY = Case([[Put(b"a", b"%d" % n)] for n in range(33)], batch_limit=20)
+
+
+# ---- histories of API requests
+
+
+def audit(history):
+    """Return requests that read all that is left of a history, and just beyond."""
+    model = Model()
+    for request in history:
+        model.apply(request)
+    oldest = max(model.compact_revision, 1)
+    edges = sorted({oldest - 1, oldest, oldest + 1, model.revision, model.revision + 1})
+    return [
+        *(Range(b"a", b"\0", revision=at) for at in edges),
+        *(Txn(success=(Range(b"a", b"\0", revision=at),)) for at in edges),
+        *(HashKV(at) for at in sorted({*edges, *model.compactions})),
+    ]
+
+
+@effort(150, shrink=False)
+@given(histories(min_steps=8), SETUPS)
+def test_engine_keeps_every_property(history, setup):
+    def violations(history):
+        target = EngineTarget(setup)
+        is_emulated = not target.release.keeps_deletes_at_compaction
+        for found in play(history, target):
+            if not (is_emulated and found.issue is LOST_DELETION):
+                yield found
+
+    require(history + audit(history), violations, setup)
+
+
+@effort(40, shrink=False)
+@given(histories(min_steps=4, restarts=False), SETUPS, st.integers(0, 2))
+def test_engine_keeps_every_property_after_a_kill_during_a_compaction(
+    history, setup, back
+):
+    """etcd issue 15919: the resumed compaction stored the hash of what was left."""
+    history = [*without(history, (Watch,)), Put(b"a", b"1"), Put(b"a", b"2")]
+    model = Model()
+    for request in history:
+        model.apply(request)
+    history += [Compact(model.revision - back), Restart(kill=True)]
+    history += audit(history)
+    require(history, lambda history: play(history, EngineTarget(setup)), setup)
+
+
+@effort(15, shrink=False)
+@given(histories(min_steps=12, restarts=False), st.integers(0, 20), st.booleans())
+def test_follower_that_missed_compactions_ends_with_the_same_data(
+    history, missed_from, needs_snapshot
+):
+    writes = [request for request in history if type(request) in KINDS]
+    kept_count = 1 if needs_snapshot else ALL
+    cluster = EngineCluster(
+        release=ETCD_3_6,
+        compaction_batch_limit=2,
+        snapshot_count=kept_count,
+        catchup_entries=kept_count,
+    ).serve()
+    leader, model = cluster.rigs[cluster.leader_id], Model()
+    follower_id = min(cluster.rigs.keys() - {cluster.leader_id})
+    TRACE.begin(f"two peers, and a raft log of {kept_count} entries")
+    for position, request in enumerate(writes):
+        if position == min(missed_from, len(writes) - 1):
+            TRACE.note("Stop a follower until the end.")
+            cluster.stop(follower_id)
+        if isinstance(request, Compact):
+            request = Compact(request.revision)
+        model.apply(request)
+        TRACE.write([request], model.revision)
+        cluster.ask(partial(leader.ask, KINDS[type(request)], wire.message(request)))
+        for rig in cluster.rigs.values():
+            rig.engine.step_compaction()
+    if writes:
+        cluster.restart(follower_id)
+    applied_index = leader.engine.applied_index
+    engines = [rig.engine for rig in cluster.rigs.values()]
+    cluster.run_until(lambda: all(e.applied_index >= applied_index for e in engines))
+    for engine in engines:
+        for _ in range(ALL):
+            engine.step_compaction()
+        assert engine.store.compact_revision == model.compact_revision
+        check_retained(engine.store, model)
+    cluster.settle()
+
+
+class Settled(Remote):
+    """Also checks that the server finishes its compactions by itself."""
+
+    def __init__(self, server):
+        super().__init__(EmbeddedHost(server))
+        self.server = server
+
+    def send(self, request):
+        outcome = super().send(request)
+        is_physical = isinstance(request, Compact) and request.physical
+        if is_physical and isinstance(outcome, Done) and self.is_compacting():
+            return "it responded before the compaction was finished"
+        waits = isinstance(request, Restart) or request == HashKV()
+        if waits and not eventually(lambda: not self.is_compacting()):
+            return "the compaction does not finish"
+        return outcome
+
+    def is_compacting(self):
+        return self.server.statistics().store.compaction_count > 0
+
+
+def eventually(claim):
+    """Return whether a server's background work makes `claim` true."""
+    deadline_s = monotonic() + 5
+    while not claim() and monotonic() < deadline_s:
+        pause(0.002)
+    return claim()
+
+
+@effort(12, shrink=False)
+@given(histories(min_steps=20), st.sampled_from(["3.6", "3.5", "3.7"]))
+def test_server_keeps_every_property(history, release):
+    settings = {"emulate": release, "compaction_batch_limit": 2}
+
+    def violations(history):
+        with (
+            TemporaryDirectory(1 << 28) as directory,
+            miniet.Server(
+                directory, compaction_sleep_interval_s=0.001, **settings
+            ) as s,
+        ):
+            found = next(play(history, Settled(s)), None)
+        return iter([found] if found else [])
+
+    require([*history, *audit(history), HashKV()], violations, settings)
+
+
+# ---- the engine's own part
+
+
+def engine_with_writes(count, **config):
+    rig = EngineRig(release=ETCD_3_6, compaction_batch_limit=1, **config).started()
+    TRACE.begin(f"an engine around it, and {count} puts of one key")
+    for _ in range(count):
+        rig.put(b"a")
+    return rig
+
+
+def ask_to_compact(rig, revision):
+    TRACE.write([Compact(revision, physical=True)], None)
+    answers = rig.ask(RequestKind.COMPACTION, wire.message(Compact(revision, True)))
+    rig.run()
+    return answers
+
+
+@effort(15)
+@given(st.sets(st.integers(1, 9), min_size=1, max_size=4))
+def test_each_physical_compaction_responds_when_its_own_deletions_are_durable(chosen):
+    rig = engine_with_writes(8)
+    waiting = {revision: ask_to_compact(rig, revision) for revision in sorted(chosen)}
+    store, is_more = rig.engine.store, True
+    while is_more:
+        assert store.compaction_pending
+        is_more = rig.engine.step_compaction()
+        durable = new_store(rig.backend.crashed())
+        for revision, answers in waiting.items():
+            is_done = revision <= store.finished_compact_revision
+            assert answers == [CompactionResult(9, True)] * is_done
+            assert is_done == (revision <= durable.finished_compact_revision)
+    assert all(waiting.values())
+
+
+def test_batches_leave_the_commit_to_the_periodic_one():
+    rig = engine_with_writes(8)
+    rig.compact(9)
+    commit_count = rig.backend.commit_count
+    while rig.engine.step_compaction():
+        assert rig.backend.commit_count == commit_count
+
+
+@pytest.mark.parametrize("ending", ["stop", "reset"])
+def test_physical_compaction_responds_even_if_it_never_finishes(ending):
+    rig = engine_with_writes(3)
+    first, second = ask_to_compact(rig, 2), ask_to_compact(rig, 4)
+    getattr(rig.engine, ending)()
+    if ending == "reset":
+        rig.engine.step_compaction()
+    expected = StoppedError if ending == "stop" else CompactionResult
+    assert [type(answer) for answer in first + second] == [expected] * 2
+
+
+def test_compaction_works_while_the_quota_is_exceeded():
+    rig = engine_with_writes(3)
+    rig.alarm(AlarmAction.ACTIVATE, AlarmType.NOSPACE)
+    assert rig.compact(4) == CompactionResult(4, False)
+
+
+def test_hashes_of_the_last_ten_compactions_are_kept():
+    history = [r for n in range(2, 14) for r in (Put(b"a"), Compact(n, physical=True))]
+    setup = Setup()
+    require(history + audit(history), lambda h: play(h, EngineTarget(setup)), setup)
+
+
+def test_negative_revision_in_a_txn_is_compacted_only_after_a_compaction():
+    read = Txn(success=(Range(b"a", revision=-1),))
+    history, setup = [Put(b"a"), read, Compact(1), read], Setup()
+    require(history, lambda h: play(h, EngineTarget(setup)), setup)
+
+
+# ---- automatic compaction
+
+TICKS = st.lists(st.sampled_from([1, 0, 0, 2]), min_size=1, max_size=7)
+"""Puts before each tick; the list repeats."""
+
+
+def automatic_compactions(make_compactor, tick_s, puts, ticks, leads_from, is_reset):
+    """Yield the revision at each tick, and the revision of a proposed compaction."""
+    clock = ManualClock(1000.0)
+    rig = EngineRig(clock=clock, compactor=make_compactor(clock), release=ETCD_3_6)
+    TRACE.begin(f"an engine that leads from tick {leads_from}; a tick is {tick_s} s")
+    if is_reset:  # its earlier life must not matter
+        rig.started()
+        for _ in range(ticks):
+            rig.put(b"a")
+            clock.advance(tick_s)
+            rig.engine.step_auto_compaction()
+        rig.run()
+        rig.engine.reset()
+        TRACE.note("Run for a while, then reset.")
+    for tick, count in zip(range(ticks), cycle(puts), strict=False):
+        if tick == leads_from and not is_reset:
+            rig.started()
+        for _ in range(count if rig.engine.is_leader else 0):
+            rig.ask(RequestKind.PUT, wire.message(Put(b"a")))
+        while rig.turn():
+            pass
+        before = rig.engine.statistics()
+        rig.engine.step_auto_compaction()
+        is_proposed = rig.engine.statistics().proposals_pending
+        while rig.turn():
+            pass
+        store = rig.engine.store
+        TRACE.note(f"Tick {tick}: revision {store.current_revision}.")
+        proposed = store.compact_revision if is_proposed else None
+        yield before.store.current_revision, proposed
+        clock.advance(tick_s)
+
+
+@effort(20)
+@given(
+    st.sampled_from([100, 3600, 9000]),
+    TICKS,
+    st.sampled_from([0, 0, 8, 26]),
+    st.booleans(),
+)
+def test_periodic_compaction_keeps_exactly_its_period(
+    period_s, puts, leads_from, is_reset
+):
+    """It runs after one period, and then once per period, but at least every hour."""
+    interval, leads_from = 20, 0 if is_reset else leads_from  # in ticks
+    tick_s = min(period_s, 3600) / interval
+    period = round(period_s / tick_s)
+    make = partial(PeriodicCompactor, period_s=period_s)
+    ticks = period + 2 * interval + 1
+    revisions, due = [], range(max(period, leads_from), ticks, interval)
+    for tick, (revision, compacted) in enumerate(
+        automatic_compactions(make, tick_s, puts, ticks, leads_from, is_reset)
+    ):
+        revisions.append(revision)
+        assert compacted == (revisions[tick - period] if tick in due else None)
+
+
+@effort(25)
+@given(st.integers(1, 6), TICKS, st.sampled_from([0, 0, 3]), st.booleans())
+@example(1, [1, 0, 0, 0, 0, 0, 0], 0, False)
+@example(4, [1], 0, True)
+def test_compaction_by_revision_keeps_exactly_its_count(
+    retention, puts, leads_from, is_reset
+):
+    """It runs every five minutes, if there is something to compact."""
+    make, last = partial(RevisionCompactor, retention=retention), 0
+    for tick, (revision, compacted) in enumerate(
+        automatic_compactions(make, 150, puts, 9, leads_from, is_reset)
+    ):
+        is_due = tick > 0 and tick % 2 == 0 and revision - retention > last
+        assert compacted == (revision - retention if is_due else None)
+        last = compacted or last
+
+
+@pytest.mark.parametrize(
+    ("mode", "retention", "kept"),
+    [("periodic", "1h", 6), ("periodic", "2", 12), ("revision", "4", 4)],
+)
+def test_server_compacts_by_its_flags(etcd_factory, mode, retention, kept):
+    etcd = etcd_factory(
+        clock="frozen", auto_compaction_mode=mode, auto_compaction_retention=retention
+    )
+    TRACE.begin(f"a server in mode {mode}, retention {retention}, and a put per 10 min")
+    for _ in range(18):
+        revision = etcd.client().put("a")
+        etcd.advance(600)
+    # The last put is ten minutes old, so a period ends one put later than a count.
+    assert etcd.statistics().store.compact_revision == (
+        revision - kept + (mode == "periodic")
+    )
+
+
+def test_server_compacts_without_being_asked(etcd_factory):
+    etcd = etcd_factory(
+        auto_compaction_mode="periodic", auto_compaction_retention="1ms"
+    )
+    TRACE.begin("a server in mode periodic, retention 1ms, and one put")
+    revision = etcd.client().put("a")
+    assert eventually(
+        lambda: etcd.statistics().store.finished_compact_revision == revision
+    )
 
 
 # ---- reads
@@ -410,8 +763,10 @@ def one_per_key(changes):
 def serve(etcd, history):
     """Write a history to an empty server; return its client and the model."""
     etcd.reset()
+    TRACE.begin("a server around it, and values padded to 2,000 bytes")
     client, model = etcd.client(), Model()
     for change in chain(*history):
+        TRACE.write([change], None)
         if isinstance(change, Put):
             change = replace(change, value=change.value.ljust(2000))
             client.put(change.key, change.value)
@@ -429,6 +784,7 @@ def test_compaction_shrinks_the_index_but_never_the_raft_log_or_the_file(
     client, model = serve(etcd_server, history + burst)
     client.compact(1)  # deletes nothing, but commits: the file now has every write
     before = etcd_server.capture().counts
+    TRACE.compact(model.revision)
     client.compact(model.revision)
     after = etcd_server.capture().counts
     left = retained_counts(model, model.revision, keeps_deletes=True)
@@ -445,6 +801,8 @@ def test_defragmentation_shrinks_only_the_file(etcd_server, history, burst):
     client, model = serve(etcd_server, history + burst)
     client.compact(model.revision)
     before, data = etcd_server.capture().counts, etcd_server.dump(b"")
+    TRACE.compact(model.revision)
+    TRACE.note("Defragment.")
     client.defragment()
     after = etcd_server.capture().counts
     assert after.backend_size_bytes < before.backend_size_bytes

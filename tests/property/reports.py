@@ -1,0 +1,109 @@
+"""Failures of `test_compaction.py`, in the form of `miniet check compaction`.
+
+A test that plays a history calls `require`. A test that drives a `Store` notes what it
+does in `TRACE`; `conftest.py` prints the trace of Hypothesis's smallest example.
+"""
+
+import traceback
+from itertools import groupby
+from pathlib import Path
+
+from miniet.testing.api import Compact, Txn
+from miniet.testing.counterexample import counterexample_text, violation_text
+from miniet.testing.etcdctl import line
+from miniet.testing.shrinking import shrink
+
+_COLUMNS_MAX = 160
+_ROOT = Path(__file__).parents[2]
+
+
+class Counterexample(AssertionError):
+    """Its message is the whole report."""
+
+
+def require(history, violations, setup):
+    """Fail with the shortest history for which `violations` still yields one."""
+
+    def attempt(candidate):
+        return next(violations(candidate), None)
+
+    if found := attempt(history):
+        *_, shortest = shrink(found, attempt)
+        raise Counterexample(violation_text(shortest, [f"With {setup}"]))
+
+
+class Trace:
+    """What the current example has done to a store."""
+
+    def __init__(self):
+        self.entries = []
+
+    def begin(self, setup):
+        self.entries = [(None, f"# A store with {setup}.")]
+
+    def write(self, operations, revision):
+        request = operations[0] if len(operations) == 1 else Txn((), tuple(operations))
+        self.entries.append((request, revision))
+
+    def compact(self, revision):
+        self.entries.append((Compact(revision), None))
+
+    def note(self, text):
+        """Add what only a test can do, such as one step of a compaction."""
+        self.entries.append((None, f"# {text}"))
+
+    def lines(self):
+        """Return the commands, with long runs folded."""
+        lines = []
+        for _, group in groupby(self.entries, _subject):
+            first, *rest = (_line(*entry) for entry in group)
+            if len(rest) > 2 or rest[-1:] == [first]:
+                rest = [f"# ... {len(rest)} more like it, up to: {rest[-1]}"]
+            lines += [first, *rest]
+        return lines
+
+
+TRACE = Trace()
+
+
+def _subject(entry):
+    request, detail = entry
+    return (
+        detail if request is None else (type(request), getattr(request, "key", entry))
+    )
+
+
+def _line(request, detail):
+    if request is None:
+        return detail
+    return _cut(line(request)) + (f"  # revision {detail}" if detail else "")
+
+
+def _cut(text):
+    return text if len(text) <= _COLUMNS_MAX else f"{text[:_COLUMNS_MAX]}..."
+
+
+def traced_report(test_name, error):
+    """Return the report for an error at the end of `TRACE`."""
+    sentence = test_name.removeprefix("test_").replace("_", " ").capitalize()
+    frames = traceback.extract_tb(error.__traceback__)
+    check = [each for each in frames if "tests/property/" in each.filename][-1]
+    said = str(error).splitlines() or [""]
+    return counterexample_text(
+        f"{sentence}.",
+        TRACE.lines(),
+        [check.line, f"at {_place(check)}"],
+        [_cut(each) for each in (describe_error(error), *said[1:]) if each.strip()],
+        ["Pass --full-trace for the traceback and Hypothesis's example."],
+    )
+
+
+def describe_error(error):
+    """Return an exception and its origin as one line."""
+    origin = traceback.extract_tb(error.__traceback__)[-1]
+    said = str(error).partition("\n")[0] or origin.line
+    return f"{type(error).__name__}: {_cut(said)} ({_place(origin)})"
+
+
+def _place(frame):
+    return f"{frame.filename.removeprefix(f'{_ROOT}/')}:{frame.lineno}"
