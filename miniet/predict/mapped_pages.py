@@ -79,7 +79,8 @@ class MappedPages:
         """Return the size of the file, including the space after its last page.
 
         The file grows in steps, and new pages then fill the space. A file smaller than
-        a step has grown once, or to a power of two if it was defragmented.
+        a step has grown once, at the first startup, or to a power of two if it was
+        defragmented.
         """
         step = self._step_bytes
         if size <= FRESH_BYTES or not step:
@@ -88,7 +89,7 @@ class MappedPages:
             return Band(size, size + step // 2, size + step)
         if self._is_dense:
             return Band(size, size * 3 // 2, 2 * size)
-        return Band(size, size + step, size + step)
+        return Band(size, step, size + step)
 
     def _written(self, counts: Counts) -> Band:
         """Estimate the pages that commits make resident.
