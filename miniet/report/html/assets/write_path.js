@@ -1,6 +1,22 @@
 // Draws one `Inspection` as a diagram of the write path. It needs common.js.
 "use strict";
 
+/** Give `parent` these children, reusing its nodes so that focus and clicks survive. */
+function patchChildren(parent, children) {
+  children.forEach((wanted, position) => {
+    const node = parent.childNodes[position];
+    if (!node) parent.append(wanted);
+    else if (node.isEqualNode(wanted)) return;
+    else if (node.nodeName !== wanted.nodeName || node instanceof Text) node.replaceWith(wanted);
+    else {
+      for (const name of node.getAttributeNames()) if (!wanted.hasAttribute(name)) node.removeAttribute(name);
+      for (const { name, value } of wanted.attributes) node.setAttribute(name, value);
+      patchChildren(node, [...wanted.childNodes]);
+    }
+  });
+  while (parent.childNodes.length > children.length) parent.lastChild.remove();
+}
+
 /**
  * Draw `inspection`, the result of `Inspection.to_json()`, into `container`.
  *
@@ -11,6 +27,7 @@
  *   focus       the box to emphasize: "server", or a field name such as "raft_log"
  *   select      the revision to select; null for none
  *   traced      bytes that tracemalloc attributes to each component
+ *   mappedRange the least and the most of the backend that is resident in etcd
  *   server      {bytes, previousBytes, summary, children}: a box for the gRPC server;
  *               redrawing copies the children's attributes, but not their event handlers
  */
@@ -26,7 +43,7 @@ const drawWritePath = (() => {
   const BOXES = {
     server: { title: "gRPC server", where: "on the heap" },
     raft_log: { title: "Raft log", where: "on the heap", component: "raft" },
-    index: { title: "Key index", where: "on the heap", component: "mvcc" },
+    index: { title: "keyIndex", where: "on the heap", component: "mvcc" },
     backend: { title: "Backend", where: "in a mapped file" },
     leases: { title: "Leases", where: "on the heap", component: "lease" },
     watchers: { title: "Watchers", where: "on the heap", component: "watch" },
@@ -47,6 +64,8 @@ const drawWritePath = (() => {
   const keyText = (key) => element("span", { className: "key-text", title: key }, element("bdi", { dir: "ltr" }, key));
   const leaseId = (id) => id.replace(/^0+(?=.)/, "");
   const roughSize = (bytes) => size(bytes).replace(/[\d.]+/, (digits) => Number(Number(digits).toPrecision(2)));
+  /** The key of a backend record: the changes of one request are 5, 5.1, 5.2. */
+  const revisionText = ({ revision, sub }) => (sub ? `${revision}.${sub}` : `${revision}`);
   const omitted = (count, text) => (count ? span("omitted", `${whole(count)} ${text}`) : "");
   const empty = (items, text) => (items.length ? "" : span("omitted", text));
 
@@ -76,6 +95,23 @@ const drawWritePath = (() => {
     };
   }
 
+  const isNew = (view, { revision }) => view.previous && revision > view.previous.revision;
+
+  /**
+   * The ghosts of removed revisions: each one's `face`, or else their number.
+   * `before` and `now` are {items, count}: the newest revisions, and the number of all.
+   */
+  function removedRevisions(view, before, now, face, noun) {
+    if (!before) return [];
+    const addedCount = now.items.filter((item) => isNew(view, item)).length;
+    const isComplete = now.items.length === now.count;
+    if (addedCount === now.items.length && !isComplete) return []; // more may be new
+    const count = before.count + addedCount - now.count;
+    const { removed } = difference(before.items, now.items, revisionText, isComplete);
+    if (removed.length === count && count <= GHOSTS_MAX) return removed.map(face);
+    return count > 0 ? [[span("", counted(count, noun))]] : [];
+  }
+
   /** The size of a structure. That of the backend is its file's. */
   function bytesOf(inspection, part) {
     const structure = inspection?.[part];
@@ -101,11 +137,19 @@ const drawWritePath = (() => {
     return node;
   }
 
+  function inEtcd(view, part) {
+    const likely = `in etcd ≈ ${roughSize(view.now[part].size.etcd_bytes)}`;
+    if (part !== "backend") return likely;
+    const [own, [least, most] = []] = [view.now.backend.resident_bytes, view.mappedRange];
+    const range = most > 1.2 * least ? ` (${roughSize(least)} to ${roughSize(most)})` : "";
+    return `${own === null ? "" : `${size(own)} resident · `}${likely} resident${range}`;
+  }
+
   function structureBox(view, part, contents) {
     const traced = view.traced?.[BOXES[part].component];
     const figures = [
       traced === undefined ? "" : `traced ${size(traced)}`,
-      `in etcd ≈ ${roughSize(view.now[part].size.etcd_bytes)}`,
+      inEtcd(view, part),
     ];
     return box(view, part, {
       bytes: bytesOf(view.now, part),
@@ -152,10 +196,10 @@ const drawWritePath = (() => {
     const log = view.now.raft_log;
     if (!log) return unavailable("raft_log");
     const before = view.previous?.raft_log;
-    const { mark } = difference(before?.entries, log.entries, (entry) => `${entry.index} ${entry.stage}`);
+    const { mark } = difference(before?.entries, log.entries, (entry) => `${entry.index} ${entry.term} ${entry.stage}`);
     const draw = (isUnstable) =>
       log.entries.filter((entry) => (entry.stage === "unstable") === isUnstable).map((entry) => logEntry(view, entry, mark(entry)));
-    const droppedCount = log.first_index - (before?.first_index ?? log.first_index);
+    const droppedCount = before ? Math.min(before.entry_count, log.first_index - before.first_index) : 0;
     const dropped = div("entry", span("position"), div("tile ghost", span("", whole(droppedCount)), span("", "dropped")));
     const stored = [droppedCount > 0 ? dropped : "", omitted(log.omitted_count, "older"), ...draw(false)];
     return structureBox(view, "raft_log", {
@@ -164,26 +208,23 @@ const drawWritePath = (() => {
     });
   }
 
-  function keyHistory(history, before, isListComplete) {
-    const revisionsOf = (each) => each?.generations.flatMap((generation) => generation.revisions) ?? [];
-    const identify = ({ revision, sub }) => `${revision}.${sub}`;
-    const isComplete = history.isRemoved ? isListComplete : !history.omitted_count;
-    const earlier = before && revisionsOf(before.find(({ key }) => key === history.key));
-    const { mark, removed } = difference(earlier, revisionsOf(history), identify, isComplete);
-    const label = (item) => `${item.is_tombstone ? "✕ " : ""}${item.revision}`;
+  function keyHistory(view, history) {
+    const revisionsOf = (each) => each && { items: each.generations.flatMap(({ revisions }) => revisions), count: each.revision_count };
+    const before = view.previous?.index.keys.find(({ key }) => key === history.key);
+    const label = (item) => `${item.is_tombstone ? "✕ " : ""}${revisionText(item)}`;
     const generations = history.generations.filter(({ revisions }) => revisions.length).map(({ revisions }) => {
       const isClosed = revisions.at(-1).is_tombstone;
       const pills = revisions.map((item) => {
-        const place = item.is_tombstone ? "key index (a tombstone)" : "key index (only the number)";
-        return copy(classes("pill", item.is_tombstone && "tombstone", mark(item)), item.revision, place, label(item));
+        const place = item.is_tombstone ? "keyIndex (a tombstone)" : "keyIndex (only the number)";
+        return copy(classes("pill", item.is_tombstone && "tombstone", isNew(view, item) && "new"), item.revision, place, label(item));
       });
       return bracket(classes("generation", isClosed && "closed"), isClosed ? "closed generation" : "generation", ...pills);
     });
-    const ghosts = removed.length > GHOSTS_MAX ? [counted(removed.length, "revision")] : removed.map(label);
+    const ghosts = removedRevisions(view, revisionsOf(before), revisionsOf(history), (item) => [label(item)], "revision");
     return div(
       classes("history", history.isRemoved && "removed"),
       keyText(history.key),
-      ...ghosts.map((text) => span("pill ghost", text)),
+      ...ghosts.map((children) => span("pill ghost", ...children)),
       omitted(history.omitted_count, "older"),
       ...generations,
     );
@@ -192,10 +233,12 @@ const drawWritePath = (() => {
   function keyIndex(view) {
     const index = view.now.index;
     const before = view.previous?.index.keys;
-    const isComplete = !index.omitted_count;
-    const { removed } = difference(before, index.keys, ({ key }) => key, isComplete);
-    const histories = [...index.keys, ...removed.map(({ key }) => ({ key, generations: [], isRemoved: true }))];
-    const rows = histories.map((history) => keyHistory(history, before, isComplete));
+    const { removed } = difference(before, index.keys, ({ key }) => key, !index.omitted_count);
+    const histories = [...index.keys, ...removed.map(({ key }) => ({ key, generations: [], revision_count: 0, isRemoved: true }))];
+    const rows = histories.map((history) => keyHistory(view, history));
+    // Only without a write in between does the number of keys tell how many are gone.
+    const goneCount = view.previous?.revision === view.now.revision ? view.previous.index.key_count - index.key_count : 0;
+    if (goneCount > removed.length) rows.push(span("pill ghost keys", counted(goneCount - removed.length, removed.length ? "more key" : "key")));
     return structureBox(view, "index", {
       summary: `${counted(index.key_count, "key")} · ${counted(index.revision_count, "revision")}`,
       children: [
@@ -211,28 +254,25 @@ const drawWritePath = (() => {
 
   function backend(view) {
     const file = view.now.backend;
-    const before = view.previous?.backend.records;
-    const identify = ({ revision, sub }) => `${revision}.${sub}`;
-    const { removed } = difference(before, file.records, identify, !file.omitted_count);
-    const { mark } = difference(before, file.records, (record) => `${identify(record)} ${record.is_committed}`);
+    const recordsOf = (each) => each && { items: each.records, count: each.record_count };
+    const wasOpen = new Set(view.previous?.backend.records.filter((record) => !record.is_committed).map(revisionText));
+    const mark = (record) => (isNew(view, record) || (record.is_committed && wasOpen.has(revisionText(record)))) && "new";
     const value = (record) => (record.value_bytes === null ? "tombstone" : size(record.value_bytes));
-    const face = (record) => [span("subject", span("number", `${record.revision}`), keyText(record.key)), span("bytes", value(record))];
+    const face = (record) => [span("subject", span("number", revisionText(record)), keyText(record.key)), span("bytes", value(record))];
     const tile = (record) => {
       const className = classes("tile record", record.is_live ? "live" : "old", record.value_bytes === null && "tombstone", mark(record));
       const place = `backend${record.is_committed ? "" : "’s open transaction"} (${value(record)})`;
       return withShare(copy(className, record.revision, place, ...face(record)), record.value_bytes ?? 0, view.tileBytes);
     };
-    const ghosts = removed.length > GHOSTS_MAX ? [[span("", counted(removed.length, "record"))]] : removed.map(face);
+    const ghosts = removedRevisions(view, recordsOf(view.previous?.backend), recordsOf(file), face, "record");
     const stored = [
       ...ghosts.map((children) => div("tile record ghost", ...children)),
       ...file.records.filter((record) => record.is_committed).map(tile),
     ];
     const open = file.records.filter((record) => !record.is_committed).map(tile);
-    const resident = file.resident_bytes === null ? "" : `${size(file.resident_bytes)} resident`;
     return structureBox(view, "backend", {
       fills: [["fill", file.in_use_bytes], ["fill estimated", file.free_bytes]],
       summary: span("", span("swatch fill"), `${size(file.in_use_bytes)} in use `, span("swatch fill estimated"), `${size(file.free_bytes)} free`),
-      footer: resident,
       children: [
         div(
           "brackets",
@@ -246,13 +286,14 @@ const drawWritePath = (() => {
   function leaseHeap(view) {
     const heap = view.now.leases;
     const { mark, removed } = difference(view.previous?.leases.leases, heap.leases, ({ id }) => id, !heap.omitted_count);
+    const isKnown = !view.previous?.leases.omitted_count;
     const longest = Math.max(1, ...heap.leases.map((lease) => lease.ttl_s));
     const row = (lease) => {
       const isRunning = !lease.is_revoked && lease.expires_in_s !== null;
       const idle = lease.is_revoked ? "revoked, still in the heap" : `TTL ${whole(lease.ttl_s)} s`;
       const time = span("countdown", isRunning ? `expires in ${whole(Math.ceil(lease.expires_in_s))} s` : idle);
       return div(
-        classes("lease", mark(lease)),
+        classes("lease", isKnown && mark(lease)),
         span("number", leaseId(lease.id)),
         withShare(time, isRunning ? lease.expires_in_s : 0, longest),
         span("attached", ...lease.keys.map(keyText), omitted(lease.key_count - lease.keys.length, "more")),
@@ -350,22 +391,6 @@ const drawWritePath = (() => {
     );
   }
 
-  /** Give `parent` these children, reusing its nodes so that focus and clicks survive. */
-  function patch(parent, children) {
-    children.forEach((wanted, position) => {
-      const node = parent.childNodes[position];
-      if (!node) parent.append(wanted);
-      else if (node.isEqualNode(wanted)) return;
-      else if (node.nodeName !== wanted.nodeName || node instanceof Text) node.replaceWith(wanted);
-      else {
-        for (const name of node.getAttributeNames()) if (!wanted.hasAttribute(name)) node.removeAttribute(name);
-        for (const { name, value } of wanted.attributes) node.setAttribute(name, value);
-        patch(node, [...wanted.childNodes]);
-      }
-    });
-    while (parent.childNodes.length > children.length) parent.lastChild.remove();
-  }
-
   return (container, now, options = {}) => {
     const valueSizes = [
       ...(now.raft_log?.entries ?? []).map((entry) => entry.size_bytes),
@@ -379,7 +404,7 @@ const drawWritePath = (() => {
     };
     const { propose, apply, isApplied } = arrows(view);
     container.classList.add("write-path");
-    patch(container, [
+    patchChildren(container, [
       options.server ? box(view, "server", options.server) : div("clients", "Clients"),
       propose,
       raftLog(view),
