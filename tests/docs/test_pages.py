@@ -60,7 +60,7 @@ def test_commands_and_flags_exist(page):
         assert command, line
         flags = {name for param in command.params for name in param.opts}
         used = {word.partition("=")[0] for word in words if word.startswith("--")}
-        assert used <= flags | {"--help", "--version"}, line
+        assert used <= flags | {"--", "--help", "--version"}, line
     for target in re.findall(r"(?m)^make ([\w-]+)", code):
         assert f"\n{target}:" in read("Makefile")
     for path in re.findall(r"(?<![\w/])(?:tests|benchmarks)/[\w/]+\.py", code):
