@@ -8,7 +8,6 @@ from itertools import pairwise
 
 from miniet.releases import Release
 from miniet.testing.api import (
-    Compact,
     History,
     Outcome,
     Reason,
@@ -80,15 +79,10 @@ def known_issue(
 
 
 def _follows_a_replayed_txn(history: History) -> bool:
-    """Return whether the last request follows a restart that may replay a failed txn.
-
-    A compaction commits the backend, so that nothing before it is replayed.
-    """
+    """Return whether a restart just before the last request may replay a txn."""
     model, has_failed = Model(), False
-    for request in history[:-1]:
+    for request in history[:-2]:
         outcome = model.apply(request)
-        if isinstance(request, Txn) and isinstance(outcome, Reason):
-            has_failed = True
-        elif isinstance(request, Compact) and not isinstance(outcome, Reason):
-            has_failed = False
+        has_failed |= isinstance(request, Txn) and isinstance(outcome, Reason)
+        has_failed &= not isinstance(request, Restart)
     return has_failed and isinstance(history[-2], Restart)

@@ -127,8 +127,7 @@ class EmbeddedHost:
         return self._server.client()
 
     def restart(self, request: Restart) -> None:
-        self._server.stop()
-        self._server.start()
+        self._server.restart()
 
     def last_output(self) -> str | None:
         return None if self._server.is_running else "the server has stopped"

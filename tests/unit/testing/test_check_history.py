@@ -35,8 +35,7 @@ def test_server_with_data_is_left_alone(etcd):
     assert etcd.dump() == {"a": "mine"}
 
 
-def test_restarts_keep_the_data(etcd_factory, tmp_path):
-    etcd = etcd_factory(tmp_path)
+def test_restarts_keep_the_data(etcd):
     history = [*random_history(Random(1), 10), Restart(kill=True)]
     check_history([*history, Put(b"z", b"1")], etcd)
     assert etcd.dump("z") == {"z": "1"}

@@ -195,6 +195,8 @@ KILL, GET = Restart(kill=True), Range(b"a")
         ([PUT, DELETE, Compact(3), KILL, GET], Model().range(GET), LOST_REVISIONS),
         ([PUT, DELETE, KILL, GET], Model().range(GET), None),
         ([FAILING, KILL, GET], model_of([PUT]).range(GET), REPLAYED_TXN),
+        ([FAILING, Compact(1), KILL, GET], model_of([PUT]).range(GET), REPLAYED_TXN),
+        ([FAILING, KILL, KILL, GET], model_of([PUT]).range(GET), None),
         ([FAILING, GET], model_of([PUT]).range(GET), None),
         (
             [PUT, DELETE, Compact(3), Watch(b"a", b"", 3)],
