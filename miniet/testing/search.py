@@ -1,9 +1,10 @@
 """`Search`: plays histories on new servers, and shrinks those that fail."""
 
 from collections import Counter
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
+from functools import partial
 from random import Random
 
 from miniet.client import ClientError
@@ -23,12 +24,12 @@ from miniet.testing.properties import (
 )
 from miniet.testing.remote import Remote
 from miniet.testing.servers import CommandError, check_command, new_server
-from miniet.testing.shrinking import shrink, without
+from miniet.testing.shrinking import Shrinker, without
 
 SHRINK_GRACE_S = 10.0
 """How long shrinking may continue after the time limit."""
-_SHRINK_S = 60.0
-"""Shrinking begins this long before the time limit, or at half of it."""
+_COLLECT_S = 20.0
+"""Shrinking begins after this time, or after half of the time limit."""
 _STEPS = 30
 _FAST_STARTUP = ("--heartbeat-interval=2", "--election-timeout=10")
 _BATCH_FLAGS = ("compaction-batch-limit", "experimental-compaction-batch-limit")
@@ -62,6 +63,13 @@ def _shrinking_cost(finding: Finding) -> tuple[bool, int]:
     """A failure that follows a restart is slow to try, and may depend on timing."""
     history = finding.violation.history
     return any(isinstance(each, Restart) for each in history[-2:]), len(history)
+
+
+def _interest(finding: Finding) -> tuple[bool, bool, int]:
+    """Unknown bugs come first, then crashes, then short histories."""
+    violation = finding.violation
+    is_crash = violation.property is Property.AVAILABILITY
+    return violation.issue is not None, not is_crash, len(violation.history)
 
 
 class Search:
@@ -151,11 +159,10 @@ class Search:
     def run(self, seed: int, deadline_s: float) -> None:
         """Try the histories of a seed until `monotonic()` reaches the deadline.
 
-        Shrinking comes last, so that it starts from the shortest of many failures.
+        It collects failures for a while first, to shrink the shortest of each kind.
         """
-        self.seed, random = seed, Random(seed)
-        shrink_from_s = deadline_s - min((deadline_s - monotonic()) / 2, _SHRINK_S)
-        end_s = deadline_s + SHRINK_GRACE_S
+        self.seed, random, begun_s = seed, Random(seed), monotonic()
+        shrink_from_s = begun_s + min((deadline_s - begun_s) / 2, _COLLECT_S)
         while monotonic() < deadline_s:
             self._on_progress(
                 f"{self.history_count} histories, {len(self.findings)} violations"
@@ -164,9 +171,7 @@ class Search:
             for violation in self._check(history):
                 self._note(violation)
             if monotonic() >= shrink_from_s:
-                for finding in sorted(self.findings, key=_shrinking_cost):
-                    if finding.is_confirmed is None and monotonic() < end_s:
-                        self._shrink(finding, end_s)
+                self._shrink_all(deadline_s + SHRINK_GRACE_S)
 
     def replay(self, histories: Iterable[History]) -> None:
         """Play saved histories as they are."""
@@ -227,20 +232,36 @@ class Search:
                 return
         self.findings.append(Finding(violation))
 
-    def _shrink(self, finding: Finding, deadline_s: float) -> None:
-        def attempt(history: History) -> Violation | None:
-            wanted, found = finding.violation, list[Violation]()
-            with suppress(UndecidedError):
-                self._play(history, found)
-            # An unknown bug must not turn into a known one.
-            same = (each for each in found if each.issue in (wanted.issue, None))
-            return next((v for v in same if v.property is wanted.property), None)
+    def _shrink_all(self, deadline_s: float) -> None:
+        """Make every new finding readable before any is made minimal."""
+        new = [each for each in self.findings if each.is_confirmed is None]
+        shrinkers = [
+            (each, Shrinker(each.violation, partial(self._attempt, each)))
+            for each in sorted(new, key=_shrinking_cost)
+        ]
 
-        for violation in shrink(finding.violation, attempt):
-            finding.violation = violation
-            self._on_progress(f"Shrinking: {len(violation.history)} requests left")
-            if monotonic() > deadline_s:
-                break
-        else:
-            finding.is_minimal = True
-        finding.is_confirmed = attempt(finding.violation.history) is not None
+        def run(finding: Finding, shrinker: Shrinker, steps: Iterator[None]) -> bool:
+            while monotonic() < deadline_s:
+                if next(steps, True):
+                    return True
+                finding.violation = shrinker.violation
+                left = len(finding.violation.history)
+                self._on_progress(f"Shrinking: {left} requests left")
+            return False
+
+        for finding, shrinker in shrinkers:
+            run(finding, shrinker, shrinker.roughly())
+        for finding, shrinker in shrinkers:
+            finding.is_minimal = run(finding, shrinker, shrinker.fully())
+            if finding.is_minimal:
+                again = self._attempt(finding, finding.violation.history)
+                finding.is_confirmed = again is not None
+        self.findings.sort(key=_interest)
+
+    def _attempt(self, finding: Finding, history: History) -> Violation | None:
+        wanted, found = finding.violation, list[Violation]()
+        with suppress(UndecidedError):
+            self._play(history, found)
+        # An unknown bug must not turn into a known one.
+        same = (each for each in found if each.issue in (wanted.issue, None))
+        return next((each for each in same if each.property is wanted.property), None)

@@ -4,7 +4,7 @@ Hypothesis's shrinker takes hundreds of attempts, because it cannot know which r
 change nothing, or that dropping a write renumbers all later revisions.
 """
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Generator, Iterator, Mapping
 from dataclasses import replace
 from itertools import count
 from typing import Any
@@ -34,56 +34,76 @@ Edits = Mapping[int, Request | None]
 """Replacements by position in a history; None drops the request."""
 
 
-def shrink(
-    violation: Violation, attempt: Callable[[History], Violation | None]
-) -> Iterator[Violation]:
-    """Yield the best violation so far after each attempt; stop whenever you like.
+class Shrinker:
+    """Keeps the shortest `violation` so far. Its methods yield after each attempt.
 
     Args:
         attempt: plays a history on a new server, and returns the same violation if it
             occurs again.
     """
-    tried = {tuple(violation.history)}
 
-    def improves(candidate: History) -> bool:
-        nonlocal violation
-        if not candidate or tuple(candidate) in tried:
-            return False
-        tried.add(tuple(candidate))
-        found = attempt(candidate)
-        violation = found or violation
-        return found is not None
+    def __init__(
+        self, violation: Violation, attempt: Callable[[History], Violation | None]
+    ) -> None:
+        self.violation = violation
+        self._attempt = attempt
+        self._tried = {tuple(violation.history)}
 
-    for kinds in ((*_READS, Defragment, Restart), _READS):
-        improves(without(violation.history, kinds, spare_last=True))
-        yield violation
-    for length in (4, 8, 16):
-        improves(_ending(violation.history, length))
-        yield violation
-    size, before = len(violation.history) // 2, None
-    while size > 1 or before != violation:
-        before, start, size = violation, 0, max(size, 1)
-        while start < len(violation.history) - 1:
-            end = min(start + size, len(violation.history) - 1)
-            if not improves(edit(violation.history, dict.fromkeys(range(start, end)))):
+    @property
+    def _history(self) -> History:
+        return self.violation.history
+
+    def _try(self, *candidates: History) -> Generator[None, None, bool]:
+        """Take the first candidate that still fails; return whether there was one."""
+        for candidate in candidates:
+            if candidate and tuple(candidate) not in self._tried:
+                self._tried.add(tuple(candidate))
+                found = self._attempt(candidate)
+                self.violation = found or self.violation
+                yield
+                if found:
+                    return True
+        return False
+
+    def roughly(self) -> Iterator[None]:
+        """Drop most of a history in a handful of attempts."""
+        kinds = (*_READS, Defragment, Restart), _READS
+        yield from self._try(
+            *(without(self._history, k, spare_last=True) for k in kinds)
+        )
+        yield from self._try([*map(_physical, self._history)])
+        yield from self._try(*(_ending(self._history, count) for count in (4, 8, 16)))
+
+    def fully(self) -> Iterator[None]:
+        """Go on until no request can be dropped or simplified."""
+        yield from self.roughly()
+        size = len(self._history)
+        while (size := min(size, len(self._history)) // 2) > 1:
+            yield from self._drop(size)
+        before = None
+        while before is not self.violation:
+            before = self.violation
+            yield from self._drop(1)
+            yield from self._simplify()
+        *rest, last = self._history
+        yield from self._try(*([*rest, read] for read in _reads(last)))
+        yield from self._try(_with_numbered_values(self._history))
+
+    def _drop(self, size: int) -> Iterator[None]:
+        start = 0
+        while start < (last := len(self._history) - 1):
+            dropped = dict.fromkeys(range(start, min(start + size, last)))
+            if not (yield from self._try(edit(self._history, dropped))):
                 start += size
-            yield violation
+
+    def _simplify(self) -> Iterator[None]:
         position = 0
-        while size == 1 and position < len(violation.history):
-            history = violation.history
+        while position < len(history := self._history):
             simpler = (
                 edit(history, {position: r}) for r in _simpler(history[position])
             )
-            position += not any(map(improves, simpler))
-            yield violation
-        if size > 1:
-            size, before = min(size, len(violation.history)) // 2, None
-    *rest, last = violation.history
-    for part in _reads(last):
-        if improves([*rest, part]):
-            break
-    improves(_with_numbered_values(violation.history))
-    yield violation
+            if not (yield from self._try(*simpler)):
+                position += 1
 
 
 def without(
@@ -173,13 +193,18 @@ def _simpler(request: Request) -> Iterator[Request]:
                 rest = operations[:n] + operations[n + 1 :]
                 yield Txn(success=rest) if len(operations) > 1 else operations[0]
         case Compact() if not request.physical:
-            yield replace(request, physical=True)  # it does not depend on timing
+            yield _physical(request)
         case Restart() if request.kill:
             yield Restart()
         case DeleteRange() | Watch() if request.prev_kv:
             yield replace(request, prev_kv=False)
         case Range() if request.limit:
             yield replace(request, limit=0)
+
+
+def _physical(request: Request) -> Request:
+    """What follows a physical compaction does not depend on timing."""
+    return replace(request, physical=True) if isinstance(request, Compact) else request
 
 
 def _reads(request: Request) -> Iterator[Range]:

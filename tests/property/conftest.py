@@ -4,6 +4,7 @@ from pathlib import Path
 from unittest.mock import patch
 
 import pytest
+from hypothesis.reporting import with_reporter
 
 pytest.register_assert_rewrite(
     "tests.property.engine_target", "tests.property.store_machine"
@@ -12,7 +13,6 @@ pytest.register_assert_rewrite(
 # Hypothesis bounds what it tries; this is only against an endless loop.
 _LIMIT_S = 3600.0
 _SHRINKING = "hypothesis.internal.conjecture.engine.MAX_SHRINKING_SECONDS"
-_SHRINKING_S = 10
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
@@ -24,13 +24,15 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
 @pytest.hookimpl(wrapper=True)
 def pytest_pyfunc_call(pyfuncitem: pytest.Function):
     """Replace a traceback and Hypothesis's example with a counterexample."""
-    from tests.property.reports import TRACE, Counterexample, traced_report
+    from tests.property.reports import SHRINKING_S, TRACE, Counterexample, traced_report
 
-    if pyfuncitem.config.getoption("fulltrace"):
+    is_ours = pyfuncitem.path.name == "test_compaction.py"
+    if not is_ours or pyfuncitem.config.getoption("fulltrace"):
         return (yield)
     TRACE.entries.clear()
     try:
-        with patch(_SHRINKING, _SHRINKING_S):
+        # Hypothesis would ask for a bug report when the time for shrinking is over.
+        with patch(_SHRINKING, SHRINKING_S), with_reporter(lambda text: None):
             return (yield)
     except Counterexample as found:
         report = str(found)

@@ -56,7 +56,8 @@ class Setup:
 
     pace: compaction steps after each request.
     resumed_pace: compaction steps after a restart.
-    commits: whether the periodic commit comes just before each kill.
+    last_steps: compaction steps before a restart, each after a periodic commit. With
+        `ALL`, a kill loses only the step that ends the compaction.
     """
 
     release: str = "3.6"
@@ -65,7 +66,7 @@ class Setup:
     snapshot_count: int = 1000
     pace: int = ALL
     resumed_pace: int = ALL
-    commits: bool = True
+    last_steps: int = 0
 
 
 SETUPS = st.builds(
@@ -76,7 +77,7 @@ SETUPS = st.builds(
     snapshot_count=st.sampled_from([1000, 3]),
     pace=st.sampled_from([2, 3, 4, 1, 0, ALL]),
     resumed_pace=st.sampled_from([ALL, ALL, 0]),
-    commits=st.sampled_from([True, True, False]),
+    last_steps=st.sampled_from([ALL, ALL, 1, 3, 0]),
 )
 
 
@@ -124,8 +125,10 @@ class EngineTarget:
             case api.Defragment():
                 return self.rig.backend.commit()  # see the LMDB machine for the rest
             case api.Restart():
-                if self.setup.commits:
+                for _ in range(self.setup.last_steps):
                     self.rig.backend.commit()
+                    if not self.rig.engine.step_compaction():
+                        break
                 self.rig = self.rig.restarted(crash=request.kill).started()
                 self.hashed.clear()
                 return None

@@ -8,11 +8,14 @@ import traceback
 from itertools import groupby
 from pathlib import Path
 
+from miniet.clock import monotonic
 from miniet.testing.api import Compact, Txn
 from miniet.testing.counterexample import counterexample_text, violation_text
 from miniet.testing.etcdctl import line
-from miniet.testing.shrinking import shrink
+from miniet.testing.shrinking import Shrinker
 
+SHRINKING_S = 10
+"""For each failing test; one bug fails many."""
 _COLUMNS_MAX = 160
 _ROOT = Path(__file__).parents[2]
 
@@ -28,8 +31,11 @@ def require(history, violations, setup):
         return next(violations(candidate), None)
 
     if found := attempt(history):
-        *_, shortest = shrink(found, attempt)
-        raise Counterexample(violation_text(shortest, [f"With {setup}"]))
+        shrinker, deadline_s = Shrinker(found, attempt), monotonic() + SHRINKING_S
+        for _ in shrinker.fully():
+            if monotonic() > deadline_s:
+                break
+        raise Counterexample(violation_text(shrinker.violation, [f"With {setup}"]))
 
 
 class Trace:
@@ -57,7 +63,9 @@ class Trace:
         lines = []
         for _, group in groupby(self.entries, _subject):
             first, *rest = (_line(*entry) for entry in group)
-            if len(rest) > 2 or rest[-1:] == [first]:
+            if rest[-1:] == [first]:
+                rest = [f"# ... {len(rest) + 1} times in all"]
+            elif len(rest) > 2:
                 rest = [f"# ... {len(rest)} more like it, up to: {rest[-1]}"]
             lines += [first, *rest]
         return lines
@@ -88,12 +96,15 @@ def traced_report(test_name, error):
     sentence = test_name.removeprefix("test_").replace("_", " ").capitalize()
     frames = traceback.extract_tb(error.__traceback__)
     check = [each for each in frames if "tests/property/" in each.filename][-1]
-    said = str(error).splitlines() or [""]
+    # pytest's lines with a plus sign explain subexpressions with whole objects.
+    details = [
+        each for each in str(error).splitlines()[1:] if each[:2] not in ("", " +")
+    ]
     return counterexample_text(
         f"{sentence}.",
         TRACE.lines(),
         [check.line, f"at {_place(check)}"],
-        [_cut(each) for each in (describe_error(error), *said[1:]) if each.strip()],
+        [describe_error(error), *map(_cut, details)],
         ["Pass --full-trace for the traceback and Hypothesis's example."],
     )
 

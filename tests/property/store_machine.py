@@ -269,7 +269,7 @@ class StoreMachine(RuleBasedStateMachine):
 
     def step_compaction(self, batch_limit):
         """Run and check one step; return False if an open read blocks it."""
-        TRACE.note(f"Run a compaction step of up to {batch_limit} records.")
+        TRACE.note(f"Run a compaction step (batch limit {batch_limit}).")
         store, revision = self.store, self.unfinished[0]
         are_older = {old.compact_revision < revision for _, old in self.open_reads}
         is_blocked = True in are_older

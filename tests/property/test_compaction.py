@@ -15,6 +15,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 from itertools import chain, cycle, pairwise
 from math import ceil
+from unittest.mock import patch
 
 import pytest
 from hypothesis import example, given
@@ -32,7 +33,7 @@ from miniet.engine.results import CompactionResult
 from miniet.errors import InvariantError
 from miniet.mvcc import CompactedError, FutureRevisionError, Store
 from miniet.releases import Release
-from miniet.testing import histories, wire
+from miniet.testing import histories, remote, wire
 from miniet.testing.api import (
     Compact,
     DeleteRange,
@@ -46,7 +47,7 @@ from miniet.testing.api import (
 )
 from miniet.testing.known_issues import LOST_DELETION
 from miniet.testing.model import Model
-from miniet.testing.properties import play
+from miniet.testing.properties import UndecidedError, play
 from miniet.testing.remote import EmbeddedHost, Remote
 from miniet.testing.shrinking import without
 from miniet.testing.strategies import BURSTS, CHANGES, HISTORY, LIVES, MANY_KEYS
@@ -136,7 +137,7 @@ class Run:
         yield
         # Each step visits at least one key or record, so it must end by then.
         for _ in range(2 * len(self.model.changes()) + 2):
-            TRACE.note(f"Run a compaction step of {self.case.batch_limit} records.")
+            TRACE.note(f"Run a compaction step (batch limit {self.case.batch_limit}).")
             with small_steps(1):
                 is_more = self.store.step_compaction(self.case.batch_limit)
             yield
@@ -254,13 +255,18 @@ def test_engine_keeps_every_property(history, setup):
     require(history + audit(history), violations, setup)
 
 
-@effort(40, shrink=False)
-@given(histories(min_steps=4, restarts=False), SETUPS, st.integers(0, 2))
+@effort(60, shrink=False)
+@given(
+    histories(min_steps=4, restarts=False),
+    st.sampled_from([DeleteRange(b"a"), Put(b"a", b"2")]),
+    st.sampled_from([0, 0, 1, 2]),
+    SETUPS,
+)
 def test_engine_keeps_every_property_after_a_kill_during_a_compaction(
-    history, setup, back
+    history, last, back, setup
 ):
     """etcd issue 15919: the resumed compaction stored the hash of what was left."""
-    history = [*without(history, (Watch,)), Put(b"a", b"1"), Put(b"a", b"2")]
+    history = [*without(history, (Watch,)), Put(b"a", b"1"), last]
     model = Model()
     for request in history:
         model.apply(request)
@@ -309,6 +315,10 @@ def test_follower_that_missed_compactions_ends_with_the_same_data(
     cluster.settle()
 
 
+PATIENCE_S = 15
+"""For a server in this process, on a busy machine."""
+
+
 class Settled(Remote):
     """Also checks that the server finishes its compactions by itself."""
 
@@ -317,7 +327,10 @@ class Settled(Remote):
         self.server = server
 
     def send(self, request):
-        outcome = super().send(request)
+        try:
+            outcome = super().send(request)
+        except UndecidedError as error:
+            return str(error)
         is_physical = isinstance(request, Compact) and request.physical
         if is_physical and isinstance(outcome, Done) and self.is_compacting():
             return "it responded before the compaction was finished"
@@ -332,7 +345,7 @@ class Settled(Remote):
 
 def eventually(claim):
     """Return whether a server's background work makes `claim` true."""
-    deadline_s = monotonic() + 5
+    deadline_s = monotonic() + PATIENCE_S
     while not claim() and monotonic() < deadline_s:
         pause(0.002)
     return claim()
@@ -345,6 +358,7 @@ def test_server_keeps_every_property(history, release):
 
     def violations(history):
         with (
+            patch.object(remote, "TIMEOUT_S", PATIENCE_S),
             TemporaryDirectory(1 << 28) as directory,
             miniet.Server(
                 directory, compaction_sleep_interval_s=0.001, **settings

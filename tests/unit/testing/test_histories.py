@@ -41,7 +41,7 @@ from miniet.testing.known_issues import (
 )
 from miniet.testing.model import Model
 from miniet.testing.properties import CrashError, Property, play
-from miniet.testing.shrinking import edit, shrink
+from miniet.testing.shrinking import Shrinker, edit
 
 HISTORIES = [random_history(Random(seed), 30) for seed in range(40)]
 PUT, DELETE = Put(b"a", b"1"), DeleteRange(b"a")
@@ -137,19 +137,17 @@ def test_correct_server_has_no_violation_and_every_property_is_checked():
     ],
 )
 def test_failures_shrink_to_a_few_requests_in_few_attempts(server, violated, length):
-    lengths, attempts = [], []
+    lengths = []
 
     def attempt(history):
-        attempts.append(history)
         return next(
             (v for v in play(history, server()) if v.property is violated), None
         )
 
     for found in filter(None, map(attempt, HISTORIES[:20])):
-        attempts.clear()
-        *_, shortest = shrink(found, attempt)
-        assert len(attempts) < 80
-        lengths.append(len(shortest.history))
+        shrinker = Shrinker(found, attempt)
+        assert len([*shrinker.fully()]) < 80
+        lengths.append(len(shrinker.violation.history))
     assert min(lengths) <= length
     assert max(lengths) <= 8
 

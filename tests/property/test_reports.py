@@ -1,0 +1,36 @@
+"""How a failure of `test_compaction.py` reads."""
+
+import pytest
+
+pytest_plugins = ["pytester"]
+
+WITH_A_BUG = """
+import pytest
+from miniet.mvcc.store import Store
+from tests.property.test_compaction import {name}
+
+@pytest.fixture(autouse=True)
+def compacts_too_little(monkeypatch):
+    compact = Store.compact
+    monkeypatch.setattr(Store, "compact", lambda self, at: compact(self, at - (at > 2)))
+    monkeypatch.setattr("tests.property.reports.SHRINKING_S", 0.5)
+"""
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize(
+    "name",
+    [
+        "test_engine_keeps_every_property",
+        "test_retained_records_and_counts_are_those_of_the_model",
+        "test_any_interleaving_matches_the_model",
+    ],
+)
+def test_failure_is_a_counterexample_of_at_most_40_lines(pytester, name):
+    pytester.makeconftest("from tests.property.conftest import pytest_pyfunc_call")
+    pytester.makepyfile(test_compaction=WITH_A_BUG.format(name=name))
+    [failure] = pytester.inline_run("-x", "-p", "no:cacheprovider").getfailures()
+    lines = failure.longreprtext.splitlines()
+    assert len(lines) <= 40
+    starts = ["Violated: ", "    test_etcdctl compact ", "Expected: ", "Actual: "]
+    assert all(any(line.startswith(each) for line in lines) for each in starts), lines
