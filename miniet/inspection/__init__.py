@@ -6,6 +6,7 @@
                                                     layout ─► render ◄─┘
 
 Both readers describe entries with `raft_log`, and keys and records with `keyspace`.
+`running_log` finds the entries that a member holds while it runs on the files.
 `holders` answers who holds a key, and `sizes` what each structure costs.
 
 An inspection is bounded by its `Selection`, has no values, and changes nothing: not

@@ -1,11 +1,11 @@
 """Joins counts and listed items into an `Inspection`, for live members and files."""
 
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final
 
 from miniet.inspection import model
-from miniet.inspection.holders import Holdings, holders
+from miniet.inspection.holders import Amount, Holdings, holders
 from miniet.inspection.model import Inspection, Size, Structure
 from miniet.inspection.raft_log import LogScan
 from miniet.inspection.selection import Selection
@@ -28,6 +28,9 @@ class LogFindings:
     truncation: Truncation
     bytes_max: int = 0
     """miniet's --max-raft-log-bytes; 0 without one."""
+    role: str = ""
+    term: int = 0
+    followers: tuple[model.Follower, ...] = ()
 
     def dropped_in(self, index: int, counts: Counts) -> int:
         """Return how many more entries are applied before `index` is dropped."""
@@ -61,19 +64,33 @@ class Findings:
     selected_lease_count: int
     watchers: Callable[[Size], model.Watchers] | None = None
     """Describes the watchers, given their size."""
+    backlog: Amount = field(default_factory=Amount)
+    """Events that etcd would have read for slow watchers, and miniet has not."""
+    alarms: tuple[str, ...] = ()
     notes: tuple[str, ...] = ()
 
 
 def assemble(capture: Capture, selection: Selection, found: Findings) -> Inspection:
     """Return the inspection of the member that `capture` counts."""
     counts, is_all = capture.counts, selection.key is None
-    size = sizes(capture, found.resident_bytes, is_defragmented=found.is_defragmented)
+    size = sizes(
+        capture,
+        found.resident_bytes,
+        found.backlog,
+        is_defragmented=found.is_defragmented,
+    )
     key_count = counts.index_key_count if is_all else found.held.index_keys.count
     lease_count = max(counts.lease_count, counts.lease_heap_element_count)
     lease_count = lease_count if is_all else found.selected_lease_count
     backend = _backend(counts, size[Structure.BACKEND], found, is_all)
     dropped_in = found.log.dropped_in(found.scan.last_index, counts) if found.log else 0
     notes = found.notes
+    if _has_tombstone_at(found.keys, counts.compact_revision):
+        notes += (
+            f"The compaction kept the tombstone at revision {counts.compact_revision}, "
+            "because a watch from that revision must still see the delete. The next "
+            "compaction removes it.",
+        )
     if not is_all and backend.free_bytes >= _NOTED_FREE_BYTES:
         notes += (
             "Free pages belong to no key. They stay in the file until defragmentation.",
@@ -105,7 +122,17 @@ def assemble(capture: Capture, selection: Selection, found: Findings) -> Inspect
         ),
         watchers=found.watchers(size[Structure.WATCHERS]) if found.watchers else None,
         holders=() if is_all else holders(found.scan, dropped_in, found.held),
+        alarms=tuple(sorted(set(found.alarms))),
         notes=notes,
+    )
+
+
+def _has_tombstone_at(keys: tuple[model.KeyHistory, ...], revision: int) -> bool:
+    return any(
+        each.is_tombstone and each.revision == revision
+        for history in keys
+        for generation in history.generations
+        for each in generation.revisions
     )
 
 
@@ -131,6 +158,9 @@ def _raft_log(
         truncation_in=log.dropped_in(max(2, counts.raft_first_index), counts),
         entries=log.entries,
         omitted_count=max(0, selected_count - len(log.entries)),
+        role=log.role,
+        term=log.term,
+        followers=log.followers,
     )
 
 

@@ -4,17 +4,20 @@ import os
 from bisect import insort
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 from heapq import nsmallest
 from typing import Final
 
 from miniet.datadir import OnProgress, read
+from miniet.datadir.place import Place, find_place
+from miniet.errors import DataError
 from miniet.inspection.assembly import Findings, LogFindings, assemble
 from miniet.inspection.holders import Holdings
 from miniet.inspection.keyspace import key_history, lease_text, pair_of
 from miniet.inspection.model import Inspection, KeyHistory, Lease, Record
 from miniet.inspection.raft_log import LogScan, stage_of
+from miniet.inspection.running_log import RunningLog, read_running_log
 from miniet.inspection.selection import Selection
 from miniet.keys import key_text
 from miniet.memory.capture import Capture
@@ -24,7 +27,7 @@ from miniet.protowire import fields
 from miniet.raft import Entry
 from miniet.releases import LogPosition, release_of
 from miniet.steps import finish
-from miniet.units import MIB
+from miniet.units import MIB, counted, number, size
 
 _WAITING_BYTES_MAX: Final = 16 * MIB
 
@@ -38,11 +41,16 @@ def inspect_files(
 ) -> Inspection:
     """Return what a member would hold after starting from these files.
 
+    If etcd is running on them, the raft log is the one that it holds now.
+
     The arguments and errors are those of `miniet.datadir.read`. Memory: as there, and
     a small record per lease.
     """
     scan = _FileScan(selection)
     capture = read(path, wal_dir=wal_dir, on_progress=on_progress, visitor=scan)
+    if capture.files and capture.files.is_in_use and capture.files.store == "bbolt":
+        with suppress(DataError, OSError):  # the notes then describe a startup
+            capture = scan.use_running_log(capture, find_place(path, wal_dir))
     return assemble(capture, selection, scan.findings(capture))
 
 
@@ -64,15 +72,41 @@ class _Lease:
     """Some of the selected ones."""
 
 
+class _WalScan:
+    """Feeds a `LogScan`. Without a key, it decodes only the last entries."""
+
+    def __init__(self, selection: Selection) -> None:
+        self._selection = selection
+        self._scan = LogScan(selection)
+        self._waiting: list[Entry] = []
+        self._waiting_bytes = 0
+
+    def add(self, entries: Sequence[Entry]) -> None:
+        self._waiting += entries
+        self._waiting_bytes += sum(len(entry.data) for entry in entries)
+        if self._waiting_bytes > _WAITING_BYTES_MAX or self._selection.key is not None:
+            self._scan_waiting()
+        else:
+            del self._waiting[: -self._selection.limit]
+
+    def finish(self) -> LogScan:
+        self._scan_waiting()
+        finish(self._scan.describe_steps())
+        return self._scan
+
+    def _scan_waiting(self) -> None:
+        for entry in self._waiting:
+            self._scan.add(entry)
+        self._waiting, self._waiting_bytes = [], 0
+
+
 class _FileScan:
     """A `datadir.Visitor` that keeps what an inspection lists."""
 
     def __init__(self, selection: Selection) -> None:
         self._selection = selection
-        self._log = LogScan(selection)
-        # Without a key only the last entries are listed, so decode them late.
-        self._waiting: list[Entry] = []
-        self._waiting_bytes = 0
+        self._log = _WalScan(selection)
+        self._running: RunningLog | None = None
         self._held = Holdings()
         self._leases: dict[int, _Lease] = {}
         self._records: list[Record] = []
@@ -83,17 +117,7 @@ class _FileScan:
         self._histories: dict[bytes, _History] = {}
 
     def entries(self, entries: Sequence[Entry]) -> None:
-        self._waiting += entries
-        self._waiting_bytes += sum(len(entry.data) for entry in entries)
-        if self._waiting_bytes > _WAITING_BYTES_MAX or self._selection.key is not None:
-            self._scan_waiting()
-        else:
-            del self._waiting[: -self._selection.limit]
-
-    def _scan_waiting(self) -> None:
-        for entry in self._waiting:
-            self._log.add(entry)
-        self._waiting, self._waiting_bytes = [], 0
+        self._log.add(entries)
 
     def lease(self, record: bytes) -> None:
         with suppress(ValueError):
@@ -147,12 +171,32 @@ class _FileScan:
                 del self._histories[last]
 
     def end(self, *, commit_index: int, applied_index: int, page_bytes: int) -> None:
-        self._scan_waiting()
-        finish(self._log.describe_steps())
         # The WAL records a commit index only with the next write.
         self._commit_index = max(commit_index, applied_index)
         self._applied_index = applied_index
         self._page_bytes = page_bytes
+
+    def use_running_log(self, capture: Capture, place: Place) -> Capture:
+        """Read the log of the running member; return `capture` with its counts."""
+        if place.log is None or capture.health is None:
+            return capture
+        log = _WalScan(self._selection)
+        running = read_running_log(
+            place.log,
+            capture.health.member_id,
+            self._commit_index,  # the file's applied index lags by up to 100 ms
+            release_of(capture.profile).truncation(),
+            log.add,
+        )
+        self._log, self._running = log, running
+        counts = replace(
+            capture.counts,
+            raft_entry_count=running.last_index - running.first_index + 1,
+            raft_payload_bytes=running.payload_bytes,
+            raft_first_index=running.first_index,
+            raft_last_index=running.last_index,
+        )
+        return replace(capture, counts=counts)
 
     def findings(self, capture: Capture) -> Findings:
         """Describe what was kept; `capture` is the result of `read`."""
@@ -161,9 +205,11 @@ class _FileScan:
         leases = [each for each in self._leases.items() if is_all or each[1].keys]
         # A new leader gives each lease its full TTL, so this is the order of its heap.
         first = nsmallest(self._selection.limit, leases, key=lambda each: each[1].ttl_s)
-        log = self._log_findings(capture)
+        scan = self._log.finish()
+        log = self._log_findings(capture, scan)
+        alarms = capture.health.alarms if capture.health else ()
         return Findings(
-            scan=self._log,
+            scan=scan,
             held=self._held,
             log=log,
             keys=self._keys(),
@@ -173,7 +219,8 @@ class _FileScan:
             page_bytes=self._page_bytes,
             leases=tuple(_describe_lease(*each) for each in first),
             selected_lease_count=len(leases),
-            notes=tuple(_notes(capture, has_log=log is not None)),
+            alarms=tuple(each.kind for each in alarms),
+            notes=tuple(_notes(capture, self._running, has_log=log is not None)),
         )
 
     def _keys(self) -> tuple[KeyHistory, ...]:
@@ -185,16 +232,17 @@ class _FileScan:
             key_history(key, each.newest[::-1], each.count) for key, each in histories
         )
 
-    def _log_findings(self, capture: Capture) -> LogFindings | None:
+    def _log_findings(self, capture: Capture, scan: LogScan) -> LogFindings | None:
         if "raft_entry_count" in capture.unseen:
             return None
         on_disk = capture.counts.raft_snapshot_index
+        position = LogPosition(self._applied_index, on_disk, on_disk)
         last_index = capture.counts.raft_last_index
         stage = partial(stage_of, last_index, self._commit_index, self._applied_index)
         return LogFindings(
-            entries=self._log.entries(stage, lambda _: None),
+            entries=scan.entries(stage, lambda _: None),
             commit_index=self._commit_index,
-            position=LogPosition(self._applied_index, on_disk, on_disk),
+            position=self._running.position if self._running else position,
             truncation=release_of(capture.profile).truncation(),
         )
 
@@ -209,7 +257,9 @@ def _describe_lease(lease_id: int, lease: _Lease) -> Lease:
     )
 
 
-def _notes(capture: Capture, *, has_log: bool) -> Iterator[str]:
+def _notes(
+    capture: Capture, running: RunningLog | None, *, has_log: bool
+) -> Iterator[str]:
     assert capture.files is not None
     for damage in capture.files.damages:
         yield f"Damaged: {damage.path} at byte {damage.offset:,}, {damage.message}."
@@ -217,6 +267,22 @@ def _notes(capture: Capture, *, has_log: bool) -> Iterator[str]:
         yield f"Keys and records are from {basis}."
     if basis := capture.estimated.get("raft_entry_count"):
         yield f"The raft log is from {basis}."
+    if running is not None:
+        entries = counted(capture.files.replay_entry_count or 0, "entry", "entries")
+        loaded = size(capture.files.replay_bytes or 0)
+        yield (
+            "etcd is running on these files. The raft log is what it holds with "
+            f"the default flags; a restart would load {entries} ({loaded}). Other "
+            "memory is as after a startup."
+        )
+        if running.purged_count:
+            yield (
+                f"It holds up to {number(running.purged_count)} older entries too. "
+                "They are no longer in the WAL, and are not counted."
+            )
+        return
+    if capture.files.is_in_use:
+        yield "A member is running on these files. Its raft log may be longer."
     note = f"Memory is what etcd {capture.profile} or miniet would hold after startup."
     if has_log:
         note += (

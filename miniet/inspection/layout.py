@@ -1,5 +1,6 @@
 """Words an `Inspection` as sections of rows; `render` turns them into text or HTML."""
 
+from collections.abc import Iterator
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final
 
@@ -61,7 +62,8 @@ def page(inspection: "model.Inspection") -> Page:
         leases_section(inspection.leases),
         watchers_section(inspection.watchers),
     ]
-    notes = list(inspection.notes)
+    notes = [f"The {alarm} alarm is active." for alarm in inspection.alarms]
+    notes += inspection.notes
     if any(section.omitted for section in sections):
         hint = "Select a key or raise" if inspection.key is None else "Raise"
         notes.append(f"{hint} the limit to see what is left out.")
@@ -104,12 +106,27 @@ def raft_log_section(log: "model.RaftLog | None") -> Section:
             f"index: first {log.first_index}, snapshot {log.snapshot_index or 'none'}, "
             f"committed {log.commit_index}, applied {log.applied_index}",
             f"next truncation: in about {counted(log.truncation_in, 'write')}",
+            *_replication(log),
         ],
         [_entry(entry) for entry in log.entries],
         ">k><<",
         _omitted(log.omitted_count, "older entry", "older entries"),
         is_omitted_first=True,
     )
+
+
+def _replication(log: "model.RaftLog") -> Iterator[str]:
+    if log.role:
+        yield f"role: {log.role} in term {log.term}"
+    for each in log.followers:
+        state = each.state
+        if state != "snapshot" and each.next_index < log.first_index:
+            state += ", needs a snapshot"
+        yield (
+            f"{'learner' if each.is_learner else 'follower'} {each.name}: has entry "
+            f"{each.match_index}, {number(log.last_index - each.match_index)} behind, "
+            f"{state}"
+        )
 
 
 def _entry(entry: "model.LogEntry") -> tuple[str, ...]:
@@ -180,7 +197,7 @@ def backend_section(backend: "model.Backend") -> Section:
         f"pages: {size(backend.in_use_bytes)} in use, {size(backend.free_bytes)} free"
     )
     if backend.resident_bytes is not None:
-        pages += f", {size(backend.resident_bytes)} resident"
+        pages += f", {size(backend.resident_bytes)} resident in miniet"
     facts = [pages]
     if backend.uncommitted_count:
         facts.append(

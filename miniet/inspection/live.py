@@ -6,16 +6,20 @@ from functools import partial
 
 from miniet.backend import Backend
 from miniet.engine import Engine
+from miniet.engine.alarms import alarm_name
 from miniet.engine.log_snapshots import truncation_of
+from miniet.engine.requests import AlarmType
 from miniet.inspection.assembly import Findings, LogFindings, assemble
-from miniet.inspection.holders import Holdings
+from miniet.inspection.holders import Amount, Holdings
 from miniet.inspection.live_store import StoreScan
 from miniet.inspection.live_watchers import WatcherScan
-from miniet.inspection.model import Inspection
+from miniet.inspection.model import Follower, Inspection
 from miniet.inspection.raft_log import LogScan, stage_of
 from miniet.inspection.selection import Selection
+from miniet.keys import key_text
 from miniet.memory.capture import Capture
-from miniet.raft import Entry
+from miniet.raft import Entry, StateType, Status
+from miniet.raft.progress import ProgressState
 from miniet.raft.sizes import NO_LIMIT
 from miniet.releases import SNAPSHOT_HOLD_S, LogPosition
 from miniet.schema import KEY_BUCKET
@@ -37,12 +41,14 @@ class LiveScan:
         self._store = StoreScan(engine, backend, selection)
         self._watchers = WatcherScan(engine.watch, selection)
         self._held = Holdings()
+        self._backlog = Amount()
 
     def steps(self) -> Steps[None]:
         """Find what to list, and count what holds the selected keys."""
         for entry in self._log_entries():
             yield self._log.add(entry)
         yield from self._log.describe_steps()
+        yield from self._watchers.backlog_steps(self._backlog)
         if self._selection.key is not None:
             yield from self._store.count_steps(self._held)
             yield from self._watchers.count_steps(self._held.events)
@@ -75,6 +81,7 @@ class LiveScan:
             backend_size_bytes=backend.size_bytes,
             backend_in_use_bytes=backend.size_in_use_bytes,
         )
+        status, alarms = engine.raft_status(), engine.alarms.matching(AlarmType.NONE)
         records, keys = self._store.records_and_keys()
         found = Findings(
             scan=self._log,
@@ -89,6 +96,9 @@ class LiveScan:
                 ),
                 truncation=truncation_of(config),
                 bytes_max=config.log_bytes_max,
+                role=_role(status),
+                term=status.hard_state.term,
+                followers=self._followers(status),
             ),
             keys=keys,
             records=records,
@@ -100,9 +110,27 @@ class LiveScan:
             leases=self._store.leases(),
             selected_lease_count=self._store.lease_count,
             watchers=self._watchers.describe,
+            backlog=self._backlog,
+            alarms=tuple(alarm_name(kind) for _, kind in alarms),
             notes=tuple(self._notes()),
         )
         return assemble(replace(capture, counts=counts), self._selection, found)
+
+    def _followers(self, status: Status) -> tuple[Follower, ...]:
+        members = self._engine.membership.members
+        names = {each.member_id: key_text(each.name.encode()) for each in members}
+        followers = (
+            Follower(
+                name=names.get(member_id) or f"{member_id:x}",
+                match_index=progress.match,
+                next_index=progress.next,
+                state=ProgressState(progress.state).name.lower(),
+                is_learner=progress.is_learner,
+            )
+            for member_id, progress in status.progress.items()
+            if member_id != status.id
+        )
+        return tuple(sorted(followers, key=lambda each: each.name))
 
     def _notes(self) -> Iterator[str]:
         if self._engine.store.compaction_pending:
@@ -112,3 +140,9 @@ class LiveScan:
                 "The raft log's truncation is delayed for a follower: during a "
                 f"snapshot send, and for up to {SNAPSHOT_HOLD_S:.0f} s afterwards."
             )
+
+
+def _role(status: Status) -> str:
+    if status.id in status.conf_state.learners:
+        return "learner"
+    return StateType(status.soft_state.state).name.lower().replace("_", "-")

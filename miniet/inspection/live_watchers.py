@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator
 from itertools import chain, islice
+from typing import Final
 
 from miniet.inspection import model
 from miniet.inspection.holders import Amount
@@ -19,6 +20,8 @@ _STATES = {
     WatcherState.SYNCED: model.WatcherState.SYNCED,
 }
 """In the order of the listing."""
+_RESPONSE_REVISIONS: Final = 1_000
+"""etcd's `watchBatchMaxRevs`, its only limit on a response with history."""
 
 
 class WatcherScan:
@@ -50,6 +53,24 @@ class WatcherScan:
                     seen.add(event)
                     events.add(len(event.encoded))
             yield len(part)
+
+    def backlog_steps(self, backlog: Amount) -> Steps[None]:
+        """Estimate the events that etcd would hold for victims, and miniet does not.
+
+        For a watcher that catches up, miniet ends a response after a few MiB, and etcd
+        only after 1,000 revisions. The events that miniet has not read are assumed to
+        be like those that it has.
+        """
+        seen: set[EventBatch] = set()  # watchers that were read together share events
+        for outbox, kept in list(self._watch.places.victims.items()):
+            queued = [each for each in _queued(outbox) if each[1].history_end]
+            yield 1 + len(outbox) // 4
+            for watcher, batch in list(kept.items()):
+                if batch.history_end and batch not in seen:
+                    seen.add(batch)
+                    own = [each for ids, each in queued if watcher.watch_id in ids]
+                    _add_unread(backlog, [*own, batch], watcher.min_revision)
+                yield 1 + len(queued) // 4
 
     def _add(self, watcher: Watcher) -> None:
         found = self._found.get(watcher.state)
@@ -135,6 +156,20 @@ class WatcherScan:
             victim_event_count=len(kept or ()),
             events=tuple(islice(newest, self._selection.nested_limit))[::-1],
         )
+
+
+def _add_unread(backlog: Amount, read: list[EventBatch], next_revision: int) -> None:
+    """Add what etcd would have put into the same responses as the batches `read`."""
+    if not all(read):  # a very large batch is emptied while it is sent
+        return
+    revisions = sum(batch.revision_count for batch in read)
+    unread = max(0, read[-1].history_end + 1 - next_revision)
+    share = min(
+        unread / (next_revision - read[0].events[0].mod_revision),
+        _RESPONSE_REVISIONS * len(read) / revisions - 1,
+    )
+    backlog.count += round(share * sum(map(len, read)))
+    backlog.size_bytes += round(share * sum(batch.byte_count for batch in read))
 
 
 def _queued(outbox: Outbox) -> Iterator[tuple[list[int], EventBatch]]:

@@ -92,6 +92,21 @@ class LogEntry:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class Follower:
+    """What the leader knows about another member's log."""
+
+    name: str
+    """Its hexadecimal ID until it has published a name."""
+    match_index: int
+    """The last entry that it has acknowledged."""
+    next_index: int
+    state: str
+    """`replicate`: gets entries as they come. `probe`: the leader waits for a response
+    before it sends more. `snapshot`: is being sent the whole database."""
+    is_learner: bool = False
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class RaftLog:
     """MemoryStorage, followed by the unstable entries."""
 
@@ -111,6 +126,12 @@ class RaftLog:
     entries: tuple[LogEntry, ...]
     """The newest entries, oldest first."""
     omitted_count: int
+    role: str = ""
+    """`leader`, `follower`, `learner`, `candidate` or `pre-candidate`; "" for files."""
+    term: int = 0
+    """0 for files."""
+    followers: tuple[Follower, ...] = ()
+    """By name; only a leader has them."""
 
     def __repr__(self) -> str:
         return render.section_text(layout.raft_log_section(self))
@@ -186,7 +207,7 @@ class Record:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Backend:
-    """The database file and its open write transaction."""
+    """The backend's file and its open write transaction."""
 
     size: Size
     """Resident pages and write buffers."""
@@ -198,7 +219,8 @@ class Backend:
     free_bytes: int
     """Pages that new writes reuse and that defragmentation releases."""
     resident_bytes: int | None
-    """Pages that count toward the process's RSS; None if unknown."""
+    """Pages that count toward miniet's RSS; None if unknown. etcd makes more pages
+    resident, which `size.etcd_bytes` includes."""
     uncommitted_count: int
     """Puts and deletes in the open transaction, in all buckets."""
     uncommitted_bytes: int
@@ -357,6 +379,8 @@ class Inspection:
     """None for files."""
     holders: tuple[Holder, ...] = ()
     """The places that hold the selected keys; empty without a selection."""
+    alarms: tuple[str, ...] = ()
+    """The kinds of the cluster's active alarms: `NOSPACE`, `CORRUPT`."""
     notes: tuple[str, ...] = ()
     """Sentences about what is assumed, damaged or incomplete."""
 

@@ -3,6 +3,7 @@
 from dataclasses import replace
 from typing import Final
 
+from miniet.inspection.holders import Amount
 from miniet.inspection.model import Size, Structure
 from miniet.memory.capture import Capture
 from miniet.memory.components import Component, GoComponent
@@ -17,18 +18,28 @@ _FURTHER_KEY_SLOT_BYTES: Final = 65  # in the set of a lease with several keys
 
 
 def sizes(
-    capture: Capture, resident_bytes: int | None, *, is_defragmented: bool
+    capture: Capture,
+    resident_bytes: int | None,
+    backlog: Amount,
+    *,
+    is_defragmented: bool,
 ) -> dict[Structure, Size]:
     """Return the sizes of the five structures.
 
     Args:
         resident_bytes: resident pages of the backend; None: all pages in use, which a
             startup reads.
+        backlog: waiting events that only etcd would have in memory.
         is_defragmented: whether the backend was defragmented since the startup.
     """
     counts = capture.counts
     own = estimated_bytes(counts)
-    components = predict_capture(capture).components
+    in_etcd = replace(
+        counts,
+        held_event_count=counts.held_event_count + backlog.count,
+        held_event_bytes=counts.held_event_bytes + backlog.size_bytes,
+    )
+    components = predict_capture(replace(capture, counts=in_etcd)).components
     go = {name: band.likely for name, band in components.items()}
     pages = counts.backend_in_use_bytes if resident_bytes is None else resident_bytes
     unstable = counts.raft_unstable_payload_bytes
@@ -55,8 +66,8 @@ def sizes(
         Structure.WATCHERS: (own[Component.WATCH], go[GoComponent.WATCH]),
     }
     return {
-        structure: Size(miniet_bytes=in_miniet, etcd_bytes=in_etcd)
-        for structure, (in_miniet, in_etcd) in both.items()
+        structure: Size(miniet_bytes=miniet_bytes, etcd_bytes=etcd_bytes)
+        for structure, (miniet_bytes, etcd_bytes) in both.items()
     }
 
 

@@ -17,7 +17,7 @@ BLOCKS = blocks(ROOT / "docs/internals.md")
 SIZE = r"[\d.]+ [KM]?i?B"
 VARYING = [
     rf" +{SIZE} +{SIZE}$",  # the estimates in a heading
-    rf"(?<=free), {SIZE} resident",
+    rf"(?<=free), {SIZE} resident in miniet",
     r"[\d.]+ KiB(?= in use| free)",
     r"(?<=^miniet )\S+",
 ]

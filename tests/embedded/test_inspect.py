@@ -138,6 +138,25 @@ def test_events_of_a_client_that_does_not_read_wait_in_the_queue(frozen):
     assert holders(found)[-1] == ("watchers", f"{watcher.event_count} waiting events")
 
 
+def test_size_in_etcd_includes_the_backlog_that_etcd_would_read_at_once(frozen):
+    """Measured on 3.6.14 with 900 values of 128 KiB: from 20 to 116 MiB."""
+
+    def sizes():
+        size = frozen.inspect().watchers.size
+        return round(size.miniet_bytes / MIB), round(size.etcd_bytes / MIB)
+
+    with SlowClient(frozen.endpoint) as slow, slow.watch("job") as events:
+        for count, size in ((129, 100 * KIB), (60, MIB)):
+            frozen.client().put_all([(b"job", bytes(size))] * count)
+        stalled, in_etcd = sizes()
+        assert in_etcd == pytest.approx(stalled, abs=2)
+        next(events)
+        wait_until(lambda: sizes()[0] > stalled + 4, "the first pass over the backlog")
+        in_miniet, in_etcd = sizes()
+    assert in_miniet < stalled + 40
+    assert in_etcd == pytest.approx(stalled + 60, rel=0.2)
+
+
 def test_every_form_has_no_values(frozen):
     frozen.client().txn(compare={"a": "secret"}, failure={"a": "secret"})
     frozen.client().put("a", "secret")
@@ -318,6 +337,37 @@ def test_hold_on_a_follower_in_another_process():
         wait_until(lambda: follower.inspect("foo").index.keys, "the apply")
         (lease,) = follower.inspect().leases.leases
         assert (lease.keys, lease.expires_in_s) == (("foo",), None)
+
+        follower.kill()
+        leader.client().put("bar")
+        log = leader.inspect().raft_log
+        assert (log.role, log.term) == ("leader", leader.client().status().raftTerm)
+        behind = {
+            each.name: log.last_index - each.match_index for each in log.followers
+        }
+        (other,) = set(cluster.members) - {leader, follower}
+        assert (behind[other.name], behind[follower.name] > 0) == (0, True)
+        assert f"follower {other.name}: has entry {log.last_index}, 0 behind" in str(
+            log
+        )
+        log = other.inspect().raft_log
+        assert (log.role, log.followers) == ("follower", ())
+
+
+def test_active_alarm_is_shown(frozen):
+    with frozen.no_space():
+        assert "The NOSPACE alarm is active." in str(frozen.inspect())
+    assert frozen.inspect().alarms == ()
+
+
+def test_tombstone_that_survives_a_compaction_is_explained(frozen):
+    frozen.load({"foo": "1"})
+    frozen.delete("foo")
+    frozen.client().compact(3)
+    (note,) = frozen.inspect().notes
+    assert "kept the tombstone at revision 3" in note
+    frozen.client().compact(frozen.client().put("bar"))
+    assert frozen.inspect("foo").index.keys == frozen.inspect().notes == ()
 
 
 def test_async_server_holds_and_inspects():

@@ -11,6 +11,7 @@ from miniet.cli.group import main
 from miniet.client import EtcdClient
 from tests.support.binaries import find_binary
 from tests.support.fingerprint import fingerprint
+from tests.support.go_heap import EXACT_PROFILE, live_heap
 from tests.support.real_etcd import RealEtcd
 
 SELECTIONS = [
@@ -135,3 +136,55 @@ def test_bad_input_is_reported(arguments, message):
     result = run(*arguments)
     assert result.exit_code == 2
     assert message in result.stderr
+
+
+@pytest.mark.etcd
+@pytest.mark.extended
+@pytest.mark.parametrize("release", ["3.4", "3.6"])
+def test_directory_of_a_running_etcd_shows_the_log_on_its_heap(release, tmp_path):
+    binary = find_binary("etcd", release) or pytest.skip(f"no etcd {release}")
+    flags = ["--snapshot-count=20", "--enable-pprof", "--unsafe-no-fsync"]
+    real = RealEtcd(tmp_path / "data", *flags, binary=binary)
+    real.environment = EXACT_PROFILE
+
+    def check(copies):
+        found = inspect(real.data_dir, "big")
+        in_log = [each.count for each in found.holders if each.structure == "raft_log"]
+        assert sum(in_log) == copies
+        assert "etcd is running on these files" in " ".join(found.notes)
+        profile = live_heap(real.client_url)
+        assert found.raft_log.size.etcd_bytes == pytest.approx(
+            profile["raft"], rel=0.2, abs=2 << 20
+        )
+
+    with real, EtcdClient(real.client_url) as client:
+        for key, size in [("big", 1 << 20)] * 20 + [("small", 1)] * 30:
+            client.put(key, bytes(size))
+        check(copies=20)
+    assert "would hold after startup" in inspect(real.data_dir).notes[-1]
+    with real:
+        check(copies=0)
+
+
+@pytest.mark.etcd
+@pytest.mark.extended
+def test_running_etcd_3_6_has_dropped_entries_that_a_restart_would_load(tmp_path):
+    binary = find_binary("etcd", "3.6") or pytest.skip("no etcd 3.6")
+    flags = ["--enable-pprof", "--unsafe-no-fsync"]
+    real = RealEtcd(tmp_path / "data", *flags, binary=binary)
+    with real, EtcdClient(real.client_url) as client:
+        client.put_all([(b"key", bytes(8_000))] * 7_000)
+        for _ in range(3):
+            client.put("last")
+        found = inspect(real.data_dir)
+        assert found.raft_log.entry_count == pytest.approx(5_050, abs=53)
+        assert found.raft_log.size.etcd_bytes == pytest.approx(
+            live_heap(real.client_url)["raft"], rel=0.2
+        )
+        assert "a restart would load 7,007 entries" in found.notes[-1]
+
+
+def test_directory_of_a_running_miniet_is_labelled(tmp_path):
+    with miniet.Server(tmp_path, unsafe_no_fsync=True):
+        assert "A member is running on these files" in run(tmp_path).stdout
+    assert "running" not in run(tmp_path).stdout

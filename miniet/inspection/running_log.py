@@ -1,0 +1,97 @@
+"""Reads from the WAL the raft log that a running etcd holds in memory.
+
+A startup loads only the entries after the newest snapshot on disk. A member that has
+kept running also holds the catch-up entries before that snapshot and, from etcd 3.6 on,
+has dropped later ones that a startup would load.
+"""
+
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Final
+
+from miniet.engine.request_codec import decode
+from miniet.engine.requests import MemberAttributesSetRequest
+from miniet.errors import RequestError
+from miniet.raft import Entry
+from miniet.releases import LogPosition, Truncation
+from miniet.wal import WalSnapshot, read_log, valid_snapshots
+from miniet.wal.errors import SnapshotNotFoundError
+from miniet.wal.segment import list_segments
+from miniet.wal.sizes import entry_heads
+
+_PUBLICATION_BYTES_MAX: Final = 1024
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RunningLog:
+    """The part of a running member's raft log that its WAL still has."""
+
+    first_index: int
+    last_index: int
+    payload_bytes: int
+    position: LogPosition
+    purged_count: int
+    """Earlier entries in the member's memory, whose WAL segments are deleted."""
+
+
+def read_running_log(
+    directory: Path,
+    member_id: int | None,
+    applied_index: int,
+    rule: Truncation,
+    take: Callable[[Sequence[Entry]], None],
+) -> RunningLog:
+    """Pass the entries that the member holds to `take`, in order.
+
+    Raises:
+        DataError, OSError: the WAL is damaged, has a gap, or was purged meanwhile.
+    """
+    snapshots = [WalSnapshot(), *valid_snapshots(directory)]
+    on_disk = snapshots[-1]
+    # Only snapshots in memory have followed, whatever the member's --snapshot-count is.
+    position = replace(rule, snapshot_count=applied_index).advance(
+        LogPosition(on_disk.index, on_disk.index, on_disk.index), applied_index
+    )
+    held = rule.first_kept(position.snapshot_index) if position.snapshot_index else 1
+    oldest = list_segments(directory)[0].first_index + 1
+    started = _last_startup(directory, member_id, max(held, oldest) - 1)
+    loaded = max((each.index for each in snapshots if each.index < started), default=0)
+    held = max(held, loaded + 1)
+    first = max(held, oldest)
+    sizes: list[int] = []
+
+    def take_next(entries: Sequence[Entry]) -> None:
+        new = [each for each in entries if each.index >= first + len(sizes)]
+        sizes.extend(len(each.data) for each in new)
+        take(new)
+
+    if first <= on_disk.index:
+        # From an index without a snapshot, this yields only the committed entries.
+        before = {each.index: each for each in snapshots}.get(first - 1)
+        with suppress(SnapshotNotFoundError):
+            read_log(directory, before or WalSnapshot(first - 1), take_next)
+    take_next(read_log(directory, on_disk, take_next).entries)
+    return RunningLog(
+        first_index=first,
+        last_index=first + len(sizes) - 1,
+        payload_bytes=sum(sizes),
+        position=position,
+        purged_count=first - held,
+    )
+
+
+def _last_startup(directory: Path, member_id: int | None, after: int) -> int:
+    """Return the index at which the member last published itself, as each startup does.
+
+    0 if that was not after the index `after`.
+    """
+    found = 0
+    for index, size, data in entry_heads(directory, after, _PUBLICATION_BYTES_MAX):
+        if size == len(data):
+            with suppress(ValueError, RequestError):
+                request = decode(data)[1]
+                if isinstance(request, MemberAttributesSetRequest):
+                    found = index if request.member_id == member_id else found
+    return found

@@ -1,0 +1,17 @@
+"""The live heap of a real etcd that has `--enable-pprof`."""
+
+from urllib.request import ProxyHandler, build_opener
+
+from miniet.evidence.profiles.components import GoProfile
+
+EXACT_PROFILE = {"GODEBUG": "memprofilerate=4096"}
+"""By default Go samples every 512 KiB, which is too coarse for a few MiB."""
+
+
+def live_heap(url):
+    """Collect the garbage, and return the heap profile's bytes by `GoComponent`."""
+    opener = build_opener(ProxyHandler({}))
+    for _ in range(3):  # the second collection empties gRPC's buffer pools
+        with opener.open(f"{url}/debug/pprof/heap?gc=1&debug=1", timeout=60) as page:
+            text = page.read().decode()
+    return GoProfile.parse(text).bytes_by_component
