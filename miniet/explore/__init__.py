@@ -1,15 +1,19 @@
 """`miniet explore`: a browser page that draws a throwaway server as it changes.
 
-    browser ──► server ──► explorer ──► actions ──► sandbox ──► embedded `Server`
-                              └─► lessons             └─► readers
+    browser ──► server ──► explorer ──► actions ──► sandbox ──► `Server` or `Cluster`
+                              ├─► lessons             ├─► readers
+                              └─► moments             └─► members ──► rss
 
 server     the page and its routes
 explorer   runs one action at a time; keeps the history and the place in a lesson
 lessons    scripted actions, with the text that explains each result
+moments    a row of the history, with all that is needed to draw it again
 actions    validates an action, runs it and describes the result
-sandbox    the server, its clients and a paused put
+sandbox    the members, their clients and a paused put
 readers    clients that the user can stall: watchers and ranges
+members    inspects one member, and steps the predictor through its history
+rss        splits a prediction into the parts of the RSS bar
 
-The page only draws `Inspection` values, with `report/html/assets/write_path.js`. No
-action takes an address or a path, so actions can reach only the sandbox.
+The page only draws these values; `report/html/assets/write_path.js` draws an
+`Inspection`. No action takes an address or a path, so actions reach only the sandbox.
 """

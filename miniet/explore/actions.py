@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from itertools import count
 
-from miniet.client.etcd import CALLS_IN_FLIGHT
+from miniet.cluster.member import Member
 from miniet.errors import MinietError
 from miniet.explore.fields import ActionError, Fields
 from miniet.explore.readers import RangeReader, WatchReader
@@ -19,7 +19,7 @@ READERS_MAX = 4
 _FIRST_LEASE = 0xA1
 _LIMIT_MAX = 10_000
 _FULL = (
-    f"the database has exceeded its quota of {size(QUOTA_BYTES)}; press Reset, "
+    f"the backend has exceeded its quota of {size(QUOTA_BYTES)}; press Reset, "
     "or compact, defragment and disarm the alarm with etcdctl"
 )
 _STEPS = {
@@ -39,7 +39,7 @@ def run(sandbox: Sandbox, fields: Fields) -> str:
     name = fields.text("action")
     if name not in _ACTIONS:
         raise ActionError(f"unknown action {name!r:.40}; use {', '.join(_ACTIONS)}")
-    if sandbox.paused_at and name not in ("step", "reset"):
+    if sandbox.paused_at and name not in ("step", "kill"):
         raise ActionError("a put is paused; press Step until it is complete")
     try:
         return _ACTIONS[name](sandbox, fields)
@@ -60,9 +60,8 @@ def _put(sandbox: Sandbox, fields: Fields) -> str:
     value = bytes(value_bytes)
     numbers = range(1, puts + 1) if fields.is_prefix else ()
     keys = [b"%s%d" % (key, number) for number in numbers] or [key] * puts
-    # Concurrent puts can share a watch response, which etcd's never do.
-    in_flight = 1 if sandbox.watchers else CALLS_IN_FLIGHT
-    sandbox.client.put_all(((each, value) for each in keys), in_flight=in_flight)
+    # One at a time, so that the log is truncated at the same entries in every run.
+    sandbox.client.put_all(((each, value) for each in keys), in_flight=1)
     times = f"{puts} \N{MULTIPLICATION SIGN} " if puts > 1 else ""
     return f"put {_label(key, fields)}, {times}{size(value_bytes)}"
 
@@ -77,6 +76,10 @@ def _step(sandbox: Sandbox, fields: Fields) -> str:
             is_full = any("NOSPACE" in each for each in status.errors)
             raise ActionError(_FULL if is_full else "the server has rejected the put")
         return _STEPS[paused_at]
+    if len(sandbox.processes) > 1:
+        raise ActionError(
+            "a held leader would lose its leadership; use Step in another lesson"
+        )
     key, value_bytes = fields.key(), fields.value_bytes()
     sandbox.begin_put(key, bytes(value_bytes))
     return f"step: propose put {key_text(key)}, {size(value_bytes)}"
@@ -96,7 +99,8 @@ def _compact(sandbox: Sandbox, fields: Fields) -> str:
 
 
 def _defragment(sandbox: Sandbox, fields: Fields) -> str:
-    sandbox.client.defragment()
+    for member in sandbox.running() or [sandbox.leader]:  # which reports no quorum
+        member.client().defragment()
     return "defragment"
 
 
@@ -110,7 +114,7 @@ def _lease(sandbox: Sandbox, fields: Fields) -> str:
 
 
 def _advance(sandbox: Sandbox, fields: Fields) -> str:
-    sandbox.server.advance(seconds := fields.seconds())
+    sandbox.advance(seconds := fields.seconds())
     return f"advance the clock by {seconds} s"
 
 
@@ -119,9 +123,14 @@ def _watch(sandbox: Sandbox, fields: Fields) -> str:
     if len(sandbox.watchers) >= READERS_MAX:
         raise ActionError(f"the limit is {READERS_MAX} watchers; close one first")
     number = next(each for each in count(1) if each not in sandbox.watchers)
-    endpoint = sandbox.server.endpoint
-    sandbox.watchers[number] = WatchReader(endpoint, key, prefix=fields.is_prefix)
-    return f"watch {_label(key, fields)}"
+    current = sandbox.client.status().header.revision
+    revision = fields.integer("revision", current + 1, default=0)
+    sandbox.watchers[number] = WatchReader(
+        sandbox.leader.endpoint, key, prefix=fields.is_prefix, start_revision=revision
+    )
+    return f"watch {_label(key, fields)}" + f" from revision {revision}" * bool(
+        revision
+    )
 
 
 def _stall(sandbox: Sandbox, fields: Fields) -> str:
@@ -130,7 +139,11 @@ def _stall(sandbox: Sandbox, fields: Fields) -> str:
 
 
 def _resume(sandbox: Sandbox, fields: Fields) -> str:
-    sandbox.watchers[number := _watcher(sandbox, fields)].resume()
+    reader = sandbox.watchers[number := _watcher(sandbox, fields)]
+    if events := fields.integer("count", PUTS_MAX, default=0):
+        reader.resume(events)
+        return f"watch client {number} reads {counted(events, 'event')}"
+    reader.resume()
     return f"resume watch client {number}"
 
 
@@ -154,28 +167,73 @@ def _slow_range(sandbox: Sandbox, fields: Fields) -> str:
     # Report a compacted revision now, and not when the response is read.
     sandbox.client.range(request.key, revision=request.revision, count_only=True)
     for _ in range(clients):
-        sandbox.ranges.append(RangeReader(sandbox.server.endpoint, request))
+        sandbox.ranges.append(RangeReader(sandbox.leader.endpoint, request))
     return f"range {label} by {counted(clients, 'slow client')}"
 
 
 def _read(sandbox: Sandbox, fields: Fields) -> str:
     if not (unread := len(sandbox.ranges)):
         raise ActionError("there is no unread range; press Slow range first")
+    paused = {each.endpoint for each in sandbox.processes if each.is_paused}
+    if any(each.endpoint in paused for each in sandbox.ranges):
+        raise ActionError("a paused member has the response; resume it first")
     read_bytes = sum(sandbox.ranges.pop().finish() for _ in range(unread))
     return f"read {counted(unread, 'response')}, {size(read_bytes)}"
 
 
 def _restart(sandbox: Sandbox, fields: Fields) -> str:
-    if len(sandbox.client.members()) > 1:
+    if sandbox.cluster is None and len(sandbox.client.members()) > 1:
         raise ActionError("a member was added, so a restart may never end; press Reset")
-    sandbox.stop()
-    sandbox.start()
+    sandbox.restart()
     return "restart"
 
 
-def _reset(sandbox: Sandbox, fields: Fields) -> str:
-    sandbox.reset()
-    return "new server"
+def _kill(sandbox: Sandbox, fields: Fields) -> str:
+    sandbox.kill(member := _member(sandbox, fields, "running", "paused"))
+    return f"kill {member.name}"
+
+
+def _start(sandbox: Sandbox, fields: Fields) -> str:
+    sandbox.revive(member := _member(sandbox, fields, "down"))
+    return f"start {member.name}"
+
+
+def _pause(sandbox: Sandbox, fields: Fields) -> str:
+    sandbox.pause(member := _member(sandbox, fields, "running"))
+    return f"pause {member.name}"
+
+
+def _unpause(sandbox: Sandbox, fields: Fields) -> str:
+    sandbox.unpause(member := _member(sandbox, fields, "paused"))
+    return f"resume {member.name}"
+
+
+def _isolate(sandbox: Sandbox, fields: Fields) -> str:
+    member = _member(sandbox, fields, "running")
+    if len(sandbox.processes) == 1:
+        raise ActionError(f"{member.name} has no peers; select the lesson Followers")
+    if sandbox.isolated:
+        raise ActionError(f"{sandbox.isolated.name} is isolated; reconnect it first")
+    sandbox.isolate(member)
+    return f"isolate {member.name}"
+
+
+def _reconnect(sandbox: Sandbox, fields: Fields) -> str:
+    if (member := sandbox.isolated) is None:
+        raise ActionError("no member is isolated")
+    sandbox.isolate(None)
+    return f"reconnect {member.name}"
+
+
+def _member(sandbox: Sandbox, fields: Fields, *states: str) -> Member:
+    members = {each.name: each for each in sandbox.processes}
+    if not members:
+        raise ActionError("this server is no process; select Followers or Crash")
+    member = members[fields.member(members)]
+    state = member.state if member.is_running else "down"
+    if state not in states:
+        raise ActionError(f"{member.name} is {state}")
+    return member
 
 
 def _label(key: bytes, fields: Fields) -> str:
@@ -222,5 +280,10 @@ _ACTIONS: dict[str, Callable[[Sandbox, Fields], str]] = {
     "slow-range": _slow_range,
     "read": _read,
     "restart": _restart,
-    "reset": _reset,
+    "kill": _kill,
+    "start": _start,
+    "pause": _pause,
+    "unpause": _unpause,
+    "isolate": _isolate,
+    "reconnect": _reconnect,
 }

@@ -12,11 +12,12 @@ from miniet.embedded.server import Server
 from miniet.errors import MinietError
 from miniet.explore import actions
 from miniet.explore.fields import ActionError, Fields
-from miniet.explore.lessons import LESSONS
-from miniet.explore.sandbox import ROWS, Sandbox
-from miniet.inspection import Inspection
+from miniet.explore.lessons import LESSONS, Lesson
+from miniet.explore.moments import Moment, Scene
+from miniet.explore.sandbox import Sandbox, wait_until
 
-_HISTORY_MAX = 8
+_HISTORY_MAX = 24
+_STEP_S_MAX = 20.0
 _FIRST_LESSON = next(iter(LESSONS))
 _OUTSIDE = "write by another client"
 _REJECTED = "rejected request"
@@ -28,137 +29,183 @@ class Explorer:
     def __init__(self, sandbox: Sandbox) -> None:
         self.sandbox = sandbox
         self._lock = threading.Lock()
-        self._history: deque[dict[str, Any]] = deque(maxlen=_HISTORY_MAX)
+        self._history: deque[Moment] = deque(maxlen=_HISTORY_MAX)
         self._change_count = 0
-        self._last_index = 0
-        self._inspected: tuple[object, Inspection] | None = None  # with its statistics
-        self._lesson = _FIRST_LESSON
-        # Steps done; None after another action, which makes the lesson's texts untrue.
-        self._position: int | None = 0
-        self._record("new server")
+        self._lesson_name = _FIRST_LESSON
+        self._steps: list[Moment] = []  # the lesson's start, and each step done
+        self._earlier: Moment | None = None  # is shown in place of the newest moment
+        self._member = ""
+        self._begin_history()
 
     def state(self) -> dict[str, Any]:
         """Return everything that the page draws, as JSON values."""
         with self._lock:
-            return self._refresh(_OUTSIDE)
+            self._refresh(_OUTSIDE)
+            return self._describe()
 
     def act(self, request: object) -> dict[str, Any]:
         """Run an action, and return the new `state`.
 
-        Besides those of `actions`, there are `lesson`, which begins one on a new
-        server, and `next`, which runs its next step.
+        Besides those of `actions`, there are:
+
+            lesson   begin one on a new server, and run it up to `step`
+            reset    begin the same lesson again
+            next     run or show the next step
+            back     show the previous step
+            show     show a `row` of the history
+            select   show the structures of a `member`
 
         Raises:
             MinietError: the action is invalid, or the server has rejected it.
         """
         fields = Fields(request)
+        own = {
+            "lesson": self._choose_lesson,
+            "reset": lambda _: self._begin_lesson(0),
+            "next": self._next,
+            "back": self._back,
+            "show": self._show,
+            "select": self._select,
+        }
         with self._lock:
             with suppress(MinietError):  # even a failed server can be reset
                 self._refresh(_OUTSIDE)
-            paused_at = self.sandbox.paused_at
-            try:
-                if fields.text("action") == "lesson":
-                    summary = self._begin_lesson(fields.text("lesson"))
-                elif fields.text("action") == "next":
-                    summary = self._continue_lesson()
-                else:
-                    summary = self._run(fields)
-            except MinietError:
-                # The server rejects some requests only when it applies their entries.
-                if self.sandbox.paused_at == paused_at:
-                    self._refresh(_REJECTED)
-                else:  # a stepped put, whose entry is in the log already
-                    self._position = None
-                    self._record(_REJECTED)
-                raise
-            return self._record(summary)
+            own.get(fields.text("action"), self._experiment)(fields)
+            return self._describe()
 
     def close(self) -> None:
         """Stop the sandbox after the current action."""
         with self._lock:
             self.sandbox.stop()
 
-    def _run(self, fields: Fields) -> str:
-        summary = actions.run(self.sandbox, fields)
-        self._position = None
-        if fields.text("action") == "reset":
-            self._history.clear()
-            self._position = 0
-        return summary
+    @property
+    def _lesson(self) -> Lesson:
+        return LESSONS[self._lesson_name]
 
-    def _begin_lesson(self, name: str) -> str:
+    @property
+    def _shown(self) -> Moment:
+        return self._earlier or self._history[-1]
+
+    # ---- lessons
+
+    def _choose_lesson(self, fields: Fields) -> None:
+        name = fields.text("lesson")
         if name not in LESSONS:
             raise ActionError(f"unknown lesson {name!r:.40}; use {', '.join(LESSONS)}")
-        self._lesson = name
-        return self._run(Fields({"action": "reset"}))
+        position = fields.integer("step", len(LESSONS[name].steps), default=0)
+        self._lesson_name = name
+        self._begin_lesson(position)
 
-    def _continue_lesson(self) -> str:
-        steps, position = LESSONS[self._lesson].steps, self._position
-        if position is None or position == len(steps):
-            raise ActionError("the lesson has ended; select a lesson to begin one")
-        step = steps[position]
-        summaries = [self._run(Fields(each)) for each in step.actions]
-        for reader in self.sandbox.watchers.values():
-            reader.wait_for(step.event_count)
-        self._position = position + 1
-        return "; ".join(summaries)
+    def _begin_lesson(self, position: int) -> None:
+        self.sandbox.reset(self._lesson.process_count)
+        self._begin_history()
+        for _ in range(position):
+            self._run_step()
 
-    def _inspect(self) -> Inspection:
-        """Inspect the server, unless its counts show that nothing has changed."""
-        statistics = self.sandbox.server.statistics()
-        if self._inspected is None or self._inspected[0] != statistics:
-            self._inspected = statistics, self.sandbox.server.inspect(limit=ROWS)
-        return self._inspected[1]
-
-    def _refresh(self, cause: str) -> dict[str, Any]:
-        """Return the state. If the raft log has grown, add `cause` to the history."""
-        inspection = self._inspect()
-        if _last_index(inspection) != self._last_index:
-            self._position = None
-            if self._history[-1]["text"] == cause:
-                self._history.pop()
-            self._add_history(cause, inspection)
-        return self._describe(inspection)
-
-    def _record(self, summary: str) -> dict[str, Any]:
+    def _begin_history(self) -> None:
         self.sandbox.settle()
-        self._inspected = None  # moving the clock changes no count
-        inspection = self._inspect()
-        self._add_history(summary, inspection)
-        return self._describe(inspection)
+        scene = Scene.of(self.sandbox)
+        self._history.clear()
+        self._add("new server" if len(scene.members) == 1 else "new cluster", 0, scene)
+        self._steps, self._earlier = [self._history[-1]], None
+        self._member = next(iter(scene.members))
 
-    def _add_history(self, text: str, inspection: Inspection) -> None:
-        self._history.append({"text": text})
+    def _next(self, _: Fields) -> None:
+        position = self._shown.position
+        if position is None or position == len(self._lesson.steps):
+            raise ActionError("the lesson has ended; select a lesson to begin one")
+        if position + 1 < len(self._steps):
+            self._view(self._steps[position + 1])
+        elif self._history[-1].position is None:
+            self._begin_lesson(position + 1)
+        else:
+            self._run_step()
+
+    def _back(self, _: Fields) -> None:
+        if not (position := self._shown.position):
+            raise ActionError("there is no previous step")
+        self._view(self._steps[position - 1])
+
+    def _run_step(self) -> None:
+        position, sandbox = len(self._steps), self.sandbox
+        step = self._lesson.steps[position - 1]
+        try:
+            for number, each in enumerate(step.actions):
+                if number:  # etcd's RSS depends on the states in between
+                    sandbox.settle()
+                    Scene.of(sandbox)
+                actions.run(sandbox, Fields(each))
+        except MinietError:
+            self._record(_REJECTED, None)
+            raise
+        wait_until(lambda: step.is_reached(Scene.of(sandbox)), _STEP_S_MAX)
+        self._record(step.button[0].lower() + step.button[1:], position)
+        self._steps.append(self._history[-1])
+        self._view(self._history[-1])
+
+    # ---- other actions
+
+    def _experiment(self, fields: Fields) -> None:
+        paused_at = self.sandbox.paused_at
+        try:
+            summary = actions.run(self.sandbox, fields)
+        except MinietError:
+            # The server rejects some requests only when it applies their entries.
+            if self.sandbox.paused_at == paused_at:
+                self._refresh(_REJECTED)
+            else:  # a stepped put, whose entry is in the log already
+                self._record(_REJECTED, None)
+            raise
+        is_harmless = self._lesson.allows(fields.text("action"))
+        self._record(summary, self._history[-1].position if is_harmless else None)
+
+    def _show(self, fields: Fields) -> None:
+        row = fields.integer("row", self._change_count, default=self._change_count)
+        moment = next((each for each in self._history if each.number == row), None)
+        if moment is None:
+            raise ActionError(f"row {row} is no longer in the history")
+        self._view(moment)
+
+    def _select(self, fields: Fields) -> None:
+        self._member = fields.member(self._shown.scene.members)
+
+    def _view(self, moment: Moment) -> None:
+        self._earlier = None if moment is self._history[-1] else moment
+        if moment.position and (name := self._lesson.steps[moment.position - 1].member):
+            self._member = name
+
+    # ---- the history
+
+    def _refresh(self, cause: str) -> None:
+        """Update the newest moment; add one if `cause` has changed the raft log."""
+        scene, newest = Scene.of(self.sandbox), self._history[-1]
+        if not scene.has_requests_since(newest.scene):
+            newest.scene = scene
+            return
+        self._add(cause, None, scene)
+        if newest.text == cause and newest is not self._earlier:
+            del self._history[-2]
+
+    def _record(self, summary: str, position: int | None) -> None:
+        self.sandbox.settle()
+        self._add(summary, position, Scene.of(self.sandbox))
+        self._earlier = None
+
+    def _add(self, text: str, position: int | None, scene: Scene) -> None:
+        before = self._history[-1].scene if self._history else None
         self._change_count += 1
-        self._last_index = _last_index(inspection)
+        self._history.append(Moment(self._change_count, text, position, scene, before))
 
-    def _describe(self, inspection: Inspection) -> dict[str, Any]:
-        sandbox = self.sandbox
-        requests = sandbox.server.statistics().requests
-        # An action's effects may still be arriving, so its sizes stay up to date.
-        sizes = _sizes(inspection) | {"server": requests.response_in_flight_bytes}
-        self._history[-1] = self._history[-1] | {"sizes": sizes}
-        return {
+    def _describe(self) -> dict[str, Any]:
+        return self._shown.describe(self._member) | {
             "change_count": self._change_count,
-            "inspection": inspection.to_json(),
-            "response_bytes": requests.response_in_flight_bytes,
-            "response_bytes_max": requests.response_in_flight_bytes_max,
-            "watch_clients": [
-                {
-                    "number": number,
-                    "key": reader.key,
-                    "is_stalled": reader.is_stalled,
-                    "event_count": reader.event_count,
-                    "last_event": reader.last_event,
-                    "compact_revision": reader.compact_revision,
-                }
-                for number, reader in sorted(sandbox.watchers.items())
-            ],
-            "unread_range_count": len(sandbox.ranges),
-            "paused_at": sandbox.paused_at,
-            "lesson": self._lesson,
-            "position": self._position,
-            "history": [*self._history],
+            "is_earlier": self._earlier is not None,
+            "is_put_paused": self.sandbox.paused_at is not None,
+            "has_processes": bool(self.sandbox.processes),
+            "endpoints": self.sandbox.endpoints,
+            "lesson": self._lesson_name,
+            "steps_done": len(self._steps) - 1,
+            "history": [each.describe_row(self._member) for each in self._history],
         }
 
 
@@ -179,21 +226,3 @@ def _import_untraced() -> None:
         server.client().put("key", "value")
         server.inspect()
         server.capture()
-
-
-def _last_index(inspection: Inspection) -> int:
-    assert inspection.raft_log is not None  # only files lack a structure
-    return inspection.raft_log.last_index
-
-
-def _sizes(inspection: Inspection) -> dict[str, int]:
-    assert inspection.raft_log is not None
-    assert inspection.watchers is not None
-    return {
-        "raft_log": inspection.raft_log.size.miniet_bytes,
-        "index": inspection.index.size.miniet_bytes,
-        "leases": inspection.leases.size.miniet_bytes,
-        "watchers": inspection.watchers.size.miniet_bytes,
-        "in_use": inspection.backend.in_use_bytes,
-        "free": inspection.backend.free_bytes,
-    }

@@ -1,7 +1,7 @@
 """`Fields`: the arguments of an action, parsed from the text of the page's form."""
 
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 
 from miniet.errors import MinietError
 from miniet.keys import to_bytes
@@ -13,7 +13,7 @@ VALUE_BYTES_MAX = MIB
 _SECONDS_MAX = 86_400
 _NAMES = (
     "action", "key", "prefix", "size", "count", "limit", "revision", "seconds",
-    "watcher", "lesson",
+    "watcher", "lesson", "step", "row", "member",
 )  # fmt: skip
 _ESCAPE = re.compile(rb"\\(?:(\\)|x([0-9a-fA-F]{2}))?")
 
@@ -67,6 +67,13 @@ class Fields:
         if seconds % 1:
             raise ActionError("seconds must be a whole number")
         return int(seconds)
+
+    def member(self, names: Collection[str]) -> str:
+        """Return the name of a member."""
+        name = self.text("member")
+        if name not in names:
+            raise ActionError(f"unknown member {name!r:.40}; use {', '.join(names)}")
+        return name
 
     def integer(self, name: str, highest: int, *, default: int) -> int:
         """Return a whole number from 1 to `highest`, or `default` if it is empty."""

@@ -1,18 +1,24 @@
-"""`Sandbox`: the throwaway server of the explorer, and its clients."""
+"""`Sandbox`: the throwaway server or cluster of the explorer, and its clients."""
 
 import shutil
 import threading
 import time
+from collections.abc import Callable
 from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Any, Final
 
 from miniet.client import EtcdClient
+from miniet.cluster.cluster import Cluster
+from miniet.cluster.member import Member
 from miniet.compiled import is_compiled
 from miniet.embedded.server import Server
-from miniet.errors import RequestError
+from miniet.errors import MinietError, RequestError
+from miniet.explore.members import MemberViewer
 from miniet.explore.readers import RangeReader, WatchReader
 from miniet.memory.traced import Traced
+from miniet.pb import rpc_pb2
+from miniet.releases import DEFAULT_RELEASE, release_of
 from miniet.units import MIB
 
 SNAPSHOT_COUNT = 12
@@ -22,31 +28,45 @@ ROWS = SNAPSHOT_COUNT + CATCHUP_ENTRIES + 1
 QUOTA_BYTES = 64 * MIB
 
 _HOLDS: Final = ("wal", "apply", "commit")
-_SETTLE_PAUSE_S = 0.004
+_POLL_S = 0.004
 _SETTLE_S_MAX = 1.0
+_CATCH_UP_S_MAX = 20.0
 
 
 class Sandbox:
-    """A server with a short log, a frozen clock and, unless compiled, tracing.
+    """Members with a short log and a frozen clock.
 
+    By default there is one server on a thread: it starts quickly and, unless compiled,
+    is traced. A lesson that kills or pauses members runs them as a `Cluster` instead.
     Only `traced` may be called concurrently with other methods.
 
     Args:
         data_dir: a directory that the sandbox creates, and deletes on `reset`.
     """
 
-    def __init__(self, data_dir: Path) -> None:
+    def __init__(self, data_dir: Path, release: str = DEFAULT_RELEASE) -> None:
         self._data_dir = data_dir
+        self._settings: dict[str, Any] = {
+            "emulate": release,
+            "snapshot_count": SNAPSHOT_COUNT,
+            "quota_backend_bytes": QUOTA_BYTES,
+            "pre_vote": True,  # so that a follower's return causes no election
+        }
+        if release_of(release).catch_up_flag:
+            self._settings["snapshot_catchup_entries"] = CATCHUP_ENTRIES
         self.server = Server(
             data_dir,
             clock="frozen",
             memory_trace=not is_compiled(),
-            snapshot_count=SNAPSHOT_COUNT,
-            snapshot_catchup_entries=CATCHUP_ENTRIES,
-            quota_backend_bytes=QUOTA_BYTES,
             backend_batch_interval_s=0.02,
             unsafe_no_fsync=True,
+            **self._settings,
         )
+        self.cluster: Cluster | None = None
+        """Runs in place of `server`."""
+        self.isolated: Member | None = None
+        self.viewers: dict[str, MemberViewer] = {}
+        """By the member's name."""
         self.watchers: dict[int, WatchReader] = {}
         """By the number that the page shows."""
         self.ranges: list[RangeReader] = []
@@ -54,43 +74,169 @@ class Sandbox:
         self._stop_lock = threading.Lock()  # keeps the server up during a capture
 
     @property
+    def processes(self) -> tuple[Member, ...]:
+        """The members of the cluster; empty without one."""
+        return self.cluster.members if self.cluster else ()
+
+    @property
+    def leader(self) -> Server | Member:
+        """The member that gets all requests; `NotRunningError` without a quorum."""
+        return self.cluster.leader if self.cluster else self.server
+
+    @property
     def client(self) -> EtcdClient:
         """The client for ordinary requests."""
-        return self.server.client()
+        return self.leader.client()
+
+    @property
+    def endpoints(self) -> str:
+        """The value of etcdctl's `--endpoints`."""
+        return ",".join(each.endpoint for each in self.processes or [self.server])
 
     @property
     def paused_at(self) -> str | None:
         """The hold that a paused put waits at; None without such a put."""
         return next(iter(self._holds), None)
 
-    def start(self) -> None:
-        """Start the server; after the first time, on the same port."""
-        with self._stop_lock:
-            self.server.start()
+    def running(self) -> list[Server | Member]:
+        """Return the members that respond."""
+        if self.cluster is None:
+            return [self.server]
+        return [each for each in self.processes if each.state == "running"]
+
+    # ---- start and stop
+
+    def start(self, process_count: int = 0) -> None:
+        """Start the server, always on the same port, or a cluster of processes."""
+        members: dict[str, Server | Member] = {"default": self.server}
+        if process_count:
+            self.cluster = self._new_cluster(process_count)
+            self.cluster.start()
+            self._hand_leadership_to(self.processes[0])
+            members = {each.name: each for each in self.processes}
+        else:
+            with self._stop_lock:
+                self.server.start()
+        release, peer_count = self._settings["emulate"], len(members) - 1
+        self.viewers = {
+            name: MemberViewer(member, release, peer_count, ROWS)
+            for name, member in members.items()
+        }
 
     def stop(self) -> None:
-        """Disconnect all clients, and stop the server."""
-        self.finish_put()
-        while self.watchers:
-            self.watchers.popitem()[1].close()
-        while self.ranges:
-            self.ranges.pop().close()
+        """Disconnect all clients, and stop all members."""
+        self._disconnect()
+        if self.cluster:
+            self.cluster.stop()
+        self.cluster = self.isolated = None
         with self._stop_lock:
             self.server.stop()
 
-    def reset(self) -> None:
+    def reset(self, process_count: int) -> None:
         """Start again without data."""
         self.stop()
-        shutil.rmtree(self._data_dir)
-        self.start()
+        with suppress(FileNotFoundError):
+            shutil.rmtree(self._data_dir)
+        self.start(process_count)
+
+    def restart(self) -> None:
+        """Disconnect all clients, and restart all members with their data."""
+        self._disconnect()
+        if self.cluster:
+            self.isolated = None
+            for member in self.processes:
+                member.resume()
+            self._cut_links()
+            self.cluster.restart()
+        else:
+            with self._stop_lock:
+                self.server.stop()
+                self.server.start()
+        for viewer in self.viewers.values():
+            viewer.note_restart()
+
+    def _new_cluster(self, size: int) -> Cluster:
+        return Cluster(
+            size,
+            clock="frozen",
+            has_gates=size > 1,
+            backend_batch_interval_s=0.02,
+            **self._settings,
+        )
+
+    def _hand_leadership_to(self, member: Member) -> None:
+        """Make the roles the same in every run, so that a lesson can name them."""
+        if self.leader is not member:
+            member_id = member.client().status().header.member_id
+            request = rpc_pb2.MoveLeaderRequest(targetID=member_id)
+            self.client.call(
+                "Maintenance/MoveLeader", request, rpc_pb2.MoveLeaderResponse
+            )
+
+    def _disconnect(self, endpoint: str | None = None) -> None:
+        """End the clients of one member, or of all."""
+        self.finish_put()
+        for number, watcher in list(self.watchers.items()):
+            if endpoint in (None, watcher.endpoint):
+                self.watchers.pop(number).close()
+        for reader in list(self.ranges):
+            if endpoint in (None, reader.endpoint):
+                self.ranges.remove(reader)
+                reader.close()
+
+    # ---- faults of a member, and time
+
+    def kill(self, member: Member) -> None:
+        """Send SIGKILL. A paused put stays where it is."""
+        member.kill()
+        self._disconnect(member.endpoint)
+        self._cut_links()
+
+    def revive(self, member: Member) -> None:
+        """Start a killed member with its data."""
+        member.start()
+        self.viewers[member.name].note_restart()
+
+    def pause(self, member: Member) -> None:
+        """Send SIGSTOP, and drop its peer connections.
+
+        They would time out after a few seconds. Until then, the member would find all
+        that it has missed in its socket buffers.
+        """
+        self._cut_links(member)
+        member.pause()
+
+    def unpause(self, member: Member) -> None:
+        """Send SIGCONT."""
+        member.resume()
+        self._cut_links()
+
+    def isolate(self, member: Member | None) -> None:
+        """Cut one member, or none, off from its peers."""
+        self.isolated = member
+        self._cut_links()
+
+    def _cut_links(self, *pausing: Member) -> None:
+        if self.cluster and len(self.processes) > 1:
+            cut = (m for m in self.processes if m.is_paused or m is self.isolated)
+            self.cluster.partition(*cut, *pausing)
+
+    def advance(self, seconds: int) -> None:
+        """Move the clock of all members."""
+        (self.cluster or self.server).advance(seconds)
+        for viewer in self.viewers.values():
+            viewer.note_idle(seconds)
+
+    # ---- a put in slow motion
 
     def begin_put(self, key: bytes, value: bytes) -> None:
         """Send a put, and pause it before the WAL."""
         held: Any = None
+        leader = self.leader
         try:
             for point in _HOLDS:
                 stack = ExitStack()
-                held = stack.enter_context(self.server.hold(point))
+                held = stack.enter_context(leader.hold(point))
                 self._holds[point] = stack
             held.put(key, value)
         except BaseException:
@@ -110,19 +256,40 @@ class Sandbox:
         while self._holds:
             self.step()
 
+    # ---- reading
+
     def settle(self) -> None:
-        """Wait briefly for the backend commit and the watch events of an action."""
-        deadline_s = time.monotonic() + _SETTLE_S_MAX
+        """Wait briefly for an action's replication, commits and watch events."""
+        if len(self.processes) > 1:
+            with suppress(MinietError):  # without a quorum, nothing is replicated
+                wait_until(self._is_replicated, _CATCH_UP_S_MAX)
         before = None
-        while time.monotonic() < deadline_s:
-            now = self.server.statistics()
-            is_committed = self._holds or not now.backend.uncommitted_operation_count
-            if is_committed and before == (now.watch, now.requests):
-                return
-            before = now.watch, now.requests
-            time.sleep(_SETTLE_PAUSE_S)
+
+        def is_quiet() -> bool:
+            nonlocal before
+            now = [each.statistics() for each in self.running()]
+            earlier, before = before, [(each.watch, each.requests) for each in now]
+            is_open = any(each.backend.uncommitted_operation_count for each in now)
+            return earlier == before and (bool(self._holds) or not is_open)
+
+        wait_until(is_quiet, _SETTLE_S_MAX)
+
+    def _is_replicated(self) -> bool:
+        last_index = self.client.status().raftIndex
+        linked = (each for each in self.processes if each is not self.isolated)
+        statuses = (each.raft_status() for each in linked)
+        return all(
+            each is None or each.applied_index >= last_index for each in statuses
+        )
 
     def traced(self) -> Traced | None:
         """Return tracemalloc's measurement; None if the server is not traced now."""
         with self._stop_lock:
             return self.server.capture().traced if self.server.is_running else None
+
+
+def wait_until(is_done: Callable[[], bool], timeout_s: float) -> None:
+    """Poll a condition; return after the timeout even if it does not hold."""
+    deadline_s = time.monotonic() + timeout_s
+    while not is_done() and time.monotonic() < deadline_s:
+        time.sleep(_POLL_S)

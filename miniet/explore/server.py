@@ -2,7 +2,6 @@
 
 import json
 from collections.abc import Callable
-from dataclasses import asdict
 from http import HTTPStatus
 from string import Template
 
@@ -12,10 +11,18 @@ from miniet.explore.explorer import Explorer
 from miniet.explore.fields import ActionError
 from miniet.explore.lessons import LESSONS
 from miniet.report.html import bundle, write_path
+from miniet.report.palette import COLOURS
 from miniet.version import MINIET_VERSION
 from miniet.view.local import LocalHandler, LocalServer
 
 BODY_BYTES_MAX = 4096
+_PARTS = {
+    "buffers": "buffers",
+    "garbage": "garbage",
+    "freed-heap": "freed",
+    "runtime": "idle",
+}
+"""The parts of RSS that have no box, by the part of a report whose colour they have."""
 
 
 class ExploreServer(LocalServer):
@@ -30,7 +37,7 @@ class ExploreServer(LocalServer):
     def __init__(self, explorer: Explorer, *, port: int = 0) -> None:
         super().__init__(_Handler, port)
         self.explorer = explorer
-        self.page = _write_page(explorer.sandbox.server.endpoint)
+        self.page = _write_page(explorer.sandbox.endpoints)
 
 
 class _Handler(LocalHandler):
@@ -80,15 +87,23 @@ def _write_page(endpoint: str) -> str:
     scripts = [
         bundle.read_asset("common.js"),
         write_path.script(),
-        bundle.read_asset("explore.js", "miniet.explore"),
+        *(
+            bundle.read_asset(name, "miniet.explore")
+            for name in ("rss.js", "members.js", "explore.js")
+        ),
     ]
     styles = [
         bundle.read_asset("report.css"),
         write_path.style(),
+        *(
+            f'[data-part="{_PARTS[part]}"] {{ --colour: {colour}; }}'
+            for part, colour in COLOURS.items()
+            if part in _PARTS
+        ),
         bundle.read_asset("explore.css", "miniet.explore"),
     ]
     data = {
-        "lessons": {name: asdict(lesson) for name, lesson in LESSONS.items()},
+        "lessons": {name: lesson.describe() for name, lesson in LESSONS.items()},
         "isTraced": not is_compiled(),
     }
     return Template(bundle.read_asset("explore.html", "miniet.explore")).substitute(

@@ -2,6 +2,15 @@
 
 from miniet.quantities import parse_size
 
+DESKTOP = {"width": 1366, "height": 768}
+PHONE = {"width": 390, "height": 800}
+IS_FOCUS_IN_VIEW = """() => {
+  const box = document.querySelector(".focus");
+  const { left, top, width, height } = box.getBoundingClientRect();
+  const shows = (y) => box.contains(document.elementFromPoint(left + width / 2, y));
+  return shows(top + 4) && shows(top + height - 4);
+}"""
+
 
 class ExplorerPage:
     def __init__(self, page, url):
@@ -24,6 +33,10 @@ class ExplorerPage:
         for _ in range(clicks):
             self.click(self.page.locator("#next"))
 
+    def back(self, clicks=1):
+        for _ in range(clicks):
+            self.click(self.page.locator("#back"))
+
     def press(self, button, **fields):
         for name, value in fields.items():
             field = self.page.locator(f"[name={name}]")
@@ -41,6 +54,23 @@ class ExplorerPage:
     def mebibytes(self, part):
         """Return the size in a box's header, rounded."""
         return round(parse_size(self.texts(part, "header strong")[0]) / 2**20)
+
+    def rss(self):
+        """Return the listed parts of etcd's RSS in MiB, and their `total`."""
+        rows = self.page.locator("#rss .part").all_inner_texts()
+        sizes = dict(row.strip().split("\n") for row in rows)
+        sizes["total"] = self.page.locator("#rss header strong").inner_text()[2:]
+        return {name: parse_size(size) / 2**20 for name, size in sizes.items()}
+
+    def members(self, selector):
+        """Return the text of a part of each member's row."""
+        rows = self.page.locator("#members .member").all()
+        texts = (row.locator(selector).all_text_contents() for row in rows)
+        return [" ".join(" ".join(each).split()) for each in texts]
+
+    def is_focus_in_view(self):
+        """Whether the box that the lesson discusses is on the screen, and uncovered."""
+        return self.page.evaluate(IS_FOCUS_IN_VIEW)
 
     def fits_width(self):
         return self.page.evaluate("document.documentElement.scrollWidth <= innerWidth")

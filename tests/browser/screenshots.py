@@ -16,15 +16,14 @@ from playwright.sync_api import sync_playwright
 
 from miniet.explore.lessons import LESSONS
 from tests.browser.conftest import OFFLINE_FLAGS
-from tests.browser.explorer_page import ExplorerPage
+from tests.browser.explorer_page import DESKTOP, PHONE, ExplorerPage
 from tests.support.view import viewing
 
 PICTURE = Path(__file__).parents[2] / "docs" / "explorer.png"
-DESKTOP = {"width": 1360, "height": 860}
 SCREENS = {
     "light": (DESKTOP, "light"),
     "dark": (DESKTOP, "dark"),
-    "phone": ({"width": 390, "height": 800}, "light"),
+    "phone": (PHONE, "light"),
 }
 
 
@@ -34,9 +33,7 @@ def take_picture(browser, url):
     explorer.next(3)
     explorer.find("raft_log", ".figures").get_by_text("traced").wait_for()
     page.mouse.move(0, 0)
-    diagram = page.locator("#diagram").bounding_box()
-    clip = DESKTOP | {"x": 0, "y": 0, "height": diagram["y"] + diagram["height"]}
-    image = Image.open(BytesIO(page.screenshot(clip=clip))).convert("RGB")
+    image = Image.open(BytesIO(page.screenshot())).convert("RGB")
     image.quantize(256, Image.Quantize.MAXCOVERAGE).save(PICTURE, optimize=True)
 
 

@@ -1,15 +1,20 @@
 """The page of `miniet explore`, in a real browser: it shows what its lessons claim."""
 
+import re
 import subprocess
+from pathlib import Path
+from random import Random
 
 import pytest
 
 from miniet.client import EtcdClient
-from tests.browser.explorer_page import ExplorerPage
+from miniet.pb import rpc_pb2
+from tests.browser.explorer_page import DESKTOP, PHONE, ExplorerPage
 from tests.support.binaries import find_binary
 from tests.support.view import viewing
 
 expect = pytest.importorskip("playwright.sync_api").expect
+pytestmark = pytest.mark.extended
 
 MARKUP = "<img src=x onerror=console.log(1)>"
 PUT = "put foo 1.0 MiB"
@@ -25,7 +30,24 @@ def url():
 
 @pytest.fixture
 def explorer(url, page):
+    page.set_viewport_size(DESKTOP)
     return ExplorerPage(page, url)
+
+
+def check_views(explorer):
+    """Go back through a lesson on a phone, then forward on a desktop."""
+    count = explorer.page.locator("#progress .done").count()
+    explorer.back()
+    explorer.page.set_viewport_size(PHONE)
+    for move in [explorer.next] + [explorer.back] * (count - 1):
+        move()
+        assert explorer.is_focus_in_view(), heading(explorer)
+        assert explorer.fits_width()
+    explorer.back()
+    explorer.page.set_viewport_size(DESKTOP)
+    for _ in range(count):
+        explorer.next()
+        assert explorer.is_focus_in_view(), heading(explorer)
 
 
 def heading(explorer):
@@ -51,10 +73,18 @@ def test_raft_log_lesson_shows_why_the_memory_is_still_there(explorer):
     assert (explorer.mebibytes("raft_log"), explorer.mebibytes("backend")) == (4, 1)
     assert logged_puts(explorer) == 4
     expect(explorer.find("raft_log", ".figures")).to_contain_text("traced 4.")
+    before = explorer.rss()["total"]
     explorer.next()
     assert (logged_puts(explorer), explorer.mebibytes("raft_log")) == (0, 0)
     assert explorer.texts("raft_log", ".delta") == ["\N{MINUS SIGN}4.0 MiB"]
+    assert explorer.rss()["total"] == pytest.approx(before, abs=2)
+    explorer.next()
+    rss = explorer.rss()
+    assert rss["raft log"] == pytest.approx(1_000, rel=0.01)
+    assert rss["garbage"] + rss["freed heap"] == pytest.approx(1_024, rel=0.15)
+    assert rss["total"] == pytest.approx(rss["Live heap"] + rss["The rest"], rel=0.05)
     expect(explorer.page.locator("#next")).to_have_text("Next lesson: Index")
+    check_views(explorer)
 
 
 def test_index_lesson_shows_generations(explorer):
@@ -73,6 +103,7 @@ def test_index_lesson_shows_generations(explorer):
     assert generations("foo") + generations("bar") == ["generation 6", "generation 3"]
     assert explorer.texts("backend", f"{RECORDS} .subject") == ["3 bar", "6 foo"]
     assert explorer.texts("backend", ".ghost .number") == ["2", "4", "5"]
+    check_views(explorer)
 
 
 def test_backend_lesson_follows_a_put_into_the_file(explorer):
@@ -99,6 +130,9 @@ def test_backend_lesson_follows_a_put_into_the_file(explorer):
     assert explorer.mebibytes("backend") == 4
     explorer.next()
     assert explorer.mebibytes("backend") == 1
+    assert 1 <= explorer.rss()["mapped backend"] <= 2.2
+    expect(explorer.find("backend", ".figures")).to_contain_text("MiB resident (1.")
+    check_views(explorer)
 
 
 def test_watcher_lesson_shows_where_events_wait(explorer):
@@ -126,13 +160,20 @@ def test_watcher_lesson_shows_where_events_wait(explorer):
     assert explorer.texts("watchers", ".behind") == [rest]
     assert explorer.mebibytes("watchers") == 2
     explorer.next()
-    expect(client).to_contain_text("153 received")
+    assert (explorer.mebibytes("watchers"), explorer.mebibytes("raft_log")) == (2, 0)
+    explorer.next()
+    expect(client).to_contain_text("13 received")
+    assert explorer.mebibytes("watchers") == 18
+    assert explorer.rss()["watchers"] == pytest.approx(18, abs=1.5)
+    explorer.next()
+    expect(client).to_contain_text("169 received")
     expect(state).to_have_text("synced")
     expect(queue).to_have_count(0)
+    check_views(explorer)
 
 
 def test_compaction_cancels_a_victim(explorer):
-    explorer.press("Reset")
+    explorer.begin("Raft log")
     # The buffers, the queue and the victim's batch can hold about 200 events.
     for button in ("Watch", "Stall", "Put", "Put"):
         explorer.press(button, size="4KiB", count=200)
@@ -147,15 +188,131 @@ def test_range_lesson_shows_a_response_for_each_client(explorer):
     explorer.next()
     assert len(explorer.texts("backend", RECORDS)) == 16
     assert explorer.mebibytes("backend") == 4
+    assert len(explorer.texts("raft_log", ".tile:not(.ghost)")) == 10
+    rss = []
     for responses, size in [
         (1, "4.0 MiB"),
         (4, "16.0 MiB"),
+        (0, "0 B"),
         (0, "0 B"),
         (4, "2.0 MiB"),
     ]:
         explorer.next()
         expect(explorer.find("server", "header strong")).to_have_text(size)
         expect(explorer.find("server", ".response")).to_have_count(responses)
+        rss.append(explorer.rss())
+    _, peak, read, rested, _ = rss
+    assert (peak["responses"], "responses" in read) == (16, False)
+    assert read["total"] >= peak["total"] - 2 > rested["total"] + 16
+    assert rested["mapped backend"] == read["mapped backend"] >= 4
+    check_views(explorer)
+
+
+def test_followers_lesson_shows_the_price_of_a_short_log(explorer):
+    def standing():
+        return explorer.members(".standing > span")[2]
+
+    explorer.begin("Followers")
+    explorer.next()
+    roles = [role.split(",")[0] for role in explorer.members(".role")]
+    assert roles == ["leader", "follower", "follower"]
+    assert explorer.members(":scope > strong") == ["3.0 MiB"] * 3
+    explorer.next()
+    assert standing().endswith(", 2 entries behind")
+    missing = explorer.members(".missing")[2]
+    assert explorer.members(".large")[0].endswith(missing)
+    explorer.next()
+    assert standing() == "up to date"
+    assert len(set(explorer.members(".large"))) == 1
+    explorer.next()
+    assert standing().endswith("16 entries behind · needs the whole database")
+    explorer.next()
+    assert standing() == "up to date · received the whole database"
+    assert (explorer.mebibytes("raft_log"), explorer.mebibytes("backend")) == (0, 5)
+    check_views(explorer)
+
+    explorer.press("infra1")
+    expect(explorer.page.locator("#notes")).to_contain_text("truncation is delayed")
+    explorer.press("Isolate")
+    explorer.press("Put", key="new", size=1)
+    assert explorer.find("index", "[title=new]").count() == 0
+    assert sum("leader" in role for role in explorer.members(".role")[1:]) == 1
+    explorer.press("Reconnect")
+    expect(explorer.find("index", "[title=new]")).to_have_count(1)
+    explorer.press("Kill")
+    expect(explorer.page.locator("#notes")).to_contain_text("infra1 is down")
+    explorer.press("Start")
+    assert explorer.members(".role")[0].startswith("follower")
+
+
+def test_crash_lesson_shows_what_survives(explorer):
+    def stored():
+        return explorer.texts("backend", ".stored .subject")
+
+    explorer.begin("Crash")
+    explorer.next()
+    assert explorer.texts("raft_log", ".pending .subject") == ["one"]
+    position = explorer.texts("raft_log", ".position")[-1]
+    explorer.next()
+    assert explorer.texts("raft_log", ".position")[-1] == position
+    assert (explorer.texts("raft_log", ".kind")[-1], stored()) == ("new leader", [])
+    explorer.next()
+    assert (explorer.texts("raft_log", ".flags")[-1], stored()) == ("commit", [])
+    explorer.next()
+    assert stored() == ["2 two"]
+    explorer.next()
+    assert explorer.texts("backend", ".pending .subject") == ["3 three"]
+    explorer.next()
+    assert stored() == ["2 two", "3 three"]
+    explorer.next()
+    assert explorer.texts("leases", ".lease")[0] == "a1 expires in 10 s lock"
+    assert (explorer.mebibytes("raft_log"), logged_puts(explorer)) == (6, 6)
+    explorer.next()
+    assert (explorer.mebibytes("raft_log"), logged_puts(explorer)) == (6, 6)
+    assert explorer.rss()["mapped backend"] == 16
+    explorer.next()
+    assert explorer.texts("leases", ".lease")[0] == "a1 expires in 31 s lock"
+    check_views(explorer)
+
+
+def test_history_shows_earlier_moments_and_a_lesson_can_be_resumed(explorer):
+    explorer.begin("Index")
+    explorer.next(2)
+    step = heading(explorer)
+    explorer.press("Range", key="foo", revision=4)
+    explorer.press("Watch", key="foo", revision=2)
+    expect(explorer.find("server", ".connection")).to_contain_text("3 received")
+    assert heading(explorer) == step
+    explorer.press("Compact", revision="")
+    assert heading(explorer) == "Your own experiment"
+    expect(explorer.page.locator("#notes")).to_contain_text("kept the tombstone")
+    explorer.click(explorer.page.locator("#history tr").nth(1))
+    assert explorer.texts("backend", ".number") == ["2", "3", "4"]
+    explorer.click(explorer.page.locator("#history tr").last)
+    expect(explorer.page.locator("#next")).to_have_text("Resume “Index” at step 2")
+    explorer.next()
+    assert heading(explorer) == step
+    assert explorer.texts("backend", ".number") == ["2", "3", "4", "5"]
+
+
+def test_enter_performs_an_action_that_uses_the_field(explorer):
+    explorer.begin("Raft log")
+    for field, done in [
+        ("revision", "range"),
+        ("seconds", "30 s lease"),
+        ("size", "put"),
+    ]:
+        explorer.page.locator(f"[name={field}]").press("Enter")
+        expect(explorer.page.locator("#history tr").last).to_contain_text(done)
+    expect(explorer.page.locator("#history tr")).to_have_count(4)
+
+
+def test_active_alarm_is_shown(explorer):
+    explorer.begin("Raft log")
+    alarm = rpc_pb2.AlarmRequest(action="ACTIVATE", alarm="NOSPACE", memberID=1)
+    with EtcdClient(explorer.endpoint) as client:
+        client.call("Maintenance/Alarm", alarm, rpc_pb2.AlarmResponse)
+    expect(explorer.page.locator("#notes")).to_contain_text("NOSPACE alarm is active")
 
 
 def test_selecting_a_revision_highlights_all_its_copies(explorer):
@@ -175,7 +332,7 @@ def test_selecting_a_revision_highlights_all_its_copies(explorer):
 
 def test_binary_keys_and_markup_stay_text_and_fit_a_phone(explorer):
     explorer.page.set_viewport_size({"width": 360, "height": 740})
-    explorer.press("Reset")
+    explorer.begin("Raft log")
     key = MARKUP + r"\xff\x00\\" + "W" * 80
     for button in ("Watch", "Lease"):
         explorer.press(button, key=key, size=1)
@@ -191,7 +348,7 @@ def test_binary_keys_and_markup_stay_text_and_fit_a_phone(explorer):
 @pytest.mark.etcd
 def test_etcdctl_changes_the_picture_also_after_a_restart(explorer):
     etcdctl = find_binary("etcdctl", "3.6") or pytest.skip("etcdctl 3.6 is missing")
-    explorer.press("Reset")
+    explorer.begin("Raft log")
     explorer.press("Put")
     explorer.press("Restart")
     _, *arguments = explorer.page.locator("#connect pre").inner_text().split()
@@ -208,3 +365,85 @@ def test_error_is_shown_until_the_next_action(url, browser):
         expect(page.get_by_role("alert")).to_contain_text("use 0 B to 1 MiB")
         explorer.press("Put", size="1")
         expect(page.get_by_role("alert")).to_be_hidden()
+
+
+# ---- the drawing never contradicts the store
+
+DRAWING = Path(__file__).with_name("explorer_drawing.js").read_text()
+
+
+def random_action(rng, store):
+    key = {"key": rng.choice(["a", "a", "b", "p/"]), "prefix": rng.random() < 0.3}
+    choices = [
+        ("Put", key | {"size": 1, "count": rng.choice([1, 1, 3, 20])}),
+        ("Put", key | {"size": 1, "count": rng.choice([1, 1, 3, 20])}),
+        ("Delete", key),
+        ("Lease", {"key": key["key"], "size": 1, "seconds": rng.choice([10, 40])}),
+        ("Advance clock", {"seconds": 30}),
+    ]
+    if store.revision > store.compact_revision:
+        at = rng.randint(store.compact_revision + 1, store.revision)
+        choices += [("Compact", {"revision": each}) for each in (at, store.revision)]
+    return rng.choice(choices)
+
+
+def revisions(store, key=None):
+    records = (each for each in store.backend.records if key in (None, each.key))
+    return [f"{each.revision}.{each.sub}".removesuffix(".0") for each in records]
+
+
+def numbers(text):
+    return [int(each) for each in re.findall(r"\d+", text)]
+
+
+def check_list(drawn, before, now):
+    older = sum(numbers(text)[0] for text in drawn["older"])
+    assert drawn["kept"] == now[older:]
+    assert drawn["added"] == [each for each in drawn["kept"] if each not in before]
+    removed = [each for each in before if each not in now]
+    if drawn["ghosts"] and " " in drawn["ghosts"][0]:  # "39 records"
+        assert numbers(drawn["ghosts"][0]) == [len(removed)]
+    else:
+        assert drawn["ghosts"] in (removed, [])
+    return len(removed) if drawn["ghosts"] else 0
+
+
+@pytest.mark.parametrize("seed", [1, 2])
+def test_drawing_agrees_with_the_complete_store(explorer, seed):
+    rng = Random(seed)
+    explorer.begin("Raft log")
+    with EtcdClient(explorer.endpoint) as client:
+        now = client.inspect(limit=1_000)
+        for _ in range(25):
+            button, fields = random_action(rng, now)
+            explorer.press(button, **fields)
+            before, now = now, client.inspect(limit=1_000)
+            assert now.backend.omitted_count == now.index.omitted_count == 0
+            drawn = explorer.page.evaluate(DRAWING)
+            ghost_count = check_list(
+                drawn["records"], revisions(before), revisions(now)
+            )
+            assert ghost_count == len({*revisions(before)} - {*revisions(now)})
+            for key, row in drawn["keys"].items():
+                check_list(row, revisions(before, key), revisions(now, key))
+            keys, old_keys = (
+                {k.key for k in each.index.keys} for each in (now, before)
+            )
+            assert drawn["removedKeyCount"] == len(old_keys - keys)
+            omitted = sum(numbers("".join(drawn["omittedKeys"])))
+            assert len(keys & drawn["keys"].keys()) + omitted == len(keys)
+            log = now.raft_log
+            assert drawn["entries"] == [f"#{each.index}" for each in log.entries]
+            assert drawn["entryRevisions"] == [
+                f"rev {each.revision}" for each in log.entries if each.revision
+            ]
+            assert [int(each, 16) for each in drawn["leases"]] == [
+                int(each.id, 16) for each in now.leases.leases
+            ]
+            assert [numbers(each) for each in drawn["summaries"]] == [
+                [len(log.entries), log.truncation_in],
+                [len(keys), len(revisions(now))],
+                [len(client.leases())],
+            ]
+            clock = [now.revision, now.compact_revision]
+            assert numbers(drawn["clock"]) == [each for each in clock if each]

@@ -4,10 +4,11 @@
 const POLL_MS = 300;
 const DISCONNECTED = "miniet explore has stopped. Run it again, and open the URL that it prints.";
 const HEAP_PARTS = ["raft_log", "index", "leases", "watchers", "server"];
+const ALARMS = { NOSPACE: "the backend has exceeded its quota, so puts are rejected", CORRUPT: "the members’ data differs" };
 const PAUSES = { wal: "before the WAL", apply: "before it is applied", commit: "before the backend commits" };
 
-/** The state on the screen, and the one before the last change. */
-let state, previous;
+/** The state on the screen. */
+let state;
 let traced = {};
 /** Requests run one after another, so that an old state never replaces a newer one. */
 let lastRequest = Promise.resolve();
@@ -75,41 +76,79 @@ const lesson = () => report.lessons[state.lesson];
 const lessonStep = () => lesson().steps[state.position - 1];
 const heapBytes = (sizes) => HEAP_PARTS.reduce((sum, part) => sum + sizes[part], 0);
 
+/** A button that sends `action`. Those of an earlier moment would act on the present. */
+function actionButton(label, action) {
+  return element("button", { type: "button", name: "action", value: JSON.stringify(action), hidden: state.is_earlier }, label);
+}
+
 function show(next) {
-  const isChange = next.change_count !== state?.change_count;
-  if (isChange) previous = next.history.length > 1 ? state : undefined;
+  const isChange = ["row", "change_count", "member"].some((name) => next[name] !== state?.[name]);
+  const isOtherMember = next.row === state?.row;
   [state, traced] = [next, {}];
-  showDiagram(isChange && state.position !== null ? (lessonStep()?.revision ?? null) : undefined);
+  const step = lessonStep();
+  showDiagram(isChange && state.position !== null ? (step?.revision ?? null) : undefined);
+  drawRss(byId("rss"), state, step);
+  drawMembers(byId("members"), state, step);
+  showNotes();
   showHistory();
   if (!isChange) return;
   showLesson();
   for (const button of byId("actions").querySelectorAll("button")) {
-    button.disabled = state.paused_at !== null && !["step", "reset"].includes(button.value);
+    button.disabled = state.is_put_paused && !["step", "reset"].includes(button.value);
   }
-  document.querySelector(".box.focus")?.scrollIntoView({ block: "nearest" });
+  byId("connect").querySelector("pre").textContent = `etcdctl --endpoints=${state.endpoints} put hello world`;
+  if (!isOtherMember) showFocus();
+}
+
+function showFocus() {
+  const [past, row] = [byId("past"), byId("history").querySelector(".shown")];
+  if (row && !state.is_earlier) past.scrollTop = past.scrollHeight;
+  if (state.position === null) return;
+  const focus = document.querySelector(".focus");
+  // On a wide screen, the RSS bar stays in view while the rest scrolls.
+  if (!focus || focus === byId("rss")) scrollTo(0, 0);
+  focus?.scrollIntoView({ block: "nearest" });
+}
+
+function showNotes() {
+  const { name, state: condition } = state.members.find((member) => member.name === state.member);
+  const note = (text, className = "") => element("p", { className }, text);
+  const notes = [
+    ...(state.is_earlier && state.position === null ? [note("This is an earlier moment. Actions apply to the newest one.")] : []),
+    ...state.inspection.alarms.map((alarm) => note(`The ${alarm} alarm is active: ${ALARMS[alarm] ?? "writes may be rejected"}.`, "critical")),
+    ...(condition === "down"
+      ? [note(`${name} is down, and has no memory. The diagram shows what a restart would load from its files.`)]
+      : state.inspection.notes.map((text) => note(text))),
+  ];
+  patchChildren(byId("notes"), notes);
+  byId("diagram").classList.toggle("down", condition === "down");
 }
 
 function showDiagram(select) {
   const largest = ({ sizes }) => Math.max(sizes.in_use + sizes.free, ...HEAP_PARTS.map((part) => sizes[part]));
   const paused = state.paused_at && `A put is paused ${PAUSES[state.paused_at]}`;
+  const figures = [
+    state.response_bytes_max && `peak ${size(state.response_bytes_max)}`,
+    state.response_bytes && `in etcd ≈ ${size(state.rss.parts.server)}`,
+  ];
   drawWritePath(byId("diagram"), state.inspection, {
-    previous: previous?.inspection,
+    previous: state.previous?.inspection,
     scaleBytes: Math.max(2 ** 20, ...state.history.map(largest)),
     focus: lessonStep()?.focus,
     select,
-    traced,
+    traced: state.is_earlier ? {} : traced,
+    mappedRange: state.rss?.mapped_range,
     server: {
       bytes: state.response_bytes,
-      previousBytes: previous?.response_bytes,
+      previousBytes: state.previous?.response_bytes,
       summary: paused || "Large responses stay here until their clients have read them",
-      footer: state.response_bytes_max ? `peak ${size(state.response_bytes_max)}` : "",
+      footer: figures.filter(Boolean).join(" · "),
       children: connections(),
     },
   });
 }
 
 function connections() {
-  const button = (label, action) => element("button", { type: "button", name: "action", value: JSON.stringify(action) }, label);
   const connection = (...children) => element("div", { className: "connection" }, ...children);
   const note = (text) => element("span", { className: "omitted" }, text);
   const all = state.watch_clients.map((client) => {
@@ -121,15 +160,16 @@ function connections() {
       client.is_stalled ? element("strong", { className: "critical" }, "stalled") : "",
       client.compact_revision ? element("strong", { className: "critical" }, "cancelled by compaction") : "",
       note(received),
-      client.is_stalled ? button("Resume", { action: "resume", watcher }) : button("Stall", { action: "stall", watcher }),
-      button("Close", { action: "close", watcher }),
+      client.is_stalled ? actionButton("Read 10", { action: "resume", watcher, count: "10" }) : "",
+      client.is_stalled ? actionButton("Resume", { action: "resume", watcher }) : actionButton("Stall", { action: "stall", watcher }),
+      actionButton("Close", { action: "close", watcher }),
     );
   });
   if (state.unread_range_count) {
     const response = () => element("span", { className: "response" }, "unread response");
     const sent = state.response_bytes ? "" : note("small enough to have left the server");
     const responses = Array.from({ length: state.unread_range_count }, response);
-    all.push(connection(element("strong", {}, "Slow ranges"), ...responses, sent, button("Read", { action: "read" })));
+    all.push(connection(element("strong", {}, "Slow ranges"), ...responses, sent, actionButton("Read", { action: "read" })));
   }
   return all.length ? [element("div", { className: "connections" }, ...all)] : [];
 }
@@ -143,18 +183,19 @@ function showHistory() {
     node.style.width = `${(100 * bytes) / scale}%`;
     return node;
   };
-  const rows = state.history.map(({ text, sizes }) => {
+  const rows = state.history.map(({ row, text, sizes }) => {
     const fills = HEAP_PARTS.map((part) => fill(part, sizes[part]));
     fills.push(fill("backend", sizes.in_use), fill("backend", sizes.free, "fill estimated"));
+    const value = JSON.stringify({ action: "show", row: `${row}` });
     return element(
       "tr",
-      {},
-      element("td", { className: "text" }, text, element("div", { className: "bar" }, ...fills)),
+      { className: row === state.row ? "shown" : "" },
+      element("td", { className: "text" }, element("button", { type: "button", name: "action", value }, text), element("div", { className: "bar" }, ...fills)),
       element("td", {}, size(heapBytes(sizes))),
       element("td", {}, size(sizes.in_use + sizes.free)),
     );
   });
-  byId("history").replaceChildren(...rows);
+  patchChildren(byId("history"), rows);
 }
 
 /** Turn a lesson's text, with its `code` and **emphasis**, into paragraphs. */
@@ -174,8 +215,11 @@ function lessonCard() {
   if (state.position === null) {
     const help =
       "Point at an action to see which fields it uses. **Step** moves one put through the write path." +
-      "\n\nTry a restart after some large puts, or compact while a watcher is a victim.";
-    return { heading: "Your own experiment", text: help, button: `Start the lesson “${title}” again`, action: begin(state.lesson) };
+      "\n\nTry a restart after some large puts, or a watch from an old revision. To pause, isolate or kill a member, " +
+      "begin with the lesson Followers or Crash.";
+    const done = state.steps_done;
+    const button = done ? `Resume “${title}” at step ${done}` : `Start the lesson “${title}”`;
+    return { heading: "Your own experiment", text: help, button, action: { ...begin(state.lesson), step: `${done || ""}` } };
   }
   const card = lessonStep() ?? { heading: question, text };
   if (state.position < steps.length) return { ...card, button: steps[state.position].button, action: { action: "next" } };
@@ -192,6 +236,7 @@ function showLesson() {
   byId("explanation").scrollTop = 0;
   // A double click must not skip a step.
   Object.assign(byId("next"), { textContent: button, onclick: () => actionCount || act(action) });
+  Object.assign(byId("back"), { hidden: !state.position, onclick: () => actionCount || act({ action: "back" }) });
   const choices = Object.entries(report.lessons).map(([name, { title }], index) => ({
     label: `${index + 1}. ${title}`,
     isPressed: name === state.lesson && state.position !== null,
@@ -220,8 +265,17 @@ byId("actions").onsubmit = (event) => {
   act({ action: event.submitter.value, ...Object.fromEntries(fields) });
 };
 
-byId("diagram").addEventListener("click", ({ target }) => {
-  if (target.name === "action") act(JSON.parse(target.value));
+// By default, Enter would press Put, whatever the field.
+byId("actions").addEventListener("keydown", (event) => {
+  if (event.key !== "Enter" || event.isComposing || !event.target.matches("input")) return;
+  event.preventDefault();
+  const buttons = [...byId("actions").querySelectorAll("button:enabled")];
+  buttons.find((button) => fieldsOf(button).includes(event.target.name))?.click();
+});
+
+document.addEventListener("click", ({ target }) => {
+  const button = target.closest("#history tr")?.querySelector("button") ?? target;
+  if (button.name === "action") act(JSON.parse(button.value));
 });
 
 follow();

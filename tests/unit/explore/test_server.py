@@ -12,6 +12,7 @@ from click.testing import CliRunner
 from miniet.cli.group import main
 from miniet.explore import readers, sandbox
 from miniet.explore.explorer import exploring
+from miniet.explore.lessons import LESSONS
 from miniet.explore.server import ExploreServer
 from miniet.keys import key_text
 from miniet.pb import rpc_pb2
@@ -30,7 +31,7 @@ def server():
 
 @pytest.fixture
 def explorer(server):
-    server.explorer.act({"action": "reset"})
+    server.explorer.act({"action": "lesson", "lesson": "raft-log"})
     return server.explorer
 
 
@@ -95,6 +96,11 @@ def test_only_the_page_itself_can_act(server, request_, status):
         ({"action": "advance", "seconds": "1.5"}, "whole number"),
         ({"action": "compact", "revision": "9999"}, "revision '9999' is out of range"),
         ({"action": "stall", "watcher": "2"}, "there is no watch client 2"),
+        ({"action": "kill", "member": "default"}, "select Followers or Crash"),
+        ({"action": "select", "member": "x"}, "unknown member 'x'; use default"),
+        ({"action": "show", "row": "9999"}, "row '9999' is out of range"),
+        ({"action": "lesson", "lesson": "index", "step": "5"}, "use 1 to 4"),
+        (PUT | {"action": "watch", "revision": "9999"}, "is out of range"),
         ({"action": "read"}, "there is no unread range"),
         ({"action": "slow-range", "key": "k", "count": "5"}, "use 1 to 4"),
     ],
@@ -186,8 +192,60 @@ def test_watcher_lesson_waits_for_a_slow_client(explorer, monkeypatch):
     monkeypatch.setattr(readers, "key_text", slow_key_text)
     monkeypatch.setattr(sandbox, "_SETTLE_S_MAX", 0.05)
     explorer.act({"action": "lesson", "lesson": "watchers"})
-    states = [explorer.act({"action": "next"}) for _ in range(5)]
+    states = [explorer.act({"action": "next"}) for _ in range(7)]
     received = [state["watch_clients"][0]["event_count"] for state in states]
-    assert received == [2, 3, 3, 3, 153]
+    assert received == [2, 3, 3, 3, 3, 13, 169]
     (victim,) = states[3]["inspection"]["watchers"]["watchers"]
     assert (victim["queued_count"], victim["event_count"]) == (128, 129)
+
+
+def test_back_and_next_show_stored_steps_without_running_them(explorer):
+    states = [explorer.act({"action": "next"}) for _ in range(3)]
+    back = [explorer.act({"action": "back"}) for _ in range(2)]
+    forward = [explorer.act({"action": "next"}) for _ in range(2)]
+    for shown, step in zip(back + forward, (1, 0, 1, 2), strict=True):
+        assert shown["inspection"] == states[step]["inspection"]
+        assert shown["change_count"] == states[-1]["change_count"]
+    assert [each["is_earlier"] for each in forward] == [True, False]
+
+
+def test_next_from_an_earlier_step_discards_the_users_writes(explorer):
+    explorer.act({"action": "next"})
+    row = explorer.act(PUT)["history"][-2]["row"]
+    assert explorer.act({"action": "show", "row": str(row)})["position"] == 1
+    state = explorer.act({"action": "next"})
+    assert (state["position"], state["inspection"]["compact_revision"]) == (2, 5)
+
+
+def test_parts_add_up_to_rss_and_agree_with_the_boxes(explorer):
+    explorer.act({"action": "lesson", "lesson": "range"})
+    for _ in LESSONS["range"].steps:
+        state = explorer.act({"action": "next"})
+        rss, found = state["rss"], state["inspection"]
+        assert rss["low"] <= sum(rss["parts"].values()) == rss["likely"] <= rss["high"]
+        assert min(rss["parts"].values()) >= 0
+        for box in ("raft_log", "index", "backend", "leases", "watchers"):
+            shown = found[box]["size"]["etcd_bytes"]
+            assert rss["parts"][box] == pytest.approx(shown, abs=4096)
+
+
+@pytest.mark.extended
+def test_cluster_without_a_quorum_is_explained_and_recovers(server, explorer):
+    def act(name, member=""):
+        return send(server, {"action": name, "member": member})[1]
+
+    explorer.act({"action": "lesson", "lesson": "followers"})
+    assert "use Step in another lesson" in send(server, PUT | {"action": "step"})[1]
+    act("isolate", "infra2")
+    assert "infra2 is isolated" in act("isolate", "infra3")
+    act("pause", "infra3")
+    assert "infra3 is paused" in act("pause", "infra3")
+    assert "the cluster has no leader" in send(server, PUT)[1]
+    act("kill", "infra1")
+    states = [each["state"] for each in explorer.state()["members"]]
+    assert states == ["down", "running", "paused"]
+    act("restart")
+    members = explorer.act(PUT)["members"]
+    assert [each["raft_log"]["entries"][-1]["kind"] for each in members] == ["put"] * 3
+    explorer.act({"action": "lesson", "lesson": "index"})
+    assert explorer.sandbox.processes == ()

@@ -1,0 +1,77 @@
+// Draws the members of a cluster: their logs side by side, roles and positions.
+"use strict";
+
+/** Draw the state's members. It needs `actionButton` of explore.js. */
+const drawMembers = (() => {
+  const COLUMNS_MAX = 30;
+  const LARGE_BYTES = 64 * 1024;
+
+  const span = (className, ...children) => element("span", { className }, ...children);
+  const div = (className, ...children) => element("div", { className }, ...children);
+  const entries = (count) => `${count} ${count === 1 ? "entry" : "entries"}`;
+
+  function cell(member, index) {
+    const log = member.raft_log;
+    const draw = (className, title) => element("span", { className: `cell ${className}`, title: `Entry ${index}: ${title}` }, `${index}`);
+    if (index < log.first_index) return span("cell");
+    if (index <= log.last_index) {
+      const entry = log.entries.find((each) => each.index === index);
+      return draw(entry?.size_bytes >= LARGE_BYTES ? "held large" : "held", entry ? `${entry.kind}, ${size(entry.size_bytes)}` : "in memory");
+    }
+    if (index > member.leader_last_index) return span("cell");
+    return index < member.leader_first_index ? draw("missing lost", "missing, and dropped by the leader") : draw("missing", "missing");
+  }
+
+  /** The member's position as the leader knows it. */
+  function standing({ progress, leader_first_index: first, leader_last_index: last, snapshots_received: snapshots }) {
+    const received = snapshots ? [" · ", element("strong", { className: "critical" }, `received the whole database${snapshots > 1 ? ` ${snapshots} times` : ""}`)] : [];
+    if (!progress) return received.slice(1);
+    const behind = last - progress.match_index;
+    const position = behind ? `has entry ${progress.match_index}, ${entries(behind)} behind` : "up to date";
+    const need = progress.state === "snapshot" ? "is being sent the whole database" : "needs the whole database";
+    const isLost = progress.match_index + 1 < first;
+    return [position, ...(isLost ? [" · ", element("strong", { className: "critical" }, need)] : []), ...received];
+  }
+
+  function faults({ name, state: condition, is_isolated: isIsolated }, hasPeers) {
+    const button = (label, action) => actionButton(label, { action, member: name });
+    if (condition === "down") return [button("Start", "start")];
+    if (!hasPeers) return [button("Kill", "kill")];
+    if (condition === "paused") return [button("Resume", "unpause"), button("Kill", "kill")];
+    return [button("Pause", "pause"), isIsolated ? button("Reconnect", "reconnect") : button("Isolate", "isolate"), button("Kill", "kill")];
+  }
+
+  function row(state, member, indexes) {
+    const { name, raft_log: log } = member;
+    const isSelected = name === state.member;
+    const hasPeers = state.members.length > 1;
+    const conditions = [member.state !== "running" && member.state, member.is_isolated && "isolated"].filter(Boolean);
+    const role = span("role", log.role && element(log.role === "leader" ? "strong" : "span", {}, log.role), log.role && `, term ${log.term} `);
+    role.append(element("strong", { className: "critical" }, conditions.join(", ")));
+    const select = JSON.stringify({ action: "select", member: name });
+    const label = hasPeers ? element("button", { type: "button", name: "action", value: select, ariaPressed: isSelected }, name) : element("strong", {}, name);
+    const identity = div("identity", label, role);
+    const controls = div("standing", span("", ...standing(member)), ...(isSelected ? faults(member, hasPeers) : []));
+    if (!hasPeers) return div("member alone", identity, controls);
+    const isDown = member.state === "down";
+    const node = div(
+      "member",
+      identity,
+      element("strong", { title: "The raft log’s size" }, isDown ? "" : size(log.size.miniet_bytes)),
+      div("log", ...(isDown ? [] : indexes.map((index) => cell(member, index)))),
+      controls,
+    );
+    node.dataset.part = "raft_log";
+    return node;
+  }
+
+  return (container, state, step) => {
+    container.hidden = !state.has_processes;
+    container.classList.toggle("focus", step?.focus === "members");
+    const logs = state.members.map((member) => member.raft_log);
+    const last = Math.max(...logs.map((log) => log.last_index));
+    const first = Math.max(Math.min(...logs.map((log) => log.first_index)), last - COLUMNS_MAX + 1);
+    const indexes = Array.from({ length: last - first + 1 }, (_, position) => first + position);
+    patchChildren(container, state.has_processes ? state.members.map((member) => row(state, member, indexes)) : []);
+  };
+})();

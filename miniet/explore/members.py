@@ -1,0 +1,99 @@
+"""`MemberViewer`: follows one member, and the memory of an etcd with its history."""
+
+from dataclasses import dataclass, replace
+from functools import cached_property
+from typing import Any
+
+from miniet.cluster.member import Member
+from miniet.embedded.server import Server
+from miniet.explore.rss import Rss, RssModel
+from miniet.inspection import Inspection
+from miniet.inspection.files import inspect_files
+from miniet.inspection.model import RaftLog
+from miniet.inspection.selection import Selection
+from miniet.memory.counts import Counts
+
+
+@dataclass(frozen=True)
+class MemberView:
+    """One member at one moment."""
+
+    state: str
+    """`running`, `paused` or `down`."""
+    inspection: Inspection
+    """Of its files, if it is down."""
+    rss: Rss | None = None
+    response_bytes: int = 0
+    response_bytes_max: int = 0
+    snapshots_received: int = 0
+
+    @property
+    def log(self) -> RaftLog:
+        """The raft log, which only a snapshot file lacks."""
+        assert self.inspection.raft_log is not None
+        return self.inspection.raft_log
+
+    @cached_property
+    def document(self) -> dict[str, Any]:
+        """The inspection as JSON values."""
+        return self.inspection.to_json()
+
+
+class MemberViewer:
+    """Call `view` after every change, because etcd's RSS depends on all of them.
+
+    Args:
+        rows: the most items to list per structure.
+    """
+
+    def __init__(
+        self, member: Server | Member, release: str, peer_count: int, rows: int
+    ) -> None:
+        self._member = member
+        self._rows = rows
+        self._model = RssModel(release, peer_count)
+        self._view: MemberView | None = None
+        self._statistics: object = None  # when `_view` was taken
+
+    def note_restart(self) -> None:
+        """Note that the member has a new process."""
+        self._model.note_restart()
+        self._statistics = None
+
+    def note_idle(self, seconds: float) -> None:
+        """Note that the clock was moved, which changes no count."""
+        self._model.note_idle(seconds)
+        self._statistics = None
+
+    def view(self) -> MemberView:
+        """Return the member as it is now."""
+        member, view = self._member, self._view
+        if isinstance(member, Member) and not member.is_running:
+            if view is None or view.state != "down":
+                selection = Selection.of(None, False, self._rows)
+                view = MemberView("down", inspect_files(member.data_dir, selection))
+        elif isinstance(member, Member) and member.is_paused:
+            assert view is not None
+            view, self._statistics = replace(view, state="paused"), None
+        elif (statistics := member.statistics()) != self._statistics or view is None:
+            view, self._statistics = self._inspect(), statistics
+        self._view = view
+        return view
+
+    def _inspect(self) -> MemberView:
+        inspection = self._member.inspect(limit=self._rows)
+        statistics = self._member.statistics()
+        rss = self._model.step(Counts.of(statistics, connection_count=1), inspection)
+        # An inspection has no history, on which the mapped pages depend most.
+        backend = inspection.backend
+        size = replace(backend.size, etcd_bytes=rss.parts["backend"])
+        return MemberView(
+            "running",
+            replace(
+                inspection, backend=replace(backend, size=size, resident_bytes=None)
+            ),
+            rss,
+            statistics.requests.response_in_flight_bytes,
+            statistics.requests.response_in_flight_bytes_max,
+            sum(each.snapshots_received_total for each in statistics.network.peers),
+        )

@@ -1,0 +1,131 @@
+"""`Moment`: a row of the history, with all that the page needs to draw it again."""
+
+from collections.abc import Mapping
+from dataclasses import asdict, dataclass
+from typing import Any, Self
+
+from miniet.explore.members import MemberView
+from miniet.explore.sandbox import Sandbox
+
+_OWN_ENTRIES = ("new leader", "publish member", "cluster version")
+"""Entries that members append without a client."""
+
+
+@dataclass(frozen=True, slots=True)
+class Scene:
+    """The members and clients of a sandbox."""
+
+    members: Mapping[str, MemberView]
+    isolated: str | None
+    watch_clients: list[dict[str, Any]]
+    unread_range_count: int
+    paused_at: str | None
+
+    @classmethod
+    def of(cls, sandbox: Sandbox) -> Self:
+        """Read the sandbox."""
+        return cls(
+            {name: viewer.view() for name, viewer in sandbox.viewers.items()},
+            sandbox.isolated.name if sandbox.isolated else None,
+            [
+                {
+                    "number": number,
+                    "key": reader.key,
+                    "is_stalled": reader.is_stalled,
+                    "event_count": reader.event_count,
+                    "last_event": reader.last_event,
+                    "compact_revision": reader.compact_revision,
+                }
+                for number, reader in sorted(sandbox.watchers.items())
+            ],
+            len(sandbox.ranges),
+            sandbox.paused_at,
+        )
+
+    def has_requests_since(self, earlier: "Scene") -> bool:
+        """Return whether a log has a client's entry that `earlier` did not know."""
+        known = max(each.log.last_index for each in earlier.members.values())
+        return any(
+            entry.index > known and entry.kind not in _OWN_ENTRIES
+            for member in self.members.values()
+            for entry in member.log.entries
+        )
+
+    def describe_members(self) -> list[dict[str, Any]]:
+        """Return each member's log, role and progress as JSON values."""
+        logs = [each.log for each in self.members.values() if each.state == "running"]
+        leader = max(
+            (log for log in logs if log.role == "leader"),
+            key=lambda log: log.term,
+            default=None,
+        )
+        progress = (
+            {each.name: asdict(each) for each in leader.followers} if leader else {}
+        )
+        return [
+            {
+                "name": name,
+                "state": member.state,
+                "is_isolated": name == self.isolated,
+                "raft_log": member.document["raft_log"],
+                "progress": progress.get(name),
+                "leader_first_index": leader.first_index if leader else None,
+                "leader_last_index": leader.last_index if leader else None,
+                "snapshots_received": member.snapshots_received,
+            }
+            for name, member in self.members.items()
+        ]
+
+
+@dataclass(slots=True)
+class Moment:
+    """The sandbox after an action. The newest moment follows the action's effects."""
+
+    number: int
+    text: str
+    position: int | None
+    """Steps of the lesson that are done; None after an action that is not its own."""
+    scene: Scene
+    before: Scene | None
+    """What the action found; None for a new server."""
+
+    def describe(self, name: str) -> dict[str, Any]:
+        """Return the drawing of one member as JSON values."""
+        scene, member = self.scene, self.scene.members[name]
+        before = self.before.members[name] if self.before else None
+        return {
+            "row": self.number,
+            "position": self.position,
+            "member": name,
+            "members": scene.describe_members(),
+            "inspection": member.document,
+            "rss": member.rss and asdict(member.rss),
+            "response_bytes": member.response_bytes,
+            "response_bytes_max": member.response_bytes_max,
+            "previous": before
+            and {
+                "inspection": before.document,
+                "response_bytes": before.response_bytes,
+                "rss_bytes": before.rss and before.rss.likely,
+            },
+            "watch_clients": scene.watch_clients,
+            "unread_range_count": scene.unread_range_count,
+            "paused_at": scene.paused_at,
+        }
+
+    def describe_row(self, name: str) -> dict[str, Any]:
+        """Return its row of the history, with one member's sizes."""
+        member = self.scene.members[name]
+        found = member.inspection
+        heap = {
+            "raft_log": member.log.size.miniet_bytes,
+            "index": found.index.size.miniet_bytes,
+            "leases": found.leases.size.miniet_bytes,
+            "watchers": found.watchers.size.miniet_bytes if found.watchers else 0,
+            "server": member.response_bytes,
+        }
+        if member.state == "down":
+            heap = dict.fromkeys(heap, 0)
+        file = {"in_use": found.backend.in_use_bytes, "free": found.backend.free_bytes}
+        rss = {"rss_high": member.rss.high if member.rss else 0}
+        return {"row": self.number, "text": self.text, "sizes": heap | file | rss}

@@ -1,0 +1,155 @@
+"""Predicts the RSS of an etcd with a member's history, in the parts that are drawn."""
+
+from dataclasses import dataclass, replace
+from functools import cache
+from typing import Final
+
+from miniet.inspection import Inspection
+from miniet.memory.components import GoComponent
+from miniet.memory.counts import Counts
+from miniet.predict import GoModel, PlannedMember, Prediction, Workload, profile_of
+from miniet.units import MIB
+
+_COPIED_VALUES: Final = (3, 10)
+"""How many values bbolt's file is larger than LMDB's, likely and at most. bbolt keeps
+up to four values in a leaf, and each commit copies the last leaf; LMDB does not copy
+large values. Measured: 2 to 8."""
+_SHORT_WAL_BYTES: Final = 16 * MIB
+"""With a raft snapshot, the predictor assumes that a startup also reads half a WAL
+segment of older entries. A member that has written less than this has none."""
+LIVE_PARTS = {
+    "raft_log": GoComponent.RAFT,
+    "index": GoComponent.MVCC,
+    "buffers": GoComponent.BACKEND,
+    "leases": GoComponent.LEASE,
+    "watchers": GoComponent.WATCH,
+    "server": GoComponent.REQUESTS,
+}
+
+
+@dataclass(frozen=True, slots=True)
+class Rss:
+    """What `top` would show for etcd, in bytes."""
+
+    low: int
+    likely: int
+    high: int
+    parts: dict[str, int]
+    """`LIVE_PARTS`, `garbage`, `freed`, `backend` (mapped) and `idle`; their sum is
+    `likely`."""
+    mapped_range: tuple[int, int]
+    """The least and the most that the part `backend` can be."""
+
+
+class RssModel:
+    """Steps the predictor through the states of one member."""
+
+    def __init__(self, release: str, peer_count: int) -> None:
+        self._model = GoModel(profile_of(release), peer_count=peer_count)
+        self._peer_count = peer_count
+        self._last: tuple[Counts, Rss] | None = None
+        self._idle_s = 0.0
+        self._revision = 0
+        self._put_bytes = self._earlier_put_bytes = 0  # by this and earlier processes
+        self._opened_bytes: int | None = None
+        # The largest value since the last defragmentation: now, and at the startup.
+        self._value_bytes = self._opened_value_bytes = 0
+
+    def note_restart(self) -> None:
+        """Note that the member has a new process."""
+        self._model.restart()
+        self._earlier_put_bytes += self._put_bytes
+        self._last = self._opened_bytes = None
+        self._opened_value_bytes = self._value_bytes
+
+    def note_idle(self, seconds: float) -> None:
+        """Note that time has passed without load."""
+        self._idle_s += seconds
+        self._last = None
+
+    def step(self, counts: Counts, inspection: Inspection) -> Rss:
+        """Return the RSS in the member's next state."""
+        assert inspection.raft_log is not None
+        assert inspection.watchers is not None
+        self._follow_file(counts, inspection)
+        likely, most = _COPIED_VALUES
+        counts = replace(
+            counts,
+            raft_entry_count=inspection.raft_log.entry_count,  # with unstable entries
+            raft_payload_bytes=inspection.raft_log.payload_bytes,
+            backend_size_bytes=counts.backend_size_bytes + likely * self._value_bytes,
+            backend_opened_bytes=counts.backend_opened_bytes
+            + likely * self._opened_value_bytes,
+            peer_received_bytes_total=0,  # changes with every heartbeat
+        )
+        self._put_bytes = counts.put_bytes_total
+        is_restarted = self._earlier_put_bytes and not self._put_bytes
+        if is_restarted and self._earlier_put_bytes < _SHORT_WAL_BYTES:
+            counts = replace(counts, raft_snapshot_index=0)
+        if self._last is None or self._last[0] != counts:
+            prediction = self._model.step(
+                counts,
+                idle_s=self._idle_s,
+                # Only the inspection knows the backlog that etcd would have read.
+                measured={GoComponent.WATCH: inspection.watchers.size.etcd_bytes},
+            )
+            rss, mapped = _split(prediction, self._peer_count), prediction.mapped
+            mapped_range = (
+                max(0, mapped.low - likely * self._value_bytes),
+                # If commits are slow, the writes alone touch the whole file.
+                max(mapped.high, counts.backend_size_bytes)
+                + (most - likely) * self._value_bytes,
+            )
+            self._last = counts, replace(rss, mapped_range=mapped_range)
+            self._idle_s = 0.0
+        return self._last[1]
+
+    def _follow_file(self, counts: Counts, inspection: Inspection) -> None:
+        if self._opened_bytes not in (None, counts.backend_opened_bytes):
+            self._value_bytes = self._opened_value_bytes = 0  # a new file
+        self._opened_bytes = counts.backend_opened_bytes
+        for record in inspection.backend.records:
+            if record.is_committed and record.revision > self._revision:
+                self._revision = record.revision
+                self._value_bytes = max(self._value_bytes, record.value_bytes or 0)
+
+
+def _split(prediction: Prediction, peer_count: int) -> Rss:
+    """Split a prediction. All that an empty member has counts as the idle process."""
+    empty = _empty(prediction.profile, peer_count)
+    parts, resident = _live(prediction), prediction.resident
+    mapped = prediction.mapped.likely
+    idle = empty.resident.likely - empty.mapped.likely - sum(_live(empty).values())
+    rest = resident.likely - sum(parts.values()) - mapped
+    spare = max(0, rest - idle)
+    garbage = min(spare, max(0, _garbage(prediction) - _garbage(empty)))
+    parts |= {
+        "garbage": garbage,
+        "freed": spare - garbage,
+        "backend": mapped,
+        "idle": rest - spare,
+    }
+    mapped_range = prediction.mapped.low, prediction.mapped.high
+    return Rss(resident.low, resident.likely, resident.high, parts, mapped_range)
+
+
+def project(workload: Workload, release: str) -> Rss:
+    """Predict the RSS after a load that is too large to run."""
+    profile = profile_of(release)
+    model = GoModel(profile)
+    *_, last = (model.step(each.counts) for each in workload.stages(profile))
+    return _split(last, 0)
+
+
+@cache
+def _empty(release: str, peer_count: int) -> Prediction:
+    profile = profile_of(release)
+    return GoModel(profile, peer_count=peer_count).step(PlannedMember(profile).counts())
+
+
+def _live(prediction: Prediction) -> dict[str, int]:
+    return {name: prediction.components[key].likely for name, key in LIVE_PARTS.items()}
+
+
+def _garbage(prediction: Prediction) -> int:
+    return prediction.heap_in_use.likely - prediction.live_heap.likely

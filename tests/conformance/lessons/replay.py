@@ -1,0 +1,249 @@
+"""Run a lesson in the explorer, and the same actions on real etcds with its flags.
+
+The etcds run it twice: a heap profile forces a collection, which would change the RSS.
+"""
+
+import re
+import time
+from contextlib import ExitStack, closing
+from dataclasses import dataclass
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import NamedTuple
+from unittest.mock import patch
+from urllib.request import ProxyHandler, build_opener
+
+from miniet.cluster.cluster import Cluster
+from miniet.cluster.real_etcd import etcd_flags, release_of_binary
+from miniet.explore import actions, sandbox
+from miniet.explore.explorer import Explorer
+from miniet.explore.fields import Fields
+from miniet.explore.lessons import LESSONS
+from miniet.explore.sandbox import ROWS, Sandbox
+from miniet.inspection.files import inspect_files
+from miniet.inspection.selection import Selection
+from miniet.memory.process import read_process
+from miniet.units import MIB
+from tests.support.go_heap import EXACT_PROFILE, live_heap
+from tests.support.served import wait_until
+
+COMPARED_FROM = 4 * MIB
+"""A figure is compared if the page or etcd has more than this."""
+TOLERANCE = 0.2
+LONG_REST_S = 120
+"""From this on, RSS depends on the rest, so the replay must really wait."""
+BOXES = {"raft_log": "raft", "index": "mvcc", "leases": "lease", "watchers": "watch"}
+
+
+class EtcdSandbox(Sandbox):
+    """The explorer's sandbox with real etcds, which have no holds and a real clock.
+
+    Unlike the explorer's members they sync their files, as in production: without
+    that, bbolt does not grow its file in steps.
+    """
+
+    def __init__(self, binary, *, environment=None, rests=False, flags=()):
+        self._directory = TemporaryDirectory()
+        super().__init__(Path(self._directory.name), release_of_binary(binary).name)
+        self._binary = binary
+        self._environment = environment
+        self._flags = ["--enable-pprof", *flags]
+        self._rests = rests
+        self._left_s = {}
+
+    def start(self, process_count=0):
+        super().start(max(1, process_count))
+        wait_until(self._has_cluster_version, "the last entry of the startup")
+
+    def stop(self):
+        for member in self.processes:
+            member.kill()
+        super().stop()
+        self._directory.cleanup()
+
+    def _is_replicated(self):
+        """Compare revisions: after a snapshot, etcd reports its old applied index."""
+        statuses = (each.client().status() for each in self.running())
+        return len({each.header.revision for each in statuses}) == 1
+
+    def _has_cluster_version(self):
+        return "not_decided" not in get(self.leader, "/version")
+
+    def _new_cluster(self, size):
+        return Cluster(
+            size,
+            self._data_dir,
+            command=self._binary,
+            has_gates=size > 1,
+            flags=[*etcd_flags(self._binary, self._settings), *self._flags],
+            environment=self._environment,
+        )
+
+    def advance(self, seconds):
+        """Revoke the leases that would expire; `test_claims` lets one expire."""
+        for lease in self.client.leases():
+            left_s = self._left_s.setdefault(lease, self.client.ttl(lease))
+            self._left_s[lease] = left_s - seconds
+            if left_s <= seconds:
+                self.client.revoke(lease)
+        if self._rests and seconds >= LONG_REST_S:
+            time.sleep(seconds)
+
+    def revive(self, member):
+        super().revive(member)
+        self._left_s.clear()
+
+    def begin_put(self, key, value):
+        """Send the put later: etcd cannot stop between the WAL and the apply."""
+        self._holds = {stage: ExitStack() for stage in ("wal", "apply", "commit")}
+        self._put = key, value
+
+    def step(self):
+        if self.paused_at == "apply" and self.running():
+            self.client.put(*self._put)
+        super().step()
+
+    def kill(self, member):
+        if self.paused_at == "apply":  # the put is in the WAL
+            self.step()
+        super().kill(member)
+
+    def settle(self):
+        if len(self.processes) > 1:
+            wait_until(self._is_replicated, "the replication")
+        time.sleep(0.25)  # etcd commits, and serves unsynced watchers, every 100 ms
+
+
+def get(member, path):
+    with build_opener(ProxyHandler({})).open(f"http://{member.endpoint}{path}") as page:
+        return page.read().decode()
+
+
+def metric(member, name):
+    found = re.findall(rf"(?m)^{name}(?:{{.*}})? (\S+)$", get(member, "/metrics"))
+    return sum(map(float, found))
+
+
+class Figure(NamedTuple):
+    """A size on the page, the measurements that make it right, and etcd's."""
+
+    name: str
+    low: float
+    shown: int
+    high: float
+    measured: int
+
+    @property
+    def is_right(self):
+        return self.low <= self.measured <= self.high
+
+
+@dataclass
+class Reading:
+    """One running member after one step: what the page shows, and what etcd has."""
+
+    step: int
+    member: str
+    page: dict
+    is_rested: bool = True
+    """False if the page's clock has been moved far, and etcd's has not."""
+    rss: int = 0
+    mapped: int = 0
+    heap: dict | None = None
+    files: object = None
+    status: object = None
+    metrics: dict | None = None
+
+    def figures(self):
+        """Yield RSS, and each large "in etcd" figure.
+
+        A heap figure must be within `TOLERANCE`. RSS and the mapped backend depend on
+        when Go collects and bbolt commits, so the page gives them a range.
+        """
+        found, rss = self.page["inspection"], self.page["rss"]
+        if self.is_rested:
+            yield Figure("RSS", rss["low"], rss["likely"], rss["high"], self.rss)
+        least, most = rss["mapped_range"]
+        shown = found["backend"]["size"]["etcd_bytes"]
+        figures = [Figure("backend", least, shown, most, self.mapped)]
+        sizes = {BOXES[box]: found[box]["size"]["etcd_bytes"] for box in BOXES}
+        for name, shown in (sizes | {"requests": rss["parts"]["server"]}).items():
+            low, high = shown / (1 + TOLERANCE), shown / (1 - TOLERANCE)
+            figures.append(Figure(name, low, shown, high, self.heap[name]))
+        yield from (f for f in figures if max(f.shown, f.measured) > COMPARED_FROM)
+
+
+def replay(binary, name, *, rests=False):
+    """Return the readings of a lesson."""
+    readings = _read_pages(release_of_binary(binary).name, name)
+    for etcds, read in (
+        (EtcdSandbox(binary, rests=rests), _read_process),
+        (EtcdSandbox(binary, environment=EXACT_PROFILE), _read_contents),
+    ):
+        try:
+            etcds.start(LESSONS[name].process_count)
+            _run(etcds, name, readings, read)
+        finally:
+            etcds.stop()
+    if not rests:
+        for number, step in enumerate(LESSONS[name].steps, 1):
+            if any(_is_long_rest(each) for each in step.actions):
+                for reading in readings:
+                    reading.is_rested &= reading.step < number
+    return readings
+
+
+def _is_long_rest(action):
+    return action["action"] == "advance" and int(action["seconds"]) >= LONG_REST_S
+
+
+def _read_pages(release, name):
+    readings = []
+    with (
+        TemporaryDirectory() as directory,
+        patch.object(sandbox, "is_compiled", lambda: True),  # tracing is slow
+    ):
+        own = Sandbox(Path(directory, "data"), release)
+        own.start()
+        with closing(Explorer(own)) as explorer:
+            state = explorer.act({"action": "lesson", "lesson": name})
+            for step in range(len(LESSONS[name].steps) + 1):
+                state = explorer.act({"action": "next"}) if step else state
+                for member in state["members"]:
+                    page = explorer.act({"action": "select", "member": member["name"]})
+                    if member["state"] == "running":
+                        readings.append(Reading(step, member["name"], page))
+    return readings
+
+
+def _run(etcds, name, readings, read):
+    for number, step in enumerate([None, *LESSONS[name].steps]):
+        for action in step.actions if step else ():
+            actions.run(etcds, Fields(action))
+        now = [each for each in readings if each.step == number]
+        for client in now[0].page["watch_clients"]:
+            reader = etcds.watchers[client["number"]]
+            wanted = client["event_count"]
+            wait_until(lambda r=reader, n=wanted: r.event_count >= n, "the events")
+        etcds.settle()
+        members = {each.name: each for each in etcds.processes}
+        for reading in now:
+            read(reading, members.get(reading.member, etcds.processes[0]))
+
+
+def _read_process(reading, member):
+    process = read_process(member.pid, member.data_dir / "member/snap/db")
+    reading.rss, reading.mapped = process.resident_bytes, process.mapped_bytes
+
+
+def _read_contents(reading, member):
+    reading.heap = live_heap(f"http://{member.endpoint}")
+    reading.status = member.client().status()
+    reading.files = inspect_files(member.data_dir, Selection.of(None, False, ROWS))
+    reading.metrics = {
+        name: metric(member, name)
+        for name in (
+            "etcd_debugging_mvcc_slow_watcher_total",
+            "etcd_network_snapshot_receive_success",
+        )
+    }

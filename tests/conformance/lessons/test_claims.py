@@ -1,0 +1,235 @@
+"""Statements about etcd that a replay of the lessons does not show.
+
+They are from the lessons, docs/internals.md and the "Who holds" lines. These cannot be
+observed from outside, and rest on the source of etcd v3.6.14:
+
+- An entry is first in `unstable`, then in `MemoryStorage`: raft/log_unstable.go, and
+  `raftNode.start` in server/etcdserver/raft.go.
+- A follower is never served from the WAL: `maybeSendAppend` in raft/raft.go reads only
+  `raftLog`, and sends a snapshot on `ErrCompacted`.
+- Truncation copies the rest to a new array: `MemoryStorage.Compact`, raft/storage.go.
+- The treeIndex is a B-tree of keyIndexes; a tombstone starts an empty generation, and a
+  compaction only re-slices: server/storage/mvcc/index.go and key_index.go.
+- The backend commits every 100 ms or 10,000 writes: `defaultBatchInterval` and
+  `defaultBatchLimit`, server/storage/backend/backend.go.
+- The leader checks the top of a heap of leases every 500 ms; a revoked lease stays
+  until it is at the top: `runLoop` and `expireExists`, server/lease/lessor.go.
+- Victims are retried every 10 ms: `syncVictimsLoop`, mvcc/watchable_store.go.
+- Go collects at least every two minutes: `forcegcperiod`, runtime/proc.go.
+- The kernel reclaims clean file pages before an OOM kill: Linux, mm/vmscan.c.
+"""
+
+import resource
+import subprocess
+from contextlib import contextmanager
+
+import pytest
+
+from miniet.client import ClientError
+from miniet.client.errors import CompactedError
+from miniet.client.slow import SlowClient
+from miniet.explore.lessons import LESSONS
+from miniet.explore.rss import project
+from miniet.inspection.files import inspect_files
+from miniet.inspection.selection import Selection
+from miniet.memory.process import read_process
+from miniet.releases import CURRENT, DEFAULT_RELEASE, release_of
+from miniet.units import KIB, MIB
+from tests.conformance.lessons.replay import EtcdSandbox, metric
+from tests.support.binaries import find_binary
+from tests.support.go_heap import EXACT_PROFILE, live_heap
+from tests.support.served import wait_until
+
+pytestmark = pytest.mark.etcd
+SLOW_WATCHERS = "etcd_debugging_mvcc_slow_watcher_total"
+PENDING_EVENTS = "etcd_debugging_mvcc_pending_events_total"
+
+
+@pytest.fixture(
+    params=[
+        pytest.param(
+            each,
+            marks=pytest.mark.extended if each == DEFAULT_RELEASE else pytest.mark.slow,
+        )
+        for each in CURRENT
+    ]
+)
+def release(request):
+    return request.param
+
+
+@contextmanager
+def running(release, *flags, size=1, environment=EXACT_PROFILE):
+    """Real etcds with the explorer's flags, which `flags` override."""
+    binary = find_binary("etcd", release) or pytest.skip(f"no etcd {release}")
+    etcds = EtcdSandbox(binary, flags=flags, environment=environment)
+    try:
+        etcds.start(size)
+        yield etcds
+    finally:
+        etcds.stop()
+
+
+def heap(member):
+    return live_heap(f"http://{member.endpoint}")
+
+
+def files(member, key=None):
+    return inspect_files(member.data_dir, Selection.of(key, False, 20))
+
+
+def put(client, key, size, count):
+    client.put_all([(key, bytes(size))] * count, in_flight=1)
+
+
+def test_what_survives_a_crash_at_each_stage(release):
+    with running(release, "--backend-batch-interval=1h") as etcds:
+        member = etcds.leader
+        # No file may grow, so etcd dies as it writes the entry to the WAL.
+        resource.prlimit(member.pid, resource.RLIMIT_FSIZE, (0, 0))
+        with pytest.raises(ClientError):
+            member.client().put("one", bytes(64 * KIB))
+        member.kill()
+        member.start()
+        assert member.client().get("one") is None
+
+        # Before and after the apply, the files are the same: only the WAL has the put.
+        revision = member.client().put("two", "value")
+        member.kill()
+        found = files(member, "two")
+        assert (len(found.raft_log.entries), found.backend.records) == (1, ())
+        member.start()
+        (pair,) = member.client().range("two").kvs
+        assert (pair.value, pair.mod_revision) == (b"value", revision)
+
+
+def test_restart_starts_a_ttl_again_and_expiry_is_a_write(release):
+    with running(release) as etcds:
+        member, client = etcds.leader, etcds.client
+        client.put("lock", lease=(lease := client.grant(60)))
+        client.put("job", lease=client.grant(2))
+        last_index = client.status().raftIndex
+        client.keep_alive(lease)
+        with client.watch("job") as events:
+            assert next(events).type == "DELETE"
+        assert client.status().raftIndex == last_index + 1  # the revoke, no keep-alive
+        assert client.ttl(lease) < 60
+        member.kill()
+        member.start()
+        assert member.client().ttl(lease) >= 60
+
+
+def test_version_starts_again_and_old_revisions_stay_readable(release):
+    with running(release) as etcds:
+        client = etcds.client
+        client.put("foo", "1")
+        old = client.put("foo", "2")
+        client.delete("foo")
+        assert client.get("foo", revision=old) == b"2"
+        if release_of(client.status().version).keeps_deletes_at_compaction:
+            client.compact(old + 1)
+            with client.watch("foo", start_revision=old + 1) as events:
+                assert next(events).type == "DELETE"
+        client.put("foo", "3")
+        assert client.range("foo").kvs[0].version == 1
+
+
+def test_each_holder_is_freed_by_what_its_line_names(release):
+    """Also: free pages are reused, and count toward the quota."""
+    with running(release, "--snapshot-count=40") as etcds:
+        member, client = etcds.leader, etcds.client
+        put(client, b"foo", MIB, 12)
+        client.compact(client.status().header.revision)
+        wait_until(lambda: client.status().dbSizeInUse < 3 * MIB, "the compaction")
+        size = client.status().dbSize
+        assert size > 12 * MIB
+        assert metric(member, "etcd_mvcc_db_total_size_in_bytes") == size
+        client.put("foo", bytes(MIB))
+        client.compact(client.status().header.revision)
+        assert client.status().dbSize == pytest.approx(size, abs=MIB // 2)
+        client.defragment()
+        assert client.status().dbSize < 2 * MIB
+        holders = {each.structure: each.what for each in files(member, "foo").holders}
+        assert holders == {
+            "raft_log": "13 copies",
+            "index": "1 revision",
+            "backend": "1 current value",
+        }
+        assert heap(member)["raft"] == pytest.approx(13 * MIB, rel=0.1)
+        if not release_of(release).catch_up_flag:
+            client.put_all([(b"bar", b"")] * 5_100)
+        put(client, b"bar", 1, 45)
+        assert heap(member)["raft"] < MIB
+
+
+def test_slow_watcher_gets_1000_revisions_in_a_response_or_is_cancelled(release):
+    with running(release, "--snapshot-count=10000") as etcds:
+        member, client = etcds.leader, etcds.client
+        with SlowClient(member.endpoint) as slow, slow.watch("job") as stalled:
+            client.put_all([(b"job", bytes(4 * KIB))] * 1_300)
+            assert metric(member, SLOW_WATCHERS) == 1
+            assert metric(member, PENDING_EVENTS) == pytest.approx(128, abs=1)
+            with client.watch("job", start_revision=2) as late:
+                assert len(late.receive().events) == 1_000
+            client.compact(client.status().header.revision)
+            with pytest.raises(CompactedError):
+                list(stalled)
+
+
+def test_go_client_that_is_not_read_buffers_the_events_itself(release):
+    etcdctl = find_binary("etcdctl", "3.6") or pytest.skip("no etcdctl 3.6")
+    with running(release) as etcds:
+        member = etcds.leader
+        command = [etcdctl, f"--endpoints={member.endpoint}", "watch", "job"]
+        # Nothing reads the pipe, so etcdctl soon stops reading its watch channel.
+        with subprocess.Popen(command, stdout=subprocess.PIPE, env={}) as watch:
+            try:
+                watchers = "etcd_debugging_mvcc_watcher_total"
+                wait_until(lambda: metric(member, watchers) == 1, "the watcher")
+                grown = read_process(watch.pid).resident_bytes + 18 * MIB
+                put(etcds.client, b"job", 64 * KIB, 300)
+                wait_until(
+                    lambda: read_process(watch.pid).resident_bytes > grown, "RSS"
+                )
+                wait_until(lambda: not metric(member, PENDING_EVENTS), "the events")
+                assert metric(member, SLOW_WATCHERS) == 0
+            finally:
+                watch.kill()
+
+
+def test_leader_does_not_truncate_after_it_has_sent_a_snapshot(release):
+    if not release_of(release).catch_up_flag:
+        pytest.skip("a snapshot takes 5,000 missed entries")
+    with running(release, size=3) as etcds:
+        leader, _, follower = etcds.processes
+        etcds.pause(follower)
+        put(leader.client(), b"bar", 1, 20)
+        etcds.unpause(follower)
+        etcds.settle()
+        put(leader.client(), b"foo", 256 * KIB, 40)
+        assert heap(leader)["raft"] > 10 * MIB
+        etcds.settle()
+        assert heap(follower)["raft"] < 7 * MIB
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("version", CURRENT)
+def test_1000_puts_of_1_mib_take_2_gb(version):
+    workload = LESSONS["raft-log"].steps[-1].workload
+    shown = project(workload, version)
+    line = release_of(version)
+    flags = [f"--snapshot-count={line.snapshot_count}", "--quota-backend-bytes=0"]
+    flags += [f"--{line.catch_up_flag}=5000"] if line.catch_up_flag else []
+    with running(version, *flags, environment=None) as etcds:
+        member, client = etcds.leader, etcds.client
+        put(client, b"foo", workload.value_size, workload.puts)
+        client.compact(client.status().header.revision)
+        client.defragment()
+        rss = read_process(member.pid).resident_bytes
+        live = heap(member)["raft"]
+        assert shown.parts["raft_log"] == pytest.approx(live, rel=0.2)
+        assert shown.low <= rss <= shown.high
+        assert rss > 1.5 * live
+        assert metric(member, "go_memstats_next_gc_bytes") == pytest.approx(
+            2 * live, rel=0.1
+        )

@@ -1,0 +1,56 @@
+"""After every step of every lesson, a real etcd has what the page shows."""
+
+import pytest
+
+from miniet.explore.lessons import LESSONS
+from miniet.inspection import Inspection
+from miniet.releases import CURRENT, DEFAULT_RELEASE
+from tests.conformance.lessons.replay import replay
+from tests.support.binaries import find_binary
+
+pytestmark = pytest.mark.etcd
+RUNS = [
+    *(
+        pytest.param(DEFAULT_RELEASE, name, False, marks=pytest.mark.extended)
+        for name in LESSONS
+    ),
+    *(
+        pytest.param(release, name, True, marks=pytest.mark.slow)
+        for release in CURRENT
+        for name in LESSONS
+    ),
+]
+
+
+def contents(found):
+    """What the lessons say about revisions, generations, tombstones and leases."""
+    leases = {each.id: (each.ttl_s, each.keys) for each in found.leases.leases}
+    return {
+        "revisions": (found.revision, found.compact_revision),
+        "index": found.index.keys,
+        "records": found.backend.records,
+        "leases": {name: each for name, each in leases.items() if each[0]},
+    }
+
+
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize(("release", "name", "rests"), RUNS)
+def test_etcd_has_what_the_page_shows(release, name, rests):
+    binary = find_binary("etcd", release) or pytest.skip(f"no etcd {release}")
+    for reading in replay(binary, name, rests=rests):
+        place = f"step {reading.step}, {reading.member}"
+        assert [each for each in reading.figures() if not each.is_right] == [], place
+        shown = Inspection.from_json(reading.page["inspection"])
+        if not reading.page["paused_at"]:
+            assert contents(reading.files) == contents(shown), place
+        (own,) = (m for m in reading.page["members"] if m["name"] == reading.member)
+        status = reading.status
+        assert {
+            "slow watchers": reading.metrics["etcd_debugging_mvcc_slow_watcher_total"],
+            "snapshots": reading.metrics["etcd_network_snapshot_receive_success"],
+            "is leader": status.leader == status.header.member_id,
+        } == {
+            "slow watchers": shown.watchers.victim_count,
+            "snapshots": own["snapshots_received"],
+            "is leader": shown.raft_log.role == "leader",
+        }, place
