@@ -49,6 +49,7 @@ class RssModel:
         self._peer_count = peer_count
         self._last: tuple[Counts, Rss] | None = None
         self._idle_s = 0.0
+        self._has_rested = False
         self._revision = 0
         self._put_bytes = self._earlier_put_bytes = 0  # by this and earlier processes
         self._opened_bytes: int | None = None
@@ -60,11 +61,13 @@ class RssModel:
         self._model.restart()
         self._earlier_put_bytes += self._put_bytes
         self._last = self._opened_bytes = None
+        self._has_rested = False
         self._opened_value_bytes = self._value_bytes
 
     def note_idle(self, seconds: float) -> None:
         """Note that time has passed without load."""
         self._idle_s += seconds
+        self._has_rested |= seconds >= _REST_S
         self._last = None
 
     def step(self, counts: Counts, inspection: Inspection) -> Rss:

@@ -1,11 +1,20 @@
 """The live heap of a real etcd that has `--enable-pprof`."""
 
+from math import sqrt
 from urllib.request import ProxyHandler, build_opener
 
 from miniet.evidence.profiles.components import GoProfile
 
 EXACT_PROFILE = {"GODEBUG": "memprofilerate=4096"}
 """By default Go samples every 512 KiB, which is too coarse for a few MiB."""
+
+
+def sampling_error(release, size_bytes):
+    """Three standard deviations of a size in a profile that ignores `EXACT_PROFILE`.
+
+    Go does so before 1.20, and etcd 3.4 is built with such a Go.
+    """
+    return 3 * sqrt(size_bytes * 512 * 1024) if release.startswith("3.4") else 0
 
 
 def live_heap(url):

@@ -140,7 +140,7 @@ def test_bad_input_is_reported(arguments, message):
 
 @pytest.mark.etcd
 @pytest.mark.extended
-@pytest.mark.parametrize("release", ["3.4", "3.6"])
+@pytest.mark.parametrize("release", ["3.5", "3.6"])
 def test_directory_of_a_running_etcd_shows_the_log_on_its_heap(release, tmp_path):
     binary = find_binary("etcd", release) or pytest.skip(f"no etcd {release}")
     flags = ["--snapshot-count=20", "--enable-pprof", "--unsafe-no-fsync"]

@@ -24,7 +24,7 @@ from miniet.inspection.files import inspect_files
 from miniet.inspection.selection import Selection
 from miniet.memory.process import read_process
 from miniet.units import MIB
-from tests.support.go_heap import EXACT_PROFILE, live_heap
+from tests.support.go_heap import EXACT_PROFILE, live_heap, sampling_error
 from tests.support.served import wait_until
 
 COMPARED_FROM = 4 * MIB
@@ -168,7 +168,9 @@ class Reading:
         figures = [Figure("backend", least, shown, most, self.mapped)]
         sizes = {BOXES[box]: found[box]["size"]["etcd_bytes"] for box in BOXES}
         for name, shown in (sizes | {"requests": rss["parts"]["server"]}).items():
-            low, high = shown / (1 + TOLERANCE), shown / (1 - TOLERANCE)
+            noise = sampling_error(found["release"], shown)
+            low = min(shown / (1 + TOLERANCE), shown - noise)
+            high = max(shown / (1 - TOLERANCE), shown + noise)
             figures.append(Figure(name, low, shown, high, self.heap[name]))
         yield from (f for f in figures if max(f.shown, f.measured) > COMPARED_FROM)
 

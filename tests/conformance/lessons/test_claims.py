@@ -37,7 +37,7 @@ from miniet.releases import CURRENT, DEFAULT_RELEASE, release_of
 from miniet.units import KIB, MIB
 from tests.conformance.lessons.replay import EtcdSandbox, metric
 from tests.support.binaries import find_binary
-from tests.support.go_heap import EXACT_PROFILE, live_heap
+from tests.support.go_heap import EXACT_PROFILE, live_heap, sampling_error
 from tests.support.served import wait_until
 
 pytestmark = pytest.mark.etcd
@@ -155,7 +155,9 @@ def test_each_holder_is_freed_by_what_its_line_names(release):
             "index": "1 revision",
             "backend": "1 current value",
         }
-        assert heap(member)["raft"] == pytest.approx(13 * MIB, rel=0.1)
+        assert heap(member)["raft"] == pytest.approx(
+            13 * MIB, abs=MIB + sampling_error(release, 13 * MIB)
+        )
         if not release_of(release).catch_up_flag:
             client.put_all([(b"bar", b"")] * 5_100)
         put(client, b"bar", 1, 45)
