@@ -396,9 +396,9 @@ _RANGE = Lesson(
             (_do("advance", seconds=300),),
             "Go returns the memory in minutes",
             "An idle Go program collects its garbage every two minutes, and then "
-            "returns the freed pages to the OS.\n\nThe mapped backend stays: the range "
-            "has read those pages, and the kernel takes them back only when it needs "
-            "memory.",
+            "returns the freed pages to the OS.\n\nThe mapped backend is not Go's to "
+            "return. The range has read those pages, and the kernel decides when to "
+            "reclaim them.",
             "rss",
         ),
         Step(

@@ -5,15 +5,19 @@ from functools import cache
 from typing import Final
 
 from miniet.inspection import Inspection
+from miniet.inspection.model import RaftLog
 from miniet.memory.components import GoComponent
 from miniet.memory.counts import Counts
 from miniet.predict import GoModel, PlannedMember, Prediction, Workload, profile_of
 from miniet.units import MIB
 
-_COPIED_VALUES: Final = (3, 10)
-"""How many values bbolt's file is larger than LMDB's, likely and at most. bbolt keeps
-up to four values in a leaf, and each commit copies the last leaf; LMDB does not copy
-large values. Measured: 2 to 8."""
+_COPIED_VALUES: Final = 3
+_COPIED_VALUES_MAX: Final = 10
+"""By how many values bbolt's file is larger than LMDB's. bbolt keeps up to four values
+in a leaf, and each commit copies the last leaf; LMDB does not copy large values.
+Measured: 2 to 8."""
+_REST_S: Final = 120
+"""Some kernels take back pages that are unused for this long, even with free memory."""
 _SHORT_WAL_BYTES: Final = 16 * MIB
 """With a raft snapshot, the predictor assumes that a startup also reads half a WAL
 segment of older entries. A member that has written less than this has none."""
@@ -75,20 +79,7 @@ class RssModel:
         assert inspection.raft_log is not None
         assert inspection.watchers is not None
         self._follow_file(counts, inspection)
-        likely, most = _COPIED_VALUES
-        counts = replace(
-            counts,
-            raft_entry_count=inspection.raft_log.entry_count,  # with unstable entries
-            raft_payload_bytes=inspection.raft_log.payload_bytes,
-            backend_size_bytes=counts.backend_size_bytes + likely * self._value_bytes,
-            backend_opened_bytes=counts.backend_opened_bytes
-            + likely * self._opened_value_bytes,
-            peer_received_bytes_total=0,  # changes with every heartbeat
-        )
-        self._put_bytes = counts.put_bytes_total
-        is_restarted = self._earlier_put_bytes and not self._put_bytes
-        if is_restarted and self._earlier_put_bytes < _SHORT_WAL_BYTES:
-            counts = replace(counts, raft_snapshot_index=0)
+        counts = self._in_etcd(counts, inspection.raft_log)
         if self._last is None or self._last[0] != counts:
             prediction = self._model.step(
                 counts,
@@ -96,16 +87,39 @@ class RssModel:
                 # Only the inspection knows the backlog that etcd would have read.
                 measured={GoComponent.WATCH: inspection.watchers.size.etcd_bytes},
             )
-            rss, mapped = _split(prediction, self._peer_count), prediction.mapped
-            mapped_range = (
-                max(0, mapped.low - likely * self._value_bytes),
-                # If commits are slow, the writes alone touch the whole file.
-                max(mapped.high, counts.backend_size_bytes)
-                + (most - likely) * self._value_bytes,
-            )
-            self._last = counts, replace(rss, mapped_range=mapped_range)
+            rss = _split(prediction, self._peer_count)
+            self._last = counts, self._widened(rss, counts.backend_size_bytes)
             self._idle_s = 0.0
         return self._last[1]
+
+    def _in_etcd(self, counts: Counts, log: RaftLog) -> Counts:
+        """Return the counts that the predictor needs, given miniet's."""
+        self._put_bytes = counts.put_bytes_total
+        is_startup = self._earlier_put_bytes and not self._put_bytes
+        if is_startup and self._earlier_put_bytes < _SHORT_WAL_BYTES:
+            counts = replace(counts, raft_snapshot_index=0)
+        copied = _COPIED_VALUES * self._value_bytes
+        copied_at_startup = _COPIED_VALUES * self._opened_value_bytes
+        return replace(
+            counts,
+            raft_entry_count=log.entry_count,  # with the unstable entries
+            raft_payload_bytes=log.payload_bytes,
+            backend_size_bytes=counts.backend_size_bytes + copied,
+            backend_opened_bytes=counts.backend_opened_bytes + copied_at_startup,
+            peer_received_bytes_total=0,  # changes with every heartbeat
+        )
+
+    def _widened(self, rss: Rss, file_bytes: int) -> Rss:
+        """Allow for what the predictor, which assumes a steady load, leaves out.
+
+        If commits are frequent, the writes alone make the whole file resident.
+        """
+        least, most = rss.mapped_range
+        reclaimed = least if self._has_rested else 0
+        least = max(0, least - reclaimed - _COPIED_VALUES * self._value_bytes)
+        more_values = _COPIED_VALUES_MAX - _COPIED_VALUES
+        most = max(most, file_bytes) + more_values * self._value_bytes
+        return replace(rss, low=rss.low - reclaimed, mapped_range=(least, most))
 
     def _follow_file(self, counts: Counts, inspection: Inspection) -> None:
         if self._opened_bytes not in (None, counts.backend_opened_bytes):
