@@ -99,7 +99,7 @@ def _compact(sandbox: Sandbox, fields: Fields) -> str:
 
 
 def _defragment(sandbox: Sandbox, fields: Fields) -> str:
-    for member in sandbox.running() or [sandbox.leader]:  # which reports no quorum
+    for member in {sandbox.leader, *sandbox.running()}:  # `leader` needs a quorum
         member.client().defragment()
     return "defragment"
 

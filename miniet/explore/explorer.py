@@ -93,8 +93,14 @@ class Explorer:
         if name not in LESSONS:
             raise ActionError(f"unknown lesson {name!r:.40}; use {', '.join(LESSONS)}")
         position = fields.integer("step", len(LESSONS[name].steps), default=0)
-        self._lesson_name = name
-        self._begin_lesson(position)
+        earlier, self._lesson_name = self._lesson_name, name
+        try:
+            self._begin_lesson(position)
+        except MinietError:
+            if not self.sandbox.running():  # such as a cluster on Windows
+                self._lesson_name = earlier
+                self._begin_lesson(0)
+            raise
 
     def _begin_lesson(self, position: int) -> None:
         self.sandbox.reset(self._lesson.process_count)

@@ -94,7 +94,8 @@ _RAFT_LOG = Lesson(
     "Why does compaction not free the memory?",
     "The diagram shows the inside of a running etcd-compatible server. A write enters "
     "at the top, passes through the raft log, and is applied to the four structures "
-    "below it.\n\nBegin by overwriting one key with large values.",
+    "below it. The RSS bar predicts what `top` would show for a real etcd.\n\n"
+    "Begin by overwriting one key with large values.",
     (
         Step(
             "Put foo 4 times, 1 MiB each",
@@ -392,7 +393,7 @@ _RANGE = Lesson(
             "rss",
         ),
         Step(
-            "Advance the clock by 5 minutes",
+            "Advance the clock by 5 min",
             (_do("advance", seconds=300),),
             "Go returns the memory in minutes",
             "An idle Go program collects its garbage every two minutes, and then "
@@ -473,8 +474,8 @@ _FOLLOWERS = Lesson(
             "`infra3` missed 16 bytes, and was sent **the whole database**, with all "
             "5 MiB of values. In production, such a snapshot is gigabytes of disk and "
             "network I/O. Until 30 s after it, the leader does not truncate its log."
-            "\n\nAt 1,000 writes a second, ten entries cover a pause of 10 ms. etcd's "
-            "5,000 cover 5 s.",
+            "\n\nAt 1,000 writes a second, ten entries cover an outage of 10 ms. "
+            "etcd's 5,000 cover 5 s.",
             "members",
             member="infra3",
         ),

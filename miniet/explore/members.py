@@ -6,6 +6,7 @@ from typing import Any
 
 from miniet.cluster.member import Member
 from miniet.embedded.server import Server
+from miniet.errors import MinietError
 from miniet.explore.rss import Rss, RssModel
 from miniet.inspection import Inspection
 from miniet.inspection.files import inspect_files
@@ -19,9 +20,9 @@ class MemberView:
     """One member at one moment."""
 
     state: str
-    """`running`, `paused` or `down`."""
+    """`running`, `paused`, `down`, or `starting` while it waits for a quorum."""
     inspection: Inspection
-    """Of its files, if it is down."""
+    """Of its files, if it is down or starting."""
     rss: Rss | None = None
     response_bytes: int = 0
     response_bytes_max: int = 0
@@ -68,16 +69,27 @@ class MemberViewer:
     def view(self) -> MemberView:
         """Return the member as it is now."""
         member, view = self._member, self._view
-        if isinstance(member, Member) and not member.is_running:
-            if view is None or view.state != "down":
-                selection = Selection.of(None, False, self._rows)
-                view = MemberView("down", inspect_files(member.data_dir, selection))
-        elif isinstance(member, Member) and member.is_paused:
-            assert view is not None
+        if isinstance(member, Member) and member.is_paused and view is not None:
             view, self._statistics = replace(view, state="paused"), None
-        elif (statistics := member.statistics()) != self._statistics or view is None:
-            view, self._statistics = self._inspect(), statistics
+        elif isinstance(member, Member):
+            try:
+                view = self._running()
+            except MinietError:
+                state = "starting" if member.is_running else "down"
+                if view is None or view.state != state:
+                    selection = Selection.of(None, False, self._rows)
+                    view = MemberView(state, inspect_files(member.data_dir, selection))
+        else:
+            view = self._running()
         self._view = view
+        return view
+
+    def _running(self) -> MemberView:
+        """Inspect the member, unless its counts show that nothing has changed."""
+        statistics = self._member.statistics()
+        if self._view is not None and statistics == self._statistics:
+            return self._view
+        view, self._statistics = self._inspect(), statistics
         return view
 
     def _inspect(self) -> MemberView:

@@ -124,7 +124,7 @@ class Moment:
             "watchers": found.watchers.size.miniet_bytes if found.watchers else 0,
             "server": member.response_bytes,
         }
-        if member.state == "down":
+        if member.rss is None:  # these are the sizes of its files
             heap = dict.fromkeys(heap, 0)
         file = {"in_use": found.backend.in_use_bytes, "free": found.backend.free_bytes}
         rss = {"rss_high": member.rss.high if member.rss else 0}

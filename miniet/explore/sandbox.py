@@ -99,9 +99,9 @@ class Sandbox:
         return next(iter(self._holds), None)
 
     def running(self) -> list[Server | Member]:
-        """Return the members that respond."""
+        """Return the members that are neither down nor paused."""
         if self.cluster is None:
-            return [self.server]
+            return [self.server] if self.server.is_running else []
         return [each for each in self.processes if each.state == "running"]
 
     # ---- start and stop
@@ -272,7 +272,8 @@ class Sandbox:
             is_open = any(each.backend.uncommitted_operation_count for each in now)
             return earlier == before and (bool(self._holds) or not is_open)
 
-        wait_until(is_quiet, _SETTLE_S_MAX)
+        with suppress(MinietError):  # a member is waiting for a quorum to start
+            wait_until(is_quiet, _SETTLE_S_MAX)
 
     def _is_replicated(self) -> bool:
         last_index = self.client.status().raftIndex

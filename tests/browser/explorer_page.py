@@ -44,6 +44,12 @@ class ExplorerPage:
         stage = self.page.locator("#stage")
         self.click(stage.get_by_role("button", name=button, exact=True))
 
+    def act(self, name, fields):
+        """Send an action as a button would, without filling in the form."""
+        action = {"action": name} | {key: str(value) for key, value in fields.items()}
+        self.page.evaluate("(action) => (act(action), lastRequest)", action)
+        assert self.page.locator("#problem").text_content() == ""
+
     def find(self, part, selector):
         return self.page.locator(f".box[data-part={part}] :is({selector})")
 

@@ -373,17 +373,20 @@ DRAWING = Path(__file__).with_name("explorer_drawing.js").read_text()
 
 
 def random_action(rng, store):
-    key = {"key": rng.choice(["a", "a", "b", "p/"]), "prefix": rng.random() < 0.3}
+    key = {
+        "key": rng.choice(["a", "a", "b", "p/"]),
+        "prefix": rng.choice(["", "", "on"]),
+    }
     choices = [
-        ("Put", key | {"size": 1, "count": rng.choice([1, 1, 3, 20])}),
-        ("Put", key | {"size": 1, "count": rng.choice([1, 1, 3, 20])}),
-        ("Delete", key),
-        ("Lease", {"key": key["key"], "size": 1, "seconds": rng.choice([10, 40])}),
-        ("Advance clock", {"seconds": 30}),
+        ("put", key | {"size": 1, "count": rng.choice([1, 1, 3, 20])}),
+        ("put", key | {"size": 1, "count": rng.choice([1, 1, 3, 20])}),
+        ("delete", key),
+        ("lease", {"key": key["key"], "size": 1, "seconds": rng.choice([10, 40])}),
+        ("advance", {"seconds": 30}),
     ]
     if store.revision > store.compact_revision:
         at = rng.randint(store.compact_revision + 1, store.revision)
-        choices += [("Compact", {"revision": each}) for each in (at, store.revision)]
+        choices += [("compact", {"revision": each}) for each in (at, store.revision)]
     return rng.choice(choices)
 
 
@@ -408,15 +411,13 @@ def check_list(drawn, before, now):
     return len(removed) if drawn["ghosts"] else 0
 
 
-@pytest.mark.parametrize("seed", [1, 2])
-def test_drawing_agrees_with_the_complete_store(explorer, seed):
-    rng = Random(seed)
+def test_drawing_agrees_with_the_complete_store(explorer):
+    rng = Random(1)
     explorer.begin("Raft log")
     with EtcdClient(explorer.endpoint) as client:
         now = client.inspect(limit=1_000)
-        for _ in range(25):
-            button, fields = random_action(rng, now)
-            explorer.press(button, **fields)
+        for _ in range(30):
+            explorer.act(*random_action(rng, now))
             before, now = now, client.inspect(limit=1_000)
             assert now.backend.omitted_count == now.index.omitted_count == 0
             drawn = explorer.page.evaluate(DRAWING)

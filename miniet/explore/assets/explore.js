@@ -116,12 +116,12 @@ function showNotes() {
   const notes = [
     ...(state.is_earlier && state.position === null ? [note("This is an earlier moment. Actions apply to the newest one.")] : []),
     ...state.inspection.alarms.map((alarm) => note(`The ${alarm} alarm is active: ${ALARMS[alarm] ?? "writes may be rejected"}.`, "critical")),
-    ...(condition === "down"
-      ? [note(`${name} is down, and has no memory. The diagram shows what a restart would load from its files.`)]
-      : state.inspection.notes.map((text) => note(text))),
+    ...(state.rss
+      ? state.inspection.notes.map((text) => note(text))
+      : [note(`${name} is ${condition === "starting" ? "waiting for a quorum" : condition}. The diagram shows what a startup loads from its files.`)]),
   ];
   patchChildren(byId("notes"), notes);
-  byId("diagram").classList.toggle("down", condition === "down");
+  byId("diagram").classList.toggle("down", !state.rss);
 }
 
 function showDiagram(select) {

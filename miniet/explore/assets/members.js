@@ -36,7 +36,7 @@ const drawMembers = (() => {
   function faults({ name, state: condition, is_isolated: isIsolated }, hasPeers) {
     const button = (label, action) => actionButton(label, { action, member: name });
     if (condition === "down") return [button("Start", "start")];
-    if (!hasPeers) return [button("Kill", "kill")];
+    if (!hasPeers || condition === "starting") return [button("Kill", "kill")];
     if (condition === "paused") return [button("Resume", "unpause"), button("Kill", "kill")];
     return [button("Pause", "pause"), isIsolated ? button("Reconnect", "reconnect") : button("Isolate", "isolate"), button("Kill", "kill")];
   }
@@ -53,7 +53,7 @@ const drawMembers = (() => {
     const identity = div("identity", label, role);
     const controls = div("standing", span("", ...standing(member)), ...(isSelected ? faults(member, hasPeers) : []));
     if (!hasPeers) return div("member alone", identity, controls);
-    const isDown = member.state === "down";
+    const isDown = !log.role;
     const node = div(
       "member",
       identity,

@@ -42,7 +42,7 @@ const drawRss = (() => {
     const rss = step?.rss ?? state.rss;
     const title = element("h3", {}, "etcd’s RSS");
     container.classList.toggle("focus", step?.focus === "rss");
-    if (!rss) return patchChildren(container, [element("header", {}, title, span("group", "no process"))]);
+    if (!rss) return patchChildren(container, [element("header", {}, title, span("group", "not serving"))]);
     const scale = Math.max(rss.high, ...state.history.map(({ sizes }) => sizes.rss_high));
     const share = (bytes) => `${((100 * bytes) / scale).toFixed(2)}%`;
     const change = step?.rss ? 0 : rss.likely - (state.previous?.rss_bytes ?? rss.likely);

@@ -133,6 +133,10 @@ class Figure(NamedTuple):
     high: float
     measured: int
 
+    def __str__(self):
+        low, shown, high, measured = (f"{size / MIB:.1f}" for size in self[1:])
+        return f"{self.name}: {shown} ({low} to {high}), etcd {measured}"
+
     @property
     def is_right(self):
         return self.low <= self.measured <= self.high

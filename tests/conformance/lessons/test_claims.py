@@ -21,6 +21,7 @@ observed from outside, and rest on the source of etcd v3.6.14:
 
 import resource
 import subprocess
+import sys
 from contextlib import contextmanager
 
 import pytest
@@ -35,7 +36,7 @@ from miniet.inspection.selection import Selection
 from miniet.memory.process import read_process
 from miniet.releases import CURRENT, DEFAULT_RELEASE, release_of
 from miniet.units import KIB, MIB
-from tests.conformance.lessons.replay import EtcdSandbox, metric
+from tests.conformance.lessons.replay import EtcdSandbox, Figure, metric
 from tests.support.binaries import find_binary
 from tests.support.go_heap import EXACT_PROFILE, live_heap, sampling_error
 from tests.support.served import wait_until
@@ -229,8 +230,10 @@ def test_1000_puts_of_1_mib_take_2_gb(version):
         client.defragment()
         rss = read_process(member.pid).resident_bytes
         live = heap(member)["raft"]
+        figure = Figure("RSS", shown.low, shown.likely, shown.high, rss)
+        sys.stdout.write(f"\n{version} 1,000 puts {figure}")
         assert shown.parts["raft_log"] == pytest.approx(live, rel=0.2)
-        assert shown.low <= rss <= shown.high
+        assert figure.is_right
         assert rss > 1.5 * live
         assert metric(member, "go_memstats_next_gc_bytes") == pytest.approx(
             2 * live, rel=0.1

@@ -1,4 +1,10 @@
-"""After every step of every lesson, a real etcd has what the page shows."""
+"""After every step of every lesson, a real etcd has what the page shows.
+
+`-s` prints each figure in MiB. With `-m slow`, etcd 3.4 to 3.7 run the lessons, and
+really rest where a lesson moves the clock by minutes.
+"""
+
+import sys
 
 import pytest
 
@@ -37,7 +43,11 @@ def contents(found):
 @pytest.mark.parametrize(("release", "name", "rests"), RUNS)
 def test_etcd_has_what_the_page_shows(release, name, rests):
     binary = find_binary("etcd", release) or pytest.skip(f"no etcd {release}")
-    for reading in replay(binary, name, rests=rests):
+    readings = replay(binary, name, rests=rests)
+    for reading in readings:
+        for figure in reading.figures():
+            sys.stdout.write(f"\n{release} {name} {reading.step} {figure}")
+    for reading in readings:
         place = f"step {reading.step}, {reading.member}"
         assert [each for each in reading.figures() if not each.is_right] == [], place
         shown = Inspection.from_json(reading.page["inspection"])

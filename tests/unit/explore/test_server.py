@@ -244,8 +244,16 @@ def test_cluster_without_a_quorum_is_explained_and_recovers(server, explorer):
     act("kill", "infra1")
     states = [each["state"] for each in explorer.state()["members"]]
     assert states == ["down", "running", "paused"]
+    act("start", "infra1")
+    assert explorer.state()["members"][0]["state"] == "starting"
     act("restart")
     members = explorer.act(PUT)["members"]
     assert [each["raft_log"]["entries"][-1]["kind"] for each in members] == ["put"] * 3
     explorer.act({"action": "lesson", "lesson": "index"})
     assert explorer.sandbox.processes == ()
+
+
+def test_lesson_that_cannot_start_leaves_the_earlier_one(server, explorer, monkeypatch):
+    monkeypatch.setattr("miniet.cluster.cluster.unsupported", lambda _: "needs Unix")
+    assert "needs Unix" in send(server, {"action": "lesson", "lesson": "crash"})[1]
+    assert explorer.act({"action": "next"})["lesson"] == "raft-log"
