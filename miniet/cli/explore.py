@@ -19,9 +19,9 @@ from miniet.explore.server import ExploreServer
 def command(*, port: int, opens: bool) -> None:
     """Draw a throwaway server's write path in a browser, until Ctrl-C.
 
-    The page shows the raft log, key index, backend, leases and watchers as you change
-    them, and has five short lessons. The command prints the page's URL on stdout, and
-    deletes the server's data when it ends.
+    The page shows the raft log, keyIndex, backend, leases and watchers as you change
+    them, with the RSS that etcd would have. It has seven short lessons. The command
+    prints the page's URL on stdout, and deletes the server's data when it ends.
     """
     try:
         with suppress(KeyboardInterrupt), exit_on_signals(), exploring() as explorer:
