@@ -52,6 +52,8 @@ KEPT = TUNING | {
     "experimental-enable-lease-checkpoint",
 }  # fmt: skip
 """The flags that evidence records. Others may hold secrets."""
+DISTINCTIVE = KEPT - {"name", "data-dir", "wal-dir", "enable-pprof", "auth-token"}
+"""Those of them that other programs do not have."""
 KEPT_IN_FILES = frozenset({_OLD_CATCH_UP_IN_FILE})
 """Other spellings of those in a configuration file."""
 _NO_LIMIT_BYTES = 1 << 62
@@ -219,6 +221,18 @@ def _from_command_line(words: Sequence[str]) -> Iterator[tuple[str, str]]:
         if word.startswith("-"):
             is_switch = not after or (after[0] == "-" and not after[1:].isdecimal())
             yield name, value if equals else "true" if is_switch else after
+
+
+def is_valid(name: str, value: str) -> bool:
+    """Return False for a size or count that etcd or Go would not accept."""
+    if name == "GOMEMLIMIT":
+        return bool(re.fullmatch(r"off|\d+(?:B|[KMGT]iB)?", value))
+    if name == "GOGC":
+        return bool(re.fullmatch(r"off|-?\d+", value))
+    is_number = name in KEPT and name.endswith(
+        ("-count", "-entries", "-bytes", "-limit")
+    )
+    return not (is_number and value) or go_integer(value) is not None
 
 
 def effective(name: str, value: str) -> str:

@@ -9,6 +9,7 @@ import gzip
 import io
 import lzma
 import os
+import re
 import shutil
 import sys
 import tarfile
@@ -48,6 +49,24 @@ SUPPORTED = (
     "snapshots and data directories, also inside gzip, xz, bzip2, zip or tar archives"
 )
 _IF_BACKUP = "if this file is a backup, it is damaged or is not an etcd database"
+_NEAR_MISSES = {
+    r"(?m)^(?:fatal error: |runtime: ).*(?:out of memory|cannot allocate)": (
+        "this is Go's out-of-memory error, which does not show what held the memory"
+    ),
+    r"(?m)^(?:panic: |goroutine \d+ \[|goroutine profile: )": (
+        "these are Go stack traces, which do not show memory usage"
+    ),
+    r"%MEM|MEM USAGE|MEMORY\(bytes\)|VmRSS:": (
+        "this shows how much memory a process uses, but not what holds it"
+    ),
+    r"(?i)etcd": "this text mentions etcd, but is not in a supported format",
+}
+"""What people paste about etcd that is no evidence. The first match wins."""
+_COLLECT = (
+    "Save the member's metrics (curl -o metrics.txt http://127.0.0.1:2381/metrics, or "
+    "from its client port) and its whole log, and pass both. `miniet doctor "
+    "--collector-script` prints a script that collects these on the node"
+)
 _MAGICS = (0xED0CDAED, 0xBEEFC0DE)
 """Of bbolt and LMDB, 16 bytes into each of the first two pages."""
 _MAGIC_OFFSETS = [page + 16 for page in (0, 4096, 16384, 65536)]
@@ -435,6 +454,10 @@ def _unsupported(head: bytes, name: str) -> EvidenceError:
     problem = "unrecognized content" if head else "the file is empty"
     if not head or b"\0\0\0\0" in head:
         problem += f"; {_IF_BACKUP}"
+    elif encoding := encoding_of(head):
+        for pattern, miss in _NEAR_MISSES.items():
+            if re.search(pattern, head.decode(encoding, "replace")):
+                return UnsupportedError(f"{name}: {miss}. {_COLLECT}")
     return UnsupportedError(f"{name}: {problem}; {SUPPORTED}")
 
 

@@ -3,7 +3,9 @@
 documents  detects the kind of a text and calls its parser
 signs      rules out most files of a bundle before that
 scrapes    `/metrics`
-manifests  pods, Helm values, unit files, config files and command lines
+manifests  pods, Helm values, Compose files and config files
+commands   unit files, environment files and command lines
+settings   what these two share: sizes, and notes on unread settings
 described  kubectl's text output
 status     `etcdctl endpoint status`
 alarms     `etcdctl alarm list`

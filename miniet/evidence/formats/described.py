@@ -71,14 +71,17 @@ def _containers(text: str) -> Iterator[dict[str, Any]]:
     """Yield the specification and the status of each container, in one mapping."""
     for _, name, indented in _CONTAINER.findall(text):
         block = textwrap.dedent(indented)
-        variables = re.findall(r"(?m)^ +([A-Z][A-Z\d_]+): +([^\s(<]\S*)", block)
+        variables = re.findall(r"(?m)^ +([A-Z][A-Z\d_]+): +(\S+)", block)
         words = re.findall(r"(?m)^(?:Command|Args): *\n((?: .*\n)+)", block)
         limit = _first(r"^Limits: *\n(?: .*\n)*? +memory: +(\S+)", block)
         yield {
             "name": name,
             "image": _first(r"^Image: +(\S+)", block),
             "command": "".join(words).split(),
-            "env": [{"name": key, "value": value} for key, value in variables],
+            "env": [
+                {"name": key, "valueFrom" if value[0] in "(<" else "value": value}
+                for key, value in variables
+            ],
             "envFrom": [],  # references are not resolved in this output
             "resources": {"limits": {"memory": limit}},
             "restartCount": _first(r"^Restart Count: +(\d+)", block) or 0,

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any, TextIO
 
 from miniet.evidence.errors import ForeignError, LimitError
-from miniet.evidence.formats import alarms, manifests, signs, status
+from miniet.evidence.formats import alarms, commands, manifests, signs, status
 from miniet.evidence.formats.described import parse_described
 from miniet.evidence.formats.scrapes import parse_scrapes
 from miniet.evidence.history import query_range, recording
@@ -65,7 +65,7 @@ def read_text(file: TextIO, name: str, *, is_named: bool = True) -> list[Evidenc
     text += file.read(_BLOCK_BYTES)
     if len(text) >= _BLOCK_BYTES:
         return _read_blocks(_blocks(text, file), name, is_named=is_named)
-    if is_named or signs.may_be_document(text) or manifests.UNIT.search(name):
+    if is_named or signs.may_be_document(text) or commands.UNIT.search(name):
         return _parse(text, name, is_named=is_named)
     return _parse_log(clean(text), name) if signs.may_be_log(text) else []
 
@@ -180,7 +180,7 @@ def _parse(raw: str, name: str, *, is_named: bool) -> list[Evidence]:
     if invalid and text.lstrip().startswith(("{", "[")):
         raise ValueError(invalid)
     for document in manifests.load_yaml(text):
-        parts += manifests.parse_manifest(document, name)
+        parts += manifests.parse_manifest(document, name, is_named=is_named)
     if (
         parts
         or "containers:" in text
@@ -189,10 +189,10 @@ def _parse(raw: str, name: str, *, is_named: bool) -> list[Evidence]:
     ):
         return parts
     # The command after a prompt counts only if nothing else does.
-    parts = manifests.parse_commands(text, name, is_named=is_named)
+    parts = commands.parse_commands(text, name, is_named=is_named)
     if parts or raw == text:
         return parts
-    return manifests.parse_commands(raw, name, is_named=is_named)
+    return commands.parse_commands(raw, name, is_named=is_named)
 
 
 def _parse_log(text: str, name: str) -> list[Evidence]:

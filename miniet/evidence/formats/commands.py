@@ -1,0 +1,175 @@
+"""Finds etcd's settings in systemd units, environment files and shell commands."""
+
+import re
+import shlex
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import suppress
+
+from miniet.evidence.etcd_flags import DISTINCTIVE, GO_VARIABLES, KEPT
+from miniet.evidence.formats.settings import (
+    IMAGE,
+    NO_MEMBER,
+    Sizes,
+    read_flags,
+    settings_part,
+    with_limit,
+)
+from miniet.evidence.model import Evidence
+
+UNIT = re.compile(r"(?<![\w.-])etcd\d?(?:-member|@[\w.-]*)?\.service\b")
+COMMAND = re.compile(r"(?:^|[\s/\\=\"'])etcd(?:\.exe)?[ \t]+(--?[a-z].*)", re.MULTILINE)
+FLAG_LINE = re.compile(r"^[ \t]*(?:- +)?([\"']?--[a-z].*)", re.MULTILINE)
+TOOL = re.compile(r"\betcd(?:ctl|utl)\b")
+_ASSIGNMENT = re.compile(rf"(ETCD_[A-Z0-9_]+|{'|'.join(GO_VARIABLES)})=(.*)")
+_UNIT_FILE = re.compile(r"(?m)^(?=# /\S*\.service\b)")
+"""`systemctl cat` prints the path of each unit file and drop-in before its text."""
+_DOCKER_RUN = re.compile(r"\b(?:docker|podman|nerdctl) +(?:container +)?run +(.*)")
+_DOCKER_OPTION = re.compile(r"(?s)(?:--([a-z-]+)|-[dit]*([a-zA-Z]))=?(.*)")
+_DOCKER_SWITCHES = {
+    "d", "i", "t", "P", "q", "detach", "interactive", "tty", "rm", "init", "privileged",
+    "publish-all", "read-only", "quiet", "replace", "no-healthcheck", "sig-proxy",
+    "oom-kill-disable",
+}  # fmt: skip
+"""The options of `docker run` that take no value."""
+_COMMAND_BYTES_MAX = 64 << 10
+
+
+def parse_commands(text: str, name: str, *, is_named: bool = True) -> list[Evidence]:
+    """Return one part for each etcd that a text starts or configures.
+
+    Args:
+        is_named: the user named the file, so a drop-in that names no unit is etcd's.
+    """
+    # `systemctl show` has IDs instead of sections, and an empty line after each unit.
+    if re.search(r"(?m)^Id=\S+\.service", text):
+        units = [
+            (" ".join(re.findall(r"(?m)^Id=.*", each)), each)
+            for each in text.split("\n\n")
+        ]
+    elif "[Service]" in text:
+        units = list(_unit_files(text, name).items())
+    else:
+        return list(_script(_lines(text), name, {}))
+    parts = []
+    for path, unit in units:
+        is_anonymous = ".service" not in path and "ExecStart" not in unit
+        is_own = bool(UNIT.search(path)) or (is_named and is_anonymous)
+        parts += _unit(_lines(unit), name, is_own=is_own)
+    return parts
+
+
+def split_words(command: str) -> list[str]:
+    """Split the first command of a line as a shell does."""
+    lexer = shlex.shlex(
+        command[:_COMMAND_BYTES_MAX], posix=True, punctuation_chars=";&|"
+    )
+    lexer.whitespace_split = True
+    words: list[str] = []
+    with suppress(ValueError):  # a quote that was opened before the command
+        for word in lexer:
+            if word in (";", "&", "&&", "|", "||"):
+                break
+            words.append(word)
+        return words
+    return command.replace('"', " ").replace("'", " ").split()
+
+
+def _lines(text: str) -> list[str]:
+    """Drop comments, then join the continuation lines of sh, PowerShell and cmd."""
+    text = re.sub(r"(?m)^[ \t]*[#;].*\n?", "", text)
+    return re.sub(r"(?:\\| [`^])[ \t]*\n", " ", text).splitlines()
+
+
+def _unit_files(text: str, name: str) -> dict[str, str]:
+    """Return the text of each unit, followed by its drop-ins."""
+    units: dict[str, str] = {}
+    for file in _UNIT_FILE.split(text):
+        found = re.match(r"# \S*/(\S+?\.service)", file)
+        unit = found[1] if found else name
+        units[unit] = units.get(unit, "") + file
+    return units
+
+
+def _unit(lines: Iterable[str], name: str, *, is_own: bool) -> list[Evidence]:
+    """Read a unit: the last value wins, and an empty one resets a list."""
+    keys: dict[str, list[str]] = {}
+    for line in lines:
+        key, _, value = (each.strip() for each in line.partition("="))
+        keys[key] = [*keys.get(key, ()), value] if value else []
+    variables = _variables(keys.get("Environment", ()))
+    parts = list(_script(keys.get("ExecStart", ()), name, variables))
+    # MemoryMax replaces the older MemoryLimit, which `systemctl show` lists as well.
+    limits = keys.get("MemoryLimit", [])[-1:] + keys.get("MemoryMax", [])[-1:]
+    limits = [each for each in limits if each != "infinity"]
+    if not parts and is_own and (limits or variables):
+        parts = [settings_part(name, read_flags([], variables), variables)]
+    if keys.get("MemoryHigh", [])[-1:] not in ([], ["infinity"]):
+        parts = [part.with_notes(f"{name}: MemoryHigh was not read.") for part in parts]
+    # A container has a cgroup of its own, which the unit's limit does not cover.
+    return [
+        part
+        if part.configuration.manifest
+        else with_limit(part, "".join(limits[-1:]), Sizes.SYSTEMD)
+        for part in parts
+    ]
+
+
+def _script(
+    lines: Iterable[str], name: str, variables: Mapping[str, str]
+) -> Iterator[Evidence]:
+    """Read shell commands. An assignment before a command applies only to it."""
+    shared, commands, flags = dict(variables), [], []
+    for line in lines:
+        if found := _DOCKER_RUN.search(line):
+            yield from _docker_run(split_words(found[1]), name, shared)
+        elif found := COMMAND.search(line):
+            own = shared | _variables([line[: found.start(1)]])
+            commands.append((split_words(found[1]), own))
+        elif found := FLAG_LINE.match(line):
+            flags += split_words(found[1])
+        else:
+            shared |= _variables([line])
+    needed = KEPT if commands or shared else DISTINCTIVE
+    if len(commands) <= 1:  # flags that were pasted without continuation marks
+        words, own = commands[0] if commands else ([], shared)
+        commands = [(words + flags, own)]
+    for words, own in commands:
+        settings = read_flags(words, own)
+        if settings.values.keys() & needed or (settings.config_file and needed is KEPT):
+            yield settings_part(name, settings, own)
+
+
+def _variables(lines: Iterable[str]) -> dict[str, str]:
+    words = (w for line in lines if _ASSIGNMENT.search(line) for w in split_words(line))
+    return {found[1]: found[2] for found in map(_ASSIGNMENT.fullmatch, words) if found}
+
+
+def _docker_run(
+    words: list[str], name: str, shared: Mapping[str, str]
+) -> Iterator[Evidence]:
+    """Read Docker's options up to the image, and etcd's flags after it."""
+    limit, variables, unread = "", {}, []
+    while words and (found := _DOCKER_OPTION.fullmatch(words[0])):
+        option, value, words = found[1] or found[2], found[3], words[1:]
+        if not value and option not in _DOCKER_SWITCHES and words:
+            value, *words = words
+        if option in ("m", "memory"):
+            limit = value
+        elif option in ("e", "env"):
+            key, equals, text = value.partition("=")
+            variables[key] = text if equals else shared.get(key, "$")
+        elif option == "env-file":
+            unread.append("--env-file")
+    image, line = "".join(words[:1]), " ".join(words)
+    script = COMMAND.search(line)
+    if NO_MEMBER.search(line) or not (
+        script or (IMAGE.search(image) and not TOOL.search(line))
+    ):
+        return
+    settings = read_flags(split_words(script[1]) if script else words[1:], variables)
+    part = settings_part(name, settings, variables, unread=unread)
+    if "$" in image:  # a variable may expand to options
+        part = part.with_notes(
+            f"{name}: Docker's options from {image} on were not read."
+        )
+    yield with_limit(part, limit, Sizes.DOCKER)

@@ -1,0 +1,216 @@
+"""Each format's settings are read by its owner's grammar, or are reported as unread."""
+
+import pytest
+
+from miniet.evidence import EvidenceError, collect_members
+from miniet.units import MIB
+from tests.unit.evidence.texts import COMPOSE, DESCRIBED, POD, UNIT
+
+IMAGE = "example.test/etcd:v3.5.17"
+VALUES = """\
+autoCompactionMode: revision
+extraEnvVars:
+- name: ETCD_SNAPSHOT_COUNT
+  value: "500"
+"""
+LIMITED = "resources:\n  limits:\n    memory: 512Mi\n"
+COUNT = {"snapshot-count": "500"}
+HELM = COUNT | {"auto-compaction-mode": "revision"}
+GO = {"GOMEMLIMIT": "400MiB"}
+
+
+@pytest.fixture
+def members(tmp_path):
+    def read(text):
+        (tmp_path / "file").write_text(text)
+        return collect_members(tmp_path / "file")
+
+    return read
+
+
+def summary(member):
+    found = member.configuration
+    limit = found.memory_limit_bytes and found.memory_limit_bytes / MIB
+    return limit, {k: v.value for k, v in found.settings.items() if k != "name"}
+
+
+def unit(*lines):
+    return "\n".join(["[Service]", "ExecStart=/bin/etcd --name a", *lines, ""])
+
+
+READ = {
+    "docker fraction": (f"docker run -d --memory=1.5g {IMAGE}", 1536, {}),
+    "docker short": (f"docker run -dm 0.5G {IMAGE}", 512, {}),
+    "docker attached": (f"docker run --rm -m512MiB {IMAGE}", 512, {}),
+    "docker last wins": (f"docker run -m 1g --memory '2g' {IMAGE}", 2048, {}),
+    "docker swap": (f"docker run --memory-swap 2g --name etcd {IMAGE}", None, {}),
+    "docker variables": (
+        f"docker run --env=GOMEMLIMIT=400MiB -eETCD_SNAPSHOT_COUNT=500 {IMAGE}",
+        None,
+        COUNT | GO,
+    ),
+    "docker inherits only what it names": (
+        f"export GOGC=50 GOMEMLIMIT=400MiB\ndocker run -e GOMEMLIMIT {IMAGE}",
+        None,
+        GO,
+    ),
+    "docker flags": (
+        f"docker run -m 1g {IMAGE} --snapshot-count 500 && ls -m 2g",
+        1024,
+        COUNT,
+    ),
+    "docker script": (
+        f'docker run -m 1g {IMAGE} sh -c "etcd --snapshot-count 500"',
+        1024,
+        COUNT,
+    ),
+    "docker in PowerShell": (f"docker run `\n  -m 1g `\n  {IMAGE}", 1024, {}),
+    "docker beside another": (
+        f"docker run -m 1g {IMAGE}\ndocker run -m 64m -e GOGC=5 nginx",
+        1024,
+        {},
+    ),
+    "shell quote": ("sh -c 'exec etcd --snapshot-count 500'", None, COUNT),
+    "shell pipe": ("etcd --snapshot-count=500|tee --snapshot-count=7", None, COUNT),
+    "unit fraction": (unit("MemoryMax = 1.5G"), 1536, {}),
+    "unit newer key wins": (unit("MemoryMax=1G", "MemoryLimit=2G"), 1024, {}),
+    "unit limit reset": (unit("MemoryMax=1G", "MemoryMax="), None, {}),
+    "unit variables reset": (
+        unit("Environment=GOGC=5", "Environment=", 'Environment="GOMEMLIMIT=400MiB"'),
+        None,
+        GO,
+    ),
+    "unit drop-in": (
+        f"# /lib/systemd/system/etcd.service\n{UNIT}\n"
+        "# /etc/systemd/system/etcd.service.d/a.conf\n[Service]\nExecStart=\n"
+        "ExecStart=/bin/etcd \\\n# why\n  --snapshot-count 500\nMemoryMax=1G\n",
+        1024,
+        COUNT | {"GOGC": "50"},
+    ),
+    "unit beside another": (
+        f"# /lib/systemd/system/etcd.service\n{unit('MemoryMax=1G')}\n"
+        "# /lib/systemd/system/web.service\n[Service]\nExecStart=/bin/web\n"
+        "Environment=GOGC=5\nMemoryMax=64M\n",
+        1024,
+        {},
+    ),
+    "unit shown": (
+        "ExecStart={ path=/bin/etcd ; argv[]=/bin/etcd --snapshot-count 500 ; pid=0 }\n"
+        "MemoryMax=1073741824\nMemoryLimit=infinity\nId=etcd.service\n\n"
+        "MemoryMax=67108864\nId=web.service\n",
+        1024,
+        COUNT,
+    ),
+    "unit of a container": (
+        f"[Service]\nExecStart=/bin/docker run -m 1g {IMAGE}\nMemoryMax=64M\n",
+        1024,
+        {},
+    ),
+    "compose merge": (
+        f"x-a: &a\n  image: {IMAGE}\n  mem_limit: 1g\n"
+        "services:\n  one:\n    <<: *a\n    mem_limit: 1.5gb\n",
+        1536,
+        {},
+    ),
+    "pod's own limit": (
+        "kind: Pod\nspec:\n  resources: {limits: {memory: 1Gi}}\n"
+        "  containers: [{name: etcd}]\n",
+        1024,
+        {},
+    ),
+    "helm overrides": (f"replicaCount: 3\n{VALUES}{LIMITED}", 512, HELM),
+    "helm get values": (f"USER-SUPPLIED VALUES:\n{VALUES}{LIMITED}", 512, HELM),
+    "helm limit alone": (LIMITED, 512, {}),
+    "helm subchart": ("etcd:\n  " + VALUES.replace("\n", "\n  "), None, HELM),
+    "helm variable wins": (
+        f"{VALUES}- {{name: ETCD_AUTO_COMPACTION_MODE, value: periodic}}\n",
+        None,
+        COUNT | {"auto-compaction-mode": "periodic"},
+    ),
+}
+
+
+@pytest.mark.parametrize(("text", "limit", "settings"), READ.values(), ids=READ)
+def test_setting_is_read(members, text, limit, settings):
+    [member] = members(text + "\n")
+    assert summary(member) == (limit, settings)
+    assert not [note for note in member.notes if "not read" in note]
+
+
+@pytest.mark.parametrize(
+    ("text", "size"),
+    [
+        ("1.5Gi", 1536 * MIB),
+        ("500M", 5e8),
+        ("5e8", 5e8),
+        ("1288490188800m", 1288490189),
+    ],
+)
+def test_kubernetes_quantity(members, text, size):
+    assert members(POD.replace("2G", text))[0].configuration.memory_limit_bytes == size
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        f"docker run -m 1g -e GOGC=50 {IMAGE} etcd --name a\n"
+        f"docker run -m 2g {IMAGE} etcd --name b\n",
+        f"# /etc/etcd@a.service\n{unit('MemoryMax=1G', 'Environment=GOGC=50')}"
+        f"# /etc/etcd@b.service\n{unit('MemoryMax=2G').replace('name a', 'name b')}",
+        "kind: Pod\nspec:\n  containers:\n"
+        "  - {command: [etcd, --name=a], resources: {limits: {memory: 1Gi}},\n"
+        "     env: [{name: GOGC, value: '50'}]}\n"
+        "  - {command: [etcd, --name=b], resources: {limits: {memory: 2Gi}}}\n",
+    ],
+    ids=["docker", "units", "pod"],
+)
+def test_members_in_one_file_keep_their_own_settings(members, text):
+    assert list(map(summary, members(text))) == [(1024, {"GOGC": "50"}), (2048, {})]
+
+
+UNREAD = [
+    ("'$MEM'", f"docker run -m $MEM {IMAGE}"),
+    ("'1.5'", f"docker run -m 1.5 {IMAGE}"),
+    ("$OPTIONS", f"docker run $OPTIONS -m 1g {IMAGE} etcd --name a"),
+    ("--env-file", f"docker run --env-file a.env {IMAGE}"),
+    ("GOMEMLIMIT", f"docker run -e GOMEMLIMIT=400MB {IMAGE}"),
+    ("'80%'", unit("MemoryMax=80%")),
+    ("'2g'", unit("MemoryMax=2g")),
+    ("MemoryHigh", unit("MemoryHigh=1G")),
+    ("'512m'", POD.replace("2G", "512m")),
+    ("'2GB'", POD.replace("2G", "2GB")),
+    ("snapshot-count", POD.replace("10000", "$(N)")),
+    ("GOGC", POD.replace('value: "50"', "valueFrom: {configMapKeyRef: {name: a}}")),
+    ("GOGC", DESCRIBED.replace("GOGC:  50", "GOGC:  <set to the key 'a'>")),
+    ("'${MEM:-1g}'", COMPOSE.replace("512m", "${MEM:-1g}")),
+    ("env_file", f"{COMPOSE}    env_file: a.env"),
+    ("quota-backend-bytes", "quota-backend-bytes: 8GiB"),
+    ("resourcesPreset", "resourcesPreset: micro\nresources: {}"),
+]
+
+
+@pytest.mark.parametrize(("setting", "text"), UNREAD, ids=[row[0] for row in UNREAD])
+def test_unread_setting_is_named(members, setting, text):
+    [member] = members(text + "\n")
+    [note] = (note for note in member.notes if "not read" in note)
+    assert setting in note
+    assert setting not in member.capture.flags
+    assert "limit" not in note or member.configuration.memory_limit_bytes is None
+
+
+@pytest.mark.parametrize(
+    ("text", "problem"),
+    [
+        ("PID USER  RES %MEM COMMAND\n  7 root 2.1g 27.0 etcd\n", "how much memory"),
+        (
+            "NAME    CPU(cores)   MEMORY(bytes)\netcd-a  80m  2100Mi\n",
+            "how much memory",
+        ),
+        ("panic: freepages\n\ngoroutine 1 [running]:\n", "stack traces"),
+        ("fatal error: runtime: out of memory\n", "out-of-memory error"),
+        ("our etcd is slow\n", "mentions etcd"),
+    ],
+)
+def test_paste_about_etcd_gets_what_to_collect(members, text, problem):
+    with pytest.raises(EvidenceError, match=f"{problem}.*curl -o metrics.txt"):
+        members(text)
