@@ -34,7 +34,8 @@ class Sizes(Enum):
             return None
         if prefix := found.groupdict().get("si"):
             return round(float(found[1]) * 1000.0 ** ("m kMGT".index(prefix) - 1))
-        return round(float(found[1]) * 1024 ** " KMGT".index((found[2] or " ").upper()))
+        power = " KMGT".index((found[2] or " ").upper())
+        return round(float(found[1]) * (1 << 10 * power))
 
 
 def is_program(word: str) -> bool:

@@ -85,24 +85,24 @@ _EVENTS = {
     "deleted a simple token": ("token_deleted", ""),
 }
 """By zap message: the event's kind, and the field with its value."""
-_REJECTIONS = {
+REJECTIONS = {
     "etcdserver: no space": "NOSPACE",
     "etcdserver: corrupt cluster": "CORRUPT",
 }
 """After a restart, only these errors and failed health checks show an alarm."""
 _TEXT_REJECTION = re.compile(
-    rf"""(?:err is |with result "error:)({"|".join(_REJECTIONS)})(?:" took|\s*$)"""
+    rf"""(?:err is |with result "error:)({"|".join(REJECTIONS)})(?:" took|\s*$)"""
 )
 _DECIMAL_SIZE = re.compile(r"(\d{1,4}(?:\.\d)?) ([kMG]?)B")
 _HEALTH_ALARM = re.compile(r"(?:memberID:(\d+) +alarm:|ALARM )(NOSPACE|CORRUPT)")
-_TEXT_EVENT = re.compile(
+TEXT_EVENT = re.compile(
     r"finished scheduled compaction at (?P<compaction>\d+)"
     r"|finished defragmenting the storage(?P<defragment>)"
     r"|saved snapshot at index (?P<snapshot>\d+)"
     r"|dropped internal raft message to \w+ since(?P<peer_buffer_full>)"
     r"|compacted raft log at (?P<log_compaction>\d+)"
     r"|skip compaction since there is an inflight(?P<log_compaction_skipped>)"
-    r"|database snapshot \[[^\]]*\] sent out(?P<snapshot_sent>)"
+    r"|database snapshot \[.*\] sent out(?P<snapshot_sent>)"
     r"|received \w+ signal, shutting down(?P<stop>)"
     r"|failed to send watch response(?P<watch_send_failed>)"
     r"|deleting token (?P<token_deleted>)"
@@ -110,12 +110,26 @@ _TEXT_EVENT = re.compile(
     r"|alarm disarmed .*(?:NOSPACE(?P<no_space_cleared>)|CORRUPT(?P<corrupt_cleared>))"
     r"|raft\.node: \w+ (?:elected|changed) leader(?P<election>)"
 )
-_TEXT_STARTUP = re.compile(
+TEXT_STARTUP = re.compile(
     r"etcd Version: (?P<version>\S+)|Go Version: go(?P<go>\S+)"
     r"|(?:re)?starting member (?P<member>\w+) in cluster (?P<cluster>\w+)"
     r"|(?P<flag>name|data dir|snapshot count|advertise client URLs) = (?P<value>\S+)"
-    r"|recognized and used environment variable (?P<variable>\w+)=(?P<text>\S*)"
 )
+_TEXT_VARIABLE = re.compile(r"recognized and used environment variable (\w+)=(\S*)")
+MESSAGES = (
+    *(message.replace("(", r"\(").replace(")", r"\)") for message in _EVENTS),
+    "request stats", "apply request took too long", "alarm raised", "alarm disarmed",
+    "recovered v2 store from snapshot", "starting an etcd server",
+    "(re)?starting local member", "(serving )?/health[a-z ;]*",
+    r"raft.node: \w+ (elected|changed) leader [a-z0-9 ]*",
+)  # fmt: skip
+FIELDS = (
+    *sorted({field for _, field in _EVENTS.values() if field}),
+    "local-member-id", "cluster-id", "alarm", "output", "from", "snapshot-size",
+    "etcd-version", "go-version", "quota-size-bytes", "remote", "time spent", "took",
+    "prefix", "request size", "response (type|size|count)",
+)  # fmt: skip
+"""The zap messages and fields that are read. The collector keeps no others."""
 _decode = json.JSONDecoder().raw_decode
 
 
@@ -299,7 +313,7 @@ class _Stream:
         self._line(stamp if isinstance(stamp, str) else float(stamp))
         if "local-member-id" in record:
             self._member(record["local-member-id"], get("cluster-id"))
-        if str(get("error")) in _REJECTIONS or message.startswith(
+        if str(get("error")) in REJECTIONS or message.startswith(
             ("/health", "serving /")
         ):
             self._alarm_symptom(str(get("error")), f"{get('alarm')} {get('output')}")
@@ -324,7 +338,7 @@ class _Stream:
             self._start(str(get("etcd-version", "")))
             self._go_version = str(get("go-version", "")).removeprefix("go")
             self._report(record)
-        elif message.startswith("raft.node: ") and _TEXT_EVENT.match(message):
+        elif message.startswith("raft.node: ") and TEXT_EVENT.match(message):
             self._event("election")
 
     def _text(self, stamp: str | float, message: str) -> None:
@@ -338,24 +352,24 @@ class _Stream:
             ("read-only range request ", "request ", "start time = ")
         ):
             self._requests.add_text(message, seconds(stamp))
-        elif found := _TEXT_EVENT.match(message):
+        elif found := TEXT_EVENT.match(message):
             kind = str(found.lastgroup)
             self._event(kind, int(found[kind]) if found[kind] else None)
-        elif found := _TEXT_STARTUP.match(message):
+        elif found := TEXT_STARTUP.match(message):
             if found["version"]:
                 self._start(found["version"])
             elif found["go"]:
                 self._go_version = found["go"]
             elif found["member"]:
                 self._member(found["member"], found["cluster"])
-            elif found["flag"]:
-                self._report({found["flag"].lower().replace(" ", "-"): found["value"]})
             else:
-                self._variable(found["variable"], found["text"])
+                self._report({found["flag"].lower().replace(" ", "-"): found["value"]})
+        elif found := _TEXT_VARIABLE.match(message):
+            self._variable(found[1], found[2])
 
     def _alarm_symptom(self, error: str, health: str) -> None:
-        if error in _REJECTIONS:
-            self._event(ALARM_EVENTS[_REJECTIONS[error]])
+        if error in REJECTIONS:
+            self._event(ALARM_EVENTS[REJECTIONS[error]])
         elif found := _HEALTH_ALARM.search(health):
             self._event(ALARM_EVENTS[found[2]], int(found[1]) if found[1] else None)
 

@@ -19,6 +19,12 @@ _LARGE_BYTES = 256 << 10
 """Only responses of at least this size are checked for overlap in time."""
 _CONCURRENT_MAX = 128
 
+REQUEST_FIELDS = (
+    "key", "range_end", "limit", "revision", "sort_order", "m(in|ax)_[a-z]+_revision",
+    "keys_only", "value_size", "compare", "success", "(request_)?(put|txn|range)",
+    "(request_)?delete_range", "range_response_count", "size",
+)  # fmt: skip
+"""The fields of requests and responses that are read. The collector keeps no others."""
 _QUOTED = r'"([^"\\]*(?:\\.[^"\\]*)*)"'
 _RANGE = re.compile(rf"key: ?{_QUOTED}(?: +range_end: ?{_QUOTED})?( +limit:)?")
 _SORTED = re.compile(r"(?: *\d+)?(?: +revision: ?\d+)? +(sort_order|m(in|ax)_\w+_rev)")

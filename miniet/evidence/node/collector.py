@@ -13,12 +13,15 @@ with `==> KIND NAME`, and each of its lines with `|`. The kinds are:
 
 import errno
 import os
+import re
 from dataclasses import replace
 from importlib.resources import files
 from pathlib import PurePosixPath
 
 from miniet.client.errors import ClientError
 from miniet.evidence.etcd_flags import GO_VARIABLES, KEPT, KEPT_IN_FILES
+from miniet.evidence.logfiles import digest
+from miniet.evidence.logfiles.slow_requests import REQUEST_FIELDS
 from miniet.evidence.model import Context, Evidence, Identity, Kind
 from miniet.evidence.node.etcd_process import POD_VARIABLE, EtcdProcess
 from miniet.evidence.node.host import read_facts
@@ -28,12 +31,28 @@ _FORMAT, _VERSION = "miniet host copy ", "1"
 
 
 def collector_script() -> str:
-    """Return the script, with the names of the settings that are safe to copy."""
+    """Return the script, with the lists of what is safe to copy."""
     script = files(__package__).joinpath("collector.sh").read_text()
-    flags = sorted({*KEPT, *KEPT_IN_FILES, "config-file"})
-    variables = [*GO_VARIABLES, POD_VARIABLE]
-    script = script.replace("@FLAGS@", "|".join(flags))
-    return script.replace("@VARIABLES@", "|".join(variables))
+    lists = {
+        "FLAGS": sorted({*KEPT, *KEPT_IN_FILES, "config-file"}),
+        "VARIABLES": [*GO_VARIABLES, POD_VARIABLE],
+        "MESSAGES": digest.MESSAGES,
+        "TEXT_MESSAGES": [digest.TEXT_EVENT.pattern, digest.TEXT_STARTUP.pattern],
+        "REJECTIONS": digest.REJECTIONS,
+        "LOG_FIELDS": [*digest.FIELDS, *sorted(KEPT - {"auth-token"})],
+        "REQUEST_FIELDS": REQUEST_FIELDS,
+    }
+    for name, patterns in lists.items():
+        script = script.replace(f"@{name}@", _for_awk("|".join(patterns)))
+    return script
+
+
+def _for_awk(pattern: str) -> str:
+    """Rewrite the Python syntax that the log's patterns use as a POSIX expression."""
+    pattern = re.sub(r"\(\?P<\w+>\)|\?P<\w+>|\?:", "", pattern).replace("/", r"\/")
+    for python, posix in ((r"\d", "[0-9]"), (r"\w", "[a-z0-9]"), (r"\S", "[^ ]")):
+        pattern = pattern.replace(python, posix)
+    return pattern
 
 
 def parse_host_copy(text: str, name: str) -> list[Evidence]:

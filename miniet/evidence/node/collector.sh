@@ -3,7 +3,8 @@
 # Run it as root on the member's node: sh collect.sh [PID]
 #
 # It only reads. The archive holds metrics, a heap profile, files from /proc and the
-# cgroup, and the log, with key names but without values, tokens or private keys.
+# cgroup, and the log messages that the doctor reads. These have key names and client
+# addresses, but no values, tokens or private keys.
 #
 # ENDPOINT  client URL; default: the member's own
 # ETCDCTL_CACERT, ETCDCTL_CERT, ETCDCTL_KEY  TLS files; default: the member's own
@@ -74,6 +75,10 @@ fetch() {
     fi
     "$@"
 }
+download() { # a failed transfer may have written a part
+    file=$out/$1 && shift
+    fetch -o "$file" "$@" 2>/dev/null || { rm -f "$file"; return 1; }
+}
 since_boot() { awk -v s="$1" '$1 == "btime" { printf "%.2f\n", $2 + s }' /proc/stat; }
 scrape() {
     other=$(url listen-metrics-urls)
@@ -123,26 +128,88 @@ host() {
     done
 }
 
-pod=$(echo "$cgroup" | sed -En 's/.*pod([0-9a-f_-]{32,}).*/\1/p')
+pod=$(echo "$cgroup" | sed -En 's/.*[/-]pod([0-9a-f_-]{32,}).*/\1/p')
+container=$(echo "$cgroup" | sed -En 's/.*[/-]([0-9a-f]{64}).*/\1/p')
+case $cgroup in *libpod*) runtime=podman ;; *) runtime=docker ;; esac
 log() { # tail seeks, so a huge file does not displace the page cache
-    container=$(echo "$cgroup" | sed -En 's/.*[/-]([0-9a-f]{64}).*/\1/p')
     if [ -n "${LOG:-}" ]; then tail -n 200000 "$LOG"
     elif [ -f "$proc/fd/2" ]; then tail -n 200000 "$proc/fd/2"
     elif [ -n "$pod" ]; then cat /var/log/pods/*_"$(echo "$pod" | tr _ -)"/etcd/*.log
-    elif [ -n "$container" ]; then docker logs --tail 200000 "$container" 2>&1
+    elif [ -n "$container" ]; then "$runtime" logs --tail 200000 "$container" 2>&1
     # The journal of a session or scope would be that of other programs.
-    elif [ "${cgroup##*.}" = service ]; then journalctl -q -o short-iso -n 200000 -u "${cgroup##*/}"
+    else [ "${cgroup##*.}" = service ] && journalctl -q -o short-iso -n 200000 -u "${cgroup##*/}"
     fi
 }
-without_secrets() {
-    sed -E 's/, ?"[a-z-]*(token|password|discovery)[a-z-]*": ?("([^"\\]|\\.)*"|[a-z0-9.]+)//g
-            s/deleting token [^ ]*/deleting token -/' |
-        awk '{ line = tolower($0)
-               sub(/deleted a simple token|deleting token -/, "", line) }
-            line !~ /token|password|discovery|environment variable|running: |[^a-z_-]val(ue)?\\?"?:/'
+known_messages() { # each line is rebuilt from the parts that are listed here
+    awk '
+    function take() { # consume the last match, and return it
+        found = substr(rest, RSTART, RLENGTH); rest = substr(rest, RSTART + RLENGTH)
+        return found
+    }
+    function request(text, is_escaped,    saved, kept) { # protobuf text
+        saved = rest; rest = text
+        while (is_escaped ? match(rest, /[A-Za-z_]+: ?(\\"([^\\]|\\[^\\"]|\\\\([^\\]|\\.))*\\"|[A-Za-z0-9]*)/) \
+                          : match(rest, /[A-Za-z_]+: ?("([^"\\]|\\.)*"|[A-Za-z0-9]*)/))
+            if (take() ~ /^(@REQUEST_FIELDS@):/) kept = kept found " "
+        rest = saved
+        return kept
+    }
+    function record(stamp, caller, message,    name, value, kept, is_rejection) {
+        while (match(rest, /"[^"\\]*": ?("([^"\\]|\\.)*"|\[[^]]*\]|[-+.0-9a-z]+)/)) {
+            name = substr(take(), 2); sub(/".*/, "", name)
+            value = substr(found, length(name) + 4); sub(/^ /, "", value)
+            if (name == "ts") stamp = value
+            else if (name == "caller") caller = value
+            else if (name == "msg") message = value
+            else if (name == "error") { if (is_rejection = value ~ /^"(@REJECTIONS@)"$/) kept = kept "," found }
+            else if (name ~ /^(request|request content|response)$/) kept = kept ",\"" name "\":\"" request(value, 1) "\""
+            else if (name ~ /^(@LOG_FIELDS@)$/) kept = kept "," found
+        }
+        if (message !~ /^"(@MESSAGES@)"$/) { if (!is_rejection) return; message = "\"\"" }
+        if (stamp && caller) print "{\"ts\":" stamp ",\"caller\":" caller ",\"msg\":" message kept "}"
+    }
+    function quoted() { return match(rest, /"([^"\\]|\\.)*"/) ? take() : "" }
+    function text_line(    kept, result) { # the format of 3.4 and older
+        if (match(rest, /^(@TEXT_MESSAGES@)/)) return take()
+        if (match(rest, /^start time = [^"]*, request content = /)) return take() request(rest, 0)
+        if (match(rest, /^(read-only range )?request "/)) {
+            RLENGTH--; kept = take() "\"" request(quoted(), 1) "\" with result \""
+            result = quoted()
+            kept = kept (result ~ /^"error:(@REJECTIONS@)"$/ ? substr(result, 2) : request(result, 1) "\"")
+            if (match(rest, /^ took too long [(][^)]*[)]/)) return kept take()
+        }
+        if (match($0, /err is (@REJECTIONS@) *$/)) return substr($0, RSTART)
+        if (rest ~ /^\/health/ && match(rest, /(memberID:[0-9]+ +alarm:|ALARM )[A-Z]+/)) return "/health " take()
+    }
+    {
+        rest = $0
+        if (sub(/^[{]"log": ?"/, "", rest)) { # a file of Docker
+            sub(/(\\n)?"(,"stream":"[a-z]*")?(,"time":"[^"]*")?[}]$/, "", rest)
+            line = ""
+            while (match(rest, /\\(["\\t]|u003[ce])/)) {
+                line = line substr(rest, 1, RSTART - 1); take()
+                line = line (found == "\\t" ? "\t" : found ~ /3c/ ? "<" : found ~ /3e/ ? ">" : substr(found, 2))
+            }
+            $0 = rest = line rest
+        }
+        stamp = match($0, /[0-9][0-9][0-9][0-9][-\/][0-9-]+[\/0-9]*[T ][0-9:.]+(Z|[-+][0-9:]+)?|^[A-Z][a-z][a-z] +[0-9]+ [0-9:]+/) \
+            ? substr($0, RSTART, RLENGTH) : ""
+        if (match(rest, /^[^{"]*[{]"(level|ts)":/)) record()
+        else if (match(rest, /\t[^\t"\\]+[.]go:[0-9]+\t[^\t"\\]*(\t|$)/)) {
+            split(take(), column, "\t")
+            record("\"" stamp "\"", "\"" column[2] "\"", "\"" column[3] "\"")
+        } else if (match(rest, /fatal error: (runtime: )?(out of memory|cannot allocate memory)$/) ||
+            match(rest, /[^ ]+[.]service: (Failed with result .oom-kill|systemd-oomd killed|A process of this unit has been killed by the OOM killer).?/))
+            print stamp " " take()
+        else if (match(rest, /^[^"]* ([A-Z] [|] [a-z0-9\/]+|INFO): /) || match(rest, /^[^"]* etcd(\[[0-9]+\])?: /)) {
+            take()
+            if (kept = text_line()) print stamp " I | etcdserver: " kept
+        }
+    }'
 }
 kills() { # only those in the member's pod or cgroup
-    { journalctl -qk -o short-iso | grep . || dmesg; } 2>/dev/null | awk -v pod="$pod" -v at="$cgroup" '
+    { journalctl -qk -o short-iso | grep . || dmesg || : >"$work/no-kills"; } 2>/dev/null |
+        awk -v pod="$pod" -v at="$cgroup" '
         /task_memcg=|Task in / { own = pod ? index($0, pod) : index($0, "task_memcg=" at ",") + index($0, "Task in " at " ") }
         own && /Killed process/'
 }
@@ -152,13 +219,13 @@ scrape metrics-1.txt
 sleep "${INTERVAL:-5}"
 scrape metrics-2.txt
 host >"$out/host.txt"
-fetch -o "$out/heap.pb.gz" "$endpoint/debug/pprof/heap" 2>/dev/null ||
-    warn "no heap profile; it needs --enable-pprof"
-fetch -o "$out/status.json" -d '{}' "$endpoint/v3/maintenance/status" 2>/dev/null ||
-    warn "no status, so alarms may be missing"
-log | tail -n 200000 | without_secrets >"$out/etcd.log"
-[ -s "$out/etcd.log" ] || warn "found no log; set LOG"
+download heap.pb.gz "$endpoint/debug/pprof/heap" || warn "no heap profile; it needs --enable-pprof"
+download status.json -d '{}' "$endpoint/v3/maintenance/status" || warn "no status, so alarms may be missing"
+{ log || : >"$work/no-log"; } | tail -n 200000 | known_messages >"$out/etcd.log"
+[ -e "$work/no-log" ] && : >"$out/etcd.log"
+[ -s "$out/etcd.log" ] || warn "cannot read etcd's log, or it has no message that the doctor reads; set LOG to its file"
 kills >"$out/kernel.log"
+[ -e "$work/no-kills" ] && warn "cannot read the kernel log, so OOM kills may be missing"
 for file in "$out"/*; do [ -s "$file" ] || rm "$file"; done
 OUTPUT=${OUTPUT:-$name.tar.gz}
 [ "$OUTPUT" = - ] && { tar -C "$work" -czf - "$name"; exit; }

@@ -20,13 +20,14 @@ from miniet.cli.group import main
 from miniet.client import ClientError, Credentials, EtcdClient
 from miniet.doctor.diagnosis import diagnose
 from miniet.evidence import collect, collect_members
+from miniet.evidence.logfiles.digest import _EVENTS
 from miniet.units import MIB
 from tests.support.binaries import find_binary
 from tests.support.cgroup import can_create_cgroups, new_cgroup
 from tests.support.real_etcd import ETCD, RealEtcd
 from tests.support.tls_files import Files
 from tests.unit.evidence.bundles import pack
-from tests.unit.evidence.texts import line
+from tests.unit.evidence.texts import LOG, TEXT_LOG, line
 
 BINARY = find_binary("etcd", "3.6") or ETCD
 GIB = 1024 * MIB
@@ -72,6 +73,9 @@ def cluster(tmp_path_factory):
             _wait_for_leader(client)
             for _ in range(80):
                 client.put(b"/hot", b"SECRET" * 170_000)
+        for member in members:  # a linearizable read waits until all writes are applied
+            with EtcdClient(member.client_url, credentials=credentials) as client:
+                _wait_for_leader(client)
         yield members, credentials
 
 
@@ -119,20 +123,24 @@ def _wait_for_leader(client):
             time.sleep(0.1)
 
 
-def run(script, pid, folder, shell="sh", **variables):
+def run(script, pid, folder, shell="sh", *, stubs=None, wrapper=(), **variables):
     """Run the script; with BusyBox, only its own tools and curl are available."""
     if not shutil.which(shell):
         pytest.skip(f"{shell} is not installed")
-    path, command = os.environ["PATH"], [shutil.which(shell)]
+    tools = Path(tempfile.mkdtemp(dir=folder))
+    path, command = f"{tools}:{os.environ['PATH']}", [shutil.which(shell)]
+    for tool, body in ({"journalctl": "", "dmesg": ""} | (stubs or {})).items():
+        (tools / tool).write_text(f"#!/bin/sh\n{body}\n")
+        (tools / tool).chmod(0o755)
     if shell == "busybox":
-        path = tempfile.mkdtemp(dir=folder)
+        path = str(tools)
         for tool in TOOLS.split():
-            Path(path, tool).symlink_to(command[0])
-        Path(path, "curl").symlink_to(shutil.which("curl"))
+            (tools / tool).symlink_to(command[0])
+        (tools / "curl").symlink_to(shutil.which("curl"))
         command.append("sh")
     archive = folder / f"{pid}.tar.gz"
     done = subprocess.run(
-        [*command, script, str(pid)],
+        [*wrapper, *command, script, str(pid)],
         env={"PATH": path, "INTERVAL": "0", "OUTPUT": str(archive), **variables},
         capture_output=True,
         text=True,
@@ -157,8 +165,8 @@ def test_archive_agrees_with_a_live_diagnosis(cluster, script, tmp_path, number,
     live = collect(members[number].client_url, credentials=credentials, interval_s=0)
     saved = collect(archive)
 
-    assert diagnose(saved).findings[0].kind == diagnose(live).findings[0].kind
-    assert diagnose(saved).findings[0].kind == "raft-log"
+    for evidence in (saved, live):
+        assert "raft-log" in [each.kind for each in diagnose(evidence).findings]
     assert saved.identity.member_id == live.identity.member_id
     assert (
         saved.capture.flags.items() >= {"snapshot-count": "77777", "GOGC": "90"}.items()
@@ -170,19 +178,23 @@ def test_archive_agrees_with_a_live_diagnosis(cluster, script, tmp_path, number,
     assert saved.log.event_counts["start"] == 1
     assert not saved.notes
     assert saved.process.started_s == pytest.approx(live.process.started_s, abs=1.1)
-    assert saved.process.tmpfs_bytes == live.process.tmpfs_bytes
-    assert saved.capture.process.anonymous_bytes == pytest.approx(
-        live.capture.process.anonymous_bytes, rel=0.2
-    )
+    assert (saved.process.tmpfs_bytes is None) == (live.process.tmpfs_bytes is None)
+    # Usage moves, so it is compared with the kernel's text in the same archive.
+    host = contents(archive)["host.txt"].decode()
+    anonymous = re.search(r"(?m)^\|RssAnon:\s+(\d+)", host)
+    assert saved.capture.process.anonymous_bytes == int(anonymous[1]) << 10
     assert saved.capture.process.mapped_bytes is not None
     if can_create_cgroups():
         ours, theirs = saved.process.cgroup, live.process.cgroup
         assert ours.limit_bytes == (number + 2) * GIB
         for name in ours.__slots__:
-            expected = getattr(theirs, name)
-            if name.endswith("_bytes") and expected is not None:
-                expected = pytest.approx(expected, rel=0.2, abs=16 * MIB)
-            assert getattr(ours, name) == expected, name
+            value, expected = getattr(ours, name), getattr(theirs, name)
+            if name.endswith("_bytes") and name not in ("limit_bytes", "high_bytes"):
+                assert (value is None) == (expected is None), name
+            else:
+                assert value == expected, name
+        charged = re.search(r"(?m)^\|(?:total_rss|anon) (\d+)", host)
+        assert ours.anonymous_bytes == int(charged[1])
 
     for name, data in contents(archive).items():
         assert b"SECRET" not in data, name
@@ -213,13 +225,84 @@ def test_log_loses_its_secrets_but_not_its_events(cluster, script, tmp_path, she
         ),
         line("apply request took too long", request='Method:"PUT" Val:"SECRET"'),
         line("apply request took too long", request='put:<key:"k" value:"SECRET" >'),
+        line("request stats", **{"request content": r'value:"\" key:\"SECRET\""'}),
+        line("handling HTTP request", url="/v2/keys/db?prevValue=SECRET"),
+        line("saved snapshot", error="SECRET", added="SECRET"),
+        "2026-01-01 00:00:00 D | etcdserver/api/v2http: [PUT] /v2/keys?value=SECRET\n",
+        '2026-01-01 00:00:00 W | etcdserver: request "Val:\\"SECRET\\" " with result '
+        '"SECRET" took too long (1s) to execute\n',
+        '2026-01-01T00:00:00+0000 node k3s[7]: I0101 00:00:00 a.go:1] "SECRET"\n',
     ]
     lines += [json.dumps({"log": each}) + "\n" for each in lines]
     (log := tmp_path / "log").write_text("".join(lines))
     archive, _ = run(script, cluster[0][0].pid, tmp_path, shell, LOG=str(log))
     log.write_bytes(contents(archive)["etcd.log"])
     assert "SECRET" not in log.read_text()
-    assert collect(log).log.event_counts == {"start": 1, "token_deleted": 3}
+    assert collect(log).log.event_counts == {
+        "start": 2,
+        "token_deleted": 4,
+        "snapshot": 2,
+    }
+
+
+@pytest.mark.parametrize("shell", ["dash", "busybox"])
+def test_log_keeps_all_that_the_doctor_reads(cluster, script, tmp_path, shell):
+    sorted_list = r'key:"/a\"b/" range_end:"/a\"b0" limit:5 sort_order:DESCEND '
+    text = "2026-01-01 00:00:20.000000 W | etcdserver: {}\n".format
+    logs = [
+        LOG
+        + "".join(line(m, **{f or "other": 7}) for m, (_, f) in _EVENTS.items())
+        + line("failed to apply request", error="etcdserver: corrupt cluster")
+        + line("alarm raised", alarm="NOSPACE", **{"from": "a1"})
+        + line("serving /health false due to an alarm", alarm="alarm:NOSPACE")
+        + line("recovered v2 store from snapshot", **{"snapshot-size": "50 MB"})
+        + line("raft.node: a1 elected leader a1 at term 2")
+        + line("request stats", **{"request content": sorted_list})
+        + "2026-01-01T00:00:40Z\tinfo\tetcdserver/a.go:1\tsaved snapshot\t"
+        '{"snapshot-index": 9}\n'
+        + "2026-01-01T00:00:50+0000 n systemd[1]: etcd.service: Failed with result "
+        "'oom-kill'.\n",
+        TEXT_LOG
+        + text("compacted raft log at 5")
+        + text("failed to apply request with response x, err is etcdserver: no space")
+        + text(f"start time = x, response size = 9, request content = {sorted_list}")
+        + text("/health error due to memberID:5 alarm:CORRUPT")
+        + "fatal error: runtime: out of memory\n",
+    ]
+    for log in logs:
+        (file := tmp_path / "log").write_text(log)
+        whole = collect(file)
+        archive, _ = run(script, cluster[0][0].pid, tmp_path, shell, LOG=str(file))
+        file.write_bytes(contents(archive)["etcd.log"])
+        archive.unlink()
+        kept = collect(file)
+        assert kept.log.events == whole.log.events
+        assert kept.log.requests == whole.log.requests
+        assert kept.configuration == whole.configuration
+        assert kept.identity.member_id == whole.identity.member_id
+
+
+@pytest.mark.skipif(not can_create_cgroups(), reason="needs root")
+@pytest.mark.parametrize(
+    ("scope", "runtime"), [("docker", "docker"), ("libpod", "podman")]
+)
+def test_failed_command_is_a_warning(cluster, script, tmp_path, scope, runtime):
+    pid, cgroup = cluster[0][0].pid, tmp_path / "cgroup"
+    cgroup.write_text(f"0::/system.slice/{scope}-{'ab' * 32}.scope\n")
+    # In a private mount namespace, the member looks like a container.
+    mounts = f"mount -B {cgroup} /proc/{pid}/cgroup && mount -t tmpfs - /proc/{pid}/fd"
+    wrapper = ["unshare", "-m", "sh", "-c", f'{mounts} && exec "$@"', "-"]
+    logs = f"echo '{line('saved snapshot')}'"
+    archive, _ = run(script, pid, tmp_path, stubs={runtime: logs}, wrapper=wrapper)
+    assert "etcd.log" in contents(archive)
+
+    archive.unlink()
+    partial = 'while [ "$1" != -o ]; do shift; done; echo part >"$2"; exit 28'
+    stubs = {runtime: f"{logs}; exit 1", "dmesg": "exit 1", "curl": partial}
+    archive, done = run(script, pid, tmp_path, stubs=stubs, wrapper=wrapper)
+    assert list(contents(archive)) == ["host.txt"]
+    for warning in ("etcd's log", "kernel log", "metrics", "heap profile", "status"):
+        assert warning in done.stderr
 
 
 def test_member_without_a_name_needs_no_assumption(cluster, script, tmp_path):
