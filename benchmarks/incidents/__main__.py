@@ -33,11 +33,12 @@ from .score import (
     Rate,
     Trial,
     confusion,
+    is_near,
     rates,
     table,
 )
 from .servers import ServerError, find_etcd
-from .truth import Truth
+from .truth import Reading, Truth
 from .views import VIEWS, load_evidence
 
 _SEEDS = range(1100, 1200)
@@ -127,8 +128,8 @@ def _run_missing(
     return is_complete
 
 
-def _diagnose(folder: Path, view: str, truth: Truth) -> Outcome:
-    findings = miniet.diagnose(load_evidence(folder, view)).findings
+def _diagnose(folder: Path, view: str, truth: Truth, final: Reading) -> Outcome:
+    diagnosis = miniet.diagnose(load_evidence(folder, view))
     claims = [
         Claim(
             each.kind,
@@ -136,9 +137,15 @@ def _diagnose(folder: Path, view: str, truth: Truth) -> Outcome:
             each.at_stake_bytes or 0,
             any("are resident" in sentence for sentence in each.evidence),
         )
-        for each in findings
+        for each in diagnosis.findings
     ]
-    return Outcome(truth, claims)
+    wrong_sizes = [
+        f"{each.part} measured as {each.size_bytes // MIB} MiB"
+        for each in diagnosis.ledger.entries
+        if each.method == "measured"
+        and not is_near(each.size_bytes, *final.bounds(each.part))
+    ]
+    return Outcome(truth, claims, wrong_sizes, bool(diagnosis.not_judged))
 
 
 def _score(seeds: Sequence[int] | None, options: argparse.Namespace) -> bool:
@@ -156,11 +163,13 @@ def _score(seeds: Sequence[int] | None, options: argparse.Namespace) -> bool:
         truth = Truth(
             record["planted"], record["side_effects"], record["history_bytes"]
         )
+        final = Reading(**record["final"])
         redrawn += len(record["rejected"])
         lines = []
         for view, results in outcomes.items():
-            results.append(outcome := _diagnose(folder, view, truth))
+            results.append(outcome := _diagnose(folder, view, truth, final))
             is_miss = outcome.is_certain_and_wrong or not outcome.is_right
+            is_miss |= bool(outcome.wrong_sizes)
             if options.verbose >= (1 if is_miss else 2):
                 lines.append(f"  {view:15}{outcome}")
         if lines:

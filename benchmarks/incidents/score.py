@@ -35,6 +35,8 @@ UNDECIDED = {"unexplained", "freed-heap", "no-evidence"}
 RANKED_FIRST_PERCENT = {"host": 95, "files": 90, "scrape-and-log": 85, "remote": 80}
 WRONG_PERCENT = 2
 PROMISE_FACTOR = 1.5
+MEASURED_SHARE, MEASURED_BYTES = 0.15, 8 * MIB
+"""A size that the report calls measured is wrong if its error exceeds both."""
 
 
 @dataclass(frozen=True)
@@ -54,7 +56,11 @@ class Outcome:
 
     truth: Truth
     claims: Sequence[Claim]
-    """In the doctor's order; empty if it reported a healthy server."""
+    """In the doctor's order; empty if it had no finding."""
+    wrong_sizes: Sequence[str] = ()
+    """The parts whose size is called measured, but is not near the truth."""
+    is_qualified: bool = False
+    """Whether the report lists checks that it could not make."""
 
     @property
     def first(self) -> str:
@@ -101,7 +107,13 @@ class Outcome:
             "WRONG" if self.is_certain_and_wrong else "ok" if self.is_right else "MISS"
         )
         claims = [f"{c.kind} {c.size // MIB} MiB ({c.confidence})" for c in self.claims]
-        return f"{mark:5} {', '.join(claims) or 'healthy'}"
+        return f"{mark:5} {', '.join([*claims, *self.wrong_sizes]) or 'healthy'}"
+
+
+def is_near(size: int, low: int, high: int) -> bool:
+    """Return whether a size is near enough to the truth to be called measured."""
+    truth = min(max(size, low), high)
+    return abs(size - truth) <= max(MEASURED_BYTES, MEASURED_SHARE * truth)
 
 
 @dataclass(frozen=True)
@@ -204,6 +216,12 @@ def rates(view: str, outcomes: Sequence[Outcome]) -> dict[str, Rate]:
         ),
         "Finding when healthy": Rate.of((not e.is_right for e in healthy), at_most=0),
         "Healthy when planted": Rate.of((not e.claims for e in visible), at_most=0),
+        "Unqualified all-clear": Rate.of(
+            (not (e.claims or e.is_qualified) for e in planted), at_most=0
+        ),
+        "Wrong size as measured": Rate.of(
+            (bool(each.wrong_sizes) for each in outcomes), at_most=0
+        ),
     }
 
 

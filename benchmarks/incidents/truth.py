@@ -40,6 +40,14 @@ class Reading:
     collections: int = 0
     snapshots_sent: int = 0
 
+    def bounds(self, part: str) -> tuple[int, int]:
+        """Return the least and the most that a part of the doctor's ledger can be."""
+        exact = {"raft-log": self.raft_log, "mapped-file": self.mapped}
+        if part in exact:
+            return exact[part], exact[part]
+        is_idle = part in ("garbage", "freed-heap")
+        return 0, max(0, self.anonymous - self.heap) if is_idle else self.heap
+
     @property
     def excess_garbage(self) -> int:
         """Anonymous memory beyond twice the live heap, Go's default."""

@@ -24,6 +24,7 @@ from benchmarks.incidents.score import (
     Rate,
     Trial,
     confusion,
+    is_near,
     rates,
 )
 from benchmarks.incidents.servers import ServerError
@@ -187,6 +188,8 @@ def test_rates_and_confusion():
         "Wrong cause as certain": "0/20 (0%)",
         "Finding when healthy": "0/10 (0%)",
         "Healthy when planted": "1/10 (10%), MISSES 0%",
+        "Unqualified all-clear": "1/10 (10%), MISSES 0%",
+        "Wrong size as measured": "0/20 (0%)",
     }
     assert rates("files", outcomes)["Planted cause first"].is_met
     assert confusion(outcomes, "raft-log") == "raft-log 8, healthy 1"
@@ -209,3 +212,17 @@ def test_survival_needs_a_limit_and_every_trial():
 def test_rounding_does_not_meet_a_target():
     assert not Rate(949, 1000, at_least=95).is_met
     assert not Rate(21, 1000, at_most=2).is_met
+
+
+@pytest.mark.parametrize(
+    ("size", "truth", "expected"),
+    [
+        (11, 110, False),
+        (125, 110, True),
+        (127, 110, False),
+        (9, 1, True),
+        (10, 1, False),
+    ],
+)
+def test_measured_size_may_be_off_by_a_share_or_a_few_mib(size, truth, expected):
+    assert is_near(size << 20, truth << 20, truth << 20) == expected
