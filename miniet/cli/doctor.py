@@ -66,6 +66,12 @@ def _print_collector(context: click.Context, _: click.Parameter, is_set: bool) -
     callback=_print_collector,
     help="Print a shell script that collects evidence on a node without Python.",
 )
+@click.option(
+    "--verbose",
+    is_flag=True,
+    help="Also print the container's usage, all memory limits with their terms, and "
+    "the basis of each estimate.",
+)
 @click.option("--json", "as_json", is_flag=True, help="Print JSON.")
 @html_option
 def command(
@@ -77,6 +83,7 @@ def command(
     wal_dir: str | None,
     credentials: Credentials,
     listing_clients: int,
+    verbose: bool,
     as_json: bool,
     html_path: Path | None,
 ) -> None:
@@ -114,7 +121,7 @@ def command(
         several = {"members": documents} if cluster or len(reports) > 1 else {}
         click.echo(json.dumps(documents[0] | several, indent=1))
     else:
-        click.echo(text.write(_page(reports)), nl=False)
+        click.echo(text.write(_page(reports, is_brief=not verbose)), nl=False)
     if html_path:
         save_report(diagnosis_page(reports), html_path)
     raise SystemExit(1 if any(report.diagnosis.findings for report in reports) else 0)
@@ -139,8 +146,10 @@ def _document(report: MemberReport) -> dict[str, object]:
     return {**about, **report.diagnosis.to_json()}
 
 
-def _page(reports: list[MemberReport]) -> Document:
+def _page(reports: list[MemberReport], *, is_brief: bool) -> Document:
     if len(reports) > 1:
-        return cluster_page(reports)
-    member = reports[0].evidence
-    return doctor_page(member.capture, reports[0].diagnosis, where=reports[0].where)
+        return cluster_page(reports, is_brief=is_brief)
+    [report] = reports
+    return doctor_page(
+        report.evidence.capture, report.diagnosis, where=report.where, is_brief=is_brief
+    )

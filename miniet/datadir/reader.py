@@ -145,7 +145,7 @@ def _require_database(place: Place) -> None:
     """Reject a member whose database file is missing or empty."""
     if place.log is None or place.backend_bytes():
         return
-    problem = f"the database file is {'empty' if place.backend.exists() else 'missing'}"
+    problem = f"the backend is {'empty' if place.backend.exists() else 'missing'}"
     if place.needs_database():
         raise BackendDamagedError(
             f"{problem}, but a raft snapshot exists", path=str(place.backend)
@@ -340,9 +340,7 @@ def _estimated(reading: _Reading) -> Mapping[str, str]:
     """Return the counts that may differ after a start, each with the reason."""
     reasons = {}
     if reading.file.restart_count:
-        reasons["backend_in_use_bytes"] = (
-            "a database file that changed while it was read"
-        )
+        reasons["backend_in_use_bytes"] = "a backend that changed while it was read"
     of_backend = ""
     if reading.is_loose:
         of_backend = "records recovered from a damaged file; some may have been deleted"

@@ -12,6 +12,7 @@ from miniet.doctor.parts import Method, Part
 from miniet.doctor.thresholds import (
     CAUSE_SHARE,
     FAN_OUT_MIN,
+    MOST,
     STUCK_RANGES,
     UNUSUAL_FACTOR,
 )
@@ -44,7 +45,7 @@ def cause_of(before: Case, after: Case, rise_bytes: float) -> Cause | None:
         _counted(before, after, least)
         or _backlog(old, new, least)
         or _snapshot_send(old, new, least)
-        or _writes(old, new, 2 * least)
+        or _writes(old, new, least / MOST)  # first, if they explain the whole rise
         or _deletes(old, new, least)
         or _fan_out(old, new, least)
         or _ranges(old, new, least)
@@ -57,7 +58,8 @@ def _counted(before: Case, after: Case, least: float) -> Cause | None:
     grown = {
         entry.part: entry.size_bytes - before.ledger.size(entry.part)
         for entry in after.ledger.entries
-        if entry.part.is_live and entry.method is not Method.ESTIMATED
+        if entry.part in _COUNTS
+        or (entry.part.is_live and entry.method is not Method.ESTIMATED)
     }
     part = max(grown, key=grown.__getitem__, default=None)
     if part is None or part in (Part.RAFT_LOG, Part.BUFFERS) or grown[part] < least:
@@ -75,7 +77,7 @@ def _counted(before: Case, after: Case, least: float) -> Cause | None:
 def _backlog(old: Facts, new: Facts, least: float) -> Cause | None:
     was, now = old.counts, new.counts
     is_worse = now.slow_watcher_count > was.slow_watcher_count
-    is_worse |= now.pending_event_count > 2 * was.pending_event_count
+    is_worse |= was.pending_event_count < MOST * now.pending_event_count
     if new.has_backlog and is_worse:
         events = counted(now.pending_event_count, "event")
         return Cause(
@@ -104,11 +106,6 @@ def _writes(old: Facts, new: Facts, least: float) -> Cause | None:
         f"During the rise, the member applied {counted(count, 'write')} of "
         f"{size(each)} on average."
     )
-    logged = new.evidence.log.requests if new.evidence.log else ()
-    writers = [g for g in logged if g.client and g.method in ("Put", "Txn")]
-    for group in sorted(writers, key=lambda group: group.request_bytes)[-1:]:
-        if 2 * group.request_bytes >= each * group.count:
-            text += f" The log shows slow writes to {group.prefix} by {group.client}."
     return Cause(Part.RAFT_LOG, text, each * new.full_log_count)
 
 
@@ -130,7 +127,7 @@ def _deletes(old: Facts, new: Facts, least: float) -> Cause | None:
     returned = new.unary_bytes - old.unary_bytes
     unusual = returned - _usual(old, new, old.unary_bytes)
     gone = (old.counts.key_count - new.counts.key_count) * old.mean_record_bytes
-    if calls <= 0 or READ_COPIES * unusual < least or 2 * gone < unusual:
+    if calls <= 0 or READ_COPIES * unusual < least or gone < MOST * unusual:
         return None
     return Cause(
         Part.DELETES,
@@ -148,7 +145,8 @@ def _fan_out(old: Facts, new: Facts, least: float) -> Cause | None:
     sent = new.sent_bytes - old.sent_bytes - _usual(old, new, old.sent_bytes)
     if writes <= 0 or events < FAN_OUT_MIN * writes:
         return None
-    if READ_COPIES * min(sent, 2 * events * put_bytes / writes) < least:
+    with_previous = 2 * put_bytes / writes
+    if READ_COPIES * min(sent, events * with_previous) < least:
         return None
     text = f"{counted(writes, 'write')} caused {counted(events, 'watch event')}"
     return Cause(Part.FAN_OUT, f"During the rise, {text}.")
@@ -173,7 +171,7 @@ def _ranges(old: Facts, new: Facts, least: float) -> Cause | None:
 def _defragmentation(old: Facts, new: Facts) -> Cause | None:
     is_running = new.total("etcd_disk_defrag_inflight") > 0
     if is_running or new.defragment_count > old.defragment_count:
-        return Cause(Part.DEFRAGMENTATION, "The database was defragmented.")
+        return Cause(Part.DEFRAGMENTATION, "The backend was defragmented.")
     return None
 
 

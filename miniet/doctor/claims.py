@@ -4,7 +4,7 @@ Each part makes a claim: its likely size, and the most that the evidence allows.
 Measurements replace the claims. Heap that nothing claims goes to a part only if no
 other part could hold it and the part's own traffic points to it, or if it is the only
 operation known to have been running. Otherwise it stays unexplained, with a list of
-suspects. No estimate exceeds a physical bound or replaces a measurement.
+suspects. No estimate exceeds a physical bound or replaces a current measurement.
 """
 
 from collections.abc import Iterable, Iterator
@@ -14,10 +14,12 @@ from miniet.doctor.facts import Facts
 from miniet.doctor.heap_owners import PART_OF
 from miniet.doctor.operations import OPERATIONS
 from miniet.doctor.parts import Entry, Method, Part, Suspect
-from miniet.doctor.thresholds import CLOSE_FACTOR, NOISE_BYTES, NOISE_SHARE
+from miniet.doctor.thresholds import CLOSE_FACTOR, MOST, NOISE_BYTES, NOISE_SHARE
+from miniet.evidence.metrics import STARTED
 from miniet.evidence.traffic import ALLOCATION_FACTOR
 from miniet.memory.components import COUNTERPARTS, GoComponent
 from miniet.memory.estimate import estimated_bytes
+from miniet.memory.go_numbers import go_integer
 from miniet.predict import calibration as fitted
 from miniet.predict.history import History
 from miniet.predict.live_heap import live_heap
@@ -29,12 +31,19 @@ _CALL_BYTES = 5_000
 """The HTTP/2 stream, the metadata and the contexts of an open call."""
 _CALL_BYTES_MAX = 32_000
 """With its last request and, before 3.5, its copy of the backend's read buffer."""
+TOKEN_TTL_S = 300
+"""The default of --auth-token-ttl."""
 _V2_NODE_BYTES = 300
+"""A node of the v2 store, without its key and value."""
+_BACKLOG_COPIES = 2
+"""A watcher that catches up has its own decoded and encoded copy of the history."""
 _V2_COPIES = 2
 """The v2 store itself, and its JSON form in the latest raft snapshot."""
 _UNBOUNDED = 1 << 60
 _GUESS_BYTES = 16 * MIB
+"""Replayed entries may all be small, so their guessed size is never a finding."""
 _PROFILE = "heap profile"
+_LOG = "raft_payload_bytes"
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,7 +73,7 @@ def split_heap(facts: Facts) -> Heap:
     # A profile that misses most of the heap was taken at another time.
     if facts.profiled:
         entries = _profiled(facts, claims)
-        if live <= 2 * max(total(entries), facts.profiled.total()) + NOISE_BYTES:
+        if max(total(entries), facts.profiled.total()) >= MOST * (live - NOISE_BYTES):
             return Heap(entries)
     if go is None:
         return Heap(list(claims.values()))
@@ -74,13 +83,12 @@ def split_heap(facts: Facts) -> Heap:
         # last collection, but not beyond what is allocated.
         known = total(e for e in claims.values() if e.method is not Method.ESTIMATED)
         room = min(go.heap_alloc_bytes, max(live, known + fitted.FIXED_BYTES))
-        is_whole = not facts.is_restarted and facts.log_count >= facts.applied_count
-        if is_whole or not live:
+        if _has_all_writes(facts) or not live:
             room = go.heap_alloc_bytes
         return Heap(fit(list(claims.values()), room))
     rooms = []
     if rest > max(NOISE_BYTES, NOISE_SHARE * live):
-        rooms = [room for room in _rooms(facts, claims) if 2 * room.size_bytes >= rest]
+        rooms = [r for r in _rooms(facts, claims) if r.size_bytes >= MOST * rest]
     suspects = tuple(Suspect(room.part, min(rest, room.size_bytes)) for room in rooms)
     if owner := _owner(rooms, rest):
         part, more = owner.part, min(rest, owner.size_bytes)
@@ -104,8 +112,9 @@ def fit(entries: list[Entry], room: int) -> list[Entry]:
         own = total(entry for entry in entries if entry.method is method)
         if excess > 0 and own:
             left = max(0, own - excess)
+            known = method if excess <= NOISE_SHARE * own else Method.ESTIMATED
             entries = [
-                replace(entry, size_bytes=entry.size_bytes * left // own)
+                replace(entry, size_bytes=entry.size_bytes * left // own, method=known)
                 if entry.method is method
                 else entry
                 for entry in entries
@@ -137,8 +146,12 @@ def _claims(facts: Facts) -> Iterator[Entry]:
     yield _v2_store(facts)
     in_flight = counts.response_in_flight_bytes
     yield Entry(Part.RANGES, in_flight, Method.MEASURED, "server statistics")
-    tokens = facts.token_count * _TOKEN_BYTES
-    yield Entry(Part.AUTH_TOKENS, tokens, Method.ESTIMATED, "login count")
+    if not facts.setting("auth-token").startswith("jwt"):
+        # The tokens that have not expired, if logins came at an even rate.
+        ttl_s = go_integer(facts.setting("auth-token-ttl")) or TOKEN_TTL_S
+        tokens = int(facts.login_count * ttl_s / max(ttl_s, facts.uptime_s))
+        size = tokens * _TOKEN_BYTES
+        yield Entry(Part.AUTH_TOKENS, size, Method.ESTIMATED, "login count")
 
 
 def _go_model(facts: Facts) -> dict[str, int]:
@@ -164,6 +177,11 @@ def _python_model(facts: Facts) -> dict[str, int]:
     return {go[0]: sizes[component] for component, go in COUNTERPARTS.items() if go}
 
 
+def _has_all_writes(facts: Facts) -> bool:
+    """Return whether the raft log was never truncated, and nothing was replayed."""
+    return not facts.is_restarted and facts.log_count >= facts.applied_count - 1
+
+
 def _raft_log(facts: Facts) -> Entry:
     count, payload = facts.log_count, facts.counts.raft_payload_bytes
     if facts.is_log_read and facts.is_miniet:
@@ -174,7 +192,6 @@ def _raft_log(facts: Facts) -> Entry:
         if facts.evidence.metrics:
             payload = facts.log_payload_bytes(count)
             replayed = max(0, count - facts.applied_count) * facts.mean_record_bytes
-            # Replayed entries may all be small, so this guess must not decide anything.
             payload += min(replayed, facts.counts.backend_in_use_bytes, _GUESS_BYTES)
         payload = min(payload, count * facts.request_bytes_max)
     return Entry(Part.RAFT_LOG, facts.log_heap_bytes(payload, count), method, basis)
@@ -191,9 +208,19 @@ def _backlog(facts: Facts) -> Entry:
 
 
 def _v2_store(facts: Facts) -> Entry:
-    saved = facts.snapshot_file_bytes or 0
+    saved = _snapshot_file_bytes(facts) or 0
     size = _V2_COPIES * saved if saved > MIB else 0
     return Entry(Part.V2_STORE, size, Method.ESTIMATED, "size of the .snap file")
+
+
+def _snapshot_file_bytes(facts: Facts) -> int | None:
+    """Return the size of the `.snap` file, which holds the v2 store, if it is known."""
+    wal, log = facts.evidence.wal, facts.evidence.log
+    if wal is not None:
+        return wal.snapshot_file_bytes or 0
+    events, started_s = log.events if log else (), facts.total(STARTED)
+    loaded = (e for e in reversed(events) if e.kind == "v2_store_loaded")
+    return next((e.value for e in loaded if (e.time_s or 0) >= started_s), None)
 
 
 def _owner(rooms: list[_Room], rest: int) -> _Room | None:
@@ -217,22 +244,15 @@ def _upper_bounds(facts: Facts) -> Iterator[_Room]:
     """Yield the most that each open-ended part can hold, rarest symptom first."""
     counts = facts.counts
     other_bytes = facts.written_bytes - counts.put_bytes_total
-    backlog = 2 * facts.replayed_bytes_max
+    backlog = _BACKLOG_COPIES * facts.replayed_bytes_max
     if facts.has_backlog:
-        # A watcher that catches up has its own decoded and encoded copy of the history.
         stored = max(facts.written_bytes, counts.backend_in_use_bytes)
-        backlog = 2 * stored * max(1, counts.watcher_count)
+        backlog = _BACKLOG_COPIES * stored * max(1, counts.watcher_count)
     yield _Room(Part.WATCH_BACKLOG, backlog, facts.has_backlog)
     calls = facts.open_call_counts.total() * _CALL_BYTES_MAX
     yield _Room(Part.OPEN_CALLS, calls, is_shown=True)
     if writes := facts.v2_write_count:
         yield _Room(Part.V2_STORE, _V2_COPIES * (other_bytes + writes * _V2_NODE_BYTES))
-    if facts.token_count:
-        logins = facts.login_count
-        share = logins / max(logins, facts.applied_count - facts.write_count)
-        yield _Room(
-            Part.AUTH_TOKENS, round(share * other_bytes) + logins * _TOKEN_BYTES
-        )
     if facts.evidence.context.embedded_in:
         yield _Room(Part.HOST_PROGRAM, _UNBOUNDED)
     operations = []
@@ -248,7 +268,10 @@ def _upper_bounds(facts: Facts) -> Iterator[_Room]:
         written = round(ALLOCATION_FACTOR * facts.written_bytes)
         yield _Room(Part.RAFT_LOG, most if is_replayed else min(most, written))
     yield from (room for room in operations if not room.is_shown)
-    if facts.may_have_v2_data and not facts.v2_write_count:
+    # Startup may have loaded v2 keys, which no metric counts.
+    is_open = _snapshot_file_bytes(facts) is None and not facts.v2_write_count
+    has_v2 = facts.release.writes_v2_facts and not facts.evidence.context.kubernetes
+    if is_open and has_v2 and facts.is_restarted:
         yield _Room(Part.V2_STORE, _UNBOUNDED)
 
 
@@ -285,9 +308,11 @@ def _profiled(facts: Facts, claims: dict[Part, Entry]) -> list[Entry]:
         moved = max(0, min(streams, spare))
         sizes[Part.CONNECTIONS] -= moved
         sizes[Part.WATCHERS] += moved
+    # Without callers, a row shows who allocated memory, but not who holds it.
+    heap = facts.evidence.heap
+    method = Method.ESTIMATED if heap and not heap.has_callers else Method.SAMPLED
     entries = {
-        part: Entry(part, size, Method.MEASURED, _PROFILE)
-        for part, size in sizes.items()
+        part: Entry(part, size, method, _PROFILE) for part, size in sizes.items()
     }
     entries |= {
         part: claim
@@ -297,9 +322,11 @@ def _profiled(facts: Facts, claims: dict[Part, Entry]) -> list[Entry]:
     log = claims[Part.RAFT_LOG]
     excess = sizes[Part.RAFT_LOG] - log.size_bytes
     if part_beyond := _beyond_log(facts, excess):
-        method = Method.MEASURED if facts.is_log_read else Method.ESTIMATED
-        entries[part_beyond] = Entry(part_beyond, excess, method, _PROFILE)
-    if part_beyond or facts.is_log_read:
+        entries[part_beyond] = Entry(part_beyond, excess, Method.ESTIMATED, _PROFILE)
+    is_newer = excess < 0 and _has_all_writes(facts)
+    # A guessed first entry can hide whole batches of writes, which the profile shows.
+    is_read = facts.is_log_read and (excess <= NOISE_BYTES or facts.is_exact(_LOG))
+    if part_beyond or is_newer or is_read:
         entries[Part.RAFT_LOG] = log
     found, go = list(entries.values()), facts.capture.go
     return fit(found, go.heap_alloc_bytes) if go and go.heap_alloc_bytes else found

@@ -2,15 +2,17 @@
 
 from miniet.commands import command
 from miniet.doctor.case import Case
+from miniet.doctor.claims import TOKEN_TTL_S
 from miniet.doctor.finding import Confidence, Finding, Step, by_hand, run, run_at_server
 from miniet.doctor.parts import Part
 from miniet.doctor.remedies import change_settings
-from miniet.doctor.thresholds import FLOOR_BYTES
+from miniet.doctor.thresholds import FLOOR_BYTES, MOST, NAMES_SHOWN
 from miniet.doctor.usage import Usage, usage_of
 from miniet.memory.go_numbers import go_integer
 from miniet.units import counted, number, rough_size
 
-_TOKEN_TTL_S = 300
+_ALIKE_SHARE = 0.8
+"""Counts that belong together still differ by the well-behaved clients."""
 _WAITS = (
     "These calls wait for a lock or an election, and etcd opens a watch for each. Find "
     "the holder, which has the key with the lowest create revision under that name, "
@@ -150,7 +152,7 @@ def leases(case: Case) -> Finding | None:
     count, idle = counts.lease_count, 0
     if case.knows("keyed_lease_count"):
         idle = count - case.counts.keyed_lease_count
-    is_idle = 2 * idle > count
+    is_idle = idle > MOST * count
     inspect = case.ctl("lease", "timetolive", "{}", "--keys").stages[0]
     sample = (
         case.ctl("lease", "list")
@@ -182,8 +184,8 @@ def auth_tokens(case: Case) -> Finding | None:
         return None
     ttl_s, logins = go_integer(facts.setting("auth-token-ttl")), facts.login_count
     steps = [by_hand("Make the client log in once and reuse its token, or use JWT.")]
-    if ttl_s is None or ttl_s > _TOKEN_TTL_S:
-        steps += change_settings(case, {"auth-token-ttl": _TOKEN_TTL_S})
+    if ttl_s is None or ttl_s > TOKEN_TTL_S:
+        steps += change_settings(case, {"auth-token-ttl": TOKEN_TTL_S})
     return usage.finding(
         "auth-tokens",
         f"Auth tokens take {usage.amount}",
@@ -200,14 +202,16 @@ def auth_tokens(case: Case) -> Finding | None:
 def _has_connection_per_watch(case: Case) -> bool:
     counts = case.facts.counts
     sizes = (counts.connection_count, counts.stream_count, counts.watcher_count)
-    return min(sizes) > 0.8 * max(sizes)
+    return min(sizes) > _ALIKE_SHARE * max(sizes)
 
 
 def _client_hosts(case: Case) -> str:
     sockets = case.evidence.process.sockets if case.evidence.process else ()
     hosts = [
         f"{host.client} ({counted(host.connection_count, 'connection')})"
-        for host in sorted(sockets, key=lambda host: -host.connection_count)[:3]
+        for host in sorted(sockets, key=lambda host: -host.connection_count)[
+            :NAMES_SHOWN
+        ]
     ]
     return f"Busiest client hosts: {', '.join(hosts)}." if hosts else ""
 

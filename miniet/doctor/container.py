@@ -67,8 +67,11 @@ def container_of(facts: Facts, anonymous_bytes: int) -> Container | None:
     """
     cgroup = facts.own_cgroup
     if cgroup and cgroup.usage_bytes and cgroup.anonymous_bytes is not None:
+        # The kernel counts lazily freed pages both as anonymous and as inactive cache.
+        process = facts.capture.process
+        lazy = (process and process.lazy_free_bytes) or 0
         known = {
-            Charge.ANONYMOUS: cgroup.anonymous_bytes,
+            Charge.ANONYMOUS: max(0, cgroup.anonymous_bytes - lazy),
             Charge.INACTIVE_CACHE: cgroup.inactive_file_bytes or 0,
             Charge.PINNED: (cgroup.shmem_bytes or 0) + (cgroup.unevictable_bytes or 0),
             Charge.KERNEL: cgroup.kernel_bytes or 0,

@@ -3,15 +3,21 @@
 from collections.abc import Iterator
 from math import ceil
 
-from miniet.doctor.case import Case
+from miniet.doctor.case import Case, NotKnownError
 from miniet.doctor.container import Charge
 from miniet.doctor.finding import Confidence, Finding, Severity, by_hand
-from miniet.doctor.operations import BACKUP
 from miniet.doctor.parts import Part
-from miniet.doctor.thresholds import CACHE_BYTES_MIN, CACHE_RATIO, LIMIT_SHARE
+from miniet.doctor.thresholds import (
+    CACHE_BYTES_MIN,
+    CACHE_RATIO,
+    LIMIT_SHARE,
+    PINNED_BYTES_MIN,
+)
 from miniet.doctor.usage import is_large
 from miniet.predict.limit import CACHE_BYTES, STEP_BYTES
 from miniet.units import MIB, counted, size
+
+RAISE_LIMIT = by_hand("Raise the memory limit until the cause is fixed.")
 
 
 def unreclaimable_bytes(case: Case) -> int:
@@ -20,18 +26,30 @@ def unreclaimable_bytes(case: Case) -> int:
     if ledger.container and ledger.container.is_measured:
         return ledger.container.unreclaimable_bytes
     own = ledger.total_bytes - ledger.size(Part.MAPPED_FILE)
+    own -= (case.capture.process and case.capture.process.lazy_free_bytes) or 0
     own += facts.tmpfs_bytes or facts.locked_bytes
     return max(own, ledger.container.unreclaimable_bytes if ledger.container else 0)
+
+
+def highest_bytes(case: Case) -> int:
+    """Return the most unreclaimable memory that this process is known to have had."""
+    # The kernel reclaims mapped pages before it kills.
+    mapped = case.facts.counts.backend_size_bytes + case.release.program_bytes
+    return max((case.ledger.peak_bytes or 0) - mapped, unreclaimable_bytes(case))
+
+
+def killed_bytes(case: Case) -> int:
+    """Return the memory at which the member was OOM-killed; 0 if that is unknown."""
+    if not case.facts.was_oom_killed:
+        return 0
+    return max(_kill_sizes(case), default=case.ledger.limit_bytes or 0)
 
 
 def near_limit(case: Case) -> Finding | None:
     """Find a member that was OOM-killed, or is close to a limit."""
     ledger, cgroup = case.ledger, case.facts.own_cgroup
     limit, high = ledger.limit_bytes, cgroup.high_bytes if cgroup else None
-    # The kernel reclaims mapped pages before it kills.
-    mapped = case.facts.counts.backend_size_bytes + case.release.program_bytes
-    peak = max(0, (ledger.peak_bytes or 0) - mapped)
-    used = max(peak, unreclaimable_bytes(case))
+    used, step = highest_bytes(case), RAISE_LIMIT
     if limit and not case.is_running and used >= limit:
         return _cannot_start(case, limit, used)
     if case.facts.was_oom_killed:
@@ -40,19 +58,20 @@ def near_limit(case: Case) -> Finding | None:
         title = "is close to being OOM-killed"
     elif high and used >= LIMIT_SHARE * high:
         title = f"is close to being throttled at memory.high, {size(high)}"
+        step = by_hand("Raise memory.high until the cause is fixed.")
+    elif case.is_running and not (limit or cgroup or case.evidence.process):
+        raise NotKnownError("--memory-limit")
     else:
         return None
     evidence = [f"The memory limit is {size(limit)}."] if limit else []
     if used:
-        evidence.append(
-            f"The member needs at least {size(used)} of unreclaimable memory."
-        )
+        evidence.append(f"This process has had {size(used)} of unreclaimable memory.")
     return Finding(
         kind="memory-limit",
         severity=Severity.SOON,
         title=f"The member {title}",
         evidence=[*evidence, *_past_kills(case)],
-        steps=[by_hand("Raise the memory limit until the cause is fixed.")],
+        steps=[step],
         price="",
     )
 
@@ -67,7 +86,7 @@ def _cannot_start(case: Case, limit: int, used: int) -> Finding:
         severity=Severity.SOON if case.files.is_in_use else Severity.STOPPED,
         title=f"The member cannot start under its memory limit of {size(limit)}",
         evidence=[
-            "Before it serves, etcd loads the key index and the whole WAL since its "
+            "Before it serves, etcd loads the keyIndex and the whole WAL since its "
             f"last raft snapshot. That takes at least {size(used)}.",
             *_past_kills(case),
         ],
@@ -81,7 +100,7 @@ def page_cache(case: Case) -> Finding | None:
     """Find a working set that looks alarming only because of the page cache."""
     ledger, container = case.ledger, case.ledger.container
     if container is None or not ledger.resident_bytes:
-        return None
+        raise NotKnownError("the member's own cgroup")
     working_set = container.working_set_bytes
     cache = container.charges.get(Charge.ACTIVE_CACHE, 0)
     unmapped = min(cache, working_set - ledger.resident_bytes)
@@ -89,24 +108,31 @@ def page_cache(case: Case) -> Finding | None:
     is_misleading |= working_set >= LIMIT_SHARE * (ledger.limit_bytes or float("inf"))
     if unmapped < CACHE_BYTES_MIN or not is_misleading:
         return None
+    backups = case.facts.calls("Snapshot")
     return Finding(
-        kind=BACKUP.kind,
+        kind="page-cache",
         severity=Severity.PASSES,
-        title=BACKUP.title.format(size(cache)),
+        title=f"{size(cache)} of the working set are page cache",
         evidence=(
             f"The working set is {size(working_set)}, but RSS is "
             f"{size(ledger.resident_bytes)}.",
-            *BACKUP.signs(case.facts),
-            BACKUP.cost,
+            *[f"The member has served {counted(backups, 'backup')}."] * bool(backups),
+            "A backup, or any other read of the data files, fills the container's page "
+            "cache without raising RSS.",
             *[_MAY_BE_TMPFS] * (not container.is_measured),
         ),
-        steps=[by_hand(BACKUP.remedy(case.facts))],
-        price=BACKUP.price,
+        steps=[by_hand(_ALERT_ON_ANONYMOUS)],
+        price="The kernel reclaims the page cache before an OOM kill, but the kubelet "
+        "counts its active part when it ranks pods for eviction.",
         confidence=Confidence.CERTAIN if container.is_measured else Confidence.LIKELY,
         resident_bytes=unmapped,
     )
 
 
+_ALERT_ON_ANONYMOUS = (
+    "Page cache alone needs no higher limit. Alert on anonymous memory "
+    "(container_memory_rss) instead of the working set."
+)
 _MAY_BE_TMPFS = (
     "cAdvisor also counts files on tmpfs as cache. They cannot be reclaimed, so check "
     "that the data directory is on a disk."
@@ -117,8 +143,7 @@ def pinned_files(case: Case) -> Finding | None:
     """Find data files that the kernel cannot reclaim."""
     facts = case.facts
     held = facts.tmpfs_bytes or facts.locked_bytes
-    # An empty member has two preallocated WAL files, and whoever chose tmpfs knows.
-    if held < 2 * CACHE_BYTES_MIN or not is_large(case, held):
+    if held < PINNED_BYTES_MIN or not is_large(case, held):
         return None
     if facts.tmpfs_bytes:
         kind, title = "tmpfs", f"The data files on tmpfs take {size(held)} of memory"
@@ -126,9 +151,9 @@ def pinned_files(case: Case) -> Finding | None:
     else:
         kind, title = (
             "locked-pages",
-            f"--memory-mlock pins {size(held)} of the database",
+            f"--memory-mlock pins {size(held)} of the backend",
         )
-        advice = "Remove that flag, or include the whole database in the limit."
+        advice = "Remove that flag, or include the whole backend in the limit."
     return Finding(
         kind=kind,
         title=title,
@@ -162,19 +187,21 @@ def cgroup_notes(case: Case) -> Iterator[str]:
 
 
 def _past_kills(case: Case) -> Iterator[str]:
-    cgroup, log = case.facts.own_cgroup, case.evidence.log
+    cgroup = case.facts.own_cgroup
     if cgroup and cgroup.oom_kill_count:
         killed = _processes(cgroup.oom_kill_count)
         yield f"The kernel has OOM-killed {killed} in its cgroup."
         if cgroup.peak_bytes:
             yield f"The cgroup's highest usage was {size(cgroup.peak_bytes)}."
-    kills = [
-        e.value for e in (log.events if log else ()) if e.kind == "oom" and e.value
-    ]
-    if kills:
+    if kills := _kill_sizes(case):
         yield f"At the last kill, it had {size(kills[-1])} of anonymous memory."
     if count := case.evidence.configuration.restart_count:
         yield f"Its container has restarted {counted(count, 'time')}."
+
+
+def _kill_sizes(case: Case) -> list[int]:
+    events = case.evidence.log.events if case.evidence.log else ()
+    return [event.value for event in events if event.kind == "oom" and event.value]
 
 
 def _processes(count: int) -> str:

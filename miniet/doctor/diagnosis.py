@@ -18,7 +18,7 @@ from miniet.doctor import storage_findings as storage
 from miniet.doctor.case import Case, NotKnownError
 from miniet.doctor.finding import Confidence, Finding, Severity, Step
 from miniet.doctor.ledger import Ledger
-from miniet.doctor.limit import ReducedLimit, Sizing, limit_too_low
+from miniet.doctor.limit import ReducedLimit, advise
 from miniet.doctor.operation_findings import operation_finding
 from miniet.doctor.operations import OPERATIONS
 from miniet.doctor.period import Period
@@ -63,7 +63,7 @@ RULES = (
     Rule("the quota", storage.quota, _MEMBER),
     Rule("open backups", storage.open_backup, _RUNNING),
     Rule("the memory limit", container.near_limit, _MEMBER),
-    Rule("the container", container.page_cache, _RUNNING),
+    Rule("the page cache", container.page_cache, _RUNNING),
     Rule("the container", container.pinned_files, _RUNNING),
     Rule("Go's settings", go.garbage, _RUNNING),
     Rule("Go's settings", go.frequent_collections, _RUNNING),
@@ -100,10 +100,12 @@ class Diagnosis:
     """Where a member's memory is, what is wrong, and which limit it needs."""
 
     findings: Sequence[Finding]
-    """The most urgent first, then by their effect on RSS; empty if it is healthy."""
+    """The most urgent first, then by their effect on RSS; empty if none was found."""
     not_judged: Sequence[tuple[str, str]]
     """For each rule that could not run: its subject, and the missing data."""
     ledger: Ledger = field(default_factory=Ledger)
+    largest_prefix: str = ""
+    """A sentence on the prefix with the most data; empty if that is unknown."""
     limits: Sequence[MemoryLimit] = ()
     """The limit for the worst case without any fix; for files, one per release."""
     observed_limit: MemoryLimit | None = None
@@ -117,6 +119,8 @@ class Diagnosis:
     """The deployment context, and what was skipped or assumed."""
     key_notes: Sequence[str] = ()
     """The `notes` that name keys. A report with tables of keys omits them."""
+    background: Sequence[str] = ()
+    """The `notes` that change no advice. A brief report omits them."""
     product: str = ""
     source: Source = Source.SERVER
     time_s: float = 0.0
@@ -175,35 +179,30 @@ def diagnose(
     case = period.present
     findings, not_judged = _run_rules(case)
     findings = list(_without_repeats(sorted(over_time(period, findings), key=_rank)))
-    logs = [each.cause.full_log_bytes for each in period.episodes if each.cause]
-    full_log = max(logs, default=0)
-    sizings = [
-        Sizing(peak, findings, listing_clients, full_log, case.facts.replication)
-        for peak in period.peaks
-    ]
-    sizing, limits = max(
-        ((each, each.worst_case()) for each in sizings),
-        key=lambda pair: [limit.limit_bytes for limit in pair[1]],
-    )
-    observed = None
-    if limits and case.is_running:
-        needs = (each.observed_workload() for each in sizings)
-        observed = max(needs, key=lambda limit: limit.limit_bytes)
-        is_reported = any(f.kind in ("memory-limit", "oom-kill") for f in findings)
-        if not is_reported and (finding := limit_too_low(case, observed)):
-            findings = sorted([*findings, finding], key=_rank)
+    advice = advise(period, findings, listing_clients)
+    findings = sorted(advice.findings, key=_rank)
     key_notes = list(_key_notes(case, findings))
+    sign = evidence.context.kubernetes
+    background = [f"This etcd stores a Kubernetes cluster: {sign}."] * bool(sign)
+    if not any(finding.kind == "no-space" for finding in findings):
+        background += key_notes
+    notes = [*_context(case, findings), *background, *key_notes]
+    notes = [*dict.fromkeys(notes), *period.notes(), *evidence.notes]
+    if reason := advice.withheld:
+        notes.insert(0, f"No memory limit is advised, because it depends on {reason}.")
     return Diagnosis(
         findings=findings,
         not_judged=not_judged,
         ledger=case.ledger,
-        limits=limits,
-        observed_limit=observed,
-        limit_after_remedies=sizing.after_remedies(limits[0]) if limits else None,
+        largest_prefix=storage.largest_prefix(case),
+        limits=advice.worst_case,
+        observed_limit=advice.observed,
+        limit_after_remedies=advice.after_remedies,
         listing_clients=listing_clients,
-        knows_recent_writes=bool(full_log or sizing.case.facts.recent_entry_bytes),
-        notes=[*_context(case, findings), *key_notes, *period.notes(), *evidence.notes],
+        knows_recent_writes=advice.knows_recent_writes,
+        notes=notes,
         key_notes=key_notes,
+        background=background,
         product=case.capture.product,
         source=case.capture.source,
         time_s=case.capture.time_s,
@@ -271,14 +270,7 @@ def _context(case: Case, findings: Sequence[Finding]) -> Iterator[str]:
                 "The member has lost its connection to these peers, which are down, "
                 f"unreachable or removed: {', '.join(lost)}."
             )
-    if case.is_running and case.ledger.resident_bytes and not case.facts.knows_release:
-        yield (
-            "No memory limit is advised, because it depends on the etcd release, which "
-            f"{'miniet does not know' if case.facts.version else 'no source shows'}."
-        )
     yield from container.cgroup_notes(case)
-    if context.kubernetes:
-        yield f"This etcd stores a Kubernetes cluster: {context.kubernetes}."
     if context.embedded_in:
         yield (
             f"etcd is embedded in {context.embedded_in}. RSS and the limit cover "

@@ -9,10 +9,12 @@ from miniet.doctor import trends
 from miniet.doctor.case import Case
 from miniet.doctor.causes import Cause, cause_of
 from miniet.doctor.container_findings import unreclaimable_bytes
+from miniet.doctor.facts import DEFAULT_HEAP_FACTOR
 from miniet.doctor.finding import Confidence
 from miniet.doctor.moments import Run, explained
 from miniet.doctor.parts import Part
 from miniet.doctor.thresholds import (
+    CAUSE_SHARE,
     GROWTH_S_MIN,
     HEALTHY_LOG_BYTES,
     LIMIT_SHARE,
@@ -25,9 +27,19 @@ from miniet.predict.calibration import READ_COPIES
 from miniet.units import size
 
 _PEAKS_MAX = 8
+"""Each costs two diagnoses, and lower peaks mostly repeat the causes of higher ones."""
+_NEAR_SHARE = 0.95
+"""Sizes within this share of each other count as the same level."""
+_SURVIVED_RATIO = 1.1
+"""A level that the process survived before is no reason to suspect a kill."""
+_REACHABLE_SHARE = 0.25
+"""From below this share of its limit, a process is seldom killed within one step."""
+_BUSY_QUANTILE = 0.8
+"""A recurring peak must stand out from this share of samples, unlike a sawtooth's."""
 _TOP_SHARE = 0.8
 """Memory below this share of a peak has receded from it."""
 TEETH_MIN = 2
+"""One rise and fall may be a spike; a second makes it a cycle."""
 _LOG_SLACK_S = 1
 """Some logs round their times to seconds."""
 
@@ -103,7 +115,7 @@ def episodes_of(run: Run) -> Iterator[Episode]:
     growing = _growth(run, run.times[-1])
     if growing:
         yield growing
-    peaks = trends.peaks_of(used)
+    peaks, busy = trends.peaks_of(used), trends.quantile(used, _BUSY_QUANTILE)
     for peak in (_highest_rss(run, index) for index in peaks[:_PEAKS_MAX]):
         start = trends.onset_of(run.times, used, peak)
         if not trends.is_rise(used[start], used[peak]):
@@ -117,9 +129,9 @@ def episodes_of(run: Run) -> Iterator[Episode]:
             yield replace(episode, shape=Shape.SAWTOOTH)
         # Without a cause, a peak must stand out from garbage and from a sawtooth.
         elif part or (
-            trends.is_rise(used[start], used[peak], 2)
-            and trends.is_rise(trends.quantile(used[: start + 1], 0.95), used[peak])
-            and (alike == 1 or trends.is_rise(trends.quantile(used, 0.8), used[peak]))
+            trends.is_rise(used[start], used[peak], DEFAULT_HEAP_FACTOR)
+            and trends.is_rise(trends.usual_top(used[: start + 1]), used[peak])
+            and (alike == 1 or trends.is_rise(busy, used[peak]))
         ):
             yield _as_growth(episode) or _as_past_growth(episode) or episode
 
@@ -145,10 +157,9 @@ def kill_of(run: Run, following: Run | None, end_s: float) -> Kill | None:
     if proof := following and _proof(run, following):
         return Kill(episode, last_s, end_s, Confidence.CERTAIN, proof)
     limit = episode.at_peak.ledger.limit_bytes
-    # A level that the process survived before is no reason to suspect a kill.
-    is_suspect &= run.used[last] > 1.1 * max(run.used[: episode.start + 1])
+    is_suspect &= run.used[last] > _SURVIVED_RATIO * max(run.used[: episode.start + 1])
     is_suspect &= run.used[last] >= _TOP_SHARE * max(run.used)
-    is_suspect &= not limit or (is_sudden and 4 * run.used[last] > limit)
+    is_suspect &= not limit or (is_sudden and run.used[last] > _REACHABLE_SHARE * limit)
     is_full = is_near_limit(episode.at_peak)
     if "stop" in logged or not (is_full or is_suspect):
         return None
@@ -191,7 +202,7 @@ def _growth(run: Run, end_s: float) -> Episode | None:
 def _highest_rss(run: Run, peak: int) -> int:
     """Prefer an adjacent sample with as much heap and more RSS: reports show RSS."""
     around = range(max(0, peak - 1), min(len(run.used), peak + 2))
-    alike = (n for n in around if run.used[n] >= 0.95 * run.used[peak])
+    alike = (n for n in around if run.used[n] >= _NEAR_SHARE * run.used[peak])
     return max(alike, key=run.resident.__getitem__)
 
 
@@ -206,7 +217,7 @@ def _as_growth(episode: Episode) -> Episode | None:
 def _as_past_growth(episode: Episode) -> Episode | None:
     """Recognize growth with a known cause that has ended."""
     run, start = episode.run, episode.start
-    top = run.used[start] + 0.95 * episode.rise_bytes
+    top = run.used[start] + _NEAR_SHARE * episode.rise_bytes
     end = next(n for n in range(start, episode.peak + 1) if run.used[n] >= top)
     if not episode.cause or not _is_steady(episode, end):
         return None
@@ -231,7 +242,7 @@ def _episode(run: Run, start: int, peak: int, end_s: float) -> Episode:
     if rise >= RISE_BYTES_MIN:
         cause = cause_of(before, after, rise) or _profiled(run, start, peak, before)
     logged = after.facts.concurrent_range_bytes
-    if not cause and READ_COPIES * logged >= max(RISE_BYTES_MIN, rise / 4):
+    if not cause and READ_COPIES * logged >= max(RISE_BYTES_MIN, CAUSE_SHARE * rise):
         text = f"The log shows {size(logged)} of concurrent responses."
         cause = Cause(Part.RANGES, text)
     if cause:

@@ -13,6 +13,7 @@ from miniet.doctor.thresholds import (
     BATCHED_SHARE,
     LARGE_MEAN_BYTES,
     LARGE_RESPONSE_BYTES,
+    LIMIT_SHARE,
     NOISE_BYTES,
     RECENT_S,
 )
@@ -22,23 +23,35 @@ from miniet.evidence.traffic import FROM_WAL, Traffic
 from miniet.memory.counts import Counts
 from miniet.memory.go_numbers import go_integer
 from miniet.predict import profile_of
-from miniet.predict.calibration import BATCH_OPERATIONS, HEAP_MIN_BYTES
-from miniet.predict.go_model import parse_go_limit
+from miniet.predict.calibration import BATCH_OPERATIONS, HEAP_MIN_BYTES, READ_COPIES
+from miniet.predict.go_model import parse_go_limit, parse_gogc
 from miniet.predict.raft_log import CATCH_UP, LogLength, Replication
 from miniet.releases import CATCHUP_ENTRIES, MAX_REQUEST_BYTES, release_of
 
-_NEAR_GO_LIMIT = 0.85
+DEFAULT_HEAP_FACTOR = 2.0
+"""With the default GOGC, the heap grows to twice its live size."""
 _RECENT_ENTRIES = 500
+"""Enough to average out single large writes, and a tenth of the shortest usual log."""
 _TYPICAL_KEY_BYTES = 48
+"""Such as /registry/pods/NAMESPACE/NAME."""
 _RECORD_BYTES = 50
 """What bbolt and the KeyValue message add to each stored key and value."""
 _PAGE_FACTOR = 1.3
 """Pages in use per byte of records; 1.2 to 1.35 were measured."""
-_TOKEN_TTL_S = 300
 _OFF = 1 << 60
-"""Go reports a GOGC or GOMEMLIMIT that is off, and the goal then, as at least this."""
+"""With GOGC=off and no GOMEMLIMIT, the collector's goal is at least this."""
 _GOAL_RATIO_MAX = 2.5
 """With the default GOGC, the collector's goal is at most twice the heap."""
+_EMPTY_GOAL_BYTES = 2 * HEAP_MIN_BYTES
+"""Below this, the goal follows Go's minimum heap and says nothing about GOGC."""
+_REWRITES_MIN = 10
+"""Puts per key from which the mean put describes the history, not the live keys."""
+_SAMPLE_ERROR = 2
+"""How far a scan can underrate the history, which it infers from versions."""
+_INTERVALS_KEPT = 3
+"""kube-apiserver keeps one to two compaction intervals, and write rates vary."""
+_HEADER_BYTES = 40
+"""The header of a response: two IDs, the revision and the term."""
 _COLLECTIONS = "go_gc_duration_seconds_count"
 _COLLECTED = "go_memstats_last_gc_time_seconds"
 _EVENT_COPIES = 6
@@ -136,40 +149,30 @@ class Facts(Traffic):
 
     # The process
 
-    @property
-    def knows_gogc(self) -> bool:
-        """Whether a source states GOGC, or shows that it has its default."""
-        return bool(self.total("go_gc_gogc_percent") or self.setting("GOGC"))
-
     @cached_property
     def gogc(self) -> int | None:
         """GOGC; None if it is off. If unknown, the least that Go's statistics allow."""
-        text, go = self.setting("GOGC"), self.capture.go
-        stated = self.total("go_gc_gogc_percent") or go_integer(text.lstrip("-"))
-        if text == "off" or (stated and text.startswith("-")) or (stated or 0) >= _OFF:
-            return None
-        if stated or go is None:
-            return stated or 100
+        go = self.capture.go
+        if self.setting("GOGC") or go is None:
+            return parse_gogc(self.setting("GOGC"))
         collections = self.sample.get(_COLLECTIONS)
         peak = go.heap_in_use_bytes + go.heap_idle_bytes
         if go.next_gc_bytes >= _OFF or (collections == 0 and peak > NOISE_BYTES):
             return None
-        heap = max(go.heap_alloc_bytes + go.stack_in_use_bytes, 2 * HEAP_MIN_BYTES)
+        heap = max(go.heap_alloc_bytes + go.stack_in_use_bytes, _EMPTY_GOAL_BYTES)
         ratio = go.next_gc_bytes / heap
         if collections:
             # The live heap was at most the peak, less what a mean collection freed.
             freed = self.total("go_memstats_alloc_bytes_total") - go.heap_alloc_bytes
-            live = max(peak - freed / collections, 2 * HEAP_MIN_BYTES)
+            live = max(peak - freed / collections, _EMPTY_GOAL_BYTES)
             ratio = max(ratio, peak / live)
         return 100 if ratio <= _GOAL_RATIO_MAX else int(100 * ratio) - 100
 
     @cached_property
     def go_limit_bytes(self) -> int | None:
         """GOMEMLIMIT; None if it is off, unknown, or ignored by this Go."""
-        limit = self.total("go_gc_gomemlimit_bytes")
-        if not limit and self.profile.go.has_memory_limit:
-            limit = parse_go_limit(self.setting("GOMEMLIMIT")) or 0
-        return limit if 0 < limit < _OFF else None
+        limit = parse_go_limit(self.setting("GOMEMLIMIT"))
+        return limit if limit and self.profile.go.has_memory_limit else None
 
     @property
     def heap_factor(self) -> float:
@@ -179,7 +182,7 @@ class Facts(Traffic):
     @property
     def cost_factor(self) -> float:
         """RSS per live byte that is a part's own fault, and not that of GOGC."""
-        return min(self.heap_factor, 2.0)
+        return min(self.heap_factor, DEFAULT_HEAP_FACTOR)
 
     @cached_property
     def live_heap_bytes(self) -> int:
@@ -191,7 +194,7 @@ class Facts(Traffic):
         go, limit = self.capture.go, self.go_limit_bytes
         if go is None or self.gogc is None:
             return 0
-        if limit and _NEAR_GO_LIMIT * limit < go.next_gc_bytes + go.stack_in_use_bytes:
+        if limit and LIMIT_SHARE * limit < go.next_gc_bytes + go.stack_in_use_bytes:
             return go.heap_alloc_bytes if self.gogc <= 100 else 0
         return max(0, go.live_bytes(self.gogc))
 
@@ -214,7 +217,9 @@ class Facts(Traffic):
     @cached_property
     def keeps_released_heap(self) -> bool:
         """Whether heap that Go returned to the OS still counts as RSS (MADV_FREE)."""
-        debug = self.setting("GODEBUG")
+        debug, process = self.setting("GODEBUG"), self.capture.process
+        if process and process.lazy_free_bytes:
+            return True
         by_default = self.profile.go.keeps_freed_pages and "madvdontneed=1" not in debug
         return by_default or "madvdontneed=0" in debug
 
@@ -278,7 +283,8 @@ class Facts(Traffic):
         return is_logged or self.evidence.configuration.was_oom_killed
 
     @cached_property
-    def _profiled(self) -> Attribution:
+    def attribution(self) -> Attribution:
+        """The heap profile by part; empty without one."""
         if heap := self.evidence.heap:
             return attribute(
                 heap,
@@ -295,26 +301,18 @@ class Facts(Traffic):
     @property
     def profiled(self) -> Counter[Part]:
         """Live bytes at the last collection; empty without a heap profile."""
-        return +self._profiled.in_use if self._shows_live_heap else Counter()
-
-    @cached_property
-    def _shows_live_heap(self) -> bool:
         heap, is_early = self.evidence.heap, self.sample.get(_COLLECTIONS) in (0, 1)
-        return heap is None or (heap.shows_live_heap and not is_early)
+        shows_live_heap = heap is None or (heap.shows_live_heap and not is_early)
+        return +self.attribution.in_use if shows_live_heap else Counter()
 
     @property
     def allocated(self) -> Counter[Part]:
         """Bytes ever allocated; empty without a heap profile."""
-        return +self._profiled.allocated
-
-    @property
-    def unread_count(self) -> int:
-        """Responses that waited for their clients; 0 without a whole heap profile."""
-        return self._profiled.unread_count
+        return +self.attribution.allocated
 
     def largest_object_bytes(self, part: Part) -> int:
         """Return the largest object that a part ever allocated; 0 without a profile."""
-        return self._profiled.largest[part]
+        return self.attribution.largest[part]
 
     # Writes and the raft log
 
@@ -330,7 +328,7 @@ class Facts(Traffic):
             return count
         default, written = self.release.snapshot_count, self.raft_snapshots
         if written > self.applied_count // default + self.is_restarted:
-            return max(1, round(self.applied_count / (written + 0.5)))
+            return max(1, round(self.applied_count / (written + 0.5)))  # mid-interval
         return default
 
     @cached_property
@@ -386,18 +384,6 @@ class Facts(Traffic):
         """Entries in the raft log; 0 if unknown."""
         count = self.counts.raft_entry_count
         return count if self.is_log_read else min(count, self.full_log_count)
-
-    @property
-    def collected_log_count(self) -> int:
-        """The entries over which to average the raft log's heap; never 0.
-
-        From 3.6 on, etcd truncates the log every 100 entries. Its length at Go's last
-        garbage collection is then unknown, so this assumes the maximum.
-        """
-        is_cycling = self.release.memory_snapshot_count and not self.is_log_read
-        if is_cycling and self.applied_count > self.full_log_count:
-            return self.full_log_count
-        return self.log_count or self.catch_up_count
 
     @cached_property
     def recent_entry_bytes(self) -> int:
@@ -456,15 +442,14 @@ class Facts(Traffic):
             live = keys.live_bytes + _RECORD_BYTES * counts.key_count
             if not keys.is_exact or keys.history_bytes is None:
                 # A sample can miss large live values: rewrites must support the rest.
-                most = max(by_count, 2 * (keys.history_bytes or 0))
+                most = max(by_count, _SAMPLE_ERROR * (keys.history_bytes or 0))
                 return max(0, min(most, round(in_use - _PAGE_FACTOR * live)))
             history = keys.history_bytes + _RECORD_BYTES * old
             return in_use * history // (history + live)
         if counts.put_total < old:
             return by_count
         record = _PAGE_FACTOR * (self.mean_put_bytes + _RECORD_BYTES)
-        # The mean put describes the history once updates far outnumber the keys.
-        is_typical = counts.put_total > 10 * counts.key_count
+        is_typical = counts.put_total > _REWRITES_MIN * counts.key_count
         return min(in_use if is_typical else by_count, round(old * record))
 
     @property
@@ -490,8 +475,7 @@ class Facts(Traffic):
             "etcd_debugging_mvcc_index_compaction_pause_duration_milliseconds_count"
         )
         kept = counts.current_revision - counts.compact_revision
-        # kube-apiserver keeps between one and two intervals.
-        return done > 1 and kept <= 3 * (self.write_count - kept) / done
+        return done > 1 and kept <= _INTERVALS_KEPT * (self.write_count - kept) / done
 
     @property
     def open_backup_count(self) -> int:
@@ -600,14 +584,14 @@ class Facts(Traffic):
         return self._of_ranges(self._unary_bytes(values_per_event=1))
 
     def _of_ranges(self, unary_bytes: int) -> int:
-        deleted = max(self.logged_delete_bytes, self.concurrent_delete_bytes)
-        deleted = max(deleted, self.has_large_deletes * self.allocated[Part.DELETES])
+        deleted = self.has_large_deletes * self.allocated[Part.DELETES]
+        deleted = max(deleted, self.concurrent_delete_bytes)
         return max(0, unary_bytes - deleted) if self.read_count else 0
 
     def _unary_bytes(self, values_per_event: int) -> int:
         each = values_per_event * min(self.mean_put_bytes, self.mean_record_bytes)
-        events = max(each * self.event_count, self.replayed_bytes)
-        headers = 40 * self.total("grpc_server_msg_sent_total")
+        events = each * self.event_count
+        headers = _HEADER_BYTES * self.total("grpc_server_msg_sent_total")
         backups = self.calls("Snapshot") * self.counts.backend_size_bytes
         return max(0, self.sent_bytes - events - headers - backups)
 
@@ -623,17 +607,15 @@ class Facts(Traffic):
     def profiled_discarded_bytes(self) -> int:
         """What reads allocated since startup beyond any use; 0 without a profile."""
         # A transaction's compare also reads the value that it replaces.
-        used = _READ_ALLOCATIONS * self.range_bytes_max + 2 * self.written_bytes
+        compared = round(READ_COPIES * self.written_bytes)
+        used = _READ_ALLOCATIONS * self.range_bytes_max + compared
         unused = self.allocated[Part.RANGES] - used
         return unused if unused > max(used, NOISE_BYTES) else 0
 
     @property
     def has_large_deletes(self) -> bool:
         """Whether the log or the profile shows deletes that returned much."""
-        if (
-            max(self.concurrent_delete_bytes, self.profiled[Part.DELETES])
-            >= LARGE_RESPONSE_BYTES
-        ):
+        if self.concurrent_delete_bytes >= LARGE_RESPONSE_BYTES:
             return True
         count = max(1, self.write_count - self.counts.put_total)
         return self.allocated[Part.DELETES] >= LARGE_RESPONSE_BYTES * count
@@ -660,14 +642,6 @@ class Facts(Traffic):
         return [g for g in self._logged_responses if g.method == "DeleteRange"]
 
     @property
-    def logged_delete_bytes(self) -> int:
-        """What these deletes returned. etcd may log a request under two messages."""
-        by_message: Counter[str] = Counter()
-        for group in self.logged_deletes:
-            by_message[group.message] += group.response_bytes
-        return max(by_message.values(), default=0)
-
-    @property
     def concurrent_range_bytes(self) -> int:
         """The most range response bytes known to have been in progress at one time."""
         return max(
@@ -684,28 +658,3 @@ class Facts(Traffic):
     def _concurrent_bytes(self, part: Part, groups: Sequence[RequestGroup]) -> int:
         logged = (max(g.concurrent_bytes_max, g.response_bytes_max) for g in groups)
         return max(self.largest_object_bytes(part), max(logged, default=0))
-
-    @property
-    def token_count(self) -> int:
-        """Simple tokens that have not expired, if logins came at an even rate."""
-        if self.setting("auth-token").startswith("jwt"):
-            return 0
-        ttl_s = go_integer(self.setting("auth-token-ttl")) or _TOKEN_TTL_S
-        return int(self.login_count * ttl_s / max(ttl_s, self.uptime_s))
-
-    @property
-    def snapshot_file_bytes(self) -> int | None:
-        """The `.snap` file, which holds the v2 store; None if no source shows it."""
-        wal, log = self.evidence.wal, self.evidence.log
-        if wal is not None:
-            return wal.snapshot_file_bytes or 0
-        events, started_s = log.events if log else (), self.total(STARTED)
-        loaded = (e for e in reversed(events) if e.kind == "v2_store_loaded")
-        return next((e.value for e in loaded if (e.time_s or 0) >= started_s), None)
-
-    @property
-    def may_have_v2_data(self) -> bool:
-        """Whether startup may have loaded v2 keys, which no metric counts."""
-        is_known = self.snapshot_file_bytes is not None
-        is_ruled_out = is_known or bool(self.evidence.context.kubernetes)
-        return self.release.writes_v2_facts and self.is_restarted and not is_ruled_out

@@ -2,7 +2,7 @@
 
 from math import ceil
 
-from miniet.doctor.case import Case
+from miniet.doctor.case import Case, NotKnownError
 from miniet.doctor.finding import Confidence, Finding, Severity, by_hand
 from miniet.doctor.parts import Part
 from miniet.doctor.remedies import change_settings
@@ -28,16 +28,17 @@ def garbage(case: Case) -> Finding | None:
     excess = round(allowed - live)
     if not is_large(case, excess):
         return None
+    is_stated = bool(facts.setting("GOGC"))
     if gogc is None:
         setting = "GOGC=off"
         until = "the heap reaches GOMEMLIMIT" if facts.go_limit_bytes else ""
         effect = f"Go collects only when {until}." if until else "Go never collects."
     else:
-        setting = f"GOGC={gogc}" if facts.knows_gogc else f"A GOGC of at least {gogc}"
+        setting = f"GOGC={gogc}" if is_stated else f"A GOGC of at least {gogc}"
         effect = (
             f"Go lets the heap grow to {facts.heap_factor:.3g} times its live size."
         )
-    is_certain = facts.knows_gogc and gogc is not None
+    is_certain = is_stated and gogc is not None
     return Finding(
         kind="gogc",
         title=f"{setting} keeps about {rough_size(excess)} of extra garbage in RSS",
@@ -76,6 +77,8 @@ def frequent_collections(case: Case) -> Finding | None:
             price="",
             confidence=Confidence.LIKELY,
         )
+    if not facts.setting("GOGC"):
+        raise NotKnownError("GOGC")
     if facts.gogc is None or facts.gogc >= GOGC_MIN:
         return None
     return Finding(

@@ -23,7 +23,7 @@ def no_space(case: Case) -> Finding | None:
     evidence = [f"The NOSPACE alarm was raised by {_names(case, raised)}."]
     if case.knows("backend_size_bytes") and case.knows("backend_in_use_bytes"):
         evidence.append(
-            f"The database file is {size(case.counts.backend_size_bytes)}, with "
+            f"The backend is {size(case.counts.backend_size_bytes)}, with "
             f"{size(case.counts.backend_in_use_bytes)} in use."
         )
     if not remedies.knows_alarms(case):
@@ -32,7 +32,7 @@ def no_space(case: Case) -> Finding | None:
     return Finding(
         kind="no-space",
         severity=Severity.STOPPED,
-        title="The cluster rejects writes: a database reached its quota",
+        title="The cluster rejects writes: a backend reached its quota",
         evidence=evidence,
         steps=steps,
         price=price,
@@ -68,7 +68,7 @@ def corrupt(case: Case) -> Finding | None:
         evidence.append(f"The data of {_list(minority)} differs from the majority's.")
         steps = remedies.replace_members(case, minority, majority[0])
         steps += remedies.disarm(case, "When all members are up:", through=majority[0])
-        price = "The leader sends its whole database to each replaced member."
+        price = "The leader sends its whole backend to each replaced member."
     else:
         evidence.append("All members now hold the same keys and values.")
         steps = [*remedies.backup(case), *remedies.disarm(case)]
@@ -135,7 +135,7 @@ def members_away(case: Case) -> Finding | None:
             tolerance if spare > 0 else "One more member failure loses quorum.",
         ),
         steps=[step for member in down for step in _recover(case, member)],
-        price="After a long outage, the leader sends a member its whole database.",
+        price="After a long outage, the leader sends a member its whole backend.",
     )
 
 
@@ -203,7 +203,7 @@ def member_behind(case: Case) -> Finding | None:
         title=f"{member.label} is {number(newest - oldest)} entries behind",
         evidence=(
             f"{member.label} has applied {number(oldest)} of {number(newest)} raft "
-            "entries. By default, the leader may send its whole database to a "
+            "entries. By default, the leader may send its whole backend to a "
             f"follower that is more than {number(BEHIND_ENTRIES)} entries behind.",
         ),
         steps=[
@@ -238,7 +238,7 @@ def _free_space(case: Case, raised: Sequence[Alarm]) -> tuple[list[Step], str]:
     if larger:
         why = (
             "Compaction would not free enough space, so the quota must grow. A "
-            "larger database needs more memory."
+            "larger backend needs more memory."
         )
         return [*larger, *clear(case, "Then clear the alarm:")], why
     steps = remedies.make_room(case)
@@ -246,8 +246,7 @@ def _free_space(case: Case, raised: Sequence[Alarm]) -> tuple[list[Step], str]:
     if not case.is_running:
         steps.insert(0, by_hand("Start the server if it is not running."))
     why = "If the alarm returns, live keys fill the quota: raise --quota-backend-bytes."
-    prevention = remedies.regular_compaction(case)
-    return [*steps, *clear(case, after)], f"{prevention} {why}".strip()
+    return [*steps, *clear(case, after), *remedies.regular_compaction(case)], why
 
 
 def _agreeing_majority(case: Case, raised: Sequence[Alarm]) -> list[Member]:

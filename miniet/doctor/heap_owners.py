@@ -30,6 +30,9 @@ _PARTS = {
 }
 """Owners whose part does not depend on other evidence. The default is `BUFFERS`."""
 
+_ENCODED_RATIO = 4
+"""A call in progress also holds its decoded values; a finished one does not."""
+
 PART_OF = {
     GoComponent.RAFT: Part.RAFT_LOG,
     GoComponent.MVCC: Part.INDEX,
@@ -100,10 +103,9 @@ def attribute(
         for owner, stack in zip(owners, profile.stacks, strict=True)
         if owner in (Owner.RANGE_RESPONSES, Owner.RESPONSES)
     )
-    # A call in progress also holds its decoded values; a finished one does not.
     if (
         count >= QUEUED_RESPONSES
-        and held > 4 * in_use[Owner.RANGES]
+        and held > _ENCODED_RATIO * in_use[Owner.RANGES]
         and not are_deletes
     ):
         sums.in_use[Part.RANGES] -= held

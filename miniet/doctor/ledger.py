@@ -21,8 +21,18 @@ from miniet.memory.process import ProcessMemory
 from miniet.predict import calibration as fitted
 
 _GO = "Go statistics"
-_STACK_BYTES_MAX = 64 << 10
-"""The most stack that the three goroutines of a stream or connection are given."""
+_INPUTS = {
+    Part.RAFT_LOG: "raft_payload_bytes",
+    Part.INDEX: "index_revision_count",
+    Part.LEASES: "lease_count",
+    Part.WATCHERS: "watcher_count",
+    Part.CONNECTIONS: "connection_count",
+}
+"""The count on which each measured or counted part rests."""
+_STACK_BYTES_MAX = 32 << 10
+"""The most stack that a connection or a call is given."""
+_STREAM_STACKS = 2
+"""A watch stream's goroutines take about twice as much."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -83,7 +93,7 @@ def ledger_of(evidence: Evidence | Facts) -> Ledger:
     anonymous = (e for e in entries if e.part not in (Part.MAPPED_FILE, Part.RUNTIME))
     return Ledger(
         entries=sorted(
-            (entry for entry in entries if entry.size_bytes > 0),
+            (_as_certain_as_input(facts, e) for e in entries if e.size_bytes > 0),
             key=lambda entry: -entry.size_bytes,
         ),
         resident_bytes=process.resident_bytes if process else None,
@@ -117,18 +127,26 @@ def reconciled(facts: Facts, ledger: Ledger) -> Capture:
     )
 
 
+def _as_certain_as_input(facts: Facts, entry: Entry) -> Entry:
+    count = _INPUTS.get(entry.part)
+    is_guessed = count and not facts.is_exact(count) and not facts.capture.traced
+    if is_guessed and entry.method.is_exact:
+        return replace(entry, method=Method.ESTIMATED)
+    return entry
+
+
 def _with_stacks(facts: Facts, entries: list[Entry]) -> list[Entry]:
     """Divide the goroutine stacks between watch streams, connections and calls."""
     go, counts = facts.capture.go, facts.counts
     weights = {
-        Part.WATCHERS: 2 * max(0, counts.stream_count),
+        Part.WATCHERS: _STREAM_STACKS * max(0, counts.stream_count),
         Part.CONNECTIONS: counts.connection_count,
         Part.OPEN_CALLS: facts.open_call_counts.total(),
     }
     if go is None or not any(weights.values()):
         return entries
     stacks = max(0, go.stack_in_use_bytes - fitted.STACK_BYTES)
-    each = min(stacks // sum(weights.values()), _STACK_BYTES_MAX // 2)
+    each = min(stacks // sum(weights.values()), _STACK_BYTES_MAX)
     return [
         replace(entry, size_bytes=entry.size_bytes + each * weights.get(entry.part, 0))
         for entry in entries
@@ -148,21 +166,25 @@ def _split_resident(
         return process.resident_bytes - total(entries)
 
     def take(part: Part, size: int, method: Method, basis: str) -> None:
-        entries.append(Entry(part, max(0, min(size, left())), method, basis))
+        if size > left():  # a remainder of estimates
+            size, method = left(), Method.ESTIMATED
+        entries.append(Entry(part, max(0, size), method, basis))
 
     if process.mapped_bytes is not None:
         take(Part.MAPPED_FILE, process.mapped_bytes, Method.MEASURED, "/proc")
     take(Part.RUNTIME, _runtime_bytes(facts, process), Method.ESTIMATED, "memory model")
     entries += fit(live, left())
     if go := facts.capture.go:
-        method = Method.MEASURED if facts.profiled else Method.ESTIMATED
-        take(Part.GARBAGE, go.heap_in_use_bytes - heap_bytes, method, _GO)
-        freed = go.heap_idle_bytes - go.heap_released_bytes
-        if facts.keeps_released_heap or process.lazy_free_bytes:
-            is_open = process.mapped_bytes is None
-            spare = left() - freed - is_open * facts.counts.backend_size_bytes
+        # This includes what was allocated since the last collection, and is still live.
+        take(Part.GARBAGE, go.heap_in_use_bytes - heap_bytes, Method.ESTIMATED, _GO)
+        freed, method = go.heap_idle_bytes - go.heap_released_bytes, Method.MEASURED
+        if process.lazy_free_bytes is not None:
+            freed += process.lazy_free_bytes
+        elif facts.keeps_released_heap:
+            spare = left() - freed - facts.counts.backend_size_bytes
             freed += max(0, min(go.heap_released_bytes, spare))
-        take(Part.FREED_HEAP, freed, Method.MEASURED, _GO)
+            method = Method.ESTIMATED
+        take(Part.FREED_HEAP, freed, method, _GO)
         if process.mapped_bytes is None:
             file = facts.counts.backend_size_bytes + facts.release.file_step_bytes
             take(Part.MAPPED_FILE, file, Method.ESTIMATED, "RSS outside Go's heap")

@@ -1,9 +1,9 @@
 """The limit policy: memory limits for the observed workload and for the worst case.
 
 Both cover a restart, a defragmentation and, in a cluster, a snapshot send, and neither
-is below the observed peak. The worst case adds a raft log full of the newest writes,
-and clients that list all keys. A lower limit is given only together with the findings
-that must be fixed first.
+is below the observed peak or an OOM kill. The worst case adds a raft log full of the
+newest writes, and clients that list all keys. A lower limit is given only together with
+the findings that must be fixed first.
 """
 
 from collections.abc import Mapping, Sequence
@@ -11,11 +11,19 @@ from dataclasses import dataclass, replace
 
 from miniet.doctor.case import Case
 from miniet.doctor.claims import total
+from miniet.doctor.container_findings import (
+    RAISE_LIMIT,
+    highest_bytes,
+    killed_bytes,
+    unreclaimable_bytes,
+)
 from miniet.doctor.facts import Facts
 from miniet.doctor.finding import Confidence, Finding, by_hand
 from miniet.doctor.operations import OPERATIONS
 from miniet.doctor.parts import Part
 from miniet.doctor.peak import heap_peak_bytes
+from miniet.doctor.period import Period
+from miniet.doctor.period_findings import kind_of
 from miniet.doctor.raft_findings import (
     advised_flags,
     burst_bytes,
@@ -23,7 +31,7 @@ from miniet.doctor.raft_findings import (
     mean_entry_bytes,
 )
 from miniet.doctor.setting_forms import can_configure
-from miniet.doctor.thresholds import WORTH_SHARE
+from miniet.doctor.thresholds import LIMIT_SHARE, WORTH_SHARE
 from miniet.evidence.traffic import ALLOCATION_FACTOR
 from miniet.memory.capture import Capture
 from miniet.memory.go_numbers import go_integer
@@ -48,7 +56,14 @@ _FREED_BY = {
     "history": Part.MAPPED_FILE,
     **{each.kind: part for part, each in OPERATIONS.items() if not each.is_routine},
 }
+_LIMIT_SUFFICES = by_hand(
+    "The present limit is well above the usage at the kill. Unless it was raised since "
+    "then, check whether the node ran out of memory."
+)
 _MAX_WALS = 5
+"""The default of --max-wals."""
+_OPEN_WALS = 2
+"""The file that etcd writes, and the one that it has preallocated."""
 _PURGE_INTERVAL_S = 30
 """etcd deletes WAL files beyond --max-wals this often."""
 
@@ -74,6 +89,8 @@ class Sizing:
     """A raft log full of the writes that a time series has shown."""
     replication: Replication | None = None
     """Replaces that of the moment, such as by the highest rate of a whole period."""
+    least_bytes: int = 0
+    """The lowest limit that agrees with the findings about the present one."""
 
     def worst_case(self) -> list[MemoryLimit]:
         """Return the limit without any fix; for files, one for each release that fits.
@@ -189,9 +206,11 @@ class Sizing:
             entry_bytes=each,
             data_bytes=facts.live_data_bytes,
             spike_bytes=heap_peak_bytes(facts) if ledger.spike else 0,
-            peak_resident_bytes=ledger.peak_bytes or ledger.resident_bytes or 0,
+            peak_resident_bytes=max(
+                ledger.peak_bytes or ledger.resident_bytes or 0, self.least_bytes
+            ),
             pinned_bytes=pinned_bytes(facts),
-            can_set_go_limit=can_configure(case.evidence.context),
+            can_set_go_limit=can_configure(case.evidence.context, "GOMEMLIMIT"),
             advised_flags=self._flags_of_findings()
             or advised_flags(case, self.replication),
         )
@@ -207,7 +226,89 @@ def limit_text(limit_bytes: int, go_limit_bytes: int | None) -> str:
     )
 
 
-def limit_too_low(case: Case, needed: MemoryLimit) -> Finding | None:
+@dataclass(frozen=True, slots=True)
+class Advice:
+    """A member's limits, and its findings in agreement with them."""
+
+    findings: Sequence[Finding]
+    worst_case: Sequence[MemoryLimit] = ()
+    observed: MemoryLimit | None = None
+    after_remedies: ReducedLimit | None = None
+    knows_recent_writes: bool = False
+    withheld: str = ""
+    """Why there is no limit, as a note."""
+
+
+def advise(period: Period, findings: Sequence[Finding], listing_clients: int) -> Advice:
+    """Return the limits that cover every moment of a period."""
+    case, facts = period.present, period.present.facts
+    if case.is_running and case.ledger.resident_bytes:
+        if not facts.knows_release:
+            source = "miniet does not know" if facts.version else "no source shows"
+            return Advice(findings, withheld=f"the etcd release, which {source}")
+        if facts.was_oom_killed and not (killed_bytes(case) or period.kills):
+            missing = "the size at the OOM kill; pass --memory-limit or the kernel log"
+            return Advice(findings, withheld=missing)
+    logs = [each.cause.full_log_bytes for each in period.episodes if each.cause]
+    full_log, least = max(logs, default=0), _least_bytes(period, findings)
+    sizings = [
+        Sizing(peak, findings, listing_clients, full_log, facts.replication, least)
+        for peak in period.peaks
+    ]
+    sizing, limits = max(
+        ((each, each.worst_case()) for each in sizings),
+        key=lambda pair: [limit.limit_bytes for limit in pair[1]],
+    )
+    is_recent = bool(full_log or sizing.case.facts.recent_entry_bytes)
+    if not limits or not case.is_running:
+        return Advice(findings, limits, knows_recent_writes=is_recent)
+    observed = max((each.observed_workload() for each in sizings), key=_size)
+    reduced = _after_remedies(period, sizings, limits[0])
+    findings = _in_agreement(case, findings, observed)
+    return Advice(findings, limits, observed, reduced, is_recent)
+
+
+def _size(limit: MemoryLimit | ReducedLimit) -> int:
+    return limit.limit_bytes
+
+
+def _least_bytes(period: Period, findings: Sequence[Finding]) -> int:
+    """Return the limit under which no recorded usage is close to an OOM kill."""
+    if not any(finding.kind in ("memory-limit", "oom-kill") for finding in findings):
+        return 0
+    ends = [kill.episode.at_peak for kill in period.kills]
+    sizes = [end.ledger.limit_bytes or unreclaimable_bytes(end) for end in ends]
+    most = max(highest_bytes(period.present), killed_bytes(period.present), *sizes)
+    return int(most / LIMIT_SHARE) + 1
+
+
+def _after_remedies(
+    period: Period, sizings: Sequence[Sizing], present: MemoryLimit
+) -> ReducedLimit | None:
+    """Return a lower limit if the fixes cover every peak and each kill's cause."""
+    limits = [sizing.after_remedies(present) for sizing in sizings]
+    if None in limits or (period.present.facts.was_oom_killed and not period.kills):
+        return None
+    limit = max(filter(None, limits), key=_size)
+    causes = {kind_of(kill.episode) for kill in period.kills}
+    return limit if causes.issubset(limit.depends_on) else None
+
+
+def _in_agreement(
+    case: Case, findings: Sequence[Finding], needed: MemoryLimit
+) -> list[Finding]:
+    """Advise a higher limit exactly if the present one is below what is needed."""
+    if not any(finding.kind in ("memory-limit", "oom-kill") for finding in findings):
+        return [*findings, *filter(None, [_limit_too_low(case, needed)])]
+    if (case.ledger.limit_bytes or 0) < needed.limit_bytes:
+        return list(findings)
+    return [
+        replace(f, steps=[_LIMIT_SUFFICES if s == RAISE_LIMIT else s for s in f.steps])
+        for f in findings
+    ]
+
+
+def _limit_too_low(case: Case, needed: MemoryLimit) -> Finding | None:
     """Find a limit under which a routine event would kill the member."""
     present = case.ledger.limit_bytes
     if present is None or present >= needed.unreclaimable_bytes:
@@ -234,7 +335,9 @@ def pinned_bytes(facts: Facts) -> int:
     rate = facts.replication.rate
     # etcd preallocates one more WAL file, and deletes none newer than its snapshot.
     files = (go_integer(facts.setting("max-wals")) or _MAX_WALS) + 1
-    unsnapped = facts.snapshot_count * facts.mean_entry_bytes + 2 * SEGMENT_BYTES
+    unsnapped = (
+        facts.snapshot_count * facts.mean_entry_bytes + _OPEN_WALS * SEGMENT_BYTES
+    )
     wal = max(files * SEGMENT_BYTES, unsnapped)
     wal += round(rate.bytes_per_s * _PURGE_INTERVAL_S) if rate else 0
     # A defragmentation, or a received snapshot, writes a second database file.

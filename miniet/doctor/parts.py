@@ -52,7 +52,7 @@ class Part(StrEnum):
 
 
 _LABELS = {
-    Part.INDEX: "key index",
+    Part.INDEX: "keyIndex",
     Part.RANGES: "range responses",
     Part.DELETES: "delete responses",
     Part.FAN_OUT: "watch fan-out",
@@ -62,7 +62,7 @@ _LABELS = {
     Part.GARBAGE: "Go garbage",
     Part.FREED_HEAP: "Go freed heap",
     Part.RUNTIME: "program and runtime",
-    Part.MAPPED_FILE: "mapped database file",
+    Part.MAPPED_FILE: "mapped backend",
 }
 _NOT_LIVE = {
     Part.GARBAGE,
@@ -77,11 +77,18 @@ class Method(StrEnum):
     """How a size is known, the most reliable first."""
 
     MEASURED = "measured"
-    """Read from the kernel, Go's statistics, a heap profile or the member's files."""
+    """Read, and current: from the kernel, Go's statistics or the member's files."""
     COUNTED = "counted"
     """An exact count of objects of a known, fixed size."""
+    SAMPLED = "sampled"
+    """From a heap profile, which is a sample of the heap at Go's last collection."""
     ESTIMATED = "estimated"
-    """Derived from averages, or by ruling out every other part."""
+    """Derived from averages or a guessed input, or by ruling out every other part."""
+
+    @property
+    def is_exact(self) -> bool:
+        """Whether a size can be given without "about"."""
+        return self in (Method.MEASURED, Method.COUNTED)
 
 
 @dataclass(frozen=True, slots=True)

@@ -11,7 +11,7 @@ from miniet.doctor.claims import Heap, total
 from miniet.doctor.facts import Facts
 from miniet.doctor.operations import OPERATIONS
 from miniet.doctor.parts import Part, Suspect
-from miniet.doctor.thresholds import SPIKE_BYTES_MIN
+from miniet.doctor.thresholds import MOST, SPIKE_BYTES_MIN
 from miniet.evidence.traffic import ALLOCATION_FACTOR
 from miniet.predict import calibration as fitted
 from miniet.units import MIB
@@ -66,7 +66,7 @@ def spike_of(facts: Facts, heap: Heap) -> Spike | None:
     suspects = [
         Suspect(part, min(size, round(most)))
         for part, most in _upper_bounds(facts, size, writes)
-        if 2 * most >= size
+        if most >= MOST * size
     ]
     return Spike(size, suspects, min(size, round(writes)))
 
@@ -75,29 +75,22 @@ def _upper_bounds(
     facts: Facts, size: int, writes: float
 ) -> Iterator[tuple[Part, float]]:
     """Yield the largest spike that each activity can have caused, likeliest first."""
-    factor = facts.heap_factor
     if facts.has_backlog:
         yield Part.WATCH_BACKLOG, heap_peak_bytes(facts)
-    elif facts.replayed_bytes_max > facts.range_bytes:
-        yield Part.WATCH_BACKLOG, 2 * factor * facts.replayed_bytes_max
     seen = {part: operation.activity(facts) for part, operation in OPERATIONS.items()}
     routine = {
         part: seen.pop(part).peak_bytes_max
         for part, operation in OPERATIONS.items()
         if operation.is_routine
     }
-    burst = factor * facts.full_log_count * facts.mean_record_bytes
-    is_routine = 2 * max(min(writes, burst), *routine.values()) >= size
+    burst = facts.heap_factor * facts.full_log_count * facts.mean_record_bytes
+    is_routine = max(min(writes, burst), *routine.values()) >= MOST * size
     # Paginated lists add up to many bytes too, so a total decides only if the spike is
     # too large for routine work or for a full raft log of ordinary values.
     for part, activity in list(seen.items()):
         is_measured = activity.measured_bytes >= SPIKE_BYTES_MIN
         if is_measured or (activity.is_shown and not is_routine):
             yield part, seen.pop(part).peak_bytes_max
-    if facts.v2_write_count and facts.raft_snapshots:
-        # Each raft snapshot clones the v2 store and encodes it as JSON.
-        other_bytes = facts.written_bytes - facts.counts.put_bytes_total
-        yield Part.V2_STORE, 4 * factor * other_bytes
     yield from routine.items()
     yield Part.RAFT_LOG, writes
     yield from ((part, activity.peak_bytes_max) for part, activity in seen.items())

@@ -12,6 +12,7 @@ from miniet.doctor import client_findings as clients
 from miniet.doctor import process_findings as process
 from miniet.doctor import storage_findings as storage
 from miniet.doctor.case import Case, NotKnownError
+from miniet.doctor.container_findings import RAISE_LIMIT
 from miniet.doctor.episodes import Episode, Shape
 from miniet.doctor.finding import Confidence, Finding, Severity, by_hand, run
 from miniet.doctor.operation_findings import operation_finding
@@ -25,7 +26,7 @@ from miniet.doctor.thresholds import (
     RISE_BYTES_MIN,
     SOON_S,
 )
-from miniet.units import counted, duration, size, utc
+from miniet.units import MIB, counted, duration, size, utc
 
 _CAUSES: dict[Part, tuple[str, str, Callable[[Case], Finding | None]]] = {
     Part.RAFT_LOG: ("raft-log", "writes in the raft log", raft_log),
@@ -47,6 +48,8 @@ _CAUSES: dict[Part, tuple[str, str, Callable[[Case], Finding | None]]] = {
 """For each cause: the kind of its finding, its name, and the rule with its remedy."""
 _TOTALS = {"large-ranges": "Range call"}
 """Marks a rule's sentence on totals since startup, which a cause gives for the rise."""
+_RATE_BYTES_MIN = 16 * MIB
+"""A rate gets the shortest unit of time in which it reaches this."""
 _RECORD = (
     "To catch the next rise with a heap profile, start etcd with --enable-pprof and "
     "run miniet record on its host."
@@ -59,7 +62,7 @@ def over_time(period: Period, present: Sequence[Finding]) -> list[Finding]:
     for episode in period.episodes:
         is_visible = episode.cause or episode.rise_bytes >= RISE_BYTES_MIN
         if is_visible and not episode.is_healthy:
-            by_kind.setdefault(_kind(episode), []).append(episode)
+            by_kind.setdefault(kind_of(episode), []).append(episode)
     found = [_rise(period, episodes, present) for episodes in by_kind.values()]
     found += [*_kill(period), *_down(period), *_quota(period)]
     replaced = {finding.kind for finding in found}
@@ -68,12 +71,14 @@ def over_time(period: Period, present: Sequence[Finding]) -> list[Finding]:
     log_bytes = period.present.ledger.size(Part.RAFT_LOG)
     if period.has_healthy_log and log_bytes <= HEALTHY_LOG_BYTES:
         replaced.add("raft-log")
-    if any(episode.run is period.runs[-1] for episode in period.episodes):
+    has_risen = any(episode.run is period.runs[-1] for episode in period.episodes)
+    if has_risen and not period.present.facts.keeps_released_heap:
         replaced.add("freed-heap")
     return found + [finding for finding in present if finding.kind not in replaced]
 
 
-def _kind(episode: Episode) -> str:
+def kind_of(episode: Episode) -> str:
+    """Return the kind of the finding for a rise."""
     if episode.cause:
         return _CAUSES[episode.cause.part][0]
     return "growth" if episode.shape is Shape.GROWTH else "spike"
@@ -109,7 +114,7 @@ def _kill(period: Period) -> Iterator[Finding]:
             f"This happened at least {len(period.kills)} times, most recently at "
             f"{utc(period.kills[-1].after_s)}."
         )
-    steps = [by_hand("Raise the memory limit until the cause is fixed.")]
+    steps = [RAISE_LIMIT]
     yield Finding(
         kind="oom-kill",
         severity=Severity.SOON,
@@ -180,7 +185,7 @@ def _rise(
             title = f"Memory grew by {_rate(episode.bytes_per_s)}"
         if period.is_stopped_by_quota(episode):
             outlook.append(
-                "The growth has stopped because the database is full, and will resume "
+                "The growth has stopped because the backend is full, and will resume "
                 "when etcd accepts writes again."
             )
         if len(episodes) > 1:
@@ -201,7 +206,7 @@ def _more_evidence(period: Period) -> str:
 
 
 def _remedy(period: Period, episode: Episode, present: Sequence[Finding]) -> Finding:
-    kind, advice = _kind(episode), _more_evidence(period)
+    kind, advice = kind_of(episode), _more_evidence(period)
     if episode.cause:
         is_operation = episode.cause.part in OPERATIONS
         _, name, rule = _CAUSES[episode.cause.part]
@@ -235,9 +240,9 @@ def _quota(period: Period) -> Iterator[Finding]:
     yield Finding(
         kind="quota-forecast",
         severity=Severity.SOON,
-        title=f"The database grows towards its quota by {_rate(forecast.bytes_per_s)}",
+        title=f"The backend grows towards its quota by {_rate(forecast.bytes_per_s)}",
         evidence=(
-            _reaches(period, "the database", quota, forecast.reached_s),
+            _reaches(period, "the backend", quota, forecast.reached_s),
             "At the quota, etcd raises NOSPACE and rejects all writes.",
         ),
         steps=[
@@ -269,6 +274,6 @@ def _reaches(period: Period, subject: str, limit: str, reached_s: float) -> str:
 
 def _rate(bytes_per_s: float) -> str:
     for unit, seconds in (("minute", 60), ("hour", 3600)):
-        if bytes_per_s * seconds >= RISE_BYTES_MIN / 4:
+        if bytes_per_s * seconds >= _RATE_BYTES_MIN:
             return f"{size(bytes_per_s * seconds)} per {unit}"
     return f"{size(bytes_per_s * 86400)} per day"

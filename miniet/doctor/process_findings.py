@@ -1,11 +1,12 @@
 """Rules about the whole process: its peak, and what is not explained."""
 
 from miniet.doctor.case import Case
+from miniet.doctor.facts import DEFAULT_HEAP_FACTOR
 from miniet.doctor.finding import Confidence, Finding, Severity, by_hand, run
 from miniet.doctor.operations import OPERATIONS
 from miniet.doctor.parts import Part
 from miniet.doctor.remedies import change_settings
-from miniet.doctor.thresholds import UNEXPLAINED_BYTES_MIN, UNEXPLAINED_SHARE
+from miniet.doctor.thresholds import MOST, UNEXPLAINED_BYTES_MIN, UNEXPLAINED_SHARE
 from miniet.doctor.usage import (
     is_large,
     is_spike_notable,
@@ -19,7 +20,6 @@ from miniet.units import counted, duration, rough_size, size
 _SPIKE_CAUSES = {
     Part.RAFT_LOG: "a burst of writes",
     Part.WATCH_BACKLOG: "watchers that caught up",
-    Part.V2_STORE: "a raft snapshot of the v2 store",
     **{part: operation.name for part, operation in OPERATIONS.items()},
 }
 _HIGH_GOGC = "It may also be garbage, if etcd runs with a GOGC above 100."
@@ -66,16 +66,17 @@ def unexplained(case: Case) -> Finding | None:
     """Report much memory that the ledger cannot attribute, and how to settle it."""
     ledger = case.ledger
     rest = ledger.size(Part.UNEXPLAINED)
+    resident = DEFAULT_HEAP_FACTOR * rest
     least = max(UNEXPLAINED_BYTES_MIN, UNEXPLAINED_SHARE * ledger.total_bytes)
-    if rest < least and not (ledger.suspects and is_large(case, 2 * rest)):
+    if rest < least and not (ledger.suspects and is_large(case, resident)):
         return None
     evidence = "The sources do not show what holds this memory."
     if ledger.suspects:
         names = ", ".join(suspect.part.label for suspect in ledger.suspects)
         evidence = f"Possible owners of this memory, likeliest first: {names}."
-    may_be_garbage = case.capture.go is not None and not case.facts.knows_gogc
+    may_be_garbage = case.capture.go is not None and not case.facts.setting("GOGC")
     sentences, steps = (evidence, *[_HIGH_GOGC] * may_be_garbage), settle(case)
-    if 2 * (stacks := _spare_stack_bytes(case)) >= rest:
+    if (stacks := _spare_stack_bytes(case)) >= MOST * rest:
         goroutines = counted(case.facts.total("go_goroutines"), "goroutine")
         sentences = (
             f"At least {rough_size(stacks)} are the stacks of {goroutines}, which no "
@@ -105,24 +106,28 @@ def _spare_stack_bytes(case: Case) -> int:
 
 
 def freed_heap(case: Case) -> Finding | None:
-    """Find a spike of the heap that no other finding explains."""
+    """Find heap that Go freed but left in RSS, or a spike that nothing explains."""
     facts, spike = case.facts, case.ledger.spike
-    if spike is None:
+    if spike is None or not is_spike_notable(case):
         return None
-    causes = "; ".join(_SPIKE_CAUSES[each.part] for each in spike.suspects)
     is_explained = any(spike_bytes(case, each.part) for each in spike.suspects)
-    if is_explained or not is_spike_notable(case):
+    suspects = spike.suspects[:1] if is_explained else spike.suspects
+    causes = "; ".join(_SPIKE_CAUSES[each.part] for each in suspects)
+    if is_explained and not (facts.keeps_released_heap and leftover_bytes(case)):
         return None
     idle = leftover_bytes(case)
-    steps = [by_hand("Size the memory limit for the peak.")]
-    if len(spike.suspects) != 1 and case.evidence.log is None:
+    steps = [] if is_explained else [by_hand("Size the memory limit for the peak.")]
+    if steps and len(spike.suspects) != 1 and case.evidence.log is None:
         steps.append(
             by_hand("To see large reads, also pass etcd's log to miniet doctor.")
         )
     price = "Go returns freed heap to the OS within about five minutes."
     if facts.keeps_released_heap:
         steps += change_settings(case, {"GODEBUG": "madvdontneed=1"})
-        price = "Without this setting, freed heap stays in RSS until memory runs low."
+        price = (
+            "Without this setting, Go frees pages lazily (MADV_FREE): they stay in RSS "
+            "until memory runs low, but do not cause an OOM kill."
+        )
     return Finding(
         kind="freed-heap",
         severity=Severity.COSTS if facts.keeps_released_heap else Severity.PASSES,

@@ -8,7 +8,7 @@ from miniet.doctor.finding import Finding, by_hand
 from miniet.doctor.parts import Part
 from miniet.doctor.remedies import change_settings
 from miniet.doctor.setting_forms import can_configure, no_setting
-from miniet.doctor.thresholds import HOT_SHARE, LOG_BYTES_MIN
+from miniet.doctor.thresholds import HOT_SHARE, LOG_BYTES_MIN, MOST
 from miniet.doctor.usage import usage_of
 from miniet.evidence.traffic import ALLOCATION_FACTOR
 from miniet.predict.limit import LEARNT_BYTES, LEARNT_ENTRIES
@@ -22,6 +22,8 @@ from miniet.predict.raft_log import (
 from miniet.releases import CATCHUP_ENTRIES
 from miniet.units import counted, duration, number, rough_size, size
 
+_SAVED_SHARE_MIN = 0.25
+"""Flags that free less of the log are no fix for it."""
 _ONLY_CLIENTS = "No safe setting shrinks the raft log."
 
 
@@ -34,13 +36,13 @@ def raft_log(case: Case) -> Finding | None:
         return None
     each, flags = entry_bytes(case), advised_flags(case)
     shorter = facts.log_length.with_flags(flags)
-    remaining = each * (shorter.catch_up_count + shorter.longest) // 2
+    remaining = each * (shorter.catch_up_count + shorter.longest) // 2  # the mean
     steps = change_settings(case, flags) if flags else []
     price = _effect(case, shorter)
-    if 2 * remaining > usage.size_bytes or not flags:
+    if remaining > MOST * usage.size_bytes or not flags:
         advice = "Make the client write smaller values, or write them less often."
         steps.append(by_hand(advice))
-    if remaining > 0.75 * usage.size_bytes or not flags:
+    if remaining > (1 - _SAVED_SHARE_MIN) * usage.size_bytes or not flags:
         remaining, price = TARGET_BYTES // 2, _ONLY_CLIENTS
         if shorter.longest < facts.full_log_count:
             price = "These flags only limit the growth of the raft log."
@@ -83,7 +85,11 @@ def mean_entry_bytes(case: Case, held_bytes: int) -> int:
     guess of that number would be mostly error, so writes and stored values bound it.
     """
     facts = case.facts
-    mean = held_bytes // facts.collected_log_count
+    count = facts.log_count or facts.catch_up_count
+    is_cycling = facts.release.memory_snapshot_count and not facts.is_log_read
+    if is_cycling and facts.applied_count > facts.full_log_count:
+        count = facts.full_log_count  # its length at Go's last collection is unknown
+    mean = held_bytes // count
     is_replayed = facts.is_restarted and facts.applied_count < facts.full_log_count
     if is_replayed and not facts.is_log_read and held_bytes < LEARNT_BYTES:
         usual = facts.mean_record_bytes
@@ -116,17 +122,16 @@ def burst_bytes(case: Case, count: int) -> int:
 
 def advised_flags(case: Case, replication: Replication | None = None) -> dict[str, int]:
     """Return the flags that shorten the member's raft log as far as is safe."""
-    facts = case.facts
-    if not can_configure(case.evidence.context):
-        return {}
+    facts, context = case.facts, case.evidence.context
     if facts.version and not facts.knows_release:
         return {}  # a newer release may have dropped either flag
-    return advise_flags(
+    flags = advise_flags(
         facts.log_length,
         replication or facts.replication,
         entry_bytes(case),
-        facts.catch_up_flag,
+        facts.catch_up_flag if can_configure(context, CATCH_UP) else "",
     )
+    return {name: n for name, n in flags.items() if can_configure(context, name)}
 
 
 def _effect(case: Case, shorter: LogLength) -> str:
@@ -135,7 +140,7 @@ def _effect(case: Case, shorter: LogLength) -> str:
         "After the restart, new writes shrink the log to at most "
         f"{number(shorter.longest)} entries (about {rough_size(full)})."
     )
-    if (burst := burst_bytes(case, shorter.longest)) > 2 * full:
+    if full < MOST * (burst := burst_bytes(case, shorter.longest)):
         text += (
             " If the largest writes fill the log, it can still take "
             f"{rough_size(burst)}."
@@ -146,8 +151,8 @@ def _effect(case: Case, shorter: LogLength) -> str:
 def _catch_up_reason(case: Case, shorter: LogLength) -> str:
     """Explain why the catch-up entries are not lower."""
     facts, replication = case.facts, case.facts.replication
-    if not can_configure(case.evidence.context):
-        return no_setting(case.evidence.context, ["the length of the raft log"])
+    if not can_configure(case.evidence.context, CATCH_UP):
+        return no_setting(case.evidence.context, ["the catch-up entries"])
     if not facts.catch_up_flag:
         if facts.knows_release and not case.release.catch_up_flag:
             return (
@@ -175,7 +180,7 @@ def _catch_up_reason(case: Case, shorter: LogLength) -> str:
         f"{advice}: a follower needs about {duration(replication.restart_s)} to "
         "restart, at up to "
         f"{number(round(replication.rate.entries_per_s))} writes per second, and is "
-        "sent the whole database if it misses more."
+        "sent the whole backend if it misses more."
     )
 
 
@@ -188,7 +193,7 @@ def _byte_limit(case: Case) -> str:
         f"--max-raft-log-bytes={limit} on its command line."
     )
     if case.facts.has_peers:
-        text += " A follower that misses more is sent the whole database."
+        text += " A follower that misses more is sent the whole backend."
     return text
 
 
@@ -197,7 +202,7 @@ def _growth(case: Case, each: int) -> str:
     if not facts.log_count or not case.knows("raft_entry_count"):
         return ""
     count = min(facts.log_count, case.counts.raft_entry_count)
-    about = "" if facts.is_log_read else "about "
+    about = "" if facts.is_exact("raft_entry_count") else "about "
     text = f"The raft log has {about}{counted(count, 'entry', 'entries')}."
     if not facts.setting("snapshot-count"):
         return f"{text} etcd truncates it by entry count, not by size."

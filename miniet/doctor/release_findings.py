@@ -15,7 +15,8 @@ from miniet.doctor.usage import Usage, is_large, usage_of
 _LEASE_ITEM_BYTES = 80
 """An item of the lease expiry queue, with its map entry."""
 _GOROUTINE_BYTES = 8 << 10
-_SERVER_GOROUTINES = 500
+_SERVER_GOROUTINES, _CLIENT_GOROUTINES = 500, 6
+"""Twice what a healthy server runs by itself, and for each connection or stream."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,7 +33,7 @@ def _follower_leases(case: Case) -> int:
     if not case.release.leaks_follower_leases or facts.total("etcd_server_is_leader"):
         return 0
     ended = max(0, facts.lease_grants - facts.counts.lease_count)
-    room = ledger.total_bytes // 2
+    room = round(ledger.total_bytes / facts.cost_factor)
     return min(ended * _LEASE_ITEM_BYTES, room)
 
 
@@ -41,7 +42,9 @@ def _watch_goroutines(case: Case) -> int:
     if not case.release.leaks_watch_goroutines or not facts.knows("connection_count"):
         return 0
     clients = counts.connection_count + max(counts.calls_in_flight, counts.stream_count)
-    extra = facts.total("go_goroutines") - _SERVER_GOROUTINES - 6 * clients
+    extra = (
+        facts.total("go_goroutines") - _SERVER_GOROUTINES - _CLIENT_GOROUTINES * clients
+    )
     return max(0, min(extra, facts.calls("Watch"))) * _GOROUTINE_BYTES
 
 

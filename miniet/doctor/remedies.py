@@ -26,10 +26,10 @@ QUOTA_BYTES_MAX = 8 << 30
 """The largest quota that etcd's documentation recommends."""
 _SLOW_DISK_BYTES_PER_S = 2 * MIB
 _TIMEOUT_MINUTES_MIN = 5
-_AUTO_COMPACTION = (
-    "To compact automatically, set auto-compaction-mode to periodic and "
-    "auto-compaction-retention to 1h."
-)
+_AUTO_COMPACTION = {
+    "auto-compaction-mode": "periodic",
+    "auto-compaction-retention": "1h",
+}
 """The mode is essential: in revision mode, etcd reads 1h as 3.6e12 revisions."""
 
 
@@ -68,37 +68,34 @@ def compact(case: Case, revision: int | None = None) -> list[Step]:
     return [*backup(case), run(compaction, side_effect=effect)]
 
 
-def regular_compaction(case: Case) -> str:
-    """Return how to keep the history short from now on; empty if it is kept short."""
+def regular_compaction(case: Case) -> list[Step]:
+    """Keep the history short from now on; no step if Kubernetes already does."""
     facts = case.facts
-    if case.evidence.context.kubernetes:
-        if facts.compacts_regularly:
-            return ""
-        return (
-            "kube-apiserver should compact every 5 minutes: check its "
-            "--etcd-compaction-interval. A manual compaction makes lagging watchers "
-            "list again."
-        )
     retention = facts.setting("auto-compaction-retention")
+    counts_revisions = facts.setting("auto-compaction-mode") == "revision"
+    if case.evidence.context.kubernetes:
+        check = (
+            "kube-apiserver should compact every 5 minutes: check its "
+            "--etcd-compaction-interval."
+        )
+        return [] if facts.compacts_regularly else [by_hand(check)]
     if retention in ("", "0", "0s"):
         if facts.compacts_regularly:
-            return "The history is compacted regularly; to keep less, compact sooner."
-        return _AUTO_COMPACTION
-    mode = facts.setting("auto-compaction-mode")
-    if mode == "revision" and not retention.isdecimal():
-        return (
+            return [by_hand("To keep less history, make the client compact sooner.")]
+        why = "From now on, let etcd discard revisions that are older than an hour."
+        settings = _AUTO_COMPACTION
+    elif counts_revisions and not retention.isdecimal():
+        why = (
             f"In revision mode, etcd reads auto-compaction-retention={retention} as "
-            "billions of revisions and never compacts. Set auto-compaction-mode to "
-            "periodic."
+            "billions of revisions and never compacts."
         )
-    return (
-        f"To keep less history, lower auto-compaction-retention (now {retention}). It "
-        + (
-            "counts revisions, because auto-compaction-mode is revision."
-            if mode == "revision"
-            else "is a duration if auto-compaction-mode is periodic, the default."
-        )
-    )
+        settings = {**_AUTO_COMPACTION, "auto-compaction-retention": retention}
+    else:
+        unit = "a number of revisions" if counts_revisions else "a duration"
+        advice = "To keep less history, lower auto-compaction-retention"
+        return [by_hand(f"{advice} (now {retention}, {unit}).")]
+    first, *others = change_settings(case, settings)
+    return [replace(first, precondition=f"{why} {first.precondition}".strip()), *others]
 
 
 def defragment(case: Case) -> list[Step]:

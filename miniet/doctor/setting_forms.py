@@ -29,6 +29,8 @@ _WITHOUT_SETTINGS = {
     Distribution.OPENSHIFT: "OpenShift's etcd operator",
     Distribution.GARDENER: "Gardener's etcd-druid",
 }
+_DRUID_KEYS = {"snapshot-count": "snapshotCount", "quota-backend-bytes": "quota"}
+"""Source: EtcdConfig in the API of etcd-druid."""
 _KUBEADM = (
     "`kubeadm upgrade` rewrites the manifest, so also add this to etcd.local in its "
     "ClusterConfiguration."
@@ -36,8 +38,10 @@ _KUBEADM = (
 _NO_CONTEXT = Context()
 
 
-def can_configure(context: Context) -> bool:
-    """Return whether the deployment lets users set etcd's flags and variables."""
+def can_configure(context: Context, name: str) -> bool:
+    """Return whether the deployment lets users set a flag or variable."""
+    if context.distribution is Distribution.GARDENER:
+        return name in _DRUID_KEYS
     return context.distribution not in _WITHOUT_SETTINGS
 
 
@@ -54,8 +58,17 @@ def setting_steps(
     configuration: Configuration, settings: Settings, context: Context = _NO_CONTEXT
 ) -> list[Step]:
     """Return one step for each form that `settings` must be written in."""
-    if not can_configure(context):
-        return [by_hand(f"{no_setting(context, settings)} Ask its vendor.")]
+    if missing := [name for name in settings if not can_configure(context, name)]:
+        return [by_hand(f"{no_setting(context, missing)} Ask its vendor.")]
+    if context.distribution is Distribution.GARDENER:
+        keys = (f"    {_DRUID_KEYS[name]}: {value}" for name, value in settings.items())
+        place = (
+            "Set this in etcd-druid's Etcd resource. If Gardener manages that "
+            "resource, it may revert the change:"
+        )
+        return [
+            Step(How.START_WITH, "\n".join(["spec:", "  etcd:", *keys]), place=place)
+        ]
     merged = {name: _merged(configuration, name, v) for name, v in settings.items()}
     if context.distribution in (Distribution.RKE2, Distribution.K3S):
         return _rancher_steps(context.distribution, merged)

@@ -15,7 +15,13 @@ from miniet.doctor.remedies import (
     regular_compaction,
     restart,
 )
-from miniet.doctor.thresholds import QUOTA_SHARE, WASTE_BYTES_MIN, WASTE_SHARE
+from miniet.doctor.thresholds import (
+    MOST,
+    NAMES_SHOWN,
+    QUOTA_SHARE,
+    WASTE_BYTES_MIN,
+    WASTE_SHARE,
+)
 from miniet.doctor.usage import Usage, is_large, usage_of
 from miniet.memory.capture import Source
 from miniet.releases import QUOTA_BYTES
@@ -25,7 +31,9 @@ _REVISION_BYTES = 22
 """A revision in the key index, with the spare capacity of its array."""
 _KEY_BYTES = 170
 """A key in the index, without its name."""
-_STILL_FULL = "If the database does not shrink, raise --quota-backend-bytes."
+_MINOR_SHARE = 0.1
+"""A smaller share of the history or of the pages is not worth a sentence."""
+_STILL_FULL = "If the backend does not shrink, raise --quota-backend-bytes."
 
 
 def history(case: Case) -> Finding | None:
@@ -36,11 +44,11 @@ def history(case: Case) -> Finding | None:
     is_exact = case.evidence.keys is not None and case.evidence.keys.is_exact
     confidence = Confidence.CERTAIN if is_exact else Confidence.LIKELY
     basis = (
-        "database pages"
+        "backend pages"
         if facts.has_key_sizes
-        else "database pages, from the mean size of a revision"
+        else "backend pages, from the mean size of a revision"
     )
-    steps = _drop_history(case)
+    steps = [*_drop_history(case), *regular_compaction(case)]
     index = round(facts.cost_factor * _REVISION_BYTES * old)
     # Without compaction, history only grows, so it need not be half of the file yet.
     is_growing = case.evidence.metrics and not facts.compacts_regularly
@@ -50,7 +58,7 @@ def history(case: Case) -> Finding | None:
         held = _hidden_history_bytes(case)
         if not held:
             return None
-        confidence, basis = Confidence.POSSIBLE, "database pages; an upper bound"
+        confidence, basis = Confidence.POSSIBLE, "backend pages; an upper bound"
         steps = [
             run(
                 case.ctl.miniet("keys"),
@@ -61,16 +69,15 @@ def history(case: Case) -> Finding | None:
     usage = Usage(held, _mapped(case, held) + index, confidence, basis)
     return usage.finding(
         "history",
-        f"Uncompacted history {verb} {usage.amount} of the database",
+        f"Uncompacted history {verb} {usage.amount} of the backend",
         evidence=(
-            f"The database keeps {counted(old, 'old revision')} of "
+            f"The backend keeps {counted(old, 'old revision')} of "
             f"{counted(case.counts.key_count, 'key')} in {size(in_use)}.",
             _last_compaction(case),
             _resident_part(case, held),
             hottest_keys(case),
         ),
         steps=steps,
-        price=regular_compaction(case),
     )
 
 
@@ -81,12 +88,12 @@ def free_pages(case: Case) -> Finding | None:
     if not _is_waste(free, file):
         return None
     return Usage(
-        free, _mapped(case, free), Confidence.CERTAIN, "database pages"
+        free, _mapped(case, free), Confidence.CERTAIN, "backend pages"
     ).finding(
         "free-pages",
-        f"The database is fragmented: {size(free)} are free pages",
+        f"The backend is fragmented: {size(free)} are free pages",
         evidence=(
-            f"The database file is {size(file)}, of which {size(in_use)} are in use.",
+            f"The backend is {size(file)}, of which {size(in_use)} are in use.",
             _resident_part(case, free),
         ),
         steps=defragment(case),
@@ -99,10 +106,10 @@ def open_backup(case: Case) -> Finding | None:
     pending, in_use = pending_bytes(facts), facts.counts.backend_in_use_bytes
     if not _is_waste(pending, in_use):
         return None
-    usage = Usage(pending, _mapped(case, pending), Confidence.LIKELY, "database pages")
+    usage = Usage(pending, _mapped(case, pending), Confidence.LIKELY, "backend pages")
     finding = usage.finding(
         "open-backup",
-        f"An unfinished backup keeps {usage.amount} of the database from being reused",
+        f"An unfinished backup keeps {usage.amount} of the backend from being reused",
         evidence=(
             f"The member has {counted(facts.open_backup_count, 'open snapshot stream')}"
             f", and reports {size(in_use)} in use, far more than its revisions need.",
@@ -131,28 +138,25 @@ def quota(case: Case) -> Finding | None:
     larger, share = larger_quota(case), counts.backend_size_bytes / limit
     live = f"Live keys need about {rough_size(case.live_data_bytes)}."
     evidence = (
-        f"The database file is {size(counts.backend_size_bytes)}, and the quota is "
+        f"The backend is {size(counts.backend_size_bytes)}, and the quota is "
         f"{size(limit)}.",
         live if case.knows("index_revision_count") else "",
         "At the quota, etcd raises NOSPACE and rejects all writes.",
         largest_keys(case) if larger else hottest_keys(case),
     )
     steps = larger or [*_start(case), *make_room(case)]
-    price = "A larger database also maps more memory."
-    if not larger:
-        price = f"{regular_compaction(case)} {_STILL_FULL}".strip()
     if not knows_alarms(case):
         check = "Then check whether the alarm was already raised:"
         steps = [*steps, *check_and_disarm(case, check)]
     return Finding(
         kind="quota",
         severity=Severity.SOON,
-        title=f"The database is at {share:.0%} of its quota",
+        title=f"The backend is at {share:.0%} of its quota",
         evidence=tuple(filter(None, evidence)),
         at_stake_bytes=counts.backend_size_bytes,
-        basis="the whole database, which becomes read-only",
-        steps=steps,
-        price=price,
+        basis="the whole backend, which becomes read-only",
+        steps=steps if larger else [*steps, *regular_compaction(case)],
+        price="A larger backend also maps more memory." if larger else _STILL_FULL,
     )
 
 
@@ -193,7 +197,7 @@ def deleted_keys(case: Case) -> Finding | None:
     held = case.ledger.size(Part.INDEX)
     needed = _live_index_bytes(case) + _REVISION_BYTES * facts.old_revision_count
     resident = round(facts.cost_factor * (held - needed))
-    if held < 2 * needed or not is_large(case, resident):
+    if needed > MOST * held or not is_large(case, resident):
         return None
     steps = make_room(case)
     if not facts.old_revision_count and case.release.keeps_deletes_at_compaction:
@@ -210,7 +214,7 @@ def deleted_keys(case: Case) -> Finding | None:
     )
     return usage.finding(
         "deleted-keys",
-        "The key index still holds deleted keys or revisions",
+        "The keyIndex still holds deleted keys or revisions",
         evidence=(
             f"The index takes {size(held)}, but needs only {size(needed)} for "
             f"{counted(facts.counts.key_count, 'live key')}. A deleted key stays until "
@@ -233,7 +237,7 @@ def v2_store(case: Case) -> Finding | None:
         evidence=(
             f"Clients sent {counted(writes, 'v2 write')}." if writes else "",
             "The v2 store is kept in memory, is copied for each raft snapshot, and "
-            "does not count towards the database size or quota.",
+            "does not count towards the backend size or quota.",
         ),
         steps=[
             by_hand(
@@ -287,7 +291,7 @@ def _mapped(case: Case, file_bytes: int) -> int:
 
 def _resident_part(case: Case, file_bytes: int) -> str:
     mapped = _mapped(case, file_bytes)
-    if mapped > 0.9 * file_bytes:
+    if mapped > (1 - _MINOR_SHARE) * file_bytes:
         return ""
     return (
         f"About {rough_size(mapped)} of these pages are resident now; after a "
@@ -322,11 +326,11 @@ def _last_compaction(case: Case) -> str:
 
 def hottest_keys(case: Case) -> str:
     """Name the keys that hold much of the history; empty if there are none."""
-    least = case.facts.history_bytes // 10
+    least = _MINOR_SHARE * case.facts.history_bytes
     names = [
         f"{key.key} ({counted(key.old_revision_count, 'old revision')}, "
         f"{size(key.old_revision_bytes)})"
-        for key in case.facts.hottest_keys[:3]
+        for key in case.facts.hottest_keys[:NAMES_SHOWN]
         if key.old_revision_bytes > least
     ]
     return f"Hottest keys: {', '.join(names)}." if names else ""
@@ -334,8 +338,22 @@ def hottest_keys(case: Case) -> str:
 
 def largest_keys(case: Case) -> str:
     """Name the keys with the largest values; empty if they are unknown."""
-    names = [f"{k.key} ({size(k.value_bytes)})" for k in case.facts.largest_keys[:3]]
+    keys = case.facts.largest_keys[:NAMES_SHOWN]
+    names = [f"{key.key} ({size(key.value_bytes)})" for key in keys]
     return f"Largest keys: {', '.join(names)}." if names else ""
+
+
+def largest_prefix(case: Case) -> str:
+    """Name the prefix with the most keys and values; empty if that is unknown."""
+    keys = case.evidence.keys
+    if keys is None or not keys.prefixes.rows:
+        return ""
+    row = keys.prefixes.rows[0]
+    scope = "" if keys.is_complete else " that was scanned"
+    held = size(row.counts.payload_bytes)
+    if not keys.is_exact:
+        held = f"about {rough_size(row.counts.payload_bytes)}"
+    return f"The largest prefix{scope} is {row.prefix}, with {held} of data."
 
 
 def _most_keys(case: Case) -> str:

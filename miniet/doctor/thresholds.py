@@ -1,9 +1,15 @@
 """The sizes and shares from which the doctor reports something, each with its reason.
 
-Constants that describe etcd or Go are not thresholds: see `predict.calibration`.
+A factor of one estimate stands at the top of that estimate's module. For constants of
+etcd and Go, see `predict.calibration`.
 """
 
 from miniet.units import KIB, MIB
+
+MOST = 0.5
+"""Whatever holds this share of a total outweighs all other candidates together."""
+NAMES_SHOWN = 3
+"""Keys, clients or requests that one sentence lists."""
 
 # When a part is a finding
 
@@ -103,6 +109,8 @@ WORTH_SHARE = 0.8
 """A limit after the fixes is advised only below this share of the present advice."""
 CACHE_BYTES_MIN = 128 * MIB
 """Page cache beyond RSS is reported from two WAL files on; one is always in use."""
+PINNED_BYTES_MIN = 256 * MIB
+"""An empty member has two preallocated WAL files, as whoever chose tmpfs knows."""
 CACHE_RATIO = 2
 """A working set this far above RSS misleads whoever reads `kubectl top`."""
 GOGC_MIN = 25

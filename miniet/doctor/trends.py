@@ -6,9 +6,24 @@ from dataclasses import dataclass
 from itertools import groupby, pairwise
 from statistics import linear_regression
 
-from miniet.doctor.thresholds import GROWTH_RATIO, PEAK_RATIO, RISE_BYTES_MIN
+from miniet.doctor.thresholds import GROWTH_RATIO, MOST, PEAK_RATIO, RISE_BYTES_MIN
 
 _WINDOWS = 6
+"""The lows of this many windows seldom rise in a row by chance."""
+_SHRINK = 0.7
+"""Each period that is tried for growth is this much of the one before."""
+_EVEN_SHARE = 0.25
+"""Steady growth adds at least this share of its mean in every window."""
+_QUARTERS = 4
+"""The windows of a rise that is too short for `_WINDOWS`."""
+_LOW_QUANTILE, _TOP_QUANTILE = 0.1, 0.9
+"""The usual low and top of a series, without its outliers."""
+_CALM_QUANTILE = 0.2
+"""Peaks are measured from this, so they may fill most of a series."""
+_ONSET_SHARE = 0.05
+"""A rise has begun once it has covered this share of its height."""
+_WARM_UP_SHARE = 1 / 3
+"""A slow climb of more than this share belongs to the rise."""
 _LEAD_UP = 30
 """Samples before a peak in which its rise is looked for first."""
 _KNEE_RATIO = 6
@@ -28,6 +43,11 @@ def quantile(sizes: Sequence[float], share: float) -> float:
     return sorted(sizes)[int(share * (len(sizes) - 1))]
 
 
+def usual_top(sizes: Sequence[float]) -> float:
+    """Return the highest size that is not an outlier."""
+    return quantile(sizes, _TOP_QUANTILE)
+
+
 def is_rise(low: float, high: float, ratio: float = PEAK_RATIO) -> bool:
     """Return whether a difference matters, both in bytes and as a ratio."""
     return high >= max(ratio * low, low + RISE_BYTES_MIN)
@@ -43,19 +63,17 @@ def growth_of(times: Sequence[float], sizes: Sequence[float]) -> Growth | None:
     while span_s:
         marks = (times[-1] - span_s * n / _WINDOWS for n in range(_WINDOWS, 0, -1))
         edges = [*(bisect_left(times, mark) for mark in marks), len(times)]
-        if len(times) - edges[0] < 2 * _WINDOWS:
+        if len(times) - edges[0] < 2 * _WINDOWS:  # a low needs two samples
             break
-        if (
-            max(b - a for a, b in pairwise(times[edges[-2] - 1 :]))
-            > span_s / _WINDOWS / 2
-        ):
+        gap_s = max(b - a for a, b in pairwise(times[edges[-2] - 1 :]))
+        if gap_s > MOST * span_s / _WINDOWS:
             break  # the growth may have ended in this gap
-        span_s *= 0.7
+        span_s *= _SHRINK
         windows = [range(a, b) for a, b in pairwise(edges) if a < b]
         lows = [min(window, key=sizes.__getitem__) for window in windows]
         floor = [sizes[index] for index in lows]
-        least = (floor[-1] - floor[0]) / _WINDOWS / 4
-        usual = quantile(sizes[: lows[0] + 1], 0.9)
+        least = _EVEN_SHARE * (floor[-1] - floor[0]) / _WINDOWS
+        usual = usual_top(sizes[: lows[0] + 1])
         if (
             len(lows) >= _WINDOWS - 1
             and all(b - a > least for a, b in pairwise(floor))
@@ -89,14 +107,14 @@ def is_steady(times: Sequence[float], sizes: Sequence[float]) -> bool:
     span_s, rise = times[-1] - times[0], sizes[-1] - sizes[0]
     if not span_s or max(b - a for a, b in pairwise(times)) > span_s / _WINDOWS:
         return False
-    marks = (times[-1] - span_s * n / 4 for n in range(3, -1, -1))
+    marks = (times[-1] - span_s * n / _QUARTERS for n in reversed(range(_QUARTERS)))
     floor = [sizes[0], *(min(sizes[bisect_left(times, mark) :]) for mark in marks)]
-    return all(b - a > rise / 16 > 0 for a, b in pairwise(floor))
+    return all(b - a > _EVEN_SHARE * rise / _QUARTERS > 0 for a, b in pairwise(floor))
 
 
 def peaks_of(sizes: Sequence[float]) -> list[int]:
     """Return the top of each excursion far above the usual size, highest first."""
-    usual, tops = quantile(sizes, 0.2), []
+    usual, tops = quantile(sizes, _CALM_QUANTILE), []
     for is_high, run in groupby(range(len(sizes)), lambda n: is_rise(usual, sizes[n])):
         if is_high:
             tops.append(max(run, key=sizes.__getitem__))
@@ -106,11 +124,13 @@ def peaks_of(sizes: Sequence[float]) -> list[int]:
 def onset_of(times: Sequence[float], sizes: Sequence[float], peak: int) -> int:
     """Return the last sample before the rise to a peak."""
     first = _after_earlier_peak(sizes, peak)
-    top, low = sizes[peak], min(sizes[peak], quantile(sizes[first : peak + 1], 0.1))
+    top = sizes[peak]
+    low = min(top, quantile(sizes[first : peak + 1], _LOW_QUANTILE))
     recent = min(sizes[max(first, peak - _LEAD_UP) : peak + 1])
-    if 2 * (top - recent) >= top - low:
+    if top - recent >= MOST * (top - low):
         low = recent
-    start = next(n for n in range(peak, -1, -1) if sizes[n] <= low + (top - low) / 20)
+    level = low + _ONSET_SHARE * (top - low)
+    start = next(n for n in range(peak, -1, -1) if sizes[n] <= level)
     return _knee(times, sizes, start, peak)
 
 
@@ -133,7 +153,7 @@ def _knee(times: Sequence[float], sizes: Sequence[float], start: int, peak: int)
     low, rise = sizes[start], sizes[peak] - sizes[start]
     if rise <= 0:
         return start
-    half = next(n for n in range(start, peak + 1) if sizes[n] >= low + rise / 2)
+    half = next(n for n in range(start, peak + 1) if sizes[n] >= low + MOST * rise)
     mean = slope(start, half)
     knee = min(
         range(start, half), key=lambda n: sizes[n] - mean * (times[n] - times[start])
@@ -141,4 +161,4 @@ def _knee(times: Sequence[float], sizes: Sequence[float], start: int, peak: int)
     while knee > start and _KNEE_RATIO * slope(knee - 1, knee) > slope(knee, half):
         knee -= 1
     is_slow = _KNEE_RATIO * slope(start, knee) <= slope(knee, half)
-    return knee if is_slow and sizes[knee] - low <= rise / 3 else start
+    return knee if is_slow and sizes[knee] - low <= _WARM_UP_SHARE * rise else start

@@ -27,13 +27,15 @@ class Usage:
     basis: str
     candidate: tuple[Part, list[Step]] | None = None
     """For a part that is only suspected: the part, and the steps that would decide."""
+    is_exact: bool = True
+    """False if the cause may be certain, but its size is not."""
 
     @property
     def amount(self) -> str:
         """The size as text, as precise as it is known."""
-        if self.confidence is Confidence.CERTAIN:
+        if self.confidence is Confidence.CERTAIN and self.is_exact:
             return size(self.size_bytes)
-        word = "about" if self.confidence is Confidence.LIKELY else "up to"
+        word = "up to" if self.confidence is Confidence.POSSIBLE else "about"
         return f"{word} {rough_size(self.size_bytes)}"
 
     def finding(
@@ -78,8 +80,10 @@ def usage_of(case: Case, part: Part) -> Usage | None:
     ledger, factor = case.ledger, case.facts.cost_factor
     entry = ledger.entry(part)
     held, basis = entry.size_bytes, f"live memory; source: {entry.basis}"
-    is_estimated = entry.method is Method.ESTIMATED
-    confidence = Confidence.LIKELY if is_estimated else Confidence.CERTAIN
+    heap, sampled = case.evidence.heap, factor * case.facts.profiled[part]
+    is_seen = entry.method is not Method.ESTIMATED
+    is_seen |= heap is not None and heap.has_callers and is_large(case, sampled)
+    confidence = Confidence.CERTAIN if is_seen else Confidence.LIKELY
     resident = factor * held
     if not is_large(case, resident):
         confidence = Confidence.POSSIBLE
@@ -100,7 +104,8 @@ def usage_of(case: Case, part: Part) -> Usage | None:
     if confidence is Confidence.POSSIBLE and not is_suspect:
         confidence = Confidence.LIKELY  # large only together with its spike
     candidate = (part, settle(case)) if confidence is Confidence.POSSIBLE else None
-    return Usage(held, round(resident), confidence, basis, candidate)
+    is_exact = entry.method.is_exact
+    return Usage(held, round(resident), confidence, basis, candidate, is_exact)
 
 
 def spike_bytes(case: Case, part: Part) -> int:
@@ -110,7 +115,7 @@ def spike_bytes(case: Case, part: Part) -> int:
         return 0
     # The other causes are past, or not shown firmly: `freed_heap` reports them.
     is_shown = part in OPERATIONS and OPERATIONS[part].activity(case.facts).is_shown
-    is_shown |= part in (Part.WATCH_BACKLOG, Part.V2_STORE)
+    is_shown |= part is Part.WATCH_BACKLOG
     return spike.suspects[0].size_bytes if is_shown else 0
 
 

@@ -21,6 +21,7 @@ from miniet.doctor.operations import OPERATIONS
 from miniet.doctor.parts import Entry, Method, Part
 from miniet.doctor.raft_findings import entry_bytes
 from miniet.doctor.remedies import change_settings
+from miniet.doctor.thresholds import MOST
 from miniet.evidence.model import Form
 from miniet.evidence.traffic import DELETE_TOTAL, PUT_TOTAL
 from miniet.memory.counts import Counts
@@ -287,15 +288,15 @@ class _Projection:
         growth = (scenario.writes_per_s or 0) * pair_bytes(self.put_bytes)
         if stored > quota > 0:
             yield (
-                f"The database would need {size(stored)}, but etcd rejects writes at "
+                f"The backend would need {size(stored)}, but etcd rejects writes at "
                 f"its quota of {size(quota)}. This scenario needs a higher "
                 "--quota-backend-bytes."
             )
         elif grows_forever and 0 < quota - stored < _WEEK_S * growth:
             left = duration((quota - stored) / growth)
-            yield f"If nothing compacts it, the database reaches its quota in {left}."
-        if 2 * stored < facts.counts.backend_size_bytes:
-            yield "The database file shrinks only when it is defragmented."
+            yield f"If nothing compacts it, the backend reaches its quota in {left}."
+        if stored < MOST * facts.counts.backend_size_bytes:
+            yield "The backend shrinks only when it is defragmented."
         if scenario.value_bytes > MAX_REQUEST_BYTES:
             yield "Writes of this size exceed the default --max-request-bytes."
 

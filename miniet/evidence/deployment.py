@@ -1,8 +1,10 @@
 """Recognizes Kubernetes' own etcd, and the distributions that configure it."""
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import replace
 
-from miniet.evidence.model import Context, Distribution
+from miniet.evidence.model import Context, Distribution, Evidence
+from miniet.evidence.series import member_id_of
 
 _LABELS = {
     ("namespace", "openshift-etcd"): Distribution.OPENSHIFT,
@@ -44,3 +46,29 @@ def of_process(paths: Iterable[str], program: str) -> Context:
     if not found:
         return Context()
     return Context(kubernetes=f"it is part of {found[0]}", distribution=found[0])
+
+
+def with_cluster_context(member: Evidence, members: Sequence[Evidence]) -> Evidence:
+    """Give a member the deployment that another member of its cluster shows."""
+    own = member.context
+    for other in (each.context for each in members if _are_peers(member, each)):
+        own = replace(
+            own,
+            kubernetes=own.kubernetes or other.kubernetes,
+            distribution=own.distribution or other.distribution,
+        )
+    return replace(member, context=own)
+
+
+def _are_peers(one: Evidence, other: Evidence) -> bool:
+    a, b = one.identity, other.identity
+    if a.cluster_id and b.cluster_id:
+        return a.cluster_id == b.cluster_id and a.member_id != b.member_id
+    return b.member_id in _peer_ids(one) or a.member_id in _peer_ids(other)
+
+
+def _peer_ids(member: Evidence) -> set[int]:
+    """Read the peers from the metrics, which have no cluster ID."""
+    sent = "etcd_network_peer_sent_bytes_total"
+    names = member.metrics[-1].by_label(sent, "To") if member.metrics else ()
+    return set(filter(None, map(member_id_of, names)))

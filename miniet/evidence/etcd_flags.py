@@ -56,8 +56,8 @@ DISTINCTIVE = KEPT - {"name", "data-dir", "wal-dir", "enable-pprof", "auth-token
 """Those of them that other programs do not have."""
 KEPT_IN_FILES = frozenset({_OLD_CATCH_UP_IN_FILE})
 """Other spellings of those in a configuration file."""
-_NO_LIMIT_BYTES = 1 << 62
-"""Larger values mean that GOMEMLIMIT is off: Go's metric is then 2^63 - 1."""
+_OFF = 1 << 62
+"""Go's metrics report a GOGC or GOMEMLIMIT that is off as 2^63 - 1 or more."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -207,10 +207,10 @@ def told_by_server(metrics: Metrics, status: Any) -> dict[str, str]:
         flags["quota-backend-bytes"] = str(quota)
     percent = metrics.get("go_gc_gogc_percent")
     if percent is not None:
-        flags["GOGC"] = str(percent) if percent >= 0 else "off"
+        flags["GOGC"] = str(percent) if 0 <= percent < _OFF else "off"
     limit = metrics.get("go_gc_gomemlimit_bytes")
     if limit is not None:
-        flags["GOMEMLIMIT"] = str(limit) if limit < _NO_LIMIT_BYTES else "off"
+        flags["GOMEMLIMIT"] = str(limit) if limit < _OFF else "off"
     return flags
 
 

@@ -21,7 +21,8 @@ from miniet.evidence.model import (
     LogDigest,
     Setting,
 )
-from miniet.evidence.series import gaps_between, join, time_of
+from miniet.evidence.profiles.programs import EMBEDDERS
+from miniet.evidence.series import RESIDENT, gaps_between, join, time_of
 from miniet.memory.prefix_table import KUBERNETES
 
 _Record = TypeVar("_Record")
@@ -30,15 +31,11 @@ _TRUST = (
     Kind.LOG, Kind.SETTINGS, Kind.DATA, Kind.NODE_LOG, Kind.ALARMS,
 )  # fmt: skip
 """What a server reports wins over what a file says it should do."""
-_EMBEDDERS = {
-    "github.com/k3s-io/k3s/": "k3s",
-    "github.com/rancher/k3s/": "k3s",
-    "github.com/tikv/pd/": "pd-server",
-    "github.com/milvus-io/milvus/": "milvus",
-    "github.com/openshift/microshift/": "microshift",
-}
 _COLLECTED = "go_memstats_last_gc_time_seconds"
 """Go collects at least every two minutes, which dates a saved scrape."""
+_HEAP = ("go_memstats_heap_inuse_bytes", "go_memstats_heap_idle_bytes")
+_PROFILE_FACTOR = 2
+"""A profile may be taken a little after the scrape, while the heap grows."""
 _REGISTRIES = tuple(prefix.decode() for prefix in KUBERNETES)
 
 
@@ -53,7 +50,7 @@ def merge(parts: Sequence[Evidence]) -> Evidence:
         identity=_overlay([part.identity for part in ranked]),
         metrics=_samples(parts),
         history=_history(parts),
-        heap=_heap([part.heap for part in ranked if part.heap], notes),
+        heap=_heap(ranked, notes),
         log=_log(parts, notes),
         alarms=tuple(dict.fromkeys(each for part in parts for each in part.alarms)),
         configuration=_configuration(ranked, notes),
@@ -138,7 +135,20 @@ def _in_order(samples: list[MetricSample]) -> tuple[MetricSample, ...]:
     return tuple(sorted(samples, key=lambda each: [each.get(n) or 0 for n in growing]))
 
 
-def _heap(profiles: Sequence[HeapProfile], notes: list[str]) -> HeapProfile | None:
+def _heap(parts: Sequence[Evidence], notes: list[str]) -> HeapProfile | None:
+    rss = [s.get(RESIDENT) or 0 for part in parts for s in part.metrics]
+    # Go never unmaps heap, so this is the most that the process has had.
+    peaks = [sum(s.get(n) or 0 for n in _HEAP) for part in parts for s in part.metrics]
+    most = _PROFILE_FACTOR * max(*rss, *peaks) if any(peaks) else float("inf")
+    profiles = []
+    for profile in filter(None, (part.heap for part in parts)):
+        if sum(stack.in_use_bytes for stack in profile.stacks) <= most:
+            profiles.append(profile)
+        else:
+            notes.append(
+                f"Skipped {profile.origin}: this process has never had so much heap. "
+                "If the profile is from before a restart, pass it without the metrics."
+            )
     best = max(
         profiles, key=lambda each: (each.has_callers, each.has_in_use), default=None
     )
@@ -195,7 +205,7 @@ def _context(evidence: Evidence) -> Context:
         )
     stacks = evidence.heap.stacks if evidence.heap else ()
     frames = {frame for stack in stacks for frame in stack.frames}
-    for module, program in _EMBEDDERS.items():
+    for module, program in EMBEDDERS.items():
         if any(frame.startswith(module) for frame in frames):
             embedder = program
     context = _overlay(

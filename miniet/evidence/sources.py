@@ -9,6 +9,7 @@ from typing import Any
 
 from miniet.client import ClientError
 from miniet.client.endpoint import split_endpoints
+from miniet.evidence.deployment import with_cluster_context
 from miniet.evidence.disk.files import name_of, read_path
 from miniet.evidence.endpoint.live import read_endpoint
 from miniet.evidence.errors import EvidenceError
@@ -95,7 +96,8 @@ def _members(
     bundles = tuple(name_of(path) for path in paths if is_path(path))
     names = {origin.name for part in parts for origin in part.origins[:1]}
     named = {name for name in names if name in bundles or not _is_in(name, bundles)}
-    for member in map(merge, group_by_member(parts, named)):
+    members = list(map(merge, group_by_member(parts, named)))
+    for member in (with_cluster_context(each, members) for each in members):
         limit = options.memory_limit_bytes or member.configuration.memory_limit_bytes
         configuration = replace(member.configuration, memory_limit_bytes=limit)
         yield replace(member, configuration=configuration)

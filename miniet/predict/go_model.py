@@ -93,7 +93,7 @@ class GoModel:
         debug = dict(setting.partition("=")[::2] for setting in settings)
         return cls(
             profile,
-            gogc=go_integer(flags.get("GOGC", "")) or 100,
+            gogc=parse_gogc(flags.get("GOGC", "")) or 100,
             madvdontneed=go_integer(debug.get("madvdontneed", "")),
             peer_count=peer_count,
             snapshot_count=go_integer(flags.get("snapshot-count", "")) or None,
@@ -193,6 +193,15 @@ class GoModel:
             )
         if self._profile.note:
             yield self._profile.note
+
+
+def parse_gogc(text: str) -> int | None:
+    """Read GOGC: 100 if it is unset or invalid, None if it is off.
+
+    Go's metrics report `off` as an unsigned -1, and GOGC is a 32-bit number.
+    """
+    number = go_integer(text) or 100
+    return None if text == "off" or not 0 < number < 1 << 31 else number
 
 
 def parse_go_limit(text: str) -> int | None:

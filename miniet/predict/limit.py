@@ -18,9 +18,8 @@ from enum import StrEnum
 from functools import cached_property
 
 from miniet.memory.counts import Counts
-from miniet.memory.go_numbers import go_integer
 from miniet.predict import calibration as fitted
-from miniet.predict.go_model import GoModel
+from miniet.predict.go_model import GoModel, parse_gogc
 from miniet.predict.planned_member import payload_bytes
 from miniet.predict.process import stacks
 from miniet.predict.profiles import Profile
@@ -375,8 +374,8 @@ class _Member:
 
     @property
     def _heap_factor(self) -> float:
-        gogc = go_integer(self.flags.get("GOGC", "")) or 0
-        return 1 + (gogc if gogc > 0 else 100) / 100
+        """With GOGC=off no limit is enough, so that counts as the default."""
+        return 1 + (parse_gogc(self.flags.get("GOGC", "")) or 100) / 100
 
     @property
     def _beside_go(self) -> dict[Term, int]:

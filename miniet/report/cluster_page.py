@@ -1,14 +1,21 @@
 """Present the diagnoses of several members side by side."""
 
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import PurePath
 
 from miniet.doctor.diagnosis import Diagnosis
-from miniet.doctor.finding import Confidence, Finding
+from miniet.doctor.finding import Finding
 from miniet.doctor.parts import Part
 from miniet.evidence.model import Evidence
-from miniet.report.doctor_page import finding_blocks, folded, verdict
+from miniet.report.doctor_page import (
+    finding_blocks,
+    folded,
+    headline,
+    not_checked,
+    numbered_title,
+    one_limit,
+)
 from miniet.report.document import Block, Document, Heading, Paragraph
 from miniet.report.limit import limit_verdict, missing_terms, terms_sheet
 from miniet.report.sheet import Column, Sheet
@@ -74,15 +81,18 @@ class MemberReport:
 FindingGroup = list[tuple[MemberReport, Finding]]
 
 
-def cluster_page(members: Sequence[MemberReport]) -> Document:
+def cluster_page(
+    members: Sequence[MemberReport], *, is_brief: bool = False
+) -> Document:
     """Return a table with a column for each member, then each finding once."""
     members = sorted(members, key=lambda member: member.name)
     groups = group_findings(members)
     summary = [cluster_verdict(members, groups), *differences(members)]
     blocks: list[Block] = [Paragraph(" ".join(summary)), members_sheet(members)]
     for number, group in enumerate(groups, 1):
-        blocks += _finding(number, group)
-    blocks += shared_limit(members)
+        blocks += [Heading(numbered_title(number, group[0][1])), found_on(group)]
+        blocks += finding_blocks(group[0][1], is_brief=is_brief)
+    blocks += _brief_limits(members) if is_brief else shared_limit(members)
     if notes := list(member_notes(members)):
         blocks += [Heading("Notes"), *map(Paragraph, notes)]
     return Document(f"Comparison of {counted(len(members), 'member')}", blocks)
@@ -91,9 +101,15 @@ def cluster_page(members: Sequence[MemberReport]) -> Document:
 def cluster_verdict(
     members: Sequence[MemberReport], groups: Sequence[FindingGroup]
 ) -> str:
-    """Return the most serious finding and, among several members, whose it is."""
-    text = verdict(members[0].evidence.capture, [group[0][1] for group in groups])
-    return f"On {groups[0][0][0].name}: {text}" if groups and members[1:] else text
+    """Return the headline of the most serious finding's member, or of the largest."""
+    largest = max(members, key=lambda member: member.diagnosis.ledger.total_bytes)
+    member = groups[0][0][0] if groups else largest
+    text = headline(member.evidence.capture, member.diagnosis)
+    if len(members) == 1:
+        return text
+    if groups:
+        return f"On {member.name}: {text}"
+    return text.replace(". ", f". {member.name} uses the most memory. ", 1)
 
 
 def clusters_of(members: Sequence[MemberReport]) -> list[list[MemberReport]]:
@@ -127,15 +143,6 @@ def group_findings(members: Sequence[MemberReport]) -> list[FindingGroup]:
     for member, finding in sorted(pairs, key=rank):
         groups.setdefault(finding.kind, []).append((member, finding))
     return list(groups.values())
-
-
-def _finding(number: int, group: FindingGroup) -> Iterator[Block]:
-    _, finding = group[0]
-    is_certain = finding.confidence is Confidence.CERTAIN
-    doubt = "" if is_certain else f" ({finding.confidence})"
-    yield Heading(f"{number}. {finding.title}{doubt}")
-    yield found_on(group)
-    yield from finding_blocks(finding)
 
 
 def found_on(group: FindingGroup) -> Paragraph:
@@ -201,7 +208,7 @@ def members_sheet(members: Sequence[MemberReport]) -> Sheet:
         ("size", "backend_size_bytes"),
         ("in use", "backend_in_use_bytes"),
     ]:
-        sizes[f"database {label}"] = [
+        sizes[f"backend {label}"] = [
             None if name in capture.unseen else getattr(capture.counts, name)
             for capture in captures
         ]
@@ -252,6 +259,20 @@ def shared_limit(members: Sequence[MemberReport]) -> Iterator[Block]:
         )
 
 
+def _brief_limits(members: Sequence[MemberReport]) -> Iterator[Block]:
+    """Yield one limit for each cluster: its highest, because leadership can move."""
+    for cluster in clusters_of(members):
+        # Findings have other numbers here, and a fix may concern only one member.
+        limits = (
+            one_limit(
+                m.evidence.capture, replace(m.diagnosis, limit_after_remedies=None)
+            )
+            for m in cluster
+        )
+        if text := max(limits)[1]:
+            yield Paragraph(f"For {', '.join(m.name for m in cluster)}: {text}")
+
+
 def _limit_blocks(cluster: Sequence[MemberReport]) -> Iterator[Block]:
     limited = [member for member in cluster if member.diagnosis.limits]
     if not limited:
@@ -286,8 +307,7 @@ def member_notes(
         summary = member.diagnosis.timeline.summary if summaries else ""
         omitted = ("", *(() if keys else member.diagnosis.key_notes))
         notes = [n for n in (summary, *member.diagnosis.notes) if n not in omitted]
-        if subjects := ", ".join(dict(member.diagnosis.not_judged)):
-            notes.append(f"Not checked, for lack of data: {subjects}.")
+        notes += filter(None, [not_checked(member.diagnosis)])
         for note in notes:
             names.setdefault(note, []).append(member.name)
     for note, found in names.items():

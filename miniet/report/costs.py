@@ -75,7 +75,7 @@ def process_of_go_sheet(capture: Capture, prediction: Prediction) -> Sheet:
             prediction.heap_in_use,
         ),
         (
-            "mapped database file",
+            "mapped backend",
             None,
             process.mapped_bytes if process else None,
             prediction.mapped,

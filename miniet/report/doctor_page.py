@@ -6,7 +6,7 @@ from miniet.doctor.diagnosis import Diagnosis
 from miniet.doctor.finding import Confidence, Finding, Severity
 from miniet.doctor.ledger import Ledger, ledger_of
 from miniet.doctor.limit import limit_text
-from miniet.doctor.parts import Method, Part
+from miniet.doctor.parts import Part
 from miniet.doctor.thresholds import NOISE_BYTES
 from miniet.evidence.model import Evidence
 from miniet.memory.capture import Capture, Source
@@ -25,11 +25,15 @@ from miniet.report.steps import step_blocks
 from miniet.units import rough_size, size
 
 WHOLE_COUNT = 3
-"""Findings that the page shows in full; the others get one line each."""
+"""Findings that a brief page shows in full; the others get one line each."""
 _SMALL_SHARE = 0.01
+_BRIEF_SHARE = 0.05
 """Smaller parts of the ledger share one bar."""
+_OF_CONTAINER = ("page-cache", "tmpfs", "locked-pages")
+"""Findings that only the container's usage shows."""
+_OF_LIMIT = ("memory-limit", "oom-kill", "limit-too-low")
 _MOSTLY_MAPPED = (
-    "Most of RSS is the database file in the page cache. The kernel reclaims that "
+    "Most of RSS is the backend in the page cache. The kernel reclaims that "
     "under pressure, so it does not cause an OOM kill."
 )
 _FULL_LOG = "The worst case assumes that writes like the recent ones fill the raft log."
@@ -62,6 +66,7 @@ def doctor_page(
     *,
     where: str = "",
     needs: Sequence[Block] = (),
+    is_brief: bool = False,
 ) -> Document:
     """Return a diagnosis as a page.
 
@@ -69,36 +74,66 @@ def doctor_page(
         prediction: ignored; the ledger has replaced it.
         where: the sources, as the user gave them.
         needs: blocks to show instead of those about the memory limit.
+        is_brief: show only the causes, the ledger, the steps and one limit.
     """
-    blocks: list[Block] = [Paragraph(verdict(capture, diagnosis.findings))]
+    ledger, findings = diagnosis.ledger, folded(diagnosis.findings)
+    blocks: list[Block] = [Paragraph(headline(capture, diagnosis))]
     if diagnosis.timeline.summary:
         blocks.append(Paragraph(diagnosis.timeline.summary))
-    ledger = diagnosis.ledger
-    blocks += container_blocks(ledger)
+    if not is_brief or any(each.kind in _OF_CONTAINER for each in findings):
+        blocks += container_blocks(ledger)
     if ledger.entries:
-        blocks.append(ledger_chart(ledger))
+        blocks.append(ledger_chart(ledger, _BRIEF_SHARE if is_brief else _SMALL_SHARE))
     is_pinned = any(Term.PINNED in limit.terms for limit in diagnosis.limits)
-    if 2 * ledger.size(Part.MAPPED_FILE) > ledger.total_bytes and not is_pinned:
+    is_mapped = 2 * ledger.size(Part.MAPPED_FILE) > ledger.total_bytes
+    if is_mapped and not is_pinned and not (is_brief and findings):
         blocks.append(Paragraph(_MOSTLY_MAPPED))
     others = []
-    for number, finding in enumerate(folded(diagnosis.findings), 1):
-        title = f"{number}. {finding.title}"
-        if finding.confidence is not Confidence.CERTAIN:
-            title += f" ({finding.confidence})"
-        if number <= WHOLE_COUNT or finding.kind == "unexplained":
-            blocks += [Heading(title), *finding_blocks(finding)]
+    for number, finding in enumerate(findings, 1):
+        title = numbered_title(number, finding)
+        if number <= WHOLE_COUNT or finding.kind == "unexplained" or not is_brief:
+            blocks += [Heading(title), *finding_blocks(finding, is_brief=is_brief)]
         else:
             others.append(Paragraph(title))
     if others:
-        blocks += [Heading("Other findings (use --json for details)"), *others]
-    blocks += needs or limit_blocks(capture, diagnosis)
+        blocks += [Heading("Other findings (use --verbose for details)"), *others]
     notes = list(diagnosis.notes)
-    if diagnosis.not_judged:
-        subjects = ", ".join(dict(diagnosis.not_judged))
-        notes.append(f"Not checked, for lack of data: {subjects}.")
-    if notes:
-        blocks += [Heading("Notes"), *map(Paragraph, notes)]
+    if findings and diagnosis.not_judged:
+        notes.append(not_checked(diagnosis))
+    if is_brief:
+        blocks += needs or _paragraph([one_limit(capture, diagnosis)[1]])
+        notes = [each for each in notes if each not in diagnosis.background]
+        blocks += _paragraph([f"Note: {notes[0]}", *notes[1:]] if notes else [])
+    else:
+        blocks += needs or limit_blocks(capture, diagnosis)
+        blocks += [Heading("Notes"), *map(Paragraph, notes)] if notes else []
     return Document(_title(capture, where), blocks)
+
+
+def headline(capture: Capture, diagnosis: Diagnosis) -> str:
+    """Return the first finding, or else the largest part and what was not checked."""
+    sentences, ledger = [verdict(capture, diagnosis.findings)], diagnosis.ledger
+    if not diagnosis.findings:
+        whole = "RSS" if ledger.resident_bytes else "the live heap"
+        sentences += (
+            f"Largest part of {whole}: {entry.part.label}, "
+            f"{entry.size_bytes / ledger.total_bytes:.0%}."
+            for entry in ledger.entries[:1]
+        )
+        sentences += [diagnosis.largest_prefix, not_checked(diagnosis)]
+    return " ".join(filter(None, sentences))
+
+
+def not_checked(diagnosis: Diagnosis) -> str:
+    """Name the rules that lacked data; empty if all ran."""
+    subjects = ", ".join(dict(diagnosis.not_judged))
+    return subjects and f"Not checked, for lack of data: {subjects}."
+
+
+def numbered_title(number: int, finding: Finding) -> str:
+    """Return the heading of a finding."""
+    is_certain = finding.confidence is Confidence.CERTAIN
+    return f"{number}. {finding.title}" + f" ({finding.confidence})" * (not is_certain)
 
 
 def verdict(
@@ -108,7 +143,7 @@ def verdict(
     if findings := folded(findings):
         return _VERDICTS[findings[0].confidence].format(findings[0].title)
     scope = "" if capture.source is Source.SERVER else " in the stored data"
-    return f"No problem was found{scope}."
+    return f"No findings{scope}."
 
 
 def folded(findings: Sequence[Finding]) -> list[Finding]:
@@ -132,7 +167,7 @@ def most_held(capture: Capture, prediction: Prediction | None = None) -> str:
     return ""
 
 
-def ledger_chart(ledger: Ledger) -> BarChart:
+def ledger_chart(ledger: Ledger, small_share: float = _SMALL_SHARE) -> BarChart:
     """Return the ledger as bars: live parts, then overhead, then the unexplained."""
     title = f"Live heap {size(ledger.total_bytes)} (RSS is unknown)"
     if ledger.resident_bytes is not None:
@@ -148,11 +183,11 @@ def ledger_chart(ledger: Ledger) -> BarChart:
     for entry in sorted(ledger.entries, key=lambda entry: not entry.part.is_live):
         if entry.part is Part.UNEXPLAINED:
             continue
-        if entry.size_bytes < _SMALL_SHARE * ledger.total_bytes:
+        if entry.size_bytes < small_share * ledger.total_bytes:
             small += entry.size_bytes
             continue
-        is_known = entry.method is not Method.ESTIMATED
-        bars.append(Bar(entry.part.label, entry.size_bytes, is_known, entry.method))
+        method = entry.method
+        bars.append(Bar(entry.part.label, entry.size_bytes, method.is_exact, method))
     if small:
         bars.append(Bar("smaller parts", small, False))
     if ledger.resident_bytes is not None or ledger.size(Part.UNEXPLAINED):
@@ -160,16 +195,54 @@ def ledger_chart(ledger: Ledger) -> BarChart:
     return BarChart(title, bars)
 
 
-def finding_blocks(finding: Finding) -> Iterator[Block]:
+def finding_blocks(finding: Finding, *, is_brief: bool = False) -> Iterator[Block]:
     """Yield a finding's evidence, fix and side effects."""
     text = list(finding.evidence)
     if finding.at_stake_bytes and finding.severity >= Severity.COSTS:
         amount = rough_size(finding.at_stake_bytes)
-        text.append(f"Reclaimable: about {amount} ({finding.basis}).")
-    if finding.estimated:
+        basis = "" if is_brief else f" ({finding.basis})"
+        text.append(f"Reclaimable: about {amount}{basis}.")
+    if finding.estimated and not is_brief:
         text.append(f"Estimated from {'; '.join(finding.estimated)}.")
     yield Paragraph(" ".join(text))
     yield from step_blocks(finding.steps, finding.price)
+
+
+def one_limit(capture: Capture, diagnosis: Diagnosis) -> tuple[int, str]:
+    """Return the limit to act on, with its sentences; (0, "") if none can be given.
+
+    That is the limit for the load so far if the present one is too low, or else the
+    limit after the fixes, or else the worst case.
+    """
+    if not diagnosis.limits:
+        return 0, ""
+    limit, reduced = diagnosis.limits[0], diagnosis.limit_after_remedies
+    observed, scope = diagnosis.observed_limit, "in the worst case"
+    if capture.source is not Source.SERVER:
+        scope = f"to serve this data with etcd {limit.profile}"
+    elif observed and any(each.kind in _OF_LIMIT for each in diagnosis.findings):
+        is_filling = observed.log_entry_count < limit.log_entry_count
+        scope = (
+            "for the load so far" + ", but the raft log is not full yet" * is_filling
+        )
+        limit = observed
+    elif reduced:
+        advised = limit_text(reduced.limit_bytes, reduced.go_limit_bytes)
+        return reduced.limit_bytes, (
+            f"Memory limit: {advised}, but only after {_fixes(diagnosis)} taken "
+            f"effect{_for_etcd(capture)}. --verbose shows the limit until then."
+        )
+    least = "at least " * bool(limit.unknown or limit.lacks_write_rate)
+    advised = limit_text(limit.limit_bytes, limit.go_limit_bytes)
+    return limit.limit_bytes, (
+        f"Memory limit: {least}{advised}, {scope}{_for_etcd(capture)}. "
+        "--verbose explains it."
+    )
+
+
+def _for_etcd(capture: Capture) -> str:
+    is_miniet = capture.product.startswith("miniet") and capture.source is Source.SERVER
+    return " (for a real etcd with this load)" * is_miniet
 
 
 def limit_blocks(capture: Capture, diagnosis: Diagnosis) -> list[Block]:
@@ -251,18 +324,23 @@ def _reduced_limit(diagnosis: Diagnosis) -> str:
     reduced = diagnosis.limit_after_remedies
     if reduced is None:
         return ""
+    return (
+        f"Only after {_fixes(diagnosis)} taken effect can you lower the limit to "
+        f"{limit_text(reduced.limit_bytes, reduced.go_limit_bytes)}."
+    )
+
+
+def _fixes(diagnosis: Diagnosis) -> str:
+    """Name the findings on which the lower limit depends."""
+    assert diagnosis.limit_after_remedies is not None
     numbers = [
         str(number)
         for number, finding in enumerate(folded(diagnosis.findings), 1)
-        if finding.kind in reduced.depends_on
+        if finding.kind in diagnosis.limit_after_remedies.depends_on
     ]
-    fixes = f"the fix for finding {numbers[0]} has"
     if len(numbers) > 1:
-        fixes = f"the fixes for findings {' and '.join(numbers)} have"
-    return (
-        f"Only after {fixes} taken effect can you lower the limit to "
-        f"{limit_text(reduced.limit_bytes, reduced.go_limit_bytes)}."
-    )
+        return f"the fixes for findings {' and '.join(numbers)} have"
+    return f"the fix for finding {numbers[0]} has"
 
 
 def _title(capture: Capture, where: str) -> str:

@@ -76,7 +76,7 @@ def remainder(forecast: Forecast) -> str:
         f"Predicted RSS is about {rough_size(resident.likely)} (range "
         f"{rough_size(resident.low)} to {rough_size(resident.high)}): "
         f"{rough_size(live.likely)} of live heap, "
-        f"{rough_size(prediction.mapped.likely)} for the mapped database file, and "
+        f"{rough_size(prediction.mapped.likely)} for the mapped backend, and "
         f"{rough_size(max(0, garbage))} for Go garbage, Go freed heap, the program "
         "and its runtime."
     )
@@ -110,7 +110,7 @@ def _reason(key: GoComponent, forecast: Forecast) -> str:
             return _log_reason(counts, release_of(forecast.prediction.profile))
         case GoComponent.MVCC:
             return (
-                f"The key index holds {counted(counts.index_key_count, 'key')} with "
+                f"The keyIndex holds {counted(counts.index_key_count, 'key')} with "
                 f"{counted(counts.index_revision_count, 'revision')}. Compaction "
                 "frees deleted keys. The revision lists of live keys shrink only when "
                 "they are reallocated or the server restarts."

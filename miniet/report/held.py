@@ -78,7 +78,7 @@ def _backend(counts: Counts) -> str:
         else ""
     )
     return (
-        f"database file of {size(counts.backend_size_bytes)}, "
+        f"backend of {size(counts.backend_size_bytes)}, "
         f"{size(counts.backend_in_use_bytes)} in use, {size(free)} free{waiting}"
     )
 

@@ -15,7 +15,7 @@ from miniet.units import MIB, counted, rough_size, size
 
 STREAMED = " or use RangeStream"
 _TERMS = {
-    Term.STATE: "key index, leases, clients and buffers",
+    Term.STATE: "keyIndex, leases, clients and buffers",
     Term.RAFT_LOG: "raft log",
     Term.GARBAGE: "room for Go garbage",
     Term.PROGRAM: "program",
@@ -271,11 +271,11 @@ def _remarks(limit: MemoryLimit) -> Iterator[str]:
     if limit.go_limit_bytes is not None:
         yield (
             "Without GOMEMLIMIT, the container limit must be "
-            f"{limit.without_go_limit_bytes // MIB} MiB, because Go then lets its "
-            "heap double before it collects garbage."
+            f"{limit.without_go_limit_bytes // MIB} MiB and GOGC must not be off, "
+            "because only GOGC then limits the garbage."
         )
     yield (
-        f"The database file ({size(limit.file_bytes)}) uses the page cache, which "
+        f"The backend ({size(limit.file_bytes)}) uses the page cache, which "
         "counts toward the limit but is reclaimed before an OOM kill. With little "
         "cache, startup, defragmentation and large reads are slower; add the file "
         "size to the limit to avoid that."

@@ -198,10 +198,10 @@ def _sheet(table: PrefixTable, profile: str) -> Sheet:
     )
     meanings = {
         "leased": "keys attached to a lease",
-        "live": "current key-value pairs in the database",
+        "live": "current key-value pairs in the backend",
         "history": "old revisions not yet compacted",
         "raft log": "recent writes kept in memory",
-        "index": f"predicted size of the in-memory key index in etcd {profile}",
+        "index": f"predicted size of the in-memory keyIndex in etcd {profile}",
     }
     shown = (column.name for column in sheet.without_empty_columns().columns)
     notes = (f"{name}: {meanings[name]}." for name in shown if name in meanings)

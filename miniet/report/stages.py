@@ -77,11 +77,11 @@ def _counts_sheet(stages: Sequence[Stage]) -> Sheet:
     columns = [
         ("raft log", "entries", counted(lambda counts: counts.raft_entry_count)),
         ("raft log", unit, sized(lambda counts: counts.raft_payload_bytes)),
-        ("key index", "keys", counted(lambda counts: counts.index_key_count)),
-        ("key index", "revisions", counted(lambda counts: counts.index_revision_count)),
-        (f"database, {unit}", "file", sized(lambda counts: counts.backend_size_bytes)),
+        ("keyIndex", "keys", counted(lambda counts: counts.index_key_count)),
+        ("keyIndex", "revisions", counted(lambda counts: counts.index_revision_count)),
+        (f"backend, {unit}", "file", sized(lambda counts: counts.backend_size_bytes)),
         (
-            f"database, {unit}",
+            f"backend, {unit}",
             "in use",
             sized(lambda counts: counts.backend_in_use_bytes),
         ),

@@ -115,7 +115,8 @@ def _bar_chart(chart: BarChart) -> str:
             f"{_GAP}{bar.label:{margin}} {size(bar.size_bytes):>10} {percent} "
             f"{drawn:{_BAR_WIDTH}} {bar.note}".rstrip()
         )
-    if len({bar.is_measured for bar in chart.bars}) > 1:
+    is_labelled = any(bar.note for bar in chart.bars)
+    if len({bar.is_measured for bar in chart.bars}) > 1 and not is_labelled:
         lines.append(f"{_GAP}(# measured or counted, ~ estimated)")
     return "\n".join(map(escape, lines))
 

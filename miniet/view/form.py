@@ -162,7 +162,7 @@ def _advice(case: Case, scenario: Scenario, outcome: Outcome) -> Iterator[Block]
     if limit := ledger.limit_bytes:
         fits = ledger.total_bytes - ledger.size(Part.MAPPED_FILE) <= limit
         text.append(
-            "Not counting the mapped database file, which the kernel can reclaim, the "
+            "Not counting the mapped backend, which the kernel can reclaim, the "
             f"peak {'fits' if fits else 'exceeds'} the current limit of {size(limit)} "
             "(the vertical line)."
         )
@@ -204,7 +204,7 @@ def _reasons_for_lower_limit(outcome: Outcome) -> Iterator[str]:
         )
     if 4 * mapped >= excess:
         yield (
-            f"The peak includes {size(mapped)} of database file, which the kernel "
+            f"The peak includes {size(mapped)} of backend, which the kernel "
             "reclaims before an OOM kill. Reads then go to disk; to avoid that, add "
             "this size to the limit."
         )

@@ -18,7 +18,7 @@ _EARLY_RESCAN_S = 60
 _DRIFT_SHARE = 0.2
 """A key scan no longer describes a database whose size has changed by this much."""
 _OUTDATED_SCAN = (
-    "The largest prefixes are hidden because the database size has changed by more "
+    "The largest prefixes are hidden because the backend size has changed by more "
     f"than {_DRIFT_SHARE:.0%} since the last key scan. They return with the next scan, "
     "in about a minute."
 )

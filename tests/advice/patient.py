@@ -1,6 +1,5 @@
 """`Patient`: a server that is diagnosed, and treated as the doctor says."""
 
-import json
 import os
 import shlex
 import subprocess
@@ -10,11 +9,9 @@ from pathlib import Path
 from types import TracebackType
 from typing import Any, Self
 
-from click.testing import CliRunner
-
-from miniet.cli.group import main
+import miniet
 from miniet.client import ClientError, EtcdClient
-from miniet.evidence import read_capture
+from miniet.evidence import collect, read_capture
 from miniet.memory.capture import Capture
 from tests.support.binaries import find_binary
 from tests.support.nursery import ForkedServed
@@ -84,9 +81,8 @@ class Patient:
         """Start it, if it has ended and nothing that was advised has started it."""
 
     def _diagnose(self, target: str) -> Mapping[str, Any]:
-        result = CliRunner().invoke(main, ["doctor", target, "--json"])
-        assert result.exit_code in (0, 1), result.output
-        document = json.loads(result.stdout)
+        # One scrape: a rate between two would depend on the test's pace.
+        document = miniet.diagnose(collect(target, interval_s=0)).to_json()
         return {finding["kind"]: finding for finding in document["findings"]}
 
     def wait_writable(self) -> None:

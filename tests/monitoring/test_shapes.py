@@ -311,7 +311,7 @@ def test_full_database_ends_both_forecasts(is_full):
     assert kinds(found)[0] == "quota" or not is_full
     assert len(found.timeline.forecasts) == (0 if is_full else 2)
     assert ("growth has stopped" in text) == is_full
-    for subject in ("memory reaches the limit of", "the database reaches its quota of"):
+    for subject in ("memory reaches the limit of", "the backend reaches its quota of"):
         assert (f"At this rate, {subject}" in text) != is_full
 
 

@@ -43,9 +43,6 @@ def _snapshot_send(facts: Facts) -> Activity:
     logged = [*skips, *facts.logged_times("snapshot_sent")]
     is_current = facts.total("etcd_network_snapshot_send_inflights_total") > 0
     is_current |= any(facts.is_after_collection(at + _PAUSE_S) for at in logged)
-    if skips and not facts.release.memory_snapshot_count:
-        # These releases truncate again only at their next raft snapshot.
-        is_current |= skips[-1] > max(facts.logged_times("log_compaction"), default=0)
     written = most = ALLOCATION_FACTOR * facts.written_bytes
     if not skips and facts.replication.rate:
         most = min(written, facts.replication.withheld_bytes(facts.log_length))

@@ -9,12 +9,15 @@ from miniet.doctor.thresholds import (
     FAN_OUT_MIN,
     LARGE_MEAN_BYTES,
     LARGE_RESPONSE_BYTES,
+    NAMES_SHOWN,
     STUCK_RANGES,
 )
 from miniet.evidence.model import RequestGroup
 from miniet.predict.calibration import READ_COPIES
 from miniet.units import MIB, counted, number, rough_size, size
 
+_PAGE_KEY_COUNTS = (500, 200, 100, 50, 20, 10)
+"""Round page sizes, from Kubernetes' own down."""
 _STAYS = "This finding stays until etcd restarts."
 
 
@@ -34,7 +37,7 @@ def _ranges(facts: Facts) -> Activity:
     )
     if not facts.has_large_reads:
         held = max(loaded, facts.range_bytes - facts.replayed_bytes_max)
-        return Activity(held_bytes_max=held, peak_bytes_max=peak / 2)
+        return Activity(held_bytes_max=held, peak_bytes_max=peak / READ_COPIES)
     return Activity(
         held_bytes_max=max(loaded, READ_COPIES * facts.range_bytes_max),
         peak_bytes_max=peak,
@@ -115,7 +118,7 @@ def _page_key_count(facts: Facts) -> int:
     for group in facts.logged_ranges[:1]:
         if group.response_count_max and not facts.discarded_bytes(group):
             each = group.response_bytes_max // group.response_count_max
-    return next((count for count in (500, 200, 100, 50, 20) if count * each <= MIB), 10)
+    return next((n for n in _PAGE_KEY_COUNTS if n * each <= MIB), _PAGE_KEY_COUNTS[-1])
 
 
 def _unread(facts: Facts) -> Activity:
@@ -133,15 +136,12 @@ def _unread(facts: Facts) -> Activity:
 
 
 def _unread_signs(facts: Facts) -> Iterator[str]:
-    if count := facts.unread_count:
+    if count := facts.attribution.unread_count:
         each = rough_size(facts.profiled[Part.UNREAD] / count)
         yield (
             f"The heap profile shows about {counted(count, 'encoded response')} of "
             f"{each} each, whose calls have ended."
         )
-    sockets = facts.evidence.process.sockets if facts.evidence.process else ()
-    if full := [host.client for host in sockets if host.queued_connection_count]:
-        yield f"These hosts have not received all their data: {', '.join(full[:3])}."
 
 
 def _deletes(facts: Facts) -> Activity:
@@ -150,7 +150,7 @@ def _deletes(facts: Facts) -> Activity:
     is_only = not facts.read_count and facts.unary_bytes > LARGE_MEAN_BYTES * calls > 0
     if not facts.has_large_deletes and not is_only:
         return Activity()
-    returned = max(largest, facts.logged_delete_bytes, is_only * facts.unary_bytes)
+    returned = max(largest, is_only * facts.unary_bytes)
     most = READ_COPIES * max(returned, facts.allocated[Part.DELETES])
     return Activity(
         held_bytes_max=most,
@@ -182,7 +182,7 @@ def _fan_out(facts: Facts) -> Activity:
     per_write = facts.event_count // max(1, facts.write_count)
     each = max(
         facts.mean_put_bytes,
-        facts.largest_object_bytes(Part.FAN_OUT) // 2,
+        facts.largest_object_bytes(Part.FAN_OUT) // 2,  # with the previous value
         *(key.value_bytes for key in facts.largest_keys[:1]),
     )
     most = min(READ_COPIES * facts.sent_bytes, facts.fan_out_bytes(each))
@@ -213,7 +213,7 @@ def _ended_after_collection(facts: Facts, groups: Sequence[RequestGroup]) -> boo
 
 
 def _logged(groups: Sequence[RequestGroup], noun: str) -> Iterator[str]:
-    for group in groups[:3]:
+    for group in groups[:NAMES_SHOWN]:
         if group.message != groups[0].message:
             continue  # the same requests, logged twice
         text = (
@@ -236,8 +236,7 @@ RANGES = Operation(
     title="Large range requests add about {} at their peak",
     activity=_ranges,
     signs=_range_signs,
-    cost="A response needs twice its size while it is built, and the freed heap stays "
-    "in RSS for minutes.",
+    cost="A response needs twice its size while it is built.",
     remedy=_range_remedy,
     price=f"No server flag limits the size of a response. {_STAYS}",
 )

@@ -22,6 +22,8 @@ _LAYOUTS = [
         # Sonobuoy, and Rancher's log collector
         rf"podlogs/{_POD}/logs/(?P<container>{_NAME})\.txt$",
         rf"podlogs/(?P<namespace>kube-system)-(?P<pod>etcd-{_NAME}?)(?:-previous)?$",
+        r"(?P<node>[\w.-]+)-\d{4}-\d\d-\d\d_\d\d_\d\d_\d\d/"
+        r"(?:systeminfo|systemlogs|journald)/",
         rf"nodes/(?P<node>{_NAME})/",
     )
 ]

@@ -16,6 +16,7 @@ from miniet.client.errors import ClientError
 from miniet.evidence.endpoint.etcd_server import EtcdServer, EtcdView
 from miniet.evidence.endpoint.raft_log import LogRule, log_on_disk
 from miniet.evidence.endpoint.samples import lease_keys, mean_key_bytes
+from miniet.evidence.etcd_flags import CATCH_UP
 from miniet.evidence.traffic import (
     DELETE_TOTAL,
     FROM_WAL,
@@ -212,7 +213,11 @@ def _add_log(
     found = process and log_on_disk(process, rule, applied)
     if found:
         start, sizes = found
-        is_exact = start.first_index == 1 or not rule.release.memory_snapshot_count
+        # The snapshots on disk show only some truncations, and not what each kept.
+        is_kept_known = CATCH_UP in server.flags or not rule.release.catch_up_flag
+        is_early = applied <= rule.truncation.catchup_entries
+        is_dated = is_early or not rule.release.memory_snapshot_count
+        is_exact = not start.snapshot_index or (is_kept_known and is_dated)
         basis = "" if is_exact else f"{FROM_WAL}, and {rule.basis}"
         entries = len(sizes)
         seen.add({"raft_payload_bytes": sum(sizes)}, basis)

@@ -127,7 +127,7 @@ def load_json(path: Path) -> Any:
         raise ValueError(f"{path}: the file is not JSON ({error})") from None
 
 
-def heap_part(profile: HeapProfile | None) -> list[Evidence]:
+def heap_part(profile: HeapProfile | None, file: str = "") -> list[Evidence]:
     """Return the part for a parsed profile, if there is one.
 
     Raises:
@@ -135,7 +135,7 @@ def heap_part(profile: HeapProfile | None) -> list[Evidence]:
     """
     if profile is None:
         return []
-    if is_of_other_program(profile):
+    if is_of_other_program(profile, file):
         raise ForeignError(
             f"{profile.origin}: this is the heap profile of another program; fetch "
             "/debug/pprof/heap from an etcd member"
@@ -170,7 +170,8 @@ def _parse(raw: str, name: str, *, is_named: bool) -> list[Evidence]:
         return [part.with_notes(note) if invalid else part for part in parts]
     # A pasted terminal session may hold several of these.
     parts += parse_scrapes(text, name)
-    parts += heap_part(parse_text(text, name) or parse_top(text, name))
+    file = "".join(re.findall(r"(?m)^File: (\S+)", text)[-1:])
+    parts += heap_part(parse_text(text, name) or parse_top(text, name), file)
     parts += status.parse_status_text(text, name)
     parts += alarms.parse_alarm_text(text, name)
     is_manifest = _is_manifest(text)

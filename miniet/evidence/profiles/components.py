@@ -122,7 +122,10 @@ _BY_ANY_FRAME = _compiled(
 _BY_NEAREST_FRAME = _compiled(
     # The log's data: encoded by the proposer, decoded by followers and at startup.
     (Owner.RAFT_LOG, r"etcdserverpb\.\(\*InternalRaftRequest\)\.Marshal"),
-    (Owner.RAFT_LOG, r"raftpb\.\(\*(Entry|Message)\)\.Unmarshal|/raft(/v3)?\."),
+    (Owner.RAFT_LOG, r"raftpb\.\(\*(Entry|Message)\)\.Unmarshal"),
+    # The rest of the package holds queues of messages and of linearizable reads.
+    (Owner.RAFT_LOG, r"/raft(/v3)?\.\(\*(MemoryStorage|unstable|raftLog)\)"),
+    (Owner.RAFT_LOG, r"/raft(/v3)?\.\(\*raft\)\.appendEntry$"),
     # Messages of 3.7 have no such methods, so match the callers of proto.Unmarshal.
     (Owner.RAFT_LOG, r"/wal\.MustUnmarshalEntry$"),
     (Owner.RAFT_LOG, r"/rafthttp\.\(\*\w+Decoder\)\.decode$"),

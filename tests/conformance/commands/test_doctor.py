@@ -34,7 +34,7 @@ def etcd(tmp_path: Path) -> Iterator[RealEtcd]:
 def test_fresh_miniet_is_well(served: Served) -> None:
     result = doctor(served.endpoint)
     assert result.exit_code == 0
-    assert "No problem was found." in result.stdout
+    assert "No findings. Largest part of RSS: " in result.stdout
 
 
 class TestRealEtcd:

@@ -67,7 +67,7 @@ def test_commands_show_the_same_parts(saved, kind):
 @pytest.mark.parametrize("kind", ["profiled", "scraped"])
 def test_commands_advise_the_same_flags_and_limit(saved, kind):
     pages = [
-        run("doctor", saved / kind),
+        run("doctor", saved / kind, "--verbose"),
         run("predict", "--data", saved / kind, "--limit"),
     ]
     doctor, predict = (

@@ -115,9 +115,10 @@ def logged(evidence, *, requests=(), **times):
     return replace(evidence, log=LogDigest(requests=requests, events=events))
 
 
-def page(evidence):
+def page(evidence, **options):
     """Return the doctor's text report on one line."""
-    written = text.write(doctor_page(evidence.capture, miniet.diagnose(evidence)))
+    diagnosis = miniet.diagnose(evidence)
+    written = text.write(doctor_page(evidence.capture, diagnosis, **options))
     return " ".join(written.split())
 
 

@@ -133,7 +133,12 @@ def test_no_estimate_replaces_a_profile_that_fits_the_heap(scrape, sizes):
     sizes = {part: n * live // total for part, n in sizes.items()}
     ledger = miniet.diagnose(with_profile(scrape, sizes)).ledger
     for part in (part for part, n in sizes.items() if n and ledger.size(part)):
-        assert ledger.entry(part).method is not Method.ESTIMATED
+        entry = ledger.entry(part)
+        # Only a count, or a log that has every write, is newer than the profile.
+        assert re.search("profile|count", entry.basis) or (
+            part is Part.RAFT_LOG and not Facts(scrape).is_restarted
+        )
+        assert entry.method is not Method.MEASURED
 
 
 @settings(max_examples=20)

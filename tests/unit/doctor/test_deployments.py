@@ -7,11 +7,13 @@ import yaml
 
 import miniet
 from miniet.doctor.setting_forms import setting_steps
-from miniet.evidence import collect
+from miniet.evidence import collect, collect_members
 from miniet.evidence.deployment import of_process
 from miniet.evidence.model import Configuration
 from miniet.units import MIB
 from tests.unit.doctor.members import STARTED_S, first, page, read, scraped
+from tests.unit.evidence.bundles import KILL, pack
+from tests.unit.evidence.texts import LOG, SCRAPE, line
 
 LARGE_WRITES = {"live": 320, "db": 300, "keys": 5, "put_bytes": 300 * MIB}
 
@@ -34,12 +36,12 @@ def findings(folder, command=("etcd",), **metadata):
     ],
 )
 def test_kubernetes_own_pod_is_not_advised_auto_compaction(metadata, tmp_path):
-    assert "auto-compaction" not in findings(tmp_path, **metadata)["history"].price
+    assert "auto-compaction" not in findings(tmp_path, **metadata)["history"].command
 
 
 def test_application_pod_is_advised_auto_compaction(tmp_path):
     found = findings(tmp_path, namespace="milvus", labels={"k8s-app": "etcd"})
-    assert "auto-compaction" in found["history"].price
+    assert "auto-compaction" in found["history"].command
 
 
 @pytest.mark.parametrize(
@@ -65,12 +67,46 @@ def test_rancher_settings_go_to_etcd_arg(name, tmp_path):
     }
 
 
-@pytest.mark.parametrize("namespace", ["openshift-etcd", "shoot--garden--aws"])
-def test_distribution_without_a_setting_gets_no_flag(namespace, tmp_path):
-    finding = findings(tmp_path, namespace=namespace)["raft-log"]
+def test_distribution_without_a_setting_gets_no_flag(tmp_path):
+    finding = findings(tmp_path, namespace="openshift-etcd")["raft-log"]
     assert not finding.command
     assert "has no known setting" in finding.price
     assert miniet.diagnose(tmp_path).limits[0].go_limit_bytes is None
+
+
+def test_druid_gets_only_the_settings_of_its_resource(tmp_path):
+    finding = findings(tmp_path, namespace="shoot--garden--aws")["raft-log"]
+    assert yaml.safe_load(finding.command) == {
+        "spec": {"etcd": {"snapshotCount": 1000}}
+    }
+    assert "no known setting for the catch-up entries" in finding.price
+    assert miniet.diagnose(tmp_path).limits[0].go_limit_bytes is None
+
+
+def test_members_of_one_cluster_share_their_distribution(tmp_path):
+    peer = 'etcd_network_peer_sent_bytes_total{To="a1"} 1\n'
+    data_dir = {"data-dir": "/var/lib/rancher/k3s/server/db/etcd"}
+    log = LOG + line("starting an etcd server", **data_dir)
+    scrapes = [SCRAPE.replace("a1", "b2") + peer, SCRAPE.replace("a1", "c3")]
+    for name, text in enumerate([log, *scrapes]):
+        (tmp_path / str(name)).write_text(text)
+    found = {m.identity.member_id: m.context for m in collect_members(tmp_path)}
+    assert [found[n].distribution for n in (0xA1, 0xB2, 0xC3)] == ["k3s", "k3s", None]
+
+
+def test_kill_in_a_rancher_bundle_belongs_to_the_member_of_its_node(tmp_path):
+    files = {
+        "rke2/podlogs/kube-system-etcd-cp0": LOG,
+        "rke2/podlogs/kube-system-etcd-cp1": LOG.replace("a1", "b2").replace(
+            "one", "two"
+        ),
+        "systeminfo/dmesg": KILL("etcd"),
+    }
+    pack(
+        {f"cp1-2026-03-02_06_00_00/{k}": v for k, v in files.items()}, tmp_path / "all"
+    )
+    killed = [m for m in collect_members(tmp_path) if "oom" in m.log.event_counts]
+    assert [member.identity.member_id for member in killed] == [0xB2]
 
 
 def test_talos_settings_go_to_its_machine_configuration():

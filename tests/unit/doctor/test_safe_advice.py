@@ -72,17 +72,18 @@ def test_unknown_release_gets_no_limit(version):
 
 
 @pytest.mark.parametrize(
-    "settings",
+    ("settings", "step"),
     [
-        {},
-        {"auto-compaction-retention": "5h"},
-        {"auto-compaction-retention": "1000", "auto-compaction-mode": "revision"},
+        ({}, "--auto-compaction-mode=periodic --auto-compaction-retention=1h"),
+        ({"auto-compaction-retention": "5h"}, "(now 5h, a duration)"),
+        (
+            {"auto-compaction-retention": "1000", "auto-compaction-mode": "revision"},
+            "(now 1000, a number of revisions)",
+        ),
     ],
 )
-def test_retention_comes_with_its_mode(settings):
-    finding = first(configured(scraped(**HISTORY), settings))
-    assert "auto-compaction-retention" in finding.price
-    assert "auto-compaction-mode" in finding.price
+def test_retention_comes_with_its_mode(settings, step):
+    assert step in first(configured(scraped(**HISTORY), settings)).steps[-1].text
 
 
 @pytest.mark.parametrize(("alarm", "kind"), [(0, "quota"), (1, "no-space")])
@@ -93,7 +94,7 @@ def test_full_database_is_advised_regular_compaction(alarm, kind):
     }
     finding = first(scraped(**HISTORY, series=series))
     assert finding.kind == kind
-    assert "auto-compaction-retention" in finding.price
+    assert "auto-compaction-retention" in finding.steps[-1].text
 
 
 def test_member_that_is_compacted_regularly_is_not_given_a_longer_retention():
@@ -105,7 +106,9 @@ def test_member_that_is_compacted_regularly_is_not_given_a_longer_retention():
 
 def test_duration_in_revision_mode_is_named_as_the_cause():
     settings = {"auto-compaction-retention": "1h", "auto-compaction-mode": "revision"}
-    assert "never compacts" in first(configured(scraped(**HISTORY), settings)).price
+    step = first(configured(scraped(**HISTORY), settings)).steps[-1]
+    assert "never compacts" in step.precondition
+    assert "--auto-compaction-mode=periodic" in step.arguments
 
 
 @pytest.mark.parametrize(
@@ -143,7 +146,7 @@ def test_worst_case_is_shown_beside_the_observed_workload():
 def test_limit_that_is_too_low_is_never_called_no_problem(limit_mib):
     limited = Configuration(memory_limit_bytes=limit_mib * MIB)
     evidence = replace(scraped(db=800), configuration=limited)
-    assert ("No problem" in page(evidence)) == (limit_mib > 1650)
+    assert ("No findings" in page(evidence)) == (limit_mib > 1650)
     assert ("too low" in page(evidence)) == (limit_mib < 1650)
 
 

@@ -55,7 +55,7 @@ def test_logged_alarm_is_reported_until_it_is_disarmed(tmp_path, write, alarm, k
     ("logs", "kind"), [([], "quota"), ([zap(1, "raised", "NOSPACE")], "no-space")]
 )
 def test_full_database_advice_checks_and_clears_the_alarm(tmp_path, logs, kind):
-    *_, check, disarm = findings(tmp_path, FULL, *logs)[kind].steps
+    *_, check, disarm, _ = findings(tmp_path, FULL, *logs)[kind].steps
     assert check.text.endswith("alarm list")
     assert disarm.text.endswith("alarm disarm")
     assert "no other alarm" in disarm.precondition

@@ -35,9 +35,7 @@ def young() -> Iterator[int]:
 
 
 def test_start_of_a_process_is_known(young: int) -> None:
-    started_s = start_of(young)
-    assert started_s is not None
-    assert abs(started_s - time.time()) < 3
+    assert start_of(os.getpid()) <= start_of(young) <= time.time()
 
 
 def test_process_that_is_no_etcd_is_refused_by_its_number(young: int) -> None:

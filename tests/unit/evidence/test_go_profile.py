@@ -98,8 +98,10 @@ STACKS = [
     ),
     (
         "raft",
-        ["google.golang.org/protobuf/proto.Clone", "go.etcd.io/raft/v3.(*raft).step"],
+        ["protobuf/proto.Clone", "go.etcd.io/raft/v3.(*raft).appendEntry"],
     ),
+    ("fixed", ["go.etcd.io/raft/v3.(*readOnly).addRequest"]),
+    ("fixed", ["go.etcd.io/raft/v3.(*raft).send"]),
     ("mvcc", [*DECODED, f"{SERVER}etcdserver/apply.Apply"]),
     ("mvcc", [*DECODED, f"{SERVER}storage/mvcc.restoreChunk"]),
     ("watch", [*DECODED, f"{SERVER}storage/mvcc.kvsToEvents"]),

@@ -100,6 +100,7 @@ class Row:
 CTL = "etcdctl --endpoints=db:2379 --discovery-srv="
 BACKUP = f"{CTL} snapshot save etcd-backup-STAMP.db"
 COMPACT = f"{BACKUP}\n{CTL} compact --physical 1001"
+AUTOMATIC = "--auto-compaction-mode=periodic --auto-compaction-retention=1h"
 ONE = Member(member_id=1, name="one", applied_index=20_000)
 TWO_AWAY = Member(member_id=2, name="two", endpoint="http://b:2379", is_connected=False)
 THREE_AWAY = Member(
@@ -112,7 +113,7 @@ ROWS = [
         counts=HISTORY,
         kind="history",
         stake_bytes=1000 * MIB * 999 // 1000,
-        steps=f"{COMPACT}\n{CTL} defrag",
+        steps=f"{COMPACT}\n{CTL} defrag\n{AUTOMATIC}",
     ),
     Row(
         name="free pages",
@@ -134,14 +135,14 @@ ROWS = [
         flags={"quota-backend-bytes": str(100 * MIB)},
         kind="quota",
         stake_bytes=90 * MIB,
-        steps=f"{CTL} defrag",
+        steps=f"{CTL} defrag\n{AUTOMATIC}",
     ),
     Row(
         name="near the quota, with history",
         counts=replace(HISTORY, backend_size_bytes=1900 * MIB),
         kind="quota",
         stake_bytes=1900 * MIB,
-        steps=f"{COMPACT}\n{CTL} defrag",
+        steps=f"{COMPACT}\n{CTL} defrag\n{AUTOMATIC}",
     ),
     Row(
         name="near the largest quota that is advised",
@@ -156,7 +157,7 @@ ROWS = [
         counts=HISTORY,
         kind="no-space",
         stake_bytes=None,
-        steps=f"{COMPACT}\n{CTL} defrag\n{CTL} alarm disarm",
+        steps=f"{COMPACT}\n{CTL} defrag\n{CTL} alarm disarm\n{AUTOMATIC}",
         rest={"health": health(alarms=[Alarm(kind="NOSPACE", member_id=1)])},
     ),
     Row(

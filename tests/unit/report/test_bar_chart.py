@@ -8,11 +8,15 @@ PAGE = Document("etcd", [BarChart("RSS", BARS)])
 
 
 def test_text_bars_are_proportional_and_mark_estimates():
-    assert text.write(PAGE).splitlines()[-3:] == [
+    assert text.write(PAGE).splitlines()[-2:] == [
         "  raft log    3.0 MiB  75% ##################",
         "  <rest>      1.0 MiB  25% ~~~~~~                   estimated",
-        "  (# measured or counted, ~ estimated)",
     ]
+
+
+def test_bars_without_notes_get_a_legend():
+    chart = BarChart("RSS", [BARS[0], Bar("rest", 1, False)])
+    assert text.write(Document("etcd", [chart])).endswith("~ estimated)\n")
 
 
 def test_html_bars_escape_their_labels():

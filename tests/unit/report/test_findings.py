@@ -12,6 +12,7 @@ from miniet.memory.counts import Counts
 from miniet.memory.health import Alarm
 from miniet.predict.prediction import Prediction
 from tests.unit.report.ill_members import (
+    AUTOMATIC,
     COMPACT,
     CTL,
     FLAGS,
@@ -28,6 +29,11 @@ from tests.unit.report.ill_members import (
     health,
 )
 from tests.unit.report.records import START_S, prediction, traced
+
+WITHOUT_HOST = {
+    "the memory limit": "--memory-limit",
+    "the page cache": "the member's own cgroup",
+}
 
 
 def found(reading: Capture, prediction: Prediction | None = None) -> list[Finding]:
@@ -91,7 +97,9 @@ def test_what_stops_the_server_comes_first() -> None:
 def test_finding_that_an_earlier_one_mends_is_left_out() -> None:
     ill = health(alarms=[Alarm(kind="NOSPACE", member_id=1)])
     finding = only(HISTORY, health=ill)
-    assert steps_of(finding) == (f"{COMPACT}\n{CTL} defrag\n{CTL} alarm disarm")
+    assert (
+        steps_of(finding) == f"{COMPACT}\n{CTL} defrag\n{CTL} alarm disarm\n{AUTOMATIC}"
+    )
 
 
 def test_store_that_is_compacted_is_not_compacted_again() -> None:
@@ -150,13 +158,16 @@ def test_no_quota_is_no_finding() -> None:
 def test_quota_that_nobody_told_is_not_judged() -> None:
     diagnosis = diagnose(capture(FULL, flags={}))
     assert not diagnosis.findings
-    assert dict(diagnosis.not_judged) == {"the quota": "--quota-backend-bytes"}
+    assert dict(diagnosis.not_judged) == WITHOUT_HOST | {
+        "the quota": "--quota-backend-bytes"
+    }
 
 
 def test_count_that_is_not_known_ends_a_rule() -> None:
     reading = capture(IDLE, unseen=("range_response_bytes_max", "wal_pending_bytes"))
     assert diagnose(reading, prediction(0.0, 0.0)).not_judged == [
-        ("large ranges", "range_response_bytes_max")
+        *WITHOUT_HOST.items(),
+        ("large ranges", "range_response_bytes_max"),
     ]
 
 

@@ -50,7 +50,7 @@ def test_raft_log_is_explained_by_its_counts() -> None:
 def test_what_is_not_live_is_named() -> None:
     assert remainder(forecast(GoComponent.RAFT)) == (
         "Predicted RSS is about 300 MiB (range 150 MiB to 600 MiB): 110 MiB of live "
-        "heap, 10 MiB for the mapped database file, and 180 MiB for Go garbage, Go "
+        "heap, 10 MiB for the mapped backend, and 180 MiB for Go garbage, Go "
         "freed heap, the program and its runtime."
     )
 

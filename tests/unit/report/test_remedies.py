@@ -104,7 +104,7 @@ def test_alarm_of_a_removed_member_is_only_disarmed():
 
 def test_backup_comes_first_and_the_leader_is_defragmented_last():
     counts = replace(HISTORY, backend_size_bytes=8 * GIB)
-    found = advice("no-space", members(7, 7, 7), NOSPACE, counts=counts)
+    *found, _ = advice("no-space", members(7, 7, 7), NOSPACE, counts=counts)
     assert [(step.arguments[3], step.member) for step in found] == [
         ("snapshot", ""),
         ("compact", ""),
@@ -116,7 +116,7 @@ def test_backup_comes_first_and_the_leader_is_defragmented_last():
 
 
 def test_unverified_client_url_is_never_a_target():
-    found = advice("no-space", members(7, None, 7), NOSPACE, counts=HISTORY)
+    *found, _ = advice("no-space", members(7, None, 7), NOSPACE, counts=HISTORY)
     assert {step.arguments[1] for step in found} == {"--endpoints=db:2379"}
     assert "all members are healthy" in found[2].precondition
 

@@ -125,13 +125,13 @@ def test_limit_below_the_peak_names_the_limit_without_gomemlimit(gogc):
     result = submit(member, {"list_count": "70"})
     [mib] = re.findall(r"without it, set (\d+) MiB", result["advice"])
     assert int(mib) * MIB >= result["predicted"]["total"]
-    assert "database file" not in result["advice"]
+    assert "backend" not in result["advice"]
 
 
 def test_limit_below_the_peak_names_the_reclaimable_file_and_the_quota():
     load = {"value_bytes": "10K", "writes_per_s": "100", "retention_s": "1h"}
     text = advice(scraped(), **load)
-    assert "of database file, which the kernel reclaims" in text
+    assert "of backend, which the kernel reclaims" in text
     assert "needs a higher --quota-backend-bytes" in text
     assert "below the predicted peak" not in advice(scraped())
 

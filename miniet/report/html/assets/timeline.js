@@ -37,7 +37,7 @@ function areaTraces(track, unit) {
     let fillpattern = {};
     if (part.id === "unexplained") {
       fillpattern = { shape: ".", size: 4, solidity: 0.15, bgcolor: themed("card"), fgcolor: themed("quiet") };
-    } else if (points.some((point) => methodOf(point, part) === "estimated")) {
+    } else if (points.some((point) => ["sampled", "estimated"].includes(methodOf(point, part)))) {
       fillpattern = { shape: "/", size: 6, solidity: 0.25, bgcolor: part.colour, fgcolor: themed("card"), fgopacity: 0.4 };
     }
     const y = points.map((point) => bytesOf(drawn(point), part) / unit);
