@@ -156,6 +156,9 @@ MOVED_NAMES: dict[str, str] = {
     "miniet.engine.config:VERSION": "miniet.retired:VERSION",
     "miniet.engine:VERSION": "miniet.retired:VERSION",
     "miniet.evidence.etcd_payload:LiveHeap": "miniet.retired:LiveHeap",
+    "miniet.evidence.formats.manifests:parse_commands": (
+        "miniet.evidence.formats.commands:parse_commands"
+    ),
     "miniet.mvcc.kv:KeyRange": "miniet.retired:KeyRange",
     "miniet.mvcc.revision:Revision": "miniet.retired:Revision",
     "miniet.mvcc:KeyRange": "miniet.retired:KeyRange",

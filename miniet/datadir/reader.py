@@ -145,7 +145,7 @@ def _require_database(place: Place) -> None:
     """Reject a member whose database file is missing or empty."""
     if place.log is None or place.backend_bytes():
         return
-    problem = f"the backend is {'empty' if place.backend.exists() else 'missing'}"
+    problem = f"the backend file is {'empty' if place.backend.exists() else 'missing'}"
     if place.needs_database():
         raise BackendDamagedError(
             f"{problem}, but a raft snapshot exists", path=str(place.backend)

@@ -18,6 +18,7 @@ from miniet.memory.capture import Capture, Source
 from miniet.memory.counts import Counts
 from miniet.memory.files import Files
 from miniet.memory.health import Health
+from miniet.memory.process import ProcessMemory
 from miniet.predict.prediction import Prediction
 from miniet.releases import Release, release_of
 
@@ -89,6 +90,11 @@ class Case:
         if not text.lstrip("-").isdigit():
             raise NotKnownError(f"--{name}")
         return int(text)
+
+    @property
+    def process(self) -> ProcessMemory:
+        """The process's memory. Raises `NotKnownError` if it could not be read."""
+        return _known(self.capture.process, "the process")
 
     @property
     def health(self) -> Health:

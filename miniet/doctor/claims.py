@@ -323,12 +323,14 @@ def _profiled(facts: Facts, claims: dict[Part, Entry]) -> list[Entry]:
     excess = sizes[Part.RAFT_LOG] - log.size_bytes
     if part_beyond := _beyond_log(facts, excess):
         entries[part_beyond] = Entry(part_beyond, excess, Method.ESTIMATED, _PROFILE)
-    is_newer = excess < 0 and _has_all_writes(facts)
+    go = facts.capture.go
+    allocated_since = go.heap_alloc_bytes - sizes.total() if go else 0
+    is_newer = 0 < -excess <= allocated_since + NOISE_BYTES and _has_all_writes(facts)
     # A guessed first entry can hide whole batches of writes, which the profile shows.
     is_read = facts.is_log_read and (excess <= NOISE_BYTES or facts.is_exact(_LOG))
     if part_beyond or is_newer or is_read:
         entries[Part.RAFT_LOG] = log
-    found, go = list(entries.values()), facts.capture.go
+    found = list(entries.values())
     return fit(found, go.heap_alloc_bytes) if go and go.heap_alloc_bytes else found
 
 

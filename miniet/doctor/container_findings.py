@@ -6,6 +6,7 @@ from math import ceil
 from miniet.doctor.case import Case, NotKnownError
 from miniet.doctor.container import Charge
 from miniet.doctor.finding import Confidence, Finding, Severity, by_hand
+from miniet.doctor.operations import BACKUP
 from miniet.doctor.parts import Part
 from miniet.doctor.thresholds import (
     CACHE_BYTES_MIN,
@@ -65,7 +66,8 @@ def near_limit(case: Case) -> Finding | None:
         return None
     evidence = [f"The memory limit is {size(limit)}."] if limit else []
     if used:
-        evidence.append(f"This process has had {size(used)} of unreclaimable memory.")
+        subject = "This process has had" if case.is_running else "Its data needs"
+        evidence.append(f"{subject} {size(used)} of unreclaimable memory.")
     return Finding(
         kind="memory-limit",
         severity=Severity.SOON,
@@ -108,31 +110,24 @@ def page_cache(case: Case) -> Finding | None:
     is_misleading |= working_set >= LIMIT_SHARE * (ledger.limit_bytes or float("inf"))
     if unmapped < CACHE_BYTES_MIN or not is_misleading:
         return None
-    backups = case.facts.calls("Snapshot")
     return Finding(
-        kind="page-cache",
+        kind=BACKUP.kind,
         severity=Severity.PASSES,
-        title=f"{size(cache)} of the working set are page cache",
+        title=BACKUP.title.format(size(cache)),
         evidence=(
             f"The working set is {size(working_set)}, but RSS is "
             f"{size(ledger.resident_bytes)}.",
-            *[f"The member has served {counted(backups, 'backup')}."] * bool(backups),
-            "A backup, or any other read of the data files, fills the container's page "
-            "cache without raising RSS.",
+            *BACKUP.signs(case.facts),
+            BACKUP.cost,
             *[_MAY_BE_TMPFS] * (not container.is_measured),
         ),
-        steps=[by_hand(_ALERT_ON_ANONYMOUS)],
-        price="The kernel reclaims the page cache before an OOM kill, but the kubelet "
-        "counts its active part when it ranks pods for eviction.",
+        steps=[by_hand(BACKUP.remedy(case.facts))],
+        price=BACKUP.price,
         confidence=Confidence.CERTAIN if container.is_measured else Confidence.LIKELY,
         resident_bytes=unmapped,
     )
 
 
-_ALERT_ON_ANONYMOUS = (
-    "Page cache alone needs no higher limit. Alert on anonymous memory "
-    "(container_memory_rss) instead of the working set."
-)
 _MAY_BE_TMPFS = (
     "cAdvisor also counts files on tmpfs as cache. They cannot be reclaimed, so check "
     "that the data directory is on a disk."

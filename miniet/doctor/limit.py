@@ -299,7 +299,7 @@ def _in_agreement(
 ) -> list[Finding]:
     """Advise a higher limit exactly if the present one is below what is needed."""
     if not any(finding.kind in ("memory-limit", "oom-kill") for finding in findings):
-        return [*findings, *filter(None, [_limit_too_low(case, needed)])]
+        return [*findings, *filter(None, [limit_too_low(case, needed)])]
     if (case.ledger.limit_bytes or 0) < needed.limit_bytes:
         return list(findings)
     return [
@@ -308,7 +308,7 @@ def _in_agreement(
     ]
 
 
-def _limit_too_low(case: Case, needed: MemoryLimit) -> Finding | None:
+def limit_too_low(case: Case, needed: MemoryLimit) -> Finding | None:
     """Find a limit under which a routine event would kill the member."""
     present = case.ledger.limit_bytes
     if present is None or present >= needed.unreclaimable_bytes:

@@ -214,7 +214,8 @@ def _growth(case: Case, each: int) -> str:
 
 def _assumed_defaults(case: Case) -> str:
     facts = case.facts
-    is_known = facts.is_log_read or facts.profiled or facts.setting(CATCH_UP)
+    is_profiled = "profile" in case.ledger.entry(Part.RAFT_LOG).basis
+    is_known = facts.is_log_read or is_profiled or facts.setting(CATCH_UP)
     if is_known or not facts.catch_up_flag:
         return ""
     missing = "startup log" if case.evidence.log else "log"

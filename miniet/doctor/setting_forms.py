@@ -38,8 +38,8 @@ _KUBEADM = (
 _NO_CONTEXT = Context()
 
 
-def can_configure(context: Context, name: str) -> bool:
-    """Return whether the deployment lets users set a flag or variable."""
+def can_configure(context: Context, name: str = "") -> bool:
+    """Return whether the deployment lets users set a setting, or by default all."""
     if context.distribution is Distribution.GARDENER:
         return name in _DRUID_KEYS
     return context.distribution not in _WITHOUT_SETTINGS

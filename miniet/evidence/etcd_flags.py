@@ -56,6 +56,11 @@ DISTINCTIVE = KEPT - {"name", "data-dir", "wal-dir", "enable-pprof", "auth-token
 """Those of them that other programs do not have."""
 KEPT_IN_FILES = frozenset({_OLD_CATCH_UP_IN_FILE})
 """Other spellings of those in a configuration file."""
+_GRAMMARS = {
+    "GOGC": r"off|-?\d+",
+    "GOMEMLIMIT": r"off|\d+(?:B|[KMGT]iB)?",
+    "auto-compaction-mode": "periodic|revision",
+}
 _OFF = 1 << 62
 """Go's metrics report a GOGC or GOMEMLIMIT that is off as 2^63 - 1 or more."""
 
@@ -224,15 +229,10 @@ def _from_command_line(words: Sequence[str]) -> Iterator[tuple[str, str]]:
 
 
 def is_valid(name: str, value: str) -> bool:
-    """Return False for a size or count that etcd or Go would not accept."""
-    if name == "GOMEMLIMIT":
-        return bool(re.fullmatch(r"off|\d+(?:B|[KMGT]iB)?", value))
-    if name == "GOGC":
-        return bool(re.fullmatch(r"off|-?\d+", value))
-    is_number = name in KEPT and name.endswith(
-        ("-count", "-entries", "-bytes", "-limit")
-    )
-    return not (is_number and value) or go_integer(value) is not None
+    """Return False for a size, count or mode that etcd or Go would not accept."""
+    if name in KEPT and name.endswith(("-count", "-entries", "-bytes", "-limit")):
+        return not value or go_integer(value) is not None
+    return not value or bool(re.fullmatch(_GRAMMARS.get(name, "(?s).*"), value))
 
 
 def effective(name: str, value: str) -> str:

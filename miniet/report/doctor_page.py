@@ -219,7 +219,7 @@ def one_limit(capture: Capture, diagnosis: Diagnosis) -> tuple[int, str]:
     limit, reduced = diagnosis.limits[0], diagnosis.limit_after_remedies
     observed, scope = diagnosis.observed_limit, "in the worst case"
     if capture.source is not Source.SERVER:
-        scope = f"to serve this data with etcd {limit.profile}"
+        scope = f"for this data and a full raft log on etcd {limit.profile}"
     elif observed and any(each.kind in _OF_LIMIT for each in diagnosis.findings):
         is_filling = observed.log_entry_count < limit.log_entry_count
         scope = (
@@ -234,10 +234,12 @@ def one_limit(capture: Capture, diagnosis: Diagnosis) -> tuple[int, str]:
         )
     least = "at least " * bool(limit.unknown or limit.lacks_write_rate)
     advised = limit_text(limit.limit_bytes, limit.go_limit_bytes)
-    return limit.limit_bytes, (
-        f"Memory limit: {least}{advised}, {scope}{_for_etcd(capture)}. "
-        "--verbose explains it."
+    sentences = (
+        f"Memory limit: {least}{advised}, {scope}{_for_etcd(capture)}.",
+        "" if limit is observed else _present_limit(diagnosis),
+        "--verbose explains it.",
     )
+    return limit.limit_bytes, " ".join(filter(None, sentences))
 
 
 def _for_etcd(capture: Capture) -> str:

@@ -6,7 +6,7 @@ in RSS for minutes. So the ledger, the search for a spike's cause and the findin
 read this table before they blame a structure.
 """
 
-from miniet.doctor.operations.maintenance import DEFRAGMENTATION
+from miniet.doctor.operations.maintenance import BACKUP, DEFRAGMENTATION
 from miniet.doctor.operations.model import Activity, Operation
 from miniet.doctor.operations.replication import SLOW_PEER, SNAPSHOT_SEND
 from miniet.doctor.operations.responses import DELETES, FAN_OUT, RANGES, UNREAD
@@ -23,6 +23,7 @@ OPERATIONS = {
         DEFRAGMENTATION,
     )
 }
-"""The operations that use Go's heap, the likelier first if the signs are equal."""
+"""The operations that use Go's heap, the likelier first if the signs are equal.
+`BACKUP` uses only the page cache."""
 
-__all__ = ["OPERATIONS", "Activity", "Operation"]
+__all__ = ["BACKUP", "OPERATIONS", "Activity", "Operation"]

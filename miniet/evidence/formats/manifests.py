@@ -11,6 +11,7 @@ from typing import Any
 
 import yaml
 
+from miniet.deprecated import keep_old_names
 from miniet.evidence.deployment import of_labels
 from miniet.evidence.etcd_flags import DISTINCTIVE, Settings
 from miniet.evidence.formats.commands import COMMAND, FLAG_LINE, TOOL, split_words
@@ -56,7 +57,7 @@ def load_yaml(text: str) -> list[Any]:
         ValueError: the text is a manifest or configuration file, but cannot be read.
     """
     keys = "|".join(["image", "containers", "etcd", *_HELM_KEYS, *DISTINCTIVE])
-    if not re.search(rf"(?m)^[ -]*[\"']?(?:{keys})[\"']? *:", text):
+    if not re.search(rf"(?m)^[ \t-]*[\"']?(?:{keys})[\"']? *:", text):
         return []
     if len(text) > YAML_BYTES_MAX:
         raise ValueError(
@@ -254,3 +255,6 @@ def _at(document: Any, *path: str) -> Any:
 
 def _scalar(value: Any) -> str:
     return str(value) if isinstance(value, str | int | float) else ""
+
+
+keep_old_names(globals())

@@ -88,6 +88,11 @@ def test_profile_does_not_hide_newer_writes():
     assert entry(evidence, Part.RAFT_LOG).size_bytes >= 90 * MIB
 
 
+def test_profile_outranks_writes_that_do_not_fit_into_the_heap():
+    evidence = profiled(scraped(**WRITES | {"live": 15}), 5, LOG)
+    assert entry(evidence, Part.RAFT_LOG).size_bytes == 5 * MIB
+
+
 def test_profile_and_the_remainder_after_it_are_not_measured():
     evidence = profiled(scraped(live=110), 100, FRAMES[Part.LEASES])
     assert entry(evidence, Part.LEASES).method is Method.SAMPLED

@@ -112,6 +112,11 @@ READ = {
         1536,
         {},
     ),
+    "compose with tabs": (
+        COMPOSE.replace("  ", "\t"),
+        512,
+        {"snapshot-count": "10000"},
+    ),
     "pod's own limit": (
         "kind: Pod\nspec:\n  resources: {limits: {memory: 1Gi}}\n"
         "  containers: [{name: etcd}]\n",
@@ -185,6 +190,7 @@ UNREAD = [
     ("'${MEM:-1g}'", COMPOSE.replace("512m", "${MEM:-1g}")),
     ("env_file", f"{COMPOSE}    env_file: a.env"),
     ("quota-backend-bytes", "quota-backend-bytes: 8GiB"),
+    ("auto-compaction-mode", "autoCompactionMode: Revision"),
     ("resourcesPreset", "resourcesPreset: micro\nresources: {}"),
 ]
 
