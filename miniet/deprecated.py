@@ -126,6 +126,7 @@ MOVED_MODULES: dict[str, list[str]] = {
     "miniet.evidence.logs": ["miniet.evidence.logfiles.digest"],
     "miniet.evidence.manifests": [
         "miniet.evidence.formats.manifests",
+        "miniet.evidence.formats.commands",
         "miniet.evidence.formats.described",
     ],
     "miniet.evidence.pages": ["miniet.evidence.endpoint.pages"],
