@@ -4,6 +4,8 @@ The whole file is resident when it is opened or defragmented, because bbolt asks
 kernel to read it in. Later, reads make pages resident. Writes do not use the mapping.
 """
 
+from dataclasses import replace
+
 from miniet.memory.counts import Counts
 from miniet.predict import calibration as fitted
 from miniet.predict.live_heap import is_catching_up
@@ -54,6 +56,9 @@ class MappedPages:
             pages = Band(opened, opened, opened)
             self._is_dense = is_defragmented or self._is_dense
             self._file = self._whole_file(opened)
+            is_one_commit = counts.index_revision_count <= fitted.BATCH_OPERATIONS
+            if is_defragmented and is_one_commit and opened >= self._step_bytes:
+                self._file = replace(self._file, likely=self._file.high)  # one step
         else:
             read = max(0, read - self._before.backend_read_bytes)
         if is_catching_up(counts):

@@ -77,3 +77,11 @@ def test_kernel_may_take_the_pages_back() -> None:
     pages.page_out()
     now = pages.step(LOADED, is_opened=False)
     assert (now.low, now.high) == (0, 0)
+
+
+def test_defragmentation_in_one_commit_maps_a_whole_step_more() -> None:
+    """Measured on 3.6.14: 32.1 MiB for 16 values of 1 MiB."""
+    size = 16 * MIB
+    counts = Counts(backend_size_bytes=size, backend_opened_bytes=size)
+    now = MappedPages(16 * MIB).step(counts, is_opened=False, is_defragmented=True)
+    assert now.likely == 32 * MIB
