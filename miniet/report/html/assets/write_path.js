@@ -199,7 +199,8 @@ const drawWritePath = (() => {
     const { mark } = difference(before?.entries, log.entries, (entry) => `${entry.index} ${entry.term} ${entry.stage}`);
     const draw = (isUnstable) =>
       log.entries.filter((entry) => (entry.stage === "unstable") === isUnstable).map((entry) => logEntry(view, entry, mark(entry)));
-    const droppedCount = before ? Math.min(before.entry_count, log.first_index - before.first_index) : 0;
+    // A leader's snapshot empties the log, and skips entries that were never in it.
+    const droppedCount = before ? (log.entry_count ? log.first_index - before.first_index : before.entry_count) : 0;
     const dropped = div("entry", span("position"), div("tile ghost", span("", whole(droppedCount)), span("", "dropped")));
     const stored = [droppedCount > 0 ? dropped : "", omitted(log.omitted_count, "older"), ...draw(false)];
     return structureBox(view, "raft_log", {
