@@ -82,23 +82,11 @@ def compaction(
     if reason := unsupported("miniet check"):
         give_up(MinietError(reason))
     own = [f"--emulate={emulate}"] if emulate else []
-    deadline_s, is_complete = monotonic() + time_limit, False
     try:
-        histories = read_histories(replay) if replay else None
-        with exit_on_signals(), _progress(None if replay else time_limit) as show:
-            search = Search(program or [*MINIET, *own], show)
-            try:
-                search.prepare()
-                if histories:
-                    search.replay(histories)
-                else:
-                    seed = secrets.randbelow(10**6) if seed is None else seed
-                    search.run(seed, deadline_s)
-                is_complete = True
-            except (KeyboardInterrupt, MinietError) as error:
-                click.echo(f"miniet: {escape(str(error)) or 'interrupted'}", err=True)
-                if not search.history_count:
-                    raise SystemExit(2) from None
+        search = Search(program or [*MINIET, *own])
+        is_complete = _run(search, seed, time_limit, replay)
+        if not (is_complete or search.history_count):
+            raise SystemExit(2)
         if as_json:
             click.echo(json.dumps(to_json(search), indent=1))
         else:
@@ -109,6 +97,26 @@ def compaction(
         give_up(error)
     is_decided = "inconclusive" not in map(search.status, search.properties)
     raise SystemExit(1 if search.findings else 0 if is_complete and is_decided else 2)
+
+
+def _run(search: Search, seed: int | None, limit_s: int, replay: Path | None) -> bool:
+    """Return False if an error or Ctrl-C ended the search; its results still count."""
+    deadline_s = monotonic() + limit_s
+    histories = read_histories(replay) if replay else None
+    try:
+        with exit_on_signals(), _progress(None if replay else limit_s) as show:
+            search.on_progress = show
+            search.prepare()
+            if histories:
+                search.replay(histories)
+            else:
+                search.run(
+                    secrets.randbelow(10**6) if seed is None else seed, deadline_s
+                )
+    except (KeyboardInterrupt, MinietError) as error:
+        click.echo(f"miniet: {escape(str(error)) or 'interrupted'}", err=True)
+        return False
+    return True
 
 
 @contextmanager

@@ -81,11 +81,7 @@ class Search:
     unsupported, undecided: why a property was not checked, or not always.
     """
 
-    def __init__(
-        self,
-        command: Sequence[str],
-        on_progress: Callable[[str], None] = lambda _: None,
-    ) -> None:
+    def __init__(self, command: Sequence[str]) -> None:
         check_command(command)
         self.command = [*command]
         self.added_flags: list[str] = []
@@ -98,11 +94,11 @@ class Search:
         self.unsupported: dict[Property, str] = {}
         self.undecided: dict[Property, str] = {}
         self._skipped_kinds: tuple[type, ...] = ()
-        self._on_progress = on_progress
+        self.on_progress: Callable[[str], None] = lambda text: None
 
     def prepare(self) -> None:
         """Find out what the server is and supports, or raise `CommandError`."""
-        self._on_progress("Starting a server")
+        self.on_progress("Starting a server")
         with new_server(self.command) as server:
             with suppress(ClientError):
                 self.version = server.client().status().version
@@ -164,8 +160,8 @@ class Search:
         self.seed, random, begun_s = seed, Random(seed), monotonic()
         shrink_from_s = begun_s + min((deadline_s - begun_s) / 2, _COLLECT_S)
         while monotonic() < deadline_s:
-            self._on_progress(
-                f"{self.history_count} histories, {len(self.findings)} violations"
+            self.on_progress(
+                f"History {self.history_count + 1}; violations: {len(self.findings)}"
             )
             history = without(random_history(random, _STEPS), self._skipped_kinds)
             for violation in self._check(history):
@@ -176,7 +172,7 @@ class Search:
     def replay(self, histories: Iterable[History]) -> None:
         """Play saved histories as they are."""
         for history in histories:
-            self._on_progress(f"Replaying history {self.history_count + 1}")
+            self.on_progress(f"Replaying history {self.history_count + 1}")
             for violation in self._check(history)[:1]:
                 self.findings.append(Finding(violation, True, True))
 
@@ -246,7 +242,7 @@ class Search:
                     return True
                 finding.violation = shrinker.violation
                 left = len(finding.violation.history)
-                self._on_progress(f"Shrinking: {left} requests left")
+                self.on_progress(f"Shrinking: {left} requests left")
             return False
 
         for finding, shrinker in shrinkers:

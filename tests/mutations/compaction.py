@@ -119,6 +119,20 @@ HARMLESS = {
     "step_compaction: def step_compaction("
     "self, batch_limit: int = 1001, *, commit: bool = True) -> bool:": _PACING,
     "_load_steps: yield 2": _PACING,
+    "steps: start = revision_key(1, 0)": _BELOW_ALL_RECORDS,
+    "steps: start = revision_key(0, 1)": _BELOW_ALL_RECORDS,
+    "steps: end = revision_key(max(self.revision + 1, 1), 0)": _BELOW_ALL_RECORDS,
+    "_hash_job_steps: if (compacted >= 0):": _BELOW_ALL_RECORDS,
+    "_hash_job_steps: if compacted > 1:": _BELOW_ALL_RECORDS,
+    "__init__: without self._last_s = self._wait_s = self._next_sample_s = 0.0": (
+        "`reset` sets them again"
+    ),
+    "record: while len(self._revisions) > 2 and self._revisions[1][0] <= now_s:": (
+        "the newest sample has never expired"
+    ),
+    "step: if not is_leader or (target < 0) or target == self._compacted:": (
+        "the target is 0 only before the first compaction, when both are equal"
+    ),
 }
 """Mutations that change neither a result nor what is retained, with the reason."""
 

@@ -413,7 +413,8 @@ class MemoryMachine(StoreMachine):
                 for step in steps:
                     self.execute(txn, step)
         except DataError:
-            for refused in (self.store.read, self.store.write):
+            hash_kv = partial(self.store.hash_by_revision, 0)
+            for refused in (self.store.read, self.store.write, hash_kv):
                 with pytest.raises(StorePoisonedError):
                     refused()
         self.open(self.crashed())

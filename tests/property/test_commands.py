@@ -13,7 +13,7 @@ from miniet.commands import Etcdctl, command, script
 from miniet.terminal import escape
 
 SYNTAX = [*" \t\n\r'\"\\$`!*?~#=%;&|(){}-\x1b\x9b\u202e", "$(echo x)", "\\033", "%s"]
-TEXT = st.text(st.characters(codec="utf-8", exclude_characters="\0"), max_size=4)
+TEXT = st.text(st.characters(min_codepoint=1, exclude_categories=["Cs"]), max_size=4)
 FILE_NAME = st.binary(max_size=4).map(lambda raw: os.fsdecode(raw.replace(b"\0", b"")))
 WORD = st.lists(st.sampled_from(SYNTAX) | TEXT | FILE_NAME, max_size=6).map("".join)
 

@@ -485,9 +485,10 @@ def automatic_compactions(make_compactor, tick_s, puts, ticks, leads_from, is_re
 @given(
     st.sampled_from([100, 3600, 9000]),
     TICKS,
-    st.sampled_from([0, 0, 8, 26]),
+    st.sampled_from([0, 0, 8, 27]),
     st.booleans(),
 )
+@example(100, [1], 27, False)
 def test_periodic_compaction_keeps_exactly_its_period(
     period_s, puts, leads_from, is_reset
 ):
@@ -497,7 +498,8 @@ def test_periodic_compaction_keeps_exactly_its_period(
     period = round(period_s / tick_s)
     make = partial(PeriodicCompactor, period_s=period_s)
     ticks = period + 2 * interval + 1
-    revisions, due = [], range(max(period, leads_from), ticks, interval)
+    first = max(period, leads_from + leads_from % 2)  # it looks at every second tick
+    revisions, due = [], range(first, ticks, interval)
     for tick, (revision, compacted) in enumerate(
         automatic_compactions(make, tick_s, puts, ticks, leads_from, is_reset)
     ):
@@ -508,7 +510,7 @@ def test_periodic_compaction_keeps_exactly_its_period(
 @effort(25)
 @given(st.integers(1, 6), TICKS, st.sampled_from([0, 0, 3]), st.booleans())
 @example(1, [1, 0, 0, 0, 0, 0, 0], 0, False)
-@example(4, [1], 0, True)
+@example(4, [3, 3, 2], 0, True)  # the same revision as before the reset
 def test_compaction_by_revision_keeps_exactly_its_count(
     retention, puts, leads_from, is_reset
 ):
@@ -538,6 +540,30 @@ def test_server_compacts_by_its_flags(etcd_factory, mode, retention, kept):
     assert etcd.statistics().store.compact_revision == (
         revision - kept + (mode == "periodic")
     )
+
+
+def test_periodic_compaction_forgets_the_revisions_from_before_a_reset():
+    clock = ManualClock()
+    rig = engine_with_writes(5, clock=clock, compactor=PeriodicCompactor(clock, 100))
+    rig.engine.step_auto_compaction()
+    rig.engine.reset()
+    for seconds in (15, 90):
+        clock.advance(seconds)
+        rig.engine.step_auto_compaction()
+        for _ in range(5):
+            rig.put(b"a")
+    assert rig.engine.store.compact_revision == 1
+
+
+def test_server_compacts_as_soon_as_its_clock_completes_a_period(etcd_factory):
+    etcd = etcd_factory(
+        clock="frozen", auto_compaction_mode="periodic", auto_compaction_retention="1h"
+    )
+    TRACE.begin("a server with a retention of 1h, and one put")
+    revision = etcd.client().put("a")
+    for seconds, compacted in [(3599, -1), (1, revision)]:
+        etcd.advance(seconds)
+        assert etcd.statistics().store.compact_revision == compacted
 
 
 def test_server_compacts_without_being_asked(etcd_factory):
@@ -700,6 +726,15 @@ def test_compaction_marks_have_the_format_of_etcd(case):
         (b"finishedCompactRev", mark),
         (b"scheduledCompactRev", mark),
     ]
+
+
+@effort(15)
+@given(CASES)
+@example(Case([[Put(b"a")], [DeleteRange(b"a")]]))
+def test_hash_is_the_same_whether_or_not_a_release_keeps_deletions(case):
+    runs = [replace(case, release=each).compacting() for each in (ETCD_3_4, ETCD_3_6)]
+    old, new = (run.finished().store.hash_by_revision(0).hash for run in runs)
+    assert old == new or runs[0].revision == 0  # see `contents`
 
 
 # ---- crashes
