@@ -312,6 +312,7 @@ class AsyncServer(Node):
             await self._faults.clear()
         self._clients.disconnect(is_outage=True)
         del self._root, self._faults
+        self._call_metrics.observe = None  # it refers to the whole member
 
     async def _clear_faults(self) -> None:
         if self._faults.affects_connections:
