@@ -134,8 +134,8 @@ def connection_count(ports: Collection[int], pid: int | None = None) -> int | No
 
 
 def _established_ports(sockets: list[str]) -> Iterator[int]:
-    for socket in sockets:
-        _, local, _, state, *_ = socket.split(maxsplit=4)
+    # The kernel may list a socket twice if others come and go during the read.
+    for local, _, state in {tuple(each.split(maxsplit=4)[1:4]) for each in sockets}:
         if state == _ESTABLISHED:
             yield int(local.rpartition(":")[2], 16)
 
