@@ -30,7 +30,7 @@ SCENARIOS = {
     "A2": "- and restarts",
     "B": "- three members",
     "C": "raft log",
-    "D": "tree index",
+    "D": "keyIndex",
     "E": "backend",
     "F": "watchers",
     "F-backlog": "- backlog",

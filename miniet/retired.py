@@ -185,7 +185,8 @@ def _named(capture: Capture, process: ProcessMemory) -> Iterator[Account]:
 def _traced_accounts(traced: Traced) -> Iterator[Account]:
     for component in Component:
         booked_bytes = traced.bytes_by_component.get(component, 0)
-        yield Account(component.label, booked_bytes, "attributed by tracemalloc")
+        name = "key index" if component is Component.MVCC else component.label
+        yield Account(name, booked_bytes, "attributed by tracemalloc")
     yield Account(
         "other Python objects",
         traced.other_bytes,

@@ -1,6 +1,6 @@
 """How long a server stands still when its memory is traced and captured.
 
-A server without clients, and beside it in the same process a key index of about
+A server without clients, and beside it in the same process a keyIndex of about
 1,000,000 traced blocks. A task on the server's loop asks every millisecond to run;
 what is measured is the longest time that it had to wait.
 """

@@ -68,7 +68,7 @@ class Budget:
         }
         # The file is memory-mapped: its pages join RSS as soon as they are read.
         database = counts.backend_size_bytes - self._before.backend_size_bytes
-        return growth | {"database file": database}
+        return growth | {"backend": database}
 
     def _counts(self) -> Counts:
         self._member.backend.commit()

@@ -117,6 +117,8 @@ class MemoryTrace:
         Path(path).write_text(write_page(page), "utf-8")
 
     def __getitem__(self, name: str) -> int:
+        if name == "key index":  # the label of earlier releases
+            name = Component.MVCC
         for component in Component:
             if name in (component, component.label):
                 return self.by_component.get(component, 0)
@@ -171,7 +173,7 @@ class MemoryTrace:
             *(row(c.label, [c], self._contents(c)) for c in shown),
             *([row("other", others)] if others else []),
             (name, total, top, note),
-            ("database file", database, "", "memory-mapped, not on the heap"),
+            ("mapped backend", database, "", "the file, not on the heap"),
         ]
 
     def _after(self) -> Capture:

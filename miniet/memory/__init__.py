@@ -12,7 +12,7 @@
 the trace, and `stacks` builds standard `tracemalloc.Snapshot` objects.
 
 Terms: *payload* is client data that is still stored; *mapped* is the resident part of
-the database file; *baseline* is RSS before the first request; *unexplained* is RSS that
+the backend; *baseline* is RSS before the first request; *unexplained* is RSS that
 no other row accounts for.
 
 This package reads a component by its name and by the fields of its statistics. It

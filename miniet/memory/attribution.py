@@ -25,7 +25,7 @@ component that keeps it, and the count that shows it:
   the log's own.
 
 tracemalloc does not see native memory. Reports list it as `unexplained` or as the
-mapped database file:
+mapped backend:
 
 - LMDB's pages: committed ones in the map, uncommitted ones on its own heap
   (`backend_uncommitted_bytes`).

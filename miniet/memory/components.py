@@ -23,7 +23,7 @@ class Component(StrEnum):
 
 _LABELS = {
     Component.RAFT: "raft log",
-    Component.MVCC: "key index",
+    Component.MVCC: "keyIndex",
     Component.BACKEND: "backend",
     Component.LEASE: "leases",
     Component.WATCH: "watchers",

@@ -92,7 +92,7 @@ def test_3_4_9_keeps_what_it_has_freed() -> None:
         (["--leases=100000"], "live heap at the end: leases"),
         (
             ["--puts=200000", "--keys=200000", "--puts-per-txn=100", "--emulate=3.4"],
-            "live heap at the end: key index",
+            "live heap at the end: keyIndex",
         ),
     ],
 )

@@ -1,6 +1,6 @@
 """`backend`: how much of the backend's file is in use, and how much is resident?
 
-Writing does not make the database file resident. Reading does, and so does every
+Writing does not make the backend resident. Reading does, and so does every
 startup (bbolt maps the file with MAP_POPULATE). While etcd defragments, both the old
 and the new file are resident; miniet writes the new file in small batches.
 """
@@ -18,7 +18,7 @@ from miniet.units import MIB, rough_size, size
 
 NAME = "backend"
 QUESTION = (
-    "How much of the database file is resident after loading, reading, a restart, "
+    "How much of the backend is resident after loading, reading, a restart, "
     "compaction and defragmentation?"
 )
 DISTURBS = "compacts all history and defragments the backend"
@@ -107,7 +107,7 @@ def _chart(variant: Variant) -> list[Chart]:
     stages = variant.stages[1:]
     held = [stage.capture.counts for stage in stages]
     return bar_charts(
-        "The database file after each stage",
+        "The backend after each stage",
         (stage.name for stage in stages),
         [
             Series(
@@ -128,7 +128,7 @@ def _of_loading(variant: Variant) -> Iterator[str]:
         return
     if after_load <= LITTLE_SHARE and after_read >= MOST_SHARE:
         yield (
-            "Writing keys does not make the database file resident: "
+            "Writing keys does not make the backend resident: "
             f"{_resident(loaded)}. Reading every key does: {_resident(read)}."
         )
     else:
@@ -152,7 +152,7 @@ def _of_restarts(variant: Variant) -> Iterator[str]:
     )
     ends = f"{_resident(first)}, and after the second restart {_resident(again)}"
     if min(_share(first) or 0, _share(again) or 0) >= MOST_SHARE:
-        yield f"A restart makes the database file resident: {ends}. {why}."
+        yield f"A restart makes the backend resident: {ends}. {why}."
     else:
         yield f"After a restart, {ends}."
 
@@ -172,7 +172,7 @@ def _of_deletion(variant: Variant) -> Iterator[str]:
     )
     yield (
         f"Deleting half of the keys and compacting frees {size(freed)} inside the "
-        f"database file, which stays at {size(after.backend_size_bytes)}{stays}."
+        f"backend, which stays at {size(after.backend_size_bytes)}{stays}."
     )
 
 
@@ -180,7 +180,7 @@ def _of_defragmentation(variant: Variant) -> Iterator[str]:
     """Say what the defragmentation gave back, and what it needed while it ran."""
     before, after = (stage_of(variant, n) for n in ("compacted", "defragmented"))
     old, new = (s.capture.counts.backend_size_bytes for s in (before, after))
-    yield f"Defragmentation shrinks the database file from {size(old)} to {size(new)}."
+    yield f"Defragmentation shrinks the backend from {size(old)} to {size(new)}."
     process, then = before.capture.process, after.capture.process
     if process is None or then is None or then.peak_resident_bytes is None:
         return
@@ -188,7 +188,7 @@ def _of_defragmentation(variant: Variant) -> Iterator[str]:
     whole = (process.mapped_bytes or 0) + more
     if more > LITTLE_SHARE * new and after.capture.product.startswith("etcd"):
         yield (
-            "The old and the new database file are both resident during "
+            "The old and the new backend file are both resident during "
             f"defragmentation: RSS rose by {size(more)}, from "
             f"{size(process.resident_bytes)} to a peak of "
             f"{size(then.peak_resident_bytes)}. Together, the two files took "
@@ -219,12 +219,12 @@ def _of_go(variant: Variant) -> Iterator[str]:
             )
     if differing:
         yield (
-            "The resident part of the database file differs from the prediction for "
+            "The resident part of the backend differs from the prediction for "
             f"etcd at these stages: {'; '.join(differing)}."
         )
     else:
         yield (
-            "At every stage, the resident part of the database file matches the "
+            "At every stage, the resident part of the backend matches the "
             "prediction for etcd."
         )
 
@@ -267,7 +267,7 @@ def _table(variant: Variant) -> Table:
     }
     names = [stage.name for stage in variant.stages]
     return Table(
-        title="Database file, MiB",
+        title="Backend, MiB",
         columns=("stage", *known),
         rows=tuple(zip(names, *known.values(), strict=True)),
         note=(

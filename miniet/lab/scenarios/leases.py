@@ -150,7 +150,7 @@ def _of_keys(variant: Variant) -> Iterator[str]:
     if keys:
         yield (
             f"With {variant.name}, an attached key takes {_of_key(variant)}, in "
-            "addition to its index entry and database record."
+            "addition to its keyIndex and backend record."
         )
 
 

@@ -134,7 +134,7 @@ class _Return:
 
 
 def _own_peak_bytes(capture: Capture) -> int | None:
-    """Return a process's highest RSS without the pages of its database file.
+    """Return a process's highest RSS without the pages of its backend.
 
     Sending a database reads them all; the kernel takes them back when it needs memory.
     """
@@ -350,6 +350,6 @@ def _table(returns: Sequence[_Return]) -> Table:
             "raft log. sent, MiB: what the leader sent to the follower, and its size. "
             "leader: the leader's RSS growth during catch-up, in MiB. follower: the "
             "follower's peak RSS since its restart, in MiB. Both RSS values exclude "
-            "the mapped database file."
+            "the mapped backend."
         ),
     )

@@ -292,7 +292,7 @@ def _of_backlog(variant: Variant) -> Iterator[str]:
         f"{number(counts.pending_event_count)} events are queued in their streams. "
         f"The queues share {counted(counts.held_event_count, 'distinct event')}, "
         f"which take {size(counts.held_event_bytes)}{_in_go(lag)}. Later events are "
-        "only in the database."
+        "only in the backend."
     )
     yield from _of_catching_up(variant, held)
     late = counts_of(variant, "from the start")

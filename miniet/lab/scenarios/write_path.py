@@ -28,9 +28,9 @@ VALUE_BYTES = 4 * KIB
 _COUNTS: tuple[tuple[str, str, Callable[[Counts], int]], ...] = (
     ("raft log", "entries", lambda counts: counts.raft_entry_count),
     ("raft log", "bytes of data", lambda counts: counts.raft_payload_bytes),
-    ("key index", "keys", lambda counts: counts.index_key_count),
-    ("key index", "bytes of keys", lambda counts: counts.index_key_bytes),
-    ("key index", "revisions", lambda counts: counts.index_revision_count),
+    ("keyIndex", "keys", lambda counts: counts.index_key_count),
+    ("keyIndex", "bytes of keys", lambda counts: counts.index_key_bytes),
+    ("keyIndex", "revisions", lambda counts: counts.index_revision_count),
     ("backend", "uncommitted records", lambda counts: counts.backend_uncommitted_count),
     ("backend", "uncommitted bytes", lambda counts: counts.backend_uncommitted_bytes),
     ("backend", "bytes of pages in use", lambda counts: counts.backend_in_use_bytes),
@@ -109,7 +109,7 @@ def _life_chart(variant: Variant) -> list[Chart]:
         map(stage_label, names),
         [
             Series("raft log", log, part="raft-log"),
-            Series("database file", file, part="mapped-file"),
+            Series("backend", file, part="mapped-file"),
             Series("in use in the file", tuple(c.backend_in_use_bytes for c in held)),
         ],
     )
@@ -125,14 +125,14 @@ def _one(variant: Variant) -> Iterator[str]:
     yield (
         f"One put of {size(VALUE_BYTES)} leaves "
         f"{counted(entries, 'entry', 'entries')} of {number(data)} bytes in the raft "
-        f"log, {counted(keys, 'key')} and {counted(revisions, 'revision')} in the key "
-        "index (which stores no values), and a key-value pair in the database file."
+        f"log, {counted(keys, 'key')} and {counted(revisions, 'revision')} in the "
+        "keyIndex (which stores no values), and a key-value pair in the backend."
     )
     if put.backend_uncommitted_bytes:
         committed = counts_of(variant, "committed")
         yield (
             f"Right after the put, {size(put.backend_uncommitted_bytes)} was waiting "
-            "for the next database commit; a moment later, "
+            "for the next backend commit; a moment later, "
             f"{size(committed.backend_uncommitted_bytes)} was. After the commit, only "
             "the raft log keeps the value in memory."
         )
@@ -168,13 +168,13 @@ def _end(variant: Variant) -> Iterator[str]:
     more = deleted.index_revision_count - many.index_revision_count
     if more > 0:
         yield (
-            "Deleting all keys makes the key index larger by "
+            "Deleting all keys makes the keyIndex larger by "
             f"{counted(more, 'revision')}, one tombstone per key. Compaction removes "
             "keys, revisions and tombstones."
         )
     yield (
-        "At the end, the key index has "
-        f"{counted(end.index_revision_count, 'revision')}, the database is "
+        "At the end, the keyIndex has "
+        f"{counted(end.index_revision_count, 'revision')}, the backend is "
         f"{size(end.backend_size_bytes)}, and the raft log has "
         f"{counted(end.raft_entry_count, 'entry', 'entries')} "
         f"({size(end.raft_payload_bytes)}). Deletion, compaction and defragmentation "

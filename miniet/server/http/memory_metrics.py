@@ -73,7 +73,7 @@ class MemoryCollector(Collector):
         if gauges.mapped_bytes is not None:
             yield GaugeMetricFamily(
                 "miniet_memory_mapped_bytes",
-                "Resident pages of the database file, which the kernel can reclaim.",
+                "Resident pages of the backend, which the kernel can reclaim.",
                 value=gauges.mapped_bytes,
             )
         yield GaugeMetricFamily(

@@ -65,8 +65,7 @@ def verdict(found: Variant) -> str:
 def test_loading_is_said_to_leave_the_file_out_and_reading_to_bring_it_in() -> None:
     text = verdict(run())
     assert (
-        "Writing keys does not make the database file resident: 2.0 MiB of 118.0 MiB"
-        in text
+        "Writing keys does not make the backend resident: 2.0 MiB of 118.0 MiB" in text
     )
     assert "Reading every key does: 118.0 MiB of 118.0 MiB" in text
 
@@ -78,7 +77,7 @@ def test_loading_that_brought_the_file_in_is_said_to_have_done_so() -> None:
 
 
 def test_start_that_maps_all_of_it_is_explained_by_the_product() -> None:
-    assert "A restart makes the database file resident" in verdict(run())
+    assert "A restart makes the backend resident" in verdict(run())
     assert "MAP_POPULATE" in verdict(run())
     assert "LMDB does not preload" in verdict(run("miniet 1"))
 
@@ -95,7 +94,7 @@ def test_server_that_was_not_restarted_is_not_spoken_of() -> None:
 
 def test_deletion_and_compaction_are_said_to_leave_the_file() -> None:
     text = verdict(run())
-    assert "frees 58.0 MiB inside the database file, which stays at 118.0 MiB" in text
+    assert "frees 58.0 MiB inside the backend, which stays at 118.0 MiB" in text
 
 
 def test_defragmentation_peaks_with_the_old_file_and_the_new_one() -> None:

@@ -69,9 +69,9 @@ def verdict(*variants: Variant) -> str:
 def test_log_that_kept_the_puts_is_named_with_its_figures() -> None:
     text = verdict(study())
     assert "The raft log is the cause" in text
-    assert "the database is 1.0 MiB" in text
+    assert "the backend is 1.0 MiB" in text
     assert "1,000 entries (1000.0 MiB)" in text
-    assert "key index from 1,000 revisions to 1" in text
+    assert "keyIndex from 1,000 revisions to 1" in text
     assert "1100.0 MiB to 1.0 MiB" in text
 
 

@@ -58,7 +58,8 @@ def test_lease_and_key_cost_what_is_predicted_for_each() -> None:
     key = predicted(run(), "attached", "granted")
     assert f"A lease takes about {lease} B in etcd." in text
     assert (
-        f"an attached key takes about {key} B in etcd, in addition to its index" in text
+        f"an attached key takes about {key} B in etcd, in addition to its keyIndex"
+        in text
     )
 
 

@@ -65,12 +65,12 @@ def test_one_put_is_followed_by_what_each_room_has_more() -> None:
     text = verdict(path())
     assert "leaves 1 entry of 4,128 bytes in the raft log, 1 key and 1 revision" in text
     assert (
-        "4.0 KiB was waiting for the next database commit; a moment later, 0 B" in text
+        "4.0 KiB was waiting for the next backend commit; a moment later, 0 B" in text
     )
 
 
 def test_commit_is_not_told_where_nothing_waited() -> None:
-    assert "next database commit" not in verdict(path(waits=0))
+    assert "next backend commit" not in verdict(path(waits=0))
 
 
 def test_rooms_that_pass_it_on_are_told_where_they_are_seen() -> None:
@@ -90,7 +90,7 @@ def test_bytes_per_put_are_those_between_one_and_many() -> None:
 
 
 def test_deleting_is_told_to_grow_the_index() -> None:
-    assert "makes the key index larger by 1,001 revisions" in verdict(path())
+    assert "makes the keyIndex larger by 1,001 revisions" in verdict(path())
 
 
 def test_log_that_stays_is_told_so_and_one_that_was_cut_too() -> None:
