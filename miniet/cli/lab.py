@@ -37,17 +37,19 @@ _WIDTH = 80
 class ProgressLine:
     """Shows the progress of a run in one line of the terminal.
 
-    Elsewhere, for example in the log of a job, each piece of work gets a line.
+    Elsewhere, for example in the log of a job, each piece of work gets a line; if
+    `is_brief`, only those with many steps.
     """
 
-    def __init__(self, bars: Bars) -> None:
+    def __init__(self, bars: Bars, *, is_brief: bool = False) -> None:
+        self._is_brief = is_brief
         self._bars = bars
         self._is_plain = not bars.console.is_terminal
         self._task = bars.add_task("", total=None)
 
     def begin(self, text: str, total: int | None) -> None:
         self._bars.reset(self._task, description=text, total=total)
-        if self._is_plain:
+        if self._is_plain and (total or not self._is_brief):
             click.echo(escape(text), err=True)
 
     def advance(self, steps: int) -> None:
@@ -60,12 +62,13 @@ class ProgressLine:
 
 
 @contextmanager
-def _progress_line() -> Iterator[Progress]:
+def progress_line(*, is_brief: bool = False) -> Iterator[Progress]:
+    """Show progress on standard error; see `ProgressLine`."""
     console = Console(stderr=True)
     columns = (TextColumn("{task.description}"), BarColumn(), MofNCompleteColumn())
     quiet = not console.is_terminal
     with Bars(*columns, console=console, transient=True, disable=quiet) as bars:
-        yield ProgressLine(bars)
+        yield ProgressLine(bars, is_brief=is_brief)
 
 
 @click.group()
@@ -185,7 +188,7 @@ def run_one(
             raise LabError(f"--emulate requires --target=embedded, not {target}")
         if not found.is_own and not yes:
             _ask(scenario, target)
-        with exit_on_signals(), _directory(directory), _progress_line() as progress:
+        with exit_on_signals(), _directory(directory), progress_line() as progress:
             options = Options(
                 target=found,
                 scale=scale,

@@ -7,9 +7,12 @@ import subprocess
 import sys
 
 import pytest
+from click.testing import CliRunner
 
 import miniet
+from miniet.cli import demo
 from miniet.client import EtcdClient
+from miniet.lab import machine
 from tests.docs.examples import ROOT, blocks, commands
 from tests.support.binaries import find_binary
 from tests.support.real_etcd import RealEtcd
@@ -61,7 +64,13 @@ def assert_shows(printed, shown):
         assert words(excerpt) in words(printed)
 
 
-@pytest.mark.parametrize("name", SCRIPTS)
+@pytest.mark.parametrize(
+    "name",
+    [
+        pytest.param(name, marks=pytest.mark.extended) if "tracing" in name else name
+        for name in SCRIPTS
+    ],
+)
 def test_script_output(name, tmp_path):
     script = SCRIPTS[name]
     printed = run(["python", "-W", "error", "-c", script.text], tmp_path)
@@ -75,6 +84,7 @@ def test_script_output(name, tmp_path):
         assert printed == script.output != ""
 
 
+@pytest.mark.extended
 def test_scripts_pass_a_strict_type_check(tmp_path):
     for number, script in enumerate(SCRIPTS.values()):
         (tmp_path / f"script_{number}.py").write_text(script.text)
@@ -83,12 +93,24 @@ def test_scripts_pass_a_strict_type_check(tmp_path):
     assert "Success" in run(line, ROOT)
 
 
+def test_demo_scales_down_on_a_small_machine(monkeypatch):
+    assert "-m miniet.cli.demo" in (ROOT / "Makefile").read_text()
+    monkeypatch.setattr(machine, "available_memory_bytes", lambda: 450 << 20)
+    done = CliRunner().invoke(demo.main)
+    assert done.exit_code == 0, done.output
+    assert "Scaling down from 1,000 puts to 50." in done.stderr
+    assert len(done.stderr.splitlines()) <= 5
+    assert_shows(done.stdout, DEMO.output)
+    assert done.stdout.endswith("explore --open\n")
+
+
+@pytest.mark.extended
 @pytest.mark.timeout(300)
-def test_demo_at_a_small_scale(tmp_path):
-    line = "miniet lab run case-study --out demo"
-    assert line in (ROOT / "Makefile").read_text()
-    assert_shows(run([*line.split(), "--scale=0.05"], tmp_path), DEMO.output)
-    assert (tmp_path / "demo" / "report.html").exists()
+def test_case_study_gives_the_demos_answer_and_a_report(tmp_path):
+    line = "miniet lab run case-study --out report --scale=0.05"
+    answer = DEMO.output.partition("Next,")[0]
+    assert_shows(run(line.split(), tmp_path), answer)
+    assert (tmp_path / "report" / "report.html").exists()
 
 
 @pytest.mark.etcd
@@ -105,6 +127,7 @@ def test_doctor(tmp_path):
     assert_shows(rows.sub("", printed), rows.sub("", DOCTOR.output))
 
 
+@pytest.mark.extended
 def test_tracing_a_running_server(tmp_path):
     with miniet.Cluster(1) as served:  # runs `miniet serve`
         for command in session("docs/tracing.md"):

@@ -7,7 +7,7 @@ resident until the kernel needs it (MADV_FREE, Go 1.12 to 1.15).
 With `--members 3` it runs only the default settings and reports each member.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from itertools import pairwise
 
 from miniet.lab.charts import PREDICTED, bar_charts
@@ -73,29 +73,18 @@ def need(scale: float) -> Need:
 
 
 def run(lab: Lab) -> None:
-    puts = lab.scaled(PUTS)
-    every = f"--snapshot-count={lab.scaled(SNAPSHOT_COUNT)}"
-    catchup = f"{CATCH_UP_FLAG}={lab.scaled(SMALL_CATCHUP)}"
+    every = _snapshot_flag(lab)
     limit = f"{BYTE_LIMIT_FLAG}={lab.scaled(LIMIT_MIB, LIMIT_MIB_MIN) * MIB}"
     setups = (
         Setup("default", is_traced=lab.members == 1),
         Setup(every, (every,)),
         Setup("--emulate=3.6", emulate="3.6"),
-        Setup(f"{every}, few catch-up entries", (every, catchup)),
+        Setup(f"{every}, few catch-up entries", fix_flags(lab)),
         Setup("byte limit, miniet only", (limit,)),
     )
     for subject in lab.subjects(setups if lab.members == 1 else setups[:1]):
-        key = subject.key(_KEY)
-        known = {"index_key_bytes": len(key)}
-        subject.stage("started", known=known)
-        subject.put_all(
-            ((key, _value(number)) for number in range(puts)), total=puts, in_flight=4
-        )
-        subject.stage("loaded", known=known)
-        subject.compact()
-        subject.stage("compacted", known=known)
-        subject.defragment()
-        last = subject.stage("defragmented", known=known)
+        known = {"index_key_bytes": len(subject.key(_KEY))}
+        last = run_workload(lab, subject, known)
         if subject.name == "default":
             lab.tell([_cause(subject.variants()[0])])
         if lab.idle_s:
@@ -105,6 +94,33 @@ def run(lab: Lab) -> None:
             subject.stage("garbage collected", known=known, collect=True)
         if subject.name == "default" and lab.is_own_server:
             _restart(subject, known, last)
+
+
+def fix_flags(lab: Lab) -> tuple[str, ...]:
+    """Return the flags with which etcd frees the log."""
+    return _snapshot_flag(lab), f"{CATCH_UP_FLAG}={lab.scaled(SMALL_CATCHUP)}"
+
+
+def _snapshot_flag(lab: Lab) -> str:
+    return f"--snapshot-count={lab.scaled(SNAPSHOT_COUNT)}"
+
+
+def run_workload(
+    lab: Lab,
+    subject: Subject,
+    known: Mapping[str, int] | None = None,
+    text: str = "putting",
+) -> Capture:
+    """Put, compact and defragment, with a stage after each; return the last capture."""
+    key, puts = subject.key(_KEY), lab.scaled(PUTS)
+    subject.stage("started", known=known)
+    pairs = ((key, _value(number)) for number in range(puts))
+    subject.put_all(pairs, total=puts, in_flight=4, text=text)
+    subject.stage("loaded", known=known)
+    subject.compact()
+    subject.stage("compacted", known=known)
+    subject.defragment()
+    return subject.stage("defragmented", known=known)
 
 
 def _value(number: int) -> bytes:
@@ -160,7 +176,7 @@ def _sizes(variants: Sequence[Variant]) -> list[Chart]:
         stages,
         [
             Series("raft log", log, part="raft-log"),
-            Series("database file", file, part="mapped-file"),
+            Series("backend", file, part="mapped-file"),
         ],
         _remedy(variants),
     )
@@ -193,7 +209,7 @@ def summary(variants: Sequence[Variant]) -> Document:
         for name, counts in _compared_stages(compared).items()
         for bar in (
             Bar(f"{name:14}raft log", counts.raft_payload_bytes),
-            Bar(f"{'':14}database file", counts.backend_size_bytes),
+            Bar(f"{'':14}backend", counts.backend_size_bytes),
         )
     ]
     title = "Size after each stage" + (", per member" if first.member else "")
@@ -212,7 +228,7 @@ def _cause(variant: Variant) -> str:
     is_cause = end.raft_payload_bytes > FREED_SHARE * loaded.put_bytes_total
     return (
         f"The raft log is {'' if is_cause else 'not '}the cause. After compaction and "
-        f"defragmentation the database is {size(end.backend_size_bytes)}, and the log "
+        f"defragmentation the backend is {size(end.backend_size_bytes)}, and the log "
         f"still holds {_log(end)}."
     )
 
@@ -251,9 +267,9 @@ def _story(variant: Variant) -> Iterator[str]:
     yield _cause(variant)
     revisions = counted(loaded.index_revision_count, "revision")
     yield (
-        f"Compaction shrank the key index from {revisions} to "
-        f"{number(end.index_revision_count)}, and defragmentation shrank the database "
-        f"file from {size(loaded.backend_size_bytes)} to "
+        f"Compaction shrank the keyIndex from {revisions} to "
+        f"{number(end.index_revision_count)}, and defragmentation shrank the backend "
+        f"from {size(loaded.backend_size_bytes)} to "
         f"{size(end.backend_size_bytes)}. Neither affects the raft log. "
         f"{_cut(stage.capture)}"
     )
@@ -507,7 +523,7 @@ def _ends(variants: Sequence[Variant]) -> Iterator[Table]:
             "log entries",
             "log, MiB",
             "last snapshot",
-            "database, MiB",
+            "backend, MiB",
             "predicted RSS, MiB",
         ),
         rows=tuple(rows),
