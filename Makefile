@@ -1,9 +1,10 @@
 # Everything runs in .venv, created on first use with any Python >= 3.11.
 #
-#   make demo     why etcd uses 2 GB for one key; ARGS=--verbose prints the tables
-#   make test     lint, type checks and tests
+#   make demo     why etcd uses 2 GB for one key
+#   make test     lint, type checks and the tests that need nothing but Python
+#   make test-all        also the slower tests, and those with etcds and a browser
 #   make lint     lint and type checks only
-#   make test-compiled   the same tests on the core compiled to C
+#   make test-compiled   the tests of the core, compiled to C
 #   make bench    the benchmarks, compiled; ARGS="puts --rounds 1" for some of them
 #   make bench-large     expensive requests on 50,000 and 500,000 keys, against etcd
 #   make wheel    a compiled wheel in dist/; installing it needs no compiler
@@ -12,7 +13,7 @@
 #
 # Longer checks, described in docs/contributing.md:
 #
-#   make oracle   compare miniet with etcd on random commands for 10 minutes
+#   make oracle   the API tests on every etcd, then 10 minutes of random commands
 #   make mutants  mutation testing of the core
 #   make compaction-mutants   check that test_compaction.py alone catches planted bugs
 #   make soak     check for leaks and lost events under 20 minutes of mixed load
@@ -37,7 +38,14 @@ PYTHON ?= $(shell for python in python3 python3.13 python3.12 python3.11; do \
 unexport PYTHONDONTWRITEBYTECODE
 
 BIN := .venv/bin
+PIP := $(BIN)/python -m pip install --quiet --disable-pip-version-check
+RUNNABLE := .venv/.runnable
 INSTALLED := .venv/.installed
+
+# One worker more than cores, because many tests wait for a server.
+WORKERS ?= $(shell echo $$(($$(getconf _NPROCESSORS_ONLN) + 1)))
+PYTEST := python -m pytest -n $(WORKERS) --maxprocesses 12 --dist worksteal
+QUICK := not (slow or extended or etcd)
 
 # The compiled build needs a C compiler and takes minutes. OPTIMIZE=0 builds faster and
 # is enough for tests.
@@ -49,14 +57,22 @@ COMPILED_TREE := .venv-compiled/tree
 # Compile a copy: setuptools leaves its own files beside the sources, and .venv
 # may be installed from them at the same time.
 COMPILED_SOURCE := .venv-compiled/source
+# The tests of the compiled modules, and of the API that they serve.
+COMPILED_SUITES := \
+	$(addprefix tests/unit/,auth backend engine inspection lease mvcc peer raft server \
+		wal watch wire test_compiled.py test_decoders.py test_steps.py) \
+	$(addprefix tests/conformance/,api raft commands/test_compiled.py) \
+	$(addprefix tests/embedded/,test_faults.py test_process.py test_restart.py \
+		test_selected_calls.py test_server.py) \
+	tests/property tests/simulation
 
 # Options for a target, as in `make oracle ARGS="--seconds 60"`; try ARGS=--help.
 ARGS ?=
 
-.PHONY: docs demo test test-compiled compiler lint bench bench-large wheel large protos clean oracle mutants compaction-mutants soak simulate hostile advice incidents incidents-over-time crash cluster installs embedded clients
+.PHONY: docs demo test test-all test-compiled compiler lint bench bench-large wheel large protos clean oracle mutants compaction-mutants soak simulate hostile advice incidents incidents-over-time crash cluster installs embedded clients
 
-demo: $(INSTALLED)
-	@$(BIN)/miniet lab run case-study --out demo $(ARGS)
+demo: $(RUNNABLE)
+	@$(BIN)/python -m miniet.cli.demo $(ARGS)
 
 # Run every check even if one fails, and end with pytest's summary.
 test: $(INSTALLED)
@@ -64,8 +80,11 @@ test: $(INSTALLED)
 	$(BIN)/ruff check . || status=1; \
 	$(BIN)/ruff format --check . || status=1; \
 	$(BIN)/mypy || status=1; \
-	$(BIN)/python -m pytest -n auto --dist worksteal $(PYTEST_ARGS) || status=1; \
+	$(BIN)/$(PYTEST) -m '$(QUICK)' $(PYTEST_ARGS) || status=1; \
 	exit $$status
+
+test-all: test
+	@$(BIN)/$(PYTEST) -m '(extended or etcd) and not slow' $(PYTEST_ARGS)
 
 # Copy the tests into a tree that has the compiled package in place of the sources, so
 # that their subprocesses import it too.
@@ -75,7 +94,8 @@ test-compiled: $(COMPILED)
 	@cp -Rp tests benchmarks docs protos \
 		Makefile README.md pyproject.toml setup.py $(COMPILED_TREE)
 	@cd $(COMPILED_TREE) && ln -s ../lib/python*/site-packages/miniet . && \
-		../bin/python -m pytest --compiled -n auto --dist worksteal $(PYTEST_ARGS)
+		../bin/$(PYTEST) --compiled -m '$(QUICK) and not (traced or patching)' \
+			$(COMPILED_SUITES) $(PYTEST_ARGS)
 
 lint: $(INSTALLED)
 	$(BIN)/ruff check .
@@ -106,6 +126,7 @@ protos: $(INSTALLED)
 
 oracle: $(INSTALLED)
 	@tests/conformance/api/install_etcd
+	@$(BIN)/$(PYTEST) -m slow tests/conformance/api
 	@$(BIN)/python -m tests.conformance.api.lockstep --seconds 600 $(ARGS)
 
 mutants: $(INSTALLED)
@@ -158,12 +179,16 @@ clients: $(INSTALLED)
 	@tests/conformance/api/install_etcd
 	@$(BIN)/python -m tests.clients $(ARGS)
 
-$(INSTALLED): pyproject.toml
+$(RUNNABLE): pyproject.toml
 	@test -n "$(PYTHON)" || { echo "miniet needs Python 3.11 or later" >&2; exit 1; }
-	@echo "installing into .venv with $(PYTHON)"
+	@echo "installing miniet into .venv with $(PYTHON)"
 	@"$(PYTHON)" -m venv .venv
-	@$(BIN)/python -m pip install --quiet --disable-pip-version-check \
-		--editable '.[dev]'
+	@$(PIP) --no-compile --editable .
+	@touch $@
+
+$(INSTALLED): $(RUNNABLE)
+	@echo "installing the development tools into .venv"
+	@$(PIP) --no-compile --editable '.[dev]'
 	@touch $@
 
 # Checks the prerequisites of the compiled build.

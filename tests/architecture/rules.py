@@ -1,4 +1,4 @@
-"""The rules of the house as tables, and a function each that finds the breaches.
+"""Rules for the source code as tables, each with a function that finds breaches.
 
 Every function takes the modules of a tree and yields one line per breach:
 `file:line: what is wrong (the rule)`.
@@ -22,8 +22,8 @@ CORE = {"raft", "mvcc", "lease", "watch", "auth", "peer"}
 COMPONENTS = CORE | {"wal", "backend", "engine"}
 COMMANDS = {"__init__", "__main__", "cli", "pytest_plugin"}
 
-# Rules 1 and 2: what a package may import of miniet besides itself. A dotted name
-# allows one module. A package that is not here may import nothing.
+# What a package may import of miniet besides itself. A dotted name allows one
+# module. A package that is not here may import nothing.
 MAY_IMPORT: dict[str, set[str]] = {
     **{leaf: set() for leaf in LEAVES},
     "directories": {"system"},
@@ -90,9 +90,9 @@ MAY_IMPORT: dict[str, set[str]] = {
     | COMPONENTS
     | {"directories", "inspection", "memory", "pb", "wire"},
 }
-# Rule 2 inside the server: which rooms a room may import besides itself. `errors` is a
-# leaf there; the modules on top may import every room.
-ROOMS: dict[str, set[str]] = {
+# The same for the subpackages of the server. Each may import `errors`; the modules on
+# top may import every subpackage.
+SERVER_MAY_IMPORT: dict[str, set[str]] = {
     "settings": set(),
     "rpc": set(),
     "member": {"settings", "rpc"},
@@ -105,7 +105,7 @@ ROOMS: dict[str, set[str]] = {
 # Decoding an entry's data or a batch of pairs: the message dies inside the function.
 ALSO_MAY_IMPORT = {"engine.request_codec": {"pb"}, "mvcc.bulk": {"pb"}}
 
-# Rule 3, and who may use which library at all. A dotted name is one module.
+# Who may use which library. A dotted name is one module.
 ONLY_IN: dict[str, set[str]] = {
     "asyncio": {"server", "embedded"} | COMMANDS,
     "grpc": {"client", "testing"} | COMMANDS,
@@ -136,7 +136,7 @@ ONLY_IN: dict[str, set[str]] = {
     "yaml": {"evidence", "server.settings.config_file"},
 }
 
-# Rule 3 for the standard library: the core and the engine neither reach out nor wait.
+# Of the standard library: the core and the engine neither reach out nor wait.
 NEVER_IN_CORE = {
     "concurrent", "fcntl", "glob", "io", "logging", "mmap", "multiprocessing", "os",
     "pathlib", "random", "secrets", "select", "selectors", "shutil", "signal",
@@ -159,7 +159,7 @@ FUNCTION_LINES_MAX = 60
 
 
 def foreign_imports(modules: Modules) -> Iterator[str]:
-    """Rules 1 and 2: packages import only to the right and down."""
+    """Packages import only what `MAY_IMPORT` lists."""
     for module, found in _all_imports(modules):
         if found.target.split(".")[0] != "miniet" or module.package in COMMANDS:
             continue
@@ -172,28 +172,29 @@ def foreign_imports(modules: Modules) -> Iterator[str]:
             names = ", ".join(sorted(allowed)) or "itself"
             yield (
                 f"{module.at(found.line)}: {module.package} imports {found.target} "
-                f"(layers, rules 1 and 2: only {names})"
+                f"(it may import only {names})"
             )
 
 
-def imports_between_rooms(modules: Modules) -> Iterator[str]:
-    """Rule 2: inside the server, too, imports run down only."""
+def imports_inside_server(modules: Modules) -> Iterator[str]:
+    """Inside the server, too, imports point down."""
     for module, found in _all_imports(modules):
-        room = [*module.name.split("."), "", ""][2]
+        part = [*module.name.split("."), "", ""][2]
         parts = [*found.target.split("."), "", ""]
-        if module.package != "server" or room not in ROOMS:
+        if module.package != "server" or part not in SERVER_MAY_IMPORT:
             continue
         if parts[:2] == ["miniet", "server"] and parts[2] not in (
-            ROOMS[room] | {room, "errors"}
+            SERVER_MAY_IMPORT[part] | {part, "errors"}
         ):
+            names = ", ".join(sorted(SERVER_MAY_IMPORT[part])) or "itself"
             yield (
-                f"{module.at(found.line)}: the room {room} imports {found.target} "
-                f"(layers, rule 2: only {', '.join(sorted(ROOMS[room])) or 'itself'})"
+                f"{module.at(found.line)}: server.{part} imports {found.target} "
+                f"(it may import only {names})"
             )
 
 
 def forbidden_libraries(modules: Modules) -> Iterator[str]:
-    """Rule 3: each library and each way of reaching out has its package."""
+    """Each library and each way of reaching out has its package."""
     for module, found in _all_imports(modules):
         library = found.target.split(".")[0]
         own = module.name.removeprefix("miniet.")
@@ -202,34 +203,34 @@ def forbidden_libraries(modules: Modules) -> Iterator[str]:
             if module.package not in users and own not in users:
                 yield (
                     f"{module.at(found.line)}: {module.package} imports {library} "
-                    f"(layers, rule 3: only in {', '.join(sorted(users))})"
+                    f"(allowed only in {', '.join(sorted(users))})"
                 )
         elif library not in sys.stdlib_module_names | {"miniet"}:
             yield (
                 f"{module.at(found.line)}: {library} is not in the table of libraries "
-                "(layers, rule 3: say in ONLY_IN who may use it)"
+                "(say in ONLY_IN who may use it)"
             )
         elif _reaches_out(module.package, found.target):
             yield (
                 f"{module.at(found.line)}: {module.package} imports {found.target} "
-                "(layers, rule 3: the core is pure)"
+                "(the core is pure)"
             )
 
 
 def opened_files(modules: Modules) -> Iterator[str]:
-    """Rule 3: no file is opened in the core or the engine."""
+    """No file is opened in the core or the engine."""
     for module in modules.values():
         if module.package not in CORE | {"engine"}:
             continue
         for call in _calls(module, "open"):
             yield (
                 f"{module.at(call.lineno)}: {module.package} opens a file "
-                "(layers, rule 3: files are opened at the edges)"
+                "(files are opened at the edges)"
             )
 
 
 def import_cycles(modules: Modules) -> Iterator[str]:
-    """Rule 1: no module imports itself by way of others."""
+    """No module imports itself by way of others."""
     done: set[str] = set()
     for start in modules:
         yield from _cycles(modules, start, [], done)
@@ -247,7 +248,7 @@ def _cycles(
             ring = [*path, name][[*path, name].index(found.target) :]
             yield (
                 f"{modules[name].at(found.line)}: "
-                f"{' -> '.join([*ring, found.target])} (layers, rule 1: no cycles)"
+                f"{' -> '.join([*ring, found.target])} (no import cycles)"
             )
         else:
             yield from _cycles(modules, found.target, [*path, name], done)

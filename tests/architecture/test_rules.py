@@ -68,14 +68,14 @@ CASES: list[tuple[str, Rule, dict[str, str], str | None]] = [
         "wal/wal.py:1",
     ),
     (
-        "a room imports one above it",
-        rules.imports_between_rooms,
+        "a subpackage imports one above it",
+        rules.imports_inside_server,
         {"server/rpc/calls.py": "from miniet.server.member.driver import Driver\n"},
         "server/rpc/calls.py:1",
     ),
     (
-        "a room imports one below it",
-        rules.imports_between_rooms,
+        "a subpackage imports one below it",
+        rules.imports_inside_server,
         {"server/http/pages.py": "from miniet.server.member.driver import Driver\n"},
         None,
     ),

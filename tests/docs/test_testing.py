@@ -19,7 +19,9 @@ def run_recipes(pytester, *options):
     return result, "".join(recipes).count("def test_")
 
 
-@pytest.mark.parametrize("process", ["false", "true"])
+@pytest.mark.parametrize(
+    "process", ["false", pytest.param("true", marks=pytest.mark.extended)]
+)
 def test_recipes_pass(pytester, process):
     result, count = run_recipes(pytester, "-o", f"etcd_process={process}")
     result.assert_outcomes(passed=count)

@@ -136,6 +136,7 @@ def cluster():
 
 
 @pytest.mark.parametrize("stage", ["wal", "apply"])
+@pytest.mark.extended
 def test_cluster_advances_while_a_follower_holds(cluster, monkeypatch, stage):
     monkeypatch.setattr("miniet.cluster.cluster.ELECTION_S_MAX", 600)
     leader = cluster.leader
@@ -148,6 +149,7 @@ def test_cluster_advances_while_a_follower_holds(cluster, monkeypatch, stage):
     assert follower.dump() == {}
 
 
+@pytest.mark.extended
 def test_member_is_captured_under_a_black_hole(cluster):
     with cluster.leader.black_hole():
         assert cluster.leader.capture().process.resident_bytes

@@ -114,6 +114,7 @@ GEVENT = "from gevent import monkey; monkey.patch_all()\n"
     ],
     ids=["gevent", "gevent with grpcio", "eventlet"],
 )
+@pytest.mark.extended
 def test_green_threads_get_a_child_process(patch, watch):
     data, watched, refusal = run(patch + GREEN)
     assert data == "{'a': '1'} 0"

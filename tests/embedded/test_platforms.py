@@ -121,6 +121,7 @@ for kind in (miniet.Server, miniet.Cluster):
 """
 
 
+@pytest.mark.extended
 def test_windows_diagnoses_and_points_to_wsl(frozen, tmp_path):
     metrics, snapshot = tmp_path / "metrics.txt", tmp_path / "backup.db"
     with urlopen(f"http://{frozen.endpoint}/metrics") as page:

@@ -115,6 +115,7 @@ def test_a_run_that_asks_for_no_server_does_not_import_one(
     pytester.runpytest_subprocess("-p", "no:asyncio").assert_outcomes(passed=1)
 
 
+@pytest.mark.extended
 def test_server_stops_when_a_test_is_interrupted(
     project: Path, pytester: pytest.Pytester
 ) -> None:

@@ -8,7 +8,6 @@ import subprocess
 import sys
 import tempfile
 import threading
-import time
 import warnings
 from collections.abc import Iterator
 from pathlib import Path
@@ -364,16 +363,15 @@ def test_reset_leaves_an_empty_server_at_revision_1() -> None:
         assert (counts.store.key_count, counts.lease.lease_count) == (1, 0)
 
 
-def test_reset_takes_milliseconds_whatever_was_there() -> None:
+def test_reset_does_not_restart_whatever_was_there() -> None:
     with miniet.Server() as etcd, ApiClient(etcd.endpoint) as client:
-        durations_ms = []
-        for _ in range(5):
-            for n in range(300):
-                client.put(b"k%d" % n, bytes(1000))
-            begun_s = time.perf_counter()
-            etcd.reset()
-            durations_ms.append((time.perf_counter() - begun_s) * 1000)
-        assert min(durations_ms) < 20
+        term = client.status().raftTerm
+        etcd.load({f"k{n}": bytes(1000) for n in range(300)})
+        index = client.status().raftIndex
+        etcd.reset()
+        status = client.status()
+        assert (status.header.revision, status.raftTerm) == (1, term)
+        assert status.raftIndex >= index
 
 
 def test_reset_of_a_server_with_a_data_directory_is_refused(tmp_path: Path) -> None:

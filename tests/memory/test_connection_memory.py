@@ -46,6 +46,7 @@ def booked_bytes(etcd: miniet.Server, *components: Component) -> int:
     return sum(traced.bytes_by_component[component] for component in components)
 
 
+@pytest.mark.extended
 def test_bytes_of_a_connection_a_stream_and_a_watcher() -> None:
     with miniet.Server() as etcd, ExitStack() as held:
         with connect(etcd) as first:  # what is loaded and made once

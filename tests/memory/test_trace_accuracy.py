@@ -124,7 +124,14 @@ def traced(workload, etcd):
 
 @pytest.mark.parametrize(
     "workload",
-    [large_values, many_keys, compaction, leases, stalled_watcher, large_range],
+    [
+        large_values,
+        large_range,
+        *(
+            pytest.param(each, marks=pytest.mark.extended)
+            for each in (many_keys, compaction, leases, stalled_watcher)
+        ),
+    ],
 )
 def test_growth_and_peak_match_plain_tracemalloc(workload, tmp_path):
     growth_bytes, peak_bytes = plain_tracemalloc(workload, tmp_path)
@@ -239,6 +246,7 @@ def watcher_count(client):
         pytest.param(closed_watchers, marks=pytest.mark.slow),
     ],
 )
+@pytest.mark.extended
 def test_estimated_frees_are_labelled_and_close_to_the_measurement(workload):
     settings = {"emulate": "3.5", "snapshot_count": 500, "snapshot_catchup_entries": 10}
     with miniet.Server(**settings) as etcd:

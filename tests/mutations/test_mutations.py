@@ -91,6 +91,7 @@ def _run(
     ]
 
 
+@pytest.mark.extended
 def test_runner_tells_what_became_of_each_mutation(tmp_path: Path) -> None:
     tree = tmp_path / "tree"
     (tree / "miniet").mkdir(parents=True)

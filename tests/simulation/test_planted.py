@@ -5,6 +5,7 @@ import pytest
 from tests.simulation.planted import PLANTED
 from tests.simulation.run import run_seed
 
+pytestmark = [pytest.mark.patching, pytest.mark.extended]
 FOUND_BY = {
     "answer before the sync": 1,
     "entries are written and not synced": 8,

@@ -22,10 +22,13 @@ _ROOT = Path(__file__).parents[2]
 def wait_until(
     claim: Callable[[], bool],
     what: str,
-    seconds_max: float = 10.0,
+    seconds_max: float = 60.0,
     pause_s: float = _POLL_SECONDS,
 ) -> None:
-    """Poll until `claim` holds; fail with `what` if it does not in time."""
+    """Poll until `claim` holds; fail with `what` if it never does.
+
+    The limit only ends a hang; it must hold on a busy machine.
+    """
     deadline = time.monotonic() + seconds_max
     while not claim():
         assert time.monotonic() < deadline, f"not within {seconds_max} s: {what}"

@@ -70,9 +70,9 @@ def test_capture_of_nobody_leaves_no_file(nobody: str, tmp_path: Path) -> None:
     assert not path.exists()
 
 
-@pytest.mark.parametrize("endpoint", ["https://localhost:2379", "localhost:port", ""])
-def test_endpoint_that_is_none_is_refused(endpoint: str) -> None:
-    result = invoke("doctor", endpoint)
+@pytest.mark.parametrize("endpoint", ["https://{}", "localhost:port", ""])
+def test_endpoint_that_is_none_is_refused(nobody: str, endpoint: str) -> None:
+    result = invoke("doctor", endpoint.format(nobody))
     assert result.exit_code == 2
     assert len(result.stderr.splitlines()) == 1
 
@@ -103,8 +103,8 @@ def test_diff_of_what_is_no_capture_is_refused_in_a_line(
 
 
 @pytest.mark.parametrize("seconds", ["often", "0", "nan", "1e9", "localhost:2379"])
-def test_watch_refuses_what_is_no_pace(seconds: str) -> None:
-    result = invoke("memory", "localhost:2379", "--watch", seconds)
+def test_watch_refuses_what_is_no_pace(nobody: str, seconds: str) -> None:
+    result = invoke("memory", nobody, "--watch", seconds)
     assert result.exit_code == 2
     assert "Invalid value for '--watch'" in result.stderr
 

@@ -47,16 +47,16 @@ EVERY_ETCD = [
 """Paths of the servers of every release to compare with."""
 
 _ALWAYS = DEFAULT_RELEASE
-"""The release that the default run holds the claims against; the others take `-m slow`.
-A short `test_lockstep.py` compares with all of them."""
+"""The release that miniet emulates in the default run. The others, and the real etcds,
+take `make oracle`; a short `test_lockstep.py` compares with all of them."""
 
 
 def servers(miniet: str) -> list[Any]:
     """Return (kind, release) of miniet and the real etcd, for each release."""
     params = []
     for release in CURRENT:
-        slow = [] if release == _ALWAYS else [pytest.mark.slow]
         for kind, marks in ((miniet, []), (ETCD, needs_etcd(release))):
+            slow = [] if (kind, release) == (miniet, _ALWAYS) else [pytest.mark.slow]
             name = f"{kind}-{release}"
             params.append(pytest.param((kind, release), marks=[*marks, *slow], id=name))
     return params

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+import grpc
 import pytest
 from click.testing import CliRunner
 
@@ -151,7 +152,7 @@ def test_keys_of_running_server_agree_with_its_backend(server: Target) -> None:
 
 
 def _read(
-    endpoint: str, on_rest: Callable[[int], None]
+    client: EtcdClient, on_rest: Callable[[int], None]
 ) -> tuple[PrefixTally, KeyReading]:
     """Read a server's keys; `on_rest` does something whenever it is left alone."""
     tally = PrefixTally()
@@ -162,12 +163,9 @@ def _read(
         rests += 1
         on_rest(rests)
 
-    with EtcdClient(endpoint) as client:
-        release = release_of(client.status().version)
-        reader = KeyReader(
-            client, tally, release=release, compact_revision=0, sleep=rest
-        )
-        return tally, reader.read()
+    release = release_of(client.status().version)
+    reader = KeyReader(client, tally, release=release, compact_revision=0, sleep=rest)
+    return tally, reader.read()
 
 
 def test_keys_are_of_one_revision_whatever_is_written(own_server: Target) -> None:
@@ -179,7 +177,7 @@ def test_keys_are_of_one_revision_whatever_is_written(own_server: Target) -> Non
             client.put(b"/registry/secrets/new/%d" % rest, bytes(20_000))
             client.delete(b"/registry/pods/ns1/%d" % rest)
 
-        tally, reading = _read(own_server.endpoint, write)
+        tally, reading = _read(client, write)
     assert (reading.revision, reading.compacted_count) == (revision, 0)
     assert tally.root.total().key_count == reading.key_count == count
 
@@ -192,7 +190,7 @@ def test_reading_survives_compactions(own_server: Target) -> None:
             if rest in (2, 5):
                 client.compact(client.put(b"/registry/events/ns0/0", bytes(900)))
 
-        tally, reading = _read(own_server.endpoint, compact)
+        tally, reading = _read(client, compact)
     assert reading.compacted_count == 2
     assert tally.root.total().key_count == count
     for node in tally.root.walk():
@@ -218,17 +216,21 @@ def test_damaged_backend_is_counted_as_far_as_it_can_be_read(tmp_path: Path) -> 
 
 
 def test_reading_survives_a_restart(tmp_path: Path) -> None:
-    with ForkedServed(tmp_path / "data", "--unsafe-no-fsync") as served:
-        with EtcdClient(served.endpoint) as client:
-            client.put_all((b"/a/%d" % name, b"1") for name in range(100))
+    with (
+        ForkedServed(tmp_path / "data", "--unsafe-no-fsync") as served,
+        EtcdClient(served.endpoint) as client,
+    ):
+        client.put_all((b"/a/%d" % name, b"1") for name in range(100))
 
         def restart(rest: int) -> None:
             if rest == 3:
                 served.kill()
             elif rest == 5:
                 served.start()
+                # The reader's rests take no time here, but gRPC's backoff does.
+                grpc.channel_ready_future(client._channel).result()
 
-        tally, _ = _read(served.endpoint, restart)
+        tally, _ = _read(client, restart)
     assert tally.root.total().key_count == 100
 
 

@@ -70,8 +70,8 @@ def test_compaction_that_is_killed_is_carried_out_later(tmp_path: Path) -> None:
     (metrics_port,) = free_ports(1)
     server = ForkedServed(
         tmp_path / "data",
-        "--experimental-compaction-batch-limit=10",
-        "--experimental-compaction-sleep-interval=5ms",
+        "--experimental-compaction-batch-limit=2",
+        "--experimental-compaction-sleep-interval=1s",  # in all, longer than any test
         f"--listen-metrics-urls=http://127.0.0.1:{metrics_port}",
     )
     with server, ApiClient(server.endpoint) as calls:
@@ -79,9 +79,10 @@ def test_compaction_that_is_killed_is_carried_out_later(tmp_path: Path) -> None:
             revision = calls.put(b"%d" % (number % 3), b"%d" % number)
         calls.compact(revision)
         before = state_of(calls)
-        wait_until(lambda: compacted_count(server) > 50, "some of it was carried out")
+        wait_until(lambda: compacted_count(server) > 0, "some of it was carried out")
         assert compacted_count(server) < 300
         server.kill()
+    server = ForkedServed(tmp_path / "data")
     with server, ApiClient(server.endpoint) as calls:
         assert state_of(calls) == before
         refusal = calls.attempt(

@@ -232,20 +232,20 @@ MUTATIONS = (
     _log(
         name="engine/log-without-catch-up",
         breaks="a snapshot drops the entries kept to catch up with",
-        old="max(snapshot.index - self._config.catchup_entries, 1)",
-        new="max(snapshot.index, 1)",
+        old="self._rule.first_kept(snapshot.index)",
+        new="snapshot.index + 1",
     ),
     _log(
         name="engine/log-never-cut",
         breaks="no snapshot ever cuts the log",
-        old="        if keep_from >= self._storage.first_index():\n",
-        new="        if keep_from < self._storage.first_index():\n",
+        old="        if first_kept > self._storage.first_index():\n",
+        new="        if first_kept <= self._storage.first_index():\n",
     ),
     _log(
         name="engine/snapshot-count",
         breaks="a snapshot is taken an entry too early",
-        old="applied_index - self.disk_index > self._config.snapshot_count",
-        new="applied_index - self.disk_index >= self._config.snapshot_count",
+        old="applied_index >= self._rule.due_on_disk(self.disk_index)",
+        new="applied_index + 1 >= self._rule.due_on_disk(self.disk_index)",
     ),
     _compactor(
         name="engine/compact-newest",

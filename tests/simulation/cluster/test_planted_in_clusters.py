@@ -6,6 +6,7 @@ from tests.simulation.cluster.planted import PLANTED
 from tests.simulation.cluster.run import ClusterRun
 from tests.simulation.run import run_seed
 
+pytestmark = [pytest.mark.patching, pytest.mark.extended]
 FOUND_BY = {
     "entries are committed without a quorum": 5,
     "vote is not persisted": 47,

@@ -6,6 +6,7 @@ from tests.simulation.liveness.planted import PLANTED
 from tests.simulation.liveness.run import LivenessRun
 from tests.simulation.run import run_seed
 
+pytestmark = pytest.mark.patching
 FOUND_BY = {
     "compaction starts only when the turns pause": (0, "a compaction"),
     "snapshot install waits for a backup": (1, "the catch-up of a member"),

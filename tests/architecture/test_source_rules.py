@@ -1,4 +1,4 @@
-"""miniet keeps the rules of its house; a failure names file, line and rule."""
+"""The source code keeps the rules of `rules.py`; a failure names file and line."""
 
 from collections.abc import Callable, Iterator
 
@@ -9,7 +9,7 @@ from tests.architecture.sources import ROOT, read_tree
 
 RULES: list[Callable[[rules.Modules], Iterator[str]]] = [
     rules.foreign_imports,
-    rules.imports_between_rooms,
+    rules.imports_inside_server,
     rules.forbidden_libraries,
     rules.opened_files,
     rules.import_cycles,
@@ -22,7 +22,7 @@ RULES: list[Callable[[rules.Modules], Iterator[str]]] = [
 
 
 @pytest.mark.parametrize("rule", RULES, ids=lambda rule: rule.__name__)
-def test_house_keeps_the_rule(
+def test_source_keeps_the_rule(
     rule: Callable[[rules.Modules], Iterator[str]],
 ) -> None:
     breaches = list(rule(read_tree()))
