@@ -1,11 +1,11 @@
-"""The differences between etcd's releases; only this module compares versions.
+"""The differences between etcd's releases, as named rules.
 
     release = release_of("3.5.14")
     release.catch_up_flag          "experimental-snapshot-catchup-entries"
 
 Many changes came with patch releases, so every patch release has its own record.
 `_CHANGES` lists which patch releases brought each change. Other code reads a field of
-the record, such as `tells_space_in_use`, and never compares versions.
+the record, such as `tells_space_in_use`, instead of comparing versions.
 
 `Truncation` is the one statement of when the raft log in memory is truncated. With the
 default flags:

@@ -6,7 +6,9 @@ that were committed earlier. For a single request on a fast disk, the event loop
 the fsync itself.
 
 Long work runs in steps (see `miniet.steps`). Steps that change the state alternate with
-turns; long reads share the remaining time through a `Pacer`.
+turns; long reads share the remaining time through a `Pacer`. Compaction, lease expiry
+and watch delivery get turns under any write load, and the raft loop waits only for its
+own disk; `tests/simulation/liveness` checks this.
 """
 
 import asyncio

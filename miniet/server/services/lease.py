@@ -1,4 +1,15 @@
-"""The service `etcdserverpb.Lease`."""
+"""The service `etcdserverpb.Lease`.
+
+A leader can be replaced without knowing it, for example while its disk hangs. So the
+response to a renewal or a `LeaseTimeToLive`, including "not found", waits until a
+quorum has confirmed the leader; see `engine.leader_checks`. A single voter needs no
+confirmation. Followers forward these requests over up to 64 reused connections, and
+repeat them when the leader changes; so does a former leader whose disk still hangs.
+
+The renewal of a lease that is unknown or has a committed revocation also waits for the
+queued entries, and delays the later responses on its stream. As in etcd, `LeaseLeases`
+lists the state of the member that receives it.
+"""
 
 from collections.abc import Callable
 from functools import partial
