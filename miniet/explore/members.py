@@ -95,6 +95,10 @@ class MemberViewer:
     def _inspect(self) -> MemberView:
         inspection = self._member.inspect(limit=self._rows)
         statistics = self._member.statistics()
+        peers = statistics.network.peers
+        received = sum(each.snapshots_received_total for each in peers)
+        if self._view is not None and received > self._view.snapshots_received:
+            self._model.note_reopening()
         rss = self._model.step(Counts.of(statistics, connection_count=1), inspection)
         # An inspection has no history, on which the mapped pages depend most.
         backend = inspection.backend
@@ -107,5 +111,5 @@ class MemberViewer:
             rss,
             statistics.requests.response_in_flight_bytes,
             statistics.requests.response_in_flight_bytes_max,
-            sum(each.snapshots_received_total for each in statistics.network.peers),
+            received,
         )

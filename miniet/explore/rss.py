@@ -21,6 +21,7 @@ _REST_S: Final = 120
 _SHORT_WAL_BYTES: Final = 16 * MIB
 """With a raft snapshot, the predictor assumes that a startup also reads half a WAL
 segment of older entries. A member that has written less than this has none."""
+
 LIVE_PARTS = {
     "raft_log": GoComponent.RAFT,
     "index": GoComponent.MVCC,
@@ -64,8 +65,12 @@ class RssModel:
         """Note that the member has a new process."""
         self._model.restart()
         self._earlier_put_bytes += self._put_bytes
-        self._last = self._opened_bytes = None
         self._has_rested = False
+        self.note_reopening()
+
+    def note_reopening(self) -> None:
+        """Note that the member opened an existing file: its own, or the leader's."""
+        self._last = self._opened_bytes = None
         self._opened_value_bytes = self._value_bytes
 
     def note_idle(self, seconds: float) -> None:
@@ -114,16 +119,20 @@ class RssModel:
 
         If commits are frequent, the writes alone make the whole file resident.
         """
-        least, most = rss.mapped_range
-        reclaimed = least if self._has_rested else 0
-        least = max(0, least - reclaimed - _COPIED_VALUES * self._value_bytes)
-        more_values = _COPIED_VALUES_MAX - _COPIED_VALUES
-        most = max(most, file_bytes) + more_values * self._value_bytes
-        return replace(rss, low=rss.low - reclaimed, mapped_range=(least, most))
+        low, high = rss.mapped_range
+        copied = _COPIED_VALUES * self._value_bytes
+        least = 0 if self._has_rested else max(0, low - copied)
+        most = max(high, file_bytes) - copied + _COPIED_VALUES_MAX * self._value_bytes
+        return replace(
+            rss,
+            low=rss.low - low + least,
+            high=rss.high - high + most,
+            mapped_range=(least, most),
+        )
 
     def _follow_file(self, counts: Counts, inspection: Inspection) -> None:
         if self._opened_bytes not in (None, counts.backend_opened_bytes):
-            self._value_bytes = self._opened_value_bytes = 0  # a new file
+            self._value_bytes = self._opened_value_bytes = 0  # it was defragmented
         self._opened_bytes = counts.backend_opened_bytes
         for record in inspection.backend.records:
             if record.is_committed and record.revision > self._revision:

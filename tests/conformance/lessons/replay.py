@@ -42,9 +42,13 @@ class EtcdSandbox(Sandbox):
     that, bbolt does not grow its file in steps.
     """
 
-    def __init__(self, binary, *, environment=None, rests=False, flags=()):
+    def __init__(
+        self, binary, *, environment=None, rests=False, flags=(), is_default=False
+    ):
         self._directory = TemporaryDirectory()
         super().__init__(Path(self._directory.name), release_of_binary(binary).name)
+        if is_default:
+            self._settings = {"emulate": self._settings["emulate"]}
         self._binary = binary
         self._environment = environment
         self._flags = ["--enable-pprof", *flags]
@@ -153,6 +157,8 @@ class Reading:
     """False if the page's clock has been moved far, and etcd's has not."""
     rss: int = 0
     mapped: int = 0
+    program: int = 0
+    """Resident pages of the binary."""
     heap: dict | None = None
     files: object = None
     status: object = None
@@ -166,7 +172,9 @@ class Reading:
         """
         found, rss = self.page["inspection"], self.page["rss"]
         if self.is_rested:
-            yield Figure("RSS", rss["low"], rss["likely"], rss["high"], self.rss)
+            # The page prints whole MiB, and the size of the program varies by build.
+            low, high = rss["low"] - MIB, rss["high"] + MIB
+            yield Figure("RSS", low, rss["likely"], high, self.rss)
         least, most = rss["mapped_range"]
         shown = found["backend"]["size"]["etcd_bytes"]
         figures = [Figure("backend", least, shown, most, self.mapped)]
@@ -191,11 +199,13 @@ def replay(binary, name, *, rests=False):
             _run(etcds, name, readings, read)
         finally:
             etcds.stop()
-    if not rests:
-        for number, step in enumerate(LESSONS[name].steps, 1):
-            if any(_is_long_rest(each) for each in step.actions):
-                for reading in readings:
-                    reading.is_rested &= reading.step < number
+    for number, step in enumerate(LESSONS[name].steps, 1):
+        if any(_is_long_rest(each) for each in step.actions):
+            program = max(each.program for each in readings)
+            for reading in (each for each in readings if each.step >= number):
+                reading.is_rested = rests
+                # Some kernels page out an idle program, which no page can know.
+                reading.rss += program - reading.program
     return readings
 
 
@@ -240,6 +250,7 @@ def _run(etcds, name, readings, read):
 def _read_process(reading, member):
     process = read_process(member.pid, member.data_dir / "member/snap/db")
     reading.rss, reading.mapped = process.resident_bytes, process.mapped_bytes
+    reading.program = process.file_bytes - process.mapped_bytes
 
 
 def _read_contents(reading, member):

@@ -60,10 +60,10 @@ def release(request):
 
 
 @contextmanager
-def running(release, *flags, size=1, environment=EXACT_PROFILE):
+def running(release, *flags, size=1, environment=EXACT_PROFILE, **options):
     """Real etcds with the explorer's flags, which `flags` override."""
     binary = find_binary("etcd", release) or pytest.skip(f"no etcd {release}")
-    etcds = EtcdSandbox(binary, flags=flags, environment=environment)
+    etcds = EtcdSandbox(binary, flags=flags, environment=environment, **options)
     try:
         etcds.start(size)
         yield etcds
@@ -141,7 +141,7 @@ def test_each_holder_is_freed_by_what_its_line_names(release):
         member, client = etcds.leader, etcds.client
         put(client, b"foo", MIB, 12)
         client.compact(client.status().header.revision)
-        wait_until(lambda: client.status().dbSizeInUse < 3 * MIB, "the compaction")
+        wait_until(lambda: files(member).backend.record_count == 1, "the compaction")
         size = client.status().dbSize
         assert size > 12 * MIB
         assert metric(member, "etcd_mvcc_db_total_size_in_bytes") == size
@@ -200,6 +200,20 @@ def test_go_client_that_is_not_read_buffers_the_events_itself(release):
                 watch.kill()
 
 
+def test_range_takes_twice_its_size_and_rss_stays_high(release):
+    allocated = "go_memstats_alloc_bytes_total"
+    with running(release) as etcds:
+        member, client = etcds.leader, etcds.client
+        client.put_all((b"pod/%d" % n, bytes(128 * KIB)) for n in range(256))
+        client.defragment()  # commits
+        heap(member)
+        before = metric(member, allocated)
+        size = client.range("pod/", prefix=True).ByteSize()
+        assert metric(member, allocated) - before == pytest.approx(2 * size, rel=0.2)
+        assert read_process(member.pid).anonymous_bytes > 2 * size
+        assert heap(member)["requests"] < MIB + sampling_error(release, MIB)
+
+
 def test_leader_does_not_truncate_after_it_has_sent_a_snapshot(release):
     if not release_of(release).catch_up_flag:
         pytest.skip("a snapshot takes 5,000 missed entries")
@@ -220,10 +234,7 @@ def test_leader_does_not_truncate_after_it_has_sent_a_snapshot(release):
 def test_1000_puts_of_1_mib_take_2_gb(version):
     workload = LESSONS["raft-log"].steps[-1].workload
     shown = project(workload, version)
-    line = release_of(version)
-    flags = [f"--snapshot-count={line.snapshot_count}", "--quota-backend-bytes=0"]
-    flags += [f"--{line.catch_up_flag}=5000"] if line.catch_up_flag else []
-    with running(version, *flags, environment=None) as etcds:
+    with running(version, environment=None, is_default=True) as etcds:
         member, client = etcds.leader, etcds.client
         put(client, b"foo", workload.value_size, workload.puts)
         client.compact(client.status().header.revision)

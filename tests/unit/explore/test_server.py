@@ -257,3 +257,11 @@ def test_lesson_that_cannot_start_leaves_the_earlier_one(server, explorer, monke
     monkeypatch.setattr("miniet.cluster.cluster.unsupported", lambda _: "needs Unix")
     assert "needs Unix" in send(server, {"action": "lesson", "lesson": "crash"})[1]
     assert explorer.act({"action": "next"})["lesson"] == "raft-log"
+
+
+def test_defragmentation_makes_the_whole_file_resident_in_etcd(explorer):
+    explorer.act(PUT | {"prefix": "on", "size": "1MiB", "count": "16"})
+    backend = explorer.act({"action": "defragment"})["inspection"]["backend"]
+    # The page draws etcd's figure, and not miniet's. Measured on 3.6.14: 32.1 MiB.
+    assert backend["resident_bytes"] is None
+    assert backend["size"]["etcd_bytes"] == pytest.approx(32 * 2**20, rel=0.05)
