@@ -14,7 +14,6 @@ from miniet.doctor.finding import Confidence
 from miniet.doctor.moments import Run, explained
 from miniet.doctor.parts import Part
 from miniet.doctor.thresholds import (
-    CAUSE_SHARE,
     GROWTH_S_MIN,
     HEALTHY_LOG_BYTES,
     LIMIT_SHARE,
@@ -34,8 +33,10 @@ _SURVIVED_RATIO = 1.1
 """A level that the process survived before is no reason to suspect a kill."""
 _REACHABLE_SHARE = 0.25
 """From below this share of its limit, a process is seldom killed within one step."""
-_BUSY_QUANTILE = 0.8
-"""A recurring peak must stand out from this share of samples, unlike a sawtooth's."""
+_EARLIER_QUANTILE, _BUSY_QUANTILE = 0.95, 0.8
+"""A peak must exceed this share of the earlier samples and, if it recurs, of all."""
+_LOGGED_SHARE = 0.25
+"""The share of a rise that logged reads must explain: etcd logs only the slow ones."""
 _TOP_SHARE = 0.8
 """Memory below this share of a peak has receded from it."""
 TEETH_MIN = 2
@@ -125,12 +126,13 @@ def episodes_of(run: Run) -> Iterator[Episode]:
         if growing and peak >= growing.start and part in (None, _part(growing)):
             continue
         alike = sum(PEAK_RATIO * used[other] > used[peak] for other in peaks)
+        earlier = trends.quantile(used[: start + 1], _EARLIER_QUANTILE)
         if part is Part.RAFT_LOG and alike >= TEETH_MIN:
             yield replace(episode, shape=Shape.SAWTOOTH)
         # Without a cause, a peak must stand out from garbage and from a sawtooth.
         elif part or (
             trends.is_rise(used[start], used[peak], DEFAULT_HEAP_FACTOR)
-            and trends.is_rise(trends.usual_top(used[: start + 1]), used[peak])
+            and trends.is_rise(earlier, used[peak])
             and (alike == 1 or trends.is_rise(busy, used[peak]))
         ):
             yield _as_growth(episode) or _as_past_growth(episode) or episode
@@ -242,7 +244,7 @@ def _episode(run: Run, start: int, peak: int, end_s: float) -> Episode:
     if rise >= RISE_BYTES_MIN:
         cause = cause_of(before, after, rise) or _profiled(run, start, peak, before)
     logged = after.facts.concurrent_range_bytes
-    if not cause and READ_COPIES * logged >= max(RISE_BYTES_MIN, CAUSE_SHARE * rise):
+    if not cause and READ_COPIES * logged >= max(RISE_BYTES_MIN, _LOGGED_SHARE * rise):
         text = f"The log shows {size(logged)} of concurrent responses."
         cause = Cause(Part.RANGES, text)
     if cause:

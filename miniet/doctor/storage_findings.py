@@ -38,7 +38,8 @@ _STILL_FULL = "If the backend does not shrink, raise --quota-backend-bytes."
 
 def history(case: Case) -> Finding | None:
     """Find old revisions that fill the database, and with it the mapped memory."""
-    case.require("index_revision_count", "key_count")
+    # Without the revisions, as in 3.3, history from before a restart is invisible.
+    case.require("index_revision_count", "key_count", "compact_revision")
     facts, in_use = case.facts, case.counts.backend_in_use_bytes
     old, held = facts.old_revision_count, facts.history_bytes
     is_exact = case.evidence.keys is not None and case.evidence.keys.is_exact

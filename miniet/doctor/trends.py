@@ -43,11 +43,6 @@ def quantile(sizes: Sequence[float], share: float) -> float:
     return sorted(sizes)[int(share * (len(sizes) - 1))]
 
 
-def usual_top(sizes: Sequence[float]) -> float:
-    """Return the highest size that is not an outlier."""
-    return quantile(sizes, _TOP_QUANTILE)
-
-
 def is_rise(low: float, high: float, ratio: float = PEAK_RATIO) -> bool:
     """Return whether a difference matters, both in bytes and as a ratio."""
     return high >= max(ratio * low, low + RISE_BYTES_MIN)
@@ -73,7 +68,7 @@ def growth_of(times: Sequence[float], sizes: Sequence[float]) -> Growth | None:
         lows = [min(window, key=sizes.__getitem__) for window in windows]
         floor = [sizes[index] for index in lows]
         least = _EVEN_SHARE * (floor[-1] - floor[0]) / _WINDOWS
-        usual = usual_top(sizes[: lows[0] + 1])
+        usual = quantile(sizes[: lows[0] + 1], _TOP_QUANTILE)
         if (
             len(lows) >= _WINDOWS - 1
             and all(b - a > least for a, b in pairwise(floor))

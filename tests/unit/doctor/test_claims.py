@@ -63,7 +63,10 @@ def test_headline_without_a_finding_names_the_largest_part_and_prefix():
 
 
 def test_headline_names_history_that_etcd_33_does_not_show():
-    scrape = SCRAPE.replace("3.5.14", "3.3.10").replace("1.073741824e+09", "6e+07")
+    scrape = SCRAPE.replace("3.5.14", "3.3.10").replace("1.073741824e+09", "2.2e+08")
+    for name in ("size_in_bytes", "size_in_use_in_bytes"):
+        scrape += f"etcd_mvcc_db_total_{name} 1.8e+08\n"
+    scrape += "go_memstats_heap_alloc_bytes 1e+07\ngo_memstats_next_gc_bytes 2e+07\n"
     assert re.search(r"No findings\. .* Not checked[^.]* history", page(read(scrape)))
 
 
