@@ -296,7 +296,7 @@ def timeout_flag(case: Case) -> str:
 
 
 def _restart_order(case: Case) -> str:
-    if _is_alone(case):
+    if _is_alone(case) or (case.evidence.metrics and not case.facts.has_peers):
         return ""
     return (
         f"Restart one member at a time, {_leader_last(case)}. Before each restart, "

@@ -204,6 +204,7 @@ def test_advice_agrees_with_all_evidence(scrape, go, limit_mib, kill_mib, is_kil
         assert advised[0] > limit_mib
     if advised and "present limit is well above" in brief:
         assert advised[0] <= limit_mib
+    assert not ("one member at a time" in brief and "before you add a member" in brief)
     assert not ("lazily" in brief and "within about five minutes" in brief)
     assert not re.search(r"[\d,]{13}(\.\d)? [KMGT]iB", page(evidence))
 
