@@ -20,6 +20,7 @@ from miniet.errors import MinietError
 from miniet.releases import CURRENT
 from miniet.system import unsupported
 from miniet.terminal import escape
+from miniet.testing.api import Compact
 from miniet.testing.counterexample import violation_text
 from miniet.testing.saved import read_histories, to_json
 from miniet.testing.search import Finding, Search
@@ -161,7 +162,7 @@ def _print(search: Search, name: str) -> None:
 
 
 def _notes(search: Search, finding: Finding) -> list[str]:
-    notes = []
+    notes, history = [], finding.violation.history
     if issue := finding.violation.issue:
         notes += [f"This matches a known bug: {issue.summary}.", issue.url]
         if search.is_emulated(issue):
@@ -170,6 +171,8 @@ def _notes(search: Search, finding: Finding) -> list[str]:
         notes.append(
             "Shrinking did not finish; a longer --time-limit may shorten this."
         )
+    elif any(isinstance(r, Compact) and not r.physical for r in history):
+        notes.append("It needs a running compaction, so etcdctl may be too slow.")
     if finding.is_confirmed is False:
         notes.append("It did not occur again on a new server; it may depend on timing.")
     elif finding.is_confirmed and search.seed is not None:

@@ -71,7 +71,7 @@ class Shrinker:
         yield from self._try(
             *(without(self._history, k, spare_last=True) for k in kinds)
         )
-        yield from self._try([*map(_physical, self._history)])
+        yield from self._try(*_without_races(self._history))
         yield from self._try(*(_ending(self._history, count) for count in (4, 8, 16)))
 
     def fully(self) -> Iterator[None]:
@@ -205,6 +205,15 @@ def _simpler(request: Request) -> Iterator[Request]:
 def _physical(request: Request) -> Request:
     """What follows a physical compaction does not depend on timing."""
     return replace(request, physical=True) if isinstance(request, Compact) else request
+
+
+def _without_races(history: History) -> Iterator[History]:
+    """Yield variants that etcdctl can reproduce: it is slower than a compaction."""
+    physical = [*map(_physical, history)]
+    yield physical
+    if physical != history and isinstance(history[-1], HashKV):
+        # A finished compaction's hash is remembered; a later one is computed.
+        yield [*physical[:-1], Put(b"z", b"v"), HashKV()]
 
 
 def _reads(request: Request) -> Iterator[Range]:

@@ -152,6 +152,26 @@ def test_failures_shrink_to_a_few_requests_in_few_attempts(server, violated, len
     assert max(lengths) <= 8
 
 
+def test_wrong_hash_during_a_compaction_shrinks_to_one_without_a_race():
+    class RemembersOnlyRightHashes(Correct):
+        remembered = None
+
+        def send(self, request):
+            if isinstance(request, Compact) and request.physical:
+                self.remembered = HashKV(request.revision)
+            is_wrong = isinstance(request, HashKV) and request != self.remembered
+            if is_wrong and self.model.compact_revision > 1:
+                return HashAnswer(0, self.model.compact_revision)
+            return super().send(request)
+
+    def attempt(history):
+        return next(play(history, RemembersOnlyRightHashes()), None)
+
+    shrinker = Shrinker(attempt([PUT, Compact(2), HashKV(2)]), attempt)
+    assert [*shrinker.fully()]
+    assert shrinker.violation.history[1:] == [Compact(2, physical=True), HashKV()]
+
+
 def test_dropping_a_write_renumbers_the_later_revisions():
     history = [PUT, PUT, DELETE, Compact(4), Range(b"a", revision=3), HashKV(5)]
     shorter = [PUT, DELETE, Compact(3), Range(b"a", revision=2), HashKV(4)]
