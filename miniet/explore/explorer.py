@@ -144,7 +144,9 @@ class Explorer:
         except MinietError:
             self._record(_REJECTED, None)
             raise
-        wait_until(lambda: step.is_reached(Scene.of(sandbox)), _STEP_S_MAX)
+        if is_reached := step.is_reached:
+            sandbox.settle()
+            wait_until(lambda: is_reached(Scene.of(sandbox)), _STEP_S_MAX)
         self._record(step.button[0].lower() + step.button[1:], position)
         self._steps.append(self._history[-1])
         self._view(self._history[-1])

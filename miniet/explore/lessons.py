@@ -35,7 +35,7 @@ class Step:
     """A revision to select."""
     member: str | None = None
     """A member to select."""
-    is_reached: Callable[[Scene], bool] = lambda _: True
+    is_reached: Callable[[Scene], bool] | None = None
     """Whether the effects that the text describes have arrived."""
     workload: Workload | None = None
     """A load on default flags whose RSS is drawn, in place of the sandbox's."""
