@@ -19,6 +19,7 @@
 #   make soak     check for leaks and lost events under 20 minutes of mixed load
 #   make simulate 10 minutes of deterministic simulation with injected faults
 #   make hostile  malformed input, floods and slow clients, compared with etcd
+#   make lessons  compare the explorer's lessons with etcd 3.4 to 3.7
 #   make advice   follow the doctor's advice on miniet and etcd, and check the result
 #   make incidents   score the doctor on 100 generated incidents on real etcds (root)
 #   make incidents-over-time   OOM kills, seen by Prometheus and miniet record (root)
@@ -69,7 +70,7 @@ COMPILED_SUITES := \
 # Options for a target, as in `make oracle ARGS="--seconds 60"`; try ARGS=--help.
 ARGS ?=
 
-.PHONY: docs demo test test-all test-compiled compiler lint bench bench-large wheel large protos clean oracle mutants compaction-mutants soak simulate hostile advice incidents incidents-over-time crash cluster installs embedded clients
+.PHONY: docs demo test test-all test-compiled compiler lint bench bench-large wheel large protos clean oracle mutants compaction-mutants soak simulate hostile advice incidents incidents-over-time crash lessons cluster installs embedded clients
 
 demo: $(RUNNABLE)
 	@$(BIN)/python -m miniet.cli.demo $(ARGS)
@@ -165,6 +166,9 @@ cluster: $(INSTALLED)
 
 crash: $(INSTALLED)
 	@$(BIN)/python -m pytest -m slow tests/conformance/crash $(ARGS)
+
+lessons: $(INSTALLED)
+	@$(BIN)/python -m pytest -s -m 'slow or extended' tests/conformance/lessons $(ARGS)
 
 installs: $(INSTALLED)
 	@$(BIN)/python -m tests.clients.install $(ARGS)
