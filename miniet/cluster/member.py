@@ -2,8 +2,8 @@
 
 import re
 import signal
-from collections.abc import Callable, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -18,6 +18,7 @@ from miniet.embedded.hosting.link import Link
 from miniet.embedded.hosting.process import Process, pause
 from miniet.embedded.own_clients import OwnClients
 from miniet.embedded.security import Users
+from miniet.errors import MinietError
 from miniet.server.errors import NotRunningError, StartError
 
 if TYPE_CHECKING:
@@ -96,6 +97,7 @@ class Member(Controls):
         self._clients = clients or OwnClients(Users(), None)
         self._is_frozen = is_frozen
         self._advanced_s = 0.0
+        self._alarms: list[ExitStack] = []
         self._process: Process | None = None
         self._run: Link | None = None
 
@@ -240,6 +242,15 @@ class Member(Controls):
             self._own_url, credentials=credentials, pid=self.pid, label=label
         )
 
+    @contextmanager
+    def no_space(self) -> Iterator[None]:
+        """Raise the NOSPACE alarm, until the block ends or this member does."""
+        with ExitStack() as block:
+            block.enter_context(super().no_space())
+            self._alarms.append(block)
+            block.callback(self._alarms.remove, block)
+            yield
+
     def has_crashed(self, wait_s: float) -> bool:
         """Return whether the process exits by itself within `wait_s`."""
         return self._process is not None and self._process.wait(wait_s)
@@ -274,6 +285,10 @@ class Member(Controls):
         self._clients.disconnect()
 
     def _end(self, number: signal.Signals) -> None:
+        # An alarm is stored in the whole cluster, and would outlive the member.
+        while self._alarms and self.state == "running":
+            with suppress(MinietError):  # without a quorum, it stays
+                self._alarms[-1].close()
         if self._process is not None:
             self._link().update_values()
             self._clients.disconnect(is_outage=True)

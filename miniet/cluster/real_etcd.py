@@ -133,6 +133,8 @@ class _Run(ServerLink):
 
     def within(self, name: str, /, *arguments: Any, **keywords: Any) -> Any:
         assert self._member is not None
+        if name == "no_space":
+            return self._member.no_space()
         return self._member._link().within(name, *arguments, **keywords)
 
     def block(self, name: str, /, *arguments: Any, **keywords: Any) -> Any:

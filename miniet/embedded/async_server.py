@@ -4,7 +4,12 @@ import asyncio
 import threading
 from asyncio.tasks import sleep
 from collections.abc import AsyncIterator, Mapping, Sequence
-from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
+from contextlib import (
+    AbstractAsyncContextManager,
+    AbstractContextManager,
+    asynccontextmanager,
+    suppress,
+)
 from datetime import timedelta
 from functools import partial
 from pathlib import Path
@@ -120,8 +125,8 @@ class AsyncServer(Node):
 
     async def load(self, data: Mapping[Any, str | bytes], *, lease: int = 0) -> None:
         """Put each key of a mapping; see `Server.load`."""
-        self._check_writable("load")
-        await self._root.load(data, lease)
+        with self._writing("load"):
+            await self._root.load(data, lease)
 
     @overload
     async def dump(self, prefix: str = "") -> dict[str, str]: ...
@@ -134,13 +139,13 @@ class AsyncServer(Node):
 
     async def delete(self, key: str | bytes, *, prefix: bool = False) -> int:
         """Delete a key or a prefix; see `Server.delete`."""
-        self._check_writable("delete")
-        return await self._root.delete(key, prefix)
+        with self._writing("delete"):
+            return await self._root.delete(key, prefix)
 
     async def compact(self, revision: int | None = None) -> int:
         """Compact the history; see `Server.compact`."""
-        self._check_writable("compact")
-        return await self._root.compact(revision, serializable=self._is_held)
+        with self._writing("compact"):
+            return await self._root.compact(revision, serializable=self._is_held)
 
     async def save(self, path: DataDir) -> None:
         """Write a snapshot file; see `Server.save`."""
@@ -156,9 +161,9 @@ class AsyncServer(Node):
     def _is_held(self) -> bool:
         return self._faults.holds.stop_writes
 
-    def _check_writable(self, control: str) -> None:
+    def _writing(self, control: str) -> AbstractContextManager[None]:
         self._check_running()
-        self._faults.holds.refuse_write(control)
+        return self._faults.holds.writing(control)
 
     # ---- faults
 

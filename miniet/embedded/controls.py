@@ -200,9 +200,9 @@ class Controls(ABC):
         `"commit"` keeps applied writes in the backend's open transaction, until a
         compaction, defragmentation or snapshot forces a commit.
 
-        No control waits for the first two. `dump` and the memory methods show what is
-        applied, and `advance` only proposes its writes. Controls that write raise
-        `RequestError`.
+        Under these two, `dump` and the memory methods show what is applied, and
+        `advance` only proposes its writes. Controls that write raise `RequestError`;
+        in another thread than the hold's, they wait like a client's write.
 
         Holds may overlap. A block ends when its writes have reached the next hold.
 

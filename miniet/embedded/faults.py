@@ -176,13 +176,12 @@ class Faults:
     @asynccontextmanager
     async def no_space(self) -> AsyncIterator[None]:
         """Raise the NOSPACE alarm. An alarm that the quota has raised stays."""
-        self.holds.refuse_write("no_space")
-        alarm = object()
-        if self._alarms or not self._driver.engine.alarms.is_up(AlarmType.NOSPACE):
-            self._alarms.add(alarm)
+        alarm, alarms = object(), self._driver.engine.alarms
         try:
-            if alarm in self._alarms:
-                await self._alarm(AlarmAction.ACTIVATE)
+            with self.holds.writing("no_space"):
+                if self._alarms or not alarms.is_up(AlarmType.NOSPACE):
+                    self._alarms.add(alarm)
+                    await self._alarm(AlarmAction.ACTIVATE)
             yield
         finally:
             is_last = self._alarms == {alarm}

@@ -2,8 +2,8 @@
 
 import asyncio
 from asyncio.tasks import sleep
-from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import asynccontextmanager
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from contextlib import asynccontextmanager, contextmanager
 from contextvars import ContextVar
 from typing import Any, Final
 
@@ -45,14 +45,28 @@ class Holds:
         """Whether a hold keeps writes from being applied."""
         return self._is_held("wal", "apply")
 
-    def refuse_write(self, control: str) -> None:
-        """Raise `RequestError` if a write would wait for its own caller's hold."""
+    @contextmanager
+    def writing(self, control: str) -> Iterator[None]:
+        """Run a control that writes; raise `RequestError` if a hold is in its way.
+
+        Its caller's own hold would never end. That of another may end in time.
+        """
         for hold, stage in self._stages.items():
             if stage != "commit" and self._holders[hold] == _caller():
                 raise RequestError(
                     f'{control}() would wait for the end of hold("{stage}"); call it '
                     "outside the block, or write with the hold's put()"
                 )
+        try:
+            yield
+        except RequestError as error:
+            is_timeout = isinstance(error.__cause__ or error, RequestTimeoutError)
+            if is_timeout and self.stop_writes:
+                raise RequestError(
+                    f"{control}() timed out behind the hold of another thread or task; "
+                    "its write is applied when that hold ends"
+                ) from error
+            raise
 
     @asynccontextmanager
     async def hold(self, stage: str) -> AsyncIterator["AsyncHold"]:

@@ -171,7 +171,7 @@ class MemoryTrace:
         return [
             ("Component", "Growth", "At peak", "Contents"),
             *(row(c.label, [c], self._contents(c)) for c in shown),
-            *([row("other", others)] if others else []),
+            *([row("smaller parts", others)] if others else []),
             (name, total, top, note),
             ("mapped backend", database, "", "the file, not on the heap"),
         ]

@@ -1,6 +1,7 @@
 """No control waits for a hold or a fault of the test that calls it."""
 
 import asyncio
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 
 import pytest
@@ -139,6 +140,7 @@ def cluster():
 @pytest.mark.extended
 def test_cluster_advances_while_a_follower_holds(cluster, monkeypatch, stage):
     monkeypatch.setattr("miniet.cluster.cluster.ELECTION_S_MAX", 600)
+    cluster.reset()
     leader = cluster.leader
     cluster.load({"key": "value"}, lease=leader.client().lease(60))
     follower = next(each for each in cluster.members if each is not leader)
@@ -151,12 +153,14 @@ def test_cluster_advances_while_a_follower_holds(cluster, monkeypatch, stage):
 
 @pytest.mark.extended
 def test_member_is_captured_under_a_black_hole(cluster):
+    cluster.reset()
     with cluster.leader.black_hole():
         assert cluster.leader.capture().process.resident_bytes
 
 
 @pytest.mark.extended
 def test_advance_fails_when_held_followers_leave_no_quorum(cluster):
+    cluster.reset()
     leader = cluster.leader
     leader.client().lease(60)
     with ExitStack() as holds:
@@ -164,3 +168,24 @@ def test_advance_fails_when_held_followers_leave_no_quorum(cluster):
             holds.enter_context(each.hold("wal"))
         with pytest.raises(miniet.MinietError, match=r"time|leader"):
             cluster.advance(60)
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("end", ["kill", "stop"])
+def test_no_space_ends_with_its_member(cluster, end):
+    cluster.reset()
+    member = next(each for each in cluster.members if each is not cluster.leader)
+    with member.no_space():
+        getattr(member, end)()
+    cluster.load({"a": "1"})
+
+
+@pytest.mark.extended
+def test_timeout_behind_the_hold_of_another_thread_names_the_hold():
+    with (
+        miniet.Server(election_timeout_ms=500) as etcd,
+        etcd.hold("wal"),
+        ThreadPoolExecutor() as other,
+        pytest.raises(miniet.RequestError, match="behind the hold"),
+    ):
+        other.submit(etcd.load, {"a": "1"}).result()

@@ -67,8 +67,9 @@ def test_network_faults_and_restart(etcd):
         with pytest.raises(ClientError) as dropped:
             next(events)
         assert dropped.value.code == "UNAVAILABLE"
-    with etcd.black_hole():
+    with etcd.no_space(), etcd.black_hole():
         etcd.restart()
+        client.put("b")
         assert (etcd.port, client.get("a")) == (port, b"1")
 
 
