@@ -176,6 +176,8 @@ def _step(configuration: Configuration, form: Form | None, settings: Settings) -
         return Step(How.START_WITH, text, place=f"Set these keys in {file}:")
     where = f" in {configuration.manifest}" if configuration.manifest else ""
     if form is Form.VARIABLE:
+        if configuration.manifest.endswith(".service"):
+            where += ", or in its EnvironmentFile if it has one"
         values = {
             name if name.isupper() else flag_variable("ETCD", name): str(value)
             for name, value in settings.items()

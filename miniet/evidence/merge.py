@@ -24,6 +24,7 @@ from miniet.evidence.model import (
 from miniet.evidence.profiles.programs import EMBEDDERS
 from miniet.evidence.series import RESIDENT, gaps_between, join, time_of
 from miniet.memory.prefix_table import KUBERNETES
+from miniet.units import size
 
 _Record = TypeVar("_Record")
 _TRUST = (
@@ -184,6 +185,12 @@ def _configuration(ranked: Sequence[Evidence], notes: list[str]) -> Configuratio
         is_running = bool(part.process or part.log)
         is_settled |= is_running and part.configuration.is_complete
     merged = _overlay([part.configuration for part in ranked])
+    notes += (
+        f"{each.manifest} sets another memory limit, {size(limit)}. Of two files, "
+        "the one that is passed later wins."
+        for each in (part.configuration for part in ranked)
+        if (limit := each.memory_limit_bytes) and limit != merged.memory_limit_bytes
+    )
     return replace(merged, settings=settings)
 
 

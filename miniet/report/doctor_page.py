@@ -27,6 +27,7 @@ from miniet.units import rough_size, size
 WHOLE_COUNT = 3
 """Findings that a brief page shows in full; the others get one line each."""
 _SMALL_SHARE = 0.01
+_WORST_CASE = "for the present data and clients in the worst case"
 _BRIEF_SHARE = 0.05
 """Smaller parts of the ledger share one bar."""
 _OF_CONTAINER = ("page-cache", "tmpfs", "locked-pages")
@@ -217,7 +218,7 @@ def one_limit(capture: Capture, diagnosis: Diagnosis) -> tuple[int, str]:
     if not diagnosis.limits:
         return 0, ""
     limit, reduced = diagnosis.limits[0], diagnosis.limit_after_remedies
-    observed, scope = diagnosis.observed_limit, "in the worst case"
+    observed, scope = diagnosis.observed_limit, _WORST_CASE
     if capture.source is not Source.SERVER:
         scope = f"for this data and a full raft log on etcd {limit.profile}"
     elif observed and any(each.kind in _OF_LIMIT for each in diagnosis.findings):

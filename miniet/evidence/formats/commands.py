@@ -2,7 +2,7 @@
 
 import re
 import shlex
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 
 from miniet.evidence.etcd_flags import DISTINCTIVE, GO_VARIABLES, KEPT
@@ -10,6 +10,7 @@ from miniet.evidence.formats.settings import (
     IMAGE,
     NO_MEMBER,
     Sizes,
+    is_program,
     read_flags,
     settings_part,
     with_limit,
@@ -24,6 +25,8 @@ _ASSIGNMENT = re.compile(rf"(ETCD_[A-Z0-9_]+|{'|'.join(GO_VARIABLES)})=(.*)")
 _UNIT_FILE = re.compile(r"(?m)^(?=# /\S*\.service\b)")
 """`systemctl cat` prints the path of each unit file and drop-in before its text."""
 _DOCKER_RUN = re.compile(r"\b(?:docker|podman|nerdctl) +(?:container +)?run +(.*)")
+_DOCKER_UPDATE = re.compile(r"\b(?:docker|podman|nerdctl) .*\bupdate .*-m(?:emory)?")
+_VARIABLE = re.compile(r"\$\{?(\w+)\}?")
 _DOCKER_OPTION = re.compile(r"(?s)(?:--([a-z-]+)|-[dit]*([a-zA-Z]))=?(.*)")
 _DOCKER_SWITCHES = {
     "d", "i", "t", "P", "q", "detach", "interactive", "tty", "rm", "init", "privileged",
@@ -96,13 +99,24 @@ def _unit(lines: Iterable[str], name: str, *, is_own: bool) -> list[Evidence]:
     for line in lines:
         key, _, value = (each.strip() for each in line.partition("="))
         keys[key] = [*keys.get(key, ()), value] if value else []
-    variables = _variables(keys.get("Environment", ()))
-    parts = list(_script(keys.get("ExecStart", ()), name, variables))
+    environment = keys.get("Environment", ())
+    variables = variables_in(environment)
+    starts = [_expanded(each, environment) for each in keys.get("ExecStart", ())]
+    parts = list(_script(starts, name, variables))
+    is_own |= any(is_program(word) for each in starts for word in each.split()[:1])
+    unread = [w for each in starts for w in each.split() if _VARIABLE.fullmatch(w)]
+    unread += ["EnvironmentFile"] * bool(keys.get("EnvironmentFile"))
     # MemoryMax replaces the older MemoryLimit, which `systemctl show` lists as well.
     limits = keys.get("MemoryLimit", [])[-1:] + keys.get("MemoryMax", [])[-1:]
     limits = [each for each in limits if each != "infinity"]
-    if not parts and is_own and (limits or variables):
+    if not parts and is_own and (limits or variables or (starts and unread)):
         parts = [settings_part(name, read_flags([], variables), variables)]
+    if unread:
+        note = (
+            f"{name}: the settings from {' and '.join(unread)} were not read from "
+            "this unit. An environment file overrides the unit, so pass it last."
+        )
+        parts = [part.with_notes(note) for part in parts]
     if keys.get("MemoryHigh", [])[-1:] not in ([], ["infinity"]):
         parts = [part.with_notes(f"{name}: MemoryHigh was not read.") for part in parts]
     # A container has a cgroup of its own, which the unit's limit does not cover.
@@ -114,21 +128,31 @@ def _unit(lines: Iterable[str], name: str, *, is_own: bool) -> list[Evidence]:
     ]
 
 
+def _expanded(command: str, environment: Iterable[str]) -> str:
+    """Fill in the variables that a unit defines."""
+    words = (word.partition("=") for line in environment for word in split_words(line))
+    known = {key: value for key, _, value in words}
+    return _VARIABLE.sub(lambda found: known.get(found[1], found[0]), command)
+
+
 def _script(
-    lines: Iterable[str], name: str, variables: Mapping[str, str]
+    lines: Sequence[str], name: str, variables: Mapping[str, str]
 ) -> Iterator[Evidence]:
     """Read shell commands. An assignment before a command applies only to it."""
     shared, commands, flags = dict(variables), [], []
+    is_updated = any(map(_DOCKER_UPDATE.search, lines))
+    notes = [f"{name}: the limit of `docker update` was not read."] * is_updated
     for line in lines:
         if found := _DOCKER_RUN.search(line):
-            yield from _docker_run(split_words(found[1]), name, shared)
+            parts = _docker_run(split_words(found[1]), name, shared)
+            yield from (part.with_notes(*notes) for part in parts)
         elif found := COMMAND.search(line):
-            own = shared | _variables([line[: found.start(1)]])
+            own = shared | variables_in([line[: found.start(1)]])
             commands.append((split_words(found[1]), own))
         elif found := FLAG_LINE.match(line):
             flags += split_words(found[1])
         else:
-            shared |= _variables([line])
+            shared |= variables_in([line])
     needed = KEPT if commands or shared else DISTINCTIVE
     if len(commands) <= 1:  # flags that were pasted without continuation marks
         words, own = commands[0] if commands else ([], shared)
@@ -139,7 +163,8 @@ def _script(
             yield settings_part(name, settings, own)
 
 
-def _variables(lines: Iterable[str]) -> dict[str, str]:
+def variables_in(lines: Iterable[str]) -> dict[str, str]:
+    """Return the variables of etcd and Go that the first command of each line sets."""
     words = (w for line in lines if _ASSIGNMENT.search(line) for w in split_words(line))
     return {found[1]: found[2] for found in map(_ASSIGNMENT.fullmatch, words) if found}
 

@@ -14,7 +14,13 @@ import yaml
 from miniet.deprecated import keep_old_names
 from miniet.evidence.deployment import of_labels
 from miniet.evidence.etcd_flags import DISTINCTIVE, Settings
-from miniet.evidence.formats.commands import COMMAND, FLAG_LINE, TOOL, split_words
+from miniet.evidence.formats.commands import (
+    COMMAND,
+    FLAG_LINE,
+    TOOL,
+    split_words,
+    variables_in,
+)
 from miniet.evidence.formats.settings import (
     IMAGE,
     NO_MEMBER,
@@ -95,7 +101,10 @@ def parse_manifest(
             parts += _inspected(owner, name)
         elif isinstance(services, dict):
             parts += (
-                _service(each, name) for each in services.values() if _runs_etcd(each)
+                _service(each, name)
+                for key, each in services.items()
+                # An override file names the service, but not its image.
+                if _runs_etcd(each) or (key == "etcd" and _at(each, "mem_limit"))
             )
     return parts
 
@@ -228,10 +237,12 @@ def _container(
     words = _command(container)
     is_direct = not words or words[0].startswith("-") or is_program(words[0])
     if not is_direct:
-        script = COMMAND.findall(" ".join(words).replace("\\\n", " "))
+        text = " ".join(words).replace("\\\n", " ")
+        variables = {**variables, **variables_in(re.split(r"[;&\n]", text))}
+        script = COMMAND.findall(text)
         words = split_words(script[-1]) if script else words
     settings = Settings.read(words, variables, lambda _: None)
-    if not is_direct or "envFrom" in container:
+    if not is_direct or "envFrom" in container or not (words or "image" in container):
         settings = replace(settings, is_whole=False)
     unread = [key for key in ("envFrom", "env_file", "extends") if container.get(key)]
     image = _scalar(container.get("image"))

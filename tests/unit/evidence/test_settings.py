@@ -220,3 +220,47 @@ def test_unread_setting_is_named(members, setting, text):
 def test_paste_about_etcd_gets_what_to_collect(members, text, problem):
     with pytest.raises(EvidenceError, match=f"{problem}.*curl -o metrics.txt"):
         members(text)
+
+
+def pod(script):
+    return (
+        "kind: Pod\nspec:\n  containers:\n  - name: etcd\n"
+        f"    image: {IMAGE}\n    command: [sh, -c, '{script}']\n"
+    )
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        pod("export GOMEMLIMIT=400MiB ETCD_SNAPSHOT_COUNT=500; exec etcd --name=a"),
+        pod("GOMEMLIMIT=400MiB ETCD_SNAPSHOT_COUNT=500 exec etcd --name=a"),
+        '[Service]\nEnvironment="ARGS=--snapshot-count 500" GOMEMLIMIT=400MiB\n'
+        "ExecStart=/usr/bin/etcd $ARGS\n",
+    ],
+    ids=["export", "prefix", "unit"],
+)
+def test_variables_of_a_script_or_unit_are_applied(members, text):
+    [member] = members(text)
+    assert summary(member) == (None, COUNT | GO)
+
+
+@pytest.mark.parametrize(
+    ("text", "name"),
+    [
+        (unit("Environment=GOGC=50", "EnvironmentFile=-/etc/x"), "EnvironmentFile"),
+        ("[Service]\nExecStart=/usr/bin/etcd $DAEMON_ARGS\n", "$DAEMON_ARGS"),
+        (f"docker run -m 2g {IMAGE}\ndocker update --memory 1g etcd", "docker update"),
+    ],
+)
+def test_settings_from_elsewhere_are_named(members, text, name):
+    [member] = members(text)
+    assert any(name in note and "not read" in note for note in member.notes)
+
+
+def test_limit_of_an_override_file_wins_and_the_other_is_noted(tmp_path):
+    base, override = tmp_path / "compose.yml", tmp_path / "compose.override.yml"
+    base.write_text(f"services:\n  etcd:\n    image: {IMAGE}\n    mem_limit: 2g\n")
+    override.write_text("services:\n  etcd:\n    mem_limit: 400m\n")
+    [member] = collect_members(base, override)
+    assert summary(member)[0] == 400
+    assert any("another memory limit, 2048.0 MiB" in note for note in member.notes)
