@@ -5,8 +5,8 @@
         etcd_server.reset()
         check_history(history, etcd_server)
 
-A history is a list of the requests in `miniet.testing.api`. `histories` needs the extra
-`miniet[hypothesis]`.
+A history is a list of the requests in `miniet.testing.api`. `histories` needs
+Hypothesis.
 
     api, model, hashes       requests, and the responses that they must get
     generator, strategies    random histories
@@ -37,5 +37,5 @@ def __getattr__(name: str) -> Any:
         return getattr(import_module(f"{__name__}.{_MODULES[name]}"), name)
     except ModuleNotFoundError as error:
         if error.name == "hypothesis":
-            error.msg = f"{name} needs Hypothesis: pip install 'miniet[hypothesis]'"
+            error.msg = f"{name} needs Hypothesis: pip install hypothesis"
         raise

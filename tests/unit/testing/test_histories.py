@@ -100,7 +100,7 @@ def test_missing_hypothesis_names_the_extra():
     code = "import sys; sys.modules['hypothesis'] = None; import miniet.cli.check\n"
     code += "from miniet.testing import histories"
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True)
-    assert done.stderr.endswith("pip install 'miniet[hypothesis]'\n")
+    assert done.stderr.endswith("pip install hypothesis\n")
 
 
 def test_seed_decides_the_history():
