@@ -112,8 +112,9 @@ _RAFT_LOG = Lesson(
             (_do("compact"),),
             "The old revisions are gone",
             "Compaction removed revisions 2 to 4 from the keyIndex and the backend. "
-            "Their pages are now free, but still part of the file.\n\nDefragmentation "
-            "rewrites the file without the free pages.",
+            "Their pages are now free, but still part of the file. RSS even rises, "
+            "because compaction reads the mapped file.\n\nDefragmentation rewrites the "
+            "file without the free pages.",
             "backend",
         ),
         Step(
@@ -142,11 +143,11 @@ _RAFT_LOG = Lesson(
             "Scale up to 1,000 puts",
             (),
             "Why 2 GB, and not 1?",
-            "The bar now shows etcd with default flags after 1,000 puts of 1 MiB, a "
-            "compaction and a defragmentation. Its raft log holds 1 GiB.\n\nEvery "
-            "request also leaves temporary copies. **Go collects this garbage only "
-            "when the heap has doubled** (`GOGC=100`), and keeps the freed pages for "
-            "the next round. So under load, RSS is about twice the live heap.",
+            "The RSS bar, unlike the diagram, now shows etcd with default flags after "
+            "1,000 puts of 1 MiB, compacted and defragmented. Its raft log holds 1 GiB."
+            "\n\nEvery request also leaves temporary copies. **Go collects this "
+            "garbage only when the heap has doubled** (`GOGC=100`), and keeps the "
+            "freed pages. So under load, RSS is about twice the live heap.",
             "rss",
             workload=Workload(
                 puts=1_000, key_size=3, value_size=MIB, compact=True, defragment=True
@@ -227,7 +228,7 @@ _BACKEND = Lesson(
         Step(
             "Apply it",
             (_do("step"),),
-            "Visible, but not in the file",
+            "Applied, but not in the file",
             "The put became revision 2, and the client has its response. The record "
             "is only in the backend's **open transaction**, which etcd commits every "
             "100 ms.",
@@ -462,8 +463,9 @@ _FOLLOWERS = Lesson(
             "The log is truncated past the follower",
             "Those were 16 puts of one byte. Truncation does not wait for a "
             "follower: it keeps a fixed number of "
-            f"**catch-up entries**, here {CATCHUP_ENTRIES}.\n\nThe next entry that "
-            "`infra3` needs is no longer in the leader's log.",
+            f"**catch-up entries**, here {CATCHUP_ENTRIES}, before its last raft "
+            "snapshot.\n\nThe next entry that `infra3` needs is no longer in the "
+            "leader's log.",
             "members",
             member="infra1",
         ),
@@ -502,7 +504,8 @@ _CRASH = Lesson(
             _CRASH_AND_START,
             "The put is lost",
             "`one` was never on disk, and a new entry has taken its index. No promise "
-            "is broken, because its client had no response.",
+            "is broken, because its client had no response.\n\nRSS has risen: etcd "
+            "grows its file in steps of 16 MiB, and a restart maps all of it.",
             "raft_log",
         ),
         Step(
@@ -563,8 +566,8 @@ _CRASH = Lesson(
             "Memory is high right after a restart",
             "The restart **refilled the raft log from the WAL** with every entry since "
             "the last raft snapshot: by default up to 10,000, and 100,000 before etcd "
-            "3.6.\n\netcd also **maps its whole file**, here 16 MiB with the unused "
-            "pages, and reads every record to rebuild the keyIndex. So an OOM-killed "
+            "3.6.\n\netcd also **maps its whole file**, 16 MiB with its unused "
+            "end, and reads every record to rebuild the keyIndex. So an OOM-killed "
             "member can be killed again as it starts.",
             "rss",
         ),

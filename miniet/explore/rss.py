@@ -52,7 +52,7 @@ class RssModel:
     def __init__(self, release: str, peer_count: int) -> None:
         self._model = GoModel(profile_of(release), peer_count=peer_count)
         self._peer_count = peer_count
-        self._last: tuple[Counts, Rss] | None = None
+        self._last: tuple[tuple[Counts, int], Rss] | None = None
         self._idle_s = 0.0
         self._has_rested = False
         self._revision = 0
@@ -85,15 +85,15 @@ class RssModel:
         assert inspection.watchers is not None
         self._follow_file(counts, inspection)
         counts = self._in_etcd(counts, inspection.raft_log)
-        if self._last is None or self._last[0] != counts:
+        # Only the inspection knows the backlog that etcd would have read.
+        watch_bytes = inspection.watchers.size.etcd_bytes
+        state = counts, watch_bytes
+        if self._last is None or self._last[0] != state:
             prediction = self._model.step(
-                counts,
-                idle_s=self._idle_s,
-                # Only the inspection knows the backlog that etcd would have read.
-                measured={GoComponent.WATCH: inspection.watchers.size.etcd_bytes},
+                counts, idle_s=self._idle_s, measured={GoComponent.WATCH: watch_bytes}
             )
             rss = _split(prediction, self._peer_count)
-            self._last = counts, self._widened(rss, counts.backend_size_bytes)
+            self._last = state, self._widened(rss, counts.backend_size_bytes)
             self._idle_s = 0.0
         return self._last[1]
 

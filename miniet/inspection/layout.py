@@ -122,10 +122,11 @@ def _replication(log: "model.RaftLog") -> Iterator[str]:
         state = each.state
         if state != "snapshot" and each.next_index < log.first_index:
             state += ", needs a snapshot"
+        behind = number(log.last_index - each.match_index)
+        position = f"has entry {each.match_index}, {behind} behind"
         yield (
-            f"{'learner' if each.is_learner else 'follower'} {each.name}: has entry "
-            f"{each.match_index}, {number(log.last_index - each.match_index)} behind, "
-            f"{state}"
+            f"{'learner' if each.is_learner else 'follower'} {each.name}: "
+            f"{position if each.match_index else 'has not responded'}, {state}"
         )
 
 

@@ -169,6 +169,7 @@ def test_watcher_lesson_shows_where_events_wait(explorer):
     expect(client).to_contain_text("169 received")
     expect(state).to_have_text("synced")
     expect(queue).to_have_count(0)
+    expect(explorer.page.locator("#rss .parts")).not_to_contain_text("watchers")
     check_views(explorer)
 
 
@@ -237,10 +238,13 @@ def test_followers_lesson_shows_the_price_of_a_short_log(explorer):
     explorer.press("Put", key="new", size=1)
     assert explorer.find("index", "[title=new]").count() == 0
     assert sum("leader" in role for role in explorer.members(".role")[1:]) == 1
+    assert explorer.members(".standing > span")[0] == "has not responded to this leader"
+    expect(explorer.page.locator("#notes")).to_contain_text("and not to infra1")
     explorer.press("Reconnect")
     expect(explorer.find("index", "[title=new]")).to_have_count(1)
     explorer.press("Kill")
     expect(explorer.page.locator("#notes")).to_contain_text("infra1 is down")
+    expect(explorer.page.locator("#diagram")).not_to_contain_text("truncated after")
     explorer.press("Start")
     assert explorer.members(".role")[0].startswith("follower")
 
@@ -299,7 +303,7 @@ def test_enter_performs_an_action_that_uses_the_field(explorer):
     explorer.begin("Raft log")
     for field, done in [
         ("revision", "range"),
-        ("seconds", "30 s lease"),
+        ("seconds", "advance the clock by 30 s"),
         ("size", "put"),
     ]:
         explorer.page.locator(f"[name={field}]").press("Enter")
@@ -361,6 +365,7 @@ def test_etcdctl_changes_the_picture_also_after_a_restart(explorer):
 def test_error_is_shown_until_the_next_action(url, browser):
     with browser.new_page() as page:  # the fixture `page` rejects failed requests
         explorer = ExplorerPage(page, url)
+        explorer.begin("Raft log")
         explorer.press("Put", size="2 MiB")
         expect(page.get_by_role("alert")).to_contain_text("use 0 B to 1 MiB")
         explorer.press("Put", size="1")

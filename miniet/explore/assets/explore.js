@@ -113,7 +113,9 @@ function showFocus() {
 function showNotes() {
   const { name, state: condition } = state.members.find((member) => member.name === state.member);
   const note = (text, className = "") => element("p", { className }, text);
+  const isBypassed = state.position === null && state.members.some((member) => member.progress && member.name === name);
   const notes = [
+    ...(isBypassed && state.rss ? [note(`Actions go to the majority’s leader, and not to ${name}.`)] : []),
     ...(state.is_earlier && state.position === null ? [note("This is an earlier moment. Actions apply to the newest one.")] : []),
     ...state.inspection.alarms.map((alarm) => note(`The ${alarm} alarm is active: ${ALARMS[alarm] ?? "writes may be rejected"}.`, "critical")),
     ...(state.rss
@@ -270,6 +272,7 @@ byId("actions").addEventListener("keydown", (event) => {
   if (event.key !== "Enter" || event.isComposing || !event.target.matches("input")) return;
   event.preventDefault();
   const buttons = [...byId("actions").querySelectorAll("button:enabled")];
+  if (event.target.name === "seconds") buttons.reverse(); // Advance clock, not Lease
   buttons.find((button) => fieldsOf(button).includes(event.target.name))?.click();
 });
 

@@ -27,9 +27,10 @@ const drawMembers = (() => {
     const received = snapshots ? [" · ", element("strong", { className: "critical" }, `received the whole database${snapshots > 1 ? ` ${snapshots} times` : ""}`)] : [];
     if (!progress) return received.slice(1);
     const behind = last - progress.match_index;
-    const position = behind ? `has entry ${progress.match_index}, ${entries(behind)} behind` : "up to date";
+    const known = behind ? `has entry ${progress.match_index}, ${entries(behind)} behind` : "up to date";
+    const position = progress.match_index ? known : "has not responded to this leader";
     const need = progress.state === "snapshot" ? "is being sent the whole database" : "needs the whole database";
-    const isLost = progress.match_index + 1 < first;
+    const isLost = (progress.match_index ? progress.match_index + 1 : progress.next_index) < first;
     return [position, ...(isLost ? [" · ", element("strong", { className: "critical" }, need)] : []), ...received];
   }
 

@@ -199,12 +199,18 @@ def test_watcher_lesson_waits_for_a_slow_client(explorer, monkeypatch):
     assert (victim["queued_count"], victim["event_count"]) == (128, 129)
 
 
+def stored(state):
+    """Leave out the resident pages, which each inspection of a step adds to."""
+    inspection = state["inspection"]
+    return inspection | {"backend": inspection["backend"] | {"size": None}}
+
+
 def test_back_and_next_show_stored_steps_without_running_them(explorer):
     states = [explorer.act({"action": "next"}) for _ in range(3)]
     back = [explorer.act({"action": "back"}) for _ in range(2)]
     forward = [explorer.act({"action": "next"}) for _ in range(2)]
     for shown, step in zip(back + forward, (1, 0, 1, 2), strict=True):
-        assert shown["inspection"] == states[step]["inspection"]
+        assert stored(shown) == stored(states[step])
         assert shown["change_count"] == states[-1]["change_count"]
     assert [each["is_earlier"] for each in forward] == [True, False]
 

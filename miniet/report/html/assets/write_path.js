@@ -204,7 +204,8 @@ const drawWritePath = (() => {
     const dropped = div("entry", span("position"), div("tile ghost", span("", whole(droppedCount)), span("", "dropped")));
     const stored = [droppedCount > 0 ? dropped : "", omitted(log.omitted_count, "older"), ...draw(false)];
     return structureBox(view, "raft_log", {
-      summary: `${counted(log.entry_count, "entry", "entries")} · truncated after ${whole(log.truncation_in)} more`,
+      // Files do not record the flags that decide when the log is truncated.
+      summary: counted(log.entry_count, "entry", "entries") + (view.now.watchers ? ` · truncated after ${whole(log.truncation_in)} more` : ""),
       children: [div("brackets", bracket("stored", "MemoryStorage", ...stored), bracket("pending", "unstable", ...draw(true)))],
     });
   }
