@@ -22,7 +22,7 @@ from miniet.system import unsupported
 from miniet.terminal import escape
 from miniet.testing.api import Compact
 from miniet.testing.counterexample import violation_text
-from miniet.testing.saved import read_histories, to_json
+from miniet.testing.saved import read_counterexamples, to_json
 from miniet.testing.search import Finding, Search
 
 _LOG_INTERVAL_S = 10.0
@@ -103,13 +103,13 @@ def compaction(
 def _run(search: Search, seed: int | None, limit_s: int, replay: Path | None) -> bool:
     """Return False if an error or Ctrl-C ended the search; its results still count."""
     deadline_s = monotonic() + limit_s
-    histories = read_histories(replay) if replay else None
+    saved = read_counterexamples(replay) if replay else None
     try:
         with exit_on_signals(), _progress(None if replay else limit_s) as show:
             search.on_progress = show
             search.prepare()
-            if histories:
-                search.replay(histories)
+            if saved:
+                search.replay(saved)
             else:
                 search.run(
                     secrets.randbelow(10**6) if seed is None else seed, deadline_s
@@ -158,7 +158,8 @@ def _print(search: Search, name: str) -> None:
         if reason := search.reason(each):
             click.echo(f"{'':23}({escape(reason)})")
     for finding in search.findings:
-        click.echo(f"\n{violation_text(finding.reported, _notes(search, finding))}")
+        text = violation_text(finding.reported, _notes(search, finding), is_whole=True)
+        click.echo(f"\n{text}")
 
 
 def _notes(search: Search, finding: Finding) -> list[str]:
@@ -169,7 +170,7 @@ def _notes(search: Search, finding: Finding) -> list[str]:
             notes.append(f"miniet has it on purpose, to emulate etcd {search.version}.")
     if not finding.is_minimal:
         notes.append(
-            "Shrinking did not finish; a longer --time-limit may shorten this."
+            "The time limit or Ctrl-C ended the shrinking, so it may be too long."
         )
     elif any(isinstance(r, Compact) and not r.physical for r in history):
         notes.append("It needs a running compaction, so etcdctl may be too slow.")

@@ -11,14 +11,17 @@ _COMMANDS_MAX = 20
 _RESPONSE_LINES_MAX = 5
 
 
-def violation_text(violation: Violation, notes: Sequence[str] = ()) -> str:
-    """Return the counterexample of a violation."""
+def violation_text(
+    violation: Violation, notes: Sequence[str] = (), *, is_whole: bool = False
+) -> str:
+    """Return the counterexample of a violation; `is_whole`: omit no command."""
     return counterexample_text(
         violation.property.value,
         commands(violation.history),
         violation.expected,
         violation.actual,
         notes,
+        is_whole=is_whole,
     )
 
 
@@ -28,9 +31,11 @@ def counterexample_text(
     expected: Sequence[str],
     actual: Sequence[str],
     notes: Sequence[str] = (),
+    *,
+    is_whole: bool = False,
 ) -> str:
     """Return the property, the commands, and both responses to the last command."""
-    if (extra := len(lines) - _COMMANDS_MAX) > 0:
+    if (extra := len(lines) - _COMMANDS_MAX) > 0 and not is_whole:
         lines = [*lines[:5], f"# ... {extra + 1} lines omitted", *lines[6 + extra :]]
     pairs = zip(expected, actual, strict=False)
     equal_count = len([*takewhile(lambda pair: pair[0] == pair[1], pairs)])

@@ -65,8 +65,10 @@ class _InexpressibleError(Exception):
 def commands(history: History) -> list[str]:
     """Return one line per request, with the revision or the error that it leads to."""
     model, lines = Model(), []
-    for request in history:
+    for count, request in enumerate(history, 1):
         before, text = model.revision, line(request)
+        if isinstance(request, Watch) and count < len(history):
+            text = f"# {text.removeprefix('# ')}"  # it would block the next commands
         if isinstance(outcome := model.apply(request), Reason):
             text += "" if isinstance(request, HashKV) else f"  # error: {outcome.value}"
         elif model.revision > before:

@@ -69,8 +69,8 @@ def _encode(value: Any) -> Any:
     return {"type": type(value).__name__, **given}
 
 
-def read_histories(path: Path) -> list[History]:
-    """Return the history of each counterexample; nothing else in the file is used.
+def read_counterexamples(path: Path) -> list[tuple[History, bool]]:
+    """Return each history, and whether it is minimal; nothing else in the file is used.
 
     Raises:
         ReplayFileError, OSError
@@ -79,14 +79,17 @@ def read_histories(path: Path) -> list[History]:
         saved = json.loads(path.read_bytes())
         if not isinstance(saved, dict) or saved.get("format") != FORMAT:
             raise ValueError(f'its "format" is not "{FORMAT}"')
-        found = [[*map(_request, each["history"])] for each in saved["counterexamples"]]
+        found = [
+            ([*map(_request, each["history"])], each.get("minimal") is not False)
+            for each in saved["counterexamples"]
+        ]
     except (ValueError, TypeError, KeyError, RecursionError) as error:
         problem = f"{error} is missing" if isinstance(error, KeyError) else error
         raise ReplayFileError(
             f"cannot replay {path}: {problem}; pass the output of "
             "`miniet check compaction --json`"
         ) from None
-    if not found or not all(found):
+    if not found or not all(history for history, _ in found):
         raise ReplayFileError(f"{path} has no counterexample to replay")
     return found
 

@@ -169,12 +169,12 @@ class Search:
             if monotonic() >= shrink_from_s:
                 self._shrink_all(deadline_s + SHRINK_GRACE_S)
 
-    def replay(self, histories: Iterable[History]) -> None:
-        """Play saved histories as they are."""
-        for history in histories:
+    def replay(self, saved: Iterable[tuple[History, bool]]) -> None:
+        """Play saved histories as they are; each comes with whether it is minimal."""
+        for history, is_minimal in saved:
             self.on_progress(f"Replaying history {self.history_count + 1}")
             for violation in self._check(history)[:1]:
-                self.findings.append(Finding(violation, True, True))
+                self.findings.append(Finding(violation, is_minimal, True))
 
     def _check(self, history: History, *, may_retry: bool = True) -> list[Violation]:
         found: list[Violation] = []

@@ -110,7 +110,8 @@ class ServerProcess:
             with self._log.open("wb") as log:
                 process = self._process = Process(self._command, group.id, output=log)
         except MinietError as error:
-            raise CommandError(f"cannot run the command: {error}") from None
+            reason = getattr(error.__cause__, "strerror", error)
+            raise CommandError(f"cannot run {self._command[0]}: {reason}") from None
         deadline_s = monotonic() + START_S_MAX
         while not self._connect():
             if not process.is_running:
@@ -168,7 +169,7 @@ class ServerProcess:
         """Return the fatal error, which a stack trace may follow, or the last line."""
         text = self._log.read_text(errors="replace")
         lines = [line.strip() for line in text.splitlines() if line.strip()]
-        line = next(filter(_FATAL.search, lines), lines[-1] if lines else "no output")
+        line = next(filter(_FATAL.search, lines), lines[-1] if lines else "(none)")
         with suppress(ValueError, KeyError, TypeError):
             entry = json.loads(line)
             line = (

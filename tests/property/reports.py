@@ -17,6 +17,7 @@ from miniet.testing.shrinking import Shrinker
 SHRINKING_S = 10
 """For each failing test; one bug fails many."""
 _COLUMNS_MAX = 160
+_REPORTS = {}
 _ROOT = Path(__file__).parents[2]
 
 
@@ -30,12 +31,16 @@ def require(history, violations, setup):
     def attempt(candidate):
         return next(violations(candidate), None)
 
+    # Hypothesis runs a failing example again, and a server's timing may then differ.
+    if report := _REPORTS.get(example := (violations.__code__, repr((history, setup)))):
+        raise Counterexample(report)
     if found := attempt(history):
         shrinker, deadline_s = Shrinker(found, attempt), monotonic() + SHRINKING_S
         for _ in shrinker.fully():
             if monotonic() > deadline_s:
                 break
-        raise Counterexample(violation_text(shrinker.violation, [f"With {setup}"]))
+        _REPORTS[example] = violation_text(shrinker.violation, [f"With {setup}"])
+        raise Counterexample(_REPORTS[example])
 
 
 class Trace:

@@ -11,10 +11,13 @@ the rule in `tests/support/retained.py`. Neither imports the engine.
 `make compaction-mutants` checks that this file alone catches planted bugs.
 """
 
+import asyncio
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
 from itertools import chain, cycle, pairwise
 from math import ceil
+from types import SimpleNamespace
 from unittest.mock import patch
 
 import pytest
@@ -238,6 +241,7 @@ def audit(history):
     return [
         *(Range(b"a", b"\0", revision=at) for at in edges),
         *(Txn(success=(Range(b"a", b"\0", revision=at),)) for at in edges),
+        *(Txn(success=(Txn(success=(Range(b"a", revision=at),)),)) for at in edges),
         *(HashKV(at) for at in sorted({*edges, *model.compactions})),
     ]
 
@@ -654,6 +658,46 @@ def test_only_a_read_from_before_the_compaction_delays_it(case):
         assert stored_revisions(run.finished().store) == retained_names(*run.rule)
 
 
+@pytest.mark.parametrize("parts_before", [1, 2, 3])
+def test_range_stream_never_mixes_revisions(parts_before):
+    keys = [b"%03d" % number for number in range(100)]
+
+    async def read(server):
+        async def call(path, request):
+            await server._calls[f"/etcdserverpb.KV/{path}"].method.handler(
+                caller, wire.message(request)
+            )
+
+        async def write(value):
+            await call("Txn", Txn(success=tuple(Put(key, value) for key in keys)))
+
+        async def receive():
+            return wire.message(Range(b"\0", b"\0"))
+
+        async def send(part):
+            parts.append(decoded(part.kvs))
+            if len(parts) == parts_before:
+                await write(b"new")
+                await call("Compact", Compact(3, physical=True))
+
+        caller = SimpleNamespace(
+            metadata={}, certificate_name="", receive=receive, send=send
+        )
+        await write(b"old")
+        await server._calls["/etcdserverpb.KV/RangeStream"].method.handler(caller)
+
+    async def main():
+        async with miniet.AsyncServer(emulate="3.7") as server:
+            with suppress(CompactedError):
+                await read(server)
+
+    parts = []
+    TRACE.begin(f"100 keys, overwritten and compacted after {parts_before} parts")
+    asyncio.run(main())
+    assert len(parts) >= parts_before
+    assert {pair.value for pair in chain(*parts)} == {b"old"}
+
+
 # ---- what is retained
 
 
@@ -797,6 +841,31 @@ def test_watcher_from_the_compact_revision_gets_its_deletions_after_a_crash(case
     case = replace(case, release=ETCD_3_6, history=[*map(one_per_key, case.history)])
     for restarted in case.compacting().crashes():
         check_watch_from_the_compact_revision(restarted.finished())
+
+
+@effort(40)
+@given(st.integers(1, 12), st.integers(0, 12), st.integers(1, 3), st.integers(0, 3))
+@example(12, 0, 1, 1)
+def test_watcher_of_a_slow_client_gets_every_event_or_is_canceled(
+    count, back, capacity, turns
+):
+    rig = Rig(
+        release=ETCD_3_6, buffer_responses_max=capacity, watch_batch_revisions_max=2
+    )
+    TRACE.begin(f"{count} puts, and two watchers on a stream of {capacity} responses")
+    revision = max(rig.put_many(b"a", count) - back, 1)
+    client = rig.client()
+    for _ in range(2):
+        client.create(b"a", start_revision=2)
+    for _ in range(turns):
+        rig.watch.step_unsynced()
+    TRACE.compact(revision)
+    rig.compact(revision)
+    for _ in range(turns):
+        rig.watch.step_unsynced()
+    TRACE.note("Only now read the stream.")
+    client.drain()
+    client.check_complete()
 
 
 def one_per_key(changes):

@@ -18,6 +18,7 @@ from miniet.cluster.member import MINIET
 from miniet.testing import remote, search, servers
 from miniet.testing.api import (
     Compact,
+    Defragment,
     DeleteRange,
     HashKV,
     Put,
@@ -31,7 +32,7 @@ from miniet.testing.generator import random_history
 from miniet.testing.model import Model
 from miniet.testing.properties import Property, Violation
 from miniet.testing.remote import EmbeddedHost
-from miniet.testing.saved import FORMAT, read_histories, to_json
+from miniet.testing.saved import FORMAT, read_counterexamples, to_json
 from miniet.testing.search import Finding, Search
 from miniet.testing.shrinking import without
 from tests.support.binaries import find_binary
@@ -101,7 +102,7 @@ def test_search_goes_on_after_a_violation_and_saves_it_for_replay(histories, emb
     assert "miniet has it on purpose" in result.stdout
     assert "Confirmed on a new server." in result.stdout
     saved = Path(result.stdout.split()[-1])
-    assert len(read_histories(saved)[0]) <= 8
+    assert len(read_counterexamples(saved)[0][0]) <= 8
     assert statuses(check("--replay", saved, "--json"))["watches"] == "violated"
 
 
@@ -164,9 +165,17 @@ def test_server_that_cannot_compact_is_an_error(histories, embedded):
 def test_saved_histories_are_read_back(tmp_path):
     saved = [random_history(Random(n), 30) for n in range(5)] + [[Put(b"\xff\0")]]
     path = save(tmp_path / "saved.json", *saved)
-    assert read_histories(path) == saved
+    assert [history for history, _ in read_counterexamples(path)] == saved
     path.write_text(path.read_text(), "utf-16")  # as PowerShell redirects
-    assert read_histories(path) == saved
+    assert [history for history, _ in read_counterexamples(path)] == saved
+
+
+def test_replay_of_an_unshrunk_history_blames_no_maintenance(tmp_path, embedded):
+    embedded(emulate="3.4")
+    path = save(tmp_path / "saved.json", [*[Defragment()] * 20, *LOST_EVENT])
+    found = statuses(check("--replay", path, "--json"))
+    assert (found["watches"], found["defragmentation"]) == ("violated", "held")
+    assert check("--replay", path).stdout.count("test_etcdctl defrag") == 20
 
 
 def with_request(request):

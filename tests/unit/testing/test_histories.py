@@ -274,6 +274,11 @@ def test_request_without_a_plain_command_is_a_comment(request_):
     assert line(request_).isprintable()
 
 
+def test_only_a_final_watch_is_a_command_because_it_blocks():
+    lines = commands([Watch(b"a"), DELETE, Watch(b"a")])
+    assert [each.startswith("#") for each in lines] == [True, False, False]
+
+
 def test_commands_do_nothing_without_their_variable(tmp_path):
     (tmp_path / "etcdctl").write_text("#!/bin/sh\necho called\n")
     (tmp_path / "etcdctl").chmod(0o755)
