@@ -26,6 +26,7 @@ def pytest_pyfunc_call(pyfuncitem: pytest.Function):
     """Replace a traceback and Hypothesis's example with a counterexample."""
     from tests.property.reports import SHRINKING_S, TRACE, Counterexample, traced_report
 
+    TRACE.reports.clear()
     is_ours = pyfuncitem.path.name == "test_compaction.py"
     if not is_ours or pyfuncitem.config.getoption("fulltrace"):
         return (yield)

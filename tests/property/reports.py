@@ -17,7 +17,6 @@ from miniet.testing.shrinking import Shrinker
 SHRINKING_S = 10
 """For each failing test; one bug fails many."""
 _COLUMNS_MAX = 160
-_REPORTS = {}
 _ROOT = Path(__file__).parents[2]
 
 
@@ -32,15 +31,15 @@ def require(history, violations, setup):
         return next(violations(candidate), None)
 
     # Hypothesis runs a failing example again, and a server's timing may then differ.
-    if report := _REPORTS.get(example := (violations.__code__, repr((history, setup)))):
+    if report := TRACE.reports.get(example := repr((history, setup))):
         raise Counterexample(report)
     if found := attempt(history):
         shrinker, deadline_s = Shrinker(found, attempt), monotonic() + SHRINKING_S
         for _ in shrinker.fully():
             if monotonic() > deadline_s:
                 break
-        _REPORTS[example] = violation_text(shrinker.violation, [f"With {setup}"])
-        raise Counterexample(_REPORTS[example])
+        TRACE.reports[example] = violation_text(shrinker.violation, [f"With {setup}"])
+        raise Counterexample(TRACE.reports[example])
 
 
 class Trace:
@@ -48,6 +47,7 @@ class Trace:
 
     def __init__(self):
         self.entries = []
+        self.reports = {}  # of the current test's failed examples
 
     def begin(self, setup):
         self.entries = [(None, f"# A store with {setup}.")]

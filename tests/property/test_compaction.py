@@ -241,8 +241,11 @@ def audit(history):
     return [
         *(Range(b"a", b"\0", revision=at) for at in edges),
         *(Txn(success=(Range(b"a", b"\0", revision=at),)) for at in edges),
-        *(Txn(success=(Txn(success=(Range(b"a", revision=at),)),)) for at in edges),
         *(HashKV(at) for at in sorted({*edges, *model.compactions})),
+        *(
+            Txn(success=(Put(b"a"), Txn(success=(Range(b"a", revision=at),))))
+            for at in (max(oldest - 1, 1), model.revision + 9)
+        ),
     ]
 
 
