@@ -394,7 +394,7 @@ class Model:
             self.leases[lease_id].remaining_ttl_s = remaining_ttl_s
 
     def promote(self, extend_s: float) -> None:
-        """Let time run: every lease anew from now, and a little longer."""
+        """Restart every TTL from now, with some extra time."""
         self.is_primary = True
         for lease in self.leases.values():
             self._refresh(lease, extend_s)

@@ -140,7 +140,7 @@ def play(
 def _ask(
     target: Target, model: Model, request: Request, expected: Outcome, checked: Property
 ) -> tuple[Property, Outcome, Outcome]:
-    """Return the property at stake, and the expected and actual response."""
+    """Return the property that is checked, and the expected and actual response."""
     if isinstance(request, Watch):
         assert isinstance(expected, WatchAnswer)
         until = max((each.revision for each in model.wanted(request)), default=0)

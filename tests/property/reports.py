@@ -12,6 +12,7 @@ from miniet.clock import monotonic
 from miniet.testing.api import Compact, Txn
 from miniet.testing.counterexample import counterexample_text, violation_text
 from miniet.testing.etcdctl import line
+from miniet.testing.properties import Property
 from miniet.testing.shrinking import Shrinker
 
 SHRINKING_S = 10
@@ -38,7 +39,10 @@ def require(history, violations, setup):
         for _ in shrinker.fully():
             if monotonic() > deadline_s:
                 break
-        TRACE.reports[example] = violation_text(shrinker.violation, [f"With {setup}"])
+        notes = [f"With {setup}"]
+        if shrinker.violation.property is Property.AVAILABILITY:
+            notes.append("An exception or a failed internal check counts as a crash.")
+        TRACE.reports[example] = violation_text(shrinker.violation, notes)
         raise Counterexample(TRACE.reports[example])
 
 

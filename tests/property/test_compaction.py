@@ -36,6 +36,7 @@ from miniet.engine.results import CompactionResult
 from miniet.errors import InvariantError
 from miniet.mvcc import CompactedError, FutureRevisionError, Store
 from miniet.releases import Release
+from miniet.server.member import driver
 from miniet.testing import histories, remote, wire
 from miniet.testing.api import (
     Compact,
@@ -573,6 +574,23 @@ def test_server_compacts_as_soon_as_its_clock_completes_a_period(etcd_factory):
         assert etcd.statistics().store.compact_revision == compacted
 
 
+@pytest.mark.patching
+@pytest.mark.parametrize("limit", [1, 4])
+def test_server_pauses_between_the_batches_of_deletions(monkeypatch, limit):
+    pauses, pause_s = [], 0.001234
+
+    async def sleep(seconds):
+        pauses.append(seconds)
+        await asyncio.sleep(seconds)
+
+    monkeypatch.setattr(driver, "sleep", sleep)
+    settings = {"compaction_batch_limit": limit, "compaction_sleep_interval_s": pause_s}
+    TRACE.begin(f"a server with {settings}, and 20 puts of one key")
+    with miniet.Server(**settings) as etcd:
+        etcd.client().compact(max(etcd.client().put("a") for _ in range(20)))
+    assert pauses.count(pause_s) in (20 // limit, 20 // limit + 1)
+
+
 def test_server_compacts_without_being_asked(etcd_factory):
     etcd = etcd_factory(
         auto_compaction_mode="periodic", auto_compaction_retention="1ms"
@@ -778,10 +796,13 @@ def test_compaction_marks_have_the_format_of_etcd(case):
 @effort(15)
 @given(CASES)
 @example(Case([[Put(b"a")], [DeleteRange(b"a")]]))
+@example(Case([[Put(b"a")], [DeleteRange(b"a")], [Put(b"b")], [DeleteRange(b"b")]], 2))
 def test_hash_is_the_same_whether_or_not_a_release_keeps_deletions(case):
     runs = [replace(case, release=each).compacting() for each in (ETCD_3_4, ETCD_3_6)]
-    old, new = (run.finished().store.hash_by_revision(0).hash for run in runs)
-    assert old == new or runs[0].revision == 0  # see `contents`
+    stores = [run.finished().store for run in runs]
+    for at in (0, *range(runs[0].revision + 1, runs[0].model.revision + 1)):
+        old, new = (store.hash_by_revision(at).hash for store in stores)
+        assert old == new or runs[0].revision == 0  # see `contents`
 
 
 # ---- crashes
@@ -868,6 +889,27 @@ def test_watcher_of_a_slow_client_gets_every_event_or_is_canceled(
         rig.watch.step_unsynced()
     TRACE.note("Only now read the stream.")
     client.drain()
+    client.check_complete()
+
+
+@pytest.mark.parametrize("release", [ETCD_3_4, ETCD_3_6], ids=["3.4", "3.6"])
+@pytest.mark.parametrize("offset", [-1, 0, 1])
+def test_lagging_watcher_is_canceled_only_if_it_could_miss_an_event(release, offset):
+    rig = Rig(release=release, pass_events_max=1)
+    TRACE.begin(f"the rules of {release.line}, and a key that is put and deleted")
+    for value in (b"1", None) * 4:
+        rig.write({b"a": value})
+    client = rig.client()
+    client.create(b"a", start_revision=2)
+    rig.watch.step_unsynced()
+    client.read()
+    needed = client.changes(0)[-1].revision + 1
+    TRACE.note(f"A watcher from revision 2 needs revision {needed} next.")
+    TRACE.compact(needed + offset)
+    rig.compact(needed + offset)
+    client.drain()
+    is_lost = offset > 0 or (offset == 0 and release is ETCD_3_4)
+    assert client.heard[0].is_over == is_lost
     client.check_complete()
 
 
