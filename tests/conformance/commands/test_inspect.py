@@ -172,6 +172,7 @@ def test_running_etcd_3_6_has_dropped_entries_that_a_restart_would_load(tmp_path
     binary = find_binary("etcd", "3.6") or pytest.skip("no etcd 3.6")
     flags = ["--enable-pprof", "--unsafe-no-fsync"]
     real = RealEtcd(tmp_path / "data", *flags, binary=binary)
+    real.environment = EXACT_PROFILE
     with real, EtcdClient(real.client_url) as client:
         client.put_all([(b"key", bytes(8_000))] * 7_000)
         for _ in range(3):
