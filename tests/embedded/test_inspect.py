@@ -150,7 +150,8 @@ def test_size_in_etcd_includes_the_backlog_that_etcd_would_read_at_once(frozen):
             frozen.client().put_all([(b"job", bytes(size))] * count)
         stalled, in_etcd = sizes()
         assert in_etcd == pytest.approx(stalled, abs=2)
-        next(events)
+        for _ in range(2):  # gRPC renews the window after every second event
+            next(events)
         wait_until(lambda: sizes()[0] > stalled + 4, "the first pass over the backlog")
         in_miniet, in_etcd = sizes()
     assert in_miniet < stalled + 40
