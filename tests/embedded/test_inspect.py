@@ -146,16 +146,18 @@ def test_size_in_etcd_includes_the_backlog_that_etcd_would_read_at_once(frozen):
         return round(size.miniet_bytes / MIB), round(size.etcd_bytes / MIB)
 
     with SlowClient(frozen.endpoint) as slow, slow.watch("job") as events:
-        for count, size in ((129, 100 * KIB), (60, MIB)):
+        for count, size in ((129, 100 * KIB), (150, MIB)):
             frozen.client().put_all([(b"job", bytes(size))] * count)
         stalled, in_etcd = sizes()
         assert in_etcd == pytest.approx(stalled, abs=2)
-        for _ in range(2):  # gRPC renews the window after every second event
+        # gRPC renews its window irregularly: two reads free two to four places in the
+        # queue. The victim's batch takes one, and each other gets a pass of 16 MiB.
+        for _ in range(2):
             next(events)
         wait_until(lambda: sizes()[0] > stalled + 4, "the first pass over the backlog")
         in_miniet, in_etcd = sizes()
-    assert in_miniet < stalled + 40
-    assert in_etcd == pytest.approx(stalled + 60, rel=0.2)
+    assert in_miniet < stalled + 100
+    assert in_etcd == pytest.approx(stalled + 150, rel=0.2)
 
 
 def test_every_form_has_no_values(frozen):
