@@ -84,6 +84,8 @@ def test_server_without_pages_and_process_still_has_its_status(
 
 
 def test_log_after_a_restart_is_what_was_read_back(etcd: RealEtcd) -> None:
+    with EtcdClient(etcd.client_url) as client:
+        client.defragment()  # commits; puts that a restart applies again are counted
     etcd.kill()
     with etcd:
         check(read_capture(etcd.client_url).counts, rel=0.01)
