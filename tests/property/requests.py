@@ -17,10 +17,10 @@ from miniet.errors import RequestError
 from miniet.pb import rpc_pb2
 from miniet.testing.api import DeleteRange, Put, Txn
 from miniet.testing.model import Model
-from miniet.testing.strategies import DELETES, LEASE_IDS, puts, txns
 from miniet.testing.wire import message
 from tests.support.model_bridge import key_value, outcome, plain
 from tests.support.stores import decoded, everything
+from tests.support.strategies import DELETES, LEASE_IDS, puts, txns
 
 TTLS_S = st.sampled_from([0, 3, 10, 9_000_000_001])
 SOME_LEASE = st.sampled_from([*LEASE_IDS, 5])

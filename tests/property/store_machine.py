@@ -32,7 +32,14 @@ from miniet.lease import Lessor
 from miniet.mvcc import EventType, Store, StorePoisonedError
 from miniet.testing.api import DeleteRange, Put, Range, Txn
 from miniet.testing.model import Model
-from miniet.testing.strategies import (
+from tests.property.engine_target import check_retained
+from tests.property.reports import TRACE
+from tests.support.memory_backend import MemoryBackend
+from tests.support.model_bridge import outcome, plain, query
+from tests.support.retained import retained_counts
+from tests.support.small_steps import small_steps
+from tests.support.stores import ETCD_3_4, ETCD_3_6
+from tests.support.strategies import (
     BURSTS,
     DELETES,
     ENDS,
@@ -43,13 +50,6 @@ from miniet.testing.strategies import (
     MANY_KEYS,
     ranges,
 )
-from tests.property.engine_target import check_retained
-from tests.property.reports import TRACE
-from tests.support.memory_backend import MemoryBackend
-from tests.support.model_bridge import outcome, plain, query
-from tests.support.retained import retained_counts
-from tests.support.small_steps import small_steps
-from tests.support.stores import ETCD_3_4, ETCD_3_6
 from tests.support.watch_rig import Rig
 
 # In a write transaction ranges read the present; the rest is the engine's.

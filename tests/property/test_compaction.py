@@ -54,7 +54,6 @@ from miniet.testing.model import Model
 from miniet.testing.properties import UndecidedError, play
 from miniet.testing.remote import EmbeddedHost, Remote
 from miniet.testing.shrinking import without
-from miniet.testing.strategies import BURSTS, CHANGES, HISTORY, LIVES, MANY_KEYS
 from tests.property.engine_target import (
     ALL,
     KINDS,
@@ -79,6 +78,7 @@ from tests.support.stores import (
     new_store,
     stored_revisions,
 )
+from tests.support.strategies import BURSTS, CHANGES, HISTORY, LIVES, MANY_KEYS
 from tests.support.watch_rig import Rig
 
 

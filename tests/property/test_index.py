@@ -10,9 +10,9 @@ from miniet.mvcc.key_index import Found
 from miniet.mvcc.revision import parse_revision_key
 from miniet.testing.api import Change, DeleteRange, Put, Txn
 from miniet.testing.model import Model
-from miniet.testing.strategies import HISTORY
 from tests.property.machines import effort
 from tests.support.retained import RetainedCounts, retained, retained_counts
+from tests.support.strategies import HISTORY
 
 KEY = b"k"
 RANGES = [

@@ -16,7 +16,6 @@ from miniet.errors import RequestError
 from miniet.pb import rpc_pb2
 from miniet.testing.api import Range
 from miniet.testing.model import Model
-from miniet.testing.strategies import ranges
 from tests.property.machines import effort
 from tests.property.requests import (
     SOME_LEASE,
@@ -33,6 +32,7 @@ from tests.support.engine_rig import EngineRig
 from tests.support.model_bridge import outcome, plain, query
 from tests.support.retained import retained_counts, retained_names
 from tests.support.stores import stored_revisions
+from tests.support.strategies import ranges
 
 ELECTION_TIMEOUT_S = 1.0
 
