@@ -1,7 +1,7 @@
 """Describes the Python and command-line surface of miniet, and finds what it lost.
 
-A description maps each module to its names, each exported class to its attributes,
-and each callable to a signature such as `key,limit=,*,revision=`.
+A description maps each public class to its attributes, and each callable to a signature
+such as `key,limit=,*,revision=`. The records up to fb4ab1e also list every module.
 """
 
 import dataclasses
@@ -12,29 +12,42 @@ from importlib import import_module
 
 import click
 
-import miniet
+PUBLIC = ("miniet", "miniet.client", "miniet.testing", "miniet.testing.api")
+"""The modules that `docs/api.md` calls public."""
+DOCUMENTED = (
+    "miniet.client.slow:SlowClient",
+    "miniet.clock:ManualClock",
+    "miniet.evidence:collect",
+    "miniet.lease:Lessor",
+    "miniet.memory.compare:compare",
+    "miniet.mvcc:TreeIndex",
+    "miniet.raft:Entry",
+    "miniet.raft:MemoryStorage",
+)
+"""The names of other modules that the manual uses."""
+
+
+def public_names():
+    """Return every public `module:name`."""
+    names = list(DOCUMENTED)
+    for path in PUBLIC:
+        module = import_module(path)
+        defined = [
+            name
+            for name, value in vars(module).items()
+            if getattr(value, "__module__", "") == path and not name.startswith("_")
+        ]
+        names += [f"{path}:{name}" for name in getattr(module, "__all__", defined)]
+    return sorted(names)
 
 
 def describe():
-    """Return the surface of the installed miniet."""
-    modules, names = {}, {}
-    found = pkgutil.walk_packages(miniet.__path__, "miniet.")
-    for path in ["miniet", *(each.name for each in found)]:
-        if not path.endswith("__main__"):
-            modules[path] = import_module(path)
-    homes = {path: set() for path in modules}
-    for path, module in modules.items():
-        for name in (
-            getattr(module, "__all__", ()) if module.__package__ == path else ()
-        ):
-            value = getattr(module, name)
-            names[f"{path}:{name}"] = " ".join(_members(value))
-            home = getattr(value, "__module__", None)
-            if hasattr(modules.get(home), name):
-                homes[home].add(name)
+    """Return the public surface of the installed miniet."""
     return {
-        "modules": {path: " ".join(sorted(each)) for path, each in homes.items()},
-        "names": names,
+        "names": {
+            name: " ".join(_members(pkgutil.resolve_name(name)))
+            for name in public_names()
+        },
         "flags": {path: " ".join(each) for path, each in flags().items()},
     }
 

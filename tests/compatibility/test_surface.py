@@ -1,6 +1,7 @@
 """Released import paths, names, arguments and flags keep working."""
 
 import json
+import re
 from pathlib import Path
 
 import pytest
@@ -40,13 +41,27 @@ def released(request):
 
 
 def test_modules_import(released):
-    lost = set(surface.lost_modules(released["modules"])) - released["lost"]
+    lost = set(surface.lost_modules(released.get("modules", {}))) - released["lost"]
     assert not lost, "\n".join(sorted(lost))
 
 
 def test_exported_names_keep_their_attributes_and_arguments(released):
     lost = set(surface.lost_names(released["names"])) - released["lost"]
     assert not lost, "\n".join(sorted(lost))
+
+
+def test_the_manual_imports_only_public_names():
+    root = RELEASES.parents[2]
+    used = {
+        f"{module}:{name}"
+        for page in (root / "README.md", *root.glob("docs/*.md"))
+        for module, names in re.findall(
+            r"^from (miniet\S*) import (.+)", page.read_text(), re.MULTILINE
+        )
+        for name in names.split(", ")
+    }
+    assert used
+    assert not used - set(surface.public_names())
 
 
 def test_commands_keep_their_flags(released):
