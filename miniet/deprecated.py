@@ -22,6 +22,9 @@ _Callable = TypeVar("_Callable", bound=Callable[..., Any])
 
 MOVED_MODULES: dict[str, list[str]] = {
     "miniet.backend.schema": ["miniet.schema"],
+    "miniet.cluster.gate": ["miniet.embedded.gate"],
+    "miniet.cluster.gate_faults": ["miniet.embedded.gate_faults"],
+    "miniet.cluster.gates": ["miniet.embedded.gates"],
     "miniet.engine.parts": ["miniet.engine.engine"],
     "miniet.lab.child": ["miniet.cluster.member", "miniet.cluster.ports"],
     "miniet.memory.accounts": ["miniet.retired"],

@@ -11,7 +11,7 @@ from tempfile import TemporaryDirectory
 from typing import TYPE_CHECKING, Any
 
 from miniet.cluster import status
-from miniet.cluster.gate_faults import GateFaults
+from miniet.embedded.gate_faults import GateFaults
 from miniet.embedded.hosting.link import Link
 from miniet.embedded.hosting.process import Process
 from miniet.embedded.own_clients import OwnClients

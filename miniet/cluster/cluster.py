@@ -11,9 +11,6 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal, Self, overload
 
 from miniet.clock import monotonic
-from miniet.cluster.gate import UNNAMED
-from miniet.cluster.gate_faults import GateFaults
-from miniet.cluster.gates import Gates
 from miniet.cluster.layout import Address as Address
 from miniet.cluster.layout import checked_flags, read_addresses
 from miniet.cluster.member import MINIET as MINIET
@@ -22,6 +19,9 @@ from miniet.cluster.ports import free_ports, release_ports
 from miniet.cluster.status import UNKNOWN
 from miniet.directories import TemporaryDirectory
 from miniet.embedded.arguments import to_seconds
+from miniet.embedded.gate import UNNAMED
+from miniet.embedded.gate_faults import GateFaults
+from miniet.embedded.gates import Gates
 from miniet.embedded.hosting.process import ProcessGroup, pause
 from miniet.embedded.options import is_frozen_clock
 from miniet.embedded.own_clients import OwnClients

@@ -9,9 +9,9 @@ from typing import TYPE_CHECKING
 
 from miniet.clock import monotonic
 from miniet.cluster.api_link import ApiLink
-from miniet.cluster.gate_faults import GateFaults
 from miniet.cluster.status import MemberStatus
 from miniet.embedded.controls import Controls
+from miniet.embedded.gate_faults import GateFaults
 from miniet.embedded.hosting.child_link import COMMAND, ChildLink
 from miniet.embedded.hosting.launch import python_command
 from miniet.embedded.hosting.link import Link
@@ -267,6 +267,9 @@ class Member(Controls):
         if self._run is None:
             raise NotRunningError(f"{self.name} is stopped; call start() first")
         return self._run
+
+    def _client_url(self) -> str:
+        return self._url
 
     def _advance(self, seconds: float) -> None:
         """Move the clock, even if the member is paused or stopped."""

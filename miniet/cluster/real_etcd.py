@@ -11,11 +11,11 @@ from typing import Any
 from urllib.parse import urlsplit
 
 from miniet.cluster.cluster import Cluster
-from miniet.cluster.gate_faults import GateFaults
-from miniet.cluster.gates import Gates
 from miniet.cluster.member import Member
 from miniet.cluster.ports import free_ports, release_ports
 from miniet.directories import TemporaryDirectory
+from miniet.embedded.gate_faults import GateFaults
+from miniet.embedded.gates import Gates
 from miniet.embedded.hosting.link import Listeners, ServerLink
 from miniet.embedded.hosting.process import ProcessGroup
 from miniet.embedded.options import Options

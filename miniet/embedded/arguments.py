@@ -20,6 +20,14 @@ def to_seconds(seconds: object) -> float:
     return float(seconds)
 
 
+def check_count(name: str, count: object, least: int) -> None:
+    """Reject anything but an integer of at least `least`."""
+    if not (isinstance(count, int) and count >= least):
+        raise ValueError(
+            f"{name} must be an integer of at least {least}, not {count!r}"
+        )
+
+
 def encode_pairs(data: Mapping[Any, str | bytes]) -> dict[bytes, bytes]:
     """Encode the argument of `load`; raise `TypeError` if any part has a wrong type."""
     if not hasattr(data, "items"):

@@ -7,6 +7,7 @@ from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import (
     AbstractAsyncContextManager,
     AbstractContextManager,
+    ExitStack,
     asynccontextmanager,
     suppress,
 )
@@ -20,12 +21,14 @@ from miniet.embedded import time_travel
 from miniet.embedded.arguments import to_seconds
 from miniet.embedded.data import RootClient, restore
 from miniet.embedded.faults import Faults
+from miniet.embedded.held_calls import AsyncHeldCalls
 from miniet.embedded.holds import AsyncHold
 from miniet.embedded.methods import Selector, calls_of
 from miniet.embedded.options import Options
 from miniet.embedded.own_clients import OwnClients
 from miniet.embedded.recorder import Recorder
 from miniet.embedded.results import Failure, Recording
+from miniet.embedded.second_endpoint import AsyncSecondEndpoint, proxy
 from miniet.embedded.security import Users
 from miniet.errors import RequestError
 from miniet.server.errors import StartError
@@ -181,6 +184,27 @@ class AsyncServer(Node):
         """Keep connections open but silent; see `Server.black_hole`."""
         self._check_running()
         return self._faults.black_hole()
+
+    @asynccontextmanager
+    async def second_endpoint(self) -> AsyncIterator[AsyncSecondEndpoint]:
+        """Open an endpoint with faults of its own; see `Server.second_endpoint`."""
+        self._check_running()
+        with ExitStack() as block:
+            opening = proxy(self.client_urls[0], self._clients)
+            opened = await asyncio.to_thread(block.enter_context, opening)
+            yield AsyncSecondEndpoint(*opened)
+
+    def holding_calls(
+        self,
+        method: str | None = None,
+        *,
+        key: str | bytes | None = None,
+        prefix: bool = False,
+        times: int | None = None,
+    ) -> AbstractAsyncContextManager[AsyncHeldCalls]:
+        """Keep calls from running; see `Server.holding_calls`."""
+        selector = self._select(method, key, prefix)
+        return self._faults.holding_calls(selector, times)
 
     def slow(
         self,

@@ -13,7 +13,9 @@ from typing import TYPE_CHECKING, Any, Literal, cast, overload
 
 from miniet.embedded.arguments import decode_pairs, encode_pairs
 from miniet.embedded.hosting.link import Link
-from miniet.embedded.results import Failure, Hold, Recording
+from miniet.embedded.own_clients import OwnClients
+from miniet.embedded.results import Failure, HeldCalls, Hold, Recording
+from miniet.embedded.second_endpoint import SecondEndpoint, proxy
 from miniet.keys import to_bytes
 from miniet.server.errors import NotRunningError
 from miniet.server.settings.keywords import DataDir
@@ -27,6 +29,12 @@ if TYPE_CHECKING:
 
 class Controls(ABC):
     """Data, faults and memory of one server."""
+
+    _clients: OwnClients
+
+    @abstractmethod
+    def _client_url(self) -> str:
+        """Return the URL for clients."""
 
     @abstractmethod
     def _link(self) -> Link:
@@ -120,6 +128,51 @@ class Controls(ABC):
         """
         return self._link().within("black_hole")
 
+    @contextmanager
+    def second_endpoint(self) -> Iterator[SecondEndpoint]:
+        """Open another endpoint of this server, to cut off only some clients.
+
+            with etcd.second_endpoint() as second:
+                ...  # connect one client to second.endpoint
+                with second.black_hole():
+                    ...  # the clients of etcd.endpoint still work
+
+        It is a TCP proxy with its own `unreachable`, `black_hole` and
+        `drop_connections`, which outlast a restart or reset of the server. The server's
+        faults and recordings apply to its clients too.
+        """
+        self._link()
+        with proxy(self._client_url(), self._clients) as opened:
+            yield SecondEndpoint(*opened)
+
+    @contextmanager
+    def holding_calls(
+        self,
+        method: str | None = None,
+        *,
+        key: str | bytes | None = None,
+        prefix: bool = False,
+        times: int | None = None,
+    ) -> Iterator[HeldCalls]:
+        """Keep calls from running until the block ends, or until they are released.
+
+            with etcd.holding_calls("Txn", key="/counter", times=1) as held:
+                ...  # start the client on another thread
+                held.wait()
+                ...  # act before its txn runs
+
+        The arguments select calls as in `failing`. On a stream, even an open one, each
+        new watcher or lease renewal counts as a call, and later requests wait behind
+        it. A call whose client gives up never runs.
+        """
+        link, options = self._link(), {"key": key, "prefix": prefix, "times": times}
+        with link.block("holding_calls", method, **options) as block:
+            held = HeldCalls(link, block)
+            try:
+                yield held
+            finally:
+                held.has_ended = True
+
     def slow(
         self,
         seconds: float,
@@ -153,7 +206,8 @@ class Controls(ABC):
                 all.
             code: the name of a gRPC status code.
             key: only calls that name this key, or a range that contains it. For a txn,
-                its comparisons and both branches count.
+                its comparisons and both branches count; for a lock or an election,
+                its name and the keys under `name/`.
             prefix: select all keys that start with `key`.
             times: how many calls fail; by default, all.
             message: defaults to a text that etcd sends with this code.

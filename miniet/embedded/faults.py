@@ -1,15 +1,16 @@
 """Faults that a test injects into one run of an embedded server."""
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping
 from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
 from functools import partial
 from typing import Any
 
-from miniet.embedded.arguments import to_seconds
+from miniet.embedded.arguments import check_count, to_seconds
 from miniet.embedded.black_hole import BlackHole
 from miniet.embedded.data import RootClient
+from miniet.embedded.held_calls import AsyncHeldCalls
 from miniet.embedded.holds import Holds
 from miniet.embedded.methods import Selector, calls_of, name_of
 from miniet.embedded.results import Failure as Failure
@@ -33,13 +34,17 @@ _MESSAGES = {
     Code.NOT_FOUND: "etcdserver: requested lease not found",
     Code.DATA_LOSS: "etcdserver: corrupt cluster",
 }
+_LASTING = ("Watch", "LeaseKeepAlive")
+"""Streams that get requests long after they have begun."""
+_UNREAD = "Snapshot"
+"""The stream whose handler never reads a request."""
 
 
 class Faults:
     """The active faults. They may overlap, and each may outlive `clear`.
 
     Calls are intercepted from the first fault that needs it; until then, they pay
-    nothing.
+    nothing. Lasting streams always are, because a later fault may select a request.
     """
 
     def __init__(
@@ -53,7 +58,8 @@ class Faults:
         self._driver = driver
         self._calls = calls
         self._clients = clients
-        self._is_intercepting = False
+        self._intercepted: set[str] = set()
+        self._held: list[AsyncHeldCalls] = []
         # For each failure, its calls, and whether they run first.
         self._failures: dict[Failure, tuple[Selector, bool]] = {}
         # Each delay's calls and seconds, by a future that is done when it is lifted.
@@ -64,6 +70,7 @@ class Faults:
         self._had_black_hole = False  # since the last `clear`
         self._alarms: set[object] = set()
         self._clear_count = 0
+        self._intercept(_LASTING)
 
     @property
     def affects_connections(self) -> bool:
@@ -71,10 +78,12 @@ class Faults:
         return bool(self._outages) or self._had_black_hole
 
     async def clear(self) -> None:
-        """Undo all faults. Calls that are still delayed fail without running."""
+        """Undo all faults. Calls that are delayed or held fail without running."""
         self._clear_count += 1
         self.holds.clear()
         self._failures.clear()
+        while self._held:
+            await self._held.pop().release()
         while self._delays:
             self._delays.popitem()[0].cancel()
         if self._had_black_hole:
@@ -132,6 +141,22 @@ class Faults:
             lifted.cancel()
 
     @asynccontextmanager
+    async def holding_calls(
+        self, selector: Selector, times: int | None
+    ) -> AsyncIterator[AsyncHeldCalls]:
+        """Hold each new call, or request of a stream, that is selected."""
+        if times is not None:
+            check_count("times", times, 0)
+        self._intercept()
+        self._held.append(held := AsyncHeldCalls(selector, times))
+        try:
+            yield held
+        finally:
+            if held in self._held:
+                self._held.remove(held)
+            await held.release()
+
+    @asynccontextmanager
     async def failing(
         self,
         selector: Selector,
@@ -148,8 +173,8 @@ class Faults:
                 f"{method} is a stream; use black_hole() or drop_connections() to lose "
                 "its responses"
             )
-        if times is not None and not (isinstance(times, int) and times >= 0):
-            raise ValueError(f"times must be an integer of at least 0, not {times!r}")
+        if times is not None:
+            check_count("times", times, 0)
         status = _code_of(code)
         message = message or _MESSAGES.get(status, "miniet: injected failure")
         failure = Failure(method, status, message, times)
@@ -201,35 +226,46 @@ class Faults:
         else:
             await applied
 
-    def _intercept(self) -> None:
-        if not self._is_intercepting:
-            self._is_intercepting = True
-            for path, calls in self._calls.items():
+    def _intercept(self, names: Collection[str] | None = None) -> None:
+        """Put the faults in the way of these methods; by default, of all."""
+        for path, calls in self._calls.items():
+            name = name_of(path)
+            if path not in self._intercepted and (names is None or name in names):
+                self._intercepted.add(path)
                 method: Any = calls.method
                 handle = self._handle if calls.is_unary else self._handle_stream
-                calls.method = replace(
-                    method, handler=partial(handle, name_of(path), method)
-                )
+                calls.method = replace(method, handler=partial(handle, name, method))
 
     async def _handle(self, name: str, method: Any, caller: Any, request: Any) -> Any:
-        def selects(selector: Selector) -> bool:
-            if selector.keys is None:
-                return selector.selects_call(name)
-            # The parser of Put returns the original bytes beside its own form.
-            is_put = isinstance(request, tuple)
-            message = method.request_type.FromString(request[0]) if is_put else request
-            return selector.selects_request(name, message)
-
         run = partial(method.handler, caller, request)
-        await self._strike(name, selects, run)
+        if self._held or self._delays or self._failures:
+            # The parser of Put returns the original bytes beside its own form.
+            if isinstance(request, tuple):
+                request = method.request_type.FromString(request[0])
+            await self._hold(name, request)
+            await self._strike(name, lambda each: each.selects(name, request), run)
         return await run()
 
     async def _handle_stream(self, name: str, method: Any, stream: Any) -> None:
-        async def check(request: Any) -> None:
-            await self._strike(name, lambda each: each.selects_request(name, request))
-
+        if name == _UNREAD:
+            await self._hold(name, None)
         await self._strike(name, lambda each: each.selects_call(name))
-        await method.handler(_CheckedStream(stream, check))
+        await method.handler(_CheckedStream(stream, partial(self._check, name)))
+
+    async def _check(self, name: str, request: Any) -> None:
+        """Apply the faults to a request of a stream."""
+        is_watch = isinstance(request, rpc_pb2.WatchRequest)
+        if not is_watch or request.HasField("create_request"):
+            await self._hold(name, request)
+        await self._strike(name, lambda each: each.selects_request(name, request))
+
+    async def _hold(self, name: str, request: Any) -> None:
+        """Wait for each hold that takes a call, oldest first."""
+        clear_count = self._clear_count
+        for held in [*self._held]:
+            await held.admit(name, request)
+        if clear_count != self._clear_count:
+            raise StoppedError
 
     async def _strike(
         self,
@@ -258,6 +294,8 @@ class Faults:
 
 class _CheckedStream:
     """A stream that passes each request to `check` before its handler gets it."""
+
+    __slots__ = ("_check", "_stream")
 
     def __init__(self, stream: Any, check: Callable[[Any], Awaitable[None]]) -> None:
         self._stream = stream

@@ -73,7 +73,8 @@ class Holds:
         """Hold writes before a stage; afterwards, wait until they have moved on."""
         if stage not in _STAGES:
             raise ValueError(
-                f'stage must be "wal", "apply" or "commit", not {stage!r:.80}'
+                f'stage must be "wal", "apply" or "commit", not {stage!r:.80}; to hold '
+                "the calls of a method, use holding_calls()"
             )
         await self._settle()
         if stage == "commit":

@@ -1,6 +1,6 @@
 """`Selector`: chooses calls by their gRPC method and by the keys that they name."""
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from difflib import get_close_matches
 from typing import Any, Self
@@ -10,7 +10,14 @@ from miniet.server.rpc.calls import MethodCalls
 
 # Client libraries have their own names for these methods.
 _GRPC_NAMES = {"Get": "Range", "Delete": "DeleteRange", "Transaction": "Txn"}
-_KEYED = ("Put", "Range", "RangeStream", "DeleteRange", "Txn", "Watch")
+_KEYED = (
+    *("Put", "Range", "RangeStream", "DeleteRange", "Txn", "Watch"),
+    *("Lock", "Unlock", "Campaign", "Proclaim", "Leader", "Observe", "Resign"),
+    *("RoleGrantPermission", "RoleRevokePermission"),
+)
+_CONTESTS = ("v3lockpb", "v3electionpb")
+LISTED_CALLS_MAX = 20
+"""The most calls that an error lists."""
 
 _Interval = tuple[bytes, bytes]
 """A key and a range end, as in etcd's requests."""
@@ -66,6 +73,10 @@ class Selector:
         key = to_bytes(key)
         return cls(method, prefix_range(key) if prefix else (key, b""))
 
+    def selects(self, method: str, request: Any) -> bool:
+        """Return whether a call with this request is selected."""
+        return self.selects_call(method) or self.selects_request(method, request)
+
     def selects_call(self, method: str) -> bool:
         """Return whether a new call is selected, whatever its requests are."""
         return self.keys is None and self.method in (None, method)
@@ -79,8 +90,27 @@ class Selector:
         )
 
 
+def describe(method: str, request: Any) -> str:
+    """Return a call's method with the first key that its request names."""
+    if request is not None and method in _KEYED:
+        for key, _ in _intervals(request):
+            return f"{method} {key.decode(errors='backslashreplace')!r:.80}"
+    return method
+
+
+def list_calls(latest: Sequence[str], count: int) -> str:
+    """Return the part of an error that lists the latest of `count` calls."""
+    if not count:
+        return "No call arrived."
+    earlier = [f"({count - len(latest)} earlier calls)"] if count > len(latest) else []
+    return "\n  ".join(["These calls arrived:", *earlier, *latest])
+
+
 def _intervals(message: Any) -> Iterator[_Interval]:
     """Yield the keys in a request; of a txn, those of its comparisons and branches."""
+    if message.DESCRIPTOR.file.package in _CONTESTS:
+        yield from _contest_intervals(getattr(message, "leader", message))
+        return
     if hasattr(message, "key"):
         yield message.key, getattr(message, "range_end", b"")
         return
@@ -88,6 +118,16 @@ def _intervals(message: Any) -> Iterator[_Interval]:
         if field.message_type is not None:
             for part in [value] if hasattr(value, "ListFields") else value:
                 yield from _intervals(part)
+
+
+def _contest_intervals(message: Any) -> Iterator[_Interval]:
+    """Yield the name of a lock or election, and its contenders' keys, `NAME/LEASE`."""
+    if hasattr(message, "key"):  # the request is about one contender
+        yield message.key, b""
+        yield message.key.rpartition(b"/")[0], b""
+    else:
+        yield message.name, b""
+        yield prefix_range(message.name + b"/")
 
 
 def _overlap(one: _Interval, other: _Interval) -> bool:

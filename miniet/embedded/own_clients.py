@@ -1,6 +1,8 @@
 """`OwnClients`: the clients that `client()` returns for one server or member."""
 
 import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
 from miniet.embedded.security import Certificates, Users
@@ -22,7 +24,18 @@ class OwnClients:
         self._users = users
         self._certificates = certificates
         self._clients: dict[tuple[str, tuple[str, str]], SharedClient] = {}
+        self._proxied: list[OwnClients] = []
         self.had_outage = False
+
+    @contextmanager
+    def behind_proxy(self) -> Iterator["OwnClients"]:
+        """Yield clients that disconnect with these, but can also do so alone."""
+        self._proxied.append(clients := OwnClients(self._users, self._certificates))
+        try:
+            yield clients
+        finally:
+            self._proxied.remove(clients)
+            clients.disconnect()
 
     def get(self, url: str, user: str | None, password: str | None) -> "SharedClient":
         """Return the client of a user; see `Server.client`."""
@@ -50,6 +63,8 @@ class OwnClients:
         self.had_outage |= is_outage
         for client in [*self._clients.values()]:
             client.close()
+        for clients in [*self._proxied]:
+            clients.disconnect(is_outage)
 
     def wait_out_backoff(self, url: str) -> None:
         """After an outage, wait until the program's other clients can reconnect."""

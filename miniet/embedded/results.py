@@ -3,8 +3,14 @@
 from collections.abc import Callable, Iterator, Sequence
 from typing import TYPE_CHECKING, Any, Self, overload
 
+from miniet.embedded.hosting.link import Link
+
 if TYPE_CHECKING:
     from miniet.server.rpc.rpc_errors import Code
+
+WAIT_S = 30.0
+"""How long a test waits for a call, by default."""
+HOLD_ENDED = "this hold has ended; call wait() inside its block, before release()"
 
 
 class Live:
@@ -81,6 +87,31 @@ class Hold:
         if self.has_ended:
             raise RuntimeError("this hold has ended; call put() inside its block")
         self._put(key, value, lease)
+
+
+class HeldCalls:
+    """The value of `with etcd.holding_calls(...)`."""
+
+    def __init__(self, link: Link, block: int) -> None:
+        self._link = link
+        self._block = block
+        self.has_ended = False
+
+    def wait(self, count: int = 1, *, timeout_s: float = WAIT_S) -> None:
+        """Wait until `count` calls have been held since the block began.
+
+        Raises:
+            TimeoutError: the message lists the calls that did arrive.
+            RuntimeError: the hold has ended.
+        """
+        if self.has_ended or not self._link.is_open:
+            raise RuntimeError(HOLD_ENDED)
+        self._link.call("call_block", self._block, "wait", count, timeout_s=timeout_s)
+
+    def release(self) -> None:
+        """End the hold now: its calls run in order of arrival, and later ones pass."""
+        if not self.has_ended and self._link.is_open:
+            self._link.call_or_queue("call_block", self._block, "release")
 
 
 class Call(Live):

@@ -185,7 +185,7 @@ class Server(Controls):
                 root's password is unknown; `""` does not log in.
             password: defaults to the one in `users`.
         """
-        return self._clients.get(self._listeners().client_urls[0], user, password)
+        return self._clients.get(self._client_url(), user, password)
 
     def reset(self) -> None:
         """Return the server to its state after the first startup.
@@ -243,6 +243,9 @@ class Server(Controls):
         if run is None or not (self._has_started and run.is_open):
             raise NotRunningError("the server is not running; call start() first")
         return run
+
+    def _client_url(self) -> str:
+        return self._listeners().client_urls[0]
 
     def _listeners(self) -> Listeners:
         # Not `is_running`: a forked child may connect to its parent's server.

@@ -9,8 +9,8 @@ from types import TracebackType
 from typing import Self
 
 from miniet.client import EtcdClient
-from miniet.cluster.gate import UNNAMED, PeerGate
 from miniet.cluster.ports import free_ports
+from miniet.embedded.gate import UNNAMED, PeerGate
 from miniet.pb import rpc_pb2
 from tests.advice.patient import Patient, wait_answering
 from tests.support.binaries import find_binary

@@ -8,7 +8,7 @@ import pytest
 
 import miniet
 from miniet.client import ClientError, EtcdClient
-from miniet.pb import rpc_pb2
+from miniet.pb import rpc_pb2, v3election_pb2, v3lock_pb2
 from tests.support.served import wait_until
 
 NESTED = rpc_pb2.TxnRequest(
@@ -121,3 +121,60 @@ def test_stop_ends_the_recorded_calls(process):
     with miniet.Server(process=process) as etcd, etcd.recording("Watch") as calls:
         etcd.client().watch("a")
     assert [call.code for call in calls] == ["CANCELLED"]
+
+
+LEADER = {"leader": {"name": b"/jobs/a", "key": b"/jobs/a/1f"}}
+CONTESTS = {
+    "Lock": v3lock_pb2.LockRequest(name=b"/jobs/a"),
+    "Unlock": v3lock_pb2.UnlockRequest(key=b"/jobs/a/1f"),
+    "Campaign": v3election_pb2.CampaignRequest(name=b"/jobs/a"),
+    "Leader": v3election_pb2.LeaderRequest(name=b"/jobs/a"),
+    "Observe": v3election_pb2.LeaderRequest(name=b"/jobs/a"),
+    "Proclaim": v3election_pb2.ProclaimRequest(**LEADER),
+    "Resign": v3election_pb2.ResignRequest(**LEADER),
+}
+
+
+@pytest.mark.parametrize("method", CONTESTS)
+def test_locks_and_elections_are_selected_by_name_or_key(frozen, method):
+    service = "v3lockpb.Lock" if "ock" in method else "v3electionpb.Election"
+    path, request = f"/{service}/{method}", CONTESTS[method]
+    for key, prefix in [("/jobs/", True), ("/jobs/a", False), ("/jobs/a/1f", False)]:
+        with (
+            frozen.failing(key="/jobs/ab", prefix=True, message="longer"),
+            frozen.failing(key="/jobs", message="shorter"),
+            frozen.failing(method, key=key, prefix=prefix, message="selected"),
+            pytest.raises(ClientError, match="selected"),
+        ):
+            frozen.client().call(path, request, rpc_pb2.PutResponse)
+
+
+def has_key(message, depth=3):
+    parts = [each.message_type for each in message.fields if each.message_type]
+    return "key" in message.fields_by_name or (
+        depth and any(has_key(each, depth - 1) for each in parts)
+    )
+
+
+def test_each_method_with_a_key_can_be_selected_by_it(etcd_factory):
+    etcd = etcd_factory(emulate="3.7")
+    services = rpc_pb2.DESCRIPTOR.services_by_name.values()
+    methods = [method for service in services for method in service.methods]
+    keyed = {each.name for each in methods if has_key(each.input_type)}
+    assert {"Txn", "Watch", "RoleGrantPermission"} < keyed
+    for name in keyed:
+        with etcd.failing(name, key="a"):
+            pass
+
+
+@pytest.mark.parametrize("count", [0, -1, 1.5, "1", None])
+def test_wait_rejects_a_count_that_cannot_be_reached(etcd, count):
+    with etcd.holding_calls() as held, pytest.raises(ValueError, match="at least 1"):
+        held.wait(count)
+
+
+def test_second_endpoint_needs_a_tcp_port(etcd_factory, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    etcd = etcd_factory(listen_client_urls="unix://etcd:1", process=False)
+    with pytest.raises(miniet.UnsupportedError, match="TCP"), etcd.second_endpoint():
+        pass

@@ -97,9 +97,12 @@ class HostedServer(AsyncServer):
         """Return the value of a block."""
         return self._blocks[block][1]
 
-    async def call_block(self, block: int, name: str, *arguments: Any) -> Any:
+    async def call_block(
+        self, block: int, name: str, *arguments: Any, **keywords: Any
+    ) -> Any:
         """Call a method of a block's value."""
-        return await _result_of(getattr(self.read_block(block), name)(*arguments))
+        method = getattr(self.read_block(block), name)
+        return await _result_of(method(*arguments, **keywords))
 
     async def exit_block(self, block: int, has_failed: bool, wants_value: bool) -> Any:
         """Exit a block, and optionally return its value.

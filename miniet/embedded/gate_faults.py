@@ -1,9 +1,9 @@
-"""`GateFaults`: the network faults of `Server`, for a real etcd behind a gate."""
+"""`GateFaults`: the network faults of `Server`, for the clients of a gate."""
 
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager
 
-from miniet.cluster.gates import Gates
+from miniet.embedded.gates import Gates
 from miniet.embedded.own_clients import OwnClients
 
 
@@ -11,6 +11,7 @@ class GateFaults:
     """The active faults of one `ClientGate`. They may overlap, and outlive `clear`.
 
     member_port: the port behind the gate, which no fault affects.
+    clients: the built-in clients that connect through the gate.
     """
 
     def __init__(
@@ -19,7 +20,7 @@ class GateFaults:
         self.member_port = member_port
         self._gates = gates
         self._port = port
-        self._clients = clients
+        self.clients = clients
         self._active: dict[object, str] = {}
 
     @contextmanager
@@ -29,7 +30,7 @@ class GateFaults:
             with self._fault("unreachable"):
                 yield
         finally:
-            self._clients.disconnect(is_outage=True)
+            self.clients.disconnect(is_outage=True)
 
     def black_hole(self) -> AbstractContextManager[None]:
         """See `Server.black_hole`."""
@@ -38,15 +39,19 @@ class GateFaults:
     def drop_connections(self) -> None:
         """See `Server.drop_connections`."""
         self._gates.call(self._port, "drop")
-        self._clients.disconnect()
+        self.clients.disconnect()
 
     def clear(self) -> None:
         """End all faults; what a black hole held back is never delivered."""
         if self._active:
             self._active.clear()
             self._gates.call(self._port, "drop")
-            self._clients.disconnect(is_outage=True)
+            self.clients.disconnect(is_outage=True)
             self._update()
+
+    def close(self) -> None:
+        """Forget the faults of a gate that is closing; their blocks may end later."""
+        self._active.clear()
 
     @contextmanager
     def _fault(self, name: str) -> Iterator[None]:

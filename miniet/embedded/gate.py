@@ -75,16 +75,20 @@ class PeerGate:
 
 
 class ClientGate:
-    """Forwards client connections to a real etcd, with the faults of `Server`."""
+    """Forwards client connections to a server, with the network faults of `Server`."""
 
-    def __init__(self, port: int, member_port: int) -> None:
-        """Listen on `port`, and forward to `member_port`; see `PeerGate`."""
-        self._member_port = member_port
+    def __init__(self, port: int, member_port: int, host: str = "127.0.0.1") -> None:
+        """Listen on `port`, and forward to `member_port` of `host`; see `PeerGate`."""
+        self._member = host, member_port
         self._is_refusing = False
         self._is_passing = threading.Event()
         self._is_passing.set()
         self._open: set[socket.socket] = set()
-        _listen(port, self._serve)
+        self._proxy = _listen(port, self._serve)
+
+    def port(self) -> int:
+        """Return the port that it listens on."""
+        return self._proxy.server_address[1]
 
     def set_faults(self, is_refusing: bool, is_silent: bool) -> None:
         """Drop all connections, now and as they come; or hold all traffic back."""
@@ -108,7 +112,7 @@ class ClientGate:
         try:
             if self._is_refusing:
                 return
-            with socket.create_connection(("127.0.0.1", self._member_port)) as member:
+            with socket.create_connection(self._member) as member:
                 ends.append(member)
                 self._open.add(member)
                 for end in ends:

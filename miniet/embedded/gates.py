@@ -1,4 +1,4 @@
-"""`Gates`: runs the `PeerGate`s and `ClientGate`s of a cluster in a child process.
+"""`Gates`: runs `PeerGate`s and `ClientGate`s in a child process.
 
 In the test's process, they would stall under gevent whenever the test blocks, and its
 forked children would keep their connections open.
@@ -9,10 +9,12 @@ import pickle
 import signal
 import socket
 import sys
-from collections.abc import Collection, Mapping
+from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
+from functools import partial
+from typing import Any
 
-from miniet.cluster.gate import ClientGate, PeerGate
+from miniet.embedded.gate import ClientGate, PeerGate
 from miniet.embedded.hosting.launch import python_command
 from miniet.embedded.hosting.pipe import Pipe
 from miniet.embedded.hosting.process import Process
@@ -27,18 +29,20 @@ class Gates:
         ports: Mapping[int, int],
         process_group: int,
         client_ports: Mapping[int, int] | None = None,
+        host: str = "127.0.0.1",
     ) -> None:
         """Forward each advertised port to the port that its member listens on.
 
         Args:
             ports, client_ports: those for peers, and those for clients.
+            host: where the members listen for clients.
         Raises:
             StartError: a port is in use.
         """
-        command = python_command("miniet.cluster.gates")
+        command = python_command("miniet.embedded.gates")
         self._process = Process(command, process_group, has_pipe=True)
         try:
-            if problem := self._ask((ports, client_ports or {})):
+            if problem := self._ask((ports, client_ports or {}, host)):
                 raise StartError(problem)
         except BaseException:
             self.close()
@@ -48,28 +52,30 @@ class Gates:
         """Call `PeerGate.shut_out` for each advertised port."""
         self._ask([(port, "shut_out", (each,)) for port, each in senders.items()])
 
-    def call(self, port: int, method: str, *arguments: object) -> None:
-        """Call a method of the gate on an advertised port."""
-        self._ask([(port, method, arguments)])
+    def call(self, port: int, method: str, *arguments: object) -> Any:
+        """Call a method of the gate on an advertised port, and return its result."""
+        return self._ask([(port, method, arguments)])[0]
 
     def close(self) -> None:
         """Stop listening, and drop all connections."""
         self._process.end(signal.SIGKILL)
 
-    def _ask(self, request: object) -> object:
+    def _ask(self, request: object) -> Any:
         try:
             return self._process.pipe.ask(request)
         except OSError:
             raise NotRunningError(
-                "the process that proxies the traffic has ended; call reset()"
+                "the process that proxies the traffic has ended; call reset(), or "
+                "open a new second_endpoint()"
             ) from None
 
 
 def _serve(pipe: Pipe) -> None:
     number, request = pipe.receive()
     gates: dict[int, PeerGate | ClientGate] = {}
-    kinds: list[type[PeerGate | ClientGate]] = [PeerGate, ClientGate]
-    for kind, ports in zip(kinds, pickle.loads(request), strict=True):
+    *all_ports, host = pickle.loads(request)
+    kinds: list[Callable[[int, int], Any]] = [PeerGate, partial(ClientGate, host=host)]
+    for kind, ports in zip(kinds, all_ports, strict=True):
         for port, member_port in ports.items():
             try:
                 gates[port] = kind(port, member_port)
@@ -77,11 +83,14 @@ def _serve(pipe: Pipe) -> None:
                 side = "peer" if kind is PeerGate else "client"
                 pipe.send(f"cannot listen on {side} port {port}: {error}", number)
                 return
+    pipe.send("", number)
     while True:
-        pipe.send("", number)
         number, request = pipe.receive()
-        for port, method, arguments in pickle.loads(request):
+        results = [
             getattr(gates[port], method)(*arguments)
+            for port, method, arguments in pickle.loads(request)
+        ]
+        pipe.send(results, number)
 
 
 if __name__ == "__main__":

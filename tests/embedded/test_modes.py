@@ -1,0 +1,409 @@
+"""Each control behaves the same in every mode of running a server."""
+
+import base64
+import json
+import urllib.error
+import urllib.request
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from http.client import HTTPConnection
+from queue import SimpleQueue
+from tempfile import TemporaryDirectory
+
+import grpc
+import pytest
+
+import miniet
+from miniet.client import ClientError, EtcdClient
+from miniet.compiled import is_compiled
+from miniet.embedded.controls import Controls
+from miniet.pb import rpc_pb2
+from tests.embedded.modes import MINIET, REAL, started
+
+FAST = {"heartbeat_interval_ms": 10, "election_timeout_ms": 100}
+CHECKS = {}
+"""The table: for each check, the controls that it covers."""
+ON_ETCD = []
+"""The checks that a real etcd must pass too."""
+
+
+def check(*controls, on_etcd=False):
+    def register(function):
+        CHECKS[function] = controls
+        if on_etcd:
+            ON_ETCD.append(function)
+        return function
+
+    return register
+
+
+def in_background(function, *arguments):
+    pool = ThreadPoolExecutor(1)
+    future = pool.submit(function, *arguments)
+    pool.shutdown(wait=False)
+    return future
+
+
+def post(etcd, path, **fields):
+    encoded = {name: base64.b64encode(each).decode() for name, each in fields.items()}
+    url, body = f"http://{etcd.endpoint}/v3/{path}", json.dumps(encoded).encode()
+    try:
+        with urllib.request.urlopen(url, body, 60) as response:
+            return response.status
+    except urllib.error.HTTPError as error:
+        error.close()
+        return error.code
+
+
+class Stream:
+    """A stream that stays open, as those of most clients do."""
+
+    def __init__(self, etcd, path):
+        options = [("grpc.use_local_subchannel_pool", 1)]
+        self._channel = grpc.insecure_channel(etcd.endpoint, options)
+        self._requests = SimpleQueue()
+        open_stream = self._channel.stream_stream(f"/etcdserverpb.{path}")
+        self.responses = open_stream(iter(self._requests.get, None), timeout=60)
+
+    def send(self, request):
+        self._requests.put(request.SerializeToString())
+
+    def watch(self, key):
+        self.send(rpc_pb2.WatchRequest(create_request={"key": key}))
+
+    def receive(self, kind=rpc_pb2.WatchResponse):
+        return kind.FromString(next(self.responses))
+
+    def close(self):
+        self._requests.put(None)
+        self._channel.close()
+
+
+def assert_silent(endpoint):
+    with (
+        EtcdClient(endpoint, timeout_s=0.2) as impatient,
+        pytest.raises(ClientError, match="in time"),
+    ):
+        impatient.get("a")
+
+
+# ---- held calls
+
+
+@check("holding_calls")
+def held_call_runs_when_the_block_ends(etcd):
+    client = etcd.client()
+    with etcd.holding_calls("Put", key="a") as held:
+        put = in_background(client.put, "a", "late")
+        held.wait()
+        first = client.put("b")
+        assert client.get("a") is None
+    assert put.result() == first + 1
+    held.release()
+    with pytest.raises(RuntimeError, match="has ended"):
+        held.wait()
+
+
+@check()
+def released_calls_run_in_order_and_later_ones_pass(etcd):
+    client, puts = etcd.client(), []
+    with etcd.holding_calls("Put") as held:
+        for count in range(1, 6):
+            puts.append(in_background(client.put, "a"))
+            held.wait(count)
+        held.release()
+        revisions = [put.result() for put in puts]
+        assert revisions == sorted(revisions)
+        assert client.put("a") == revisions[-1] + 1
+
+
+@check()
+def two_holds_reverse_two_calls(etcd):
+    client = etcd.client()
+    with (
+        etcd.holding_calls("Put", times=1) as one,
+        etcd.holding_calls("Put", times=1) as other,
+    ):
+        first = in_background(client.put, "a", "first")
+        one.wait()
+        second = in_background(client.put, "a", "second")
+        other.wait()
+        client.put("a", "third")
+        other.release()
+        second.result()
+    first.result()
+    assert client.get("a") == b"first"
+
+
+@check()
+def held_call_of_a_client_that_left_never_runs(etcd):
+    with etcd.recording("Put") as calls, etcd.holding_calls("Put") as held:
+        with closing(HTTPConnection(etcd.endpoint)) as connection:
+            connection.request("POST", "/v3/kv/put", '{"key": "YQ=="}')
+            held.wait()
+        etcd.drop_connections()
+    assert etcd.dump() == {}
+    assert [call.code for call in calls] == ["CANCELLED"]
+
+
+@check()
+def requests_of_open_streams_are_held(etcd):
+    etcd.restart()  # so that the streams are older than the first fault
+    lease = etcd.client().lease(60)
+    renewal = rpc_pb2.LeaseKeepAliveRequest(ID=lease)
+    with (
+        closing(Stream(etcd, "Watch/Watch")) as watch,
+        closing(Stream(etcd, "Lease/LeaseKeepAlive")) as renewals,
+    ):
+        watch.watch(b"a")
+        renewals.send(renewal)
+        assert watch.receive().created
+        assert renewals.receive(rpc_pb2.LeaseKeepAliveResponse).TTL == 60
+        with etcd.holding_calls() as held:
+            watch.send(rpc_pb2.WatchRequest(progress_request={}))
+            watch.receive()
+            watch.watch(b"b")
+            renewals.send(renewal)
+            held.wait(2)
+            etcd.load({"b": "missed", "a": "seen"}, lease=lease)
+            assert watch.receive().events[0].kv.value == b"seen"
+            etcd.advance(60)
+            assert watch.receive().events[0].type == 1
+        assert watch.receive().created
+        assert renewals.receive(rpc_pb2.LeaseKeepAliveResponse).TTL == 0
+        with etcd.failing(key="c"):
+            watch.watch(b"c")
+            with pytest.raises(grpc.RpcError, match="UNAVAILABLE"):
+                watch.receive()
+
+
+@check()
+def snapshot_is_held(etcd):
+    with etcd.holding_calls("Snapshot") as held:
+        parts = in_background(list, etcd.client().snapshot())
+        held.wait()
+    assert parts.result()
+
+
+@check()
+def timeout_of_a_hold_lists_the_calls_that_arrived(etcd):
+    with etcd.holding_calls("Put", key="/lock") as held:
+        with pytest.raises(TimeoutError, match="No call arrived"):
+            held.wait(timeout_s=0)
+        for _ in range(21):
+            etcd.client().put("/locks/a")
+        etcd.client().lease(60)
+        with pytest.raises(TimeoutError) as error:
+            held.wait(timeout_s=0.01)
+    assert str(error.value).splitlines() == [
+        "0 of 1 calls were held within 0.01 s. These calls arrived:",
+        "  (2 earlier calls)",
+        *["  Put '/locks/a'"] * 19,
+        "  LeaseGrant",
+    ]
+
+
+@check()
+def restart_ends_a_hold_without_running_its_calls(etcd):
+    with etcd.holding_calls("Put") as held:
+        put = in_background(post, etcd, "kv/put")
+        held.wait()
+        etcd.restart()
+        assert put.result() == 503
+        etcd.client().put("b")
+        with pytest.raises(RuntimeError, match="has ended"):
+            held.wait()
+        held.release()
+
+
+# ---- a second endpoint
+
+
+@check("second_endpoint", on_etcd=True)
+def faults_of_a_second_endpoint_spare_other_clients(etcd):
+    with (
+        etcd.second_endpoint() as second,
+        EtcdClient(etcd.endpoint) as other,
+        other.watch("a") as spared,
+    ):
+        assert second.endpoint == f"{second.host}:{second.port}" != etcd.endpoint
+        with second.unreachable():
+            with pytest.raises(ClientError, match="cannot reach"):
+                second.client().get("a")
+            other.put("a", "1")
+        with EtcdClient(second.endpoint) as own, own.watch("a") as events:
+            with second.black_hole():
+                assert_silent(second.endpoint)
+                other.put("a", "2")
+            assert next(events).value == b"2"
+            second.drop_connections()
+            with pytest.raises(ClientError) as dropped:
+                next(events)
+        assert dropped.value.code == "UNAVAILABLE"
+        second.client().put("a", "3")
+        assert [next(spared).value for _ in range(3)] == [b"1", b"2", b"3"]
+    with pytest.raises(ConnectionRefusedError):
+        HTTPConnection(second.endpoint).connect()
+
+
+@check(on_etcd=True)
+def second_endpoint_shares_faults_and_outlasts_a_restart(etcd):
+    with etcd.second_endpoint() as second:
+        second.client().put("a", "1")
+        with etcd.unreachable(), pytest.raises(ClientError):
+            second.client().get("a")
+        with second.black_hole():
+            etcd.restart()
+            assert_silent(second.endpoint)
+        assert second.client().get("a") == b"1"
+
+
+# ---- other faults
+
+
+@check("failing")
+def key_selects_locks_and_elections(etcd):
+    with etcd.failing(key="/locks/", prefix=True) as failure:
+        assert post(etcd, "lock/lock", name=b"/locks/job") == 503
+        assert post(etcd, "election/campaign", name=b"/locks/job") == 503
+        assert post(etcd, "lock/lock", name=b"/other") == 200
+    assert (failure.count, etcd.dump("/locks/")) == (2, {})
+
+
+@check("losing_responses")
+def write_with_a_lost_response_is_applied(etcd):
+    with etcd.losing_responses("Put") as lost, pytest.raises(ClientError):
+        etcd.client().put("a", "1")
+    assert (lost.count, etcd.dump()) == (1, {"a": "1"})
+
+
+@check("slow")
+def slow_call_times_out(etcd):
+    with etcd.slow(600, "Range"):
+        assert_silent(etcd.endpoint)
+        etcd.client().put("a")
+
+
+@check("unreachable", "black_hole", "drop_connections", on_etcd=True)
+def network_faults_reach_a_client(etcd):
+    with etcd.unreachable(), pytest.raises(ClientError, match="cannot reach"):
+        etcd.client().get("a")
+    with etcd.black_hole():
+        assert_silent(etcd.endpoint)
+    with EtcdClient(etcd.endpoint) as own, own.watch("a") as events:
+        etcd.drop_connections()
+        with pytest.raises(ClientError) as dropped:
+            next(events)
+    assert dropped.value.code == "UNAVAILABLE"
+
+
+@check("no_space", on_etcd=True)
+def full_server_rejects_puts(etcd):
+    with etcd.no_space(), pytest.raises(ClientError, match="space exceeded"):
+        etcd.client().put("a")
+    etcd.client().put("a")
+
+
+@check("cancel_watches")
+def watchers_are_cancelled(etcd):
+    with etcd.client().watch("a") as stream:
+        assert etcd.cancel_watches("moved") == 1
+        assert stream.receive().cancel_reason == "moved"
+
+
+@check("hold")
+def write_waits_before_a_stage(etcd):
+    with etcd.hold("apply") as held:
+        held.put("a", "1")
+        assert etcd.dump() == {}
+    assert etcd.dump() == {"a": "1"}
+
+
+# ---- recordings
+
+
+@check("recording")
+def recording_lists_calls(etcd):
+    with etcd.recording("Put") as calls:
+        etcd.client().put("a")
+        etcd.client().get("a")
+    etcd.client().put("b")
+    assert [(call.request.key, call.code) for call in calls] == [(b"a", "OK")]
+
+
+# ---- data and memory
+
+
+@check("load", "dump", "delete", "compact", "save", on_etcd=True)
+def data_is_changed_and_saved(etcd):
+    etcd.load({"a": "1", "b": "2"})
+    assert etcd.delete("b") == 1
+    with pytest.raises(ClientError, match="compacted"):
+        etcd.client().get("a", revision=etcd.compact() - 1)
+    with TemporaryDirectory() as directory:
+        etcd.save(path := f"{directory}/backup.db")
+        with miniet.Server(snapshot=path) as restored:
+            assert restored.dump() == etcd.dump() == {"a": "1"}
+
+
+@check("statistics", "inspect", "capture", "memory_budget")
+def contents_are_reported(etcd):
+    with pytest.raises(AssertionError, match="over the budget"), etcd.memory_budget(1):
+        etcd.load({"a": "1"}, lease=etcd.client().lease(60))
+    assert etcd.statistics().lease.lease_count == etcd.capture().counts.lease_count == 1
+    assert etcd.inspect("a").holders
+
+
+@check("set_tracing", "trace_memory")
+def memory_is_traced(etcd):
+    if is_compiled():
+        pytest.skip("a compiled build cannot trace")
+    etcd.set_tracing(True)
+    with etcd.trace_memory() as trace:
+        etcd.load({"a": bytes(100_000)})
+    etcd.set_tracing(False)
+    assert trace.by_component["raft"] > 100_000
+
+
+@pytest.fixture(scope="module")
+def _running(request):
+    settings = {} if request.param == "etcd" else {"clock": "frozen"}
+    with started(request.param, **settings, **FAST) as running:
+        yield running
+
+
+@pytest.fixture
+def server(_running):
+    server, reset = _running
+    reset()
+    return server
+
+
+@pytest.mark.parametrize("run", CHECKS)
+@pytest.mark.parametrize("_running", MINIET, indirect=True)
+def test_control(server, run):
+    run(server)
+
+
+@pytest.mark.parametrize("run", ON_ETCD)
+@pytest.mark.parametrize("_running", [REAL], indirect=True)
+def test_control_on_etcd(server, run):
+    run(server)
+
+
+def test_table_covers_every_control():
+    controls = {name for name in vars(Controls) if not name.startswith("_")}
+    assert {name for names in CHECKS.values() for name in names} == controls
+
+
+@pytest.mark.parametrize("mode", [*MINIET, REAL])
+def test_second_endpoint_with_tls_and_users(mode):
+    secure = {"tls": True, "client_cert_auth": True, "users": {"app": "secret"}}
+    with started(mode, **secure, **FAST) as (etcd, _), etcd.second_endpoint() as second:
+        assert second.url == f"https://{second.endpoint}"
+        second.client("app").put("a", "1")
+        with second.unreachable():
+            with pytest.raises(ClientError, match="cannot reach"):
+                second.client("app").get("a")
+            etcd.client("app").put("a", "2")
+        assert second.client("app").get("a") == b"2"
