@@ -2,9 +2,11 @@
 
 import re
 import shlex
+from collections import deque
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 
+from miniet.evidence.errors import LimitError
 from miniet.evidence.etcd_flags import DISTINCTIVE, GO_VARIABLES, KEPT
 from miniet.evidence.formats.settings import (
     IMAGE,
@@ -21,11 +23,11 @@ UNIT = re.compile(r"(?<![\w.-])etcd\d?(?:-member|@[\w.-]*)?\.service\b")
 COMMAND = re.compile(r"(?:^|[\s/\\=\"'])etcd(?:\.exe)?[ \t]+(--?[a-z].*)", re.MULTILINE)
 FLAG_LINE = re.compile(r"^[ \t]*(?:- +)?([\"']?--[a-z].*)", re.MULTILINE)
 TOOL = re.compile(r"\betcd(?:ctl|utl)\b")
-_ASSIGNMENT = re.compile(rf"(ETCD_[A-Z0-9_]+|{'|'.join(GO_VARIABLES)})=(.*)")
-_UNIT_FILE = re.compile(r"(?m)^(?=# /\S*\.service\b)")
+_ASSIGNMENT = re.compile(rf"(ETCD_[A-Z0-9_]{{1,100}}+|{'|'.join(GO_VARIABLES)})=(.*)")
+_UNIT_FILE = re.compile(r"(?m)^(?=# /\S{0,500}\.service\b)")
 """`systemctl cat` prints the path of each unit file and drop-in before its text."""
 _DOCKER_RUN = re.compile(r"\b(?:docker|podman|nerdctl) +(?:container +)?run +(.*)")
-_DOCKER_UPDATE = re.compile(r"\b(?:docker|podman|nerdctl) .*\bupdate .*-m(?:emory)?")
+_DOCKER_UPDATE = re.compile(r"(?>.*?\b(?:docker|podman|nerdctl) )(?>.*?\bupdate ).*-m")
 _VARIABLE = re.compile(r"\$\{?(\w+)\}?")
 _DOCKER_OPTION = re.compile(r"(?s)(?:--([a-z-]+)|-[dit]*([a-zA-Z]))=?(.*)")
 _DOCKER_SWITCHES = {
@@ -34,7 +36,11 @@ _DOCKER_SWITCHES = {
     "oom-kill-disable",
 }  # fmt: skip
 """The options of `docker run` that take no value."""
+SETTINGS_BYTES_MAX = 2 << 20
 _COMMAND_BYTES_MAX = 64 << 10
+_LINES_MAX = 100_000
+_ITEMS_MAX = 250
+"""For the commands of a file, and for its variables."""
 
 
 def parse_commands(text: str, name: str, *, is_named: bool = True) -> list[Evidence]:
@@ -42,7 +48,15 @@ def parse_commands(text: str, name: str, *, is_named: bool = True) -> list[Evide
 
     Args:
         is_named: the user named the file, so a drop-in that names no unit is etcd's.
+    Raises:
+        LimitError: it has too much text, too many commands or too many variables.
     """
+    if len(text) > SETTINGS_BYTES_MAX or text.count("\n") > _LINES_MAX:
+        if any(each in text for each in ("[Service]", "ETCD_")) or COMMAND.search(text):
+            raise _too_much(
+                name, f"{SETTINGS_BYTES_MAX >> 20} MiB or {_LINES_MAX:,} lines"
+            )
+        return []
     # `systemctl show` has IDs instead of sections, and an empty line after each unit.
     if re.search(r"(?m)^Id=\S+\.service", text):
         units = [
@@ -58,7 +72,17 @@ def parse_commands(text: str, name: str, *, is_named: bool = True) -> list[Evide
         is_anonymous = ".service" not in path and "ExecStart" not in unit
         is_own = bool(UNIT.search(path)) or (is_named and is_anonymous)
         parts += _unit(_lines(unit), name, is_own=is_own)
+        _limit_items(len(parts), name, "commands")
     return parts
+
+
+def _too_much(name: str, limit: str) -> LimitError:
+    return LimitError(f"{name}: there are more than {limit}; pass only etcd's settings")
+
+
+def _limit_items(count: int, name: str, kind: str) -> None:
+    if count > _ITEMS_MAX:
+        raise _too_much(name, f"{_ITEMS_MAX:,} {kind}")
 
 
 def split_words(command: str) -> list[str]:
@@ -85,12 +109,12 @@ def _lines(text: str) -> list[str]:
 
 def _unit_files(text: str, name: str) -> dict[str, str]:
     """Return the text of each unit, followed by its drop-ins."""
-    units: dict[str, str] = {}
+    units: dict[str, list[str]] = {}
     for file in _UNIT_FILE.split(text):
-        found = re.match(r"# \S*/(\S+?\.service)", file)
+        found = re.match(r"# \S*/([^\s/]+?\.service)", file)
         unit = found[1] if found else name
-        units[unit] = units.get(unit, "") + file
-    return units
+        units.setdefault(unit, []).append(file)
+    return {unit: "".join(files) for unit, files in units.items()}
 
 
 def _unit(lines: Iterable[str], name: str, *, is_own: bool) -> list[Evidence]:
@@ -98,10 +122,13 @@ def _unit(lines: Iterable[str], name: str, *, is_own: bool) -> list[Evidence]:
     keys: dict[str, list[str]] = {}
     for line in lines:
         key, _, value = (each.strip() for each in line.partition("="))
-        keys[key] = [*keys.get(key, ()), value] if value else []
+        if value:
+            keys.setdefault(key, []).append(value)
+        else:
+            keys[key] = []
     environment = keys.get("Environment", ())
     variables = variables_in(environment)
-    starts = [_expanded(each, environment) for each in keys.get("ExecStart", ())]
+    starts = _expanded(keys.get("ExecStart", []), environment, name)
     parts = list(_script(starts, name, variables))
     is_own |= any(is_program(word) for each in starts for word in each.split()[:1])
     unread = [w for each in starts for w in each.split() if _VARIABLE.fullmatch(w)]
@@ -128,11 +155,19 @@ def _unit(lines: Iterable[str], name: str, *, is_own: bool) -> list[Evidence]:
     ]
 
 
-def _expanded(command: str, environment: Iterable[str]) -> str:
+def _expanded(commands: list[str], environment: Iterable[str], name: str) -> list[str]:
     """Fill in the variables that a unit defines."""
     words = (word.partition("=") for line in environment for word in split_words(line))
     known = {key: value for key, _, value in words}
-    return _VARIABLE.sub(lambda found: known.get(found[1], found[0]), command)
+    used = (
+        known.get(each, "") for line in commands for each in _VARIABLE.findall(line)
+    )
+    if sum(map(len, used)) > _COMMAND_BYTES_MAX:
+        raise _too_much(name, f"{_COMMAND_BYTES_MAX >> 10} KiB of expanded variables")
+    return [
+        _VARIABLE.sub(lambda found: known.get(found[1], found[0]), each)
+        for each in commands
+    ]
 
 
 def _script(
@@ -140,9 +175,14 @@ def _script(
 ) -> Iterator[Evidence]:
     """Read shell commands. An assignment before a command applies only to it."""
     shared, commands, flags = dict(variables), [], []
-    is_updated = any(map(_DOCKER_UPDATE.search, lines))
+    starts = (
+        line for line in lines if COMMAND.search(line) or _DOCKER_RUN.search(line)
+    )
+    _limit_items(sum(1 for _ in starts), name, "commands")
+    is_updated = any(map(_DOCKER_UPDATE.match, lines))
     notes = [f"{name}: the limit of `docker update` was not read."] * is_updated
     for line in lines:
+        _limit_items(len(shared), name, "variables")
         if found := _DOCKER_RUN.search(line):
             parts = _docker_run(split_words(found[1]), name, shared)
             yield from (part.with_notes(*notes) for part in parts)
@@ -174,10 +214,12 @@ def _docker_run(
 ) -> Iterator[Evidence]:
     """Read Docker's options up to the image, and etcd's flags after it."""
     limit, variables, unread = "", {}, []
-    while words and (found := _DOCKER_OPTION.fullmatch(words[0])):
-        option, value, words = found[1] or found[2], found[3], words[1:]
-        if not value and option not in _DOCKER_SWITCHES and words:
-            value, *words = words
+    left = deque(words)
+    while left and (found := _DOCKER_OPTION.fullmatch(left[0])):
+        left.popleft()
+        option, value = found[1] or found[2], found[3]
+        if not value and option not in _DOCKER_SWITCHES and left:
+            value = left.popleft()
         if option in ("m", "memory"):
             limit = value
         elif option in ("e", "env"):
@@ -185,6 +227,7 @@ def _docker_run(
             variables[key] = text if equals else shared.get(key, "$")
         elif option == "env-file":
             unread.append("--env-file")
+    words = [*left]
     image, line = "".join(words[:1]), " ".join(words)
     script = COMMAND.search(line)
     if NO_MEMBER.search(line) or not (

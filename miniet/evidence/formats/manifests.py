@@ -17,6 +17,7 @@ from miniet.evidence.etcd_flags import DISTINCTIVE, Settings
 from miniet.evidence.formats.commands import (
     COMMAND,
     FLAG_LINE,
+    SETTINGS_BYTES_MAX,
     TOOL,
     split_words,
     variables_in,
@@ -33,7 +34,7 @@ from miniet.evidence.formats.settings import (
 from miniet.evidence.model import Evidence
 from miniet.evidence.text import mappings
 
-YAML_BYTES_MAX = 2 << 20
+YAML_BYTES_MAX = SETTINGS_BYTES_MAX
 _STARTS_ETCD = re.compile(r"(?m)(?:^|[\s/;])etcd[ \t]*(?:$|[ \t](?:--?[a-z]|\"?\$))")
 _HELM_VARIABLES = {
     "autoCompactionMode": "ETCD_AUTO_COMPACTION_MODE",

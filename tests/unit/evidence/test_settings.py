@@ -264,3 +264,18 @@ def test_limit_of_an_override_file_wins_and_the_other_is_noted(tmp_path):
     [member] = collect_members(base, override)
     assert summary(member)[0] == 400
     assert any("another memory limit, 2048.0 MiB" in note for note in member.notes)
+
+
+PAST_A_LIMIT = {
+    "64 KiB of expanded": unit("ExecStart=" + "$A " * 99, "Environment=A=" + "x" * 999),
+    "250 commands": unit(*["ExecStart=/bin/etcd --name a"] * 251),
+    "250 variables": "".join(f"ETCD_V{number}=1\n" for number in range(260)),
+    "100,000 lines": unit(*[""] * 100_000),
+    "2 MiB": unit("# " + "x " * MIB),
+}
+
+
+@pytest.mark.parametrize("limit", PAST_A_LIMIT)
+def test_settings_past_a_limit_are_rejected(members, limit):
+    with pytest.raises(EvidenceError, match=f"more than .*{limit}"):
+        members(PAST_A_LIMIT[limit])
