@@ -21,7 +21,8 @@ from miniet.releases import CURRENT
 from miniet.system import unsupported
 from miniet.terminal import escape
 from miniet.testing.api import Compact
-from miniet.testing.counterexample import violation_text
+from miniet.testing.counterexample import issue_notes, violation_text
+from miniet.testing.known_issues import KNOWN_ISSUES
 from miniet.testing.saved import read_counterexamples, to_json
 from miniet.testing.search import Finding, Search
 
@@ -54,6 +55,12 @@ def command() -> None:
     type=click.Path(dir_okay=False, path_type=Path),
     help="Run the counterexamples in a saved result, instead of searching.",
 )
+@click.option(
+    "--accept",
+    type=click.Choice(sorted(str(each.number) for each in KNOWN_ISSUES)),
+    multiple=True,
+    help="List this known etcd issue, but do not fail for it. Can be repeated.",
+)
 @click.option("--json", "as_json", is_flag=True, help="Print JSON, also for --replay.")
 def compaction(
     program: tuple[str, ...],
@@ -61,6 +68,7 @@ def compaction(
     time_limit: int,
     emulate: str | None,
     replay: Path | None,
+    accept: tuple[str, ...],
     as_json: bool,
 ) -> None:
     """Send random histories to new servers, and compare each response with a model.
@@ -73,8 +81,8 @@ def compaction(
     and kills, so it never connects to a running server. It prints each violation as a
     few etcdctl commands.
 
-    Exit status: 0 if no property is violated, 1 if one is, 2 on error or if the result
-    is inconclusive.
+    Exit status: 0 if no property is violated except by an accepted bug, 1 if one is, 2
+    on error or if the result is inconclusive.
     """
     if program and emulate:
         raise click.UsageError("--emulate applies only without COMMAND.")
@@ -84,7 +92,7 @@ def compaction(
         give_up(MinietError(reason))
     own = [f"--emulate={emulate}"] if emulate else []
     try:
-        search = Search(program or [*MINIET, *own])
+        search = Search(program or [*MINIET, *own], {*map(int, accept)})
         is_complete = _run(search, seed, time_limit, replay)
         if not (is_complete or search.history_count):
             raise SystemExit(2)
@@ -92,12 +100,17 @@ def compaction(
             click.echo(json.dumps(to_json(search), indent=1))
         else:
             _print(search, join(program) or "miniet")
-            if search.findings and not replay:
-                _save(search, ["--", *program] if program else own)
+            if _failures(search) and not replay:
+                accepting = [f"--accept={number}" for number in accept]
+                _save(search, accepting + (["--", *program] if program else own))
     except (MinietError, OSError) as error:
         give_up(error)
     is_decided = "inconclusive" not in map(search.status, search.properties)
-    raise SystemExit(1 if search.findings else 0 if is_complete and is_decided else 2)
+    raise SystemExit(1 if _failures(search) else 0 if is_complete and is_decided else 2)
+
+
+def _failures(search: Search) -> list[Finding]:
+    return [f for f in search.findings if not search.is_accepted(f.violation.issue)]
 
 
 def _run(search: Search, seed: int | None, limit_s: int, replay: Path | None) -> bool:
@@ -158,16 +171,18 @@ def _print(search: Search, name: str) -> None:
         if reason := search.reason(each):
             click.echo(f"{'':23}({escape(reason)})")
     for finding in search.findings:
+        if (issue := finding.violation.issue) and search.is_accepted(issue):
+            click.echo(f"\nAccepted known bug: {issue.summary}.\n{issue.url}")
+    for finding in _failures(search):
         text = violation_text(finding.reported, _notes(search, finding), is_whole=True)
         click.echo(f"\n{text}")
 
 
 def _notes(search: Search, finding: Finding) -> list[str]:
-    notes, history = [], finding.violation.history
-    if issue := finding.violation.issue:
-        notes += [f"This matches a known bug: {issue.summary}.", issue.url]
-        if search.is_emulated(issue):
-            notes.append(f"miniet has it on purpose, to emulate etcd {search.version}.")
+    issue, history = finding.violation.issue, finding.violation.history
+    notes = issue_notes(issue)
+    if search.is_emulated(issue):
+        notes.append(f"miniet has it on purpose, to emulate etcd {search.version}.")
     if not finding.is_minimal:
         notes.append(
             "The time limit or Ctrl-C ended the shrinking, so it may be too long."

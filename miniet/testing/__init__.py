@@ -10,9 +10,10 @@ Hypothesis.
 
     api, model, hashes       requests, and the responses that they must get
     generator, strategies    random histories
-    properties               plays a history, and names the property that it violates
+    properties, watchers     play a history, and name the property that it violates
     wire, remote, servers    protobuf, gRPC, and server processes
     shrinking, etcdctl, counterexample, known_issues    what a person reads
+    checking                 `check_history`
     search, saved            `miniet check compaction` and its JSON
 """
 
@@ -20,13 +21,13 @@ from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
+    from miniet.testing.checking import check_history
     from miniet.testing.model import Model
-    from miniet.testing.remote import check_history
     from miniet.testing.strategies import histories
 
 __all__ = ["Model", "check_history", "histories"]
 
-_MODULES = {"Model": "model", "check_history": "remote", "histories": "strategies"}
+_MODULES = {"Model": "model", "check_history": "checking", "histories": "strategies"}
 
 
 def __getattr__(name: str) -> Any:

@@ -3,6 +3,7 @@
 They are the API's, without protobuf and without miniet's records.
 """
 
+import re
 from dataclasses import dataclass, fields
 from enum import Enum, IntEnum
 from typing import Any, TypeAlias
@@ -80,6 +81,18 @@ class CompareTarget(IntEnum):
     LEASE = 4
 
 
+def padded_number(value: bytes) -> int | None:
+    """Return the number that a large value is, with leading zeros; else None."""
+    found = re.fullmatch(rb"0{64,}+([1-9]\d{0,8})", value)
+    return int(found[1]) if found else None
+
+
+def _source(value: object) -> str:
+    if isinstance(value, bytes) and (number := padded_number(value)):
+        return f"b'{number}'.zfill({len(value)})"
+    return repr(value)
+
+
 @dataclass(frozen=True, repr=False)
 class _Request:
     """Prints only the fields that are set, so that a history is easy to read."""
@@ -93,7 +106,7 @@ class _Request:
         }
 
     def __repr__(self) -> str:
-        given = ", ".join(f"{name}={value!r}" for name, value in self.given().items())
+        given = ", ".join(f"{n}={_source(value)}" for n, value in self.given().items())
         return f"{type(self).__name__}({given})"
 
     def _repr_pretty_(self, printer: Any, cycle: bool) -> None:
@@ -237,9 +250,48 @@ class Restart(_Request):
     kill: bool = False
 
 
+@dataclass(frozen=True, repr=False)
+class OpenWatcher(_Request):
+    """Open `count` equal watchers that stay open, all on the client's one stream.
+
+    A `start_revision` of 0 is the next revision. After a restart, the client opens each
+    watcher again after its last event.
+    """
+
+    watcher_id: int
+    key: bytes
+    range_end: bytes = b""
+    start_revision: int = 0
+    prev_kv: bool = False
+    count: int = 1
+
+
+@dataclass(frozen=True, repr=False)
+class CancelWatcher(_Request):
+    watcher_id: int
+
+
+@dataclass(frozen=True, repr=False)
+class RequestProgress(_Request):
+    pass
+
+
+@dataclass(frozen=True, repr=False)
+class StopReading(_Request):
+    """Leave the stream unread until the next `ReadEvents`, `OpenWatcher` or restart."""
+
+
+@dataclass(frozen=True, repr=False)
+class ReadEvents(_Request):
+    """Read the stream until each open watcher is up to date, and check what it got."""
+
+
+StreamRequest: TypeAlias = (
+    OpenWatcher | CancelWatcher | RequestProgress | StopReading | ReadEvents
+)
 Request: TypeAlias = (
     Operation | Watch | Grant | Revoke | Compact | HashKV | Defragment | Restart
-)
+) | StreamRequest
 History: TypeAlias = list[Request]
 
 
@@ -256,13 +308,28 @@ class HashAnswer:
     compact_revision: int
 
 
+WatchEvent: TypeAlias = tuple[Change, Change | None]
+"""A change, and the key-value pair before it."""
+
+
 @dataclass(frozen=True)
 class WatchAnswer:
     """Events with their previous pairs; `compact_revision` if it was canceled."""
 
-    events: list[tuple[Change, Change | None]]
+    events: list[WatchEvent]
     compact_revision: int = 0
 
 
-Outcome: TypeAlias = Answer | Done | HashAnswer | WatchAnswer | Reason | str | None
+@dataclass(frozen=True)
+class ProgressAnswer:
+    """A progress response, and an event that it covers; `is_early`: it came first."""
+
+    revision: int
+    event: WatchEvent
+    is_early: bool = False
+
+
+Outcome: TypeAlias = (
+    Answer | Done | HashAnswer | WatchAnswer | ProgressAnswer | Reason | str | None
+)
 """What a request led to. `str`: an unexpected error. None: success without data."""

@@ -5,6 +5,7 @@ from itertools import takewhile
 
 from miniet.terminal import escape
 from miniet.testing.etcdctl import PREAMBLE, commands
+from miniet.testing.known_issues import KnownIssue
 from miniet.testing.properties import Violation
 
 _COMMANDS_MAX = 20
@@ -23,6 +24,11 @@ def violation_text(
         notes,
         is_whole=is_whole,
     )
+
+
+def issue_notes(issue: KnownIssue | None) -> list[str]:
+    """Return the lines that name a known bug."""
+    return [f"This matches a known bug: {issue.summary}.", issue.url] if issue else []
 
 
 def counterexample_text(

@@ -16,14 +16,20 @@ from miniet.testing.api import (
     Grant,
     HashKV,
     History,
+    OpenWatcher,
     Put,
     Range,
+    ReadEvents,
     Reason,
     Request,
+    RequestProgress,
     Restart,
     Revoke,
+    StopReading,
+    StreamRequest,
     Txn,
     Watch,
+    padded_number,
 )
 from miniet.testing.model import Model
 
@@ -43,6 +49,7 @@ _VERBS = {
     Put: "put",
     DeleteRange: "del",
     Watch: "watch",
+    OpenWatcher: "watch",
     Compact: "compact",
     HashKV: "endpoint hashkv",
     Defragment: "defrag",
@@ -63,18 +70,31 @@ class _InexpressibleError(Exception):
 
 
 def commands(history: History) -> list[str]:
-    """Return one line per request, with the revision or the error that it leads to."""
-    model, lines = Model(), []
+    """Return one line per request, with the revision or the error that it leads to.
+
+    From the first open watcher on, the lines are a block that feeds `etcdctl watch`.
+    """
+    model, lines, indent = Model(), [], ""
     for count, request in enumerate(history, 1):
         before, text = model.revision, line(request)
-        if isinstance(request, Watch) and count < len(history):
+        if isinstance(request, StreamRequest) and not indent:
+            lines.append("{ exec 3>&1 >&2  # descriptor 3 is the input of the watch")
+            indent = "  "
+        following = history[count] if count < len(history) else None
+        if isinstance(request, OpenWatcher) and not isinstance(
+            following, StreamRequest
+        ):
+            text += "; sleep 1"  # or a write could precede the watcher
+        elif indent and isinstance(request, Restart | StopReading):
+            text = f"read -r _  {text} Then press Enter."
+        elif isinstance(request, Watch) and following:
             text = f"# {text.removeprefix('# ')}"  # it would block the next commands
         if isinstance(outcome := model.apply(request), Reason):
             text += "" if isinstance(request, HashKV) else f"  # error: {outcome.value}"
         elif model.revision > before:
             text += f"  # revision {model.revision}"
-        lines.append(text)
-    return lines
+        lines.append(indent + text)
+    return [*lines, f"}} | {_ETCDCTL} watch --interactive"] if indent else lines
 
 
 def line(request: Request) -> str:
@@ -89,6 +109,16 @@ def line(request: Request) -> str:
                 return f"lease{request.lease_id}=$({grant} | cut -d' ' -f2)"
             case Revoke():
                 return f'{_ETCDCTL} lease revoke "$lease{request.lease_id}"'
+            case OpenWatcher() if request.count > 1:
+                return f'yes "{_arguments(request)}" | head -{request.count} >&3'
+            case OpenWatcher():
+                return f'echo "{_arguments(request)}" >&3'
+            case RequestProgress():
+                return "echo progress >&3"
+            case StopReading():
+                return "# Suspend the watch's process with SIGSTOP until the next read."
+            case ReadEvents():
+                return "sleep 1  # read the events"
             case Txn():
                 return f"printf '{_txn_input(request)}' | {_ETCDCTL} txn"
         return f"{_ETCDCTL} {_arguments(request)}"
@@ -97,8 +127,9 @@ def line(request: Request) -> str:
 
 
 def _txn_input(txn: Txn) -> str:
-    if any(isinstance(each, Put) and each.lease for each in txn.success + txn.failure):
-        raise _InexpressibleError
+    puts = [each for each in txn.success + txn.failure if isinstance(each, Put)]
+    if any(each.lease or padded_number(each.value) for each in puts):
+        raise _InexpressibleError  # the shell does not expand the txn's text
     sections = (
         map(_condition, txn.compare),
         map(_arguments, txn.success),
@@ -121,11 +152,16 @@ def _arguments(request: Request) -> str:
         words += _interval(key, fields.pop("range_end", b""))
     if isinstance(request, Put):
         value = fields.pop("value", b"")
-        words.append(_word(value) if value else '""')
+        if number := padded_number(value):
+            words.append(f'"$(printf %0{len(value)}d {number})"')
+        else:
+            words.append(_word(value) if value else '""')
     elif isinstance(request, Compact):
         words.append(str(fields.pop("revision")))
-    elif isinstance(request, Watch):
-        fields["start_revision"] = request.start_revision
+    elif isinstance(request, Watch | OpenWatcher):
+        fields = {n: fields[n] for n in fields if n not in ("watcher_id", "count")}
+        if request.start_revision:
+            fields["start_revision"] = request.start_revision
         if request.range_end == b"\0":  # watch has no --from-key; plain keys sort below
             words[-1] = "'~'"
     if fields.keys() - _FLAGS.keys():

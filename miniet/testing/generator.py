@@ -4,12 +4,15 @@ Every decision is one call of `choose`, so a history can come from a seed or fro
 Hypothesis. The first option of each decision is the simplest.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
+from itertools import permutations
 from random import Random
 from typing import TypeVar
 
 from miniet.keys import prefix_range
 from miniet.testing.api import (
+    CancelWatcher,
     Compact,
     Compare,
     Defragment,
@@ -17,12 +20,16 @@ from miniet.testing.api import (
     Grant,
     HashKV,
     History,
+    OpenWatcher,
     Operation,
     Put,
     Range,
+    ReadEvents,
     Request,
+    RequestProgress,
     Restart,
     Revoke,
+    StopReading,
     Txn,
     Watch,
 )
@@ -31,16 +38,19 @@ from miniet.testing.model import Model, in_range
 _Option = TypeVar("_Option")
 _KEYS = (b"a", b"b", b"ab", b"c")
 _FROM_KEY = b"\0"
-_EVERYTHING = min(_KEYS), _FROM_KEY
 _SOMETIMES = (False, False, True)
+_CROWD = 48
+"""Watchers for which three writes fill etcd's queue of 128 responses per stream."""
+_LARGE_BYTES = 20_000
+"""Sent to a crowd, one such value fills the buffers of HTTP/2 and of the sockets."""
 
 
 def random_history(random: Random, steps: int, *, restarts: bool = True) -> History:
     """Return a history that depends only on the state of `random`."""
-    generator = Generator(random.randrange, restarts=restarts)
+    generator = Generator(random.randrange, restarts=restarts, watchers=True)
     for _ in range(steps):
         generator.step()
-    return generator.history
+    return generator.finish()
 
 
 def has_last_event(model: Model, watch: Watch) -> bool:
@@ -52,11 +62,29 @@ def has_last_event(model: Model, watch: Watch) -> bool:
     return any(each.revision > model.compact_revision for each in model.wanted(watch))
 
 
+def endless_watchers(model: Model) -> list[Watch]:
+    """Return the open watchers whose last event a compaction may have taken."""
+    return [
+        watch
+        for watch in model.watchers.values()
+        if any(each.revision in model.compactions for each in model.wanted(watch)[-1:])
+    ]
+
+
 def overlaps(put: Put, other: Operation) -> bool:
     """Return whether `other` writes the key of `put`."""
     if isinstance(other, DeleteRange):
         return in_range(put.key, other.key, other.range_end)
     return isinstance(other, Put) and other.key == put.key
+
+
+def writes_a_key_twice(txn: Txn) -> bool:
+    """Return whether a branch of a txn puts a key that it also deletes or puts."""
+    return any(
+        isinstance(put, Put) and overlaps(put, other)
+        for branch in (txn.success, txn.failure)
+        for put, other in permutations(branch, 2)
+    )
 
 
 def _conflicts(first: Operation, second: Operation) -> bool:
@@ -74,18 +102,29 @@ class Generator:
 
     Args:
         choose: returns a number from 0 to below its argument.
+        restarts, watchers, prefix: as for `histories`.
     """
 
-    def __init__(self, choose: Callable[[int], int], *, restarts: bool) -> None:
+    def __init__(
+        self,
+        choose: Callable[[int], int],
+        *,
+        restarts: bool,
+        watchers: bool = False,
+        prefix: bytes = b"",
+    ) -> None:
         self.history: History = []
         self._choose = choose
         self._model = Model()
         self._restarts = restarts
-        self._put_count = 0
+        self._watchers = watchers
+        self._keys = [prefix + key for key in _KEYS]
+        self._everything = min(self._keys), _FROM_KEY
+        self._put_count = self._watcher_count = self._crowd_id = 0
 
     def step(self) -> None:
         """Append one request, and the reads that check it."""
-        weights = {
+        weights: dict[Callable[[], None], int] = {
             self._put: 8,
             self._delete: 2,
             self._compact: 4,
@@ -95,8 +134,18 @@ class Generator:
             self._hash: 1,
             self._watch: 1,
             self._maintain: 1,
+            self._use_stream: 7 * self._watchers,
         }
+        self._run_one(weights)
+
+    def _run_one(self, weights: Mapping[Callable[[], None], int]) -> None:
         self._pick([step for step, count in weights.items() for _ in range(count)])()
+
+    def finish(self) -> History:
+        """Check the watchers that are still open, and return the history."""
+        if self._model.watchers:
+            self._read_events()
+        return self.history
 
     def _pick(self, options: Sequence[_Option]) -> _Option:
         return options[self._choose(len(options))]
@@ -111,7 +160,7 @@ class Generator:
     def _live_key(self) -> bytes:
         """Pick a key that exists, if there is one."""
         live = [pair.key for pair in self._model.pairs(self._model.revision)]
-        return self._pick(live or _KEYS)
+        return self._pick(live or self._keys)
 
     def _revision(self) -> int:
         """Pick a revision at or next to one of the two ends of the readable history."""
@@ -127,7 +176,7 @@ class Generator:
     # ---- writes
 
     def _put(self) -> None:
-        self._add(self._new_put(self._pick(_KEYS)))
+        self._add(self._new_put(self._pick(self._keys)))
 
     def _delete(self) -> None:
         interval = self._interval(self._live_key())
@@ -148,7 +197,7 @@ class Generator:
         """Return operations that a server accepts together; many touch `key`."""
         operations: list[Operation] = []
         for _ in range(self._pick([1, 2, 3, 4, 5])):
-            target = self._pick([key, key, key, *_KEYS])
+            target = self._pick([key, key, key, *self._keys])
             kind = self._pick([Put, Put, DeleteRange, DeleteRange, Range])
             new: Operation
             if kind is Put:
@@ -169,7 +218,7 @@ class Generator:
             self._add(Revoke(lease))
             return
         for _ in range(self._pick([1, 2])):
-            self._add(self._new_put(self._pick(_KEYS), lease))
+            self._add(self._new_put(self._pick(self._keys), lease))
 
     # ---- compaction and maintenance
 
@@ -196,7 +245,7 @@ class Generator:
         restarts: History = [Restart(), Restart(kill=True), Restart(kill=True)]
         options: History = [Defragment(), *restarts * self._restarts]
         self._add(self._pick(options))
-        self._add(Range(*_EVERYTHING))
+        self._add(Range(*self._everything))
         self._check_boundary()
 
     # ---- reads
@@ -204,23 +253,25 @@ class Generator:
     def _check_boundary(self) -> None:
         oldest = max(self._model.compact_revision, 1)
         if self._pick([False, True, True]):
-            self._add(Range(*_EVERYTHING, revision=oldest))
+            self._add(Range(*self._everything, revision=oldest))
         if self._pick(_SOMETIMES):
-            self._add(Range(*_EVERYTHING, revision=oldest - 1))
+            self._add(Range(*self._everything, revision=oldest - 1))
         if self._pick(_SOMETIMES):
             self._add(HashKV(self._pick([oldest, oldest, 0])))
         if self._pick([False, False, False, True]):
-            self._add_watch(Watch(*_EVERYTHING, max(oldest - self._pick([0, 0, 1]), 1)))
+            self._add_watch(
+                Watch(*self._everything, max(oldest - self._pick([0, 0, 1]), 1))
+            )
 
     def _read(self) -> None:
-        interval = self._interval(self._pick(_KEYS))
+        interval = self._interval(self._pick(self._keys))
         self._add(Range(*interval, self._pick([0, 0, 1]), self._revision()))
 
     def _hash(self) -> None:
         self._add(HashKV(self._revision()))
 
     def _watch(self) -> None:
-        interval = self._interval(self._pick(_KEYS))
+        interval = self._interval(self._pick(self._keys))
         start = min(self._revision(), self._model.revision + 1)
         self._add_watch(Watch(*interval, start, prev_kv=self._pick([False, True])))
 
@@ -228,3 +279,43 @@ class Generator:
         if not has_last_event(self._model, watch):
             self._add(self._new_put(watch.key))
         self._add(watch)
+
+    # ---- watchers that stay open
+
+    def _use_stream(self) -> None:
+        weights: dict[Callable[[], None], int] = {
+            self._open_watcher: 3 if len(self._model.watchers) < 4 else 0,
+            self._read_events: 3,
+            partial(self._add, RequestProgress()): 3,
+            partial(self._add, StopReading()): 1,
+            self._cancel_watcher: 1,
+            self._fill_stream: 1,
+        }
+        self._run_one(weights if self._model.watchers else {self._open_watcher: 1})
+
+    def _open_watcher(self) -> None:
+        interval = self._pick([self._everything, self._interval(self._live_key())])
+        start = self._pick([0, self._revision(), self._revision()])
+        self._watcher_count += 1
+        prev_kv = self._pick(_SOMETIMES)
+        self._add(OpenWatcher(self._watcher_count, *interval, start, prev_kv))
+
+    def _cancel_watcher(self) -> None:
+        self._add(CancelWatcher(self._pick([*self._model.watchers])))
+
+    def _read_events(self) -> None:
+        while endless := endless_watchers(self._model):
+            self._add(self._new_put(endless[0].key))
+        self._add(ReadEvents())
+
+    def _fill_stream(self) -> None:
+        """Write more than the server can queue for a client that does not read."""
+        if self._crowd_id not in self._model.watchers:
+            self._crowd_id = self._watcher_count = self._watcher_count + 1
+            self._add(OpenWatcher(self._crowd_id, *self._everything, count=_CROWD))
+        self._add(StopReading())
+        self._put_count += 1
+        value = str(self._put_count).zfill(_LARGE_BYTES).encode()
+        self._add(Put(self._pick(self._keys), value))
+        for _ in range(self._pick([4, 6, 8])):
+            self._put()

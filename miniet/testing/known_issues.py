@@ -1,88 +1,240 @@
 """Recognizes etcd's known bugs in a violation, so that nobody reports them again.
 
-A match never excuses a violation. It keeps a frequent bug from hiding another one.
+A match needs a release that has the bug, the bug's cause in the history, and its
+symptom in the response. It keeps a frequent bug from hiding another one.
 """
 
-from dataclasses import dataclass
-from itertools import pairwise
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass, replace
+from itertools import combinations, pairwise
 
-from miniet.releases import Release
+from miniet.releases import Release, release_of
 from miniet.testing.api import (
+    Change,
+    HashAnswer,
     History,
     Outcome,
+    ProgressAnswer,
+    Range,
+    RangeAnswer,
     Reason,
     Restart,
+    StopReading,
     Txn,
     WatchAnswer,
 )
 from miniet.testing.model import Model
 from miniet.testing.responses import describe
 
+_LOST_VALUE_FATAL = "range failed to find revision pair"
+"""What etcd logs when it exits because its index names a deleted record."""
+_CAUSES_MAX = 8
+"""How many of the last possible causes of a bug are tried."""
+
+
+@dataclass(frozen=True)
+class _Evidence:
+    """A wrong response to the last request; `model` has applied the whole history."""
+
+    history: History
+    model: Model
+    expected: Outcome
+    actual: Outcome
+
+    def model_after(self, history: History) -> Model:
+        model = Model(release=self.model.release)
+        for request in history:
+            model.apply(request)
+        return model
+
+    def is_response_of(self, model: Model) -> bool:
+        return describe(model.apply(self.history[-1])) == describe(self.actual)
+
+    def missing(self) -> list[Change]:
+        """Return the events that a watcher lacks, if nothing else is wrong."""
+        expected, actual = self.expected, self.actual
+        if not (isinstance(expected, WatchAnswer) and isinstance(actual, WatchAnswer)):
+            return []
+        lines = describe(actual)
+        left = [e for e in expected.events if describe(WatchAnswer([e]))[0] in lines]
+        if describe(replace(expected, events=left)) != lines:
+            return []
+        return [each[0] for each in expected.events if each not in left]
+
 
 @dataclass(frozen=True)
 class KnownIssue:
-    """An issue in etcd's tracker.
-
-    keeps_deletes: the affected releases' `keeps_deletes_at_compaction`; None for all.
-    """
+    """An issue in etcd's tracker."""
 
     number: int
     summary: str
-    keeps_deletes: bool | None = None
-
-    def affects(self, release: Release) -> bool:
-        return self.keeps_deletes in (None, release.keeps_deletes_at_compaction)
+    affects: Callable[[Release], bool]
+    explains: Callable[[_Evidence], bool]
 
     @property
     def url(self) -> str:
         return f"https://github.com/etcd-io/etcd/issues/{self.number}"
 
 
+def _fixed_in(*versions: str) -> Callable[[Release], bool]:
+    """Return a test for the releases before a fix, given its first patch releases."""
+    fixes = {each.minor: each.patch for each in map(release_of, versions)}
+    return lambda release: (
+        release.minor < min(fixes) or release.patch < fixes.get(release.minor, 0)
+    )
+
+
+def _lacks_deletions(found: _Evidence) -> bool:
+    missing = found.missing()
+    return bool(missing) and all(map(found.model.may_be_missed, missing))
+
+
+def _skips_compacted_events(found: _Evidence) -> bool:
+    """On a stream that could be full, a watcher passed compacted events unnoticed."""
+    expected, actual = found.expected, found.actual
+    if not any(
+        isinstance(each, StopReading) or getattr(each, "count", 1) > 1
+        for each in found.history
+    ):
+        return False
+    if isinstance(expected, WatchAnswer) and isinstance(actual, WatchAnswer):
+        is_continued = actual.events[: len(expected.events)] == expected.events
+        if is_continued and expected.compact_revision > actual.compact_revision == 0:
+            return True
+    return any(c.revision < found.model.compact_revision for c in found.missing()[:1])
+
+
+def _has_lower_revision(found: _Evidence) -> bool:
+    """The keys are right, and none of them was put at the revision that is gone."""
+    expected, actual, model = found.expected, found.actual, found.model
+    if not (isinstance(expected, RangeAnswer) and isinstance(actual, RangeAnswer)):
+        return False
+    is_gone = model.compact_revision == model.revision > actual.revision
+    return (
+        is_gone
+        and all(each.revision < model.revision for each in model.pairs(model.revision))
+        and describe(replace(expected, revision=actual.revision)) == describe(actual)
+        and any(isinstance(request, Restart) for request in found.history)
+    )
+
+
+def _has_replayed_txns(found: _Evidence) -> bool:
+    return any(
+        found.is_response_of(found.model_after(each)) for each in _replays(found)
+    )
+
+
+def _replays(found: _Evidence) -> Iterator[History]:
+    """Yield the histories in which the last restart replays txns without the reads."""
+    *history, _ = found.history
+    model, failed, replayed = Model(release=found.model.release), list[int](), []
+    for position, request in enumerate(history):
+        outcome = model.apply(request)
+        if isinstance(request, Txn) and isinstance(outcome, Reason):
+            failed.append(position)
+        elif isinstance(request, Restart):
+            replayed, failed = failed, []
+    for position in reversed(replayed[-_CAUSES_MAX:]):
+        txn = history[position]
+        assert isinstance(txn, Txn)
+        success, failure = (
+            tuple(each for each in branch if not isinstance(each, Range))
+            for branch in (txn.success, txn.failure)
+        )
+        history[position] = Txn(txn.compare, success, failure)
+        yield history
+
+
+def _lacks_values(found: _Evidence) -> bool:
+    expected, actual, model = found.expected, found.actual, found.model
+    lost = [
+        second
+        for changes in model.histories.values()
+        for first, second in pairwise(changes)
+        if model.may_be_missed(first) and second.revision == first.revision
+    ]
+    if not lost or isinstance(actual, str):
+        return bool(lost) and _LOST_VALUE_FATAL in str(actual)
+    if isinstance(expected, HashAnswer) and isinstance(actual, HashAnswer):
+        return expected.compact_revision == actual.compact_revision
+    if isinstance(expected, WatchAnswer) and isinstance(actual, WatchAnswer):
+        return _without(lost, expected) == _without(lost, actual)
+    # A restart rebuilds the index from the records that are left.
+    lost = sorted(lost, key=lambda change: change.revision)[-_CAUSES_MAX:]
+    before = found.model_after(found.history[:-1])
+    for some in (c for n in range(len(lost)) for c in combinations(lost, n + 1)):
+        damaged = before.copy()
+        for change in some:
+            damaged.histories[change.key].remove(change)
+        if found.is_response_of(damaged):
+            return True
+    return False
+
+
+def _without(lost: list[Change], answer: WatchAnswer) -> list[str]:
+    """Describe a watch's response, apart from what it says about these changes."""
+    places = {(each.key, each.revision) for each in lost}
+    events = [
+        (
+            each,
+            None if previous and (each.key, previous.revision) in places else previous,
+        )
+        for each, previous in answer.events
+        if (each.key, each.revision) not in places
+    ]
+    return describe(replace(answer, events=events))
+
+
 LOST_DELETION = KnownIssue(
-    18089, "a compaction drops the deletions at its own revision", False
+    18089,
+    "a compaction drops the deletions at its own revision",
+    lambda release: not release.keeps_deletes_at_compaction,
+    _lacks_deletions,
 )
-LOST_VALUE = KnownIssue(
-    22376, "a compaction deletes a key that one txn deleted and put again", True
+SKIPPED_EVENTS = KnownIssue(
+    17529,
+    "a watcher on a full stream skips compacted events without a notice",
+    _fixed_in("3.4.31", "3.5.13"),
+    _skips_compacted_events,
+)
+EARLY_PROGRESS = KnownIssue(
+    15220,
+    "a progress response overtakes the events of a watcher",
+    _fixed_in("3.4.25", "3.5.8"),
+    lambda found: isinstance(found.actual, ProgressAnswer),
 )
 LOST_REVISIONS = KnownIssue(
-    17780, "a crash during a compaction lowers the revision", False
+    17780,
+    "a crash during a compaction lowers the revision",
+    _fixed_in("3.4.32", "3.5.14"),
+    _has_lower_revision,
 )
 REPLAYED_TXN = KnownIssue(
-    18667, "a restart applies a txn that had failed because of a read"
+    18667,
+    "a restart applies a txn that had failed because of a read",
+    lambda release: release.minor < release_of("3.7").minor,
+    _has_replayed_txns,
+)
+LOST_VALUE = KnownIssue(
+    22376,
+    "a compaction deletes a key that one txn deleted and put again",
+    lambda release: release.keeps_deletes_at_compaction,
+    _lacks_values,
+)
+KNOWN_ISSUES = (
+    LOST_DELETION,
+    SKIPPED_EVENTS,
+    EARLY_PROGRESS,
+    LOST_REVISIONS,
+    REPLAYED_TXN,
+    LOST_VALUE,
 )
 
 
 def known_issue(
     history: History, model: Model, expected: Outcome, actual: Outcome
 ) -> KnownIssue | None:
-    """Return the issue that fits a wrong response to the last request, if any."""
-    if isinstance(expected, WatchAnswer):
-        lines = describe(actual)
-        left = [
-            event
-            for event in expected.events
-            if not model.may_be_missed(event[0])
-            or describe(WatchAnswer([event]))[0] in lines  # not deleted yet
-        ]
-        if describe(WatchAnswer(left)) == lines:
-            return LOST_DELETION
-    revision = getattr(actual, "revision", model.revision)
-    if revision < model.compact_revision and Restart(kill=True) in history:
-        return LOST_REVISIONS
-    if _follows_a_replayed_txn(history):
-        return REPLAYED_TXN
-    for changes in model.histories.values():
-        for first, second in pairwise(changes):
-            if model.may_be_missed(first) and second.revision == first.revision:
-                return LOST_VALUE
-    return None
-
-
-def _follows_a_replayed_txn(history: History) -> bool:
-    """Return whether a restart just before the last request may replay a txn."""
-    model, has_failed = Model(), False
-    for request in history[:-2]:
-        outcome = model.apply(request)
-        has_failed |= isinstance(request, Txn) and isinstance(outcome, Reason)
-        has_failed &= not isinstance(request, Restart)
-    return has_failed and isinstance(history[-2], Restart)
+    """Return the issue that explains a wrong response to the last request, if any."""
+    found = _Evidence(history, model, expected, actual)
+    possible = (each for each in KNOWN_ISSUES if each.affects(model.release))
+    return next((each for each in possible if each.explains(found)), None)

@@ -9,9 +9,9 @@ imports nothing from the engine, so the two cannot share a mistake.
     model.range(Range(b"a")).pairs              # [Change(revision=2, ...)]
     model.compact(2)                            # from now on reads below 2 are refused
 
-Rules are those of etcd 3.4. Left to the caller: what a server refuses before it
-looks at its data (an empty key, a txn that puts a key twice) and when to expire a
-lease: `expired` names those whose time is over, `revoke` ends one.
+Rules are those of `release`, by default etcd 3.4. Left to the caller: what a server
+refuses before it looks at its data (an empty key, a txn that puts a key twice) and when
+to expire a lease: `expired` names those whose time is over, `revoke` ends one.
 """
 
 from collections.abc import Callable, Iterator
@@ -19,8 +19,10 @@ from dataclasses import dataclass, field, replace
 from math import ceil
 from typing import Any, cast
 
+from miniet.releases import BASE_RELEASE, Release
 from miniet.testing.api import (
     Answer,
+    CancelWatcher,
     Change,
     Compact,
     Compare,
@@ -31,6 +33,7 @@ from miniet.testing.api import (
     Done,
     Grant,
     HashKV,
+    OpenWatcher,
     Outcome,
     Put,
     PutAnswer,
@@ -77,6 +80,7 @@ class Model:
     leases: those granted and not revoked.
     now_s: what the clock says; move it forward as you like.
     is_primary: whether the time of leases runs here.
+    watchers: those that are open, by id.
     """
 
     min_ttl_s: int = 2
@@ -86,6 +90,8 @@ class Model:
     leases: dict[int, Lease] = field(default_factory=dict)
     now_s: float = 0.0
     is_primary: bool = False
+    watchers: dict[int, Watch] = field(default_factory=dict)
+    release: Release = field(default=BASE_RELEASE, repr=False)
 
     def copy(self) -> "Model":
         """Return a state of its own, to be led elsewhere."""
@@ -94,6 +100,7 @@ class Model:
             histories={key: list(each) for key, each in self.histories.items()},
             compactions=list(self.compactions),
             leases={id: replace(lease) for id, lease in self.leases.items()},
+            watchers=dict(self.watchers),
         )
 
     @property
@@ -132,8 +139,8 @@ class Model:
 
     def put(self, request: Put) -> PutAnswer:
         """Carry out a put; alone it is asked for its lease before its key."""
-        if request.lease and request.lease not in self.leases:
-            raise Refused(Reason.LEASE_NOT_FOUND)
+        if request.lease:
+            self._lease(request.lease)
         return cast(PutAnswer, self._alone(request))
 
     def delete_range(self, request: DeleteRange) -> DeleteAnswer:
@@ -148,8 +155,15 @@ class Model:
         """Choose, check, then carry out; refused means that nothing was written."""
         chosen = self._choose(request)
         steps = list(_flat(chosen))
-        self._check_puts(steps)
-        self._check_ranges(steps)
+        order = [*enumerate(steps)]
+        if not self.release.checks_txn_in_order:
+            order.sort(key=lambda each: isinstance(each[1], Range))
+        for position, step in order:
+            if isinstance(step, Put):
+                self._check_put(step, steps[:position])
+            # Taken literally here: negative is before everything.
+            elif isinstance(step, Range) and step.revision != 0:
+                self._check_readable(step.revision)
         begin, changes = self.revision, list[Change]()
         answer = self._run(chosen, changes)
         if changes:
@@ -188,6 +202,13 @@ class Model:
                 case Revoke():
                     self.revoke(request.lease_id)
                     return Done(self.revision)
+                case OpenWatcher():
+                    start = request.start_revision or self.revision + 1
+                    self.watchers[request.watcher_id] = Watch(
+                        request.key, request.range_end, start, prev_kv=request.prev_kv
+                    )
+                case CancelWatcher():
+                    self.watchers.pop(request.watcher_id, None)
         except Refused as refused:
             return refused.reason
         return None
@@ -207,28 +228,21 @@ class Model:
             return compare.target != CompareTarget.VALUE and _matches(nothing, compare)
         return all(_matches(pair, compare) for pair in pairs)
 
-    def _check_puts(self, steps: "list[Put | DeleteRange | Range]") -> None:
-        for position, step in enumerate(steps):
-            if not isinstance(step, Put):
-                continue
-            lease = step.lease
-            if step.ignore_value or step.ignore_lease:
-                pair = self.pair(step.key, self.revision)
-                if pair is None or any(
-                    in_range(step.key, before.key, before.range_end)
-                    for before in steps[:position]
-                    if isinstance(before, DeleteRange)
-                ):
-                    raise Refused(Reason.KEY_NOT_FOUND)
-                lease = pair.lease if step.ignore_lease else lease
-            if lease and lease not in self.leases:
-                raise Refused(Reason.LEASE_NOT_FOUND)
-
-    def _check_ranges(self, steps: "list[Put | DeleteRange | Range]") -> None:
-        for step in steps:
-            # Taken literally here: negative is before everything.
-            if isinstance(step, Range) and step.revision != 0:
-                self._check_readable(step.revision)
+    def _check_put(self, put: Put, earlier: "list[Put | DeleteRange | Range]") -> None:
+        lease = put.lease
+        if lease and self.release.checks_lease_of_put_first:
+            self._lease(lease)
+        if put.ignore_value or put.ignore_lease:
+            pair = self.pair(put.key, self.revision)
+            if pair is None or any(
+                in_range(put.key, each.key, each.range_end)
+                for each in earlier
+                if isinstance(each, DeleteRange)
+            ):
+                raise Refused(Reason.KEY_NOT_FOUND)
+            lease = pair.lease if put.ignore_lease else lease
+        if lease:
+            self._lease(lease)
 
     def _check_readable(self, revision: int) -> None:
         if revision > self.revision:
@@ -310,6 +324,9 @@ class Model:
             pairs = pairs[:limit]
         if query.keys_only:
             pairs = [replace(pair, value=b"") for pair in pairs]
+            reads_values = self.release.reads_values_for_keys
+            if not reads_values and query.sort_target != SortTarget.VALUE:
+                pairs = [replace(pair, lease=0) for pair in pairs]
         return RangeAnswer(now, pairs, count, more)
 
     # ---- watches

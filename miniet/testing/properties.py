@@ -2,11 +2,13 @@
 
 from collections import Counter
 from collections.abc import Callable, Iterator
+from contextlib import closing
 from dataclasses import dataclass, replace
 from enum import Enum
-from typing import Protocol
+from typing import Protocol, get_args
 
 from miniet.errors import MinietError
+from miniet.releases import BASE_RELEASE, Release
 from miniet.testing.api import (
     Compact,
     Defragment,
@@ -14,11 +16,14 @@ from miniet.testing.api import (
     HashKV,
     History,
     Outcome,
+    ProgressAnswer,
     Range,
+    ReadEvents,
     Reason,
     Request,
     Restart,
     Revoke,
+    StreamRequest,
     Watch,
     WatchAnswer,
 )
@@ -26,6 +31,7 @@ from miniet.testing.hashes import expected_hash
 from miniet.testing.known_issues import KnownIssue, known_issue
 from miniet.testing.model import Model
 from miniet.testing.responses import describe
+from miniet.testing.watchers import Stream, Watchers, promised
 
 
 class Property(Enum):
@@ -37,6 +43,8 @@ class Property(Enum):
     LEASES = "Leases are granted and revoked as without compaction."
     WATCHES = "A watch from the compact revision or later gets every event, in order."
     CANCELLATION = "A watch from an older revision is canceled as compacted."
+    DELIVERY = "An open watcher gets every event, or one compaction notice and no more."
+    PROGRESS = "No progress response overtakes an event of an open watcher."
     HASHES = "HashKV depends only on the history and the compact revision."
     DEFRAGMENTATION = "Defragmentation changes no response."
     RESTARTS = "A restart or kill, even during a compaction, changes no response."
@@ -56,8 +64,15 @@ PROPERTY_OF: dict[type, Property] = {
     HashKV: Property.HASHES,
     Defragment: Property.DEFRAGMENTATION,
     Restart: Property.RESTARTS,
+    **dict.fromkeys(get_args(StreamRequest), Property.DELIVERY),
 }
 """The property that a kind of request checks; the others check `WRITES`."""
+OF_WATCHES = (
+    Property.WATCHES,
+    Property.CANCELLATION,
+    Property.DELIVERY,
+    Property.PROGRESS,
+)
 
 
 class CrashError(MinietError):
@@ -77,7 +92,11 @@ class UnsupportedRequestError(UndecidedError):
     """The server does not implement this kind of request."""
 
 
-class StricterServerError(UndecidedError):
+class InvalidRequestError(UndecidedError):
+    """The server rejects a request as invalid or too large, whatever its data is."""
+
+
+class StricterServerError(InvalidRequestError):
     """The server rejects a txn that writes a key twice, although etcd accepts it."""
 
 
@@ -85,10 +104,13 @@ class Target(Protocol):
     """A server under test. Its methods raise the errors above."""
 
     def send(self, request: Request) -> Outcome:
-        """Carry out any request but a watch."""
+        """Carry out any request but those of watches."""
 
     def watch(self, request: Watch, until: int) -> Outcome:
         """Collect events up to revision `until`, or until the watch is canceled."""
+
+    def open_stream(self) -> Stream:
+        """Begin a Watch call for the watchers that stay open."""
 
 
 @dataclass(frozen=True)
@@ -107,6 +129,7 @@ def play(
     target: Target,
     checks: "Counter[Property] | None" = None,
     after: Callable[[int], object] = lambda position: None,
+    release: Release = BASE_RELEASE,
 ) -> Iterator[Violation]:
     """Send a history to an empty server, and yield each wrong response.
 
@@ -115,32 +138,49 @@ def play(
     Args:
         checks: counts how often each property was checked.
         after: called with the position of each request that is done.
+        release: the one whose rules the server follows.
     """
-    model = Model()
-    for position, request in enumerate(history):
-        expected = model.apply(request)
-        checked = PROPERTY_OF.get(type(request), Property.WRITES)
-        try:
-            checked, expected, actual = _ask(target, model, request, expected, checked)
-        except CrashError as crash:
-            checked, actual = Property.AVAILABILITY, str(crash)
-        if checks is not None:
-            checks.update({checked, Property.AVAILABILITY})
-        if describe(expected) != describe(actual):
-            played = history[: position + 1]
-            issue = known_issue(played, model, expected, actual)
-            yield Violation(
-                checked, played, describe(expected), describe(actual), issue
-            )
-            if checked not in (Property.WATCHES, Property.HASHES):
-                return
-        after(position)
+    model, checks = Model(release=release), Counter() if checks is None else checks
+    with closing(Watchers(model, lambda: target.open_stream())) as watchers:
+        for position, request in enumerate(history):
+            expected = model.apply(request)
+            try:
+                if isinstance(request, StreamRequest):
+                    checked, expected, actual = _ask_stream(watchers, request, checks)
+                else:
+                    ended = watchers.close() if isinstance(request, Restart) else []
+                    checked, expected, actual = _ask(target, model, request, expected)
+                    checks[checked] += 1
+                    watchers.open(ended)
+            except CrashError as crash:
+                checked, actual = Property.AVAILABILITY, str(crash)
+            checks[Property.AVAILABILITY] += 1
+            if describe(expected) != describe(actual):
+                played = history[: position + 1]
+                issue = known_issue(played, model, expected, actual)
+                yield Violation(
+                    checked, played, describe(expected), describe(actual), issue
+                )
+                if checked not in (*OF_WATCHES, Property.HASHES):
+                    return
+            after(position)
+
+
+def _ask_stream(
+    watchers: Watchers, request: StreamRequest, checks: "Counter[Property]"
+) -> tuple[Property, Outcome, Outcome]:
+    if isinstance(request, ReadEvents):
+        checks.update([Property.DELIVERY, *[Property.PROGRESS] * watchers.has_asked])
+    expected, actual = watchers.apply(request)
+    is_early = isinstance(actual, ProgressAnswer)
+    return Property.PROGRESS if is_early else Property.DELIVERY, expected, actual
 
 
 def _ask(
-    target: Target, model: Model, request: Request, expected: Outcome, checked: Property
+    target: Target, model: Model, request: Request, expected: Outcome
 ) -> tuple[Property, Outcome, Outcome]:
     """Return the property that is checked, and the expected and actual response."""
+    checked = PROPERTY_OF.get(type(request), Property.WRITES)
     if isinstance(request, Watch):
         assert isinstance(expected, WatchAnswer)
         until = max((each.revision for each in model.wanted(request)), default=0)
@@ -158,19 +198,6 @@ def _ask(
 
 
 def _promised(model: Model, answer: Outcome) -> Outcome:
-    """Leave out the parts of a watch's events that etcd does not promise.
-
-    If the txn at the compact revision changed a key twice, compaction keeps only the
-    second change. And only some releases give a creation a previous pair.
-    """
     if not isinstance(answer, WatchAnswer):
         return answer
-    oldest = model.compact_revision
-    last = {each.key: each for each, _ in answer.events if each.revision == oldest}
-    twice = Counter(each.key for each in model.changes() if each.revision == oldest)
-    events = [
-        (each, None if each.version == 1 else previous)
-        for each, previous in answer.events
-        if each.revision != oldest or twice[each.key] < 2 or last[each.key] is each
-    ]
-    return replace(answer, events=events)
+    return replace(answer, events=promised(model, answer.events))

@@ -1,36 +1,46 @@
 """Plays histories on a server over gRPC."""
 
 import threading
-from collections.abc import Callable
-from typing import TYPE_CHECKING, Protocol
+from queue import Empty, SimpleQueue
+from typing import TYPE_CHECKING, Any, Protocol
+
+import grpc
 
 from miniet.client import ClientError, EtcdClient
+from miniet.client.channel import open_channel
+from miniet.deprecated import keep_old_names
+from miniet.pb import rpc_pb2
 from miniet.testing import wire
 from miniet.testing.api import (
-    Change,
-    History,
     Outcome,
+    Range,
+    ReadEvents,
     Reason,
     Request,
     Restart,
     Txn,
     Watch,
     WatchAnswer,
+    WatchEvent,
 )
-from miniet.testing.counterexample import violation_text
+from miniet.testing.generator import writes_a_key_twice
 from miniet.testing.properties import (
     CrashError,
+    InvalidRequestError,
     StricterServerError,
     UndecidedError,
     UnsupportedRequestError,
-    play,
 )
+from miniet.testing.responses import describe
 
 if TYPE_CHECKING:
     from miniet.embedded.server import Server
 
 TIMEOUT_S = 5.0
 """For a response to a request on a few small keys."""
+
+UNUSED_KEY = b"-"
+"""No generated history has this key, so that a read of it cannot crash a server."""
 
 _REASONS = {
     "required revision has been compacted": Reason.COMPACTED,
@@ -40,6 +50,7 @@ _REASONS = {
     "lease already exists": Reason.LEASE_EXISTS,
     "too large lease TTL": Reason.LEASE_TTL_TOO_LARGE,
 }
+"""The ends of etcd's error texts. They are its API: the status codes are ambiguous."""
 
 
 class Host(Protocol):
@@ -54,10 +65,15 @@ class Host(Protocol):
 
 
 class Remote:
-    """The `Target` for a server that is reached over the network."""
+    """The `Target` for a server that is reached over the network.
 
-    def __init__(self, host: Host) -> None:
+    Args:
+        silence_s: after this time without a response, an open watcher gets no more.
+    """
+
+    def __init__(self, host: Host, silence_s: float | None = None) -> None:
         self._host = host
+        self._silence_s = silence_s or TIMEOUT_S
 
     def send(self, request: Request) -> Outcome:
         if isinstance(request, Restart):
@@ -73,7 +89,7 @@ class Remote:
         return wire.outcome(response)
 
     def watch(self, request: Watch, until: int) -> Outcome:
-        events: list[tuple[Change, Change | None]] = []
+        events: list[WatchEvent] = []
         with self._host.client().watch([wire.message(request)]) as stream:
             timer = threading.Timer(TIMEOUT_S, stream.cancel)
             timer.start()
@@ -83,6 +99,8 @@ class Remote:
                     events += map(wire.event, response.events)
                     if response.compact_revision:
                         return WatchAnswer(events, response.compact_revision)
+                    if response.created and response.canceled:
+                        raise InvalidRequestError(request, _refusal(response))
                     if response.canceled:
                         return f"canceled: {response.cancel_reason}"
                     if (events[-1][0].revision if events else 0) >= until:
@@ -92,23 +110,110 @@ class Remote:
             finally:
                 timer.cancel()
 
-    def _failure(self, request: Request, error: ClientError) -> Outcome:
+    def open_stream(self) -> "_Stream":
+        return _Stream(self, self._host.client(), self._silence_s)
+
+    def _failure(self, request: Request, error: Exception) -> Reason | str:
         """Return an error that is a response; raise for one that is not."""
-        details = str(error).partition(" refused ")[2] or str(error)
+        status = error.__cause__ if isinstance(error, ClientError) else error
+        code, details = "", str(error)
+        if isinstance(status, grpc.Call):
+            code, details = status.code().name, status.details()
         for text, reason in _REASONS.items():
             if details.endswith(text):
                 return reason
-        if error.code == "UNIMPLEMENTED":
+        if code == "UNIMPLEMENTED":
             raise UnsupportedRequestError(request, details)
-        if isinstance(request, Txn) and "duplicate key" in details:
-            raise StricterServerError(request, details)
+        if code in ("INVALID_ARGUMENT", "RESOURCE_EXHAUSTED"):
+            is_stricter = isinstance(request, Txn) and writes_a_key_twice(request)
+            kind = StricterServerError if is_stricter else InvalidRequestError
+            raise kind(request, f"the server rejects {request!r:.80}: {details}")
         if (output := self._host.last_output()) is not None:
             raise CrashError(output)
-        if error.code in ("DEADLINE_EXCEEDED", "CANCELLED"):
+        if code in ("DEADLINE_EXCEEDED", "CANCELLED"):
             raise UndecidedError(request, f"no response within {TIMEOUT_S:g} s")
-        if error.code == "UNAVAILABLE":
+        if code == "UNAVAILABLE":
             raise UndecidedError(request, details)
         return f"error: {details}"
+
+
+class _Stream:
+    """A Watch call on a connection of its own, which a thread reads."""
+
+    def __init__(self, remote: Remote, client: EtcdClient, silence_s: float) -> None:
+        self._remote = remote
+        self._silence_s = silence_s
+        self._requests = SimpleQueue[rpc_pb2.WatchRequest | None]()
+        self._responses = SimpleQueue[rpc_pb2.WatchResponse | Exception]()
+        self._is_reading = threading.Event()
+        metadata = _token(client)
+        # gRPC would otherwise buffer several MiB for a client that does not read.
+        self._channel = open_channel(
+            client.endpoint, client.credentials, has_fixed_window=True
+        )
+        self._call: Any = self._channel.stream_stream(
+            "/etcdserverpb.Watch/Watch",
+            rpc_pb2.WatchRequest.SerializeToString,
+            rpc_pb2.WatchResponse.FromString,
+        )(iter(self._requests.get, None), metadata=metadata)
+        self._reader = threading.Thread(target=self._read, daemon=True)
+        self._reader.start()
+
+    def _read(self) -> None:
+        try:
+            for response in self._call:
+                self._responses.put(response)
+                self._is_reading.wait()
+            raise EOFError("the server has ended the watch stream")
+        except (grpc.RpcError, EOFError) as error:
+            self._responses.put(error)
+
+    def send(self, request: rpc_pb2.WatchRequest) -> None:
+        self._requests.put(request)
+
+    def stop_reading(self) -> None:
+        self._is_reading.clear()
+
+    def receive(self, *, is_creating: bool) -> rpc_pb2.WatchResponse | str | None:
+        self._is_reading.set()
+        response = self._next(TIMEOUT_S if is_creating else self._silence_s)
+        if response is None:
+            # Silence says nothing about a server that is stalled, or has crashed.
+            self._remote.send(Range(UNUSED_KEY))
+            response = self._next(self._silence_s / 5)
+        if response is None and is_creating:
+            raise UndecidedError(ReadEvents(), f"no watcher within {TIMEOUT_S:g} s")
+        if isinstance(response, Exception):
+            return describe(self._remote._failure(ReadEvents(), response))[0]
+        if response is not None and response.created and response.canceled:
+            raise InvalidRequestError(ReadEvents(), _refusal(response))
+        return response
+
+    def _next(self, timeout_s: float) -> rpc_pb2.WatchResponse | Exception | None:
+        try:
+            return self._responses.get(timeout=timeout_s)
+        except Empty:
+            return None
+
+    def close(self) -> None:
+        self._call.cancel()
+        self._requests.put(None)
+        self._is_reading.set()
+        self._reader.join()
+        self._channel.close()
+
+
+def _refusal(response: rpc_pb2.WatchResponse) -> str:
+    return f"the server rejects a watcher: {response.cancel_reason}"
+
+
+def _token(client: EtcdClient) -> tuple[tuple[str, str], ...]:
+    user, password = client.credentials.user, client.credentials.password
+    if not user:
+        return ()
+    login = rpc_pb2.AuthenticateRequest(name=user, password=password)
+    response = client.call("Auth/Authenticate", login, rpc_pb2.AuthenticateResponse)
+    return (("token", response.token),)
 
 
 def is_empty(client: EtcdClient) -> bool:
@@ -133,25 +238,4 @@ class EmbeddedHost:
         return None if self._server.is_running else "the server has stopped"
 
 
-def check_history(
-    history: History,
-    server: "Server",
-    *,
-    after: Callable[[int], object] = lambda position: None,
-) -> None:
-    """Play a history on an empty `miniet.Server`, and compare it with the `Model`.
-
-    Args:
-        history: such as one from `histories`. A kill is played as a restart.
-        after: called with the position of each request that is done, to run your own
-            code in between. It must not write.
-    Raises:
-        AssertionError: a property is violated; the message is the counterexample.
-        ValueError: the server has been written to.
-        MinietError: a request timed out.
-    """
-    __tracebackhide__ = True
-    if not is_empty(server.client()):
-        raise ValueError("check_history needs an empty server; call reset() first")
-    for violation in play(history, Remote(EmbeddedHost(server)), after=after):
-        raise AssertionError(f"\n{violation_text(violation)}")
+keep_old_names(globals())

@@ -8,10 +8,12 @@ from miniet.testing.api import (
     Done,
     HashAnswer,
     Outcome,
+    ProgressAnswer,
     PutAnswer,
     RangeAnswer,
     Reason,
     WatchAnswer,
+    padded_number,
 )
 
 
@@ -33,6 +35,9 @@ def describe(outcome: Outcome) -> list[str]:
             if outcome.compact_revision:
                 lines.append(f"canceled, compact revision {outcome.compact_revision}")
             return lines or ["no events"]
+        case ProgressAnswer():
+            lines = [_event(*outcome.event), f"progress at revision {outcome.revision}"]
+            return lines[::-1] if outcome.is_early else lines
     first, *rest = _answer(outcome)
     return [f"{first} at revision {outcome.revision}", *rest]
 
@@ -60,8 +65,10 @@ def _event(change: Change, previous: Change | None) -> str:
 def _pair(pair: Change) -> str:
     lease = f", lease {pair.lease}" if pair.lease else ""
     value = pair.value or b""
+    number = padded_number(value)
+    text = f"{number} in {len(value)} digits" if number else key_text(value, len(value))
     return (
-        f"{key_text(pair.key, len(pair.key))}={key_text(value, len(value))} "
+        f"{key_text(pair.key, len(pair.key))}={text} "
         f"(create {pair.create_revision}, mod {pair.revision}, "
         f"version {pair.version}{lease})"
     )

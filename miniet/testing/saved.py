@@ -1,6 +1,7 @@
 """The JSON of `miniet check compaction`, from which `--replay` reads histories."""
 
 import json
+from collections.abc import Iterator
 from dataclasses import fields
 from pathlib import Path
 from typing import Any, get_args
@@ -8,11 +9,34 @@ from typing import Any, get_args
 from miniet.errors import MinietError
 from miniet.keys import to_bytes
 from miniet.testing import wire
-from miniet.testing.api import Compare, History, Request, Restart
+from miniet.testing.api import (
+    Compare,
+    CompareResult,
+    CompareTarget,
+    Grant,
+    History,
+    OpenWatcher,
+    Operation,
+    Range,
+    Request,
+    Restart,
+    SortOrder,
+    SortTarget,
+    StreamRequest,
+    Txn,
+    Watch,
+)
 from miniet.testing.etcdctl import PREAMBLE, commands
 from miniet.testing.search import Finding, Search
 
 FORMAT = "miniet-check-compaction/1"
+FILE_BYTES_MAX = 8 << 20
+HISTORIES_MAX = 100
+REQUESTS_MAX = 1000
+"""Per history. A watcher, and a txn's comparisons and operations, count as one each."""
+NESTING_MAX = 8
+_TTL_S_MIN = 600
+"""The model has no clock, so a lease must outlast its history."""
 _KINDS = {kind.__name__: kind for kind in (*get_args(Request), Compare)}
 
 
@@ -55,6 +79,7 @@ def _finding(search: Search, finding: Finding) -> dict[str, Any]:
         "confirmed": bool(finding.is_confirmed),
         "etcd_issue": violation.issue and violation.issue.number,
         "emulated": search.is_emulated(violation.issue),
+        "accepted": search.is_accepted(violation.issue),
     }
 
 
@@ -76,11 +101,17 @@ def read_counterexamples(path: Path) -> list[tuple[History, bool]]:
         ReplayFileError, OSError
     """
     try:
-        saved = json.loads(path.read_bytes())
+        with path.open("rb") as file:
+            data = file.read(FILE_BYTES_MAX + 1)
+        if len(data) > FILE_BYTES_MAX:
+            raise ValueError(f"it is larger than {FILE_BYTES_MAX >> 20} MiB")
+        saved = json.loads(data)
         if not isinstance(saved, dict) or saved.get("format") != FORMAT:
             raise ValueError(f'its "format" is not "{FORMAT}"')
+        if len(saved["counterexamples"]) > HISTORIES_MAX:
+            raise ValueError(f"it has more than {HISTORIES_MAX} counterexamples")
         found = [
-            ([*map(_request, each["history"])], each.get("minimal") is not False)
+            (_history(each["history"]), each.get("minimal") is not False)
             for each in saved["counterexamples"]
         ]
     except (ValueError, TypeError, KeyError, RecursionError) as error:
@@ -94,17 +125,66 @@ def read_counterexamples(path: Path) -> list[tuple[History, bool]]:
     return found
 
 
-def _request(saved: Any) -> Request:
-    request: Request = _decode(saved)
-    try:
-        if not isinstance(request, Restart):
-            wire.message(request)
-    except (KeyError, AttributeError):
-        raise ValueError(f"{request!r} is not a valid request") from None
-    return request
+def _history(saved: Any) -> History:
+    too_long = ValueError(f"a history has more than {REQUESTS_MAX:,} requests")
+    if len(saved) > REQUESTS_MAX:
+        raise too_long
+    history: History = [*map(_decode, saved)]
+    parts = [part for request in history for part in _parts(request)]
+    if (
+        sum(each.count if isinstance(each, OpenWatcher) else 1 for each in parts)
+        > REQUESTS_MAX
+    ):
+        raise too_long
+    opened = [each.watcher_id for each in parts if isinstance(each, OpenWatcher)]
+    if len({*opened}) < len(opened):
+        raise ValueError("two watchers have the same id")
+    for each in parts:
+        if not _is_valid(each):
+            raise ValueError(f"{each!r:.80} is not a valid request")
+    for request in history:
+        if isinstance(request, Compare):
+            raise ValueError(f"{request!r:.80} is not inside a txn")
+        if not isinstance(request, Restart | StreamRequest):
+            wire.message(request)  # it checks the ranges of the numbers
+    return history
 
 
-def _decode(saved: Any) -> Any:
+def _parts(request: Request | Compare) -> Iterator[Request | Compare]:
+    yield request
+    if isinstance(request, Txn):
+        for each in (*request.compare, *request.success, *request.failure):
+            yield from _parts(each)
+
+
+def _is_valid(request: Request | Compare) -> bool:
+    """Return whether the model can say what a server must do with a request."""
+    match request:
+        case Txn():
+            return all(isinstance(each, Compare) for each in request.compare) and all(
+                isinstance(each, Operation)
+                for each in request.success + request.failure
+            )
+        case Compare():
+            return request.result in [*CompareResult] and request.target in [
+                *CompareTarget
+            ]
+        case Range():
+            return request.sort_order in [*SortOrder] and request.sort_target in [
+                *SortTarget
+            ]
+        case Watch():
+            return request.start_revision > 0
+        case OpenWatcher():
+            return request.count > 0 and 0 <= request.start_revision < 1 << 63
+        case Grant():
+            return request.lease_id != 0 and request.ttl_s >= _TTL_S_MIN
+    return True
+
+
+def _decode(saved: Any, depth: int = 0) -> Any:
+    if depth > NESTING_MAX:
+        raise ValueError(f"txns are nested more than {NESTING_MAX} deep")
     if not isinstance(saved, dict) or saved.get("type") not in _KINDS:
         raise ValueError(f"{saved!r:.80} is not a request")
     kind = _KINDS[saved["type"]]
@@ -112,7 +192,7 @@ def _decode(saved: Any) -> Any:
     values = {name: value for name, value in saved.items() if name != "type"}
     for name, value in values.items():
         if isinstance(value, list) and name in ("compare", "success", "failure"):
-            values[name] = tuple(map(_decode, value))
+            values[name] = tuple(_decode(each, depth + 1) for each in value)
             continue
         values[name] = to_bytes(value) if isinstance(value, str) else value
         wanted = types.get(name)

@@ -1,7 +1,7 @@
 """`Search`: plays histories on new servers, and shrinks those that fail."""
 
-from collections import Counter
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections import Counter, defaultdict
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
@@ -9,12 +9,14 @@ from random import Random
 
 from miniet.client import ClientError
 from miniet.clock import monotonic
-from miniet.releases import Release, release_of
+from miniet.releases import DEFAULT_RELEASE, Release, release_of
 from miniet.testing.api import Compact, Defragment, HashKV, History, Put, Restart
 from miniet.testing.generator import random_history
 from miniet.testing.known_issues import LOST_DELETION, KnownIssue
 from miniet.testing.properties import (
+    OF_WATCHES,
     PROPERTY_OF,
+    InvalidRequestError,
     Property,
     StricterServerError,
     UndecidedError,
@@ -31,6 +33,9 @@ SHRINK_GRACE_S = 10.0
 _COLLECT_S = 20.0
 """Shrinking begins after this time, or after half of the time limit."""
 _STEPS = 30
+_SHRINKING_SILENCE_S = 0.5
+"""Ends an attempt in which a watcher gets no more events. The confirmation waits the
+usual time."""
 _FAST_STARTUP = ("--heartbeat-interval=2", "--election-timeout=10")
 _BATCH_FLAGS = ("compaction-batch-limit", "experimental-compaction-batch-limit")
 _BATCH_LIMIT = 2
@@ -65,9 +70,8 @@ def _shrinking_cost(finding: Finding) -> tuple[bool, int]:
     return any(isinstance(each, Restart) for each in history[-2:]), len(history)
 
 
-def _interest(finding: Finding) -> tuple[bool, bool, int]:
+def _interest(violation: Violation) -> tuple[bool, bool, int]:
     """Unknown bugs come first, then crashes, then short histories."""
-    violation = finding.violation
     is_crash = violation.property is Property.AVAILABILITY
     return violation.issue is not None, not is_crash, len(violation.history)
 
@@ -78,10 +82,14 @@ class Search:
     added_flags: those that `prepare` appends to the command, if it accepts them.
     version: what the server's Status reports; empty if it has none.
     checks: how many responses were compared for each property.
+    findings: one per known issue, and one per property for the other violations.
     unsupported, undecided: why a property was not checked, or not always.
+
+    Args:
+        accepted: the numbers of the known issues that do not fail the check.
     """
 
-    def __init__(self, command: Sequence[str]) -> None:
+    def __init__(self, command: Sequence[str], accepted: Collection[int] = ()) -> None:
         check_command(command)
         self.command = [*command]
         self.added_flags: list[str] = []
@@ -93,6 +101,8 @@ class Search:
         self.checks: Counter[Property] = Counter()
         self.unsupported: dict[Property, str] = {}
         self.undecided: dict[Property, str] = {}
+        self._accepted = accepted
+        self._issues: dict[Property, set[KnownIssue]] = defaultdict(set)
         self._skipped_kinds: tuple[type, ...] = ()
         self.on_progress: Callable[[str], None] = lambda text: None
 
@@ -107,7 +117,7 @@ class Search:
             with suppress(UndecidedError):  # the search will run into it, too
                 for found in play([Put(b"a", b"1"), HashKV()], Remote(server)):
                     if found.property is Property.HASHES:
-                        self._skip(HashKV, found.property, "it is not etcd's hash")
+                        self._skip(found.property, "it is not etcd's hash", HashKV)
         flags = [*_FAST_STARTUP]
         if self.release is not None:
             names = [*filter(self.release.has_flag, _BATCH_FLAGS)]
@@ -129,6 +139,10 @@ class Search:
         """Return whether miniet has this bug on purpose."""
         return self.is_miniet and issue is LOST_DELETION
 
+    def is_accepted(self, issue: KnownIssue | None) -> bool:
+        """Return whether the user has accepted this bug."""
+        return issue is not None and issue.number in self._accepted
+
     @property
     def properties(self) -> list[Property]:
         """All properties; in a replay, those that its histories reached."""
@@ -136,21 +150,29 @@ class Search:
         return [each for each in Property if self.seed is not None or each in reached]
 
     def reason(self, checked: Property) -> str | None:
-        """Return why a property is not supported or inconclusive."""
-        if self.status(checked) in ("held", "violated"):
-            return None
+        """Return why a property is not supported or inconclusive, or its issues."""
+        if self.status(checked) in ("held", "violated", "accepted"):
+            numbers = sorted(each.number for each in self._causes(checked) if each)
+            return ", ".join(f"etcd issue {number}" for number in numbers) or None
         reasons = self.undecided | self.unsupported
         return reasons.get(checked, "no history reached it in time")
 
     def status(self, checked: Property) -> str:
-        """Return `held`, `violated`, `not supported` or `inconclusive`."""
-        if any(checked is finding.reported.property for finding in self.findings):
+        """Return `held`, `violated`, `accepted`, `not supported` or `inconclusive`."""
+        causes = self._causes(checked)
+        if not all(map(self.is_accepted, causes)):
             return "violated"
         if checked in self.unsupported:
             return "not supported"
         if checked in self.undecided or not self.checks[checked]:
             return "inconclusive"
-        return "held"
+        return "accepted" if causes else "held"
+
+    def _causes(self, checked: Property) -> set[KnownIssue | None]:
+        """Return the issues that violate a property; None stands for an unknown bug."""
+        reported = (finding.reported for finding in self.findings)
+        found = {each.issue for each in reported if each.property is checked}
+        return found | self._issues[checked]
 
     def run(self, seed: int, deadline_s: float) -> None:
         """Try the histories of a seed until `monotonic()` reaches the deadline.
@@ -173,8 +195,16 @@ class Search:
         """Play saved histories as they are; each comes with whether it is minimal."""
         for history, is_minimal in saved:
             self.on_progress(f"Replaying history {self.history_count + 1}")
-            for violation in self._check(history)[:1]:
-                self.findings.append(Finding(violation, is_minimal, True))
+            found = self._check(history)
+            # The history was saved for its last response; a known bug may precede it.
+            found.sort(
+                key=lambda each: (self.is_accepted(each.issue), -len(each.history))
+            )
+            for violation in found[:1]:
+                if self.is_accepted(violation.issue):
+                    self._note(violation)
+                else:
+                    self.findings.append(Finding(violation, is_minimal, True))
 
     def _check(self, history: History, *, may_retry: bool = True) -> list[Violation]:
         found: list[Violation] = []
@@ -183,10 +213,13 @@ class Search:
         except UnsupportedRequestError as error:
             if isinstance(error.request, Compact):
                 raise CommandError(f"the server cannot compact: {error}") from None
-            self._skip(type(error.request), error.property, str(error))
-        except StricterServerError:
-            pass
+            self._skip(error.property, str(error), type(error.request))
         except UndecidedError as error:
+            if isinstance(error, InvalidRequestError) and self.seed is None:
+                number = self.history_count + 1
+                raise CommandError(f"cannot replay history {number}: {error}") from None
+            if isinstance(error, StricterServerError):
+                return found
             if may_retry and error.property not in self.undecided:
                 return found + self._check(history, may_retry=False)
             self.undecided[error.property] = str(error)
@@ -198,31 +231,35 @@ class Search:
         history: History,
         found: list[Violation],
         checks: "Counter[Property] | None" = None,
+        silence_s: float | None = None,
     ) -> None:
         """Play a history on a new server; `found` keeps its items after an error."""
+        release = self.release or release_of(DEFAULT_RELEASE)
         with new_server([*self.command, *self.added_flags]) as server:
-            for violation in play(history, Remote(server), checks):
+            target = Remote(server, silence_s)
+            for violation in play(history, target, checks, release=release):
                 issue = violation.issue if self._can_have(violation.issue) else None
                 found.append(replace(violation, issue=issue))
 
     def _can_have(self, issue: KnownIssue | None) -> bool:
-        if issue is None or self.release is None or not issue.affects(self.release):
-            return False
-        return self.is_emulated(issue) or not self.is_miniet
+        return self.is_emulated(issue) if self.is_miniet else self.release is not None
 
-    def _skip(self, kind: type, checked: Property, reason: str) -> None:
-        self._skipped_kinds += (kind,)
-        self.unsupported[checked] = reason
-        if checked is Property.WATCHES:
-            self.unsupported[Property.CANCELLATION] = reason
+    def _skip(self, checked: Property, reason: str, kind: type) -> None:
+        lacking = OF_WATCHES if checked in OF_WATCHES else (checked,)
+        self.unsupported |= dict.fromkeys(lacking, reason)
+        kinds = [each for each in PROPERTY_OF if PROPERTY_OF[each] in OF_WATCHES]
+        self._skipped_kinds += (*kinds,) if checked in OF_WATCHES else (kind,)
 
     def _note(self, violation: Violation) -> None:
-        """Keep one violation per property and known issue."""
+        """Keep the most interesting violation of each kind."""
+        kind = violation.issue or violation.property
         for finding in self.findings:
             known = finding.violation
-            if (known.property, known.issue) == (violation.property, violation.issue):
-                is_shorter = len(violation.history) < len(known.history)
-                if is_shorter and not finding.is_confirmed:
+            if kind is (known.issue or known.property):
+                if violation.issue and violation.property is not known.property:
+                    self._issues[known.property].add(violation.issue)
+                    self._issues[violation.property].add(violation.issue)
+                if _interest(violation) < _interest(known) and not finding.is_confirmed:
                     finding.violation, finding.is_confirmed = violation, None
                     finding.is_minimal = False
                 return
@@ -230,10 +267,11 @@ class Search:
 
     def _shrink_all(self, deadline_s: float) -> None:
         """Make every new finding readable before any is made minimal."""
-        new = [each for each in self.findings if each.is_confirmed is None]
+        attempt = partial(self._attempt, silence_s=_SHRINKING_SILENCE_S)
         shrinkers = [
-            (each, Shrinker(each.violation, partial(self._attempt, each)))
-            for each in sorted(new, key=_shrinking_cost)
+            (each, Shrinker(each.violation, partial(attempt, each)))
+            for each in sorted(self.findings, key=_shrinking_cost)
+            if each.is_confirmed is None and not self.is_accepted(each.violation.issue)
         ]
 
         def run(finding: Finding, shrinker: Shrinker, steps: Iterator[None]) -> bool:
@@ -252,12 +290,13 @@ class Search:
             if finding.is_minimal:
                 again = self._attempt(finding, finding.violation.history)
                 finding.is_confirmed = again is not None
-        self.findings.sort(key=_interest)
+        self.findings.sort(key=lambda finding: _interest(finding.violation))
 
-    def _attempt(self, finding: Finding, history: History) -> Violation | None:
+    def _attempt(
+        self, finding: Finding, history: History, silence_s: float | None = None
+    ) -> Violation | None:
         wanted, found = finding.violation, list[Violation]()
         with suppress(UndecidedError):
-            self._play(history, found)
-        # An unknown bug must not turn into a known one.
-        same = (each for each in found if each.issue in (wanted.issue, None))
+            self._play(history, found, silence_s=silence_s)
+        same = (each for each in found if each.issue is wanted.issue)
         return next((each for each in same if each.property is wanted.property), None)

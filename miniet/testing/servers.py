@@ -16,7 +16,7 @@ from miniet.embedded.hosting.process import Process, ProcessGroup, pause
 from miniet.errors import MinietError
 from miniet.testing.api import Restart
 from miniet.testing.properties import CrashError, UndecidedError
-from miniet.testing.remote import TIMEOUT_S, is_empty
+from miniet.testing.remote import TIMEOUT_S, UNUSED_KEY, is_empty
 
 START_S_MAX = 20.0
 _POLL_S = 0.005
@@ -69,8 +69,9 @@ def new_server(command: Sequence[str]) -> Iterator["ServerProcess"]:
         server.start()
         if not is_empty(server.client()):
             raise CommandError(
-                "the server has data at startup, so the check will not write to it; "
-                "the command must keep all its data in --data-dir"
+                "the server is not empty at startup, so it cannot be checked, and "
+                "nothing was written to it. Some servers, such as kine, always start "
+                "with keys of their own; others must keep all their data in --data-dir"
             )
         yield server
 
@@ -131,7 +132,7 @@ class ServerProcess:
             return False
         client = EtcdClient(f"127.0.0.1:{self._port}", timeout_s=TIMEOUT_S)
         try:
-            client.get("-")  # no history has this key, so the read cannot crash
+            client.get(UNUSED_KEY)
         except ClientError:
             client.close()
             return False

@@ -7,9 +7,10 @@ change nothing, or that dropping a write renumbers all later revisions.
 from collections.abc import Callable, Generator, Iterator, Mapping
 from dataclasses import replace
 from itertools import count
-from typing import Any
+from typing import Any, get_args
 
 from miniet.testing.api import (
+    CancelWatcher,
     Compact,
     Defragment,
     DeleteRange,
@@ -17,19 +18,23 @@ from miniet.testing.api import (
     Grant,
     HashKV,
     History,
+    OpenWatcher,
     Put,
     Range,
+    ReadEvents,
     Request,
     Restart,
     Revoke,
+    StreamRequest,
     Txn,
     Watch,
+    padded_number,
 )
-from miniet.testing.generator import has_last_event
+from miniet.testing.generator import endless_watchers, has_last_event
 from miniet.testing.model import Model
 from miniet.testing.properties import Violation
 
-_READS = Range, Watch, HashKV
+_READS = Range, Watch, HashKV, ReadEvents
 Edits = Mapping[int, Request | None]
 """Replacements by position in a history; None drops the request."""
 
@@ -67,7 +72,9 @@ class Shrinker:
 
     def roughly(self) -> Iterator[None]:
         """Drop most of a history in a handful of attempts."""
-        kinds = (*_READS, Defragment, Restart), _READS
+        is_of_stream = isinstance(self._history[-1], StreamRequest)
+        reads = _READS if is_of_stream else (*_READS, *get_args(StreamRequest))
+        kinds = (*reads, Defragment, Restart), reads, _READS
         yield from self._try(
             *(without(self._history, k, spare_last=True) for k in kinds)
         )
@@ -85,6 +92,7 @@ class Shrinker:
             before = self.violation
             yield from self._drop(1)
             yield from self._simplify()
+        yield from self._try(_with_late_watchers(self._history))
         *rest, last = self._history
         yield from self._try(*([*rest, read] for read in _reads(last)))
         yield from self._try(_with_numbered_values(self._history))
@@ -115,15 +123,19 @@ def without(
 
 
 def _ending(history: History, length: int) -> History:
-    """Keep the last requests, and of the others those that left a key or a boundary."""
+    """Keep the last requests, and of the others those whose effect is still there."""
     model, writers, compacted = Model(), dict[int, int](), -1
+    openers = dict[int, int]()
     for position, request in enumerate(history[:-length]):
         if isinstance(model.apply(request), Done) and isinstance(request, Compact):
             compacted = position
+        if isinstance(request, OpenWatcher):
+            openers[request.watcher_id] = position
         writers.setdefault(model.revision, position)
     revisions = {pair.revision for pair in model.pairs(model.revision)}
     kept = {
         compacted,
+        *(openers[watcher_id] for watcher_id in model.watchers),
         *(writers.get(r, -1) for r in {model.compact_revision, *revisions}),
     }
     return edit(history, dict.fromkeys({*range(len(history) - length)} - kept))
@@ -155,7 +167,7 @@ def _with_revisions(request: Any, renumber: Callable[[int], int]) -> Any:
     match request:
         case Range() | Compact() | HashKV():
             return replace(request, revision=renumber(request.revision))
-        case Watch():
+        case Watch() | OpenWatcher():
             return replace(request, start_revision=renumber(request.start_revision))
         case Txn():
             return _with_operations(request, lambda o: _with_revisions(o, renumber))
@@ -179,6 +191,10 @@ def _runnable(request: Request, model: Model) -> Request | None:
             return None
         case Watch() if not has_last_event(model, request):
             return None
+        case ReadEvents() if endless_watchers(model):
+            return None
+        case CancelWatcher() if request.watcher_id not in model.watchers:
+            return None
     return request
 
 
@@ -196,7 +212,11 @@ def _simpler(request: Request) -> Iterator[Request]:
             yield _physical(request)
         case Restart() if request.kill:
             yield Restart()
-        case DeleteRange() | Watch() if request.prev_kv:
+        case OpenWatcher() if request.count > 1:
+            yield replace(request, count=1)
+        case Put() if padded_number(request.value):
+            yield replace(request, value=b"v")
+        case DeleteRange() | Watch() | OpenWatcher() if request.prev_kv:
             yield replace(request, prev_kv=False)
         case Range() if request.limit:
             yield replace(request, limit=0)
@@ -216,6 +236,21 @@ def _without_races(history: History) -> Iterator[History]:
         yield [*physical[:-1], Put(b"z", b"v"), HashKV()]
 
 
+def _with_late_watchers(history: History) -> History:
+    """Open each watcher just before the stream's next use: etcdctl is slow to write."""
+    model, waiting, moved = Model(), list[Request](), list[Request]()
+    for request in history:
+        model.apply(request)
+        if isinstance(request, OpenWatcher):
+            start = model.watchers[request.watcher_id].start_revision
+            waiting.append(replace(request, start_revision=start))
+        elif isinstance(request, StreamRequest):
+            moved, waiting = [*moved, *waiting, request], []
+        else:
+            moved.append(request)
+    return moved
+
+
 def _reads(request: Request) -> Iterator[Range]:
     """Yield reads of the keys that a write touches; one may show the same failure."""
     if isinstance(request, Txn):
@@ -233,7 +268,7 @@ def _with_numbered_values(history: History) -> History:
     def numbered(request: Any) -> Any:
         if isinstance(request, Txn):
             return _with_operations(request, numbered)
-        if isinstance(request, Put):
+        if isinstance(request, Put) and not padded_number(request.value):
             return replace(request, value=b"v%d" % next(numbers))
         return request
 

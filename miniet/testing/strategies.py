@@ -2,23 +2,35 @@
 
 from hypothesis import strategies as st
 
+from miniet.keys import to_bytes
 from miniet.testing.api import History
 from miniet.testing.generator import Generator
 
 
 @st.composite
 def histories(
-    draw: st.DrawFn, *, min_steps: int = 1, max_steps: int = 40, restarts: bool = True
+    draw: st.DrawFn,
+    *,
+    min_steps: int = 1,
+    max_steps: int = 40,
+    restarts: bool = True,
+    watchers: bool = False,
+    prefix: str | bytes = b"",
 ) -> History:
     """Draw a list of requests for an empty server.
 
     Args:
         min_steps, max_steps: a step is a request, with the reads that check it.
         restarts: include restarts and kills.
+        watchers: include watchers that stay open, and values that fill their stream.
+        prefix: of every key that is written.
     """
     generator = Generator(
-        lambda count: draw(st.integers(0, count - 1)), restarts=restarts
+        lambda count: draw(st.integers(0, count - 1)),
+        restarts=restarts,
+        watchers=watchers,
+        prefix=to_bytes(prefix),
     )
     # As elements of a list, whole steps can be deleted when Hypothesis shrinks.
     draw(st.lists(st.builds(generator.step), min_size=min_steps, max_size=max_steps))
-    return generator.history
+    return generator.finish()

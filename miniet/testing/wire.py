@@ -27,6 +27,7 @@ from miniet.testing.api import (
     Txn,
     TxnAnswer,
     Watch,
+    WatchEvent,
 )
 
 METHODS: dict[type, tuple[str, Any]] = {
@@ -124,7 +125,7 @@ def _answer(response: Any) -> Answer:
     return TxnAnswer(revision, response.succeeded, [*map(_answer, parts)])
 
 
-def event(sent: kv_pb2.Event) -> tuple[Change, Change | None]:
+def event(sent: kv_pb2.Event) -> WatchEvent:
     """Return a watch event and its previous pair."""
     if sent.type == kv_pb2.Event.DELETE:
         return Change(sent.kv.mod_revision, 0, sent.kv.key, None), _previous(sent)

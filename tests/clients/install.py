@@ -17,7 +17,7 @@ ROOT = Path(__file__).parents[2]
 PROJECTS = Path(__file__).with_name("projects")
 DECLARED = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
 REQUIREMENTS = {
-    "python-etcd3": ["etcd3==0.12.0", "protobuf==3.20.3", "trustme"],
+    "python-etcd3": ["etcd3==0.12.0", "protobuf==3.20.3", "trustme", "hypothesis"],
     "aetcd": ["aetcd==1.0.0"],
     "etcd3gw": ["etcd3gw==2.8.0"],
     "etcetra": ["etcetra==0.1.19", "setuptools<81"],

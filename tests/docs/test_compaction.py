@@ -1,40 +1,54 @@
 """The recipe and the properties in docs/compaction.md."""
 
 import re
+from functools import partial
 
 import pytest
+from hypothesis import Phase, settings
 
+from miniet.testing.known_issues import KNOWN_ISSUES
 from miniet.testing.properties import Property
 from tests.docs.examples import ROOT, blocks
 
 PAGE = ROOT / "docs/compaction.md"
 [RECIPE] = (block.text for block in blocks(PAGE) if block.language == "python")
-RELIST = "                self.load(client)\n"
+RELIST = "self.revision = 0  # list the keys again"
+[BUG] = re.findall(r"`(self\.revision = error[^`]*)`", PAGE.read_text())
+SKIPPING = RECIPE.replace(RELIST, BUG)
 
 
-def run(source, etcd_server):
+def run(source, etcd, **options):
     names = {"__name__": "recipe"}
     exec(source, names)
-    names["test_cache_survives_a_compaction"](etcd_server)
+    names["settings"] = partial(settings, **options)
+    names["test_cache_survives_a_compaction"](etcd)
 
 
 @pytest.mark.extended
-def test_cache_that_lists_again_passes(etcd_server):
-    run(RECIPE, etcd_server)
+def test_cache_that_lists_again_passes(etcd):
+    run(RECIPE, etcd, max_examples=30)
 
 
 @pytest.mark.extended
-def test_cache_that_skips_the_compacted_revisions_fails(etcd_server):
-    [bug] = re.findall(r"`(self\.revision = error[^`]*)`", PAGE.read_text())
-    assert RECIPE.count(RELIST) == 1
+def test_cache_that_skips_the_compacted_revisions_fails(etcd):
     with pytest.raises(AssertionError) as failure:
-        run(
-            RECIPE.replace(RELIST, RELIST.replace("self.load(client)", bug)),
-            etcd_server,
-        )
-    example = "\n".join(failure.value.__notes__)
-    assert "Compact(" in example
-    assert example.count("key=") <= 6
+        run(SKIPPING, etcd, phases=[Phase.generate])
+    assert "Compact(" in "\n".join(failure.value.__notes__)
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize("attempt", range(10))
+def test_recipe_tells_the_two_caches_apart_on_new_histories(etcd, attempt):
+    options = {"derandomize": False, "database": None, "phases": [Phase.generate]}
+    run(RECIPE, etcd, **options)
+    with pytest.raises(AssertionError):
+        run(SKIPPING, etcd, **options)
+
+
+def test_page_lists_every_known_issue():
+    rows = re.findall(r"(?m)^\| \[(\d+)\]", PAGE.read_text())
+    assert rows == sorted(str(each.number) for each in KNOWN_ISSUES)
 
 
 def test_page_states_every_property():

@@ -7,7 +7,11 @@ import pytest
 from hypothesis.reporting import with_reporter
 
 pytest.register_assert_rewrite(
-    "tests.property.engine_target", "tests.property.store_machine"
+    "tests.property.cluster_target",
+    "tests.property.engine_stream",
+    "tests.property.engine_target",
+    "tests.property.server_views",
+    "tests.property.store_machine",
 )
 
 # Hypothesis bounds what it tries; this is only against an endless loop.

@@ -4,10 +4,14 @@ Besides the responses, it checks what no client can see: what the index and the 
 hold when a compaction is finished.
 """
 
-from dataclasses import dataclass
+from contextlib import contextmanager
+from dataclasses import dataclass, replace
+from functools import partial
+from unittest.mock import patch
 
 from hypothesis import strategies as st
 
+from miniet.engine import state
 from miniet.engine.requests import RequestKind
 from miniet.engine.results import (
     DeleteRangeResult,
@@ -17,13 +21,15 @@ from miniet.engine.results import (
 )
 from miniet.errors import RequestError
 from miniet.mvcc import RangeResult
-from miniet.pb import kv_pb2, rpc_pb2
+from miniet.pb import rpc_pb2
 from miniet.releases import CURRENT, release_of
 from miniet.server.services import convert
 from miniet.testing import api, wire
+from miniet.testing.known_issues import LOST_DELETION
 from miniet.testing.model import Model
-from miniet.testing.properties import CrashError
-from miniet.watch import WatchCreate
+from miniet.testing.properties import CrashError, play
+from miniet.watch import WatchableStore
+from tests.property.engine_stream import EngineStream
 from tests.property.reports import describe_error
 from tests.support.engine_rig import EngineRig
 from tests.support.model_bridge import REFUSALS, query
@@ -58,6 +64,9 @@ class Setup:
     resumed_pace: compaction steps after a restart.
     last_steps: compaction steps before a restart, each after a periodic commit. With
         `ALL`, a kill loses only the step that ends the compaction.
+    stream_capacity: the responses that can wait for a client that does not read.
+    watch_batch: the revisions in one response to a watcher that catches up.
+    watch_pace: passes over the watchers after each request.
     """
 
     release: str = "3.6"
@@ -67,6 +76,9 @@ class Setup:
     pace: int = ALL
     resumed_pace: int = ALL
     last_steps: int = 0
+    stream_capacity: int = 128
+    watch_batch: int = 1000
+    watch_pace: int = 20
 
 
 SETUPS = st.builds(
@@ -78,23 +90,35 @@ SETUPS = st.builds(
     pace=st.sampled_from([2, 3, 4, 1, 0, ALL]),
     resumed_pace=st.sampled_from([ALL, ALL, 0]),
     last_steps=st.sampled_from([ALL, ALL, 1, 3, 0]),
+    stream_capacity=st.sampled_from([2, 1, 5, 128]),
+    watch_batch=st.sampled_from([1, 2, 1000]),
+    watch_pace=st.sampled_from([1, 0, 20]),
 )
 
 
 class EngineTarget:
     """An exception or a failed internal check is reported as a crash."""
 
-    def __init__(self, setup, rig=None):
-        self.setup, self.model = setup, Model()
-        self.release = release_of(setup.release)
+    def __init__(self, setup):
+        self.setup, self.release = setup, release_of(setup.release)
+        self.model = Model(release=self.release)
         self.hashed = []  # compactions that were accepted since the startup
-        self.rig = rig or (
-            EngineRig(
+        self.stream = None
+        with self._running():
+            self.rig = self._start(
                 release=self.release,
                 compaction_batch_limit=setup.batch_limit,
                 snapshot_count=setup.snapshot_count,
-            ).started()
-        )
+            )
+
+    def _start(self, **config):
+        return EngineRig(**config).started()
+
+    def violations(self, history):
+        """Play a history; the deletions that etcd 3.4 loses are lost on purpose."""
+        for found in play(history, self, release=self.release):
+            if found.issue is not LOST_DELETION:
+                yield replace(found, issue=None)
 
     def send(self, request):
         return self._guarded(self._send, request)
@@ -102,19 +126,38 @@ class EngineTarget:
     def watch(self, request, until):
         return self._guarded(self._watch, request)
 
-    def _guarded(self, carry_out, request):
+    def open_stream(self):
+        self.stream = EngineStream(self.rig.engine)
+        return Guarded(self.stream, self._running)
+
+    @contextmanager
+    def _running(self):
+        small = partial(
+            WatchableStore,
+            buffer_responses_max=self.setup.stream_capacity,
+            watch_batch_revisions_max=self.setup.watch_batch,
+        )
         try:
-            with small_steps(self.setup.step_items):
-                self.model.apply(request)
-                try:
-                    outcome = carry_out(request)
-                except RequestError as error:
-                    outcome = REFUSALS[type(error)]
-                is_restart = isinstance(request, api.Restart)
-                self.step(self.setup.resumed_pace if is_restart else self.setup.pace)
-                return outcome
+            with (
+                small_steps(self.setup.step_items),
+                patch.object(state, "WatchableStore", small),
+            ):
+                yield
         except Exception as error:
             raise CrashError(describe_error(error)) from error
+
+    def _guarded(self, carry_out, request):
+        with self._running():
+            self.model.apply(request)
+            try:
+                outcome = carry_out(request)
+            except RequestError as error:
+                outcome = REFUSALS[type(error)]
+            is_restart = isinstance(request, api.Restart)
+            self.step(self.setup.resumed_pace if is_restart else self.setup.pace)
+            if self.stream and self.stream.is_open:
+                self.stream.pump(self.setup.watch_pace)
+            return outcome
 
     def _send(self, request):
         match request:
@@ -129,16 +172,23 @@ class EngineTarget:
                     self.rig.backend.commit()
                     if not self.rig.engine.step_compaction():
                         break
-                self.rig = self.rig.restarted(crash=request.kill).started()
+                self._restart(request.kill)
                 self.hashed.clear()
                 return None
         answers = self.rig.ask(KINDS[type(request)], wire.message(request))
-        while self.rig.turn():
-            pass
+        self._apply()
         if isinstance(request, api.Compact):
             self._await_compaction(request, answers)
         [answer] = answers
         return _outcome(answer)
+
+    def _restart(self, is_kill):
+        self.rig = self.rig.restarted(crash=is_kill).started()
+
+    def _apply(self):
+        """Let the engine apply what was proposed."""
+        while self.rig.turn():
+            pass
 
     def _await_compaction(self, request, answers):
         if answers and isinstance(answers[0], RequestError):
@@ -154,10 +204,13 @@ class EngineTarget:
         assert not durable.compaction_pending, "a physical compaction responded early"
         self.check_retained()
 
+    def _remembered_hashes(self):
+        finished = self.rig.engine.store.finished_compact_revision
+        known = [revision for revision in self.hashed if revision <= finished]
+        return known[:-11:-1] * self.release.keeps_compaction_hashes
+
     def _hash(self, revision):
-        store = self.rig.engine.store
-        finished = [r for r in self.hashed if r <= store.finished_compact_revision]
-        known = finished[:-11:-1] * self.release.keeps_compaction_hashes
+        store, known = self.rig.engine.store, self._remembered_hashes()
         assert store.hashed_revisions == known
         try:
             found = store.hash_by_revision(revision)
@@ -173,20 +226,12 @@ class EngineTarget:
         return api.HashAnswer(found.hash, found.compact_revision)
 
     def _watch(self, request):
-        watch = self.rig.engine.watch
-        stream = watch.new_stream(lambda: None)
-        stream.create(WatchCreate(**vars(request)))
-        responses = []
-        for _ in range(ALL):
-            watch.step_unsynced()
-            responses += stream.take(ALL)
-            if not watch.has_unsynced:
-                break
+        stream = EngineStream(self.rig.engine)
+        stream.send(rpc_pb2.WatchRequest(create_request=wire.message(request)))
+        stream.pump(ALL)
         stream.close()
-        events = [kv_pb2.Event.FromString(e) for r in responses for e in r.events]
-        return api.WatchAnswer(
-            [*map(wire.event, events)], responses[-1].compact_revision
-        )
+        events = [wire.event(e) for each in stream.received for e in each.events]
+        return api.WatchAnswer(events, stream.received[-1].compact_revision)
 
     def step(self, count):
         """Run compaction steps; check everything if the last compaction ends."""
@@ -203,6 +248,20 @@ class EngineTarget:
     def check_retained(self):
         self.rig.check()
         check_retained(self.rig.engine.store, self.model)
+        leases = {
+            each.id: each.sorted_keys() for each in self.rig.engine.lessor.leases()
+        }
+        assert leases == {each: self.model.keys_of(each) for each in self.model.leases}
+
+
+class Guarded:
+    """Calls the methods of a stream as the target calls the engine."""
+
+    def __init__(self, stream, running):
+        self._stream, self._running = stream, running
+
+    def __getattr__(self, name):
+        return self._running()(getattr(self._stream, name))
 
 
 def check_retained(store, model):

@@ -1,5 +1,7 @@
 """What a compaction guarantees, for any history.
 
+`REACH` lists all that a compaction concerns, and the tests that reach each.
+
 The first tests play the histories of `miniet check compaction` on a whole engine, a
 cluster and a server. The next ones each state one property of `Store`: they compact a
 history once, and check between all steps of the compaction, often after a crash there.
@@ -12,13 +14,16 @@ the rule in `tests/support/retained.py`. Neither imports the engine.
 """
 
 import asyncio
-from contextlib import suppress
+import json
+import re
+import threading
+from contextlib import aclosing, nullcontext, suppress
 from dataclasses import dataclass, replace
 from functools import partial
 from itertools import chain, cycle, pairwise
 from math import ceil
 from types import SimpleNamespace
-from unittest.mock import patch
+from unittest.mock import AsyncMock, patch
 
 import pytest
 from hypothesis import example, given
@@ -26,49 +31,69 @@ from hypothesis import strategies as st
 from hypothesis.stateful import run_state_machine_as_test
 
 import miniet
+from miniet.client import ClientError
 from miniet.clock import ManualClock, monotonic
 from miniet.directories import TemporaryDirectory
 from miniet.embedded.hosting.process import pause
 from miniet.engine.compactor import PeriodicCompactor, RevisionCompactor
-from miniet.engine.errors import StoppedError
+from miniet.engine.errors import CorruptError, StoppedError
 from miniet.engine.requests import AlarmAction, AlarmType, RequestKind
 from miniet.engine.results import CompactionResult
 from miniet.errors import InvariantError
 from miniet.mvcc import CompactedError, FutureRevisionError, Store
-from miniet.releases import Release
-from miniet.server.member import driver
+from miniet.pb import rpc_pb2, v3election_pb2
+from miniet.releases import NEWEST_RELEASE, Release, release_of
+from miniet.server.member import data_checks, driver
+from miniet.server.member.data_checks import DataChecks
+from miniet.server.member.peer_answers import PeerAnswers
+from miniet.server.rpc.local_calls import LocalClient
+from miniet.server.services.contest import Contest
 from miniet.testing import histories, remote, wire
 from miniet.testing.api import (
     Compact,
+    Compare,
+    CompareTarget,
+    Defragment,
     DeleteRange,
     Done,
+    Grant,
     HashKV,
+    OpenWatcher,
     Put,
     Range,
+    ReadEvents,
     Restart,
+    Revoke,
+    SortOrder,
+    SortTarget,
     Txn,
     Watch,
+    WatchAnswer,
 )
-from miniet.testing.known_issues import LOST_DELETION
+from miniet.testing.hashes import expected_hash
 from miniet.testing.model import Model
 from miniet.testing.properties import UndecidedError, play
 from miniet.testing.remote import EmbeddedHost, Remote
+from miniet.testing.responses import describe
 from miniet.testing.shrinking import without
+from tests.property import server_views as views
+from tests.property.cluster_target import ClusterTarget
 from tests.property.engine_target import (
     ALL,
     KINDS,
     SETUPS,
     EngineTarget,
     Setup,
-    check_retained,
 )
 from tests.property.machines import effort
 from tests.property.reports import TRACE, require
 from tests.property.store_machine import REACHED, LmdbMachine, MemoryMachine
-from tests.support.engine_cluster import EngineCluster
+from tests.support.api_client import ApiClient
+from tests.support.engine_cluster import member
 from tests.support.engine_rig import EngineRig
 from tests.support.model_bridge import key_value
 from tests.support.retained import retained_by_key, retained_counts, retained_names
+from tests.support.server_cluster import ServerCluster
 from tests.support.small_steps import small_steps
 from tests.support.stores import (
     ETCD_3_4,
@@ -80,6 +105,87 @@ from tests.support.stores import (
 )
 from tests.support.strategies import BURSTS, CHANGES, HISTORY, LIVES, MANY_KEYS
 from tests.support.watch_rig import Rig
+
+ENGINE = "engine_keeps_every_property"
+MEMBER = "member_that_falls_behind_keeps_every_property"
+SERVER = "server_keeps_every_property"
+VIEWS = "every_view_of_a_server_agrees_with_the_model"
+SERVERS = "servers_agree_after_one_was_sent_a_database_that_is_being_compacted"
+LONG_READS = "long_read_is_whole_or_rejected_if_a_compaction_overtakes_it"
+CALLERS = "only_root_compacts_and_authentication_survives_it"
+WAITERS = "waiting_contender_wins_or_gets_an_error_after_a_compaction"
+RESUMES = "compaction_resumes_after_a_crash_at_any_step_with_the_same_result"
+INTERLEAVED = "any_interleaving_matches_the_model"
+REACH = {
+    # Each RPC that reads revisions, or requests, refuses or follows a compaction.
+    "KV/Range": [ENGINE, SERVER, VIEWS, LONG_READS],
+    "KV/RangeStream": [VIEWS, "range_stream_never_mixes_revisions"],
+    "KV/Put": [ENGINE, SERVER],
+    "KV/DeleteRange": [ENGINE, SERVER],
+    "KV/Txn": [ENGINE, SERVER, LONG_READS],
+    "KV/Compact": [ENGINE, SERVER, MEMBER, CALLERS],
+    "Watch/Watch": [ENGINE, SERVER, MEMBER, LONG_READS],
+    "Lease/LeaseGrant": [ENGINE, SERVER],
+    "Lease/LeaseRevoke": [ENGINE, SERVER],
+    "Lease/LeaseTimeToLive": [VIEWS],
+    "Lease/LeaseLeases": [VIEWS],
+    "Maintenance/Alarm": ["only_the_corrupt_alarm_stops_a_compaction"],
+    "Maintenance/Status": [VIEWS, "defragmentation_shrinks_only_the_file"],
+    "Maintenance/Defragment": [SERVER, VIEWS, INTERLEAVED],
+    "Maintenance/Hash": [VIEWS],
+    "Maintenance/HashKV": [ENGINE, SERVER, MEMBER, VIEWS, LONG_READS],
+    "Maintenance/Snapshot": [VIEWS],
+    "Memory/Capture": [VIEWS],
+    "Memory/Inspect": [VIEWS],
+    "Lock/Lock": [WAITERS],
+    "Election/Campaign": [WAITERS],
+    "Election/Observe": ["observer_follows_the_leader_across_compactions"],
+    # Each kind of stored state.
+    "keyIndex": [ENGINE, "generations_shrink_exactly_by_the_rule"],
+    "key logs, for counts": [ENGINE, INTERLEAVED],
+    "records in the backend": [ENGINE, RESUMES],
+    "compaction marks": [RESUMES, "compaction_marks_have_the_format_of_etcd"],
+    "remembered hashes": [ENGINE, "hashes_of_the_last_ten_compactions_are_kept"],
+    "leases and their keys": [ENGINE, MEMBER, VIEWS],
+    "users and roles": [CALLERS],
+    "members and alarms": [ENGINE, "only_the_corrupt_alarm_stops_a_compaction"],
+    "WAL and raft snapshots": [ENGINE, SERVER],
+    "snapshot files": [VIEWS],
+    "synced, unsynced and victim watchers": [ENGINE, MEMBER, SERVER],
+    "open reads": [LONG_READS, "only_a_read_from_before_the_compaction_delays_it"],
+    # Each role of a member.
+    "only member": [ENGINE, SERVER],
+    "leader": [MEMBER, SERVERS],
+    "new leader": ["periodic_compaction_keeps_exactly_its_period"],
+    "follower": [MEMBER, SERVERS],
+    "learner": [MEMBER],
+    "member that is sent the database": [MEMBER, SERVERS],
+    "member that restarts": [ENGINE, MEMBER, SERVER],
+    "member that stops": ["physical_compaction_responds_even_if_it_never_finishes"],
+    # Each kind of caller.
+    "root, other users and anonymous clients": [CALLERS],
+    "JSON gateway": [VIEWS],
+    "metrics": [VIEWS],
+    "automatic compaction": [CALLERS, "server_compacts_by_its_flags"],
+    "lease expiry": [VIEWS],
+    "corruption checks": [SERVERS, "corruption_checks_accuse_only_a_corrupt_member"],
+    "a test's controls": [CALLERS, VIEWS],
+}
+UNCONCERNED = re.compile(
+    r"(Auth|Cluster|Health)/|Lease/LeaseKeepAlive|Maintenance/(MoveLeader|Downgrade)"
+    r"|Memory/SetTracing|Lock/Unlock|Election/(Proclaim|Leader|Resign)"
+)
+"""RPCs that name no revision, or only call those above at the current one."""
+
+
+def test_reach_names_every_rpc_and_only_tests_that_exist():
+    async def methods():
+        async with miniet.AsyncServer(emulate=NEWEST_RELEASE) as server:
+            return {path.rpartition(".")[2] for path in server._calls}
+
+    concerned = {each for each in asyncio.run(methods()) if not UNCONCERNED.match(each)}
+    assert concerned == {name for name in REACH if "/" in name}
+    assert {f"test_{name}" for name in chain(*REACH.values())} <= globals().keys()
 
 
 @dataclass(frozen=True)
@@ -234,33 +340,67 @@ LONG_HISTORY = Case([[Put(b"a", b"%d" % n)] for n in range(33)], batch_limit=20)
 
 def audit(history):
     """Return requests that read all that is left of a history, and just beyond."""
-    model = Model()
-    for request in history:
-        model.apply(request)
+    model = model_after(history)
     oldest = max(model.compact_revision, 1)
     edges = sorted({oldest - 1, oldest, oldest + 1, model.revision, model.revision + 1})
+    keys = sorted(model.histories)
+    shapes = [
+        {"count_only": True},
+        {"keys_only": True},
+        {"limit": 1},
+        {"sort_order": SortOrder.DESCEND, "sort_target": SortTarget.CREATE},
+        {"max_mod_revision": oldest, "min_create_revision": 3},
+    ]
     return [
         *(Range(b"a", b"\0", revision=at) for at in edges),
+        *(
+            Range(b"a", b"\0", revision=at, **shape)
+            for at in (max(oldest - 1, 1), oldest)
+            for shape in shapes
+        ),
+        *(Range(key, revision=at) for key in keys for at in (oldest - 1, oldest)),
         *(Txn(success=(Range(b"a", b"\0", revision=at),)) for at in edges),
         *(HashKV(at) for at in sorted({*edges, *model.compactions})),
         *(
             Txn(success=(Put(b"a"), Txn(success=(Range(b"a", revision=at),))))
             for at in (max(oldest - 1, 1), model.revision + 9)
         ),
+        *(Txn(tuple(comparisons(pair))) for pair in model.pairs(model.revision)),
+        *(Put(key, b"again", prev_kv=True) for key in keys[::2]),
+        *(Put(key, ignore_value=True, ignore_lease=True) for key in keys[1:2]),
+        *map(Revoke, model.leases),
+        Put(b"z"),
+        DeleteRange(b"a", b"\0", prev_kv=True),
+        Watch(b"a", b"\0", oldest, prev_kv=True),
+        Watch(b"a", b"\0", oldest + 1, no_put=True, prev_kv=True),
+        Watch(b"a", b"\0", max(oldest - 1, 1), no_delete=True),
+        ReadEvents(),
     ]
 
 
-@effort(150, shrink=False)
-@given(histories(min_steps=8), SETUPS)
-def test_engine_keeps_every_property(history, setup):
-    def violations(history):
-        target = EngineTarget(setup)
-        is_emulated = not target.release.keeps_deletes_at_compaction
-        for found in play(history, target):
-            if not (is_emulated and found.issue is LOST_DELETION):
-                yield found
+def model_after(history):
+    model = Model()
+    for request in history:
+        model.apply(request)
+    return model
 
-    require(history + audit(history), violations, setup)
+
+def comparisons(pair):
+    """Yield what a txn can ask about the past of a key; all of it holds."""
+    yield Compare(pair.key, target=CompareTarget.VERSION, operand=pair.version)
+    yield Compare(pair.key, target=CompareTarget.CREATE, operand=pair.create_revision)
+    yield Compare(pair.key, target=CompareTarget.MOD, operand=pair.revision)
+    yield Compare(pair.key, target=CompareTarget.LEASE, operand=pair.lease)
+
+
+def on_engine(setup):
+    return lambda history: EngineTarget(setup).violations(history)
+
+
+@effort(150, shrink=False)
+@given(histories(min_steps=8, watchers=True), SETUPS)
+def test_engine_keeps_every_property(history, setup):
+    require(history + audit(history), on_engine(setup), setup)
 
 
 @effort(60, shrink=False)
@@ -275,52 +415,32 @@ def test_engine_keeps_every_property_after_a_kill_during_a_compaction(
 ):
     """etcd issue 15919: the resumed compaction stored the hash of what was left."""
     history = [*without(history, (Watch,)), Put(b"a", b"1"), last]
-    model = Model()
-    for request in history:
-        model.apply(request)
-    history += [Compact(model.revision - back), Restart(kill=True)]
+    history += [Compact(model_after(history).revision - back), Restart(kill=True)]
     history += audit(history)
-    require(history, lambda history: play(history, EngineTarget(setup)), setup)
+    require(history, on_engine(setup), setup)
 
 
-@effort(15, shrink=False)
-@given(histories(min_steps=12, restarts=False), st.integers(0, 20), st.booleans())
-def test_follower_that_missed_compactions_ends_with_the_same_data(
-    history, missed_from, needs_snapshot
+@effort(40, shrink=False)
+@given(
+    histories(min_steps=12, watchers=True),
+    SETUPS,
+    st.sampled_from(["follower", "follower", "learner"]),
+    st.lists(st.sampled_from([12, 5, 2, 30]), min_size=2, max_size=4),
+    st.sampled_from([1, 1, ALL]),
+)
+def test_member_that_falls_behind_keeps_every_property(
+    history, setup, role, spans, log_entries
 ):
-    writes = [request for request in history if type(request) in KINDS]
-    kept_count = 1 if needs_snapshot else ALL
-    cluster = EngineCluster(
-        release=ETCD_3_6,
-        compaction_batch_limit=2,
-        snapshot_count=kept_count,
-        catchup_entries=kept_count,
-    ).serve()
-    leader, model = cluster.rigs[cluster.leader_id], Model()
-    follower_id = min(cluster.rigs.keys() - {cluster.leader_id})
-    TRACE.begin(f"two peers, and a raft log of {kept_count} entries")
-    for position, request in enumerate(writes):
-        if position == min(missed_from, len(writes) - 1):
-            TRACE.note("Stop a follower until the end.")
-            cluster.stop(follower_id)
-        if isinstance(request, Compact):
-            request = Compact(request.revision)
-        model.apply(request)
-        TRACE.write([request], model.revision)
-        cluster.ask(partial(leader.ask, KINDS[type(request)], wire.message(request)))
-        for rig in cluster.rigs.values():
-            rig.engine.step_compaction()
-    if writes:
-        cluster.restart(follower_id)
-    applied_index = leader.engine.applied_index
-    engines = [rig.engine for rig in cluster.rigs.values()]
-    cluster.run_until(lambda: all(e.applied_index >= applied_index for e in engines))
-    for engine in engines:
-        for _ in range(ALL):
-            engine.step_compaction()
-        assert engine.store.compact_revision == model.compact_revision
-        check_retained(engine.store, model)
-    cluster.settle()
+    """Its watchers stay open, also when the leader sends it the database."""
+    # Watchers from the start, and from the future: the generator's may come too late.
+    first = [OpenWatcher(-1, b"a", b"\0"), OpenWatcher(-2, b"b", b"\0", 9, True)]
+    cluster = role, spans, log_entries
+    history = [*first, *history, Defragment(), *audit(history), Defragment()]
+    require(
+        history,
+        lambda history: ClusterTarget(setup, *cluster).violations(history),
+        (setup, *cluster),
+    )
 
 
 PATIENCE_S = 15
@@ -360,7 +480,7 @@ def eventually(claim):
 
 
 @effort(12, shrink=False)
-@given(histories(min_steps=20), st.sampled_from(["3.6", "3.5", "3.7"]))
+@given(histories(min_steps=20, watchers=True), st.sampled_from(["3.6", "3.5", "3.7"]))
 def test_server_keeps_every_property(history, release):
     settings = {"emulate": release, "compaction_batch_limit": 2}
 
@@ -372,10 +492,269 @@ def test_server_keeps_every_property(history, release):
                 directory, compaction_sleep_interval_s=0.001, **settings
             ) as s,
         ):
-            found = next(play(history, Settled(s)), None)
+            found = next(play(history, Settled(s), release=release_of(release)), None)
         return iter([found] if found else [])
 
     require([*history, *audit(history), HashKV()], violations, settings)
+
+
+@effort(6, shrink=False)
+@given(histories(min_steps=10, restarts=False), st.integers(0, 3))
+def test_every_view_of_a_server_agrees_with_the_model(tmp_path_factory, history, back):
+    """Also in a snapshot that was taken during the last compaction."""
+    history = [request for request in history if type(request) in KINDS]
+    history += [Grant(9), Put(b"a", b"1", 9), Put(b"b"), Put(b"b"), DeleteRange(b"b")]
+    model, path = model_after(history), tmp_path_factory.mktemp("views") / "snapshot"
+    settings = {"compaction_batch_limit": 1, "compaction_sleep_interval_s": 0.002}
+    with miniet.Server(emulate="3.7", clock="frozen", **settings) as etcd:
+        TRACE.begin("a server around it")
+        for request in history:
+            TRACE.write([request], None)
+            Remote(EmbeddedHost(etcd)).send(request)
+        whole_hash = partial(
+            etcd.client().call,
+            "Maintenance/Hash",
+            rpc_pb2.HashRequest(),
+            rpc_pb2.HashResponse,
+        )
+        before = whole_hash().hash
+        model.compact(model.revision - back)
+        TRACE.compact(model.compact_revision)
+        views.post(etcd, "kv/compaction", {"revision": model.compact_revision})
+        copy = views.restored(etcd, path)
+        etcd.client().defragment()
+        left = retained_names(model, model.compact_revision, True)
+        for server in (etcd, copy):
+            with nullcontext() if server is etcd else copy:
+                views.check_read_methods(server, model)
+                assert eventually(partial(has_compacted, server))
+                views.check_reads(server, model)
+                views.check_gateway(server, model)
+                assert server.statistics().store.index_revision_count == len(left)
+        views.check_reports(etcd, model, len(model.changes()) - len(left))
+        assert whole_hash().hash != before
+        TRACE.note("Restart, and let the leases expire.")
+        etcd.restart()
+        views.check_read_methods(etcd, model)
+        etcd.advance(4000)
+        unleased = [p for p in model.pairs(model.revision) if not p.lease]
+        assert etcd.dump(b"") == {pair.key: pair.value for pair in unleased}
+        etcd.reset()
+        assert etcd.statistics().store.compact_revision == -1
+
+
+def has_compacted(server):
+    store = server.statistics().store
+    return store.finished_compact_revision == store.compact_revision
+
+
+@pytest.mark.parametrize("turns", [0, 3, 30])
+@pytest.mark.parametrize("kind", ["Range", "Txn", "HashKV", "Watch"])
+def test_long_read_is_whole_or_rejected_if_a_compaction_overtakes_it(kind, turns):
+    """The read takes one step per key; the compaction comes after `turns` of them."""
+    keys, everything = [b"%03d" % n for n in range(120)], Range(b"0", b"\0", revision=2)
+    read = {
+        "Range": everything,
+        "Txn": Txn(success=(everything, everything)),
+        "HashKV": HashKV(2),
+        "Watch": Watch(b"0", b"\0", 2),
+    }[kind]
+    writes = [Txn(success=tuple(Put(k, v) for k in keys)) for v in (b"old", b"new")]
+    model = model_after(writes)
+
+    async def ask(server, request):
+        client = LocalClient(each.method for each in server._calls.values())
+        caller = SimpleNamespace(metadata={}, certificate_name="")
+        if isinstance(request, Watch):
+            create = rpc_pb2.WatchRequest(create_request=wire.message(request))
+            events = []
+            stream = client.stream(caller, "/etcdserverpb.Watch/Watch", create)
+            async with aclosing(stream):
+                async for response in stream:
+                    events += map(wire.event, response.events)
+                    if response.canceled or len(events) >= 2 * len(keys):
+                        return WatchAnswer(events, response.compact_revision)
+        path = f"/etcdserverpb.{wire.METHODS[type(request)][0]}"
+        return wire.outcome(await client.call(caller, path, wire.message(request)))
+
+    async def main():
+        async with miniet.AsyncServer(compaction_sleep_interval_s=0.0001) as server:
+            for request in writes:
+                await ask(server, request)
+            with small_steps(1):
+                reading = asyncio.create_task(ask(server, read))
+                for _ in range(turns + 1):
+                    await asyncio.sleep(0)
+                await ask(server, Compact(3, physical=True))
+                return (await asyncio.gather(reading, return_exceptions=True))[0]
+
+    TRACE.begin(f"120 keys, written twice, and compacted {turns} turns into {read}")
+    found = asyncio.run(asyncio.wait_for(main(), PATIENCE_S))
+    if isinstance(found, Exception):
+        assert views.COMPACTED in str(found)
+        return
+    expected = expected_hash(model, 2, found) if kind == "HashKV" else model.apply(read)
+    assert describe(found) in (describe(expected), describe(WatchAnswer([], 3)))
+
+
+def test_only_root_compacts_and_authentication_survives_it(etcd_factory):
+    etcd = etcd_factory(
+        users={"user": "secret"},
+        clock="frozen",
+        auto_compaction_mode="revision",
+        auto_compaction_retention="1",
+    )
+    TRACE.begin("a server with authentication, and six puts of one key")
+    for _ in range(6):
+        etcd.client("user").put("a")
+    for user, error in [("user", "permission denied"), ("", "user name is empty")]:
+        with pytest.raises(ClientError, match=error):
+            etcd.client(user).compact(2)
+        assert etcd.statistics().store.compact_revision == -1
+    etcd.client("root").compact(2)
+    assert etcd.compact(3) == etcd.statistics().store.compact_revision == 3
+    with etcd.no_space():
+        etcd.advance(300)
+    assert etcd.statistics().store.finished_compact_revision == 6
+    etcd.restart()
+    assert etcd.client("user").get("a", revision=6) == b""
+    for user, error in [("user", "compacted"), ("", "user name is empty")]:
+        with pytest.raises(ClientError, match=error):
+            etcd.client(user).get("a", revision=5)
+
+
+@pytest.mark.patching
+@pytest.mark.parametrize("is_too_late", [False, True])
+@pytest.mark.parametrize("method", ["Lock", "Campaign"])
+def test_waiting_contender_wins_or_gets_an_error_after_a_compaction(
+    etcd, monkeypatch, method, is_too_late
+):
+    """If it is too late, the compaction comes between its read and its watch."""
+    TRACE.begin(f"a server, and a {method} call that waits during a compaction")
+    changes, has_read, may_watch = Contest.changes, threading.Event(), threading.Event()
+
+    async def delayed(*arguments):
+        has_read.set()
+        await asyncio.to_thread(may_watch.wait, PATIENCE_S)
+        async with aclosing(changes(*arguments)) as responses:
+            async for response in responses:
+                yield response
+
+    monkeypatch.setattr(Contest, "changes", delayed)
+    with ApiClient(etcd.endpoint) as client:
+        first, second = client.grant(600), client.grant(600)
+        client.call(method, name=b"job", lease=first)
+        waiting = client.begin(method, name=b"job", lease=second)
+        assert has_read.wait(PATIENCE_S)
+        if not is_too_late:
+            may_watch.set()
+            assert eventually(lambda: etcd.statistics().watch.synced_count)
+        client.put(b"a")
+        client.compact(client.put(b"a"), physical=True)
+        assert not waiting.done()
+        may_watch.set()
+        if is_too_late:
+            assert views.COMPACTED in waiting.exception(PATIENCE_S).details()
+        else:
+            client.call("LeaseRevoke", ID=first)
+            assert waiting.exception(PATIENCE_S) is None
+
+
+def test_observer_follows_the_leader_across_compactions(etcd):
+    TRACE.begin("a server, and an observer that comes after a compaction")
+    with ApiClient(etcd.endpoint) as client:
+        won = client.call("Campaign", name=b"job", lease=client.grant(600), value=b"0")
+        client.compact(max(client.put(b"a") for _ in range(3)), physical=True)
+        request = v3election_pb2.LeaderRequest(name=b"job").SerializeToString()
+        observer = client.stream("/v3electionpb.Election/Observe", [request])
+        for value in (b"0", b"1", b"2"):
+            assert (
+                v3election_pb2.LeaderResponse.FromString(next(observer)).kv.value
+                == value
+            )
+            assert eventually(lambda: etcd.statistics().watch.synced_count)
+            client.compact(max(client.put(b"a") for _ in range(2)), physical=True)
+            client.call("Proclaim", leader=won.leader, value=b"%d" % (int(value) + 1))
+
+
+def test_servers_agree_after_one_was_sent_a_database_that_is_being_compacted(tmp_path):
+    TRACE.begin("two peers, one of which misses a compaction and is sent the database")
+    settings = {
+        "election_timeout_ms": 1000,
+        "snapshot_count": 5,
+        "snapshot_catchup_entries": 2,
+        "compaction_batch_limit": 1,
+        "compact_hash_check_enabled": True,
+        "compact_hash_check_time_s": 0.05,
+    }
+    with ServerCluster(tmp_path, **settings) as cluster:
+        absent, follower = cluster.followers()
+        client, model = cluster.clients[follower], Model()
+
+        def write_and_compact(count, *, physical):
+            for number in range(count):
+                model.put(put := Put(b"a%d" % (number % 3)))
+                client.put(put.key)
+            model.compact(model.revision - 1)
+            client.compact(model.compact_revision, physical=physical)
+
+        write_and_compact(4, physical=True)
+        assert has_compacted(cluster.servers[follower])
+        cluster.stop(absent)
+        write_and_compact(60, physical=False)
+        cluster.start([absent])
+        for name, server in cluster.servers.items():
+            views.check_reads(server, model)
+            assert eventually(partial(has_compacted, server))
+            assert not cluster.clients[name].call("Alarm").alarms
+
+
+@effort(25)
+@given(
+    st.lists(
+        st.tuples(st.integers(0, 2), st.sampled_from([ALL, 0, 1])),
+        min_size=3,
+        max_size=3,
+    ),
+    st.booleans(),
+)
+@example([(2, ALL)] * 3, True)
+@example([(1, ALL), (2, ALL), (2, ALL)], False)
+def test_corruption_checks_accuse_only_a_corrupt_member(progress, is_corrupt):
+    """Each member has applied some of two compactions, and run some of their steps."""
+    TRACE.begin(f"two peers; compactions and steps: {progress}; corrupt: {is_corrupt}")
+    drivers, accused = {}, []
+    for number, (count, steps) in enumerate(sorted(progress, reverse=True), 1):
+        rig = EngineRig(release=ETCD_3_6, member=member(number)).started()
+        for key in b"abab":
+            rig.put(bytes([key]), b"wrong" if is_corrupt and number == 3 else b"right")
+        for revision in (3, 5)[:count]:
+            rig.compact(revision)
+        for _ in range(steps):
+            rig.engine.step_compaction()
+        rig.put(b"c")
+        drivers[number] = SimpleNamespace(
+            engine=rig.engine,
+            hash_kv=AsyncMock(side_effect=rig.engine.store.hash_by_revision),
+            read_point=AsyncMock(),
+            propose=AsyncMock(side_effect=lambda kind, body: accused.append(body)),
+        )
+
+    async def fetch(member_id, method, path, body):
+        peer = SimpleNamespace(
+            _driver=drivers[member_id], _engine=drivers[member_id].engine
+        )
+        return await PeerAnswers.hash_kv(peer, json.loads(body)["revision"])
+
+    checks = DataChecks(drivers[1], SimpleNamespace(fetch=fetch), lambda: [2, 3])
+    is_comparable = set(progress) in ({(1, ALL)}, {(2, ALL)})
+    with patch.object(data_checks, "sleep", AsyncMock()):
+        for check in (checks.of_now, checks.of_compactions):
+            accused.clear()
+            asyncio.run(check())
+            ids = {rpc_pb2.AlarmRequest.FromString(each).memberID for each in accused}
+            assert ids <= ({3, data_checks.WHOLE_CLUSTER} if is_corrupt else set())
+            assert ids == {3} or not (is_corrupt and is_comparable)
 
 
 # ---- the engine's own part
@@ -432,22 +811,29 @@ def test_physical_compaction_responds_even_if_it_never_finishes(ending):
     assert [type(answer) for answer in first + second] == [expected] * 2
 
 
-def test_compaction_works_while_the_quota_is_exceeded():
+@pytest.mark.parametrize("alarm", [AlarmType.NOSPACE, AlarmType.CORRUPT])
+def test_only_the_corrupt_alarm_stops_a_compaction(alarm):
     rig = engine_with_writes(3)
-    rig.alarm(AlarmAction.ACTIVATE, AlarmType.NOSPACE)
-    assert rig.compact(4) == CompactionResult(4, False)
+    rig.alarm(AlarmAction.ACTIVATE, alarm)
+    is_stopped = alarm is AlarmType.CORRUPT
+    assert isinstance(rig.compact(4), CorruptError if is_stopped else CompactionResult)
+    while rig.engine.step_compaction():
+        pass
+    rig.check()
+    assert rig.engine.store.finished_compact_revision == (-1 if is_stopped else 4)
+    assert rig.engine.alarms.is_up(alarm)
 
 
 def test_hashes_of_the_last_ten_compactions_are_kept():
     history = [r for n in range(2, 14) for r in (Put(b"a"), Compact(n, physical=True))]
     setup = Setup()
-    require(history + audit(history), lambda h: play(h, EngineTarget(setup)), setup)
+    require(history + audit(history), on_engine(setup), setup)
 
 
 def test_negative_revision_in_a_txn_is_compacted_only_after_a_compaction():
     read = Txn(success=(Range(b"a", revision=-1),))
     history, setup = [Put(b"a"), read, Compact(1), read], Setup()
-    require(history, lambda h: play(h, EngineTarget(setup)), setup)
+    require(history, on_engine(setup), setup)
 
 
 # ---- automatic compaction
@@ -962,7 +1348,10 @@ def test_compaction_shrinks_the_index_but_never_the_raft_log_or_the_file(
 @given(history=HISTORIES, burst=BURSTS)
 def test_defragmentation_shrinks_only_the_file(etcd_server, history, burst):
     client, model = serve(etcd_server, history + burst)
+    client.compact(1)  # it commits
+    in_use_bytes = client.status().dbSizeInUse
     client.compact(model.revision)
+    assert client.status().dbSizeInUse < in_use_bytes
     before, data = etcd_server.capture().counts, etcd_server.dump(b"")
     TRACE.compact(model.revision)
     TRACE.note("Defragment.")

@@ -1,7 +1,17 @@
+import threading
+from contextlib import contextmanager, nullcontext
+
 import etcd3
 import grpc
 import pytest
-from etcd3.exceptions import ConnectionFailedError, ConnectionTimeoutError
+from etcd3.exceptions import (
+    ConnectionFailedError,
+    ConnectionTimeoutError,
+    RevisionCompactedError,
+)
+from hypothesis import Phase, given, settings
+
+from miniet.testing import check_history, histories
 
 
 @pytest.fixture
@@ -43,3 +53,74 @@ def test_tls_and_users(etcd_factory):
     )
     client.put("a", "1")
     assert etcd.dump() == {"a": "1"}
+
+
+class Cache(threading.Thread):
+    """A copy of the keys under /app/. With `skips`, it ignores what was compacted."""
+
+    def __init__(self, client, skips):
+        super().__init__(daemon=True)
+        self.client, self.skips = client, skips
+        self.data, self.revision, self.is_done = {}, 0, False
+        self.loaded = threading.Event()
+
+    def run(self):
+        while not self.is_done:
+            try:
+                if not self.revision:
+                    self.load()
+                self.watch()
+            except RevisionCompactedError as error:
+                self.revision = error.compacted_revision - 1 if self.skips else 0
+            except (ConnectionFailedError, grpc.RpcError):
+                pass
+
+    def load(self):
+        found = self.client.get_prefix_response("/app/")
+        self.data = {kv.key: kv.value for kv in found.kvs}
+        self.revision, self.is_done = found.header.revision, END in self.data
+        self.loaded.set()
+
+    def watch(self):
+        start = self.revision + 1
+        events, cancel = self.client.watch_prefix("/app/", start_revision=start)
+        while not self.is_done:
+            event = next(events)
+            if isinstance(event, etcd3.events.PutEvent):
+                self.data[event.key] = event.value
+            else:
+                self.data.pop(event.key, None)
+            self.revision, self.is_done = event.mod_revision, event.key == END
+        cancel()
+
+
+END = b"/app/end"
+
+
+@pytest.mark.parametrize("skips", [False, True])
+def test_only_a_cache_that_lists_again_survives_a_compaction(etcd, skips):
+    @contextmanager
+    def outage():
+        with second.black_hole():
+            yield
+            second.drop_connections()
+
+    @settings(deadline=None, database=None, phases=[Phase.generate])
+    @given(histories(prefix="/app/", restarts=False))
+    def check(history):
+        etcd.reset()
+        cache = Cache(client, skips)
+        cache.start()
+        assert cache.loaded.wait(30)
+        check_history(history, etcd, outage=outage)
+        etcd.load({END: ""})
+        cache.join(30)
+        assert cache.is_done
+        assert cache.data == etcd.dump(b"/app/"), "the cache differs"
+
+    with (
+        etcd.second_endpoint() as second,
+        etcd3.client(second.host, second.port) as client,
+        pytest.raises(AssertionError, match="differs") if skips else nullcontext(),
+    ):
+        check()

@@ -9,6 +9,7 @@ import tempfile
 from contextlib import contextmanager, nullcontext
 from pathlib import Path
 from random import Random
+from typing import get_args
 
 import pytest
 from click.testing import CliRunner
@@ -21,9 +22,13 @@ from miniet.testing.api import (
     Defragment,
     DeleteRange,
     HashKV,
+    OpenWatcher,
     Put,
     Range,
+    ReadEvents,
     Restart,
+    StopReading,
+    StreamRequest,
     Txn,
     Watch,
 )
@@ -32,12 +37,13 @@ from miniet.testing.generator import random_history
 from miniet.testing.model import Model
 from miniet.testing.properties import Property, Violation
 from miniet.testing.remote import EmbeddedHost
-from miniet.testing.saved import FORMAT, read_counterexamples, to_json
+from miniet.testing.saved import FILE_BYTES_MAX, FORMAT, read_counterexamples, to_json
 from miniet.testing.search import Finding, Search
 from miniet.testing.shrinking import without
 from tests.support.binaries import find_binary
 
 PUT = Put(b"a", b"1")
+WATCHES = Watch, *get_args(StreamRequest)
 LOST_EVENT = [PUT, DeleteRange(b"a"), Compact(3, True), PUT, Watch(b"a", b"", 3)]
 
 
@@ -104,6 +110,46 @@ def test_search_goes_on_after_a_violation_and_saves_it_for_replay(histories, emb
     saved = Path(result.stdout.split()[-1])
     assert len(read_counterexamples(saved)[0][0]) <= 8
     assert statuses(check("--replay", saved, "--json"))["watches"] == "violated"
+
+
+def test_accepted_bug_is_listed_once_and_does_not_fail(histories, embedded):
+    embedded(emulate="3.4")
+    through_open_watcher = [
+        *LOST_EVENT[:-1],
+        OpenWatcher(1, b"a", b"", 3),
+        ReadEvents(),
+    ]
+    generated = [random_history(Random(n), 30) for n in range(6)]
+    histories += [*generated, LOST_EVENT, through_open_watcher]
+    result = check("--accept", 18089, "--accept", 22376)
+    assert (result.exit_code, result.stdout.count("/issues/")) == (0, 1)
+    assert "\naccepted " in result.stdout
+    histories.append(LOST_EVENT)
+    assert check("--accept", 22376).exit_code == 1
+
+
+def test_watcher_that_goes_silent_is_a_violation(embedded, monkeypatch, tmp_path):
+    embedded()
+    receive = remote._Stream._next
+
+    def without_events(self, timeout_s):
+        response = receive(self, 30 if self._responses.qsize() or not created else 0.01)
+        created.append(True)
+        return None if response is None or response.events else response
+
+    created = []
+    monkeypatch.setattr(remote._Stream, "_next", without_events)
+    path = save(tmp_path / "saved.json", [OpenWatcher(1, b"a"), PUT, ReadEvents()])
+    result = check("--replay", path, "--json")
+    assert (statuses(result)["delivery"], result.exit_code) == ("violated", 1)
+
+
+def test_request_past_a_limit_is_an_error_in_the_file(embedded, tmp_path):
+    embedded()
+    txn = Txn(success=tuple(Put(b"%d" % n) for n in range(129)))
+    result = check("--replay", save(tmp_path / "saved.json", [PUT], [txn]))
+    assert (result.exit_code, "Violated" in result.stdout) == (2, False)
+    assert "cannot replay history 2: the server rejects Txn" in result.stderr
 
 
 def test_replay_on_a_process_that_is_killed_and_restarted(tmp_path):
@@ -178,8 +224,17 @@ def test_replay_of_an_unshrunk_history_blames_no_maintenance(tmp_path, embedded)
     assert check("--replay", path).stdout.count("test_etcdctl defrag") == 20
 
 
-def with_request(request):
-    return json.dumps({"format": FORMAT, "counterexamples": [{"history": [request]}]})
+def with_request(request, *, times=1, histories=1):
+    saved = [{"history": [request] * times}] * histories
+    return json.dumps({"format": FORMAT, "counterexamples": saved})
+
+
+def nested(depth):
+    return {"type": "Txn", "success": [nested(depth - 1)] if depth else []}
+
+
+DEFRAGMENT = {"type": "Defragment"}
+WATCHER = {"type": "OpenWatcher", "watcher_id": 1, "key": "a"}
 
 
 @pytest.mark.parametrize(
@@ -198,7 +253,17 @@ def with_request(request):
             with_request({"type": "Txn", "success": [{"type": "Restart"}]}),
             "not a valid",
         ),
+        (with_request({"type": "Compare", "key": "a"}), "not inside a txn"),
+        (with_request({"type": "Range", "key": "a", "sort_target": 9}), "not a valid"),
+        (with_request({"type": "Grant", "lease_id": 1, "ttl_s": 1}), "not a valid"),
+        (with_request(WATCHER, times=2), "the same id"),
+        (with_request(WATCHER | {"count": 10**9}), "more than 1,000 requests"),
+        (with_request(DEFRAGMENT, times=1001), "more than 1,000 requests"),
+        (with_request(DEFRAGMENT, histories=101), "more than 100 counterexamples"),
+        (with_request(nested(9)), "nested more than 8 deep"),
+        (" " * (FILE_BYTES_MAX + 1), "larger than 8 MiB"),
     ],
+    ids=lambda value: value[-30:],
 )
 def test_bad_replay_file_is_refused(tmp_path, text, problem):
     (tmp_path / "saved.json").write_text(text)
@@ -262,7 +327,7 @@ def test_server_that_starts_with_data_is_not_written_to(etcd_factory, tmp_path):
     script = f'exec "$@" --data-dir={tmp_path}/data'
     result = check("--", "sh", "-c", script, "sh", *MINIET)
     assert result.exit_code == 2
-    assert "has data at startup" in result.stderr
+    assert "not empty at startup, so it cannot be checked" in result.stderr
     etcd.start()
     assert (etcd.dump(), etcd.client().status().header.revision) == ({"a": "mine"}, 2)
 
@@ -318,10 +383,10 @@ def run_commands(lines, release, *, until=None):
         return output, s.client().range(b"", prefix=True)
 
 
-def shrunk(histories, release, left_out):
+def shrunk(histories, release, left_out, count=12):
     """Return the counterexamples that the command finds in a few random histories."""
     etcd = find_binary("etcd", release) or pytest.skip(f"needs etcd {release}")
-    generated = (random_history(Random(n), 30, restarts=False) for n in range(12))
+    generated = (random_history(Random(n), 30, restarts=False) for n in range(count))
     histories += [without(each, left_out) for each in generated]
     return json.loads(check("--json", "--", etcd).stdout)["counterexamples"]
 
@@ -329,7 +394,7 @@ def shrunk(histories, release, left_out):
 @pytest.mark.etcd
 @pytest.mark.extended
 def test_lost_deletion_of_etcd_3_4_is_found_and_reproduces(histories):
-    [found] = shrunk(histories, "3.4", (HashKV, Txn))
+    [found] = shrunk(histories, "3.4", (HashKV, Txn, *get_args(StreamRequest)), 30)
     assert (found["etcd_issue"], found["confirmed"]) == (18089, True)
     assert len(found["history"]) <= 8
     last_value = [each for each in found["history"] if "value" in each][-1]["value"]
@@ -342,7 +407,7 @@ def test_lost_deletion_of_etcd_3_4_is_found_and_reproduces(histories):
 @pytest.mark.etcd
 @pytest.mark.extended
 def test_lost_value_of_etcd_3_6_is_found_and_reproduces(histories):
-    [found] = shrunk(histories, "3.6", (HashKV, Watch))
+    [found] = shrunk(histories, "3.6", (HashKV, *WATCHES))
     assert (found["etcd_issue"], found["confirmed"]) == (22376, True)
     assert len(found["history"]) <= 8
     assert found["actual"] == [run_commands(found["commands"], "3.6")[1]]
@@ -351,8 +416,24 @@ def test_lost_value_of_etcd_3_6_is_found_and_reproduces(histories):
 
 @pytest.mark.etcd
 @pytest.mark.extended
+def test_early_progress_of_etcd_3_4_is_found_and_reproduces(histories):
+    left_out = HashKV, Txn, Watch, Compact, StopReading
+    [found] = shrunk(histories, "3.4", left_out, 4)
+    assert found["etcd_issue"] == 15220
+    assert len(found["history"]) <= 8
+
+    def is_early():  # unless etcd's pass, every 100 ms, comes in between
+        output, _ = run_commands(found["commands"], "3.4")
+        kinds = [each[:3] for each in output if each.startswith(("PUT", "progress"))]
+        return kinds[:2] == ["pro", "PUT"]
+
+    assert any(is_early() for _ in range(5))
+
+
+@pytest.mark.etcd
+@pytest.mark.extended
 def test_commands_do_what_their_requests_do():
-    history = without(random_history(Random(3), 40), (Watch, Restart))
+    history = without(random_history(Random(3), 40), (*WATCHES, Restart))
     model = Model()
     for request in history:
         model.apply(request)

@@ -1,13 +1,38 @@
 """`check_history` on an embedded server."""
 
+from contextlib import contextmanager
 from random import Random
 
 import pytest
+from hypothesis import given, settings
 
-from miniet.testing import check_history
-from miniet.testing.api import Compact, DeleteRange, Put, Restart, Watch
+from miniet.releases import CURRENT
+from miniet.testing import Model, check_history, histories
+from miniet.testing.api import (
+    Compact,
+    DeleteRange,
+    Grant,
+    OpenWatcher,
+    Put,
+    Range,
+    ReadEvents,
+    Restart,
+    SortTarget,
+    StopReading,
+    Txn,
+    Watch,
+)
 from miniet.testing.generator import random_history
+from tests.support.binaries import find_binary
 
+BY_RELEASE = [
+    Txn(success=(Range(b"a", revision=99), Put(b"b", lease=9))),
+    Txn(success=(Put(b"x", lease=9, ignore_value=True),)),
+    Grant(1),
+    Put(b"b", lease=1),
+    Range(b"b", keys_only=True),
+    Range(b"b", keys_only=True, sort_target=SortTarget.VALUE),
+]
 LOST_EVENT = [
     Put(b"a"),
     DeleteRange(b"a"),
@@ -23,9 +48,107 @@ def test_after_is_called_between_the_requests(etcd):
     assert seen == [(0, 1), (1, 0), (2, 0), (3, 1), (4, 1)]
 
 
-def test_violation_is_an_assertion_error_with_the_counterexample(etcd_factory):
-    with pytest.raises(AssertionError, match=r"(?s)watch a --rev=3.*Expected: DELETE"):
-        check_history(LOST_EVENT, etcd_factory(emulate="3.4"))
+def test_violation_is_an_assertion_error_with_the_counterexample(etcd):
+    with (
+        etcd.failing("DeleteRange", "INTERNAL"),
+        pytest.raises(AssertionError, match=r"(?s)del a.*Expected: deleted 1"),
+    ):
+        check_history(LOST_EVENT, etcd)
+
+
+@pytest.mark.parametrize("release", CURRENT)
+def test_model_follows_the_release_of_the_server(etcd_factory, release):
+    check_history(LOST_EVENT + BY_RELEASE, etcd_factory(emulate=release))
+
+
+@pytest.mark.etcd
+@pytest.mark.extended
+@pytest.mark.parametrize("release", CURRENT)
+def test_model_follows_the_release_of_a_real_etcd(etcd_cluster_factory, release):
+    binary = find_binary("etcd", release) or pytest.skip(f"needs etcd {release}")
+    [member] = etcd_cluster_factory(1, command=[binary]).members
+    check_history(LOST_EVENT + BY_RELEASE, member)
+
+
+@pytest.mark.parametrize(
+    "interfere",
+    [
+        lambda etcd: etcd.load({"/locks/job": ""}),
+        lambda etcd: etcd.delete("a"),
+        lambda etcd: etcd.compact(),
+    ],
+)
+def test_other_writer_is_the_users_mistake(etcd, interfere):
+    with pytest.raises(ValueError, match="neither `after` nor another client"):
+        check_history(LOST_EVENT, etcd, after=lambda position: interfere(etcd))
+
+
+def test_writer_in_the_background_is_the_users_mistake(etcd):
+    @contextmanager
+    def write():
+        etcd.load({"/locks/job": ""})
+        yield
+
+    with pytest.raises(ValueError, match="is at revision 3, but the history at 2"):
+        check_history(LOST_EVENT, etcd, outage=write)
+
+
+@pytest.mark.parametrize(
+    "request_",
+    [
+        Put(b""),
+        Put(b"a", bytes(3 << 20)),
+        Txn(success=tuple(Put(b"%d" % n) for n in range(129))),
+        Txn(success=(Put(b"a"), Put(b"a"))),
+        Watch(b"b", b"a"),
+        OpenWatcher(1, b"b", b"a"),
+    ],
+    ids=lambda each: type(each).__name__,
+)
+def test_invalid_request_is_the_users_mistake(etcd, request_):
+    with pytest.raises(ValueError, match="not valid: the server rejects"):
+        check_history([request_], etcd)
+
+
+def test_outage_spans_the_last_compaction_and_what_it_discards(etcd):
+    seen = []
+
+    @contextmanager
+    def outage():
+        seen.append(etcd.statistics().store)
+        yield
+        seen.append(etcd.statistics().store)
+
+    puts = [Put(b"a")] * 4
+    history = [*puts, Compact(3), *puts, Compact(8), Compact(2), *puts]
+    check_history(history, etcd, outage=outage)
+    assert [(s.current_revision, s.compact_revision) for s in seen] == [(5, 3), (9, 8)]
+
+
+@settings(max_examples=20)
+@given(histories(prefix="/app/"))
+def test_histories_write_only_under_their_prefix(history):
+    model = Model()
+    for request in history:
+        model.apply(request)
+    assert all(key.startswith(b"/app/") for key in model.histories)
+
+
+def test_full_stream_makes_victims_and_is_read_with_a_login(etcd_factory):
+    etcd, victims = etcd_factory(users={"root": "secret"}), []
+    large = [Put(b"a", b"1".zfill(20_000))] * 8
+    check_history(
+        [
+            OpenWatcher(1, b"a", count=48),
+            StopReading(),
+            *large,
+            Compact(9),
+            ReadEvents(),
+        ],
+        etcd,
+        after=lambda position: victims.append(etcd.statistics().watch.victim_count),
+    )
+    assert max(victims) > 0
 
 
 def test_server_with_data_is_left_alone(etcd):

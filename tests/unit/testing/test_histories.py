@@ -5,13 +5,16 @@ import sys
 from collections import Counter
 from dataclasses import replace
 from random import Random
+from typing import get_args
 
 import pytest
 
 from miniet.engine.request_codec import txn_request
 from miniet.engine.validation import check_txn
+from miniet.releases import release_of
 from miniet.testing import wire
 from miniet.testing.api import (
+    CancelWatcher,
     Compact,
     Compare,
     Defragment,
@@ -19,11 +22,17 @@ from miniet.testing.api import (
     Grant,
     HashAnswer,
     HashKV,
+    OpenWatcher,
+    ProgressAnswer,
     Put,
     Range,
+    ReadEvents,
     Reason,
+    RequestProgress,
     Restart,
     Revoke,
+    StopReading,
+    StreamRequest,
     Txn,
     Watch,
     WatchAnswer,
@@ -33,22 +42,25 @@ from miniet.testing.etcdctl import commands, line
 from miniet.testing.generator import has_last_event, random_history
 from miniet.testing.hashes import expected_hash
 from miniet.testing.known_issues import (
+    EARLY_PROGRESS,
     LOST_DELETION,
     LOST_REVISIONS,
     LOST_VALUE,
     REPLAYED_TXN,
+    SKIPPED_EVENTS,
     known_issue,
 )
 from miniet.testing.model import Model
 from miniet.testing.properties import CrashError, Property, play
 from miniet.testing.shrinking import Shrinker, edit
+from tests.unit.testing.model_stream import ModelStream
 
 HISTORIES = [random_history(Random(seed), 30) for seed in range(40)]
 PUT, DELETE = Put(b"a", b"1"), DeleteRange(b"a")
 
 
-def model_of(history):
-    model = Model()
+def model_of(history, release="3.4"):
+    model = Model(release=release_of(release))
     for request in history:
         model.apply(request)
     return model
@@ -68,6 +80,9 @@ class Correct:
     def watch(self, request, until):
         return self.model.watch(request)
 
+    def open_stream(self):
+        return ModelStream(self)
+
 
 class DropsDeletions(Correct):
     def watch(self, request, until):
@@ -83,6 +98,13 @@ class ForgetsCompactions(Correct):
         return super().send(request)
 
 
+class GoesSilent(Correct):
+    def open_stream(self):
+        stream = ModelStream(self)
+        stream.is_silent = lambda: bool(self.model.compactions)
+        return stream
+
+
 class CrashesOnRevoke(Correct):
     def send(self, request):
         if isinstance(request, Revoke) and self.model.compactions:
@@ -94,6 +116,20 @@ def test_model_imports_neither_the_engine_nor_hypothesis():
     code = "import sys, miniet.testing.model; print(*sys.modules)"
     loaded = subprocess.check_output([sys.executable, "-c", code], text=True).split()
     assert not {"miniet.engine", "miniet.mvcc", "hypothesis", "grpc"} & {*loaded}
+
+
+@pytest.mark.parametrize(
+    ("release", "in_order", "kept_value"),
+    [
+        ("3.5", Reason.LEASE_NOT_FOUND, Reason.KEY_NOT_FOUND),
+        ("3.6", Reason.FUTURE_REVISION, Reason.KEY_NOT_FOUND),
+        ("3.7", Reason.FUTURE_REVISION, Reason.LEASE_NOT_FOUND),
+    ],
+)
+def test_model_checks_a_txn_as_its_release_does(release, in_order, kept_value):
+    model, leased = model_of([], release), Put(b"b", lease=9)
+    assert model.apply(Txn(success=(Range(b"a", revision=9), leased))) is in_order
+    assert model.apply(Txn(success=(replace(leased, ignore_value=True),))) is kept_value
 
 
 def test_missing_hypothesis_names_the_extra():
@@ -114,12 +150,13 @@ def test_histories_are_valid_and_have_every_kind_of_request():
         for request in history:
             kinds.add(type(request))
             assert model.apply(request) is not Reason.LEASE_NOT_FOUND
-            assert not line(request).startswith("# Send")
+            is_command = not line(request).startswith("# Send")
+            assert is_command or isinstance(request, CancelWatcher)
             if isinstance(request, Txn):
                 check_txn(txn_request(wire.message(request)), 128)
             if isinstance(request, Watch):
                 assert has_last_event(model, request)
-    assert kinds == {*wire.METHODS, Watch, Restart}
+    assert kinds == {*wire.METHODS, Watch, Restart, *get_args(StreamRequest)}
 
 
 def test_correct_server_has_no_violation_and_every_property_is_checked():
@@ -133,6 +170,7 @@ def test_correct_server_has_no_violation_and_every_property_is_checked():
     [
         (DropsDeletions, Property.WATCHES, 5),
         (ForgetsCompactions, Property.BOUNDS, 4),
+        (GoesSilent, Property.DELIVERY, 4),
         (CrashesOnRevoke, Property.AVAILABILITY, 3),
     ],
 )
@@ -205,28 +243,65 @@ FAILING = Txn(success=(PUT, Range(b"a", revision=9)))
 KILL, GET = Restart(kill=True), Range(b"a")
 
 
+FATAL = "the server ended: range failed to find revision pair"
+EMPTY, WITH_PUT = Model().range(GET), model_of([PUT]).range(GET)
+GONE = [PUT, REWRITE, Compact(3), KILL, GET]
+UNDONE = Txn(success=(PUT, DeleteRange(b"a", b"\0")))
+LOWERED = [PUT, DELETE, Compact(3), KILL, GET]
+WATCHED = [PUT, DELETE, Compact(3), Watch(b"a", b"", 3)]
+SKIPPING = [PUT, PUT, Compact(3), Watch(b"a", b"", 2)]
+EARLY = ProgressAnswer(2, (WITH_PUT.pairs[0], None), is_early=True)
+
+
 @pytest.mark.parametrize(
-    ("history", "actual", "issue"),
+    ("release", "history", "actual", "issue"),
     [
-        ([PUT, REWRITE, Compact(3), GET], "it ended", LOST_VALUE),
-        ([PUT, REWRITE, Compact(2), GET], "it ended", None),
-        ([PUT, DELETE, Compact(3), KILL, GET], Model().range(GET), LOST_REVISIONS),
-        ([PUT, DELETE, KILL, GET], Model().range(GET), None),
-        ([FAILING, KILL, GET], model_of([PUT]).range(GET), REPLAYED_TXN),
-        ([FAILING, Compact(1), KILL, GET], model_of([PUT]).range(GET), REPLAYED_TXN),
-        ([FAILING, KILL, KILL, GET], model_of([PUT]).range(GET), None),
-        ([FAILING, GET], model_of([PUT]).range(GET), None),
-        (
-            [PUT, DELETE, Compact(3), Watch(b"a", b"", 3)],
-            WatchAnswer([]),
-            LOST_DELETION,
-        ),
-        ([PUT, DELETE, Compact(2), Watch(b"a", b"", 3)], WatchAnswer([]), None),
+        ("3.6", [PUT, REWRITE, Compact(3), GET], FATAL, LOST_VALUE),
+        ("3.6", [PUT, REWRITE, Compact(3), GET], "the server ended: no disk", None),
+        ("3.6", [PUT, REWRITE, Compact(2), GET], FATAL, None),
+        ("3.4", [PUT, REWRITE, Compact(3), GET], FATAL, None),
+        ("3.6", GONE, replace(EMPTY, revision=3), LOST_VALUE),
+        ("3.6", GONE, EMPTY, None),  # all data is lost
+        ("3.4", LOWERED, EMPTY, LOST_REVISIONS),
+        ("3.4", [UNDONE, Compact(2), Restart(), GET], EMPTY, LOST_REVISIONS),
+        ("3.4.32", LOWERED, EMPTY, None),
+        ("3.4", [PUT, PUT, Compact(3), KILL, GET], EMPTY, None),
+        ("3.4", [PUT, DELETE, KILL, GET], EMPTY, None),
+        ("3.6", [FAILING, KILL, GET], WITH_PUT, REPLAYED_TXN),
+        ("3.4", [FAILING, Compact(1), KILL, GET], WITH_PUT, REPLAYED_TXN),
+        ("3.7", [FAILING, KILL, GET], WITH_PUT, None),
+        ("3.6", [PUT, FAILING, KILL, GET], EMPTY, None),
+        ("3.6", [FAILING, KILL, KILL, GET], WITH_PUT, None),
+        ("3.6", [FAILING, GET], WITH_PUT, None),
+        ("3.4", WATCHED, WatchAnswer([]), LOST_DELETION),
+        ("3.6", WATCHED, WatchAnswer([]), None),
+        ("3.4", [PUT, DELETE, Compact(2), WATCHED[-1]], WatchAnswer([]), None),
+        ("3.4", [StopReading(), *SKIPPING], WatchAnswer([]), SKIPPED_EVENTS),
+        ("3.4", SKIPPING, WatchAnswer([]), None),
+        ("3.4.24", [PUT, ReadEvents()], EARLY, EARLY_PROGRESS),
+        ("3.5.8", [PUT, ReadEvents()], EARLY, None),
     ],
 )
-def test_known_issue_needs_its_cause_and_its_symptom(history, actual, issue):
-    model = model_of(history)
+def test_known_issue_needs_its_release_its_cause_and_its_symptom(
+    release, history, actual, issue
+):
+    model = model_of(history[:-1], release)
     assert known_issue(history, model, model.apply(history[-1]), actual) is issue
+
+
+def test_open_watchers_are_a_block_that_feeds_one_watch():
+    large = Put(b"a", b"7".zfill(20_000))
+    history = [PUT, OpenWatcher(1, b"a"), large, RequestProgress(), ReadEvents()]
+    assert repr(large) == "Put(key=b'a', value=b'7'.zfill(20000))"
+    assert [each.partition("  #")[0] for each in commands(history)] == [
+        "test_etcdctl put a 1",
+        "{ exec 3>&1 >&2",
+        '  echo "watch a" >&3; sleep 1',
+        '  test_etcdctl put a "$(printf %020000d 7)"',
+        "  echo progress >&3",
+        "  sleep 1",
+        "} | test_etcdctl watch --interactive",
+    ]
 
 
 def test_counterexample_has_the_property_the_commands_and_both_responses():

@@ -1,0 +1,109 @@
+"""`check_history`: plays one history on the server of a user's test."""
+
+from collections.abc import Callable
+from contextlib import AbstractContextManager, ExitStack
+from typing import TYPE_CHECKING
+
+from miniet.releases import release_of
+from miniet.testing.api import History, Range, RangeAnswer, Reason
+from miniet.testing.counterexample import issue_notes, violation_text
+from miniet.testing.known_issues import EARLY_PROGRESS, LOST_DELETION, SKIPPED_EVENTS
+from miniet.testing.model import Model
+from miniet.testing.properties import InvalidRequestError, play
+from miniet.testing.remote import UNUSED_KEY, EmbeddedHost, Remote, is_empty
+
+if TYPE_CHECKING:
+    from miniet.embedded.server import Server
+
+_HARMLESS = LOST_DELETION, SKIPPED_EVENTS, EARLY_PROGRESS
+"""Bugs of old releases that change only what the history's own watches receive."""
+_MISSED_REVISIONS = 3
+
+
+def check_history(
+    history: History,
+    server: "Server",
+    *,
+    after: Callable[[int], object] | None = None,
+    outage: Callable[[], AbstractContextManager[object]] | None = None,
+) -> None:
+    """Play a history on an empty `miniet.Server`, and compare it with the `Model`.
+
+    The model follows the server's release. Nothing else may write or compact meanwhile.
+
+    Args:
+        history: such as one from `histories`. A kill is played as a restart.
+        after: called with the position of each request that is done, to run your own
+            code in between.
+        outage: returns a block in which your client is cut off. The block spans the
+            last compaction and a few writes before it, so that a watch cannot resume.
+    Raises:
+        AssertionError: a property is violated; the message is the counterexample.
+        ValueError: something else has written or compacted, or a request is invalid.
+        MinietError: a request timed out.
+    """
+    __tracebackhide__ = True
+    if not is_empty(server.client()):
+        raise ValueError("check_history needs an empty server; call reset() first")
+    release = release_of(server.client().status().version)
+    remote, states = (
+        Remote(EmbeddedHost(server)),
+        _states(history, Model(release=release)),
+    )
+    begin, end = _outage_span(states)
+
+    def between(position: int) -> None:
+        if outage and position + 1 == begin:
+            block.enter_context(outage())
+        elif position == end:
+            block.close()
+        if after and position >= 0:
+            after(position)
+            if position + 1 < len(history):
+                _require_no_other_writer(remote, *states[position])
+
+    with ExitStack() as block:
+        between(-1)
+        try:
+            for found in play(history, remote, after=between, release=release):
+                if found.issue in _HARMLESS:
+                    continue
+                if found.issue is None and server.is_running:
+                    _require_no_other_writer(remote, *states[len(found.history) - 1])
+                text = violation_text(found, issue_notes(found.issue))
+                raise AssertionError(f"\n{text}")
+        except InvalidRequestError as error:
+            raise ValueError(f"the history is not valid: {error}") from None
+
+
+def _states(history: History, model: Model) -> list[tuple[int, int]]:
+    """Return the revision and the compact revision after each request."""
+    states = []
+    for request in history:
+        model.apply(request)
+        states.append((model.revision, model.compact_revision))
+    return states
+
+
+def _outage_span(states: list[tuple[int, int]]) -> tuple[int | None, int | None]:
+    """Return the positions of the first and the last request of the outage."""
+    last = states[-1][1] if states else -1
+    if last <= 2:  # it discards nothing that a watcher of the empty server needs
+        return None, None
+    missed = max(last - _MISSED_REVISIONS + 1, 2)
+    revisions, compactions = zip(*states, strict=True)
+    return revisions.index(missed), compactions.index(last)
+
+
+def _require_no_other_writer(remote: Remote, revision: int, compacted: int) -> None:
+    found = remote.send(Range(UNUSED_KEY, revision=max(compacted, 1)))
+    if found is Reason.COMPACTED:
+        problem = "has compacted more than the history"
+    elif isinstance(found, RangeAnswer) and found.revision > revision:
+        problem = f"is at revision {found.revision}, but the history at {revision}"
+    else:
+        return
+    raise ValueError(
+        f"the server {problem}; during check_history, neither `after` nor another "
+        "client may write or compact"
+    )

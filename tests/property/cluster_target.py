@@ -1,0 +1,134 @@
+"""Three engines as the target of a history; one of them keeps falling behind."""
+
+from dataclasses import replace
+from itertools import cycle
+
+from miniet.engine.conf_changes import addition_of_member
+from miniet.engine.membership import Member
+from miniet.releases import SNAPSHOT_HOLD_S
+from miniet.testing import api
+from tests.property.engine_stream import EngineStream
+from tests.property.engine_target import ALL, EngineTarget, Guarded
+from tests.support.engine_cluster import EngineCluster, member
+
+
+class ClusterTarget(EngineTarget):
+    """The client uses one member, and the leader while that member is cut off.
+
+    Its open watchers stay on that member, which catches up when they are read. A
+    defragmentation also compares all members.
+
+    Args:
+        role: of that member: `follower` or `learner`.
+        spans: for how many requests in turn it is connected and cut off.
+        log_entries: what a raft log keeps; with few, it is sent the database.
+    """
+
+    def __init__(self, setup, role, spans, log_entries):
+        self.role, self.log_entries = role, log_entries
+        self.is_cut_off = cycle(
+            [n % 2 == 1 for n, span in enumerate(spans) for _ in range(span)]
+        )
+        super().__init__(setup)
+
+    def _start(self, **config):
+        config |= dict.fromkeys(("snapshot_count", "catchup_entries"), self.log_entries)
+        is_learner = self.role == "learner"
+        cluster = self.cluster = EngineCluster(3 - is_learner, **config).serve()
+        self.leader = cluster.rigs[cluster.leader_id]
+        self.own_id = (
+            3 if is_learner else min(cluster.rigs.keys() - {cluster.leader_id})
+        )
+        if is_learner:
+            learner = Member(3, member(3).peer_urls, is_learner=True)
+            addition = addition_of_member(
+                self.leader.engine.request_ids.next(), learner
+            )
+            self.leader.engine.propose_conf_change(addition, lambda result: None)
+            cluster.tick()
+            cluster.add(replace(member(3), is_learner=True), joins=True)
+        return cluster.serve().rigs[self.own_id]
+
+    def _guarded(self, carry_out, request):
+        with self._running():
+            if next(self.is_cut_off) and not isinstance(request, api.Restart):
+                self.cluster.cut_off, self.rig = {self.own_id}, self.leader
+            else:
+                self._connect()
+        return super()._guarded(carry_out, request)
+
+    def _connect(self):
+        if self.cluster.cut_off:
+            self.cluster.cut_off = set()
+            self._apply()
+            self.cluster.clock.advance(SNAPSHOT_HOLD_S)  # the leader truncates again
+        self.rig = self.cluster.rigs[self.own_id]
+
+    def open_stream(self):
+        with self._running():
+            self._connect()
+        self.stream = _CatchingUp(self.rig.engine, self._connect)
+        return Guarded(self.stream, self._running)
+
+    def _restart(self, is_kill):
+        self.rig.log.sync()  # a kill is not a power failure
+        self.cluster.stop(self.own_id)
+        self.rig = self.cluster.restart(self.own_id)
+        self.cluster.serve()
+        self._apply()
+
+    def _apply(self):
+        cluster = self.cluster
+        ids = cluster.rigs.keys() - cluster.cut_off
+        engines = [cluster.rigs[each].engine for each in ids]
+        while cluster._turn() or any(rig.outbox for rig in cluster.rigs.values()):
+            pass
+        cluster.run_until(
+            lambda: all(
+                each.applied_index == self.leader.engine.committed_index
+                and not each.is_applying
+                for each in engines
+            )
+        )
+
+    def _remembered_hashes(self):
+        """Which ones a member has depends on what it has missed; `play` checks them."""
+        return self.rig.engine.store.hashed_revisions
+
+    def step(self, count):
+        for rig in self.cluster.rigs.values():
+            for _ in range(min(count, 3) if rig is not self.rig else 0):
+                rig.engine.step_compaction()
+        super().step(count)
+
+    def _send(self, request):
+        if isinstance(request, api.Defragment):
+            self._check_all_members()
+        return super()._send(request)
+
+    def _check_all_members(self):
+        """Check that every member ends with the same data, and with no more."""
+        self._connect()
+        for rig in self.cluster.rigs.values():
+            self.rig = rig
+            self.step(ALL)
+            self.check_retained()
+        self.cluster.settle()
+        self._connect()
+
+
+class _CatchingUp(EngineStream):
+    """Its member is connected again before the client waits for anything."""
+
+    def __init__(self, engine, connect):
+        super().__init__(engine)
+        self.connect = connect
+
+    def send(self, request):
+        if request.HasField("create_request"):
+            self.connect()
+        super().send(request)
+
+    def receive(self, *, is_creating):
+        self.connect()
+        return super().receive(is_creating=is_creating)

@@ -1,0 +1,96 @@
+"""Which responses an open watcher may get."""
+
+import pytest
+
+from miniet.pb.rpc_pb2 import WatchResponse
+from miniet.releases import release_of
+from miniet.testing.api import (
+    CancelWatcher,
+    Change,
+    Compact,
+    OpenWatcher,
+    Put,
+    ReadEvents,
+    RequestProgress,
+)
+from miniet.testing.properties import Property, play
+from tests.unit.testing.model_stream import ScriptedStream, event
+from tests.unit.testing.test_histories import Correct
+
+WRITES = [Put(b"a"), Put(b"a"), Put(b"a"), Compact(3), Compact(4)]
+# The second watcher makes the client read every response; its event comes last.
+LAST = WatchResponse(watch_id=1, events=[event(Change(5, 0, b"z", b"", 5, 1))])
+DELIVERY, PROGRESS = Property.DELIVERY, Property.PROGRESS
+
+
+def puts(*revisions):
+    changes = (Change(each, 0, b"a", b"", 2, each - 1) for each in revisions)
+    return WatchResponse(events=map(event, changes))
+
+
+def notice(revision):
+    return WatchResponse(compact_revision=revision, canceled=True)
+
+
+def progress(revision):
+    return WatchResponse(watch_id=-1, header={"revision": revision})
+
+
+def violated(history, responses):
+    server = Correct()
+    server.open_stream = lambda: ScriptedStream(*responses, LAST)
+    history = [*history, Put(b"z"), RequestProgress(), ReadEvents(), ReadEvents()]
+    found = play(history, server, release=release_of("3.6"))
+    return next((each.property for each in found), None)
+
+
+@pytest.mark.parametrize(
+    ("responses", "expected"),
+    [
+        ([puts(2), puts(3, 4)], None),
+        ([notice(3)], None),
+        ([puts(2), notice(4)], None),
+        ([puts(2, 3), progress(3), puts(4)], None),
+        ([], DELIVERY),
+        ([puts(2, 3)], DELIVERY),
+        ([puts(2, 4)], DELIVERY),
+        ([puts(2, 3), puts(3, 4)], DELIVERY),
+        ([puts(2, 4, 3)], DELIVERY),
+        ([puts(3), notice(4)], DELIVERY),
+        ([puts(2, 3), notice(4)], DELIVERY),  # revision 4 is still there
+        ([notice(5)], DELIVERY),
+        ([notice(4), notice(4)], DELIVERY),
+        ([notice(4), puts(4)], DELIVERY),
+        ([WatchResponse(compact_revision=4)], DELIVERY),
+        ([WatchResponse(canceled=True)], DELIVERY),
+        ([puts(2), progress(3), puts(3, 4)], PROGRESS),
+        ([progress(2), notice(4)], PROGRESS),
+        ([WatchResponse(header={"revision": 2}), puts(2, 3, 4)], PROGRESS),
+    ],
+)
+def test_watcher_gets_every_event_or_one_notice(responses, expected):
+    history = [OpenWatcher(1, b"a"), OpenWatcher(2, b"z"), *WRITES]
+    assert violated(history, responses) is expected
+
+
+@pytest.mark.parametrize(
+    ("responses", "expected"),
+    [([notice(4)], None), ([], DELIVERY), ([puts(3, 4)], DELIVERY)],
+)
+def test_watcher_from_a_compacted_revision_gets_only_a_notice(responses, expected):
+    history = [*WRITES, OpenWatcher(1, b"a", b"", 3), OpenWatcher(2, b"z")]
+    assert violated(history, responses) is expected
+
+
+@pytest.mark.parametrize(
+    ("responses", "expected"),
+    [
+        ([puts(2), WatchResponse(canceled=True), progress(4)], None),
+        ([notice(4), WatchResponse(canceled=True)], None),
+        ([puts(3), WatchResponse(canceled=True)], DELIVERY),
+        ([WatchResponse(canceled=True), puts(2)], DELIVERY),
+    ],
+)
+def test_canceled_watcher_gets_the_first_of_its_events(responses, expected):
+    history = [OpenWatcher(1, b"a"), OpenWatcher(2, b"z"), *WRITES, CancelWatcher(1)]
+    assert violated(history, responses) is expected
