@@ -18,6 +18,7 @@
 #   make compaction-mutants   check that test_compaction.py alone catches planted bugs
 #   make soak     check for leaks and lost events under 20 minutes of mixed load
 #   make simulate 10 minutes of deterministic simulation with injected faults
+#   make watches  watch delivery under 30 generated loads, compared with etcd 3.6
 #   make hostile  malformed input, floods and slow clients, compared with etcd
 #   make lessons  compare the explorer's lessons with etcd 3.4 to 3.7
 #   make advice   follow the doctor's advice on miniet and etcd, and check the result
@@ -70,7 +71,7 @@ COMPILED_SUITES := \
 # Options for a target, as in `make oracle ARGS="--seconds 60"`; try ARGS=--help.
 ARGS ?=
 
-.PHONY: docs demo test test-all test-compiled compiler lint bench bench-large wheel large protos clean oracle mutants compaction-mutants soak simulate hostile advice incidents incidents-over-time crash lessons cluster installs embedded clients
+.PHONY: docs demo test test-all test-compiled compiler lint bench bench-large wheel large protos clean oracle mutants compaction-mutants soak simulate watches hostile advice incidents incidents-over-time crash lessons cluster installs embedded clients
 
 demo: $(RUNNABLE)
 	@$(BIN)/python -m miniet.cli.demo $(ARGS)
@@ -141,6 +142,10 @@ soak: $(INSTALLED)
 
 simulate: $(INSTALLED)
 	@$(BIN)/python -m tests.simulation --seconds 600 $(ARGS)
+
+watches: $(INSTALLED)
+	@tests/conformance/api/install_etcd 3.6.14
+	@$(BIN)/python -m tests.conformance.watch_load $(ARGS)
 
 hostile: $(INSTALLED)
 	@$(BIN)/python -m tests.conformance.hostile $(ARGS)

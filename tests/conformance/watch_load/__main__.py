@@ -1,0 +1,64 @@
+"""Compares miniet with etcd; fails if miniet loses more streams or one gets stuck."""
+
+import argparse
+import random
+import sys
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+from tests.conformance.watch_load.loads import draw
+from tests.conformance.watch_load.run import Delivery, deliver
+from tests.support.binaries import find_binary
+from tests.support.real_etcd import RealEtcd
+from tests.support.served import Served
+
+
+def main():
+    parser = argparse.ArgumentParser(prog="python -m tests.conformance.watch_load")
+    parser.add_argument("--first-seed", type=int, default=random.randrange(1 << 30))
+    parser.add_argument("--loads", type=int, default=30)
+    parser.add_argument("--runs", type=int, default=2, help="of each load")
+    arguments = parser.parse_args()
+    if find_binary("etcd", "3.6") is None:
+        sys.exit("etcd 3.6 is missing; run tests/conformance/api/install_etcd")
+    totals, stream_count = {"miniet": Delivery(), "etcd": Delivery()}, 0
+    for seed in range(arguments.first_seed, arguments.first_seed + arguments.loads):
+        load = draw(seed)
+        _say(f"seed {seed}: {load}")
+        stream_count += load.stream_count * arguments.runs
+        for name in totals:
+            seen = sum((_run(name, load) for _ in range(arguments.runs)), Delivery())
+            _report(name, seen)
+            totals[name] += seen
+    _say(f"all {stream_count} streams:")
+    for name, seen in totals.items():
+        _report(name, seen)
+    ours, theirs = totals.values()
+    return int(ours.lost_count > theirs.lost_count or ours.stuck_count > 0)
+
+
+def _run(name, load):
+    with TemporaryDirectory() as scratch:
+        data = Path(scratch, "data")
+        if name == "miniet":
+            with Served(data) as server:
+                return deliver(server.endpoint, load)
+        with RealEtcd(data, binary=find_binary("etcd", "3.6")) as etcd:
+            return deliver(etcd.client_url.removeprefix("http://"), load)
+
+
+def _report(name, seen):
+    _say(
+        f"  {name:6}  {seen.lost_count:2} lost, {seen.stuck_count} never synced; "
+        f"largest response {seen.response_bytes_max:9,} B, lag {seen.lag_max:4} "
+        f"revisions, {seen.progress_count} progress responses during the writes"
+    )
+
+
+def _say(text):
+    sys.stdout.write(f"{text}\n")
+    sys.stdout.flush()
+
+
+if __name__ == "__main__":
+    sys.exit(main())
