@@ -47,6 +47,8 @@ _MODULES = (
     "miniet/server/rpc/recorders.py",
     "miniet/server/services/service.py",
     "miniet/server/services/watch.py",
+    "miniet/server/services/watch_encoder.py",
+    "miniet/server/member/watch_turns.py",
     "miniet/server/transport/stream_call.py",
     "miniet/server/transport/unary_call.py",
     "miniet/server/transport/wire_protocol.py",

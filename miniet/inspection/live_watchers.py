@@ -11,7 +11,7 @@ from miniet.keys import key_text, prefix_range
 from miniet.steps import Steps, drain, step_items
 from miniet.watch import WatchableStore
 from miniet.watch.event_batch import EventBatch, WatchEvent
-from miniet.watch.outbox import Outbox, QueuedResponses
+from miniet.watch.outbox import Outbox
 from miniet.watch.watcher import Watcher, WatcherState
 
 _STATES = {
@@ -68,7 +68,7 @@ class WatcherScan:
             for watcher, batch in list(kept.items()):
                 if batch.history_end and batch not in seen:
                     seen.add(batch)
-                    own = [each for ids, each in queued if watcher.watch_id in ids]
+                    own = [each for owner, each in queued if owner == watcher.watch_id]
                     _add_unread(backlog, [*own, batch], watcher.min_revision)
                 yield 1 + len(queued) // 4
 
@@ -118,7 +118,9 @@ class WatcherScan:
     def _watcher(self, watcher: Watcher, stream: int) -> model.Watcher:
         outbox, kept = watcher.outbox, self._victim_batch(watcher)
         batches = [
-            (batch, False) for ids, batch in _queued(outbox) if watcher.watch_id in ids
+            (batch, False)
+            for owner, batch in _queued(outbox)
+            if owner == watcher.watch_id
         ]
         batches += [(kept, True)] if kept else []
         newest = (
@@ -138,9 +140,6 @@ class WatcherScan:
         next_revision = watcher.min_revision
         if watcher.state is WatcherState.SYNCED:
             next_revision = max(next_revision, self._watch.current_revision + 1)
-        queued_count = sum(
-            len(each.watch_ids) for each in outbox if isinstance(each, QueuedResponses)
-        )
         return model.Watcher(
             stream=stream,
             id=watcher.watch_id,
@@ -149,8 +148,8 @@ class WatcherScan:
             is_prefix=is_prefix,
             state=_STATES[watcher.state],
             next_revision=next_revision,
-            queued_count=queued_count,
-            queue_limit=queued_count + outbox.room_count,
+            queued_count=outbox.response_count,
+            queue_limit=outbox.response_count + outbox.room_count,
             event_count=sum(len(batch) for batch, _ in batches),
             event_bytes=sum(batch.byte_count for batch, _ in batches),
             victim_event_count=len(kept or ()),
@@ -172,8 +171,8 @@ def _add_unread(backlog: Amount, read: list[EventBatch], next_revision: int) -> 
     backlog.size_bytes += round(share * sum(batch.byte_count for batch in read))
 
 
-def _queued(outbox: Outbox) -> Iterator[tuple[list[int], EventBatch]]:
-    """Yield each queued batch of events with the IDs of its watchers."""
+def _queued(outbox: Outbox) -> Iterator[tuple[int, EventBatch]]:
+    """Yield each queued batch of events with the ID of its watcher."""
     for each in outbox:
-        if isinstance(each, QueuedResponses) and each.batch is not None:
-            yield each.watch_ids, each.batch
+        if isinstance(each, tuple):
+            yield each[0], each[2]

@@ -5,13 +5,13 @@
     mvcc.Store --notify--> WatchableStore
                              |  synced    watchers by key and range: served by notify
                              |  unsynced  watchers that need older changes: served by
-                             |            step_unsynced, which reads them from the store
+                             |            unsynced_steps, from the store's history
                              |  victims   watchers with a batch, whose outbox was full:
                              |            served by step_victims
                              v
                            Outbox, one per stream: at most 128 responses
                              v
-                           WatchStream.take --> the server, and prev_kv, fragments
+                           the server, which adds prev_kv and splits into fragments
 
 A *watcher* gets the changes of a key or a range from a revision on. A *stream* is one
 Watch call: it has many watchers and one *outbox* for all of them. A watcher is in one
@@ -34,7 +34,9 @@ Invariants
   and a manual request is served when all watchers of the stream are synced.
 - An outbox keeps the order: first the created response of a watcher, then its events,
   then its canceled response. Control responses come in the order of their requests.
-- A slow stream never delays a write. It costs memory instead, and this memory is
+- Only a slow client makes a victim: the server sends between the steps of a burst of
+  writes (`take_cost`).
+- A slow client never delays a write. It costs memory instead, and this memory is
   bounded: the outbox, one batch per victim, and the unread control responses, whose
   number the server limits with `WatchStream.accepts_requests`.
 - `WatcherPlaces` keeps each watcher in the one place that belongs to its state.
@@ -42,19 +44,19 @@ Invariants
 Memory. Per watcher: a `Watcher`, its copies of key and range end, its place, an entry
 in the stream's map of ids. Per stream: a `WatchStream`, an `Outbox`, a place in the
 tick schedule. Per undelivered event: one `WatchEvent` with the encoded bytes, shared by
-all watchers that wait for it. Per queued batch: a `QueuedResponses` with 8 bytes per
-watcher, and 8 bytes per event. Events are encoded here, so that tracemalloc attributes
-waiting events to this package; `Undelivered` counts them.
+all watchers that wait for it. Per queued response: a tuple; per batch, 8 bytes for each
+event. Events are encoded here, so that tracemalloc attributes waiting events to this
+package; `Undelivered` counts them.
 
 Differences from etcd
 - An event is encoded when the first watcher wants it; only the encoded bytes are kept.
 - Each stream has one queue instead of two channels and parked responses, so no event of
   a watcher can come after its canceled response.
 - A catch-up pass serves up to 16,384 watchers instead of 512.
-- A catch-up pass reads a bounded window, which begins at the revision that the first
-  unsynced watcher needs; etcd reads from the lowest revision to the end each time. As
-  in etcd, a response has up to 1000 revisions of history; it has fewer if the pass
-  reached one of its limits.
+- A catch-up pass reads a bounded window; etcd reads from the lowest revision to the end
+  each time. As in etcd, a response has up to 1000 revisions of history; it has fewer if
+  the pass reached one of its limits.
+- Writes slow down while watchers catch up, and while streams with room are sending.
 - A manual progress response never precedes the events, unlike in etcd 3.4.23.
 - If a compaction reaches exactly the next revision of an unsynced watcher, and the
   release drops deletions there, the watcher is canceled as compacted. etcd 3.4

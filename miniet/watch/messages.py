@@ -47,13 +47,13 @@ class WatchCreate:
 
 @dataclass(slots=True)
 class WatchResponse:
-    """One message to the client, or the same message for several watchers.
+    """One message to the client.
 
     revision: for the header; 0 if the watcher is canceled because of a compaction.
     compact_revision: the oldest readable revision; set only in that case.
     fragment: another fragment of the same batch follows.
     events: encoded `mvccpb.Event`s, shared with other responses.
-    more_ids: other watchers that get the same message, each one separately.
+    more_ids: deprecated, and always empty.
     """
 
     watch_id: int

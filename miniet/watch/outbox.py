@@ -17,78 +17,33 @@ from miniet.watch.event_batch import EventBatch
 from miniet.watch.messages import STREAM_WATCH_ID, WatchResponse
 from miniet.watch.undelivered import Undelivered
 
+QueuedEvents = tuple[int, int, EventBatch, bool, bool]
+"""A response with events, not yet encoded: watch id, revision, batch, and whether the
+watcher wants `prev_kv` and `fragment`. A tuple, because a put makes one per watcher."""
 
-class QueuedResponses:
-    """Equal responses to one or several watchers, not yet encoded.
-
-    Previous pairs and fragments are added later.
-
-    watch_ids: ids of the watchers, in the order of their responses; at least one.
-    batch: the events; None in progress ticks and compaction notices.
-    revision, compact_revision: as in `WatchResponse`.
-    """
-
-    __slots__ = (
-        "batch",
-        "compact_revision",
-        "fragment",
-        "prev_kv",
-        "revision",
-        "watch_ids",
-    )
-
-    def __init__(
-        self,
-        watch_ids: list[int],
-        revision: int,
-        batch: EventBatch | None,
-        *,
-        compact_revision: int,
-        prev_kv: bool,
-        fragment: bool,
-    ) -> None:
-        self.watch_ids = watch_ids
-        self.revision = revision
-        self.batch = batch
-        self.compact_revision = compact_revision
-        self.prev_kv = prev_kv
-        self.fragment = fragment
-
-    def __repr__(self) -> str:
-        return f"QueuedResponses({len(self.watch_ids)} watchers, {self.batch!r})"
-
-    def split(self, count: int) -> "QueuedResponses":
-        """Remove and return the first `count` responses; others must remain."""
-        first, self.watch_ids = self.watch_ids[:count], self.watch_ids[count:]
-        return QueuedResponses(
-            first,
-            self.revision,
-            self.batch,
-            compact_revision=self.compact_revision,
-            prev_kv=self.prev_kv,
-            fragment=self.fragment,
-        )
+Queued = QueuedEvents | WatchResponse
+"""An entry of an outbox; each one is one response."""
 
 
 class Outbox:
     """The queue between the store and one stream.
 
-    Memory: 8 bytes per response; per queued batch an object of 160 bytes and the batch,
-    which other streams may share. The queue is a list, because it is short and an empty
-    list takes almost no memory (a deque takes 600 bytes).
+    Memory: 88 bytes per response, and its batch, which other responses may share. The
+    queue is a list, because it is short and an empty list takes almost no memory (a
+    deque takes 600 bytes).
     """
 
     __slots__ = (
         "_account",
-        "_control_count",
+        "_controls",
         "_controls_max",
         "_on_output",
         "_progress_requested",
         "_queue",
-        "_response_count",
         "_responses_max",
         "behind_count",
         "on_room",
+        "room_count",
     )
 
     def __init__(
@@ -103,11 +58,11 @@ class Outbox:
         self._on_output = on_output
         self._responses_max = responses_max
         self._controls_max = controls_max
-        self._queue: list[QueuedResponses | WatchResponse] = []
-        # Watcher responses and control responses in the queue.
-        # Invariant: _response_count <= _responses_max.
-        self._response_count = 0
-        self._control_count = 0
+        self._queue: list[Queued] = []
+        # The entries of the queue that are control responses, in the same order.
+        self._controls: list[WatchResponse] = []
+        # How many more responses for watchers fit.
+        self.room_count = responses_max
         # Whether to send a progress response as soon as behind_count is 0.
         self._progress_requested = False
         # Watchers of this stream that are unsynced or victims; the store updates it.
@@ -118,85 +73,48 @@ class Outbox:
     def __len__(self) -> int:
         return len(self._queue)
 
-    def __iter__(self) -> Iterator[QueuedResponses | WatchResponse]:
+    def __iter__(self) -> Iterator[Queued]:
         """Iterate over the queue, oldest first."""
         return iter(self._queue)
 
     def __repr__(self) -> str:
         return (
-            f"Outbox({self._response_count} responses, {self._control_count} controls)"
+            f"Outbox({self.response_count} responses, {len(self._controls)} controls)"
         )
 
     @property
-    def room_count(self) -> int:
-        """How many more responses fit into the outbox."""
-        return self._responses_max - self._response_count
+    def response_count(self) -> int:
+        """Number of queued responses for watchers."""
+        return self._responses_max - self.room_count
 
     @property
     def is_half_full(self) -> bool:
-        """Whether exactly half of the room is taken."""
-        return self._response_count == self._responses_max // 2
+        """Whether at least half of the room is taken."""
+        return 2 * self.room_count <= self._responses_max
 
     @property
     def accepts_requests(self) -> bool:
         """Whether to read further requests of the client."""
-        return self._control_count < self._controls_max
+        return len(self._controls) < self._controls_max
 
-    @property
-    def next_event_count(self) -> int:
-        """Number of events in the response that `pop` would return."""
-        first = self._queue[0] if self._queue else None
-        if isinstance(first, QueuedResponses) and first.batch is not None:
-            return len(first.batch.events)
-        return 0
-
-    def put(
-        self,
-        watch_id: int,
-        revision: int,
-        batch: EventBatch | None,
-        compact_revision: int = 0,
-        prev_kv: bool = False,
-        fragment: bool = False,
-    ) -> bool:
-        """Append a response; return False if the outbox is full.
-
-        Consecutive responses with the same batch are kept as one entry. So a change
-        that many watchers of the stream want costs only one id per watcher.
-        """
-        if self._response_count >= self._responses_max:
+    def put(self, queued: Queued) -> bool:
+        """Append a response for a watcher; return False if the outbox is full."""
+        if not self.room_count:
             return False
-        self._response_count += 1
-        self._account.response_count += 1
-        if batch is not None:
-            self._account.enter_queue(batch)
-            last = self._queue[-1] if self._queue else None
-            if (
-                isinstance(last, QueuedResponses)
-                and last.batch is batch
-                and last.revision == revision
-                and last.prev_kv is prev_kv
-                and last.fragment is fragment
-            ):
-                last.watch_ids.append(watch_id)
-                return True
-        self._append(
-            QueuedResponses(
-                [watch_id],
-                revision,
-                batch,
-                compact_revision=compact_revision,
-                prev_kv=prev_kv,
-                fragment=fragment,
-            )
-        )
+        self.room_count -= 1
+        self._account.enter_queue(queued[2] if isinstance(queued, tuple) else None)
+        self._queue.append(queued)
+        if len(self._queue) == 1:
+            self._on_output()
         return True
 
     def put_control(self, response: WatchResponse) -> None:
         """Append the response to a request."""
-        self._control_count += 1
+        self._controls.append(response)
         self._account.control_count += 1
-        self._append(response)
+        self._queue.append(response)
+        if len(self._queue) == 1:
+            self._on_output()
 
     def request_progress(self, revision: int) -> None:
         """Answer a progress request now, or when all watchers of the stream are synced.
@@ -212,83 +130,39 @@ class Outbox:
             self._progress_requested = False
             self.put_control(WatchResponse(STREAM_WATCH_ID, revision))
 
-    def pop(
-        self, limit: int = 1, bytes_max: int = 0
-    ) -> QueuedResponses | WatchResponse | None:
-        """Remove and return the oldest entry to send; None if the outbox is empty.
-
-        Args:
-            limit: most responses to return in one entry.
-            bytes_max: most bytes of events; a single response may have more. Responses
-                with previous pairs are returned one by one: their size is unknown here.
-        """
-        if not self._queue:
-            return None
-        first = self._queue[0]
-        if isinstance(first, WatchResponse):
-            self._take_first(sent=True)
-            return first
-        if first.batch is not None and not first.prev_kv:
-            count = min(limit, max(1, bytes_max // first.batch.byte_count))
-        else:
-            count = 1
-        if count >= len(first.watch_ids):
-            self._take_first(sent=True)
-            return first
-        taken = first.split(count)
-        self._left(taken, sent=True)
-        return taken
+    def remove(self, count: int, *, sent: bool = True) -> None:
+        """Remove the `count` oldest entries."""
+        batches: list[EventBatch | None] = []
+        for queued in self._queue[:count]:
+            if isinstance(queued, tuple):
+                batches.append(queued[2])
+            elif self._controls and self._controls[0] is queued:
+                del self._controls[0]
+                self._account.control_count -= 1
+            else:
+                batches.append(None)
+        del self._queue[:count]
+        if batches:
+            self.room_count += len(batches)
+            self._account.leave_queue(batches, sent=sent)
+            on_room, self.on_room = self.on_room, None
+            if on_room is not None:
+                on_room(self)
 
     def clear(self) -> None:
         """Drop the whole queue and a waiting progress request; the stream is closed."""
         self._progress_requested = False
-        while self._queue:
-            self._take_first(sent=False)
-
-    def _append(self, response: QueuedResponses | WatchResponse) -> None:
-        self._queue.append(response)
-        if len(self._queue) == 1:
-            self._on_output()
-
-    def _take_first(self, *, sent: bool) -> None:
-        queued = self._queue.pop(0)
-        if isinstance(queued, WatchResponse):
-            self._control_count -= 1
-            self._account.control_count -= 1
-        else:
-            self._left(queued, sent=sent)
-
-    def _left(self, queued: QueuedResponses, *, sent: bool) -> None:
-        count = len(queued.watch_ids)
-        self._response_count -= count
-        self._account.response_count -= count
-        if queued.batch is not None:
-            self._account.leave_queue(queued.batch, count, sent=sent)
-        on_room, self.on_room = self.on_room, None
-        if on_room is not None:
-            on_room(self)
+        self.remove(len(self._queue), sent=False)
 
     def _check(self) -> None:
-        controls = responses = 0
         for queued in self._queue:
-            if isinstance(queued, WatchResponse):
-                controls += 1
-                continue
-            responses += len(queued.watch_ids)
-            if not queued.watch_ids:
-                raise InvariantError(
-                    f"the queued watch response {queued!r} has no watchers"
-                )
-            if queued.batch is not None:
-                queued.batch._check()
-        if (
-            controls != self._control_count
-            or responses != self._response_count
-            or responses > self._responses_max
-        ):
+            if isinstance(queued, tuple):
+                queued[2]._check()
+        counted = self.response_count + len(self._controls)
+        if self.room_count < 0 or counted != len(self._queue):
             raise InvariantError(
                 f"the watch send queue {self!r} is over its limit or miscounts its "
-                f"responses, of which {controls} carry no events"
+                f"{len(self._queue)} entries"
             )
         if self._progress_requested and not self.behind_count:
             raise InvariantError(

@@ -42,7 +42,7 @@ class Undelivered:
     )
 
     def __init__(self) -> None:
-        # Control answers and responses in all outboxes; the outboxes update them.
+        # Control responses, which the outboxes count, and all other queued responses.
         self.control_count = 0
         self.response_count = 0
         self.pending_event_count = 0
@@ -55,26 +55,31 @@ class Undelivered:
         self.defers = False
         self.backlog: deque[Work[None]] = deque()
 
-    def enter_queue(self, batch: EventBatch) -> None:
-        """Count a batch that was put into a stream's outbox."""
-        self.pending_event_count += len(batch.events)
-        self.pending_event_bytes += batch.byte_count
-        batch.holder_count += 1
-        if batch.holder_count == 1:  # of many that watch one key, the first
-            self._hold(batch)
+    def enter_queue(self, batch: EventBatch | None) -> None:
+        """Count a response that was put into an outbox; None: it has no events."""
+        self.response_count += 1
+        if batch is not None:
+            self.pending_event_count += len(batch.events)
+            self.pending_event_bytes += batch.byte_count
+            batch.holder_count += 1
+            if batch.holder_count == 1:  # of many that watch one key, the first
+                self._hold(batch)
 
-    def leave_queue(self, batch: EventBatch, count: int, *, sent: bool) -> None:
-        """Count a batch that left an outbox: sent, or dropped with its stream.
-
-        Args:
-            count: number of responses with this batch that left the outbox.
-        """
-        event_count = count * len(batch.events)
+    def leave_queue(self, batches: list[EventBatch | None], *, sent: bool) -> None:
+        """Count responses that left an outbox: sent, or dropped with their stream."""
+        event_count = event_bytes = 0
+        for batch in batches:
+            if batch is not None:
+                event_count += len(batch.events)
+                event_bytes += batch.byte_count
+                batch.holder_count -= 1
+                if not batch.holder_count:
+                    self._release(batch)
+        self.response_count -= len(batches)
         self.pending_event_count -= event_count
-        self.pending_event_bytes -= count * batch.byte_count
+        self.pending_event_bytes -= event_bytes
         if sent:
             self.events_total += event_count
-        self._release(batch, count)
 
     def enter_victims(self, batch: EventBatch) -> None:
         """Count a batch that a watcher keeps because its outbox was full."""
@@ -88,7 +93,9 @@ class Undelivered:
         """Count a batch that a victim no longer keeps: it is queued, or dropped."""
         self.victim_event_count -= len(batch.events)
         self.victim_event_bytes -= batch.byte_count
-        self._release(batch, 1)
+        batch.holder_count -= 1
+        if not batch.holder_count:
+            self._release(batch)
 
     def step_backlog(self) -> None:
         """Run one step of the oldest postponed update, if there is one."""
@@ -113,10 +120,7 @@ class Undelivered:
                 self.held_event_bytes += len(event.encoded)
             event.holder_count += 1
 
-    def _release(self, batch: EventBatch, count: int) -> None:
-        batch.holder_count -= count
-        if batch.holder_count:
-            return
+    def _release(self, batch: EventBatch) -> None:
         if exceeds_step(len(batch.events)):
             self.backlog.append(Work(self._release_steps(batch.events)))
         else:

@@ -3,13 +3,13 @@
 Source: etcd v3.4.23 mvcc/watcher.go, etcdserver/api/v3rpc/watch.go.
 """
 
-from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import replace
+from collections.abc import Iterable, Iterator
 from typing import Final, Protocol
 
+from miniet.deprecated import warn
 from miniet.errors import InvariantError
 from miniet.releases import BASE_RELEASE, Release
-from miniet.steps import Steps, cost, drain
+from miniet.steps import Steps, cost, drain, finish
 from miniet.watch.errors import WatchStreamClosedError
 from miniet.watch.event_batch import EventBatch, WatchEvent
 from miniet.watch.messages import (
@@ -18,14 +18,10 @@ from miniet.watch.messages import (
     WatchCreate,
     WatchResponse,
 )
-from miniet.watch.outbox import Outbox, QueuedResponses
+from miniet.watch.outbox import Outbox, Queued
 from miniet.watch.watcher import Watcher
 
 _UNBOUNDED: Final = 1 << 62
-
-SharedEvents = dict[tuple[EventBatch, bool], tuple[Sequence[bytes], int]]
-"""Events ready to send and their size, by batch and `prev_kv`. No statistic counts this
-memory, so keep it only for a moment."""
 
 
 class StreamHost(Protocol):
@@ -67,13 +63,13 @@ class WatchStream:
 
     __slots__ = (
         "_drops_early_requests",
-        "_fragment_bytes",
         "_host",
         "_is_closed",
         "_next_watch_id",
         "_outbox",
         "_refuses_negative",
         "_watchers",
+        "fragment_bytes",
         "tick_interval_s",
     )
 
@@ -91,7 +87,7 @@ class WatchStream:
         self._refuses_negative = release.refuses_negative_watches
         self._outbox = outbox
         # Responses of this size or more are split, for watchers with `fragment`.
-        self._fragment_bytes = fragment_bytes
+        self.fragment_bytes = fragment_bytes
         # Seconds between calls of `tick_progress`.
         self.tick_interval_s = tick_interval_s
         self._watchers: dict[int, Watcher] = {}
@@ -113,7 +109,7 @@ class WatchStream:
 
     @property
     def outbox(self) -> Outbox:
-        """The queue of responses, for inspection; do not change it."""
+        """The queue of responses; whoever sends some of them `remove`s them."""
         return self._outbox
 
     @property
@@ -125,8 +121,8 @@ class WatchStream:
         """Create a watcher, or answer why it cannot be created.
 
         If the start revision is compacted, the watcher is created first, and the next
-        `step_unsynced` cancels it. So it is with a negative one, unless the release
-        refuses that.
+        pass over the history cancels it. The same holds for a negative start revision,
+        unless the release rejects that.
         """
         self._refuse_if_closed()
         if self._refuses_negative and request.start_revision < 0:
@@ -180,7 +176,7 @@ class WatchStream:
         elif self._watchers and all(
             watcher.has_all(revision) for watcher in self._watchers.values()
         ):
-            self._outbox.put(STREAM_WATCH_ID, revision, None)
+            self._outbox.put(WatchResponse(STREAM_WATCH_ID, revision))
 
     def tick_progress(self) -> None:
         """Send the current revision to watchers that had no events since the last tick.
@@ -203,7 +199,7 @@ class WatchStream:
         limit: int,
         bytes_max: int = _UNBOUNDED,
         events_max: int = _UNBOUNDED,
-        shared: SharedEvents | None = None,
+        shared: object = None,
     ) -> list[WatchResponse]:
         """Remove and return the oldest responses; send them in this order.
 
@@ -211,47 +207,51 @@ class WatchStream:
             limit: most responses to return; all fragments of a response count as one.
             bytes_max: most bytes of events; the last response may exceed it.
             events_max: stop before a response with more events; see `take_steps`.
-            shared: lets streams that take the same batch share the work.
-        Cost: with prev_kv, one read of the store per event.
+            shared: deprecated, and ignored.
         """
+        if shared is not None:
+            warn("the argument shared", "remove it")
         responses: list[WatchResponse] = []
-        while (
-            limit > 0 and bytes_max > 0 and self._outbox.next_event_count <= events_max
-        ):
-            queued = self._outbox.pop(limit, bytes_max)
-            if queued is None:
+        while limit > 0 and bytes_max > 0 and self._outbox:
+            queued = next(iter(self._outbox))
+            if isinstance(queued, tuple) and len(queued[2]) > events_max:
                 break
-            if isinstance(queued, WatchResponse):
-                responses.append(queued)
-                limit -= 1
-            else:
-                events, size = self._events(queued, shared)
-                responses += self._finished(queued, events)
-                limit -= len(queued.watch_ids)
-                bytes_max -= len(queued.watch_ids) * size
+            for response in finish(self.take_steps()):
+                responses.append(response)
+                bytes_max -= sum(map(len, response.events))
+            limit -= 1
         return responses
 
     def take_steps(self) -> Steps[list[WatchResponse]]:
-        """Take the oldest response, of one watcher and any size, or its fragments."""
-        if not self._outbox.next_event_count:
-            return self.take(1)
-        queued = self._outbox.pop()
-        assert isinstance(queued, QueuedResponses)
-        assert queued.batch is not None
+        """Remove the oldest response, of any size; return it, or its fragments."""
+        queued = next(iter(self._outbox), None)
+        self._outbox.remove(1)
+        if not isinstance(queued, tuple):
+            return [] if queued is None else [queued]
+        watch_id, revision, batch, prev_kv, fragment = queued
+        events = yield from self.events_steps(batch, prev_kv)
+        response = WatchResponse(watch_id, revision, events=events)
+        if not fragment:
+            return [response]
+        fragments: list[WatchResponse] = []
+        for part in response.fragments(self.fragment_bytes):
+            fragments.append(part)
+            yield len(part.events)
+        return fragments
+
+    def events_steps(self, batch: EventBatch, prev_kv: bool) -> Steps[list[bytes]]:
+        """Return a batch's encoded events. Cost: with `prev_kv`, one read per event."""
         events: list[bytes] = []
-        for some in drain(queued.batch.events.copy()):
-            if queued.prev_kv:
-                for event in some:
-                    events.append(self._with_previous(event))
-                    yield cost(2, len(events[-1]))
-            else:
+        for some in drain(batch.events.copy()):
+            if not prev_kv:
                 events += [event.encoded for event in some]
                 yield len(some)
-        responses: list[WatchResponse] = []
-        for response in self._finished(queued, events):
-            responses.append(response)
-            yield len(response.events)
-        return responses
+                continue
+            for event in some:
+                pair = self._host.previous_pair(event)
+                events.append(event.encoded_with(pair) if pair else event.encoded)
+                yield cost(2, len(events[-1]))
+        return events
 
     def close(self) -> None:
         """Remove all watchers and waiting responses; a second call does nothing."""
@@ -267,7 +267,7 @@ class WatchStream:
         """Iterate over all watchers of the stream, also compacted ones."""
         yield from self._watchers.values()
 
-    def queued(self) -> Iterator[QueuedResponses | WatchResponse]:
+    def queued(self) -> Iterator[Queued]:
         """Iterate over the waiting responses, oldest first."""
         yield from self._outbox
 
@@ -297,52 +297,6 @@ class WatchStream:
                 cancel_reason=reason,
             )
         )
-
-    def _events(
-        self, queued: QueuedResponses, shared: SharedEvents | None
-    ) -> tuple[Sequence[bytes], int]:
-        """Return the encoded events and their size, with previous pairs if wanted."""
-        batch = queued.batch
-        if batch is None:
-            return (), 0
-        found = shared.get((batch, queued.prev_kv)) if shared else None
-        if found is not None:
-            return found
-        if queued.prev_kv:
-            events = [self._with_previous(event) for event in batch.events]
-            found = events, sum(map(len, events))
-        else:
-            found = [event.encoded for event in batch.events], batch.byte_count
-        if shared is not None and batch.holder_count:  # others still wait for it
-            shared[batch, queued.prev_kv] = found
-        return found
-
-    def _finished(
-        self, queued: QueuedResponses, events: Sequence[bytes]
-    ) -> Iterator[WatchResponse]:
-        """Turn a queue entry into messages, split into fragments if requested."""
-        first, *more = queued.watch_ids
-        response = WatchResponse(
-            first,
-            queued.revision,
-            # Only a compaction notice has revision 0, and it cancels the watcher.
-            canceled=queued.revision == 0,
-            compact_revision=queued.compact_revision,
-            events=events,
-        )
-        if not queued.fragment:
-            response.more_ids = more
-            yield response
-            return
-        # Clients can join fragments only if no other response comes between them.
-        for watch_id in queued.watch_ids:
-            yield from replace(response, watch_id=watch_id).fragments(
-                self._fragment_bytes
-            )
-
-    def _with_previous(self, event: WatchEvent) -> bytes:
-        previous = self._host.previous_pair(event)
-        return event.encoded if previous is None else event.encoded_with(previous)
 
     def _refuse_if_closed(self) -> None:
         if self._is_closed:

@@ -14,10 +14,10 @@ from miniet.deprecated import warn
 from miniet.errors import InvariantError
 from miniet.mvcc import CompactedError, Event, FutureRevisionError, RangeQuery, Store
 from miniet.releases import BASE_RELEASE, Release
-from miniet.steps import Steps, drain, finish, step_items
+from miniet.steps import Steps, cost, drain, finish, step_items
 from miniet.watch.catch_up import CatchUp
 from miniet.watch.event_batch import WATCHERS_PER_ITEM, EventBatch, WatchEvent
-from miniet.watch.outbox import Outbox, QueuedResponses
+from miniet.watch.outbox import Outbox
 from miniet.watch.statistics import WatchStatistics
 from miniet.watch.tick_schedule import TickSchedule
 from miniet.watch.undelivered import Undelivered, exceeds_step
@@ -35,14 +35,17 @@ _PASS_EVENTS_MAX: Final = 2_000
 _PASS_BYTES_MAX: Final = 16 * 1024 * 1024
 # Each watcher adds to the time of a pass, and so allows it this many more events.
 _PASS_EVENTS_PER_WATCHER: Final = 8
+# While watchers are unsynced, writing an event costs this many times the step items of
+# reading it. So the passes over history outrun the writes.
+_CATCH_UP_LEAD: Final = 4
 
 
 class WatchableStore:
     """All watchers of a store and their streams.
 
     The store calls `notify` at the end of each transaction that changed something. The
-    driver must call the four `step_` methods. None of these methods waits or fails
-    because of a slow stream. `on_output` callbacks must not call this object.
+    driver runs `unsynced_steps` and the other `step_` methods. None of them waits or
+    fails because of a slow stream. `on_output` callbacks must not call this object.
 
     Args:
         store: source of the history; `notify` becomes its `on_changes`.
@@ -94,9 +97,10 @@ class WatchableStore:
         self._told_revision = 0
         # Watchers that became synced during `_prepare_steps`; None at other times.
         self._latecomers: list[Watcher] | None = None
-        # See `take_cost`.
-        self._notified_count = 0
-        self._is_outbox_filling = False
+        # Step items that the writes owe; see `take_cost`.
+        self._cost = 0
+        # Where the next pass over history begins; see `_first_revision`.
+        self._is_nearest_next = False
         store.on_changes = self.notify
         store.prepare_changes = self._prepare_steps
 
@@ -114,7 +118,7 @@ class WatchableStore:
 
     @property
     def has_unsynced(self) -> bool:
-        """Whether `step_unsynced` has work."""
+        """Whether `unsynced_steps` has work."""
         return bool(self._places.unsynced)
 
     @property
@@ -147,8 +151,8 @@ class WatchableStore:
         """Open a stream.
 
         Args:
-            on_output: called when an empty stream gets a response to send. Then call
-                `take` until no response is left, and wait for the next call.
+            on_output: called when an empty stream gets a response to send. Then take
+                responses until none is left, and wait for the next call.
         """
         outbox = Outbox(
             self._undelivered,
@@ -196,6 +200,9 @@ class WatchableStore:
             events: events in the order of the changes; encoded once each, not kept.
         """
         self._told_revision = revision
+        if self._places.unsynced:
+            for event in events:
+                self._cost += _CATCH_UP_LEAD * cost(1, len(event.kv))
         if not self._places.synced:
             return
         if len(events) == 1:
@@ -204,7 +211,7 @@ class WatchableStore:
         batches: dict[Watcher, EventBatch] = {}
         for event in events:
             self._add_to_batches(event, batches)
-        self._send_batches(revision, batches)
+        self._deliver(revision, batches)
 
     def _shared_batch(self, event: Event) -> dict[Watcher, EventBatch]:
         """Give the same batch to all watchers of a revision's only event."""
@@ -230,28 +237,28 @@ class WatchableStore:
         return len(watchers)
 
     def _send_batches(self, revision: int, batches: dict[Watcher, EventBatch]) -> None:
-        self._notified_count += len(batches)
-        self._undelivered.defers = exceeds_step(sum(map(len, batches.values())))
+        waiting, synced = self._undelivered, WatcherState.SYNCED
+        count, size = waiting.pending_event_count, waiting.pending_event_bytes
         for watcher, batch in batches.items():
-            if watcher.state is not WatcherState.SYNCED:  # left since `_prepare_steps`
+            if watcher.state is not synced:  # it left since `_prepare_steps`
                 continue
             if not watcher.send(revision, batch):
                 watcher.min_revision = revision + 1
                 self._move(watcher, WatcherChange.NO_ROOM, batch)
-            elif watcher.outbox.is_half_full:
-                self._is_outbox_filling = True
-        self._undelivered.defers = False
+            if watcher.outbox.is_half_full:
+                self._cost = step_items()
+        count = (waiting.pending_event_count - count) // WATCHERS_PER_ITEM
+        self._cost += cost(count, waiting.pending_event_bytes - size)
 
     def take_cost(self) -> int:
-        """Return the step items that notifying watchers took since the last call.
+        """Return the step items that watchers have added to writes since the last call.
 
-        That is a whole step if an outbox has become half full. etcd sends while it
-        applies entries; here, a stream can send only between steps. Without this pause,
-        a burst of writes would make victims of watchers whose clients keep up.
+        etcd sends and catches up while it applies entries; miniet does so between two
+        steps of applying. So a step must end sooner if the watchers have more to
+        receive or to catch up on, and immediately if an outbox is half full.
         """
-        count, self._notified_count = self._notified_count, 0
-        is_filling, self._is_outbox_filling = self._is_outbox_filling, False
-        return step_items() if is_filling else count // WATCHERS_PER_ITEM
+        items, self._cost = self._cost, 0
+        return items
 
     def _prepare_steps(
         self, revision: int, events: Iterable[Event]
@@ -259,9 +266,11 @@ class WatchableStore:
         """Do the work of `notify` in steps; see `Store.prepare_changes`."""
         batches: dict[Watcher, EventBatch] = {}
         self._latecomers = []
-        if self._places.synced:
+        if self._places.synced or self._places.unsynced:
             for event in events:
                 yield 1 + self._add_to_batches(event, batches) // WATCHERS_PER_ITEM
+                if self._places.unsynced:
+                    yield _CATCH_UP_LEAD * cost(1, len(event.kv))
         return partial(self._deliver, revision, batches)
 
     def _deliver(self, revision: int, batches: dict[Watcher, EventBatch]) -> None:
@@ -271,23 +280,22 @@ class WatchableStore:
         for watcher in latecomers or ():
             if watcher.state is WatcherState.SYNCED:
                 self._move(watcher, WatcherChange.BEHIND)
+        self._undelivered.defers = exceeds_step(sum(map(len, batches.values())))
         self._send_batches(revision, batches)
+        self._undelivered.defers = False
 
     # Steps
 
     def step_unsynced(self) -> bool:
-        """Read history once for some of the unsynced watchers.
-
-        Call this every 100 ms while there are unsynced watchers.
-
-        Returns:
-            True if this call made progress and unsynced watchers remain: call it again
-            soon.
-        """
+        """Run `unsynced_steps` without interruption."""
         return finish(self.unsynced_steps())
 
     def unsynced_steps(self) -> Steps[bool]:
-        """Run `step_unsynced` in steps: one pass at a time, inside a `Store.pin`."""
+        """Read one window of history for the unsynced watchers, inside a `Store.pin`.
+
+        Returns:
+            True if this pass made progress and unsynced watchers remain: run another.
+        """
         unsynced = self._places.unsynced
         if not unsynced:
             return False
@@ -323,17 +331,12 @@ class WatchableStore:
     def _catch_up(self, chosen: list[Watcher]) -> Steps[None]:
         """Read one window of history and send its events to the chosen watchers.
 
-        The window begins at the revision that the first watcher needs. Watchers that
-        need no revision of the window keep their place in the queue. So every watcher
-        gets its turn, however many new watchers come. (etcd begins at the lowest
-        revision and always reads to the end.)
-
         Writes continue between the steps. The pass reads them as well, right before it
         serves a watcher: otherwise, no watcher of a long pass would become synced.
         """
-        unread = chosen[0].min_revision
+        unread = self._first_revision(chosen)
         ahead = [watcher for watcher in chosen if watcher.min_revision >= unread]
-        more_events = _PASS_EVENTS_PER_WATCHER * (len(ahead) - 1)
+        more_events = _PASS_EVENTS_PER_WATCHER * (len(chosen) - 1)
         catch_up = CatchUp(
             self._rng,
             batch_revisions_max=self._watch_batch_revisions_max,
@@ -356,7 +359,22 @@ class WatchableStore:
                     self._move(watcher, WatcherChange.NO_ROOM, batch)
                 else:
                     self._settle(watcher)
+                if watcher.outbox.is_half_full:
+                    self._cost = step_items()
             yield 1 + len(batch or ()) // WATCHERS_PER_ITEM
+
+    def _first_revision(self, chosen: list[Watcher]) -> int:
+        """Return where a pass begins. (etcd reads from the lowest revision to the end.)
+
+        Every other pass serves the watcher that has been unsynced longest, so each
+        watcher finishes, however many new ones come. The passes in between serve the
+        watcher that is nearest to the end, so a short gap need not wait for a long one.
+        """
+        is_nearest = self._is_nearest_next
+        self._is_nearest_next = not is_nearest
+        if is_nearest:
+            return max(watcher.min_revision for watcher in chosen)
+        return chosen[0].min_revision
 
     def step_victims(self) -> bool:
         """Try again to put the batches of victims into their outboxes.
@@ -486,11 +504,10 @@ class WatchableStore:
                 "beyond the current revision"
             )
         queued = [queued for stream in self._ticks for queued in stream.queued()]
-        alike = [q for q in queued if isinstance(q, QueuedResponses)]
-        batches = [q.batch for q in alike for _ in q.watch_ids]
+        response_count = sum(stream.outbox.response_count for stream in self._ticks)
         self._undelivered._check(
-            control_count=len(queued) - len(alike),
-            response_count=len(batches),
-            pending=[batch for batch in batches if batch is not None],
+            control_count=len(queued) - response_count,
+            response_count=response_count,
+            pending=[each[2] for each in queued if isinstance(each, tuple)],
             kept=[b for kept in self._places.victims.values() for b in kept.values()],
         )

@@ -25,7 +25,7 @@ from miniet.keys import key_text
 from miniet.mvcc import Event, EventType
 from miniet.watch.errors import WatcherStateError
 from miniet.watch.event_batch import EventBatch
-from miniet.watch.messages import WatchCreate
+from miniet.watch.messages import WatchCreate, WatchResponse
 from miniet.watch.outbox import Outbox
 
 
@@ -150,7 +150,9 @@ class Watcher:
         """Return whether an event passes the filters and `min_revision`."""
         if event.mod_revision < self.min_revision:
             return False
-        return not (self.no_put if event.type == EventType.PUT else self.no_delete)
+        if self.no_put or self.no_delete:
+            return not (self.no_put if event.type == EventType.PUT else self.no_delete)
+        return True
 
     def is_compacted(self, compact_revision: int, keeps_deletes: bool = False) -> bool:
         """Return whether events that the watcher needs are compacted.
@@ -172,18 +174,18 @@ class Watcher:
     def send(
         self, revision: int, batch: EventBatch | None, *, compact_revision: int = 0
     ) -> bool:
-        """Queue a response for the client; return False if the outbox is full."""
-        if not self.outbox.put(
-            self.watch_id,
-            revision,
-            batch,
-            compact_revision,
-            self.prev_kv,
-            self.fragment,
-        ):
+        """Queue a response for the client; return False if the outbox is full.
+
+        Without a batch, it reports progress. With revision 0, it reports a compaction.
+        """
+        if batch is None:
+            notice = WatchResponse(self.watch_id, revision, canceled=not revision)
+            notice.compact_revision = compact_revision
+            return self.outbox.put(notice)
+        queued = (self.watch_id, revision, batch, self.prev_kv, self.fragment)
+        if not self.outbox.put(queued):
             return False
-        if batch is not None:
-            self.had_events = True
+        self.had_events = True
         return True
 
     def change(self, change: WatcherChange) -> None:

@@ -16,7 +16,7 @@ class WatcherPlaces:
     """Keeps each watcher in the place for its state; only `move` changes the place.
 
     synced: watchers that can be found by the key of an event.
-    unsynced: watchers in the order of their turns; the one that waits longest is first.
+    unsynced: watchers in the order in which they became unsynced.
     parked: for each full outbox, unsynced watchers that only wait to be told of a
         compaction. They return to `unsynced` when it has room.
     victims: for each outbox, its victims with the batches they keep. Whether an outbox
@@ -66,13 +66,13 @@ class WatcherPlaces:
     ) -> None:
         """Change the state of a watcher, and move it to the place for the new state.
 
-        An unsynced watcher that stays unsynced goes to the end of the queue.
-
         Args:
             batch: the batch that the watcher keeps, if it becomes a victim.
         Raises:
             WatcherStateError: `TRANSITIONS` does not allow this change.
         """
+        if change is WatcherChange.BEHIND and watcher in self.unsynced:
+            return  # it keeps its place in the order
         self._leave(watcher)
         watcher.change(change)
         self._enter(watcher, batch)

@@ -27,6 +27,9 @@ _EMPTY_TABLE: Final = b"\x20"
 _DIRECT_BYTES_MAX: Final = 64 * 1024
 """If more output than this is queued, new messages wait in their stream."""
 
+_JOINED_BYTES_MAX: Final = 32 * 1024
+"""Up to this total, copying messages into one buffer costs less than sending each."""
+
 # A unary response that fits into one frame is packed in one step: headers, frame
 # header, message prefix, message, trailers.
 _pack_before: Final = Struct(f">5sL{len(RESPONSE_BLOCK)}sHBHLxL").pack
@@ -124,7 +127,7 @@ class Sender:
 
         Messages that fit into one frame together share the frame.
 
-        Memory: keeps the caller's bytes of waiting messages until they are sent.
+        Memory: keeps waiting messages until they are sent; large ones are not copied.
         """
         if stream.trailers is not None:
             raise InvariantError(
@@ -134,6 +137,10 @@ class Sender:
             stream.has_sent_headers = True
             self.headers(stream.stream_id, RESPONSE_BLOCK, END_HEADERS)
         length = sum(map(len, messages)) + PREFIX_BYTES * len(messages)
+        if length <= _JOINED_BYTES_MAX:
+            parts = [b"".join([prefix(len(each)) + each for each in messages])]
+        else:
+            parts = [part for each in messages for part in (prefix(len(each)), each)]
         if (
             not stream.pending
             and length <= PAYLOAD_BYTES_MAX
@@ -144,15 +151,12 @@ class Sender:
             self.window -= length
             stream.send_window -= length
             self._data_head(stream, length)
-            self._out += [prefix(len(message)) + message for message in messages]
+            self._out += parts
             self._out_bytes += length
             return
         if stream.pending is None:
             stream.pending = deque()
-        for message in messages:
-            stream.pending.append(memoryview(prefix(len(message))))
-            if message:
-                stream.pending.append(memoryview(message))
+        stream.pending.extend(memoryview(part) for part in parts if part)
         stream.pending_bytes += length
         self._waiting[stream.stream_id] = stream
 

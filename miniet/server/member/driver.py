@@ -29,6 +29,7 @@ from miniet.raft import Ready, Snapshot
 from miniet.server.errors import RemovedError
 from miniet.server.member.log_store import LogStore
 from miniet.server.member.ports import Link
+from miniet.server.member.watch_turns import WatchTurns
 from miniet.server.rpc.pacer import Pacer, pause
 from miniet.server.rpc.recorders import Durations
 from miniet.steps import Steps, Work, checkpoint
@@ -102,6 +103,8 @@ class Driver:
         self._unsynced = asyncio.Event()
         self._idle = asyncio.Event()  # set when the engine stops applying
         self._pacer = Pacer()
+        self.watch_turns = WatchTurns()
+        self._apply_steps_total = 0
         self._exclusive: list[tuple[Steps[None], asyncio.Future[None]]] = []
         self._is_stopped = False
         self._watch_pass_due = False
@@ -279,12 +282,15 @@ class Driver:
 
     # ---- long work
 
-    async def read(self, begin: Callable[[ReadTxn], Steps[T]]) -> T:
+    async def read(
+        self, begin: Callable[[ReadTxn], Steps[T]], pacer: Pacer | None = None
+    ) -> T:
         """Run a read in steps, at the current revision; a short read never waits.
 
         Args:
             begin: returns the steps. It is called again if a leader's snapshot replaces
                 the store meanwhile.
+            pacer: by default, the one that all long requests share.
         """
         store = self.engine.store
         while True:
@@ -295,7 +301,7 @@ class Driver:
                 while not view.is_stale:
                     if work.step():
                         return work.result
-                    await self._wait_turn()
+                    await self._wait_turn(pacer)
 
     async def run(self, steps: Steps[T]) -> T:
         """Run work in steps that needs no fixed revision and changes no state."""
@@ -307,8 +313,8 @@ class Driver:
                 return work.result
             await self._wait_turn()
 
-    async def _wait_turn(self) -> None:
-        await self._pacer.wait_turn()
+    async def _wait_turn(self, pacer: Pacer | None = None) -> None:
+        await (pacer or self._pacer).wait_turn()
         if self._is_stopped:
             raise StoppedError
 
@@ -360,9 +366,11 @@ class Driver:
         try every 10 ms as etcd does.
         """
         watch = self.engine.watch
+        if watch.can_resume_victims:
+            watch.step_victims()
         if watch.has_unsynced:
             self._unsynced.set()
-        if not self._watch_pass_due and (watch.can_resume_victims or watch.has_backlog):
+        if not self._watch_pass_due and watch.has_backlog:
             self._watch_pass_due = True
             self._loop.call_soon(self._watch_pass)
 
@@ -401,6 +409,10 @@ class Driver:
     async def _step_apply(self) -> bool:
         """Let others run, then do the engine's next step; True if it was the last."""
         await pause()
+        # While the store loads, the streams wait for this work.
+        if self.watch_turns.is_behind and not self.engine.store.is_loading:
+            return False
+        self._apply_steps_total += 1
         self.engine.step_apply()
         if self.engine.is_applying:
             return False
@@ -542,24 +554,27 @@ class Driver:
     def _watch_pass(self) -> None:
         self._watch_pass_due = False
         watch = self.engine.watch
-        if watch.can_resume_victims:
-            watch.step_victims()
-        if watch.has_unsynced:
-            self._unsynced.set()
-        if watch.has_backlog:
-            watch.step_backlog()
-            self.kick_watchers()
+        watch.step_backlog()
+        self.kick_watchers()
         watch.step_progress()
 
     async def _catch_up(self) -> None:
-        watch = self.engine.watch
+        # Other long reads must not slow this down, or it might not outrun the writes.
+        watch, pacer = self.engine.watch, Pacer()
         while True:
             await self._unsynced.wait()
             self._unsynced.clear()
+            await self._wait_for_streams()
             await self._gather_watchers()
-            while await self.read(lambda _: watch.unsynced_steps()):
-                await self._wait_turn()
-                await self._gather_watchers()
+            if await self.read(lambda _: watch.unsynced_steps(), pacer):
+                self._unsynced.set()
+
+    async def _wait_for_streams(self) -> None:
+        """Wait while the watch streams are behind, but no longer than the writes do."""
+        seen = self._apply_steps_total
+        while self.watch_turns.is_behind and seen == self._apply_steps_total:
+            await pause()
+        await pause()
 
     async def _gather_watchers(self) -> None:
         """Wait while more watchers fall behind, so that they share the next pass."""

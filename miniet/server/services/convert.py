@@ -145,21 +145,15 @@ def watch_events(events: Sequence[bytes]) -> bytes:
     return b"".join(parts)
 
 
-def watch_responses(
-    header: bytes, answer: WatchResponse, events: bytes | None = None
-) -> list[bytes]:
-    """Encode one WatchResponse for each watcher that gets the answer.
+def watch_response(header: bytes, response: WatchResponse) -> bytes:
+    """Encode a WatchResponse."""
+    head = header + watch_id_field(response.watch_id) + _watch_flags(response)
+    return head + watch_events(response.events)
 
-    Args:
-        events: the result of `watch_events`, if the caller has it.
-    """
-    flags = _watch_flags(answer)
-    if events is None:
-        events = watch_events(answer.events)
-    return [
-        b"".join((header, _number(b"\x10", watch_id), flags, events))
-        for watch_id in (answer.watch_id, *answer.more_ids)
-    ]
+
+def watch_id_field(watch_id: int) -> bytes:
+    """Encode the `watch_id` field of a WatchResponse."""
+    return _number(b"\x10", watch_id)
 
 
 def _watch_flags(answer: WatchResponse) -> bytes:

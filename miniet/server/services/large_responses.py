@@ -42,7 +42,7 @@ def response_steps(header: bytes, result: OpResult) -> Steps[bytes]:
 
 def watch_response_steps(header: bytes, response: WatchResponse) -> Steps[bytes]:
     """Encode a response to a single watcher."""
-    head = convert.watch_responses(header, replace(response, events=()))
+    head = [convert.watch_response(header, replace(response, events=()))]
     return (yield from append_repeated_steps(head, convert.EVENTS, response.events))
 
 

@@ -106,6 +106,10 @@ class CallerConnection(Protocol):
         """Remove a call that is over."""
         ...
 
+    def flush(self) -> None:
+        """Write as much output as the client has room for."""
+        ...
+
     def flush_soon(self) -> None:
         """Write all output at the end of this round of the event loop."""
         ...

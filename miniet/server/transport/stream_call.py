@@ -119,6 +119,8 @@ class StreamCall(OpenCall):
                     _wake(self._has_sent)
                     return
                 self._send(results)
+                if self._is_behind():  # only the client may be what stops the loop
+                    self._client.flush()
         except Exception as error:
             self._source, self._failure = None, error
             self._cancel_handler()

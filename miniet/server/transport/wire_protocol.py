@@ -88,7 +88,7 @@ class ClientProtocol(asyncio.Protocol):
             self._transport.abort()
             return
         self._watch_over()
-        self._flush()
+        self.flush()
 
     def connection_lost(self, error: Exception | None) -> None:
         self._can_write = False
@@ -108,7 +108,7 @@ class ClientProtocol(asyncio.Protocol):
 
     def resume_writing(self) -> None:
         self._can_write = True
-        self._flush()
+        self.flush()
 
     def data_received(self, data: bytes) -> None:
         self._is_flush_due = True  # this function flushes at its end
@@ -133,12 +133,12 @@ class ClientProtocol(asyncio.Protocol):
                 if call is not None:
                     call.abandon(event.status)
             else:
-                self._flush()
+                self.flush()
                 self._transport.close()
                 return
         if self._held:
             self._check_held()
-        self._flush()
+        self.flush()
 
     # ---- calls
 
@@ -192,9 +192,10 @@ class ClientProtocol(asyncio.Protocol):
         """Write all output at the end of this round of the event loop."""
         if not self._is_flush_due:
             self._is_flush_due = True
-            self.loop.call_soon(self._flush)
+            self.loop.call_soon(self.flush)
 
-    def _flush(self) -> None:
+    def flush(self) -> None:
+        """Write as much output as the client has room for."""
         self._is_flush_due = False
         while self._can_write and self.connection.has_output:
             chunks, drained = self.connection.take_output()
@@ -223,7 +224,7 @@ class ClientProtocol(asyncio.Protocol):
         wait_s = context.keepalive_interval_s - silent_s
         if wait_s <= 0:
             self.connection.ping(_PING)
-            self._flush()
+            self.flush()
             wait_s = context.keepalive_timeout_s
         self._keepalive = self.loop.call_later(max(wait_s, 0.001), self._watch_over)
 
@@ -233,11 +234,11 @@ class ClientProtocol(asyncio.Protocol):
             if call.is_endless:
                 call.stop()
         self.connection.drain()
-        self._flush()
+        self.flush()
 
     def close(self) -> None:
         """Close the connection when everything written has been sent."""
-        self._flush()
+        self.flush()
         self._transport.close()
 
     def abort(self) -> None:

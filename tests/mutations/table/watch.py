@@ -5,6 +5,7 @@ from functools import partial
 from tests.mutations.mutation import Mutation
 
 _UNIT = "tests/unit/watch/"
+_ENCODER = "tests/unit/server/services/test_watch_encoder.py"
 
 _store = partial(
     Mutation,
@@ -175,10 +176,10 @@ MUTATIONS = (
         new="            if event.mod_revision >= revision:\n",
         tests=(_UNIT + "test_catch_up.py", _UNIT + "test_watchable_store.py"),
     ),
-    _stream(
+    _watcher(
         name="watch/compacted-not-canceled",
         breaks="a compacted watcher is not told that it has ended",
-        old="            canceled=queued.revision == 0,\n",
+        old=", canceled=not revision",
         new="",
     ),
     _stream(
@@ -223,25 +224,25 @@ MUTATIONS = (
         name="watch/count-shared",
         breaks="a batch that leaves for one watcher counts as gone for all",
         file="miniet/watch/undelivered.py",
-        old="        batch.holder_count -= count\n",
-        new="        batch.holder_count = 0\n",
+        old="                batch.holder_count -= 1\n",
+        new="                batch.holder_count = 0\n",
         tests=(_UNIT + "test_outbox.py",),
     ),
     Mutation(
         name="watch/unlike-together",
         breaks="a watcher gets previous pairs because its neighbour wants them",
-        file="miniet/watch/outbox.py",
-        old="                and last.prev_kv is prev_kv\n",
-        new="",
-        tests=(_UNIT + "test_outbox.py",),
+        file="miniet/server/services/watch_encoder.py",
+        old="self._events.get((batch, prev_kv))",
+        new="self._events.get((batch, True))",
+        tests=(_ENCODER,),
     ),
     Mutation(
         name="watch/takes-all-alike",
         breaks="a slow stream is taken more events than it has room for",
-        file="miniet/watch/outbox.py",
-        old="min(limit, max(1, bytes_max // first.batch.byte_count))",
-        new="limit",
-        tests=(_UNIT + "test_outbox.py", _UNIT + "test_watch_stream.py"),
+        file="miniet/server/services/watch_encoder.py",
+        old="size_bytes >= _TAKE_BYTES",
+        new="False",
+        tests=(_ENCODER,),
     ),
     Mutation(
         name="watch/count-held",

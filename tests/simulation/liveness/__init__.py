@@ -7,7 +7,9 @@ and a stalled watcher. Of three members, one is cut off or has a hung disk for a
 Each of these must finish within `run.BOUND_S`: a physical compaction, the expiry of a
 lease, a watcher's catch-up and live delivery, a large delete, and the catch-up of the
 member that was away. Many watchers that resume together must become synced, and then
-get one response per revision, in order. A renewed lease must not expire.
+get one response per revision, in order. A renewed lease must not expire. Then a burst
+of writes must not merge the responses of a client that keeps up, and resumed watchers
+must overtake writers that never pause.
 
     python -m tests.simulation --liveness --seconds 60
 

@@ -14,6 +14,7 @@ from miniet.watch import STREAM_WATCH_ID
 from tests.simulation.calls import KV, Compact, Grant, Read, Renew
 from tests.simulation.clients import KEYS, Client
 from tests.simulation.cluster.run import ClusterRun
+from tests.simulation.liveness.watch_work import burst, overtake
 from tests.simulation.loop import wait_until
 from tests.simulation.machine import Machine
 from tests.simulation.network import Connection, LostError, RefusedError
@@ -85,6 +86,7 @@ class LivenessRun(ClusterRun):
             self._bounded("a large delete", self._delete()),
             *map(self._leave_and_return, followers[:1]),
         )
+        await self._write_heavily()
         await cancelled(load)
         for stream in streams:
             stream.close()
@@ -122,6 +124,20 @@ class LivenessRun(ClusterRun):
         return self.clients[-1]
 
     # ---- the work
+
+    async def _write_heavily(self) -> None:
+        """Do it on the leader: a follower might be sent the database instead."""
+
+        async def check(work: Coroutine[Any, Any, list[str]]) -> None:
+            self.findings.bugs += await work
+
+        leader = next(m for m in self.machines if m.life.member.engine.is_leader)
+        random = self.random("heavy writes")
+        connection = Connection(leader, random)
+        await self._bounded("a burst", check(burst(connection, random)))
+        # A pass over history shrinks with the steps, or one would always be enough.
+        leader.life.member.engine.watch._pass_events_max = 2 * self.plan.step_items
+        await self._bounded("a catch-up under heavy txns", overtake(connection))
 
     async def _compact_then_resume(self) -> None:
         await self._bounded("a compaction", self._compact())

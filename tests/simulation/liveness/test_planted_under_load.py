@@ -7,16 +7,22 @@ from tests.simulation.liveness.run import LivenessRun
 from tests.simulation.run import run_seed
 
 pytestmark = pytest.mark.patching
+LATE = " did not finish within 10 s"
 FOUND_BY = {
-    "compaction starts only when the turns pause": (0, "a compaction"),
-    "snapshot install waits for a backup": (1, "the catch-up of a member"),
+    "compaction starts only when the turns pause": (0, f"a compaction{LATE}"),
+    "snapshot install waits for a backup": (1, f"the catch-up of a member{LATE}"),
+    "writes do not wait for streams that have room": (
+        2,
+        "a client that keeps up got merged responses",
+    ),
+    "writes are as fast as the catch up": (1, f"a catch-up under heavy txns{LATE}"),
 }
-"""A seed that finds it, and the work that starves."""
+"""A seed that finds it, and what the run reports."""
 
 
 @pytest.mark.parametrize("mistake", PLANTED)
 def test_liveness_mode_finds_that(mistake):
-    seed, starved = FOUND_BY[mistake]
+    seed, bug = FOUND_BY[mistake]
     with PLANTED[mistake]():
         bugs = run_seed(seed, LivenessRun).bugs
-    assert bugs == [f"{starved} did not finish within 10 s"]
+    assert bugs == [bug]

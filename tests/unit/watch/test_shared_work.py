@@ -23,7 +23,7 @@ def test_watchers_of_a_single_change_share_its_batch():
     clients = [client_of(rig), client_of(rig, b"a", b"z")]
     rig.put(b"a")
     [first], [second] = (list(each.stream.queued()) for each in clients)
-    assert first.batch is second.batch
+    assert first[2] is second[2]
 
 
 def test_shared_batch_respects_filters_and_start_revisions():
@@ -47,7 +47,7 @@ def test_each_revision_gets_its_own_response():
     client.check_complete()
 
 
-def test_step_ends_once_when_an_outbox_becomes_half_full():
+def test_steps_end_from_half_full_until_the_watcher_is_a_victim():
     rig = Rig(buffer_responses_max=6)
     client_of(rig)
     costs = []
@@ -55,7 +55,7 @@ def test_step_ends_once_when_an_outbox_becomes_half_full():
         for _ in range(10):
             rig.put(b"a")
             costs.append(rig.watch.take_cost())
-    assert costs == [0, 0, 7, 0, 0, 0, 0, 0, 0, 0]
+    assert costs == [0, 0, 7, 7, 7, 7, 7, 0, 0, 0]
 
 
 @pytest.mark.parametrize("method", ["collect", "flush"])
@@ -83,16 +83,32 @@ def test_batch_that_one_watcher_has_taken_does_not_grow_for_the_next():
         client.check_complete()
 
 
-def test_streams_share_the_previous_values_that_one_has_read():
+def test_take_still_accepts_the_deprecated_argument():
     rig = Rig()
+    stream = client_of(rig).stream
     rig.put(b"a")
-    streams = [client_of(rig, prev_kv=wants).stream for wants in (True, False, True)]
-    rig.put(b"a")
-    shared, reads = {}, rig.store.range_total
-    [first], [plain], [last] = (each.take(1, shared=shared) for each in streams)
-    assert rig.store.range_total == reads + 1
-    assert first.events is last.events
-    assert len(plain.events[0]) < len(first.events[0])
+    with pytest.deprecated_call():
+        assert len(stream.take(5, shared={})) == 1
+
+
+def test_short_gap_does_not_wait_for_a_long_one():
+    rig = Rig(pass_events_max=5)
+    last = rig.put_many(b"a", 200)
+    long, short = (client_of(rig, start_revision=start) for start in (2, last))
+    for _ in range(2):
+        rig.watch.step_unsynced()
+    assert sizes(short) == [1]
+    assert 0 < sum(sizes(long)) < 200
+
+
+def test_oldest_watcher_finishes_while_new_ones_keep_coming():
+    rig = Rig(pass_events_max=5)
+    rig.put_many(b"a", 100)
+    first = client_of(rig, start_revision=10)
+    for number in range(30):
+        client_of(rig, start_revision=(2, 50)[number % 2])
+        rig.watch.step_unsynced()
+    assert sum(sizes(first)) == 92
 
 
 def test_one_pass_serves_many_watchers_of_a_long_history():

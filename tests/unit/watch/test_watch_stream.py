@@ -422,8 +422,8 @@ def test_take_stops_after_the_bytes_asked_for(rig: Rig) -> None:
     rig.put(b"a", bytes(1000))
     # The fourth of six alike goes beyond; then what is left, of the next change too.
     taken = [client.stream.take(100, 3500), client.stream.take(100)]
-    ids = [[(r.watch_id, *r.more_ids) for r in responses] for responses in taken]
-    assert ids == [[(0, 1, 2), (3,)], [(4, 5), (0, 1, 2, 3, 4, 5)]]
+    ids = [[r.watch_id for r in responses] for responses in taken]
+    assert ids == [[0, 1, 2, 3], [4, 5, 0, 1, 2, 3, 4, 5]]
     rig.check()
 
 
@@ -452,7 +452,6 @@ def test_fragments_of_watchers_that_want_the_same_do_not_mix() -> None:
         watcher.send(2, batch)
     taken = client.stream.take(2)
     assert [r.watch_id for r in taken] == [0, 0, 0, 1, 1, 1]
-    assert not any(r.more_ids for r in taken)
 
 
 # Closing

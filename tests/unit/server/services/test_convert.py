@@ -1,6 +1,5 @@
 """Responses put together from bytes are what protobuf makes of the same messages."""
 
-from dataclasses import replace
 from typing import Any
 
 from hypothesis import example, given
@@ -172,7 +171,6 @@ answers = st.builds(
     cancel_reason=st.sampled_from(("", "etcdserver: no such watch", "é")),
     fragment=st.booleans(),
     events=st.lists(events, max_size=3).map(encoded),
-    more_ids=st.lists(ids, max_size=3),
 )
 
 
@@ -190,15 +188,10 @@ def watch_response(answer: WatchResponse) -> rpc_pb2.WatchResponse:
 
 
 @given(answers)
-def test_watch_responses_are_protobuf_s_for_each_watcher(answer: WatchResponse) -> None:
+def test_watch_response_is_protobuf_s(answer: WatchResponse) -> None:
     head = HEADERS.encode(answer.revision, TERM)
-    singles = [
-        replace(answer, watch_id=watch_id)
-        for watch_id in (answer.watch_id, *answer.more_ids)
-    ]
-    assert convert.watch_responses(head, answer) == [
-        watch_response(single).SerializeToString() for single in singles
-    ]
+    expected = watch_response(answer).SerializeToString()
+    assert convert.watch_response(head, answer) == expected
 
 
 @given(ids, ids, st.integers(0, 2**63 - 1), ids)

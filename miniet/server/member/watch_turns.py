@@ -1,0 +1,72 @@
+"""`WatchTurns`: shares the event loop among watch streams, writes and everything else.
+
+etcd sends on each stream concurrently, so only a slow client fills a stream's queue.
+miniet has one thread, and a response can also wait because the server is busy. That
+must not make a victim. So the streams take turns, and the driver applies no entry while
+they are `is_behind`. A stream whose client has no room delays nothing.
+"""
+
+import asyncio
+from collections.abc import Callable
+from itertools import islice
+from typing import Final
+
+from miniet.steps import step_items
+from miniet.watch import WatchStream
+
+# The streams may use this many steps' worth of items in one event loop iteration.
+_STEPS_PER_ITERATION: Final = 4
+# About as many streams with little to send fit into one iteration.
+_WAKE_COUNT_MAX: Final = 512
+
+
+class WatchTurns:
+    """Decides which streams send in this iteration of the event loop."""
+
+    def __init__(self) -> None:
+        self.sendable: set[WatchStream] = set()
+        """Streams that have responses, and whose clients have room for them."""
+        # Those that were denied a turn, in order, with the functions that wake them.
+        self._deferred: dict[WatchStream, Callable[[], None]] = {}
+        self._sending: WatchStream | None = None
+        self._spent_items = 0
+        self._is_reset_due = False
+
+    @property
+    def is_behind(self) -> bool:
+        """Whether an outbox is half full only because the server has not sent yet."""
+        return any(stream.outbox.is_half_full for stream in self.sendable)
+
+    def admit(self, stream: WatchStream, wake: Callable[[], None]) -> bool:
+        """Return whether a stream may send now; if not, call `wake` when it may."""
+        self._reset_soon()
+        deferred = self._deferred
+        is_next = not deferred or stream in deferred or stream is self._sending
+        if is_next and self._spent_items < _STEPS_PER_ITERATION * step_items():
+            deferred.pop(stream, None)
+            self._sending = stream
+            return True
+        deferred[stream] = wake
+        return False
+
+    def spend(self, items: int) -> None:
+        """Count the work of sending, in the items of `miniet.steps`."""
+        self._spent_items += items
+
+    def forget(self, stream: WatchStream) -> None:
+        """Remove a closed stream."""
+        self.sendable.discard(stream)
+        self._deferred.pop(stream, None)
+
+    def _reset_soon(self) -> None:
+        if not self._is_reset_due:
+            self._is_reset_due = True
+            asyncio.get_running_loop().call_soon(self._reset)
+
+    def _reset(self) -> None:
+        self._is_reset_due = False
+        self._spent_items, self._sending = 0, None
+        if self._deferred:
+            for wake in islice(self._deferred.values(), _WAKE_COUNT_MAX):
+                wake()
+            self._reset_soon()

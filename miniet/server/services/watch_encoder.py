@@ -1,0 +1,102 @@
+"""`WatchEncoder`: turns the entries of an outbox into WatchResponse messages."""
+
+import asyncio
+from typing import Final
+
+from miniet.engine import Engine
+from miniet.server.services import convert
+from miniet.server.services.large_responses import watch_response_steps
+from miniet.steps import Steps, cost, finish, step_items
+from miniet.watch import EventBatch, WatchResponse, WatchStream
+from miniet.watch.outbox import QueuedEvents
+
+# Take little at a time, because a slow client costs less memory while its responses are
+# in the outbox: there they share their events, and previous values are not yet read.
+# This much still fits into one HTTP/2 frame.
+_TAKE_BYTES: Final = 12 * 1024
+
+# Step items for a write to a socket, and for reading a previous value.
+_WRITE_ITEMS: Final = 8
+_PREV_KV_ITEMS: Final = 4
+
+
+class WatchEncoder:
+    """Shares encodings among the watchers served in one event loop iteration."""
+
+    def __init__(self, engine: Engine, headers: convert.Headers) -> None:
+        self._engine = engine
+        self._headers = headers
+        # No statistic counts these two, so they are emptied in the next iteration. The
+        # first has a batch's events and their encoding, by batch and `prev_kv`. The
+        # second has whole messages: most clients use the same few watch IDs.
+        self._events: dict[tuple[EventBatch, bool], tuple[list[bytes], bytes]] = {}
+        self._messages: dict[QueuedEvents, bytes] = {}
+        self._items = 0  # of the current `take`
+
+    def take(self, stream: WatchStream) -> tuple[list[bytes], int]:
+        """Remove and encode the oldest responses; return them and their step items.
+
+        It stops before a response that needs `take_steps`.
+        """
+        messages: list[bytes] = []
+        count = size_bytes = 0
+        self._items = _WRITE_ITEMS
+        for queued in stream.outbox:
+            if not isinstance(queued, tuple):
+                messages.append(convert.watch_response(self._header(queued), queued))
+            elif message := self._messages.get(queued):
+                messages.append(message)
+                size_bytes += len(message)
+            elif len(queued[2]) > step_items() or self._engine.store.is_loading:
+                break
+            else:
+                size_bytes += self._encode(stream, queued, messages)
+            count += 1
+            if size_bytes >= _TAKE_BYTES:
+                break
+        stream.outbox.remove(count)
+        return messages, self._items + cost(count // 2, size_bytes)
+
+    def take_steps(self, stream: WatchStream) -> Steps[list[bytes]]:
+        """Remove the oldest response, of any size, and encode it or its fragments."""
+        yield step_items()  # wait for a turn first: many streams may begin together
+        messages: list[bytes] = []
+        responses = yield from stream.take_steps()
+        for response in responses:
+            message = yield from watch_response_steps(self._header(response), response)
+            messages.append(message)
+        return messages
+
+    def _header(self, response: WatchResponse) -> bytes:
+        return self._headers.encode(response.revision, self._engine.term)
+
+    def _encode(
+        self, stream: WatchStream, queued: QueuedEvents, messages: list[bytes]
+    ) -> int:
+        """Append a response, or its fragments, to `messages`; return the size."""
+        watch_id, revision, batch, prev_kv, fragment = queued
+        is_shared = batch.holder_count > 1
+        if is_shared and not self._events:
+            asyncio.get_running_loop().call_soon(self._forget)
+        known = self._events.get((batch, prev_kv))
+        if known is None:
+            events = finish(stream.events_steps(batch, prev_kv))
+            known = events, convert.watch_events(events)
+            self._items += len(events) * (_PREV_KV_ITEMS if prev_kv else 1)
+            if is_shared:
+                self._events[batch, prev_kv] = known
+        events, field = known
+        header = self._headers.encode(revision, self._engine.term)
+        if fragment:
+            whole = WatchResponse(watch_id, revision, events=events)
+            parts = whole.fragments(stream.fragment_bytes)
+            messages += [convert.watch_response(header, part) for part in parts]
+        else:
+            messages.append(header + convert.watch_id_field(watch_id) + field)
+            if is_shared:
+                self._messages[queued] = messages[-1]
+        return len(header) + len(field)
+
+    def _forget(self) -> None:
+        self._events.clear()
+        self._messages.clear()
