@@ -23,6 +23,7 @@ from miniet.watch.tick_schedule import TickSchedule
 from miniet.watch.undelivered import Undelivered, exceeds_step
 from miniet.watch.watch_stream import WatchStream
 from miniet.watch.watcher import Watcher, WatcherChange, WatcherState
+from miniet.watch.watcher_group import WatcherGroup, Watchers
 from miniet.watch.watcher_places import WatcherPlaces
 
 # With this many waiting control answers, a stream accepts no more requests. The control
@@ -38,6 +39,8 @@ _PASS_EVENTS_PER_WATCHER: Final = 8
 # While watchers are unsynced, writing an event costs this many times the step items of
 # reading it. So the passes over history outrun the writes.
 _CATCH_UP_LEAD: Final = 4
+# Adding this many events to batches takes about as long as a pass.
+_LATE_WORK_MAX: Final = 32_000
 
 
 class WatchableStore:
@@ -96,7 +99,7 @@ class WatchableStore:
         # Watchers that became synced later have a `min_revision` above it.
         self._told_revision = 0
         # Watchers that became synced during `_prepare_steps`; None at other times.
-        self._latecomers: list[Watcher] | None = None
+        self._latecomers: Watchers | None = None
         # Step items that the writes owe; see `take_cost`.
         self._cost = 0
         # Where the next pass over history begins; see `_first_revision`.
@@ -201,8 +204,7 @@ class WatchableStore:
         """
         self._told_revision = revision
         if self._places.unsynced:
-            for event in events:
-                self._cost += _CATCH_UP_LEAD * cost(1, len(event.kv))
+            self._cost += sum(map(self._lead_cost, events))
         if not self._places.synced:
             return
         if len(events) == 1:
@@ -210,8 +212,8 @@ class WatchableStore:
             return
         batches: dict[Watcher, EventBatch] = {}
         for event in events:
-            self._add_to_batches(event, batches)
-        self._deliver(revision, batches)
+            _add_to_batches(event, self._places.synced, batches)
+        self._deliver(revision, batches, len(events))
 
     def _shared_batch(self, event: Event) -> dict[Watcher, EventBatch]:
         """Give the same batch to all watchers of a revision's only event."""
@@ -221,20 +223,6 @@ class WatchableStore:
         batch = EventBatch()
         batch.add(WatchEvent(event))
         return {watcher: batch for watcher in watchers if watcher.wants(event)}
-
-    def _add_to_batches(self, event: Event, batches: dict[Watcher, EventBatch]) -> int:
-        """Add an event to its synced watchers' batches; return how many watch it."""
-        shared: WatchEvent | None = None
-        watchers = self._places.synced.watchers_of(event.key)
-        for watcher in watchers:
-            if watcher.wants(event):
-                if shared is None:
-                    shared = WatchEvent(event)
-                batch = batches.get(watcher)
-                if batch is None:
-                    batch = batches[watcher] = EventBatch()
-                batch.add(shared)
-        return len(watchers)
 
     def _send_batches(self, revision: int, batches: dict[Watcher, EventBatch]) -> None:
         waiting, synced = self._undelivered, WatcherState.SYNCED
@@ -264,22 +252,40 @@ class WatchableStore:
         self, revision: int, events: Iterable[Event]
     ) -> Steps[Callable[[], None]]:
         """Do the work of `notify` in steps; see `Store.prepare_changes`."""
+        places, event_count = self._places, 0
         batches: dict[Watcher, EventBatch] = {}
-        self._latecomers = []
-        if self._places.synced or self._places.unsynced:
+        self._latecomers = {}
+        if places.synced or places.unsynced:
             for event in events:
-                yield 1 + self._add_to_batches(event, batches) // WATCHERS_PER_ITEM
-                if self._places.unsynced:
-                    yield _CATCH_UP_LEAD * cost(1, len(event.kv))
-        return partial(self._deliver, revision, batches)
+                event_count += 1
+                watcher_count = _add_to_batches(event, places.synced, batches)
+                yield 1 + watcher_count // WATCHERS_PER_ITEM + self._lead_cost(event)
+        return partial(self._deliver, revision, batches, event_count)
 
-    def _deliver(self, revision: int, batches: dict[Watcher, EventBatch]) -> None:
-        """Send prepared batches. Those of latecomers are incomplete: they catch up."""
+    def _lead_cost(self, event: Event) -> int:
+        return _CATCH_UP_LEAD * cost(1, len(event.kv)) if self._places.unsynced else 0
+
+    def _deliver(
+        self, revision: int, batches: dict[Watcher, EventBatch], event_count: int
+    ) -> None:
+        """Send prepared batches.
+
+        Those of latecomers are incomplete, so the revision is read again for them. If
+        that would take too long, they become unsynced instead.
+        """
         self._told_revision = revision
-        latecomers, self._latecomers = self._latecomers, None
-        for watcher in latecomers or ():
-            if watcher.state is WatcherState.SYNCED:
+        late = [w for w in self._latecomers or () if w.state is WatcherState.SYNCED]
+        self._latecomers = None
+        if event_count * (WATCHERS_PER_ITEM + len(late)) > _LATE_WORK_MAX:
+            for watcher in late:
                 self._move(watcher, WatcherChange.BEHIND)
+        elif late:
+            group = WatcherGroup(self._rng)
+            for watcher in late:
+                batches.pop(watcher, None)
+                group.add(watcher)
+            for event in self._store.read_events(revision, revision):
+                _add_to_batches(event, group, batches)
         self._undelivered.defers = exceeds_step(sum(map(len, batches.values())))
         self._send_batches(revision, batches)
         self._undelivered.defers = False
@@ -435,7 +441,7 @@ class WatchableStore:
         if watcher.min_revision > self.current_revision:
             self._move(watcher, WatcherChange.CAUGHT_UP)
             if self._latecomers is not None:
-                self._latecomers.append(watcher)
+                self._latecomers[watcher] = None
         else:
             self._move(watcher, WatcherChange.BEHIND)
 
@@ -511,3 +517,20 @@ class WatchableStore:
             pending=[each[2] for each in queued if isinstance(each, tuple)],
             kept=[b for kept in self._places.victims.values() for b in kept.values()],
         )
+
+
+def _add_to_batches(
+    event: Event, group: WatcherGroup, batches: dict[Watcher, EventBatch]
+) -> int:
+    """Add an event to the batches of a group's watchers; return how many watch it."""
+    shared: WatchEvent | None = None
+    watchers = group.watchers_of(event.key)
+    for watcher in watchers:
+        if watcher.wants(event):
+            if shared is None:
+                shared = WatchEvent(event)
+            batch = batches.get(watcher)
+            if batch is None:
+                batch = batches[watcher] = EventBatch()
+            batch.add(shared)
+    return len(watchers)

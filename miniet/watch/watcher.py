@@ -11,7 +11,7 @@
      |      +-STORE_REPLACED--+ |  |  +----------------+
      +----------- BEHIND -------+  +--- COMPACTED --> COMPACTED
 
-A watcher that becomes synced in the middle of a large transaction falls BEHIND again.
+A watcher that becomes synced during a very large transaction falls BEHIND again.
 An unsynced watcher that is still BEHIND stays unsynced. CANCEL leads from every state
 but NEW to CANCELED, the final state. `TRANSITIONS` lists all allowed changes; any other
 change is a bug.

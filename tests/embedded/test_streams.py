@@ -10,8 +10,7 @@ import pytest
 import miniet
 from miniet.errors import InvariantError
 from miniet.pb import rpc_pb2
-from miniet.server.services.watch import WatchService
-from miniet.watch import WatchResponse
+from miniet.server.services.watch import WatchSource
 from tests.support.api_client import ApiClient, CallRefused, Refusal, WatchCall
 from tests.support.served import wait_until
 
@@ -101,15 +100,15 @@ def test_deadline_ends_the_call_at_the_server(server: miniet.Server) -> None:
 def test_bug_while_events_are_taken_ends_the_stream(
     server: miniet.Server, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    take_next = WatchService._next
+    take_next = WatchSource.take
     planted = threading.Event()
 
-    def take(*arguments) -> list[WatchResponse]:
+    def take(*arguments):
         if planted.is_set():
             raise InvariantError("planted")
         return take_next(*arguments)
 
-    monkeypatch.setattr(WatchService, "_next", take)
+    monkeypatch.setattr(WatchSource, "take", take)
     with server as etcd, ApiClient(etcd.endpoint) as client:
         watch = client.watch(key=b"k")
         assert watch.receive().created

@@ -414,11 +414,11 @@ class Driver:
             return False
         self._apply_steps_total += 1
         self.engine.step_apply()
+        self.kick_watchers()
         if self.engine.is_applying:
             return False
         if self.link is not None:
             self.link.end_turn()
-        self.kick_watchers()
         # Callers of `wait_idle` run before the next long entry can begin.
         self._idle.set()
         await sleep(0)

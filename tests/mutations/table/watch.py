@@ -36,8 +36,8 @@ MUTATIONS = (
     _store(
         name="watch/order",
         breaks="changes of one revision come in the wrong order",
-        old="in events:\n            self._add",
-        new="in reversed(events):\n            self._add",
+        old="in events:\n            _add",
+        new="in reversed(events):\n            _add",
     ),
     _store(
         name="watch/victim-dropped",
@@ -229,7 +229,7 @@ MUTATIONS = (
         tests=(_UNIT + "test_outbox.py",),
     ),
     Mutation(
-        name="watch/unlike-together",
+        name="server/unlike-together",
         breaks="a watcher gets previous pairs because its neighbour wants them",
         file="miniet/server/services/watch_encoder.py",
         old="self._events.get((batch, prev_kv))",
@@ -237,7 +237,7 @@ MUTATIONS = (
         tests=(_ENCODER,),
     ),
     Mutation(
-        name="watch/takes-all-alike",
+        name="server/takes-all-alike",
         breaks="a slow stream is taken more events than it has room for",
         file="miniet/server/services/watch_encoder.py",
         old="size_bytes >= _TAKE_BYTES",

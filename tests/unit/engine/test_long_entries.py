@@ -83,14 +83,21 @@ def test_leases_are_renewed_and_the_request_does_not_time_out(rig):
     assert rig.answers[0].revision == len(KEYS) + 2
 
 
-def test_a_watcher_created_at_any_step_gets_all_events_in_one_response(rig):
+@pytest.mark.parametrize("others_per_step", [0, 50])
+def test_a_watcher_created_at_any_step_gets_all_events_in_one_response(
+    rig, others_per_step
+):
     watch, streams = rig.engine.watch, []
+    others = watch.new_stream(lambda: None)
     while rig.engine.is_applying:
         streams.append(watch.new_stream(lambda: None))
         streams[-1].create(WatchCreate(b"k", b"l", prev_kv=True))
+        for _ in range(others_per_step):
+            others.create(WatchCreate(b"other"))
         rig.engine.step_apply()
+    assert watch.has_unsynced == bool(others_per_step)  # too many to serve at once
     catching_up = Work(watch.unsynced_steps())
-    assert not catching_up.step()
+    assert catching_up.step() != watch.has_unsynced
     streams.pop().close()
     while not catching_up.step():
         pass
