@@ -5,6 +5,7 @@ Every function takes the modules of a tree and yields one line per breach:
 """
 
 import ast
+import re
 import sys
 from collections.abc import Iterator, Mapping
 
@@ -173,6 +174,30 @@ def foreign_imports(modules: Modules) -> Iterator[str]:
             yield (
                 f"{module.at(found.line)}: {module.package} imports {found.target} "
                 f"(it may import only {names})"
+            )
+
+
+def documented_layers() -> dict[str, int]:
+    """Return the layer of each package in the table of `docs/architecture.md`."""
+    layers, layer = {}, 0
+    for row in (ROOT / "docs/architecture.md").read_text().splitlines():
+        layer += row.startswith("| **")
+        if row.startswith(("| **", "| |")):
+            packages = re.findall(r"`miniet/(\w+)`", row.split("|")[2])
+            layers |= dict.fromkeys(packages, layer)
+    return layers
+
+
+def imports_from_later_layers(modules: Modules) -> Iterator[str]:
+    """A package imports only from its own layer and from earlier ones."""
+    layers = documented_layers()
+    for module, found in _all_imports(modules):
+        library, package, *_ = *found.target.split("."), ""
+        own = layers.get(module.package)
+        if library == "miniet" and own and layers.get(package, 0) > own:
+            yield (
+                f"{module.at(found.line)}: {module.package} imports {found.target} "
+                "(from a later layer of docs/architecture.md)"
             )
 
 

@@ -29,6 +29,12 @@ CASES: list[tuple[str, Rule, dict[str, str], str | None]] = [
         "server/node.py:1",
     ),
     (
+        "a package imports from a later layer",
+        rules.imports_from_later_layers,
+        {"report/text.py": "import miniet.predict\nimport miniet.lab\n"},
+        "report/text.py:2",
+    ),
+    (
         "core imports core",
         rules.foreign_imports,
         {"mvcc/store.py": "\nfrom miniet.lease import Lessor\n"},

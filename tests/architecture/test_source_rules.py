@@ -9,6 +9,7 @@ from tests.architecture.sources import ROOT, read_tree
 
 RULES: list[Callable[[rules.Modules], Iterator[str]]] = [
     rules.foreign_imports,
+    rules.imports_from_later_layers,
     rules.imports_inside_server,
     rules.forbidden_libraries,
     rules.opened_files,
@@ -33,6 +34,11 @@ def test_source_keeps_the_rule(
 def test_every_package_has_its_row_in_the_table() -> None:
     packages = {module.package for module in read_tree().values()}
     assert packages - rules.COMMANDS - set(rules.MAY_IMPORT) == set()
+
+
+def test_every_package_has_a_documented_layer() -> None:
+    packages = {path.parent.name for path in ROOT.glob("miniet/*/__init__.py")}
+    assert set(rules.documented_layers()) == packages
 
 
 def test_what_is_to_be_compiled_is_there() -> None:
