@@ -4,7 +4,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from enum import IntEnum, StrEnum
 
-from miniet.commands import ShellCommand, join
+from miniet.commands import ShellCommand
 
 
 class Severity(IntEnum):
@@ -74,11 +74,6 @@ def run(
 def run_at_server(command: ShellCommand | str, **details: str) -> Step:
     """Like `run`, for a shell on the server's host."""
     return replace(run(command, **details), how=How.RUN_AT_SERVER)
-
-
-def start_with(*flags: str) -> Step:
-    """Return a step that sets flags or variables. Rules use `change_settings`."""
-    return Step(How.START_WITH, join(flags), flags)
 
 
 def by_hand(sentence: str) -> Step:

@@ -4,7 +4,7 @@
 grant, revoke ──► Lessor ──► leases: id -> Lease ──► its keys ◄─┐ the same bytes
 attach, detach ─►    │   ──► holder_of_key: key -> Lease ◄──────┘
 renew ──────────►    │   ──► LeaseExpiredNotifier: id -> element of the expiry heap
-                     │            (earliest first) ──► take_expired()
+                     │            (earliest first) ──► take_expired_steps()
                      └─────► checkpoint heap ──► take_checkpoints()
 ```
 
@@ -24,9 +24,9 @@ From running, expired and stopped, `revoke` leads to absent, and `promote` to ru
 **Terms.** *Primary*: the lessor of the raft leader; only its leases can expire.
 *Expired*: the TTL has elapsed, but the lease still exists. *Revoked*: the lease and its
 keys are deleted on every member, because a revoke was applied from the log. So an
-expired lease is not deleted directly: `take_expired` returns its id, and the caller
-proposes to revoke it. If it is not revoked within the retry interval, `take_expired`
-returns it again. *Checkpoint*: the remaining TTL of a long lease, written to the log
+expired lease is not deleted directly: `take_expired_steps` returns its id, and the
+caller proposes to revoke it. If it is not revoked within the retry interval, its id is
+returned again. *Checkpoint*: the remaining TTL of a long lease, written to the log
 every five minutes, so that the lease does not get its full TTL again when the leader
 changes.
 

@@ -4,11 +4,10 @@ from collections.abc import Iterator, Sequence
 
 from miniet.doctor.diagnosis import Diagnosis
 from miniet.doctor.finding import Confidence, Finding, Severity
-from miniet.doctor.ledger import Ledger, ledger_of
+from miniet.doctor.ledger import Ledger
 from miniet.doctor.limit import limit_text
 from miniet.doctor.parts import Part
 from miniet.doctor.thresholds import NOISE_BYTES
-from miniet.evidence.model import Evidence
 from miniet.memory.capture import Capture, Source
 from miniet.predict.limit import Term
 from miniet.predict.prediction import Prediction
@@ -157,15 +156,6 @@ def folded(findings: Sequence[Finding]) -> list[Finding]:
     return [
         rest if each is group[0] else each for each in findings if each not in group[1:]
     ]
-
-
-def most_held(capture: Capture, prediction: Prediction | None = None) -> str:
-    """Name the largest live part of a capture. `prediction` is ignored."""
-    entries = ledger_of(Evidence(capture=capture)).entries
-    for entry in entries:
-        if entry.part.is_live:
-            return f"Largest component: {entry.part.label}, {size(entry.size_bytes)}."
-    return ""
 
 
 def ledger_chart(ledger: Ledger, small_share: float = _SMALL_SHARE) -> BarChart:

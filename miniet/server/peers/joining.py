@@ -79,20 +79,6 @@ async def ask_versions(
     return None
 
 
-async def ask_downgrade(
-    urls: Iterable[str], tls: ssl.SSLContext | None = None
-) -> bool | None:
-    """Ask one member if the cluster is being downgraded; None: it does not say.
-
-    Members of 3.4 have no such page.
-    """
-    for url in urls:
-        answer = await _ask(url, tls, "/downgrade/enabled")
-        if answer is not None and answer[1] in (b"true", b"false"):
-            return answer[1] == b"true"
-    return None
-
-
 async def _ask(
     url: str, tls: ssl.SSLContext | None, path: str
 ) -> tuple[Head, bytes] | None:
