@@ -18,10 +18,10 @@ from google.protobuf.message import Message
 from miniet.client import EtcdClient
 from miniet.cluster.ports import free_ports
 from miniet.compiled import INTERPRETED_VARIABLE
+from miniet.embedded.hosting.process import Process
 from miniet.pb import rpc_pb2
 
 ANSWER_TIMEOUT_S = 60.0
-STOP_TIMEOUT_S = 20.0
 
 KEYS_PER_TXN = 100
 VALUE_BYTES = 256
@@ -122,22 +122,13 @@ def _started(
         *flags,
     ]
     # Compiled modules are kept, as they are where it is installed.
-    environment = {
-        name: value
-        for name, value in os.environ.items()
-        if not name.startswith("ETCD_") and name != "PYTHONDONTWRITEBYTECODE"
-    }
+    environment = {"PYTHONDONTWRITEBYTECODE": ""}
     with open(f"{directory}.log", "wb") as log:
-        process = subprocess.Popen(command, stdout=log, stderr=log, env=environment)
+        process = Process(command, os.getpgrp(), output=log, environment=environment)
     try:
         yield Running(process.pid, f"127.0.0.1:{client_port}", directory.parent)
     finally:
-        process.terminate()
-        try:
-            process.wait(STOP_TIMEOUT_S)
-        except subprocess.TimeoutExpired:
-            process.kill()
-            process.wait()
+        process.end()
 
 
 def first_put(endpoint: str) -> None:

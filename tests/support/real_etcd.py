@@ -2,9 +2,7 @@
 
 import json
 import os
-import subprocess
-import time
-import urllib.error
+import signal
 import urllib.request
 from collections.abc import Sequence
 from pathlib import Path
@@ -12,11 +10,10 @@ from types import TracebackType
 from typing import Any, Self
 
 from miniet.cluster.ports import free_ports
+from miniet.embedded.hosting.process import Process
 from tests.support.binaries import find_binary
 
 START_SECONDS_MAX = 20.0
-STOP_SECONDS_MAX = 20.0
-_POLL_SECONDS = 0.02
 
 ETCD = find_binary("etcd", "3.4")
 """Path of the server's binary, None where there is none."""
@@ -44,7 +41,7 @@ class RealEtcd:
         self.environment: dict[str, str] = {}
         self._binary = binary
         self.log_path = self.data_dir.with_name(self.data_dir.name + ".log")
-        self._process: subprocess.Popen[bytes] | None = None
+        self._process: Process | None = None
 
     def __enter__(self) -> Self:
         self.spawn()
@@ -58,28 +55,21 @@ class RealEtcd:
     def spawn(self) -> None:
         """Start the process and wait for nothing."""
         assert self._binary is not None, "etcd is not on PATH"
-        environment = {
-            name: value
-            for name, value in os.environ.items()
-            if not name.startswith(("ETCD_", "ETCDCTL_"))
-        }
         self.log_path.parent.mkdir(parents=True, exist_ok=True)
+        command = [
+            self._binary,
+            "--name=test",
+            f"--data-dir={self.data_dir}",
+            f"--listen-client-urls={self.client_url}",
+            f"--advertise-client-urls={self.client_url}",
+            f"--listen-peer-urls={self.peer_url}",
+            f"--initial-advertise-peer-urls={self.peer_url}",
+            f"--initial-cluster=test={self.peer_url}",
+            *self.flags,
+        ]
         with open(self.log_path, "ab") as log:
-            self._process = subprocess.Popen(
-                [
-                    self._binary,
-                    "--name=test",
-                    f"--data-dir={self.data_dir}",
-                    f"--listen-client-urls={self.client_url}",
-                    f"--advertise-client-urls={self.client_url}",
-                    f"--listen-peer-urls={self.peer_url}",
-                    f"--initial-advertise-peer-urls={self.peer_url}",
-                    f"--initial-cluster=test={self.peer_url}",
-                    *self.flags,
-                ],
-                stdout=log,
-                stderr=log,
-                env=environment | self.environment,
+            self._process = Process(
+                command, os.getpgrp(), output=log, environment=self.environment
             )
 
     def __exit__(
@@ -103,15 +93,11 @@ class RealEtcd:
 
     def stop(self) -> None:
         """Ask etcd to end (SIGTERM) and wait; nothing if it has ended."""
-        if self._process is not None:
-            self._process.terminate()
-            self._reap()
+        self._end(signal.SIGTERM)
 
     def kill(self) -> None:
         """End etcd as a crash would (SIGKILL); nothing if it has ended."""
-        if self._process is not None:
-            self._process.kill()
-            self._reap()
+        self._end(signal.SIGKILL)
 
     def post(self, path: str, body: dict[str, Any]) -> dict[str, Any]:
         """Call the JSON gateway: `post("/v3/kv/put", {"key": ..., "value": ...})`.
@@ -125,16 +111,10 @@ class RealEtcd:
             reply: dict[str, Any] = json.load(response)
         return reply
 
-    def _reap(self) -> None:
+    def _end(self, number: signal.Signals) -> None:
         process, self._process = self._process, None
-        if process is None:
-            return
-        try:
-            process.wait(STOP_SECONDS_MAX)
-        except subprocess.TimeoutExpired:
-            process.kill()
-            process.wait()
-            raise
+        if process is not None:
+            process.end(number)
 
     def wait_healthy(self) -> None:
         """Wait until it serves clients; in a cluster, with a majority of the members.
@@ -143,18 +123,15 @@ class RealEtcd:
             RuntimeError: it has ended, or does not in time.
         """
         assert self._process is not None
-        deadline = time.monotonic() + START_SECONDS_MAX
-        while time.monotonic() < deadline:
-            if self._process.poll() is not None:
-                break
-            try:
-                with urllib.request.urlopen(
-                    self.client_url + "/health", timeout=1
-                ) as reply:
-                    if json.load(reply)["health"] == "true":
-                        return
-            except OSError:  # refused, reset, or "unhealthy" as status 503
-                pass
-            time.sleep(_POLL_SECONDS)
-        end = self.log_path.read_text(errors="replace")[-2000:]
-        raise RuntimeError(f"etcd is not healthy; its log ends:\n{end}")
+        if not self._process.wait_until(self._is_healthy, START_SECONDS_MAX):
+            end = self.log_path.read_text(errors="replace")[-2000:]
+            raise RuntimeError(f"etcd is not healthy; its log ends:\n{end}")
+
+    def _is_healthy(self) -> bool:
+        try:
+            with urllib.request.urlopen(
+                f"{self.client_url}/health", timeout=1
+            ) as reply:
+                return json.load(reply)["health"] == "true"
+        except OSError:  # refused, reset, or "unhealthy" as status 503
+            return False

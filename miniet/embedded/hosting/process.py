@@ -5,7 +5,7 @@ import signal
 import socket
 import subprocess
 import threading
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import IO
 
 from miniet.clock import monotonic
@@ -90,11 +90,18 @@ class Process:
             if number in (signal.SIGSTOP, signal.SIGCONT):
                 self.is_paused = number == signal.SIGSTOP
 
+    def wait_until(self, is_ready: Callable[[], bool], timeout_s: float) -> bool:
+        """Poll `is_ready`; return False if the process ends or the time is up first."""
+        deadline_s = monotonic() + timeout_s
+        while not is_ready():
+            if not self.is_running or monotonic() >= deadline_s:
+                return False
+            pause(_POLL_S)
+        return True
+
     def wait(self, timeout_s: float) -> bool:
         """Return whether the process ends within `timeout_s`."""
-        deadline_s = monotonic() + timeout_s
-        while self.is_running and monotonic() < deadline_s:
-            pause(_POLL_S)
+        self.wait_until(lambda: False, timeout_s)
         return not self.is_running
 
     def end(self, number: signal.Signals = signal.SIGTERM) -> None:

@@ -5,12 +5,7 @@ import hashlib
 import json
 import os
 import shutil
-import signal
-import socket
 import subprocess
-import time
-import urllib.error
-import urllib.request
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -30,6 +25,7 @@ from miniet.schema import (
 )
 from tests.support.api_client import ApiClient
 from tests.support.bolt_reader import BoltFile
+from tests.support.real_etcd import RealEtcd
 
 pytestmark = [
     pytest.mark.etcd,
@@ -53,64 +49,14 @@ def etcdctl(*arguments: str) -> str:
     return run.stdout
 
 
-class RunningEtcd:
-    """A single member on free loopback ports, until `stop`."""
-
-    def __init__(self, data_dir: Path) -> None:
-        with socket.socket() as one, socket.socket() as two:
-            one.bind(("127.0.0.1", 0))
-            two.bind(("127.0.0.1", 0))
-            ports = one.getsockname()[1], two.getsockname()[1]
-        self.url, self.peer_url = (f"http://127.0.0.1:{port}" for port in ports)
-        self._log = (data_dir.parent / "etcd.log").open("wb")
-        self._process = subprocess.Popen(
-            [
-                "etcd",
-                f"--data-dir={data_dir}",
-                f"--listen-client-urls={self.url}",
-                f"--advertise-client-urls={self.url}",
-                f"--listen-peer-urls={self.peer_url}",
-            ],
-            stdout=self._log,
-            stderr=subprocess.STDOUT,
-            # What is named etcd may be a wrapper: a group can be ended as a whole.
-            start_new_session=True,
-        )
-        deadline_s = time.monotonic() + 20
-        while not self._is_healthy():
-            assert self._process.poll() is None, self._log_text()
-            assert time.monotonic() < deadline_s, self._log_text()
-            time.sleep(0.05)
-
-    def _is_healthy(self) -> bool:
-        try:
-            with urllib.request.urlopen(f"{self.url}/health", timeout=1) as answer:
-                return bool(json.load(answer)["health"] == "true")
-        except (urllib.error.URLError, OSError):
-            return False
-
-    def _log_text(self) -> str:
-        return Path(self._log.name).read_text(errors="replace")[-3000:]
-
-    def call(self, path: str, **request: Any) -> dict[str, Any]:
-        body = json.dumps(request).encode()
-        with urllib.request.urlopen(f"{self.url}/v3/{path}", body, timeout=30) as reply:
-            answer = json.load(reply)
-        assert isinstance(answer, dict)
-        return answer
-
-    def stop(self) -> None:
-        if self._process.poll() is None:
-            os.killpg(self._process.pid, signal.SIGTERM)
-        self._process.wait(timeout=20)
-        self._log.close()
-
-
 @pytest.fixture
-def etcd(tmp_path: Path) -> Iterator[RunningEtcd]:
-    member = RunningEtcd(tmp_path / "fresh.etcd")
-    yield member
-    member.stop()
+def etcd(tmp_path: Path) -> Iterator[RealEtcd]:
+    with RealEtcd(tmp_path / "fresh.etcd") as member:
+        yield member
+
+
+def call(etcd: RealEtcd, path: str, **request: Any) -> dict[str, Any]:
+    return etcd.post(f"/v3/{path}", request)
 
 
 def b64(data: bytes) -> str:
@@ -182,35 +128,32 @@ def test_real_etcd_serves_a_restored_snapshot(
     check = [] if hashed else ["--skip-hash-check"]
     etcdctl("snapshot", "restore", str(file), "--data-dir", str(data_dir), *check)
     for round_number in (1, 2):
-        etcd = RunningEtcd(data_dir)
-        try:
+        with RealEtcd(data_dir) as etcd:
             assert everything(etcd) == live
             use(etcd, live, b"new/%d" % round_number)
-        finally:
-            etcd.stop()
 
 
-def everything(etcd: RunningEtcd) -> dict[bytes, bytes]:
-    answer = etcd.call("kv/range", key=b64(b"\x00"), range_end=b64(b"\x00"))
+def everything(etcd: RealEtcd) -> dict[bytes, bytes]:
+    answer = call(etcd, "kv/range", key=b64(b"\x00"), range_end=b64(b"\x00"))
     return {
         base64.b64decode(kv["key"]): base64.b64decode(kv.get("value", ""))
         for kv in answer["kvs"]
     }
 
 
-def use(etcd: RunningEtcd, live: dict[bytes, bytes], key: bytes) -> None:
+def use(etcd: RealEtcd, live: dict[bytes, bytes], key: bytes) -> None:
     """Write, delete, compact and defragment: the pages must bear all of it."""
     revision = 0
     for i in range(50):
         new, old = key + b"/%d" % i, min(live)
-        answer = etcd.call("kv/put", key=b64(new), value=b64(b"v"))
+        answer = call(etcd, "kv/put", key=b64(new), value=b64(b"v"))
         revision = int(answer["header"]["revision"])
-        etcd.call("kv/deleterange", key=b64(old))
+        call(etcd, "kv/deleterange", key=b64(old))
         live[new] = b"v"
         del live[old]
-    etcd.call("kv/compaction", revision=revision, physical=True)
+    call(etcd, "kv/compaction", revision=revision, physical=True)
     assert everything(etcd) == live
-    etcd.call("maintenance/defragment")
+    call(etcd, "maintenance/defragment")
     assert everything(etcd) == live
 
 
@@ -231,22 +174,19 @@ def test_hash_of_the_key_bucket_equals_hash_kv_of_etcd(
         str(file),
         *("--data-dir", str(data_dir), "--skip-hash-check"),
     )
-    etcd = RunningEtcd(data_dir)
-    try:
+    with RealEtcd(data_dir) as etcd:
         answer = json.loads(
-            etcdctl("endpoint", "hashkv", "-w", "json", "--endpoints", etcd.url)
+            etcdctl("endpoint", "hashkv", "-w", "json", "--endpoints", etcd.client_url)
         )
-    finally:
-        etcd.stop()
     assert answer[0]["HashKV"]["hash"] == checksum
 
 
 def test_backup_has_as_many_keys_as_that_of_etcd(
-    etcd: RunningEtcd, tmp_path: Path
+    etcd: RealEtcd, tmp_path: Path
 ) -> None:
-    etcd.call("kv/put", key=b64(b"k"))
+    call(etcd, "kv/put", key=b64(b"k"))
     saved = tmp_path / "saved.db"
-    etcdctl("snapshot", "save", str(saved), "--endpoints", etcd.url)
+    etcdctl("snapshot", "save", str(saved), "--endpoints", etcd.client_url)
     theirs = saved.read_bytes()
     with (
         miniet.Server(emulate="3.4") as server,
@@ -265,17 +205,17 @@ def test_backup_has_as_many_keys_as_that_of_etcd(
 
 
 def test_hash_equals_the_hash_of_etcd_over_the_same_buckets(
-    etcd: RunningEtcd, backend: Backend, tmp_path: Path
+    etcd: RealEtcd, backend: Backend, tmp_path: Path
 ) -> None:
     version = subprocess.run(["etcd", "--version"], capture_output=True, check=True)
     if b"etcd Version: 3.4." not in version.stdout:
         pytest.skip("later versions leave more keys out of the hash")
     for i in range(300):
-        etcd.call("kv/put", key=b64(b"key/%d" % i), value=b64(bytes(300)))
-    etcd.call("lease/grant", TTL=1000, ID=7)
-    expected = etcd.call("maintenance/hash")["hash"]
+        call(etcd, "kv/put", key=b64(b"key/%d" % i), value=b64(bytes(300)))
+    call(etcd, "lease/grant", TTL=1000, ID=7)
+    expected = call(etcd, "maintenance/hash")["hash"]
     saved = tmp_path / "saved.db"
-    etcdctl("snapshot", "save", str(saved), "--endpoints", etcd.url)
+    etcdctl("snapshot", "save", str(saved), "--endpoints", etcd.client_url)
 
     file = BoltFile(saved.read_bytes()[:-32], exact=False)
     for bucket, pairs in file.buckets.items():

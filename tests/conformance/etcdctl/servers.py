@@ -1,11 +1,5 @@
 """What a script is run on: miniet as a process or a real etcd, or three of them."""
 
-import os
-import subprocess
-import sys
-import time
-import urllib.error
-import urllib.request
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager
 from dataclasses import dataclass
@@ -19,10 +13,7 @@ from miniet.server.settings.identity import cluster_id, member_id
 from tests.conformance.etcdctl.script import CLUSTER, releases_of
 from tests.support.api_client import ApiClient
 from tests.support.real_etcd import RealEtcd
-
-START_SECONDS_MAX = 20.0
-STOP_SECONDS_MAX = 20.0
-_POLL_SECONDS = 0.02
+from tests.support.served import Served
 
 _FLAGS = (
     # Ids are made from these; so both servers have the same, which are compared.
@@ -89,51 +80,18 @@ def miniet(
     data_dir: Path, flags: Sequence[str], release: str = "3.4"
 ) -> Iterator[Running]:
     """Run `miniet serve`, as this release, while the block lasts; it must end well."""
-    client_port, metrics_port, peer_port = free_ports(3)
-    client_url, metrics_base = (
-        f"http://127.0.0.1:{port}" for port in (client_port, metrics_port)
-    )
-    log_path = data_dir.with_name(data_dir.name + ".log")
-    with log_path.open("wb") as log:
-        process = subprocess.Popen(
-            [
-                *(sys.executable, "-m", "miniet", "serve", "--name=test"),
-                f"--emulate={release}",
-                f"--data-dir={data_dir}",
-                f"--listen-client-urls={client_url}",
-                f"--advertise-client-urls={client_url}",
-                f"--listen-metrics-urls={metrics_base}",
-                f"--listen-peer-urls=http://127.0.0.1:{peer_port}",
-                *_FLAGS,
-                *flags,
-            ],
-            stdout=log,
-            stderr=log,
-            env={
-                name: value
-                for name, value in os.environ.items()
-                if not name.startswith("ETCD_")
-            },
-        )
-    try:
-        _wait_healthy(process, metrics_base + "/health", log_path)
-        yield _alone(f"127.0.0.1:{client_port}", metrics_base)
-        process.terminate()
-        assert process.wait(STOP_SECONDS_MAX) == 0, log_path.read_text()[-2000:]
-    finally:
-        process.kill()
-        process.wait()
-
-
-def _wait_healthy(process: subprocess.Popen[bytes], url: str, log_path: Path) -> None:
-    deadline_s = time.monotonic() + START_SECONDS_MAX
-    while time.monotonic() < deadline_s and process.poll() is None:
-        try:
-            with urllib.request.urlopen(url, timeout=1):
-                return
-        except OSError:  # refused, or not yet healthy
-            time.sleep(_POLL_SECONDS)
-    raise RuntimeError(f"miniet is not healthy; its log ends:\n{log_path.read_text()}")
+    metrics_base, peer_url = (f"http://127.0.0.1:{port}" for port in free_ports(2))
+    with Served(
+        data_dir,
+        "--name=test",
+        f"--emulate={release}",
+        f"--listen-metrics-urls={metrics_base}",
+        f"--listen-peer-urls={peer_url}",
+        *_FLAGS,
+        *flags,
+    ) as server:
+        yield _alone(server.endpoint, metrics_base)
+        assert server.stop() == 0, server.log[-2000:]
 
 
 def _alone(endpoint: str, metrics_base: str) -> Running:
