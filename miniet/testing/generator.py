@@ -47,9 +47,9 @@ _LARGE_BYTES = 20_000
 
 def random_history(random: Random, steps: int, *, restarts: bool = True) -> History:
     """Return a history that depends only on the state of `random`."""
-    generator = Generator(random.randrange, restarts=restarts, watchers=True)
+    generator = Generator(restarts=restarts, watchers=True)
     for _ in range(steps):
-        generator.step()
+        generator.step(random.randrange)
     return generator.finish()
 
 
@@ -101,20 +101,13 @@ class Generator:
     """Appends requests to `history`; a model tells it where the boundaries are.
 
     Args:
-        choose: returns a number from 0 to below its argument.
         restarts, watchers, prefix: as for `histories`.
     """
 
     def __init__(
-        self,
-        choose: Callable[[int], int],
-        *,
-        restarts: bool,
-        watchers: bool = False,
-        prefix: bytes = b"",
+        self, *, restarts: bool, watchers: bool = False, prefix: bytes = b""
     ) -> None:
         self.history: History = []
-        self._choose = choose
         self._model = Model()
         self._restarts = restarts
         self._watchers = watchers
@@ -122,8 +115,13 @@ class Generator:
         self._everything = min(self._keys), _FROM_KEY
         self._put_count = self._watcher_count = self._crowd_id = 0
 
-    def step(self) -> None:
-        """Append one request, and the reads that check it."""
+    def step(self, choose: Callable[[int], int]) -> None:
+        """Append one request, and the reads that check it.
+
+        Args:
+            choose: returns a number from 0 to below its argument.
+        """
+        self._choose = choose
         weights: dict[Callable[[], None], int] = {
             self._put: 8,
             self._delete: 2,

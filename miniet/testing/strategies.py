@@ -25,12 +25,13 @@ def histories(
         watchers: include watchers that stay open, and values that fill their stream.
         prefix: of every key that is written.
     """
-    generator = Generator(
-        lambda count: draw(st.integers(0, count - 1)),
-        restarts=restarts,
-        watchers=watchers,
-        prefix=to_bytes(prefix),
-    )
+    generator = Generator(restarts=restarts, watchers=watchers, prefix=to_bytes(prefix))
     # As elements of a list, whole steps can be deleted when Hypothesis shrinks.
-    draw(st.lists(st.builds(generator.step), min_size=min_steps, max_size=max_steps))
+    draw(st.lists(_step(generator), min_size=min_steps, max_size=max_steps))
     return generator.finish()
+
+
+@st.composite
+def _step(draw: st.DrawFn, generator: Generator) -> None:
+    """Not `st.builds`: while it shrinks, Hypothesis may call that target once more."""
+    generator.step(lambda count: draw(st.integers(0, count - 1)))

@@ -78,6 +78,49 @@ ETCD_BUGS = (
         old="count = _count_up_to(revisions, at) - 1",
         new="count = _count_up_to(revisions, at) - isinstance(revisions, bytes)",
     ),
+    _bug(
+        name="engine/watchers-miss-the-database",
+        breaks="watchers on a member that is sent the database skip what it missed",
+        file="miniet/engine/state.py",
+        old="            raise\n        self.watch.reset()",
+        new="            raise",
+    ),
+    _bug(
+        name="server/read-is-not-pinned",
+        breaks="a compaction deletes what a long read still needs",
+        file="miniet/server/member/driver.py",
+        old="            with store.pin() as view:\n                work =",
+        new="            with store.pin() as view:\n"
+        "                store._is_pinned = lambda job: False\n                work =",
+    ),
+    _bug(
+        name="server/anybody-compacts",
+        breaks="a user without the root role may compact",
+        file="miniet/server/services/kv.py",
+        old='KV/Compact", self._callers.check_root,',
+        new='KV/Compact", by_request,',
+    ),
+    _bug(
+        name="server/contender-ignores-the-notice",
+        breaks="a waiting Lock call does not report that its watch was compacted",
+        file="miniet/server/services/contest.py",
+        old="if response.compact_revision:",
+        new="if False:",
+    ),
+    _bug(
+        name="server/hashes-of-different-compactions",
+        breaks="a member that has not compacted yet is reported as corrupt",
+        file="miniet/server/member/data_checks.py",
+        old="return other.compact_revision == own.compact_revision and other.hash",
+        new="return other.hash",
+    ),
+    _bug(
+        name="server/wrong-compact-revision-metric",
+        breaks="the metric of the compact revision shows another revision",
+        file="miniet/server/http/metric_table.py",
+        old='"store.compact_revision"',
+        new='"store.current_revision"',
+    ),
 )
 
 FUNCTIONS = {

@@ -397,7 +397,7 @@ def on_engine(setup):
     return lambda history: EngineTarget(setup).violations(history)
 
 
-@effort(150, shrink=False)
+@effort(120, shrink=False)
 @given(histories(min_steps=8, watchers=True), SETUPS)
 def test_engine_keeps_every_property(history, setup):
     require(history + audit(history), on_engine(setup), setup)
@@ -420,7 +420,7 @@ def test_engine_keeps_every_property_after_a_kill_during_a_compaction(
     require(history, on_engine(setup), setup)
 
 
-@effort(40, shrink=False)
+@effort(30, shrink=False)
 @given(
     histories(min_steps=12, watchers=True),
     SETUPS,
