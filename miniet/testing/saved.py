@@ -17,6 +17,7 @@ from miniet.testing.api import (
     History,
     OpenWatcher,
     Operation,
+    Put,
     Range,
     Request,
     Restart,
@@ -35,6 +36,7 @@ HISTORIES_MAX = 100
 REQUESTS_MAX = 1000
 """Per history. A watcher, and a txn's comparisons and operations, count as one each."""
 NESTING_MAX = 8
+WATCHED_BYTES_MAX = 256 << 20
 _TTL_S_MIN = 600
 """The model has no clock, so a lease must outlast its history."""
 _KINDS = {kind.__name__: kind for kind in (*get_args(Request), Compare)}
@@ -131,14 +133,15 @@ def _history(saved: Any) -> History:
         raise too_long
     history: History = [*map(_decode, saved)]
     parts = [part for request in history for part in _parts(request)]
-    if (
-        sum(each.count if isinstance(each, OpenWatcher) else 1 for each in parts)
-        > REQUESTS_MAX
-    ):
+    opened = [each for each in parts if isinstance(each, OpenWatcher)]
+    watcher_count = sum(each.count for each in opened)
+    if len(parts) - len(opened) + watcher_count > REQUESTS_MAX:
         raise too_long
-    opened = [each.watcher_id for each in parts if isinstance(each, OpenWatcher)]
-    if len({*opened}) < len(opened):
+    if len({each.watcher_id for each in opened}) < len(opened):
         raise ValueError("two watchers have the same id")
+    puts = (each for each in parts if isinstance(each, Put))
+    if watcher_count * sum(len(p.key) + len(p.value) for p in puts) > WATCHED_BYTES_MAX:
+        raise ValueError(f"watchers could get more than {WATCHED_BYTES_MAX >> 20} MiB")
     for each in parts:
         if not _is_valid(each):
             raise ValueError(f"{each!r:.80} is not a valid request")
@@ -161,18 +164,15 @@ def _is_valid(request: Request | Compare) -> bool:
     """Return whether the model can say what a server must do with a request."""
     match request:
         case Txn():
-            return all(isinstance(each, Compare) for each in request.compare) and all(
-                isinstance(each, Operation)
-                for each in request.success + request.failure
-            )
+            operations = request.success + request.failure
+            compares = all(isinstance(each, Compare) for each in request.compare)
+            return compares and all(isinstance(each, Operation) for each in operations)
         case Compare():
-            return request.result in [*CompareResult] and request.target in [
-                *CompareTarget
-            ]
+            is_known = request.result in [*CompareResult]
+            return is_known and request.target in [*CompareTarget]
         case Range():
-            return request.sort_order in [*SortOrder] and request.sort_target in [
-                *SortTarget
-            ]
+            is_known = request.sort_order in [*SortOrder]
+            return is_known and request.sort_target in [*SortTarget]
         case Watch():
             return request.start_revision > 0
         case OpenWatcher():

@@ -216,6 +216,20 @@ def test_saved_histories_are_read_back(tmp_path):
     assert [history for history, _ in read_counterexamples(path)] == saved
 
 
+def test_result_of_0_4_0_replays(embedded):
+    embedded(emulate="3.4")
+    saved = Path(__file__).parents[2] / "compatibility/releases/9f36e5d/check.json"
+    [before] = json.loads(saved.read_text())["counterexamples"]
+    [found] = json.loads(check("--replay", saved, "--json").stdout)["counterexamples"]
+    assert found == before | {"accepted": False}
+
+
+def test_watchers_that_could_exhaust_the_memory_are_refused(tmp_path):
+    history = [OpenWatcher(1, b"a", count=900), Put(b"a", b"v" * 300_000)]
+    result = check("--replay", save(tmp_path / "saved.json", history))
+    assert (result.exit_code, "more than 256 MiB" in result.stderr) == (2, True)
+
+
 def test_replay_of_an_unshrunk_history_blames_no_maintenance(tmp_path, embedded):
     embedded(emulate="3.4")
     path = save(tmp_path / "saved.json", [*[Defragment()] * 20, *LOST_EVENT])
