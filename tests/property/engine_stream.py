@@ -38,10 +38,14 @@ class EngineStream:
     def stop_reading(self):
         self.is_reading = False
 
+    def idle(self, passes):
+        """Let time pass between two requests."""
+        self.stream.tick_progress()
+        self.pump(passes)
+
     def pump(self, passes):
         """Run the server's passes over its watchers, until nothing moves any more."""
         watch = self.engine.watch
-        self.stream.tick_progress()
         for _ in range(passes):
             count = len(self.received)
             while self.is_reading and self.stream.has_output:

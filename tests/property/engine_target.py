@@ -156,7 +156,7 @@ class EngineTarget:
             is_restart = isinstance(request, api.Restart)
             self.step(self.setup.resumed_pace if is_restart else self.setup.pace)
             if self.stream and self.stream.is_open:
-                self.stream.pump(self.setup.watch_pace)
+                self.stream.idle(self.setup.watch_pace)
             return outcome
 
     def _send(self, request):
