@@ -17,7 +17,6 @@ if TYPE_CHECKING:
 
 _HARMLESS = LOST_DELETION, SKIPPED_EVENTS, EARLY_PROGRESS
 """Bugs of old releases that change only what the history's own watches receive."""
-_MISSED_REVISIONS = 3
 
 
 def check_history(
@@ -36,7 +35,7 @@ def check_history(
         after: called with the position of each request that is done, to run your own
             code in between.
         outage: returns a block in which your client is cut off. The block spans the
-            last compaction and a few writes before it, so that a watch cannot resume.
+            last compaction and writes that it discards, so that a watch cannot resume.
     Raises:
         AssertionError: a property is violated; the message is the counterexample.
         ValueError: something else has written or compacted, or a request is invalid.
@@ -46,11 +45,9 @@ def check_history(
     if not is_empty(server.client()):
         raise ValueError("check_history needs an empty server; call reset() first")
     release = release_of(server.client().status().version)
-    remote, states = (
-        Remote(EmbeddedHost(server)),
-        _states(history, Model(release=release)),
-    )
-    begin, end = _outage_span(states)
+    remote, model = Remote(EmbeddedHost(server)), Model(release=release)
+    states = _states(history, model)
+    begin, end = _outage_span(states, model)
 
     def between(position: int) -> None:
         if outage and position + 1 == begin:
@@ -85,12 +82,16 @@ def _states(history: History, model: Model) -> list[tuple[int, int]]:
     return states
 
 
-def _outage_span(states: list[tuple[int, int]]) -> tuple[int | None, int | None]:
+def _outage_span(
+    states: list[tuple[int, int]], model: Model
+) -> tuple[int | None, int | None]:
     """Return the positions of the first and the last request of the outage."""
-    last = states[-1][1] if states else -1
+    last = model.compact_revision
     if last <= 2:  # it discards nothing that a watcher of the empty server needs
         return None, None
-    missed = max(last - _MISSED_REVISIONS + 1, 2)
+    # A client that skips a change shows it only if no later change replaces it.
+    final = (changes[-1].revision for changes in model.histories.values())
+    missed = max((revision for revision in final if revision < last), default=last - 1)
     revisions, compactions = zip(*states, strict=True)
     return revisions.index(missed), compactions.index(last)
 

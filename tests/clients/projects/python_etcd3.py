@@ -106,7 +106,7 @@ def test_only_a_cache_that_lists_again_survives_a_compaction(etcd, skips):
             second.drop_connections()
 
     @settings(deadline=None, database=None, phases=[Phase.generate])
-    @given(histories(prefix="/app/", restarts=False))
+    @given(histories(prefix="/app/", min_steps=10, restarts=False))
     def check(history):
         etcd.reset()
         cache = Cache(client, skips)

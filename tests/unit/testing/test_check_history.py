@@ -110,7 +110,8 @@ def test_invalid_request_is_the_users_mistake(etcd, request_):
         check_history([request_], etcd)
 
 
-def test_outage_spans_the_last_compaction_and_what_it_discards(etcd):
+@pytest.mark.parametrize(("key", "begin"), [(b"a", (6, 3)), (b"b", (1, -1))])
+def test_outage_spans_the_last_compaction_and_a_write_that_lasts(etcd, key, begin):
     seen = []
 
     @contextmanager
@@ -120,9 +121,9 @@ def test_outage_spans_the_last_compaction_and_what_it_discards(etcd):
         seen.append(etcd.statistics().store)
 
     puts = [Put(b"a")] * 4
-    history = [*puts, Compact(3), *puts, Compact(8), Compact(2), *puts]
+    history = [Put(key), *puts[1:], Compact(3), *puts, Compact(8), Compact(2), *puts]
     check_history(history, etcd, outage=outage)
-    assert [(s.current_revision, s.compact_revision) for s in seen] == [(5, 3), (9, 8)]
+    assert [(s.current_revision, s.compact_revision) for s in seen] == [begin, (9, 8)]
 
 
 @settings(max_examples=20)
