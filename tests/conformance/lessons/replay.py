@@ -67,8 +67,8 @@ class EtcdSandbox(Sandbox):
 
     def _is_replicated(self):
         """Compare revisions: after a snapshot, etcd reports its old applied index."""
-        statuses = (each.client().status() for each in self.running())
-        return len({each.header.revision for each in statuses}) == 1
+        linked = (each for each in self.running() if each is not self.isolated)
+        return len({each.client().status().header.revision for each in linked}) == 1
 
     def _has_cluster_version(self):
         return "not_decided" not in get(self.leader, "/version")
@@ -90,7 +90,7 @@ class EtcdSandbox(Sandbox):
             self._left_s[lease] = left_s - seconds
             if left_s <= seconds:
                 self.client.revoke(lease)
-        if self._rests and seconds >= LONG_REST_S:
+        if self._rests:
             time.sleep(seconds)
 
     def revive(self, member):
