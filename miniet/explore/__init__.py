@@ -11,8 +11,8 @@ moments    a row of the history, with all that is needed to draw it again
 actions    validates an action, runs it and describes the result
 sandbox    the members, their clients and a paused put
 readers    clients that the user can stall: watchers and ranges
-members    inspects one member, and steps the predictor through its history
-rss        splits a prediction into the parts of the RSS bar
+members    inspects one member after each change
+rss        replays its requests in `miniet.predict.simulation`
 
 The page only draws these values; `report/html/assets/write_path.js` draws an
 `Inspection`. No action takes an address or a path, so actions reach only the sandbox.

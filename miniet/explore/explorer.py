@@ -213,7 +213,12 @@ class Explorer:
             "endpoints": self.sandbox.endpoints,
             "lesson": self._lesson_name,
             "steps_done": len(self._steps) - 1,
-            "history": [each.describe_row(self._member) for each in self._history],
+            "history": [
+                each.describe_row(self._member, earlier)
+                for earlier, each in zip(
+                    [None, *self._history], self._history, strict=False
+                )
+            ],
         }
 
 

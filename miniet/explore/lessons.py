@@ -6,13 +6,13 @@ checks the figures and statements about etcd on real etcds.
 """
 
 from collections.abc import Callable, Mapping
-from dataclasses import asdict, dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 from miniet.explore.moments import Scene
 from miniet.explore.rss import project
 from miniet.explore.sandbox import CATCHUP_ENTRIES, SNAPSHOT_COUNT
-from miniet.predict import Workload
+from miniet.predict import Workload, profile_of
 from miniet.releases import DEFAULT_RELEASE
 from miniet.units import MIB
 
@@ -30,7 +30,8 @@ class Step:
     text: str
     """What the drawing shows after the actions; a blank line separates paragraphs."""
     focus: str
-    """The box that the text is about: one of the diagram, `rss` or `members`."""
+    """The box that the text is about: one of the diagram, `rss`, `members`, or
+    the `graph` of `workload`."""
     revision: int | None = None
     """A revision to select."""
     member: str | None = None
@@ -38,13 +39,22 @@ class Step:
     is_reached: Callable[[Scene], bool] | None = None
     """Whether the effects that the text describes have arrived."""
     workload: Workload | None = None
-    """A load on default flags whose RSS is drawn, in place of the sandbox's."""
+    """A load that is too large to run. Its RSS is drawn in place of the diagram."""
 
     def describe(self) -> dict[str, Any]:
         """Return what the page needs, as JSON values."""
         names = ("button", "heading", "text", "focus", "revision")
-        rss = self.workload and asdict(project(self.workload, DEFAULT_RELEASE))
-        return {name: getattr(self, name) for name in names} | {"rss": rss}
+        described = {name: getattr(self, name) for name in names}
+        if load := self.workload:
+            profile, flags = profile_of(DEFAULT_RELEASE), "default flags"
+            if load.snapshot_count:
+                flags = (
+                    f"--snapshot-count={load.snapshot_count} "
+                    f"--{profile.release.catch_up_flag}={load.catch_up}"
+                )
+            title = f"RSS of etcd {DEFAULT_RELEASE} with {flags}"
+            described["projection"] = project(load, profile) | {"title": title}
+        return described
 
 
 @dataclass(frozen=True, slots=True)
@@ -89,12 +99,16 @@ def _do(action: str, **fields: object) -> dict[str, str]:
     return {"action": action} | {name: str(value) for name, value in fields.items()}
 
 
+_CASE = Workload(puts=1_000, key_size=3, value_size=MIB, compact=True, defragment=True)
+_FIXED = replace(_CASE, snapshot_count=500, catch_up=100)
+"""The two runs of `make demo`."""
+
 _RAFT_LOG = Lesson(
     "Raft log",
     "Why does compaction not free the memory?",
     "The diagram shows the inside of a running etcd-compatible server. A write enters "
     "at the top, passes through the raft log, and is applied to the four structures "
-    "below it. The RSS bar predicts what `top` would show for a real etcd.\n\n"
+    "below it. The graph simulates what `top` would show for a real etcd.\n\n"
     "Begin by overwriting one key with large values.",
     (
         Step(
@@ -134,7 +148,7 @@ _RAFT_LOG = Lesson(
             "Eight bytes freed 4 MiB",
             f"After more than {SNAPSHOT_COUNT} entries, this server takes a raft "
             f"snapshot and drops all but {CATCHUP_ENTRIES} entries before it. RSS has "
-            "not fallen yet, because Go keeps the freed pages for a while.\n\nBy "
+            "not fallen: they are garbage now, until Go's next collection.\n\nBy "
             "default, etcd keeps at least **5,000 entries**. With values of 1 MiB, "
             "that is 5 GiB of heap for a single key.",
             "raft_log",
@@ -143,15 +157,25 @@ _RAFT_LOG = Lesson(
             "Scale up to 1,000 puts",
             (),
             "Why 2 GB, and not 1?",
-            "The RSS bar, unlike the diagram, now shows etcd with default flags after "
-            "1,000 puts of 1 MiB, compacted and defragmented. Its raft log holds 1 GiB."
-            "\n\nEvery request also leaves temporary copies. **Go collects this "
-            "garbage only when the heap has doubled** (`GOGC=100`), and keeps the "
-            "freed pages. So under load, RSS is about twice the live heap.",
-            "rss",
-            workload=Workload(
-                puts=1_000, key_size=3, value_size=MIB, compact=True, defragment=True
-            ),
+            "This is etcd with default flags. Its raft log grows to 1 GiB, and every "
+            "put also leaves temporary copies. **Go collects this garbage only when "
+            "the heap has doubled** (`GOGC=100`), and keeps the freed pages. So RSS is "
+            "about twice the live heap.\n\nCompaction reads the whole file, and "
+            "defragmentation drops it. Neither frees any heap.",
+            "graph",
+            workload=_CASE,
+        ),
+        Step(
+            "Apply the fix",
+            (),
+            "A short log keeps the heap small",
+            "The load and the scale are the same, but the log now keeps only "
+            f"{_FIXED.catch_up} entries for followers. It is truncated again and "
+            "again, so **the live heap stops growing, and so does Go's goal**.\n\nWhat "
+            "still grows is the mapped backend, until the defragmentation. The lesson "
+            "Followers shows the price of a short log.",
+            "graph",
+            workload=_FIXED,
         ),
     ),
 )

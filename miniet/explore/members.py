@@ -12,7 +12,6 @@ from miniet.inspection import Inspection
 from miniet.inspection.files import inspect_files
 from miniet.inspection.model import RaftLog
 from miniet.inspection.selection import Selection
-from miniet.memory.counts import Counts
 
 
 @dataclass(frozen=True)
@@ -27,6 +26,8 @@ class MemberView:
     response_bytes: int = 0
     response_bytes_max: int = 0
     snapshots_received: int = 0
+    sample_number: int = 0
+    """The last sample of its RSS so far, also while it is down."""
 
     @property
     def log(self) -> RaftLog:
@@ -47,12 +48,10 @@ class MemberViewer:
         rows: the most items to list per structure.
     """
 
-    def __init__(
-        self, member: Server | Member, release: str, peer_count: int, rows: int
-    ) -> None:
+    def __init__(self, member: Server | Member, model: RssModel, rows: int) -> None:
         self._member = member
         self._rows = rows
-        self._model = RssModel(release, peer_count)
+        self._model = model
         self._view: MemberView | None = None
         self._statistics: object = None  # when `_view` was taken
 
@@ -78,7 +77,9 @@ class MemberViewer:
                 state = "starting" if member.is_running else "down"
                 if view is None or view.state != state:
                     selection = Selection.of(None, False, self._rows)
-                    view = MemberView(state, inspect_files(member.data_dir, selection))
+                    found = inspect_files(member.data_dir, selection)
+                    number = view.sample_number if view else 0
+                    view = MemberView(state, found, sample_number=number)
         else:
             view = self._running()
         self._view = view
@@ -97,12 +98,11 @@ class MemberViewer:
         statistics = self._member.statistics()
         peers = statistics.network.peers
         received = sum(each.snapshots_received_total for each in peers)
-        if self._view is not None and received > self._view.snapshots_received:
-            self._model.note_reopening()
-        rss = self._model.step(Counts.of(statistics, connection_count=1), inspection)
-        # An inspection has no history, on which the mapped pages depend most.
-        backend = inspection.backend
-        size = replace(backend.size, etcd_bytes=rss.parts["backend"])
+        rss = self._model.step(statistics, inspection)
+        # Counts alone leave the mapped pages open, so the member reports these now.
+        mapped_bytes, backend = rss.samples[-1].parts["backend"], inspection.backend
+        self._member._link().call("note_simulated", mapped_bytes)
+        size = replace(backend.size, etcd_bytes=mapped_bytes)
         return MemberView(
             "running",
             replace(
@@ -112,4 +112,5 @@ class MemberViewer:
             statistics.requests.response_in_flight_bytes,
             statistics.requests.response_in_flight_bytes_max,
             received,
+            rss.samples[-1].number,
         )

@@ -99,7 +99,7 @@ class Moment:
             "member": name,
             "members": scene.describe_members(),
             "inspection": member.document,
-            "rss": member.rss and asdict(member.rss),
+            "rss": member.rss and member.rss.describe(),
             "response_bytes": member.response_bytes,
             "response_bytes_max": member.response_bytes_max,
             "previous": before
@@ -113,9 +113,14 @@ class Moment:
             "paused_at": scene.paused_at,
         }
 
-    def describe_row(self, name: str) -> dict[str, Any]:
-        """Return its row of the history, with one member's sizes."""
+    def describe_row(self, name: str, earlier: Self | None) -> dict[str, Any]:
+        """Return its row of the history, with one member's sizes and RSS.
+
+        Args:
+            earlier: the row before it, if that is still in the history.
+        """
         member = self.scene.members[name]
+        start = earlier.scene if earlier else self.before
         found = member.inspection
         heap = {
             "raft_log": member.log.size.miniet_bytes,
@@ -127,5 +132,10 @@ class Moment:
         if member.rss is None:  # these are the sizes of its files
             heap = dict.fromkeys(heap, 0)
         file = {"in_use": found.backend.in_use_bytes, "free": found.backend.free_bytes}
-        rss = {"rss_high": member.rss.high if member.rss else 0}
-        return {"row": self.number, "text": self.text, "sizes": heap | file | rss}
+        since = start.members[name].sample_number if start else 0
+        return {
+            "row": self.number,
+            "text": self.text,
+            "sizes": heap | file,
+            "points": member.rss.points(since) if member.rss else [],
+        }

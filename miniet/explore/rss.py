@@ -1,181 +1,203 @@
-"""Predicts the RSS of an etcd with a member's history, in the parts that are drawn."""
+"""Replays a member's requests in the simulation of etcd's RSS.
 
-from dataclasses import dataclass, replace
-from functools import cache
-from typing import Final
+The requests are read from the member's counts, so those of any client are included.
+"""
+
+from dataclasses import dataclass
+from math import ceil
+from typing import Any, Final, Self
 
 from miniet.inspection import Inspection
-from miniet.inspection.model import RaftLog
-from miniet.memory.components import GoComponent
 from miniet.memory.counts import Counts
-from miniet.predict import GoModel, PlannedMember, Prediction, Workload, profile_of
-from miniet.units import MIB
+from miniet.predict import Profile, Workload
+from miniet.predict.live_heap import requests
+from miniet.predict.simulation import Sample, Simulation
+from miniet.releases import LogPosition, Truncation
+from miniet.server.rpc.statistics import ServerStatistics
+from miniet.units import counted, size
 
-_COPIED_VALUES: Final = 3
-_COPIED_VALUES_MAX: Final = 10
-"""By how many values bbolt's file is larger than LMDB's. bbolt keeps up to four values
-in a leaf, and each commit copies the last leaf; LMDB does not copy large values.
-Measured: 2 to 8."""
-_REST_S: Final = 120
-"""Some kernels take back pages that are unused for this long, even with free memory."""
-_SHORT_WAL_BYTES: Final = 16 * MIB
-"""With a raft snapshot, the predictor assumes that a startup also reads half a WAL
-segment of older entries. A member that has written less than this has none."""
-
-LIVE_PARTS = {
-    "raft_log": GoComponent.RAFT,
-    "index": GoComponent.MVCC,
-    "buffers": GoComponent.BACKEND,
-    "leases": GoComponent.LEASE,
-    "watchers": GoComponent.WATCH,
-    "server": GoComponent.REQUESTS,
-}
+_SPREAD: Final = 1.25
+"""RSS is within this factor of the simulation's in more than nine readings of ten."""
+_READS_MAX: Final = 1_000
 
 
 @dataclass(frozen=True, slots=True)
 class Rss:
-    """What `top` would show for etcd, in bytes."""
+    """What `top` would show for etcd, and how it came about."""
 
-    low: int
-    likely: int
-    high: int
-    parts: dict[str, int]
-    """`LIVE_PARTS`, `garbage`, `freed`, `backend` (mapped) and `idle`; their sum is
-    `likely`."""
+    samples: tuple[Sample, ...]
+    """The last one is the present."""
     mapped_range: tuple[int, int]
     """The least and the most that the part `backend` can be."""
 
+    @classmethod
+    def of(cls, simulation: Simulation) -> Self:
+        """Read a simulation."""
+        simulation.sample()
+        return cls(tuple(simulation.samples), simulation.file.resident_range)
+
+    @property
+    def likely(self) -> int:
+        """RSS in bytes."""
+        return sum(self.samples[-1].parts.values())
+
+    def describe(self) -> dict[str, Any]:
+        """Return the present as JSON values."""
+        return {
+            "low": round(self.likely / _SPREAD),
+            "likely": self.likely,
+            "high": round(self.likely * _SPREAD),
+            "parts": self.samples[-1].parts,
+            "mapped_range": self.mapped_range,
+        }
+
+    def points(self, since: int) -> list[dict[str, Any]]:
+        """Return the graph from a sample on, as JSON values; `x` runs from 0 to 1."""
+        samples = [each for each in self.samples if each.number >= since]
+        samples *= 2 if len(samples) == 1 else 1
+        first, last = samples[0].allocated, samples[-1].allocated
+        return [
+            {
+                "x": round((each.allocated - first) / (last - first), 3)
+                if last > first
+                else number / (len(samples) - 1),
+                "parts": each.parts,
+                "goal": each.goal,
+                "is_collection": each.is_collection,
+            }
+            for number, each in enumerate(samples)
+        ]
+
 
 class RssModel:
-    """Steps the predictor through the states of one member."""
+    """Follows one member from state to state."""
 
-    def __init__(self, release: str, peer_count: int) -> None:
-        self._model = GoModel(profile_of(release), peer_count=peer_count)
-        self._peer_count = peer_count
-        self._last: tuple[tuple[Counts, int], Rss] | None = None
-        self._idle_s = 0.0
-        self._has_rested = False
-        self._revision = 0
-        self._put_bytes = self._earlier_put_bytes = 0  # by this and earlier processes
-        self._opened_bytes: int | None = None
-        # The largest value since the last defragmentation: now, and at the startup.
-        self._value_bytes = self._opened_value_bytes = 0
+    def __init__(self, profile: Profile, rule: Truncation, peer_count: int) -> None:
+        self._profile, self._rule = profile, rule
+        self._simulation = Simulation(profile, rule, peer_count)
+        self._before: ServerStatistics | None = None
+        self._held: dict[str, int] = {}
+        self._is_restarted = False
 
     def note_restart(self) -> None:
-        """Note that the member has a new process."""
-        self._model.restart()
-        self._earlier_put_bytes += self._put_bytes
-        self._has_rested = False
-        self.note_reopening()
-
-    def note_reopening(self) -> None:
-        """Note that the member opened an existing file: its own, or the leader's."""
-        self._last = self._opened_bytes = None
-        self._opened_value_bytes = self._value_bytes
+        """Note that the member has a new process, whose totals begin at 0."""
+        self._before, self._held, self._is_restarted = None, {}, True
 
     def note_idle(self, seconds: float) -> None:
         """Note that time has passed without load."""
-        self._idle_s += seconds
-        self._has_rested |= seconds >= _REST_S
-        self._last = None
+        self._simulation.idle(seconds)
 
-    def step(self, counts: Counts, inspection: Inspection) -> Rss:
-        """Return the RSS in the member's next state."""
-        assert inspection.raft_log is not None
-        assert inspection.watchers is not None
-        self._follow_file(counts, inspection)
-        counts = self._in_etcd(counts, inspection.raft_log)
-        # Only the inspection knows the backlog that etcd would have read.
-        watch_bytes = inspection.watchers.size.etcd_bytes
-        state = counts, watch_bytes
-        if self._last is None or self._last[0] != state:
-            prediction = self._model.step(
-                counts, idle_s=self._idle_s, measured={GoComponent.WATCH: watch_bytes}
+    def step(self, now: ServerStatistics, found: Inspection) -> Rss:
+        """Replay what has happened since the last state, and return the RSS."""
+        assert found.raft_log is not None
+        assert found.watchers is not None
+        simulation, counts = self._simulation, Counts.of(now)
+        stored = counts.backend_in_use_bytes
+        new = {
+            name: total - (_totals(self._before)[name] if self._before else 0)
+            for name, total in _totals(now).items()
+        }
+        held = {
+            "index": found.index.size.etcd_bytes,
+            "leases": found.leases.size.etcd_bytes,
+            "watchers": found.watchers.size.etcd_bytes,
+            "server": requests(counts, self._profile).likely,
+        }
+        simulation.is_leader = found.raft_log.role == "leader"
+        first_kept = self._rule.first_kept(counts.raft_snapshot_index)
+        simulation.is_log_held = counts.raft_first_index < first_kept
+
+        if self._is_restarted:
+            simulation.restart(stored)
+        if new["snapshots"]:
+            simulation.receive_snapshot(counts.backend_size_bytes, stored)
+            self._move_to(counts.raft_snapshot_index, counts)
+        self._write(counts.raft_last_index, new, held)
+        if new["defragmentations"]:
+            simulation.defragment(stored, counts.index_revision_count)
+        elif new["compacted"] > 0 and self._before and not new["snapshots"]:
+            simulation.compact(stored)
+        elif new["read_bytes"] > 0 and not new["snapshots"]:
+            self._read(counts, new, held)
+
+        simulation.hold(held | {"raft_log": found.raft_log.size.etcd_bytes})
+        self._move_to(counts.raft_last_index, counts)
+        self._before, self._held, self._is_restarted = now, held, False
+        return Rss.of(simulation)
+
+    def _write(
+        self, last_index: int, new: dict[str, int], held: dict[str, int]
+    ) -> None:
+        """Replay the new entries: those without a value, then puts of the mean size."""
+        simulation, puts = self._simulation, new["puts"]
+        count = last_index - simulation.position.applied_index
+        writes = min(puts, max(1, count))  # a txn has several puts
+        for number in range(max(count, writes), 0, -1):
+            if number > writes:
+                simulation.write(0)
+            else:
+                simulation.write(new["put_bytes"] / writes, new["events"] / puts)
+                self._approach(held, 1 - (number - 1) / writes)
+        simulation.pause()
+
+    def _read(self, counts: Counts, new: dict[str, int], held: dict[str, int]) -> None:
+        """Replay ranges, of at most the largest size so far, or a watcher's history."""
+        total, count = new["read_bytes"], 1
+        if new["ranges"]:
+            count = ceil(total / max(1, counts.range_response_bytes_max))
+            count = min(count, new["ranges"], _READS_MAX)
+        for number in range(1, count + 1):
+            self._simulation.read(total / count, counts.backend_in_use_bytes)
+            self._approach(held, number / count)
+
+    def _approach(self, held: dict[str, int], share: float) -> None:
+        """Let the structures change evenly over the requests."""
+        self._simulation.hold(
+            {
+                name: share * now + (1 - share) * self._held.get(name, 0)
+                for name, now in held.items()
+            }
+        )
+
+    def _move_to(self, index: int, counts: Counts) -> None:
+        snapshot = counts.raft_snapshot_index
+        self._simulation.position = LogPosition(index, snapshot, snapshot)
+
+
+def project(load: Workload, profile: Profile) -> dict[str, Any]:
+    """Simulate puts to one key, a compaction and a defragmentation, for the page."""
+    rule = profile.release.truncation(load.snapshot_count or None, load.catch_up)
+    simulation = Simulation(profile, rule)
+    for _ in range(load.puts):
+        simulation.write(load.value_size)
+    moments = [Rss.of(simulation)]
+    simulation.compact(load.value_size)
+    moments.append(Rss.of(simulation))
+    simulation.defragment(load.value_size, 1)
+    moments.append(Rss.of(simulation))
+    puts = f"{counted(load.puts, 'put')} of {size(load.value_size)} to one key"
+    rows = {puts: 4, "compact": 1, "defragment": 1}  # with their shares of the width
+    starts = [0, *(each.samples[-1].number for each in moments)]
+    return {
+        "rss": moments[-1].describe(),
+        "history": [
+            {"text": text, "share": share, "points": rss.points(since)}
+            for (text, share), rss, since in zip(
+                rows.items(), moments, starts, strict=False
             )
-            rss = _split(prediction, self._peer_count)
-            self._last = state, self._widened(rss, counts.backend_size_bytes)
-            self._idle_s = 0.0
-        return self._last[1]
-
-    def _in_etcd(self, counts: Counts, log: RaftLog) -> Counts:
-        """Return the counts that the predictor needs, given miniet's."""
-        self._put_bytes = counts.put_bytes_total
-        is_startup = self._earlier_put_bytes and not self._put_bytes
-        if is_startup and self._earlier_put_bytes < _SHORT_WAL_BYTES:
-            counts = replace(counts, raft_snapshot_index=0)
-        copied = _COPIED_VALUES * self._value_bytes
-        copied_at_startup = _COPIED_VALUES * self._opened_value_bytes
-        return replace(
-            counts,
-            raft_entry_count=log.entry_count,  # with the unstable entries
-            raft_payload_bytes=log.payload_bytes,
-            backend_size_bytes=counts.backend_size_bytes + copied,
-            backend_opened_bytes=counts.backend_opened_bytes + copied_at_startup,
-            peer_received_bytes_total=0,  # changes with every heartbeat
-        )
-
-    def _widened(self, rss: Rss, file_bytes: int) -> Rss:
-        """Allow for what the predictor, which assumes a steady load, leaves out.
-
-        If commits are frequent, the writes alone make the whole file resident.
-        """
-        low, high = rss.mapped_range
-        copied = _COPIED_VALUES * self._value_bytes
-        least = 0 if self._has_rested else max(0, low - copied)
-        most = max(high, file_bytes) - copied + _COPIED_VALUES_MAX * self._value_bytes
-        return replace(
-            rss,
-            low=rss.low - low + least,
-            high=rss.high - high + most,
-            mapped_range=(least, most),
-        )
-
-    def _follow_file(self, counts: Counts, inspection: Inspection) -> None:
-        if self._opened_bytes not in (None, counts.backend_opened_bytes):
-            self._value_bytes = self._opened_value_bytes = 0  # it was defragmented
-        self._opened_bytes = counts.backend_opened_bytes
-        for record in inspection.backend.records:
-            if record.is_committed and record.revision > self._revision:
-                self._revision = record.revision
-                self._value_bytes = max(self._value_bytes, record.value_bytes or 0)
-
-
-def _split(prediction: Prediction, peer_count: int) -> Rss:
-    """Split a prediction. All that an empty member has counts as the idle process."""
-    empty = _empty(prediction.profile, peer_count)
-    parts, resident = _live(prediction), prediction.resident
-    mapped = prediction.mapped.likely
-    idle = empty.resident.likely - empty.mapped.likely - sum(_live(empty).values())
-    rest = resident.likely - sum(parts.values()) - mapped
-    spare = max(0, rest - idle)
-    garbage = min(spare, max(0, _garbage(prediction) - _garbage(empty)))
-    parts |= {
-        "garbage": garbage,
-        "freed": spare - garbage,
-        "backend": mapped,
-        "idle": rest - spare,
+        ],
     }
-    mapped_range = prediction.mapped.low, prediction.mapped.high
-    return Rss(resident.low, resident.likely, resident.high, parts, mapped_range)
 
 
-def project(workload: Workload, release: str) -> Rss:
-    """Predict the RSS after a load that is too large to run."""
-    profile = profile_of(release)
-    model = GoModel(profile)
-    *_, last = (model.step(each.counts) for each in workload.stages(profile))
-    return _split(last, 0)
-
-
-@cache
-def _empty(release: str, peer_count: int) -> Prediction:
-    profile = profile_of(release)
-    return GoModel(profile, peer_count=peer_count).step(PlannedMember(profile).counts())
-
-
-def _live(prediction: Prediction) -> dict[str, int]:
-    return {name: prediction.components[key].likely for name, key in LIVE_PARTS.items()}
-
-
-def _garbage(prediction: Prediction) -> int:
-    return prediction.heap_in_use.likely - prediction.live_heap.likely
+def _totals(statistics: ServerStatistics) -> dict[str, int]:
+    store, backend = statistics.store, statistics.backend
+    return {
+        "puts": store.put_total,
+        "put_bytes": store.put_size_bytes_total,
+        "events": statistics.watch.events_total,
+        "ranges": store.range_total,
+        "read_bytes": backend.read_bytes_total,
+        "compacted": store.compact_revision,
+        "defragmentations": backend.defragment_count,
+        "snapshots": sum(p.snapshots_received_total for p in statistics.network.peers),
+    }

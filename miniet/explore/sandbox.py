@@ -16,8 +16,10 @@ from miniet.embedded.server import Server
 from miniet.errors import MinietError, RequestError
 from miniet.explore.members import MemberViewer
 from miniet.explore.readers import RangeReader, WatchReader
+from miniet.explore.rss import RssModel
 from miniet.memory.traced import Traced
 from miniet.pb import rpc_pb2
+from miniet.predict import profile_of
 from miniet.releases import DEFAULT_RELEASE, release_of
 from miniet.units import MIB
 
@@ -117,9 +119,13 @@ class Sandbox:
         else:
             with self._stop_lock:
                 self.server.start()
-        release, peer_count = self._settings["emulate"], len(members) - 1
+        profile, peer_count = profile_of(self._settings["emulate"]), len(members) - 1
+        rule = profile.release.truncation(
+            self._settings.get("snapshot_count"),
+            self._settings.get("snapshot_catchup_entries"),
+        )
         self.viewers = {
-            name: MemberViewer(member, release, peer_count, ROWS)
+            name: MemberViewer(member, RssModel(profile, rule, peer_count), ROWS)
             for name, member in members.items()
         }
 

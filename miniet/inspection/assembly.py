@@ -1,11 +1,11 @@
 """Joins counts and listed items into an `Inspection`, for live members and files."""
 
 from collections.abc import Callable
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import Final
 
 from miniet.inspection import model
-from miniet.inspection.holders import Amount, Holdings, holders
+from miniet.inspection.holders import Holdings, holders
 from miniet.inspection.model import Inspection, Size, Structure
 from miniet.inspection.raft_log import LogScan
 from miniet.inspection.selection import Selection
@@ -59,13 +59,10 @@ class Findings:
     format: str
     page_bytes: int
     resident_bytes: int | None = None
-    is_defragmented: bool = False
     leases: tuple[model.Lease, ...]
     selected_lease_count: int
     watchers: Callable[[Size], model.Watchers] | None = None
     """Describes the watchers, given their size."""
-    backlog: Amount = field(default_factory=Amount)
-    """Events that etcd would have read for slow watchers, and miniet has not."""
     alarms: tuple[str, ...] = ()
     notes: tuple[str, ...] = ()
 
@@ -73,12 +70,7 @@ class Findings:
 def assemble(capture: Capture, selection: Selection, found: Findings) -> Inspection:
     """Return the inspection of the member that `capture` counts."""
     counts, is_all = capture.counts, selection.key is None
-    size = sizes(
-        capture,
-        found.resident_bytes,
-        found.backlog,
-        is_defragmented=found.is_defragmented,
-    )
+    size = sizes(capture, found.resident_bytes)
     key_count = counts.index_key_count if is_all else found.held.index_keys.count
     lease_count = max(counts.lease_count, counts.lease_heap_element_count)
     lease_count = lease_count if is_all else found.selected_lease_count

@@ -10,7 +10,7 @@ from miniet.engine.alarms import alarm_name
 from miniet.engine.log_snapshots import truncation_of
 from miniet.engine.requests import AlarmType
 from miniet.inspection.assembly import Findings, LogFindings, assemble
-from miniet.inspection.holders import Amount, Holdings
+from miniet.inspection.holders import Holdings
 from miniet.inspection.live_store import StoreScan
 from miniet.inspection.live_watchers import WatcherScan
 from miniet.inspection.model import Follower, Inspection
@@ -41,14 +41,12 @@ class LiveScan:
         self._store = StoreScan(engine, backend, selection)
         self._watchers = WatcherScan(engine.watch, selection)
         self._held = Holdings()
-        self._backlog = Amount()
 
     def steps(self) -> Steps[None]:
         """Find what to list, and count what holds the selected keys."""
         for entry in self._log_entries():
             yield self._log.add(entry)
         yield from self._log.describe_steps()
-        yield from self._watchers.backlog_steps(self._backlog)
         if self._selection.key is not None:
             yield from self._store.count_steps(self._held)
             yield from self._watchers.count_steps(self._held.events)
@@ -105,12 +103,10 @@ class LiveScan:
             record_count=self._backend.record_count(KEY_BUCKET),
             format="LMDB",
             page_bytes=backend.page_size_bytes,
-            is_defragmented=backend.defragment_count > 0,
             resident_bytes=resident_bytes,
             leases=self._store.leases(),
             selected_lease_count=self._store.lease_count,
             watchers=self._watchers.describe,
-            backlog=self._backlog,
             alarms=tuple(alarm_name(kind) for _, kind in alarms),
             notes=tuple(self._notes()),
         )

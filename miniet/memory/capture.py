@@ -36,6 +36,19 @@ class Source(StrEnum):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class Past:
+    """What a running miniet knows about its history, and its counts do not show."""
+
+    is_defragmented: bool = False
+    """Whether the backend was defragmented since the startup."""
+    unread_event_count: int = 0
+    unread_event_bytes: int = 0
+    """Events that etcd would have read for slow watchers, and miniet has not."""
+    simulated_mapped_bytes: int | None = None
+    """etcd's mapped backend, if the explorer has simulated all requests so far."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class Capture:
     """The memory of a miniet or etcd member at one moment, running or not.
 
@@ -75,6 +88,8 @@ class Capture:
     """None for a snapshot file, which does not record it."""
     files: Files | None = None
     """None for a running server."""
+    past: Past | None = None
+    """None unless the member is a running miniet."""
 
     def __repr__(self) -> str:
         counts = self.counts

@@ -5,7 +5,8 @@
                and maps of Go                                            freed heap kept
 
 Counts mean the same in Python and in Go. Python object sizes are never an input.
-Every result is a `Band` with a low, a likely and a high value.
+Every result is a `Band` with a low, a likely and a high value. Where the requests
+themselves are known, `simulation` follows them one by one instead.
 
     go_sizes      sizes of Go's allocations, slices, maps and channels
     profiles      etcd releases, each with the Go version that builds it
@@ -14,6 +15,7 @@ Every result is a `Band` with a low, a likely and a high value.
     live_heap     counts -> bytes, one function per component
     process       live heap -> heap in use, mapped pages, RSS
     go_model      `GoModel`: the complete model, advanced one capture at a time
+    simulation    requests -> RSS, with Go's `collector` and bbolt's `bolt_file`
     raft_log      its length under given flags, and the lowest safe flags
     limit         the container memory limit that a member needs
     captured      the model for a `Capture`, in which some counts may be unknown

@@ -101,9 +101,9 @@ is resident."""
 
 # Allocations between collections --------------------------------------------------
 
-PUT_COPIES = 6.0
-"""Source: copies of a value that a put makes (message, request, entry, WAL record,
-applied request, stored key-value). One or two of them are kept."""
+PUT_COPIES = 7.0
+"""Source: copies of a value that a put makes (HTTP/2 frames, message, request, entry,
+WAL record, applied request, stored key-value). One or two of them are kept."""
 CALL_BYTES = 4_000
 """Source: small objects allocated to handle one call and to apply its entry."""
 WATCH_CALL_BYTES = 1_000

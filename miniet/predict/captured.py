@@ -7,7 +7,7 @@ are lower bounds.
 
 from dataclasses import replace
 
-from miniet.memory.capture import Capture, Source
+from miniet.memory.capture import Capture, Past, Source
 from miniet.memory.components import GoComponent
 from miniet.predict.go_model import GoModel
 from miniet.predict.limit import MemoryLimit, Observed, memory_limit
@@ -48,7 +48,10 @@ def under_release(capture: Capture, version: str) -> Capture:
     """
     is_alike = release_of(version).line == release_of(capture.profile).line
     flags = capture.flags if is_alike else {}
-    return replace(capture, profile=version, flags=flags)
+    past = capture.past
+    if past and not is_alike:
+        past = replace(past, simulated_mapped_bytes=None)
+    return replace(capture, profile=version, flags=flags, past=past)
 
 
 def model_of(capture: Capture, *, peer_count: int | None = None) -> GoModel:
@@ -75,17 +78,25 @@ def step_capture(
         idle_s: seconds without load right before the capture.
     """
     measured, unknown = _not_counted(capture)
-    counts = capture.counts
+    counts, past = capture.counts, capture.past or Past()
+    counts = replace(
+        counts,
+        held_event_count=counts.held_event_count + past.unread_event_count,
+        held_event_bytes=counts.held_event_bytes + past.unread_event_bytes,
+    )
     if "backend_opened_bytes" in capture.unseen and _is_restarted(capture):
         counts = replace(counts, backend_opened_bytes=counts.backend_size_bytes)
-    mapped = None
+    mapped = past.simulated_mapped_bytes
     if capture.go and capture.process:  # miniet maps another kind of file
         mapped = capture.process.mapped_bytes
+    elif capture.files and capture.files.store == "bbolt":
+        mapped = capture.files.disk_bytes  # a startup maps the whole file
     return model.step(
         counts,
         idle_s=idle_s,
         measured=measured,
         mapped_bytes=mapped,
+        is_defragmented=past.is_defragmented,
         unknown=unknown,
     )
 

@@ -125,6 +125,7 @@ class GoModel:
         measured: Mapping[str, int] | None = None,
         mapped_bytes: int | None = None,
         unknown: Sequence[str] = (),
+        is_defragmented: bool = False,
     ) -> Prediction:
         """Predict the memory of the process at its next moment.
 
@@ -136,6 +137,8 @@ class GoModel:
             mapped_bytes: resident bytes of the backend's file, if they are known.
             unknown: components whose counts are not known; their figures and all
                 totals are lower bounds.
+            is_defragmented: whether the backend was defragmented since the startup.
+                Only the first step needs it; later ones see the new file.
         """
         before = self._before
         is_restarted = self._is_restarted
@@ -164,7 +167,9 @@ class GoModel:
         is_first = is_restarted or not before.backend_opened_bytes
         is_new = counts.backend_opened_bytes != before.backend_opened_bytes
         mapped = self._mapped.step(
-            counts, is_opened=is_first, is_defragmented=is_new and not is_first
+            counts,
+            is_opened=is_first,
+            is_defragmented=is_defragmented if is_first else is_new,
         )
         if mapped_bytes is not None:
             mapped = exactly(mapped_bytes)

@@ -14,6 +14,12 @@ from miniet.predict.prediction import Band
 NOTHING = Band(0, 0, 0)
 
 
+def heap_goal(live: float, gogc: int = 100) -> float:
+    """Return the heap size at which the next collection ends."""
+    share = gogc / 100
+    return max(live * (1 + share), fitted.HEAP_MIN_BYTES * share)
+
+
 class HeapPages:
     """Resident pages of Go's heap, followed from step to step."""
 
@@ -64,9 +70,8 @@ class HeapPages:
         self._churn = NOTHING
 
     def goal(self, live: float) -> float:
-        """Return the heap size at which the next collection ends."""
-        share = self._gogc / 100
-        goal = max(live * (1 + share), fitted.HEAP_MIN_BYTES * share)
+        """Return `heap_goal`, or less if GOMEMLIMIT requires it."""
+        goal = heap_goal(live, self._gogc)
         if self._limit_bytes is None:
             return goal
         return min(goal, max(live, self._limit_bytes))

@@ -60,6 +60,13 @@ def live_heap(
     }
 
 
+def empty_heap(profile: Profile, peer_count: int) -> int:
+    """Predict the live heap of a member that has no data and one client."""
+    counts = Counts(connection_count=1)
+    parts = live_heap(counts, profile, History(profile), peer_count=peer_count)
+    return sum(band.likely for band in parts.values()) + fitted.STACK_BYTES
+
+
 def raft_log(counts: Counts, profile: Profile, history: History) -> Band:
     """Predict the raft log: the data of its entries, and the array that holds them.
 
@@ -75,7 +82,7 @@ def raft_log(counts: Counts, profile: Profile, history: History) -> Band:
     objects = count * release.entry_object_bytes
     slots = history.log_slots * release.entry_slot_bytes + objects
     least = payload + (count + 1) * release.entry_slot_bytes + objects
-    return Band(
+    return exactly(counts.raft_unstable_payload_bytes) + Band(
         round(least),
         round(max(least, data + slots)),
         round(
@@ -194,7 +201,7 @@ def watchers(counts: Counts, profile: Profile) -> Band:
         payload = counts.held_event_bytes / counts.held_event_count
         each = profile.release.key_value_bytes + size_class(payload, go)
         is_shared = counts.pending_event_count > counts.held_event_count
-        copies = fitted.EVENT_COPIES if is_shared else 1.0
+        copies = fitted.EVENT_COPIES if is_shared and is_catching_up(counts) else 1.0
         events += round(copies * counts.held_event_count * each)
     if profile.release.shares_history and is_catching_up(counts):
         events = max(events, counts.backend_in_use_bytes)

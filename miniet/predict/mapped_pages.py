@@ -16,6 +16,16 @@ FRESH_BYTES = 5 * 4096
 """Size of a new member's file."""
 
 
+def defragmented_length(size: int, step_bytes: int) -> int:
+    """Return the length of a new file to which one commit has written `size` bytes.
+
+    bbolt doubles a small file, and grows a large one by a step beyond its last page.
+    """
+    if size < step_bytes:
+        return 1 << size.bit_length()
+    return size + step_bytes
+
+
 class MappedPages:
     """Resident pages of the backend's file, followed from step to step."""
 
@@ -57,8 +67,9 @@ class MappedPages:
             self._is_dense = is_defragmented or self._is_dense
             self._file = self._whole_file(opened)
             is_one_commit = counts.index_revision_count <= fitted.BATCH_OPERATIONS
-            if is_defragmented and is_one_commit and opened >= self._step_bytes:
-                self._file = replace(self._file, likely=self._file.high)  # one step
+            if is_defragmented and is_one_commit:
+                length = defragmented_length(opened, self._step_bytes)
+                self._file = replace(self._file, likely=min(length, self._file.high))
         else:
             read = max(0, read - self._before.backend_read_bytes)
         if is_catching_up(counts):

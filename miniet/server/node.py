@@ -201,7 +201,9 @@ class Node:
 
         self._check_running()
         selection = Selection.of(key, prefix, limit)
-        return await inspect_member(self.config, self._member, self._driver, selection)
+        return await inspect_member(
+            self.config, self._member, self._driver, self._memory_reader(), selection
+        )
 
     async def capture(
         self, label: str = "", *, with_snapshot: bool = False
@@ -434,6 +436,7 @@ class Node:
             self._memory = MemoryReader(
                 self.config,
                 self._member,
+                self._driver,
                 self._switch,
                 self._baseline,
                 path=self._member.backend.path,

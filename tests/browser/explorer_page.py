@@ -16,7 +16,7 @@ class ExplorerPage:
     def __init__(self, page, url):
         self.page = page
         page.goto(url)
-        page.locator(".box").first.wait_for()
+        page.locator(".graph").first.wait_for()
 
     @property
     def endpoint(self):

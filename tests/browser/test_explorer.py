@@ -81,8 +81,19 @@ def test_raft_log_lesson_shows_why_the_memory_is_still_there(explorer):
     explorer.next()
     rss = explorer.rss()
     assert rss["raft log"] == pytest.approx(1_000, rel=0.01)
-    assert rss["garbage"] + rss["freed heap"] == pytest.approx(1_024, rel=0.15)
+    assert round(rss["total"] / rss["Live heap"]) == 2
     assert rss["total"] == pytest.approx(rss["Live heap"] + rss["The rest"], rel=0.05)
+    expect(explorer.page.locator("#diagram")).to_be_hidden()
+    graph = explorer.page.locator("#projection")
+    log, axis = graph.locator("polygon[data-part=raft_log]"), graph.locator(".grid")
+    height, labels = log.bounding_box()["height"], axis.all_text_contents()
+    zero, one_gib = (each.bounding_box()["y"] for each in axis.all()[:2])
+    assert (labels[1], height) == ("1 GiB", pytest.approx(zero - one_gib, rel=0.05))
+    explorer.next()
+    expect(graph).to_contain_text("--snapshot-catchup-entries=100")
+    assert explorer.rss()["total"] < rss["total"] / 3
+    assert axis.all_text_contents() == labels
+    assert log.bounding_box()["height"] < height / 3
     expect(explorer.page.locator("#next")).to_have_text("Next lesson: Index")
     check_views(explorer)
 
@@ -169,7 +180,7 @@ def test_watcher_lesson_shows_where_events_wait(explorer):
     expect(client).to_contain_text("169 received")
     expect(state).to_have_text("synced")
     expect(queue).to_have_count(0)
-    expect(explorer.page.locator("#rss .parts")).not_to_contain_text("watchers")
+    assert explorer.rss()["watchers"] < 0.1
     check_views(explorer)
 
 
@@ -203,7 +214,7 @@ def test_range_lesson_shows_a_response_for_each_client(explorer):
         expect(explorer.find("server", ".response")).to_have_count(responses)
         rss.append(explorer.rss())
     _, peak, read, rested, _ = rss
-    assert (peak["responses"], "responses" in read) == (16, False)
+    assert (peak["requests"], read["requests"]) == (16, 0)
     assert read["total"] >= peak["total"] - 2 > rested["total"] + 16
     assert rested["mapped backend"] == read["mapped backend"] >= 4
     check_views(explorer)
@@ -277,6 +288,19 @@ def test_crash_lesson_shows_what_survives(explorer):
     explorer.next()
     assert explorer.texts("leases", ".lease")[0] == "a1 expires in 31 s lock"
     check_views(explorer)
+
+
+def test_graph_marks_collections_and_a_point_shows_its_moment(explorer):
+    explorer.begin("Raft log")
+    explorer.press("Put", count=16)
+    loaded = explorer.rss()["total"]
+    explorer.press("Restart")
+    counted = explorer.page.locator("#history td:nth-child(2)").all_inner_texts()
+    marks = explorer.page.locator("#rss .plot .collection")
+    assert marks.count() == sum(map(int, counted)) > 10
+    explorer.click(explorer.page.locator("#rss .column").nth(1))
+    assert explorer.rss()["total"] == loaded
+    expect(explorer.page.locator("#history .shown")).to_contain_text("put foo")
 
 
 def test_history_shows_earlier_moments_and_a_lesson_can_be_resumed(explorer):

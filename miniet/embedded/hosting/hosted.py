@@ -82,6 +82,11 @@ class HostedServer(AsyncServer):
         """Return whether tracemalloc is on in the server's process."""
         return tracemalloc.is_tracing()
 
+    def note_simulated(self, mapped_bytes: int) -> None:
+        """Take the explorer's figure for etcd's backend, so that commands agree."""
+        self._check_running()
+        self._memory_reader().note_simulated(mapped_bytes)
+
     # ---- blocks
 
     async def enter_block(

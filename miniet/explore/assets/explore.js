@@ -74,7 +74,6 @@ async function followTracing() {
 
 const lesson = () => report.lessons[state.lesson];
 const lessonStep = () => lesson().steps[state.position - 1];
-const heapBytes = (sizes) => HEAP_PARTS.reduce((sum, part) => sum + sizes[part], 0);
 
 /** A button that sends `action`. Those of an earlier moment would act on the present. */
 function actionButton(label, action) {
@@ -87,7 +86,8 @@ function show(next) {
   [state, traced] = [next, {}];
   const step = lessonStep();
   showDiagram(isChange && state.position !== null ? (step?.revision ?? null) : undefined);
-  drawRss(byId("rss"), state, step);
+  drawRss(byId("rss"), byId("projection"), state, lesson().steps);
+  byId("diagram").hidden = byId("past").hidden = Boolean(step?.projection);
   drawMembers(byId("members"), state, step);
   showNotes();
   showHistory();
@@ -102,10 +102,10 @@ function show(next) {
 
 function showFocus() {
   const [past, row] = [byId("past"), byId("history").querySelector(".shown")];
-  if (row && !state.is_earlier) past.scrollTop = past.scrollHeight;
+  if (row && !row.matches(":hover")) past.scrollTop += row.getBoundingClientRect().bottom - past.getBoundingClientRect().bottom + 6;
   if (state.position === null) return;
   const focus = document.querySelector(".focus");
-  // On a wide screen, the RSS bar stays in view while the rest scrolls.
+  // On a wide screen, RSS stays in view while the rest scrolls.
   if (!focus || focus === byId("rss")) scrollTo(0, 0);
   focus?.scrollIntoView({ block: "nearest" });
 }
@@ -177,24 +177,14 @@ function connections() {
 }
 
 function showHistory() {
-  const total = ({ sizes }) => heapBytes(sizes) + sizes.in_use + sizes.free;
-  const scale = Math.max(2 ** 20, ...state.history.map(total));
-  const fill = (part, bytes, className = "fill") => {
-    const node = element("span", { className });
-    node.dataset.part = part;
-    node.style.width = `${(100 * bytes) / scale}%`;
-    return node;
-  };
-  const rows = state.history.map(({ row, text, sizes }) => {
-    const fills = HEAP_PARTS.map((part) => fill(part, sizes[part]));
-    fills.push(fill("backend", sizes.in_use), fill("backend", sizes.free, "fill estimated"));
+  const rows = state.history.map(({ row, text, points }) => {
     const value = JSON.stringify({ action: "show", row: `${row}` });
     return element(
       "tr",
       { className: row === state.row ? "shown" : "" },
-      element("td", { className: "text" }, element("button", { type: "button", name: "action", value }, text), element("div", { className: "bar" }, ...fills)),
-      element("td", {}, size(heapBytes(sizes))),
-      element("td", {}, size(sizes.in_use + sizes.free)),
+      element("td", { className: "text" }, element("button", { type: "button", name: "action", value }, text)),
+      element("td", {}, `${points.filter((point) => point.is_collection).length}`),
+      element("td", {}, points.length ? `${Math.round(rssOf(points.at(-1)) / 2 ** 20)} MiB` : "–"),
     );
   });
   patchChildren(byId("history"), rows);

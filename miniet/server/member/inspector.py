@@ -12,7 +12,7 @@ from miniet.memory.counts import Counts
 from miniet.memory.process import read_mapped_bytes
 from miniet.server.member.bootstrap import BuiltMember
 from miniet.server.member.driver import Driver
-from miniet.server.member.memory import flags_in_force
+from miniet.server.member.memory import MemoryReader, flags_in_force
 from miniet.server.rpc.workers import in_thread
 from miniet.server.settings.config import Config
 from miniet.version import MINIET_VERSION
@@ -21,7 +21,11 @@ _POLL_S = 0.001
 
 
 async def inspect_member(
-    config: Config, member: BuiltMember, driver: Driver, selection: Selection
+    config: Config,
+    member: BuiltMember,
+    driver: Driver,
+    memory: MemoryReader,
+    selection: Selection,
 ) -> Inspection:
     """Return the contents of the member's structures.
 
@@ -32,6 +36,7 @@ async def inspect_member(
     scan = LiveScan(member.engine, member.backend, selection)
     await _wait_quiet(member, driver)
     await driver.run(scan.steps())
+    past = await memory.past()
     await _wait_quiet(member, driver)
     capture = Capture(
         label="",
@@ -40,6 +45,7 @@ async def inspect_member(
         profile=config.emulate,
         flags=flags_in_force(config, is_durable=member.temporary_directory is None),
         counts=Counts.of(member.statistics()),
+        past=past,
     )
     return scan.result(capture, mapped_bytes)
 

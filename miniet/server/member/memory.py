@@ -6,18 +6,20 @@ import tracemalloc
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, replace
 from functools import partial
+from importlib import import_module
 from typing import Protocol
 
 from miniet.clock import time
 from miniet.compiled import CompiledError
 from miniet.memory import tracing
-from miniet.memory.capture import Capture
+from miniet.memory.capture import Capture, Past
 from miniet.memory.counts import Counts
 from miniet.memory.estimate import estimated_bytes
 from miniet.memory.process import ProcessMemory, connection_count, reset_peak
 from miniet.memory.traced import Traced
 from miniet.memory.tracing import TracingError
 from miniet.server.member.allocator import trim
+from miniet.server.member.driver import Driver
 from miniet.server.member.tracing import TracingSwitch, read_memory
 from miniet.server.rpc.rpc_errors import CallError, Code
 from miniet.server.rpc.statistics import ServerStatistics
@@ -76,6 +78,11 @@ def flags_in_force(config: Config, *, is_durable: bool) -> dict[str, str]:
     }
 
 
+def _file_history(statistics: ServerStatistics) -> tuple[int, ...]:
+    store, backend = statistics.store, statistics.backend
+    return store.current_revision, backend.read_bytes_total, backend.defragment_count
+
+
 def _text(value: object) -> str:
     if isinstance(value, bool):
         return str(value).lower()
@@ -111,6 +118,7 @@ class MemoryReader:
         self,
         config: Config,
         member: Observed,
+        driver: Driver,
         switch: TracingSwitch,
         baseline: asyncio.Future[ProcessMemory | None],
         *,
@@ -121,6 +129,7 @@ class MemoryReader:
         self._release = config.emulate
         self._flags = flags_in_force(config, is_durable=is_durable)
         self._member = member
+        self._driver = driver
         self._switch = switch
         self._path = path
         self._ports = ports
@@ -129,6 +138,7 @@ class MemoryReader:
         self._baseline = baseline
         self._traced: Traced | None = None
         self._traced_time_s = 0.0
+        self._simulated: dict[tuple[int, ...], int] = {}
 
     async def capture(
         self, label: str = "", *, new_peak: bool = False, with_snapshot: bool = False
@@ -143,6 +153,7 @@ class MemoryReader:
             CallError: the process that books the traced blocks failed.
         """
         async with self._reading:
+            past = await self.past()
             statistics = self._member.statistics()
             time_s = time()
             process, connections, traced = await in_thread(
@@ -165,7 +176,23 @@ class MemoryReader:
             process=process,
             baseline=baseline,
             traced=traced,
+            past=past,
         )
+
+    async def past(self) -> Past:
+        """Return what a prediction needs besides the counts."""
+        statistics = self._member.statistics()
+        unread = await self._unread() if statistics.watch.victim_count else (0, 0)
+        return Past(
+            is_defragmented=statistics.backend.defragment_count > 0,
+            unread_event_count=unread[0],
+            unread_event_bytes=unread[1],
+            simulated_mapped_bytes=self._simulated.get(_file_history(statistics)),
+        )
+
+    def note_simulated(self, mapped_bytes: int) -> None:
+        """Report this as etcd's mapped backend, until the next read or write."""
+        self._simulated = {_file_history(self._member.statistics()): mapped_bytes}
 
     async def set_tracing(
         self, on: bool, frame_count: int = 0, holder: object = None
@@ -212,6 +239,18 @@ class MemoryReader:
         """Wait for a reading that is under way; call this before the member closes."""
         async with self._reading:
             pass
+
+    async def _unread(self) -> tuple[int, int]:
+        """Count the events that only etcd would have read, and their bytes."""
+        # The first import takes too long for the event loop.
+        await in_thread(partial(import_module, "miniet.inspection.live_watchers"))
+        from miniet.inspection.holders import Amount
+        from miniet.inspection.live_watchers import WatcherScan
+        from miniet.inspection.selection import Selection
+
+        scan = WatcherScan(self._driver.engine.watch, Selection(None, False, 1))
+        await self._driver.run(scan.backlog_steps(backlog := Amount()))
+        return backlog.count, backlog.size_bytes
 
     def _look(self) -> tuple[ProcessMemory | None, int | None]:
         return read_memory(self._path), connection_count(self._ports)

@@ -12,6 +12,7 @@ from miniet.explore.sandbox import QUOTA_BYTES
 from miniet.units import KIB, MIB
 
 ACTION_COUNT = 16
+_REST_S = 300
 _SIZES = (10, KIB, 16 * KIB, 64 * KIB, 256 * KIB, 256 * KIB, 512 * KIB, MIB, MIB)
 _COUNTS = (1, 2, 4, 8, 12, 16, 16, 30, 60, PUTS_MAX)
 _KEYS = ("foo", "bar", "pod/", "job/")
@@ -25,6 +26,10 @@ class History:
 
     lesson: str
     actions: tuple[dict[str, str], ...]
+
+    @property
+    def has_rest(self):
+        return any(each.get("seconds") == str(_REST_S) for each in self.actions)
 
 
 def history_of(seed):
@@ -127,7 +132,7 @@ class _Author:
         self._do("defragment")
 
     def advance(self):
-        self._do("advance", seconds=300 if self._may_rest else 10)
+        self._do("advance", seconds=_REST_S if self._may_rest else 10)
         self._may_rest = False
 
     def watch(self):

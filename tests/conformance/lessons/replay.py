@@ -5,8 +5,9 @@ The etcds run it twice: a heap profile forces a collection, which would change t
 
 import re
 import time
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass
+from math import inf
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import NamedTuple
@@ -43,7 +44,7 @@ class EtcdSandbox(Sandbox):
     """
 
     def __init__(
-        self, binary, *, environment=None, rests=False, flags=(), is_default=False
+        self, binary, *, environment=None, rests_from_s=inf, flags=(), is_default=False
     ):
         self._directory = TemporaryDirectory()
         super().__init__(Path(self._directory.name), release_of_binary(binary).name)
@@ -52,7 +53,7 @@ class EtcdSandbox(Sandbox):
         self._binary = binary
         self._environment = environment
         self._flags = ["--enable-pprof", *flags]
-        self._rests = rests
+        self._rests_from_s = rests_from_s
         self._left_s = {}
 
     def start(self, process_count=0):
@@ -90,7 +91,7 @@ class EtcdSandbox(Sandbox):
             self._left_s[lease] = left_s - seconds
             if left_s <= seconds:
                 self.client.revoke(lease)
-        if self._rests:
+        if seconds >= self._rests_from_s:
             time.sleep(seconds)
 
     def revive(self, member):
@@ -168,12 +169,12 @@ class Reading:
         """Yield RSS, and each large "in etcd" figure.
 
         A heap figure must be within `TOLERANCE`. RSS and the mapped backend depend on
-        when Go collects and bbolt commits, so the page gives them a range.
+        when Go collects and bbolt commits, so the page gives them a range. That of RSS
+        holds nine readings of ten (`test_histories`), so here it is twice as wide.
         """
         found, rss = self.page["inspection"], self.page["rss"]
         if self.is_rested:
-            # The page prints whole MiB, and the size of the program varies by build.
-            low, high = rss["low"] - MIB, rss["high"] + MIB
+            low, high = (rss[end] ** 2 / rss["likely"] for end in ("low", "high"))
             yield Figure("RSS", low, rss["likely"], high, self.rss)
         least, most = rss["mapped_range"]
         shown = found["backend"]["size"]["etcd_bytes"]
@@ -191,7 +192,10 @@ def replay(binary, name, *, rests=False):
     """Return the readings of a lesson."""
     readings = _read_pages(release_of_binary(binary).name, name)
     for etcds, read in (
-        (EtcdSandbox(binary, rests=rests), _read_process),
+        (
+            EtcdSandbox(binary, rests_from_s=LONG_REST_S if rests else inf),
+            _read_process,
+        ),
         (EtcdSandbox(binary, environment=EXACT_PROFILE), _read_contents),
     ):
         try:
@@ -213,8 +217,8 @@ def _is_long_rest(action):
     return action["action"] == "advance" and int(action["seconds"]) >= LONG_REST_S
 
 
-def _read_pages(release, name):
-    readings = []
+@contextmanager
+def untraced_explorer(release):
     with (
         TemporaryDirectory() as directory,
         patch.object(sandbox, "is_compiled", lambda: True),  # tracing is slow
@@ -222,13 +226,23 @@ def _read_pages(release, name):
         own = Sandbox(Path(directory, "data"), release)
         own.start()
         with closing(Explorer(own)) as explorer:
-            state = explorer.act({"action": "lesson", "lesson": name})
-            for step in range(len(LESSONS[name].steps) + 1):
-                state = explorer.act({"action": "next"}) if step else state
-                for member in state["members"]:
-                    page = explorer.act({"action": "select", "member": member["name"]})
-                    if member["state"] == "running":
-                        readings.append(Reading(step, member["name"], page))
+            yield explorer
+
+
+def running_pages(explorer, state):
+    """Return the page of each running member, by its name."""
+    names = (each["name"] for each in state["members"] if each["state"] == "running")
+    return {name: explorer.act({"action": "select", "member": name}) for name in names}
+
+
+def _read_pages(release, name):
+    readings = []
+    with untraced_explorer(release) as explorer:
+        state = explorer.act({"action": "lesson", "lesson": name})
+        for step in range(len(LESSONS[name].steps) + 1):
+            state = explorer.act({"action": "next"}) if step else state
+            pages = running_pages(explorer, state)
+            readings += [Reading(step, *each) for each in pages.items()]
     return readings
 
 

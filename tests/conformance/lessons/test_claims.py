@@ -29,14 +29,18 @@ import pytest
 from miniet.client import ClientError
 from miniet.client.errors import CompactedError
 from miniet.client.slow import SlowClient
+from miniet.explore import actions
+from miniet.explore.fields import Fields
 from miniet.explore.lessons import LESSONS
 from miniet.explore.rss import project
 from miniet.inspection.files import inspect_files
 from miniet.inspection.selection import Selection
 from miniet.memory.process import read_process
+from miniet.predict import profile_of
 from miniet.releases import CURRENT, DEFAULT_RELEASE, release_of
 from miniet.units import KIB, MIB
-from tests.conformance.lessons.replay import EtcdSandbox, Figure, metric
+from tests.conformance.lessons.playing import GC_TRACE, measure
+from tests.conformance.lessons.replay import EtcdSandbox, metric, untraced_explorer
 from tests.support.binaries import find_binary
 from tests.support.go_heap import EXACT_PROFILE, live_heap, sampling_error
 from tests.support.served import wait_until
@@ -179,6 +183,24 @@ def test_slow_watcher_gets_1000_revisions_in_a_response_or_is_cancelled(release)
                 list(stalled)
 
 
+@pytest.mark.parametrize(("size", "count"), [("64KiB", "100"), ("256KiB", "40")])
+def test_stalled_watchers_of_one_key_share_its_events(release, size, count):
+    steps = [{"action": "watch", "key": "job"}] * 4
+    steps += [{"action": "stall", "watcher": number} for number in "1234"]
+    steps += [{"action": "put", "key": "job", "size": size, "count": count}] * 2
+    steps += [{"action": "put", "key": "other", "size": "1", "count": "30"}]
+    with untraced_explorer(release) as explorer:
+        *_, page = map(explorer.act, steps)
+    with running(release) as etcds:
+        for step in steps:
+            actions.run(etcds, Fields(step))
+        etcds.settle()
+        found = heap(etcds.leader)
+    shown, measured = page["rss"]["parts"]["watchers"], found["watch"]
+    noise = sampling_error(release, measured)
+    assert shown == pytest.approx(measured, abs=0.15 * measured + noise)
+
+
 def test_go_client_that_is_not_read_buffers_the_events_itself(release):
     etcdctl = find_binary("etcdctl", "3.6") or pytest.skip("no etcdctl 3.6")
     with running(release) as etcds:
@@ -230,22 +252,35 @@ def test_leader_does_not_truncate_after_it_has_sent_a_snapshot(release):
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("step", LESSONS["raft-log"].steps[-2:], ids=["default", "fix"])
 @pytest.mark.parametrize("version", CURRENT)
-def test_1000_puts_of_1_mib_take_2_gb(version):
-    workload = LESSONS["raft-log"].steps[-1].workload
-    shown = project(workload, version)
-    with running(version, environment=None, is_default=True) as etcds:
+def test_graph_of_1000_puts_is_that_of_etcd(version, step):
+    load, flags = step.workload, []
+    if load.snapshot_count:
+        name = release_of(version).catch_up_flag or pytest.skip("no flag for the fix")
+        flags = [f"--snapshot-count={load.snapshot_count}", f"--{name}={load.catch_up}"]
+    graph = project(load, profile_of(version))
+    ends = [row["points"][-1]["parts"] for row in graph["history"]]
+    with running(version, *flags, environment=GC_TRACE, is_default=True) as etcds:
         member, client = etcds.leader, etcds.client
-        put(client, b"foo", workload.value_size, workload.puts)
+        put(client, b"foo", load.value_size, load.puts)
+        readings = [measure(member)]
         client.compact(client.status().header.revision)
+        readings.append(measure(member))
         client.defragment()
-        rss = read_process(member.pid).resident_bytes
+        readings.append(measure(member))
         live = heap(member)["raft"]
-        figure = Figure("RSS", shown.low, shown.likely, shown.high, rss)
-        sys.stdout.write(f"\n{version} 1,000 puts {figure}")
-        assert shown.parts["raft_log"] == pytest.approx(live, rel=0.2)
-        assert figure.is_right
-        assert rss > 1.5 * live
-        assert metric(member, "go_memstats_next_gc_bytes") == pytest.approx(
-            2 * live, rel=0.1
-        )
+        goal = metric(member, "go_memstats_next_gc_bytes")
+    shown, measured = [sum(each.values()) for each in ends], [r.rss for r in readings]
+    points = [point for row in graph["history"] for point in row["points"]]
+    drawn = sum(each["is_collection"] for each in points)
+    sys.stdout.write(
+        f"\n{version} {step.button}: {[each // MIB for each in shown]} MiB and {drawn} "
+        f"collections, etcd {[each // MIB for each in measured]} and "
+        f"{readings[-1].collections}"
+    )
+    assert measured == pytest.approx(shown, rel=0.25)
+    assert 1 / 1.5 < drawn / readings[-1].collections < 1.5
+    assert ends[-1]["raft_log"] == pytest.approx(live, rel=0.2)
+    assert measured[-1] > 1.5 * live
+    assert goal == pytest.approx(2 * live, rel=0.1)

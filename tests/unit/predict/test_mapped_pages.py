@@ -41,7 +41,7 @@ def test_start_maps_the_whole_file_in() -> None:
 
 @pytest.mark.parametrize(
     ("size", "is_defragmented", "likely"),
-    [(20_480, False, 20_480), (MIB, False, 16 * MIB), (MIB, True, 1.5 * MIB)],
+    [(20_480, False, 20_480), (MIB, False, 16 * MIB), (MIB, True, 2 * MIB)],
 )
 def test_file_is_mapped_in_with_what_it_has_beyond_its_last_page(
     size: int, is_defragmented: bool, likely: int

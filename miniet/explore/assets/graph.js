@@ -1,0 +1,114 @@
+// Draws etcd's RSS over a list of actions: stacked by part, with Go's goal and collections.
+"use strict";
+
+/** The parts of RSS from the bottom up: label, explanation, and whether it is live heap. */
+const RSS_PARTS = {
+  idle: ["idle process", "The program, Go’s runtime and the buffers of an empty server"],
+  raft_log: ["raft log", "Recent entries, with their values", true],
+  index: ["keyIndex", "Keys and the numbers of their revisions", true],
+  leases: ["leases", "Leases and their keys", true],
+  watchers: ["watchers", "Events that clients have not read", true],
+  buffers: ["write buffers", "The backend’s buffers still point to the values of its last commits", true],
+  server: ["requests", "Requests in progress, and responses that clients have not read", true],
+  garbage: ["garbage", "Go collects it when the heap reaches its goal, twice the live heap"],
+  freed: ["freed heap", "Collected, but not yet returned to the OS"],
+  backend: ["mapped backend", "Page cache, which the kernel can reclaim"],
+};
+
+const rssOf = (point) => Object.values(point.parts).reduce((sum, bytes) => sum + bytes);
+const highestOf = (rows) => Math.max(1, ...rows.flatMap((row) => row.points.map((point) => Math.max(rssOf(point), point.goal))));
+
+/**
+ * Return the graph of `rows`, each with a `text` and the `points` of one action.
+ *
+ * Options:
+ *   highest  the bytes that the axis must reach
+ *   shown    the number of the row to mark; without it, rows are labelled and not selectable
+ */
+const rssGraph = (() => {
+  const UNITS_MIN = 8;
+  const GRID_LINES_MAX = 4;
+  /** An action's result stays level for the rest of its column, so that it can be seen. */
+  const LEVEL_UNITS = 0.45;
+
+  function shape(tag, attributes, ...children) {
+    const node = document.createElementNS("http://www.w3.org/2000/svg", tag);
+    for (const [name, value] of Object.entries(attributes)) node.setAttribute(name, value);
+    node.append(...children);
+    return node;
+  }
+
+  function placed(node, percentages) {
+    for (const [side, share] of Object.entries(percentages)) node.style[side] = `${share.toFixed(2)}%`;
+    return node;
+  }
+
+  /** Give each row its `left` and `width` in percent. A busy action gets more room. */
+  function layOut(rows, isFull) {
+    const units = rows.map((row) => row.share ?? Math.min(4, 1 + row.points.length / 8));
+    const total = Math.max(isFull ? 0 : UNITS_MIN, units.reduce((sum, each) => sum + each, 0));
+    let right = 0;
+    return rows.map((row, index) => {
+      const [left, width] = [right, (100 * units[index]) / total];
+      right += width;
+      const points = row.points.map((point) => ({ ...point, x: left + point.x * width * (1 - LEVEL_UNITS / units[index]) }));
+      return { ...row, left, width, points: points.concat(points.slice(-1).map((last) => ({ ...last, x: right }))) };
+    });
+  }
+
+  /** Join the rows' points; a member that is down leaves a gap. */
+  function runsOf(columns) {
+    const runs = [[]];
+    for (const { points } of columns) points.length ? runs.at(-1).push(...points) : runs.push([]);
+    return runs.filter((run) => run.length);
+  }
+
+  function stack(run, height) {
+    const line = (heights) => run.map(({ x }, index) => `${x.toFixed(2)},${(100 - height(heights[index])).toFixed(2)}`);
+    let below = run.map(() => 0);
+    const areas = Object.keys(RSS_PARTS).map((part) => {
+      const above = below.map((bytes, index) => bytes + run[index].parts[part]);
+      const points = [...line(above), ...line(below).reverse()].join(" ");
+      below = above;
+      return shape("polygon", { "data-part": part, points });
+    });
+    const outline = (name, heights) => shape("polyline", { class: name, points: line(heights).join(" ") });
+    return [...areas, outline("total", below), outline("goal", run.map(({ goal }) => goal))];
+  }
+
+  function grid(highest, height) {
+    const step = 2 ** Math.ceil(Math.log2(highest / (GRID_LINES_MAX + 1)));
+    return Array.from({ length: Math.floor(highest / step) + 1 }, (_, index) => {
+      const label = index ? size(index * step).replace(".0", "").replace(/(\d{4}) MiB/, (_, mib) => `${mib / 1024} GiB`) : "0";
+      return placed(element("div", { className: "grid" }, element("span", {}, label)), { bottom: height(index * step) });
+    });
+  }
+
+  function column({ row, text, left, width, points }, shown) {
+    const box = { left, width };
+    if (shown === undefined) return placed(element("div", { className: "column" }, element("span", {}, text)), box);
+    const title = `${text}: ${points.length ? size(rssOf(points.at(-1))) : "not serving"}`;
+    const value = JSON.stringify({ action: "show", row: `${row}` });
+    const className = row === shown ? "column shown" : "column";
+    // The history's table has the same buttons for the keyboard.
+    return placed(element("button", { type: "button", name: "action", value, title, className, tabIndex: -1 }), box);
+  }
+
+  return (rows, { highest = highestOf(rows), shown }) => {
+    const height = (bytes) => (94 * bytes) / highest;
+    const columns = layOut(rows, shown === undefined);
+    const runs = runsOf(columns);
+    const marks = runs.flat().filter((point) => point.is_collection);
+    const plot = element(
+      "div",
+      { className: "plot" },
+      ...grid(highest, height),
+      shape("svg", { viewBox: "0 0 100 100", preserveAspectRatio: "none" }, ...runs.flatMap((run) => stack(run, height))),
+      ...marks.map(({ x }) => placed(element("i", { className: "collection" }), { left: x })),
+      ...columns.map((each) => column(each, shown)),
+    );
+    const key = (className, label) => element("span", {}, element("i", { className }), label);
+    const keys = element("div", { className: "keys" }, key("total", "RSS"), key("goal", "Go’s goal"), key("collection", "garbage collection"));
+    return element("div", { className: "graph" }, plot, keys);
+  };
+})();

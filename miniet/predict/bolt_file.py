@@ -1,0 +1,85 @@
+"""`BoltFile`: bbolt's file, and how much of it is resident, one commit at a time.
+
+bbolt writes with system calls, and reads through a memory map. So a page counts toward
+RSS only once it has been read.
+
+Source: bbolt 1.4, node.go (split, spill) and db.go (allocate, grow).
+"""
+
+from collections import deque
+from collections.abc import Sequence
+
+from miniet.predict import calibration as fitted
+from miniet.predict.mapped_pages import defragmented_length
+
+LEAF_VALUES = 3
+"""The last leaf has two to four values, however large: bbolt splits it at five."""
+REUSED_SHARE = 0.6
+"""A leaf needs adjacent pages, so only this share of a freed one is reused. Fitted."""
+TOUCHED_SHARE = 1.3
+"""Linux maps whole runs of cached pages, and so more than was read. Fitted."""
+
+
+class BoltFile:
+    """The backend of a new member. Sizes are bytes.
+
+    Args:
+        step: how far the file grows beyond its last page.
+    """
+
+    def __init__(self, step: int) -> None:
+        self.size = 0.0
+        """All pages that were ever written: etcd's DbSize."""
+        self.resident = 0.0
+        self._step = step
+        self._length = float(step)
+        self._opened = self._free = self._leaf_max = 0.0
+        self._leaf: deque[float] = deque(maxlen=LEAF_VALUES)
+
+    @property
+    def leaf(self) -> float:
+        """The size of the last leaf, to which each new revision is appended."""
+        return sum(self._leaf)
+
+    @property
+    def resident_range(self) -> tuple[int, int]:
+        """The least and the most that can be resident at another pace of commits."""
+        most = max(self.size + 2 * min(self._leaf_max, self.size), self._opened)
+        return round(min(self._opened, self.size - self._free)), round(most)
+
+    def commit(self, values: Sequence[float]) -> None:
+        """Read the last leaf, and write it to other pages with the new values."""
+        written = self.leaf + sum(values)
+        reused = min(self._free, written)
+        self.size += written - reused
+        self._free += REUSED_SHARE * self.leaf - reused
+        if self.size > self._length:
+            self._length = self.size + self._step
+        self._touch(TOUCHED_SHARE * (self.leaf + fitted.FAULT_BYTES))
+        self._leaf.extend(values)
+        self._leaf_max = max(self._leaf_max, self.leaf)
+
+    def read(self, share: float) -> None:
+        """Read a share of all records."""
+        self._touch(min(1, share) * max(0, self.size - self.resident))
+
+    def compact(self, in_use: float) -> None:
+        """Read every record, and free the pages of the old ones."""
+        self.read(1)
+        self._free = max(self._free, self.size - in_use)
+        while self.leaf > in_use:
+            self._leaf.popleft()
+
+    def replace(self, size: float, *, is_defragmented: bool) -> None:
+        """Open another file: a defragmented copy, or the leader's."""
+        self.size, self._length, self._free = size, size, 0
+        if is_defragmented:
+            self._length = defragmented_length(round(size), self._step)
+        self.open()
+
+    def open(self) -> None:
+        """Map the whole file, even its unused end (`MAP_POPULATE`)."""
+        self.resident = self._opened = self._length
+
+    def _touch(self, size: float) -> None:
+        self.resident = min(self.resident + size, max(self.size, self._opened))

@@ -1,0 +1,259 @@
+"""`Simulation`: how the RSS of an etcd arises, one request at a time.
+
+Each request allocates, and keeps a part of that for a while. `Collector` decides when
+the rest is freed, and `BoltFile` which pages of the backend are resident. Nothing else
+moves RSS: a compaction frees no heap, and a small put may start a large collection.
+
+Sizes are bytes. Fitted constants come from random histories on etcd 3.6, with one
+client that waits for each response; `make lessons` scores them on other histories.
+"""
+
+from collections import deque
+from collections.abc import Mapping
+from dataclasses import dataclass
+from math import ceil
+
+from miniet.predict import calibration as fitted
+from miniet.predict.bolt_file import BoltFile
+from miniet.predict.collector import Collector
+from miniet.predict.live_heap import empty_heap
+from miniet.predict.profiles import Profile
+from miniet.releases import LogPosition, Truncation
+from miniet.units import KIB, MIB
+
+CLIENT_COPIES = 2
+"""The part of `PUT_COPIES` that a follower saves, having no client. Measured."""
+HELD_COPIES = 6
+"""Copies of a value that survive a collection during its put: those in use, those in
+gRPC's buffer pool, and those made while the collector runs. Fitted."""
+ROUND_TRIP_S = 0.005
+"""A put waits for its WAL sync, and in a cluster for the followers' too. Fitted."""
+SNAPSHOT_BYTES = 190 * KIB
+"""Garbage of a raft snapshot, with its forced commit and its log lines. Fitted."""
+STARTUP_BYTES = 6 * MIB
+"""Garbage of a startup. Fitted."""
+WAL_COPIES = 4
+"""A restart reads its WAL twice, and makes a record and an entry of each value."""
+PIECES = 4
+"""Most allocations are many objects, so a collection can fall in the middle of one."""
+SAMPLES_MAX = 600
+
+LIVE_PARTS = ("raft_log", "index", "buffers", "leases", "watchers", "server")
+"""`buffers` are the backend's; `server` is requests and responses in flight."""
+
+
+@dataclass(frozen=True, slots=True)
+class Sample:
+    """The process at one instant."""
+
+    number: int
+    allocated: float
+    """All allocations so far, which serve as a clock."""
+    parts: dict[str, int]
+    """`LIVE_PARTS`, `garbage`, `freed` heap, the mapped `backend`, and `idle`: what an
+    empty etcd takes. Their sum is RSS."""
+    goal: int
+    """Go's goal for the heap, plus the program, which is drawn below the heap."""
+    is_collection: bool
+    """Whether a collection begins."""
+
+
+class Simulation:
+    """One member, from its first startup on. Call its methods as the requests come."""
+
+    def __init__(self, profile: Profile, rule: Truncation, peer_count: int = 0) -> None:
+        self.samples: deque[Sample] = deque(maxlen=SAMPLES_MAX)
+        """The last turning points, oldest first."""
+        self.file = BoltFile(profile.release.file_step_bytes)
+        self.position = LogPosition()
+        self.is_leader = True
+        self.is_log_held = False
+        """A leader does not truncate its log soon after it has sent a snapshot."""
+        self._profile, self._rule, self._peer_count = profile, rule, peer_count
+        self._log: deque[tuple[int, float]] = deque()  # index and size
+        self._allocated = self._wal_bytes = 0.0
+        self._start()
+
+    # ---- requests
+
+    def write(self, size: float, watcher_count: float = 0) -> None:
+        """Append an entry with a value of `size`, apply it, and send its events."""
+        copies, held = fitted.PUT_COPIES - CLIENT_COPIES, HELD_COPIES
+        if self.is_leader:  # it also holds a message for each follower
+            copies, held = fitted.PUT_COPIES, held + self._peer_count
+        index = self.position.applied_index + 1
+        self._log.append((index, size))
+        self._live["raft_log"] += size
+        self._wal_bytes += size
+        if size:
+            # The buffers keep the values of earlier batches until they are overwritten.
+            slot = len(self._batch)
+            self._live["buffers"] += size - self._slots.get(slot, 0)
+            self._slots[slot] = size
+            self._batch.append(size)
+        self._in_flight = held * size
+        self._allocate(fitted.CALL_BYTES + (copies + watcher_count) * size)
+
+        self._batch_s += ROUND_TRIP_S * (2 if self._peer_count else 1)
+        self._batch_s += size / fitted.WRITE_BYTES_PER_S
+        if index >= self._rule.next_snapshot(self.position):
+            self._snapshot(index)
+        elif self._batch_s >= fitted.BATCH_S:
+            self._commit()
+        self.position = self._rule.advance(self.position, index)
+        self._in_flight = 0
+
+    def pause(self) -> None:
+        """End a series of writes. The next begins midway between two commits."""
+        self._commit()
+        self._batch_s = fitted.BATCH_S / 2
+
+    def read(self, size: float, stored: float) -> None:
+        """Decode `size` of the `stored` values, and encode them into one response.
+
+        This is a range, or the history for a watcher that catches up.
+        """
+        self.file.read(size / stored)
+        self._allocate(size, held=size)
+        self._allocate(size, held=size, pieces=1)
+        self._in_flight = 0
+
+    def compact(self, stored: float) -> None:
+        """Delete all but `stored` bytes from the backend. This frees no heap."""
+        self._commit()
+        self._empty_buffers()
+        self.file.compact(stored)
+
+    def defragment(self, stored: float, record_count: int) -> None:
+        """Copy the records to a new file, in batches whose pages are on the heap.
+
+        Whenever that file doubles, bbolt maps it again, and must first copy the whole
+        batch to the heap (`dereference`).
+        """
+        self._commit()
+        self._empty_buffers()
+        batch = stored * min(1, fitted.BATCH_OPERATIONS / max(1, record_count))
+        written, mapped = 0.0, max(self.file.leaf, 32 * KIB)
+        while written < stored:
+            self._allocate(batch, held=batch)
+            self._in_flight = batch + min(written, batch)
+            pages = min(mapped, stored) - written
+            self._allocate(pages, held=min(pages, batch))
+            written, mapped = written + pages, 2 * mapped
+        self._in_flight = 0
+        self.sample()
+        self.file.replace(stored, is_defragmented=True)
+
+    def receive_snapshot(self, size: float, stored: float) -> None:
+        """Replace the backend with the leader's, and rebuild the index from it."""
+        self._truncate(self.position.applied_index + 1)
+        self.file.replace(size + self.file.leaf, is_defragmented=False)
+        self._allocate(stored)
+
+    def restart(self, stored: float) -> None:
+        """Start a new process, which reads its WAL and every record of its backend."""
+        self._truncate(self.position.disk_index + 1)
+        log_bytes = self._live["raft_log"]
+        self.file.open()
+        self._start()
+        self._allocate(WAL_COPIES * log_bytes, held=2 * log_bytes)
+        self._live["raft_log"], self._in_flight = log_bytes, 0
+        self._allocate(stored)
+
+    def idle(self, seconds: float) -> None:
+        """Let time pass. Go collects every two minutes, even without allocations."""
+        self._idle_s += seconds
+        # Further collections would find nothing.
+        for _ in range(min(2, int(self._idle_s / fitted.FORCED_COLLECTION_S))):
+            self._collect()
+        self._heap.scavenge(share=1)
+
+    def hold(self, sizes: Mapping[str, float]) -> None:
+        """Set some `LIVE_PARTS`, such as the events that wait for slow watchers."""
+        self._live |= sizes
+        self._allocate(max(0, sum(self._live.values()) - self._heap.size))
+
+    def sample(self, *, is_collection: bool = False) -> Sample:
+        """Add the present to `samples`, and return it."""
+        heap, live = self._heap, self._live
+        # The channels to the peers count as heap, but half of them is never touched.
+        outside: float = self._profile.release.program_bytes
+        outside -= self._peer_count * fitted.PEER_BYTES / 2
+        parts = live | {
+            "server": live["server"] + self._in_flight,
+            "garbage": heap.size - self._live_bytes,
+            "freed": heap.resident - heap.size,
+            "backend": self.file.resident,
+            "idle": live["idle"] + outside,
+        }
+        sample = Sample(
+            self.samples[-1].number + 1 if self.samples else 0,
+            self._allocated,
+            {name: round(size) for name, size in parts.items()},
+            round(heap.goal + outside),
+            is_collection,
+        )
+        self.samples.append(sample)
+        return sample
+
+    # ---- inside the process
+
+    @property
+    def _live_bytes(self) -> float:
+        return min(self._heap.size, sum(self._live.values()) + self._in_flight)
+
+    def _start(self) -> None:
+        self._heap = Collector()
+        self._live = dict.fromkeys((*LIVE_PARTS, "idle"), 0.0)
+        self._in_flight = self._batch_s = self._idle_s = 0.0
+        self._batch: list[float] = []
+        self._slots: dict[int, float] = {}
+        for _ in range(ceil(min(self._wal_bytes, fitted.SEGMENT_BYTES) / MIB)):
+            self._allocate(WAL_COPIES * MIB)
+        empty = empty_heap(self._profile, self._peer_count)
+        for _ in range(PIECES):
+            self._live["idle"] += empty / PIECES
+            self._allocate((empty + STARTUP_BYTES) / PIECES)
+
+    def _allocate(self, size: float, *, held: float = 0, pieces: int = PIECES) -> None:
+        """Allocate `size`, of which `held` stays live until the request ends."""
+        for _ in range(pieces):
+            self._allocated += size / pieces
+            self._in_flight += held / pieces
+            self._heap.allocate(size / pieces)
+            if self._heap.is_due:
+                self._collect()
+
+    def _collect(self) -> None:
+        self.sample(is_collection=True)
+        self._heap.collect(self._live_bytes)
+        self._idle_s = 0.0
+        self.sample()
+
+    def _commit(self) -> None:
+        """Write the batch to the file. Its pages are built on the heap."""
+        if self._batch:
+            pages = self.file.leaf + sum(self._batch)
+            self._allocate(pages, held=pages)
+            self._in_flight -= pages
+            self.file.commit(self._batch)
+            self._heap.scavenge()
+        self._batch, self._batch_s = [], 0.0
+
+    def _snapshot(self, index: int) -> None:
+        self._commit()
+        self._allocate(SNAPSHOT_BYTES)
+        if not self.is_log_held:
+            self.sample()
+            self._truncate(self._rule.first_kept(index))
+            self.sample()
+
+    def _truncate(self, first_kept: int) -> None:
+        """Drop entries. They are garbage now, so RSS does not change."""
+        while self._log and self._log[0][0] < first_kept:
+            _, size = self._log.popleft()
+            self._live["raft_log"] = max(0, self._live["raft_log"] - size)
+
+    def _empty_buffers(self) -> None:
+        """A commit without puts drops the buffers."""
+        self._slots, self._live["buffers"] = {}, 0

@@ -1,0 +1,95 @@
+"""The page's RSS follows the history, and its sizes are those of the commands."""
+
+import json
+from itertools import pairwise
+
+import pytest
+from click.testing import CliRunner
+
+from miniet.cli.group import main
+from miniet.explore.lessons import LESSONS
+from miniet.lab.scenarios import case_study
+from miniet.predict import predict_capture
+from miniet.units import MIB
+from tests.conformance.lessons.histories import history_of
+from tests.conformance.lessons.replay import BOXES, untraced_explorer
+
+
+@pytest.fixture
+def explorer():
+    with untraced_explorer("3.6") as explorer:
+        yield explorer
+
+
+def act(explorer, action, **fields):
+    return explorer.act({"action": action} | {k: str(v) for k, v in fields.items()})
+
+
+def sizes_of(inspection):
+    return {box: inspection[box]["size"]["etcd_bytes"] for box in (*BOXES, "backend")}
+
+
+def check_one_answer(explorer, state):
+    server = explorer.sandbox.server
+    predicted = predict_capture(server.capture())
+    sizes = {box: predicted.components[key].likely for box, key in BOXES.items()}
+    sizes["backend"] = predicted.mapped.likely
+    assert sizes_of(server.inspect().to_json()) == sizes
+    assert sizes_of(state["inspection"]) == sizes
+    assert {box: state["rss"]["parts"][box] for box in sizes} == sizes
+
+
+@pytest.mark.parametrize("seed", [2, 9, 17])
+def test_page_inspection_and_prediction_agree(explorer, seed):
+    for action in history_of(seed).actions:
+        check_one_answer(explorer, explorer.act(action))
+
+
+def test_they_agree_on_the_backlog_that_only_etcd_would_read(explorer):
+    act(explorer, "lesson", lesson="watchers", step=5)
+    act(explorer, "put", key="job/c", size="64KiB", count=200)
+    state = act(explorer, "resume", count=1)
+    check_one_answer(explorer, explorer.state())
+    assert state["inspection"]["watchers"]["victim_count"] == 1
+
+
+def test_commands_print_the_pages_mapped_backend(explorer):
+    mapped = act(explorer, "put", key="foo", size="1MiB", count=16)["rss"]["parts"]
+    endpoint = explorer.sandbox.endpoints
+    result = CliRunner().invoke(main, ["predict", "--server", endpoint, "--json"])
+    (stage,) = json.loads(result.stdout)["stages"]
+    assert stage["prediction"]["mapped"]["likely"] == mapped["backend"] > 4 * MIB
+
+
+def test_simulated_size_expires_with_a_write_that_the_page_has_not_seen(explorer):
+    server = explorer.sandbox.server
+    assert server.capture().past.simulated_mapped_bytes is not None
+    server.client().put("foo", "bar")
+    assert server.capture().past.simulated_mapped_bytes is None
+
+
+def test_compaction_and_a_second_range_do_not_lower_rss(explorer):
+    for _ in range(2):
+        before = act(explorer, "put", key="pod/", prefix="on", size="1MiB", count=16)
+        assert act(explorer, "compact")["rss"]["likely"] >= before["rss"]["likely"]
+    first, second = (act(explorer, "range", key="pod/", prefix="on") for _ in range(2))
+    assert second["rss"]["likely"] >= first["rss"]["likely"] - MIB
+
+
+def test_graph_is_continuous_and_ends_at_each_rows_rss(explorer):
+    shown = [explorer.act(each)["rss"]["parts"] for each in history_of(10).actions]
+    rows = explorer.state()["history"]
+    assert [row["points"][-1]["parts"] for row in rows[1:]] == shown
+    for before, after in pairwise(row["points"] for row in rows):
+        assert after[0]["parts"] == before[-1]["parts"]
+        assert (after[0]["x"], after[-1]["x"]) == (0, 1)
+
+
+def test_first_lesson_ends_with_the_demos_load_and_fix():
+    load = LESSONS["raft-log"].steps[-1].workload
+    assert (load.puts, load.value_size, load.snapshot_count, load.catch_up) == (
+        case_study.PUTS,
+        case_study.VALUE_BYTES,
+        case_study.SNAPSHOT_COUNT,
+        case_study.SMALL_CATCHUP,
+    )
