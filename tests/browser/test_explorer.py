@@ -142,7 +142,7 @@ def test_backend_lesson_follows_a_put_into_the_file(explorer):
     explorer.next()
     assert explorer.mebibytes("backend") == 1
     assert 1 <= explorer.rss()["mapped backend"] <= 2.2
-    expect(explorer.find("backend", ".figures")).to_contain_text("MiB resident (1.")
+    expect(explorer.find("backend", ".figures")).to_contain_text("2 MiB resident (1")
     check_views(explorer)
 
 
