@@ -265,7 +265,9 @@ def command(
         document = {"profile": name, "limit": to_json(limit)}
         document["limit_for_observed_workload"] = to_json(observed)
     else:
-        page = forecast_page(f"Predicted memory of {subject.title}", forecasts)
+        page = forecast_page(
+            f"Predicted memory of {subject.title}", forecasts, subject.flags
+        )
         document = {"profile": name, "stages": to_json(forecasts)}
     _show(subject, page, document, as_json=as_json)
 
@@ -390,6 +392,10 @@ class _Captured:
             capture = under_release(capture, name)
         capture = replace(capture, flags={**capture.flags, **flags})
         return cls(evidence, capture, flags, source, peer_count)
+
+    @property
+    def flags(self) -> Mapping[str, str]:
+        return self.capture.flags
 
     @property
     def profile(self) -> Profile:

@@ -14,7 +14,7 @@ from typing import Self
 
 from miniet.memory.go_numbers import go_integer
 from miniet.releases import CATCHUP_ENTRIES, SNAPSHOT_HOLD_S, Release, Truncation
-from miniet.units import MIB
+from miniet.units import MIB, counted, number
 
 SNAPSHOT_COUNT = "snapshot-count"
 CATCH_UP = "snapshot-catchup-entries"
@@ -67,6 +67,30 @@ class LogLength:
     def longest(self) -> int:
         """Entries in memory right before a truncation."""
         return self.truncation.longest
+
+    def explain(self, entry_count: int) -> str:
+        """Say when a log of this length is truncated, and which flag shortens it."""
+        rule, flag = self.truncation, self.release.catch_up_flag
+        text = (
+            f"etcd truncates the log every {number(rule.interval)} entries, and keeps "
+            f"the last {number(rule.catchup_entries)} entries for slow followers."
+        )
+        spare = entry_count - rule.catchup_entries
+        if spare <= 0:
+            text += " So no truncation shortens this log, whatever --snapshot-count is."
+        else:
+            # Where snapshots in memory set the interval, a count must undercut them.
+            is_count = rule.interval == rule.due_on_disk(0)
+            lower = "A lower --snapshot-count"
+            if not is_count:
+                lower = f"Only a --snapshot-count below {rule.memory_snapshot_count}"
+            text += (
+                f" {lower} truncates it sooner, which frees at most "
+                f"{counted(spare, 'entry', 'entries')} of this log."
+            )
+        if flag:
+            return f"{text} To keep fewer, lower --{flag}."
+        return f"{text} etcd {self.release.name} has no flag to keep fewer."
 
     def with_flags(self, flags: Mapping[str, int]) -> Self:
         """Return the length after the change that `advise_flags` returned."""

@@ -6,7 +6,8 @@ from dataclasses import dataclass, field
 from miniet.memory.components import GoComponent
 from miniet.memory.counts import Counts
 from miniet.predict import Band, Prediction
-from miniet.releases import Release, release_of
+from miniet.predict.raft_log import LogLength
+from miniet.releases import release_of
 from miniet.report.document import Block, Document, Paragraph
 from miniet.report.labels import stage_label
 from miniet.report.sheet import Column, Scale, Sheet
@@ -29,13 +30,15 @@ class Forecast:
     """Flags that the load needs: etcd would refuse some requests without them."""
 
 
-def forecast_page(title: str, forecasts: Sequence[Forecast]) -> Document:
+def forecast_page(
+    title: str, forecasts: Sequence[Forecast], flags: Mapping[str, str] | None = None
+) -> Document:
     """Return a page with tables, and advice on the largest component at the end."""
     last = forecasts[-1]
     blocks: list[Block] = [
         _components(forecasts),
         _process(forecasts),
-        Paragraph(dominant(last)),
+        Paragraph(dominant(last, flags)),
         Paragraph(remainder(last)),
     ]
     notes = [refusal(forecasts), *last.prediction.notes]
@@ -55,15 +58,16 @@ def refusal(forecasts: Sequence[Forecast]) -> str:
     return f"etcd rejects part of this workload unless it is started with {flags}"
 
 
-def dominant(forecast: Forecast) -> str:
+def dominant(forecast: Forecast, flags: Mapping[str, str] | None = None) -> str:
     """Say which component holds most memory, why, and what reduces it."""
     parts = forecast.prediction.components
     ranked = sorted(GoComponent, key=lambda key: -parts[key].likely)
     key = ranked[0]
     share = parts[key].likely / max(1, forecast.prediction.live_heap.likely)
+    reason = _reason(key, forecast, flags or {})
     return (
         f"Largest part of the live heap at the end: {key.label}, about "
-        f"{rough_size(parts[key].likely)} ({share:.0%}). {_reason(key, forecast)}"
+        f"{rough_size(parts[key].likely)} ({share:.0%}). {reason}"
     )
 
 
@@ -82,32 +86,18 @@ def remainder(forecast: Forecast) -> str:
     )
 
 
-def _log_reason(counts: Counts, release: Release) -> str:
-    """Say when this etcd release cuts entries from its log."""
-    mean = counts.raft_payload_bytes / max(1, counts.raft_entry_count)
-    kept = (
-        f"The log keeps {counted(counts.raft_entry_count, 'entry', 'entries')} of "
-        f"{size(mean)} on average"
-    )
-    if every := release.memory_snapshot_count:
-        rule = (
-            f". Every {every} entries, etcd truncates the log to the length set by "
-            f"--{release.catch_up_flag}; --snapshot-count has no effect on that "
-            "length."
-        )
-    else:
-        rule = (
-            " until the next raft snapshot. A lower --snapshot-count truncates the "
-            "log sooner, down to the entries kept for slow followers."
-        )
-    return f"{kept}{rule} Compaction and defragmentation do not shrink the raft log."
-
-
-def _reason(key: GoComponent, forecast: Forecast) -> str:
+def _reason(key: GoComponent, forecast: Forecast, flags: Mapping[str, str]) -> str:
     counts = forecast.counts
     match key:
         case GoComponent.RAFT:
-            return _log_reason(counts, release_of(forecast.prediction.profile))
+            length = LogLength.of(release_of(forecast.prediction.profile), flags)
+            count = counts.raft_entry_count
+            return (
+                f"The log keeps {counted(count, 'entry', 'entries')} of "
+                f"{size(counts.raft_payload_bytes / max(1, count))} on average. "
+                f"{length.explain(count)} Compaction and defragmentation do not "
+                "shrink the raft log."
+            )
         case GoComponent.MVCC:
             return (
                 f"The keyIndex holds {counted(counts.index_key_count, 'key')} with "

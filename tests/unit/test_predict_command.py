@@ -243,9 +243,16 @@ def test_rule_of_the_log_is_that_of_the_release() -> None:
         " ".join(predict("--puts=20000", "--value-size=16KiB", profile).output.split())
         for profile in ("--emulate=3.5", "--emulate=3.7")
     )
-    assert "A lower --snapshot-count truncates the log sooner" in old
-    assert "Every 100 entries, etcd truncates the log" in new
-    assert "--snapshot-catchup-entries; --snapshot-count has no effect" in new
+    assert "A lower --snapshot-count truncates it sooner" in old
+    assert "etcd truncates the log every 101 entries" in new
+    assert "Only a --snapshot-count below 100" in new
+
+
+def test_rule_of_the_log_has_the_workloads_flags() -> None:
+    load = "--puts=250", "--value-size=1MiB", "--snapshot-count=50", "--catch-up=300"
+    text = " ".join(predict(*load).output.split())
+    assert "every 51 entries, and keeps the last 300" in text
+    assert "no truncation shortens this log" in text
 
 
 @pytest.mark.parametrize("version", ["3.3.27", "3.5.33", "3.7"])

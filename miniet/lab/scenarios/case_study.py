@@ -27,6 +27,7 @@ from miniet.memory.capture import Capture
 from miniet.memory.counts import Counts
 from miniet.predict import GoModel, profile_of
 from miniet.predict.profiles import Profile
+from miniet.predict.raft_log import LogLength
 from miniet.releases import CATCHUP_ENTRIES, release_of
 from miniet.report.document import Bar, BarChart, Document, Paragraph
 from miniet.report.labels import stage_label
@@ -285,18 +286,10 @@ def _story(variant: Variant) -> Iterator[str]:
 
 
 def _cut(capture: Capture) -> str:
-    """Say when this release cuts the log."""
-    kept = f"the last {number(catchup_entries(capture))} entries for slow followers"
-    if every := release_of(capture.profile).memory_snapshot_count:
-        return (
-            f"etcd truncates the log every {number(every)} entries, regardless of "
-            f"--snapshot-count, and keeps {kept} ({CATCH_UP_FLAG})."
-        )
-    return (
-        "etcd truncates the log only at a raft snapshot, after more than "
-        f"{number(snapshot_count(capture))} entries (--snapshot-count), and even then "
-        f"keeps {kept} (the catch-up entries)."
-    )
+    """Say when this release truncates the log."""
+    release = release_of(capture.profile)
+    length = LogLength(release, snapshot_count(capture), catchup_entries(capture))
+    return length.explain(capture.counts.raft_entry_count)
 
 
 def _log(counts: Counts) -> str:

@@ -84,16 +84,16 @@ def test_log_that_is_empty_is_not_blamed() -> None:
 @pytest.mark.parametrize(
     ("flags", "count", "catchup"),
     [
-        ({}, "100,000", "5,000"),
-        ({"snapshot_count": "777", "snapshot_catchup_entries": "33"}, "777", "33"),
-        ({"experimental_snapshot_catchup_entries": "44"}, "100,000", "44"),
+        ({}, "100,001", "5,000"),
+        ({"snapshot_count": "777", "snapshot_catchup_entries": "33"}, "778", "33"),
+        ({"experimental_snapshot_catchup_entries": "44"}, "100,001", "44"),
     ],
 )
 def test_reason_names_the_flags_in_force(
     flags: dict[str, Any], count: str, catchup: str
 ) -> None:
     text = verdict(study(**flags))
-    assert f"after more than {count} entries (--snapshot-count)" in text
+    assert f"truncates the log every {count} entries" in text
     assert f"the last {catchup} entries for slow followers" in text
 
 

@@ -1,11 +1,13 @@
 """The raft log flags that every command advises."""
 
+from dataclasses import replace
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from miniet.predict.raft_log import LogLength, Replication, WriteRate, advise_flags
-from miniet.releases import release_of
+from miniet.releases import LogPosition, release_of
 from miniet.units import MIB
 
 FLAG = "snapshot-catchup-entries"
@@ -58,3 +60,29 @@ def test_snapshot_send_withholds_30_seconds_of_writes():
 
 def test_snapshot_send_between_two_rare_truncations_costs_nothing():
     assert not cluster(20).withheld_bytes(LogLength.of(release_of("3.5"), {}))
+
+
+def held_after(length, entries):
+    """Count the entries in memory, by the rule that the server itself follows."""
+    rule = length.truncation
+    snapshot = rule.advance(LogPosition(), entries).snapshot_index
+    return entries - rule.first_kept(snapshot) + 1 if snapshot else entries
+
+
+@pytest.mark.parametrize("version", ["3.3", "3.4", "3.5.13", "3.5", "3.6", "3.7"])
+@pytest.mark.parametrize("count", [10, 100, 500, 100_000])
+@pytest.mark.parametrize("entries", [250, 5_000, 5_001, 8_090, 250_000])
+def test_explanation_agrees_with_the_rule(version, count, entries):
+    length = LogLength(release_of(version), count, 5_000)
+    held = held_after(length, entries)
+    text = length.explain(held)
+    shortest = held_after(replace(length, snapshot_count=0), entries)
+    is_shortened = held > max(shortest, 5_000)
+    assert ("no truncation shortens" in text) != is_shortened
+    if is_shortened:
+        assert f"at most {held - shortest:,} entr" in text
+        is_sooner = replace(length, snapshot_count=count - 1).interval < length.interval
+        assert ("A lower --snapshot-count" in text) == is_sooner
+        assert ("Only a --snapshot-count below 100" in text) != is_sooner
+    assert f"every {length.interval:,} entries" in text
+    assert ("has no flag" in text) == (version in ("3.3", "3.4", "3.5.13"))
