@@ -24,7 +24,7 @@ import re
 from collections.abc import Mapping
 from dataclasses import dataclass
 from functools import cache
-from typing import Any
+from typing import Any, Literal
 
 CATCHUP_ENTRIES = 5_000
 """Entries that a cut leaves in the log for slow followers: the default of all releases,
@@ -50,6 +50,9 @@ NEWEST_RELEASE = "3.7"
 CURRENT = ("3.4", "3.5", "3.6", "3.7")
 """Releases that people run today or will run soon; miniet can answer as each of them
 (`--emulate`)."""
+
+Caller = Literal["anyone", "user", "root"]
+"""Who may make a call while authentication is on; `anyone` needs no token."""
 
 _PATCHES = {3: 27, 4: 23, 5: 33, 6: 14, 7: 1}
 """The patch release to use if only a minor release is named: `3.5` means 3.5.33."""
@@ -278,6 +281,20 @@ class Release:
     """Applying a txn checks the permissions for its nested txns."""
     authorizes_txn_put_options: bool = False
     """Applying a txn checks the permissions for `prev_kv` and `lease` of its puts."""
+    status_caller: Caller = "anyone"
+    list_caller: Caller = "anyone"
+    """Who may list the members and the alarms."""
+    leadership_caller: Caller = "anyone"
+    """Who may call MoveLeader and Downgrade."""
+    guards_compaction_and_alarms: bool = False
+    """Only root may compact, and raise or clear an alarm."""
+    guards_leases: bool = False
+    """Each lease call needs a user; renewing and listing leases also needs permissions
+    for their keys."""
+    guards_lease_keys: bool = False
+    """LeaseTimeToLive lists a lease's keys only for a user who may read them."""
+    ignores_token_of_login: bool = False
+    """Authenticate succeeds even if the call carries an invalid token."""
 
     has_learners: bool = False
     """A member can join without a vote; 3.3 would give it one."""
@@ -512,6 +529,22 @@ _CHANGES = (
     _Change({4: 25, 5: 8}, {"validates_permission_ranges": True}),
     _Change({4: 42, 5: 28, 6: 11}, {"authorizes_nested_txns": True}),
     _Change({4: 44, 5: 30, 6: 11}, {"authorizes_txn_put_options": True}),
+    # 3.4.23 is the last patch that is known to lack this.
+    _Change({4: 24, 5: 0}, {"ignores_token_of_login": True}),
+    _Change({4: 26, 5: 9}, {"guards_lease_keys": True}),
+    _Change(
+        {4: 42, 5: 28, 6: 0}, {"status_caller": "root", "leadership_caller": "root"}
+    ),
+    _Change(
+        {4: 42, 5: 28, 6: 9},
+        {
+            "list_caller": "root",
+            "guards_compaction_and_alarms": True,
+            "guards_leases": True,
+        },
+    ),
+    _Change({4: 43, 5: 29, 6: 10}, {"list_caller": "user"}),
+    _Change({4: 45, 5: 32, 6: 12}, {"status_caller": "user"}),
     _Change({5: 30, 6: 11}, {"adds_members_with_quorum": True}),
     _Change({5: 8}, {"file_step_bytes": 16 << 20}),
     _Change({5: 10}, {"keeps_compaction_hashes": True}),

@@ -109,6 +109,8 @@ class AuthService(Service):
             login = raft_internal_pb2.InternalAuthenticateRequest(
                 name=request.name, simple_token=prefix
             )
+            if not self._release.ignores_token_of_login:
+                self._callers.identity(call)
             result = await self._driver.propose(
                 AuthKind.AUTHENTICATE, login.SerializeToString()
             )

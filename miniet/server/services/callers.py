@@ -2,7 +2,8 @@
 
 from miniet.auth import Identity
 from miniet.engine import Engine
-from miniet.server.rpc.method import Call
+from miniet.releases import Caller
+from miniet.server.rpc.method import Call, Check, Unchecked
 
 
 class Callers:
@@ -31,6 +32,12 @@ class Callers:
         if not name or "grpcgateway-accept" in metadata:
             return None
         return Identity(name, self._auth.revision)
+
+    def only(self, caller: Caller) -> Check | Unchecked:
+        """Return the check of a method that is open to this kind of caller."""
+        if caller == "anyone":
+            return Unchecked.PUBLIC
+        return self.check_user if caller == "user" else self.check_root
 
     def check_user(self, call: Call) -> Identity | None:
         """Return the user as `identity`, but refuse a call without one.

@@ -38,14 +38,15 @@ class ClusterService(Service):
 
     def methods(self) -> list[Method]:
         """Return the rows of this service."""
-        user, root = self._callers.check_user, self._callers.check_root
+        root = self._callers.check_root
+        lister = self._callers.only(self._release.list_caller)
         return [
             unary(
                 "/etcdserverpb.Cluster/MemberAdd", Unchecked.BY_REQUEST, self.member_add
             ),
             unary("/etcdserverpb.Cluster/MemberRemove", root, self.member_remove),
             unary("/etcdserverpb.Cluster/MemberUpdate", root, self.member_update),
-            unary("/etcdserverpb.Cluster/MemberList", user, self.member_list),
+            unary("/etcdserverpb.Cluster/MemberList", lister, self.member_list),
             unary("/etcdserverpb.Cluster/MemberPromote", root, self.member_promote),
         ]
 

@@ -46,6 +46,8 @@ class KvService(Service):
     def methods(self) -> list[Method]:
         """Return the rows of this service."""
         by_request = Unchecked.BY_REQUEST
+        is_guarded = self._release.guards_compaction_and_alarms
+        compactor = self._callers.check_root if is_guarded else self._callers.identity
         return [
             unary(
                 "/etcdserverpb.KV/Range",
@@ -72,7 +74,7 @@ class KvService(Service):
                 self.txn,
                 encode=self._unless_encoded(txn_response),
             ),
-            unary("/etcdserverpb.KV/Compact", self._callers.check_root, self.compact),
+            unary("/etcdserverpb.KV/Compact", compactor, self.compact),
         ]
 
     def _unless_encoded(

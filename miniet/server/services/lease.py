@@ -52,7 +52,7 @@ class LeaseService(Service):
 
     def methods(self) -> list[Method]:
         """Return the rows of this service."""
-        user = self._callers.check_user
+        user = self._callers.only("user" if self._release.guards_leases else "anyone")
         return [
             unary("/etcdserverpb.Lease/LeaseGrant", Unchecked.BY_REQUEST, self.grant),
             unary("/etcdserverpb.Lease/LeaseRevoke", user, self.revoke),
@@ -75,7 +75,10 @@ class LeaseService(Service):
     ) -> rpc_pb2.LeaseGrantResponse:
         """Create a lease; the server chooses the id if the client did not."""
         self._engine.check_quota(LEASE_GRANT_COST_BYTES)
-        self._callers.check_user(call)
+        if self._release.guards_leases:
+            self._callers.check_user(call)
+        else:
+            self._callers.identity(call)  # a token is optional, but must be valid
         if request.ID == 0:
             engine = self._engine
             request.ID = engine.request_ids.next_lease_id(engine.lessor.lookup)
@@ -101,6 +104,9 @@ class LeaseService(Service):
         self, call: Call, request: rpc_pb2.LeaseTimeToLiveRequest
     ) -> bytes:
         """Return the remaining time of a lease; -1 if the lease does not exist."""
+        is_guarded = request.keys and self._release.guards_lease_keys
+        if is_guarded:
+            self._callers.check_user(call)
         found = await self._leader_calls.time_to_live(request.ID, request.keys)
         answer = rpc_pb2.LeaseTimeToLiveResponse(
             header=self._header(), ID=request.ID, TTL=-1
@@ -111,11 +117,11 @@ class LeaseService(Service):
         head: bytes = answer.SerializeToString()
         if not keys:
             return head
-        # Check the leader's keys, which this member may not have applied yet.
-        identity = self._callers.check_user(call)
-        access = self._engine.access
-        if not access.is_root(identity):
-            await self._driver.run(_check_steps(access.check_read, identity, keys))
+        if is_guarded:
+            # Check the leader's keys, which this member may not have applied yet.
+            access, identity = self._engine.access, self._callers.check_user(call)
+            if not access.is_root(identity):
+                await self._driver.run(_check_steps(access.check_read, identity, keys))
         keys = await self._driver.run(sort_steps(keys))
         return await self._driver.run(append_repeated_steps([head], _KEYS, keys))
 
@@ -124,15 +130,16 @@ class LeaseService(Service):
         return await self._driver.read(lambda _: self._leases_steps(call))
 
     def _leases_steps(self, call: Call) -> Steps[bytes]:
-        access, identity = self._engine.access, self._callers.check_user(call)
-        is_root = access.is_root(identity)
+        access, is_guarded = self._engine.access, self._release.guards_leases
+        identity = self._callers.check_user(call) if is_guarded else None
+        checks_keys = is_guarded and not access.is_root(identity)
         head = rpc_pb2.LeaseLeasesResponse(header=self._header()).SerializeToString()
         statuses: list[bytes] = []
         leases = yield from self._engine.lessor.leases_steps()
         for batch in drain(leases):
             statuses += [_ID + varint(lease.id) for lease in batch]
             yield len(batch)
-            if not is_root:
+            if checks_keys:
                 for lease in batch:
                     yield from _check_steps(
                         access.check_read, identity, lease.copy_keys()
@@ -158,7 +165,7 @@ class LeaseService(Service):
         # Make the header before the renewal: a success must not show a revision at
         # which the lease is already gone.
         header = self._header()
-        if self._auth.is_enabled:
+        if self._auth.is_enabled and self._release.guards_leases:
             access, identity = self._engine.access, self._callers.check_user(call)
             lease = self._engine.lessor.lookup(request.ID)
             if lease is not None and not access.is_root(identity):

@@ -51,16 +51,17 @@ class MaintenanceService(Service):
 
     def methods(self) -> list[Method]:
         """Return the rows of this service."""
-        user, root = self._callers.check_user, self._callers.check_root
+        status = self._callers.only(self._release.status_caller)
+        leadership = self._callers.only(self._release.leadership_caller)
         file_root = self._check_root_of_file
         by_request = Unchecked.BY_REQUEST
         rows = [
             unary("/etcdserverpb.Maintenance/Alarm", by_request, self.alarm),
-            unary("/etcdserverpb.Maintenance/Status", user, self.status),
+            unary("/etcdserverpb.Maintenance/Status", status, self.status),
             unary("/etcdserverpb.Maintenance/Defragment", file_root, self.defragment),
             unary("/etcdserverpb.Maintenance/Hash", file_root, self.hash),
             unary("/etcdserverpb.Maintenance/HashKV", file_root, self.hash_kv),
-            unary("/etcdserverpb.Maintenance/MoveLeader", root, self.move_leader),
+            unary("/etcdserverpb.Maintenance/MoveLeader", leadership, self.move_leader),
             streaming(
                 "/etcdserverpb.Maintenance/Snapshot",
                 file_root,
@@ -71,7 +72,7 @@ class MaintenanceService(Service):
         ]
         if self._release.has_downgrade:
             path = "/etcdserverpb.Maintenance/Downgrade"
-            rows.append(unary(path, root, self.downgrade))
+            rows.append(unary(path, leadership, self.downgrade))
         return rows
 
     def _check_root_of_file(self, call: Call) -> None:
@@ -84,17 +85,25 @@ class MaintenanceService(Service):
         except RequestError as error:
             if self._release.maps_errors_of_file_calls:
                 raise
-            text = text_of(error).replace("etcdserver:", "auth:")
-            raise CallError(Code.UNKNOWN, text) from error
+            raise _as_in_auth_store(error) from error
+
+    def _check_alarm(self, call: Call, action: int) -> None:
+        release = self._release
+        if not release.guards_compaction_and_alarms:
+            try:
+                self._callers.identity(call)  # a token is optional, but must be valid
+            except RequestError as error:
+                raise _as_in_auth_store(error) from error
+        elif action == rpc_pb2.AlarmRequest.GET and release.list_caller == "user":
+            self._callers.check_user(call)
+        else:
+            self._callers.check_root(call)
 
     async def alarm(
         self, call: Call, request: rpc_pb2.AlarmRequest
     ) -> rpc_pb2.AlarmResponse:
         """List, raise or clear alarms."""
-        if request.action == rpc_pb2.AlarmRequest.GET:
-            self._callers.check_user(call)
-        else:
-            self._callers.check_root(call)
+        self._check_alarm(call, request.action)
         result = await self._driver.propose(
             RequestKind.ALARM, request.SerializeToString()
         )
@@ -250,3 +259,8 @@ def _next_batch(responses: Iterator[bytes]) -> list[bytes]:
         if monotonic() > due_s:
             break
     return batch
+
+
+def _as_in_auth_store(error: RequestError) -> CallError:
+    """Return an error as etcd sends it where it does not map it to a status."""
+    return CallError(Code.UNKNOWN, text_of(error).replace("etcdserver:", "auth:"))

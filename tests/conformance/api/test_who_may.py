@@ -1,6 +1,6 @@
 """Who may do what while authentication is on: as on real etcds."""
 
-from contextlib import closing
+from contextlib import closing, suppress
 from http.client import HTTPConnection
 from pathlib import Path
 
@@ -32,7 +32,7 @@ def check(release: str, text: str) -> None:
 @pytest.mark.parametrize("release", RELEASES)
 def test_miniet_lets_users_do_what_etcd_does(release: str) -> None:
     with Server(config=CONFIG, emulate=release) as server:
-        check(release, answers(server.endpoint))
+        check(release, answers(server.endpoint, release))
 
 
 @pytest.mark.slow
@@ -62,6 +62,42 @@ def test_calls_that_not_all_releases_have_ask_for_users_as_they_do(
                 client.range_stream(key=b"z")
         else:
             assert client.refusal("AuthStatus").code == code
+
+
+@pytest.mark.parametrize(
+    ("emulate", "callers"),
+    [
+        ("3.5.8", "anyone anyone anyone anyone"),
+        ("3.5.27", "anyone anyone anyone user"),
+        ("3.5.31", "root user user user"),
+        ("3.6.8", "root anyone anyone user"),
+        ("3.6.9", "root root user user"),
+        ("3.6.12", "user user user user"),
+    ],
+)
+def test_patch_releases_differ_in_who_may_call(emulate: str, callers: str) -> None:
+    """These releases were read from etcd's source, not run."""
+    calls = {
+        "Status": {},
+        "MemberList": {},
+        "LeaseGrant": {"TTL": 60},
+        "LeaseTimeToLive": {"ID": 1, "keys": True},
+    }
+    found = {}
+    with (
+        Server(config=CONFIG, emulate=emulate) as server,
+        ApiClient(server.endpoint) as client,
+    ):
+        set_up(client)
+        for caller, user in (("root", "root"), ("user", "ann"), ("anyone", "")):
+            client.metadata = ()
+            if user:
+                client.log_in(user, PASSWORD)
+            for name, fields in calls.items():
+                with suppress(CallRefused):
+                    client.call(name, **fields)
+                    found[name] = caller
+    assert [*found.values()] == callers.split()
 
 
 def test_first_of_two_tokens_counts() -> None:

@@ -21,8 +21,18 @@ from tests.support.real_etcd import RealEtcd
 
 RECORD = Path(__file__).with_suffix(".txt")
 
-RELEASES = ("3.6", "3.5", "3.7")
-"""The releases in the file. Older ones let too many callers through; see README.md."""
+RELEASES = ("3.6", "3.5", "3.7", "3.4")
+"""The releases in the file."""
+
+NOT_ON_3_4 = {
+    "Alarm activate none",  # it crashes
+    "RoleGrantPermission without perm",  # it does not validate the request
+    # It skips the permissions for these keys. miniet checks them in every release.
+    "Txn nested put z",
+    "Txn put w, prev_kv",
+    "Txn put w, lease 77",
+    "Watch a and all after it",
+}
 
 PASSWORD = "secret"
 OTHERS_LEASE, OWN_LEASE, NO_LEASE = 77, 78, 79
@@ -141,23 +151,31 @@ CALLS: Sequence[tuple[str, str, dict[str, Any]]] = (
     ("without password", "Authenticate", {"name": "certified", "password": "x"}),
     ("", "Authenticate", {"name": "ann", "password": PASSWORD}),
     ("", "Check", {}),
+    ("validate", "Downgrade", {"version": "1.0.0"}),
+    ("z", "Lock", {"name": b"z", "lease": NO_LEASE}),
+    ("z", "Unlock", {"key": b"z/1"}),
+    ("z", "Campaign", {"name": b"z", "lease": NO_LEASE}),
+    ("z", "Leader", {"name": b"z"}),
+    ("z", "Proclaim", {"leader": {"key": b"z/1", "rev": 1, "lease": NO_LEASE}}),
+    ("z", "Resign", {"leader": {"key": b"z/1", "rev": 1, "lease": NO_LEASE}}),
 )
 """(what is special, name of the call, fields of its request)."""
 
 
-def answers(endpoint: str) -> str:
+def answers(endpoint: str, release: str = RELEASES[0]) -> str:
     """Make all calls on a fresh server; return its answers as the record has them."""
+    left_out = NOT_ON_3_4 if release == "3.4" else set()
     with ApiClient(endpoint) as client:
         set_up(client)
         callers: list[tuple[tuple[str, str], ...]] = [(), (("token", "unknown.1"),)]
         for user in ("ann", "root"):
             client.log_in(user, PASSWORD)
             callers.append(client.metadata)
-        columns = [_column(client, metadata) for metadata in callers]
-    names = [f"{call} {label}".strip() for label, call, _ in CALLS]
-    names += ["Watch a", "Watch z", "Watch a and all after it"]
-    names += ["LeaseKeepAlive 77", "LeaseKeepAlive no such lease", "Snapshot"]
-    lines = map(_line, names, zip(*columns, strict=True))
+        calls = {n: call for n, call in _calls(client).items() if n not in left_out}
+        columns = []
+        for client.metadata in callers:
+            columns.append([call() for call in calls.values()])
+    lines = map(_line, calls, zip(*columns, strict=True))
     return _HEAD + "".join(lines)
 
 
@@ -190,17 +208,23 @@ def set_up(client: ApiClient) -> None:
     client.call("AuthEnable")
 
 
-def _column(client: ApiClient, metadata: tuple[tuple[str, str], ...]) -> list[str]:
-    client.metadata = metadata
-    column = [_answer(partial(client.call, name, **f)) for _, name, f in CALLS]
-    watches = ({"key": b"a"}, {"key": b"z"}, {"key": b"a", "range_end": b"\0"})
-    leases = (OTHERS_LEASE, NO_LEASE)
-    return [
-        *column,
-        *(_watch(client, **create) for create in watches),
-        *(_answer(partial(_keep_alive, client, lease_id)) for lease_id in leases),
-        _answer(client.snapshot),
-    ]
+def _calls(client: ApiClient) -> dict[str, Callable[[], str]]:
+    """Return, by the name of each line, a function that gets its answer."""
+    calls = {
+        f"{name} {label}".strip(): partial(_answer, partial(client.call, name, **f))
+        for label, name, f in CALLS
+    }
+    watch, renew = partial(_watch, client), partial(_keep_alive, client)
+    return calls | {
+        "Watch a": partial(watch, key=b"a"),
+        "Watch z": partial(watch, key=b"z"),
+        "Watch a and all after it": partial(watch, key=b"a", range_end=b"\0"),
+        "LeaseKeepAlive 77": partial(_answer, partial(renew, OTHERS_LEASE)),
+        "LeaseKeepAlive no such lease": partial(_answer, partial(renew, NO_LEASE)),
+        "Snapshot": partial(_answer, client.snapshot),
+        # Last, because root succeeds.
+        "AuthDisable": partial(_answer, partial(client.call, "AuthDisable")),
+    }
 
 
 def _answer(call: Callable[[], Any]) -> str:
@@ -255,7 +279,7 @@ def answers_of_etcd(release: str, directory: Path) -> str:
     binary = find_binary("etcd", release)
     assert binary is not None, f"there is no etcd {release}"
     with RealEtcd(directory / release, "--bcrypt-cost=4", binary=binary) as etcd:
-        return answers(etcd.client_url.removeprefix("http://"))
+        return answers(etcd.client_url.removeprefix("http://"), release)
 
 
 def main() -> None:

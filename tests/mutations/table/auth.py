@@ -185,7 +185,7 @@ MUTATIONS = (
         name="server/compact-by-anybody",
         breaks="everybody may forget the history",
         file="miniet/server/services/kv.py",
-        old="self._callers.check_root, self.compact",
+        old="compactor, self.compact",
         new="self._callers.check_user, self.compact",
         tests=(_WHO_MAY,),
     ),
