@@ -180,6 +180,7 @@ def line_growth(a: Iterable[Line], b: Iterable[Line]) -> tuple[Line, ...]:
             bytes=new.bytes - old.bytes,
             blocks=new.blocks - old.blocks,
             source=new.source or old.source,
+            function=new.function or old.function,
         )
     changed = (line for line in grown.values() if line.bytes or line.blocks)
     return tuple(sorted(changed, key=lambda x: (-abs(x.bytes), x.file, x.line)))

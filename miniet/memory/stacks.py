@@ -5,12 +5,13 @@ works on the raw traces.
 """
 
 import json
+import re
 import tracemalloc
 import zlib
 from _tracemalloc import _get_traces
 from base64 import b64decode, b64encode
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import cast
@@ -25,7 +26,7 @@ Trace = tuple[int, int, Stack, int]
 """One block: its domain, its size, the recorded frames, and the depth of the stack."""
 Lines = Mapping[Component, tuple[Line, ...]]
 
-_QUOTED_BYTES_MIN = 1024
+_DEFINITION = re.compile(r"(?:async def|def|class) (\w+)")
 
 
 def current_traces() -> list[Trace]:
@@ -45,7 +46,7 @@ def sizes_by_stack(traces: Iterable[Trace]) -> dict[Stack, list[int]]:
 
 
 def attribute(sizes: Mapping[Stack, list[int]]) -> tuple[Lines, int, int]:
-    """Sum up blocks by component and line.
+    """Sum up blocks by component and line, except those that measuring allocated.
 
     Returns:
         The lines of each component, most bytes first; then the bytes and the number
@@ -53,9 +54,10 @@ def attribute(sizes: Mapping[Stack, list[int]]) -> tuple[Lines, int, int]:
     """
     sums: dict[tuple[Component, Frame] | None, list[int]] = defaultdict(lambda: [0, 0])
     for stack, blocks in sizes.items():
-        total = sums[owner_of(stack)]
-        total[0] += sum(blocks)
-        total[1] += len(blocks)
+        if not is_measurement(stack):
+            total = sums[owner_of(stack)]
+            total[0] += sum(blocks)
+            total[1] += len(blocks)
     lines: dict[Component, list[Line]] = {component: [] for component in Component}
     for owner, (size, count) in sorted(sums.items(), key=lambda item: -item[1][0]):
         if owner is not None:
@@ -66,20 +68,42 @@ def attribute(sizes: Mapping[Stack, list[int]]) -> tuple[Lines, int, int]:
 
 
 def with_source(lines: Lines) -> Lines:
-    """Add the source text to the lines that matter; a report may be read elsewhere."""
+    """Add each line's text and function, because a report may be read elsewhere."""
     texts: dict[str, list[str]] = {}
 
     def quoted(line: Line) -> Line:
-        if line.bytes < _QUOTED_BYTES_MIN or line.line < 1:
+        if line.line < 1:
             return line
         try:
             if line.file not in texts:
                 texts[line.file] = Path(ROOT, line.file).read_text("utf-8").split("\n")
-            return replace(line, source=texts[line.file][line.line - 1].strip())
+            text = texts[line.file]
+            source = text[line.line - 1].strip()
+            return replace(line, source=source, function=function_at(text, line.line))
         except (OSError, IndexError):  # the installation has changed since startup
             return line
 
     return {component: tuple(map(quoted, found)) for component, found in lines.items()}
+
+
+def function_at(text: Sequence[str], number: int) -> str:
+    """Return the qualified name of the function or class around a line of miniet.
+
+    The indentation shows it. Parsing the files would stall a traced server for seconds.
+    """
+    names, depth = [], None
+    for line in reversed(text[:number]):
+        code = line.lstrip()
+        indent = len(line) - len(code)
+        if code.startswith(")"):  # it may close a signature, at the depth of `def`
+            indent += 1
+        if code and (depth is None or indent < depth):
+            depth = indent
+            if found := _DEFINITION.match(code):
+                names.append(found[1])
+        if depth == 0:
+            break
+    return ".".join(reversed(names)) or "<module>"
 
 
 def pack(traces: Iterable[Trace]) -> str:

@@ -16,7 +16,9 @@ class Line:
     bytes: int
     blocks: int
     source: str = field(default="", compare=False)
-    """The text of the line; empty if it holds less than 1 KiB."""
+    """The text of the line; empty if unknown."""
+    function: str = field(default="", compare=False)
+    """Its function, such as `MemoryStorage.append`; empty if unknown."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -31,7 +33,8 @@ class Traced:
     """Attributed bytes; 0 for a component without any."""
     blocks_by_component: Mapping[Component, int]
     other_bytes: int
-    """Bytes attributed to no component: libraries and the interpreter itself."""
+    """Bytes attributed to no component: libraries and the interpreter itself.
+    Earlier captures and other measurements are left out."""
     other_blocks: int
     peak_bytes: int
     """Highest sum of traced bytes since tracing began or the peak was reset. It covers

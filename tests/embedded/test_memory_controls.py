@@ -1,10 +1,14 @@
 """`trace_memory`, `memory_budget` and the `etcd_memory` marker."""
 
+import ast
 import tracemalloc
 
 import pytest
 
 import miniet
+from miniet.memory import stacks
+from miniet.memory.attribution import ROOT
+from miniet.memory.compare import compare
 
 pytest_plugins = ["pytester"]
 
@@ -93,3 +97,31 @@ def test_marker(pytester):
             "*etcd 3.7 would grow*",
         ]
     )
+
+
+@pytest.mark.traced
+def test_other_growth_of_a_trace_agrees_with_its_snapshots(frozen):
+    with frozen.trace_memory() as trace:
+        frozen.load({f"/app/{n}": "" for n in range(200)})
+    before, after = (sum(each.size for each in s.traces) for s in trace.snapshots)
+    growth = compare(trace.before, trace.after)
+    assert growth.other_growth_bytes == after - before - trace.total_bytes
+    lines = [line for each in growth.components for line in each.lines if line.line]
+    assert all(line.function and line.source for line in lines)
+    assert any(line.function.startswith("TreeIndex.") for line in lines)
+
+
+def test_function_of_each_line_is_the_one_that_python_parses():
+    def visit(node, names):
+        if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef | ast.ClassDef):
+            names = [*names, node.name]
+        elif isinstance(node, ast.Assign | ast.Return | ast.Await | ast.If):
+            found = stacks.function_at(text, node.lineno)
+            assert found == (".".join(names) or "<module>"), (path, node.lineno)
+        for child in ast.iter_child_nodes(node):
+            visit(child, names)
+
+    for package in ("mvcc", "server/services"):
+        for path in (ROOT / "miniet" / package).glob("*.py"):
+            text = path.read_text("utf-8").split("\n")
+            visit(ast.parse("\n".join(text)), [])

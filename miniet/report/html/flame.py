@@ -14,7 +14,7 @@ from miniet.memory.traced import Line
 from miniet.report.palette import COLOURS
 from miniet.units import counted, size
 
-_WIDTH_CHARACTERS = 200
+_WIDTH_CHARACTERS = 160
 _PARTS = {
     Component.RAFT: Part.RAFT_LOG,
     Component.MVCC: Part.INDEX,
@@ -97,9 +97,10 @@ class _Bar:
             escape(text, quote=False) for text in (self.name, self.source, self.details)
         )
         amount = f"{size(self.bytes)} ({self.bytes / total_bytes:.0%})"
-        # Plotly shrinks a label until it fits, so narrow bars get no source text.
-        fits = len(self.source) <= _WIDTH_CHARACTERS * self.bytes / total_bytes
-        label = (f"<b>{name}</b>", amount, source if fits else "")
+        # Plotly shrinks a label until it fits, so narrow bars get less source text.
+        room = max(len(amount), _WIDTH_CHARACTERS * self.bytes // total_bytes)
+        start = f"{self.source[:room]}…" if len(self.source) > room else self.source
+        label = (f"<b>{name}</b>", amount, escape(start, quote=False))
         return {
             "id": self.id,
             "parent": self.parent,
@@ -123,11 +124,13 @@ def _bars(flame: Flame, component: Component) -> Iterator[_Bar]:
         yield _Bar(parent, component, sum(x.bytes for x in lines), name, details=file)
         for line in lines:
             blocks = f", {counted(line.blocks, 'block')}" if line.blocks > 0 else ""
+            place = f"{line.file}:{line.line}{blocks}"
+            function = line.function.rpartition(".")[2]  # older captures have none
             yield _Bar(
                 f"{parent}:{line.line}",
                 parent,
                 line.bytes,
-                f"line {line.line}",
+                f"{function}:{line.line}" if function else f"line {line.line}",
                 line.source,
-                f"{file}:{line.line}{blocks}",
+                f"{line.function} at {place}" if line.function else place,
             )
