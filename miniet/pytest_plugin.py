@@ -12,6 +12,7 @@ first needs it.
 
 import os
 import shutil
+import sys
 from collections.abc import Callable, Generator, Iterator
 from contextlib import ExitStack
 from typing import Any
@@ -22,7 +23,7 @@ import miniet
 
 _MEASURE: "pytest.StashKey[Callable[[miniet.Server], None]]" = pytest.StashKey()
 _BINARY: "pytest.StashKey[str]" = pytest.StashKey()
-_CREATED: "pytest.StashKey[list[miniet.Server]]" = pytest.StashKey()
+_CREATED: "pytest.StashKey[list[miniet.Server | miniet.Cluster]]" = pytest.StashKey()
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -124,17 +125,20 @@ def etcd_cluster(_etcd_cluster: "miniet.Cluster") -> "miniet.Cluster":
 
 @pytest.fixture
 def etcd_cluster_factory(
-    pytestconfig: pytest.Config,
+    request: pytest.FixtureRequest,
 ) -> "Iterator[Callable[..., miniet.Cluster]]":
     """Starts clusters for this test; takes the arguments of `miniet.Cluster`.
 
     For example: `etcd_cluster_factory(5, tls=True, users={"app": "secret"})`.
     """
+    created = request.node.stash.setdefault(_CREATED, [])
     with ExitStack() as clusters:
+        clusters.callback(created.clear)
 
         def start(*arguments: Any, **settings: Any) -> "miniet.Cluster":
-            cluster = _new_cluster(pytestconfig, *arguments, **settings)
-            return clusters.enter_context(cluster)
+            cluster = _new_cluster(request.config, *arguments, **settings)
+            created.append(clusters.enter_context(cluster))
+            return cluster
 
         yield start
 
@@ -148,13 +152,23 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
 def pytest_runtest_makereport(
     item: pytest.Item, call: "pytest.CallInfo[None]"
 ) -> Generator[None, Any, None]:
-    """Skip a test that asked the real etcd of `etcd_binary` for a miniet control."""
+    """Skip a test that needs miniet but has a real etcd; add logs to a failure."""
     report = (yield).get_result()
     error = call.excinfo and call.excinfo.value
     if _BINARY in item.config.stash and error and (reason := _unsupported(error)):
         path, line, _ = item.reportinfo()
         report.outcome = "skipped"
         report.longrepr = os.fspath(path), (line or 0) + 1, f"Skipped: {reason}"
+    elif report.failed and "miniet.cluster.member" in sys.modules:
+        from miniet.cluster.logs import log_ends
+
+        report.sections += log_ends(_fixture_values(item))
+
+
+def _fixture_values(item: pytest.Item) -> list[object]:
+    """Return the values of a test's fixtures, and what its factories have started."""
+    fixtures = getattr(item, "funcargs", None) or {}
+    return [*fixtures.values(), *item.stash.get(_CREATED, ())]
 
 
 def _unsupported(error: BaseException) -> str:
@@ -192,9 +206,8 @@ def pytest_runtest_call(item: pytest.Item) -> Generator[None, Any, None]:
             measured.add(server)
             budgets.enter_context(server.memory_budget(*marker.args, **marker.kwargs))
 
-    fixtures = getattr(item, "funcargs", {}).values()
     try:
-        for value in [*fixtures, *item.stash.get(_CREATED, ())]:
+        for value in _fixture_values(item):
             if isinstance(value, miniet.Server):
                 measure(value)
     except Exception as error:

@@ -92,6 +92,12 @@ class RealEtcd(Server):
             raise UnsupportedError("a real etcd cannot start from snapshot=")
         self._path = path
 
+    @property
+    def members(self) -> tuple[Member, ...]:
+        """The binary as a member, even if it has crashed; empty after `stop`."""
+        run = self._run
+        return (run._member,) if isinstance(run, _Run) and run._member else ()
+
     def reset(self) -> None:
         """Restart on the same ports with a new data directory."""
         self._link()

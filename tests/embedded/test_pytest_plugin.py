@@ -155,3 +155,24 @@ except AttributeError as error:
         cwd=ROOT,
     )
     assert done.stdout == "module 'miniet' has no attribute 'nothing'\n"
+
+
+def test_failed_test_shows_the_end_of_each_log(pytester):
+    pytester.makepyfile("""
+        def test_fails(etcd_cluster_factory):
+            member = etcd_cluster_factory(1, has_gates=False).members[0]
+            member.kill()
+            with member.log_path.open("a") as log:
+                log.write("too old\\n" + "recent\\n" * 19 + "\\x1b[2Jlast\\n")
+            raise ValueError
+
+        def test_fails_without_a_server():
+            raise ValueError
+    """)
+    result = pytester.runpytest_subprocess("--tb=short")
+    result.assert_outcomes(failed=2)
+    output = result.stdout.str()
+    assert output.count("End of the log") == 1
+    result.stdout.fnmatch_lines(["*of infra1 (127.0.0.1:*, stopped) -*", "*2Jlast"])
+    assert "too old" not in output
+    assert "\x1b[2J" not in output

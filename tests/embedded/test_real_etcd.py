@@ -146,6 +146,7 @@ def test_tests_run_or_are_skipped_with_the_reason(pytester, release):
             "SKIPPED *dump() cannot bypass the authentication*",
             f"SKIPPED *etcd {release} has no flag --memory-trace",
             f"SKIPPED *the test needs etcd 3.5, not {release}",
+            "*- End of the log of etcd (127.0.0.1:*, running) -*",
         ]
     )
 
