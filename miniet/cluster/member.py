@@ -15,7 +15,7 @@ from miniet.embedded.gate_faults import GateFaults
 from miniet.embedded.hosting.child_link import COMMAND, ChildLink
 from miniet.embedded.hosting.launch import python_command
 from miniet.embedded.hosting.link import Link
-from miniet.embedded.hosting.process import Process, pause
+from miniet.embedded.hosting.process import STOP_S_MAX, Process, pause
 from miniet.embedded.own_clients import OwnClients
 from miniet.embedded.security import Users
 from miniet.errors import MinietError
@@ -180,7 +180,11 @@ class Member(Controls):
             )
         if self._has_pipe:
             clock = self._is_frozen, self._advanced_s
-            self._run = ChildLink(process, self._clients, self.name, clock)
+            run = self._run = ChildLink(process, self._clients, self.name, clock)
+            with suppress(NotRunningError):  # `wait_serving` reports why it has exited
+                for recording in [*self._recordings.values()]:
+                    recording.follow(run)
+            run.begin()
         else:
             self._run = ApiLink(process, self._own_url, self._clients, self._faults)
 
@@ -281,6 +285,7 @@ class Member(Controls):
         """Undo a pause, faults and clock changes."""
         self.resume()
         self._advanced_s = 0.0
+        self._end_recordings()
         if self.is_running:
             self._link().call("restore_member")
         if self._faults is not None:
@@ -293,6 +298,8 @@ class Member(Controls):
             with suppress(MinietError):  # without a quorum, it stays
                 self._alarms[-1].close()
         if self._process is not None:
+            if self._recordings and number == signal.SIGTERM:
+                self._link().probe(STOP_S_MAX, "close_client_port")
             self._link().update_values()
             self._clients.disconnect(is_outage=True)
             self._process.end(number)

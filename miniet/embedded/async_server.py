@@ -26,8 +26,8 @@ from miniet.embedded.holds import AsyncHold
 from miniet.embedded.methods import Selector, calls_of
 from miniet.embedded.options import Options
 from miniet.embedded.own_clients import OwnClients
-from miniet.embedded.recorder import Recorder
-from miniet.embedded.results import Failure, Recording
+from miniet.embedded.recorder import AsyncRecording, Recorder
+from miniet.embedded.results import Failure
 from miniet.embedded.second_endpoint import AsyncSecondEndpoint, proxy
 from miniet.embedded.security import Users
 from miniet.errors import RequestError
@@ -275,7 +275,7 @@ class AsyncServer(Node):
         self._check_running()
         return self._faults.cancel_watches(reason)
 
-    def recording(self, *methods: str) -> AbstractAsyncContextManager[Recording]:
+    def recording(self, *methods: str) -> AbstractAsyncContextManager[AsyncRecording]:
         """Record the calls that the server receives; see `Server.recording`."""
         self._check_running()
         for method in methods:
@@ -327,6 +327,7 @@ class AsyncServer(Node):
             )
         self._clients.disconnect()
         self._loop_thread = threading.current_thread()
+        self._to_stop.callback(self._stop_recording)  # after the ports have closed
         await super()._start(listening)
         self._generation += 1
         self._call_metrics.observe = partial(self._recorder.observe, self._calls)
@@ -341,6 +342,8 @@ class AsyncServer(Node):
             await self._faults.clear()
         self._clients.disconnect(is_outage=True)
         del self._root, self._faults
+
+    def _stop_recording(self) -> None:
         self._call_metrics.observe = None  # it refers to the whole member
 
     async def _clear_faults(self) -> None:

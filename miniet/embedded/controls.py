@@ -6,8 +6,8 @@ arguments and its result must be picklable.
 
 from abc import ABC, abstractmethod
 from collections.abc import Iterator, Mapping
-from contextlib import AbstractContextManager, contextmanager
-from functools import partial
+from contextlib import AbstractContextManager, ExitStack, contextmanager
+from functools import cached_property, partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal, cast, overload
 
@@ -284,17 +284,38 @@ class Controls(ABC):
         """
         return int(self._link().call("cancel_watches", reason))
 
-    def recording(self, *methods: str) -> AbstractContextManager[Recording]:
+    @contextmanager
+    def recording(self, *methods: str) -> Iterator[Recording]:
         """Record the calls that arrive during a block, however they end.
 
             with etcd.recording("Put") as calls:
                 ...
             assert [call.code for call in calls] == ["UNAVAILABLE", "OK"]
 
+        `calls.wait(n)` waits for the nth call. A recording continues when the server
+        restarts, and ends when it is reset.
+
         Args:
             methods: the gRPC methods to record; by default, all.
         """
-        return self._link().within("recording", *methods)
+        with ExitStack() as blocks:
+            recording = Recording(methods, blocks)
+            recording.follow(self._link(), "recording")
+            self._recordings[blocks] = recording
+            try:
+                yield recording
+            finally:
+                self._recordings.pop(blocks, None)
+                recording.has_ended = True
+
+    @cached_property
+    def _recordings(self) -> dict[object, Recording]:
+        """The open recordings, which must `follow` each new run."""
+        return {}
+
+    def _end_recordings(self) -> None:
+        while self._recordings:
+            self._recordings.popitem()[1].has_ended = True
 
     # ---- memory
 

@@ -12,7 +12,7 @@ from miniet.embedded.black_hole import BlackHole
 from miniet.embedded.data import RootClient
 from miniet.embedded.held_calls import AsyncHeldCalls
 from miniet.embedded.holds import Holds
-from miniet.embedded.methods import Selector, calls_of, name_of
+from miniet.embedded.methods import UNREAD_STREAM, Selector, calls_of, name_of
 from miniet.embedded.results import Failure as Failure
 from miniet.engine.errors import StoppedError
 from miniet.engine.requests import AlarmAction, AlarmType, RequestKind
@@ -36,8 +36,6 @@ _MESSAGES = {
 }
 _LASTING = ("Watch", "LeaseKeepAlive")
 """Streams that get requests long after they have begun."""
-_UNREAD = "Snapshot"
-"""The stream whose handler never reads a request."""
 
 
 class Faults:
@@ -247,7 +245,7 @@ class Faults:
         return await run()
 
     async def _handle_stream(self, name: str, method: Any, stream: Any) -> None:
-        if name == _UNREAD:
+        if name == UNREAD_STREAM:
             await self._hold(name, None)
         await self._strike(name, lambda each: each.selects_call(name))
         await method.handler(_CheckedStream(stream, partial(self._check, name)))

@@ -3,10 +3,12 @@
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from difflib import get_close_matches
-from typing import Any, Self
+from typing import TYPE_CHECKING, Any, Self
 
 from miniet.keys import prefix_range, to_bytes
-from miniet.server.rpc.calls import MethodCalls
+
+if TYPE_CHECKING:
+    from miniet.server.rpc.calls import MethodCalls
 
 # Client libraries have their own names for these methods.
 _GRPC_NAMES = {"Get": "Range", "Delete": "DeleteRange", "Transaction": "Txn"}
@@ -16,6 +18,8 @@ _KEYED = (
     *("RoleGrantPermission", "RoleRevokePermission"),
 )
 _CONTESTS = ("v3lockpb", "v3electionpb")
+UNREAD_STREAM = "Snapshot"
+"""The stream whose handler never reads a request."""
 LISTED_CALLS_MAX = 20
 """The most calls that an error lists."""
 
@@ -28,7 +32,7 @@ def name_of(path: str) -> str:
     return path.rpartition("/")[2]
 
 
-def calls_of(calls: Mapping[str, MethodCalls], method: str) -> MethodCalls:
+def calls_of(calls: Mapping[str, "MethodCalls"], method: str) -> "MethodCalls":
     """Look up a method by its name; raise `ValueError` with similar names."""
     methods = {name_of(path): each for path, each in calls.items()}
     if not isinstance(method, str) or method not in methods:
@@ -49,7 +53,7 @@ class Selector:
     @classmethod
     def of(
         cls,
-        calls: Mapping[str, MethodCalls],
+        calls: Mapping[str, "MethodCalls"],
         method: str | None,
         key: str | bytes | None,
         prefix: bool,

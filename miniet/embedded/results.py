@@ -1,9 +1,23 @@
 """What the blocks of faults and recordings give to a test."""
 
-from collections.abc import Callable, Iterator, Sequence
+from abc import abstractmethod
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from concurrent.futures import CancelledError
+from contextlib import ExitStack
+from functools import partial
 from typing import TYPE_CHECKING, Any, Self, overload
 
+from miniet.clock import monotonic
+from miniet.embedded.arguments import check_count, to_seconds
 from miniet.embedded.hosting.link import Link
+from miniet.embedded.hosting.process import pause
+from miniet.embedded.methods import (
+    LISTED_CALLS_MAX,
+    UNREAD_STREAM,
+    describe,
+    list_calls,
+)
+from miniet.server.errors import NotRunningError
 
 if TYPE_CHECKING:
     from miniet.server.rpc.rpc_errors import Code
@@ -11,6 +25,8 @@ if TYPE_CHECKING:
 WAIT_S = 30.0
 """How long a test waits for a call, by default."""
 HOLD_ENDED = "this hold has ended; call wait() inside its block, before release()"
+RECORDING_ENDED = "this recording has ended; call wait() inside its block"
+_DOWN_POLL_S = 0.01
 
 
 class Live:
@@ -173,6 +189,16 @@ class Call(Live):
         encoded = self._current().encoded
         return self.request_type.FromString(encoded[0]) if encoded else None
 
+    @property
+    def has_request_or_ended(self) -> bool:
+        """Whether `request` is final, as last read."""
+        return bool(self.encoded or self._code) or self.method == UNREAD_STREAM
+
+    def summary(self) -> str:
+        """Return the method, key and status, for an error."""
+        state = self.code or ("open" if self.encoded else "open, no request read")
+        return f"{describe(self.method, self.request)}: {state}"
+
     def end(self, code: str) -> None:
         """Set the status, unless the call has one."""
         self._code = self._code or code
@@ -184,11 +210,12 @@ class Call(Live):
         return self.method, self.time_s, self.metadata, self.code, self.encoded
 
 
-class Recording(Live, Sequence[Call]):
+class Calls(Sequence[Call]):
     """The calls that began during a block, oldest first."""
 
-    def __init__(self) -> None:
-        self._calls: list[Call] = []
+    @abstractmethod
+    def _list(self) -> list[Call]:
+        """Return the calls so far; the caller must not change the list."""
 
     def __repr__(self) -> str:
         return repr([*self])
@@ -197,17 +224,39 @@ class Recording(Live, Sequence[Call]):
         return isinstance(other, Sequence) and [*self] == [*other]
 
     def __len__(self) -> int:
-        return len(self._current()._calls)
+        return len(self._list())
 
     def __iter__(self) -> Iterator[Call]:
-        return iter([*self._current()._calls])
+        return iter([*self._list()])
 
     @overload
     def __getitem__(self, index: int) -> Call: ...
     @overload
     def __getitem__(self, index: slice) -> list[Call]: ...
     def __getitem__(self, index: int | slice) -> Call | list[Call]:
-        return self._current()._calls[index]
+        return self._list()[index]
+
+    def _has_arrived(self, count: int) -> bool:
+        calls = self._list()
+        return len(calls) >= count and calls[count - 1].has_request_or_ended
+
+    def _missing(self, count: int, timeout_s: float) -> TimeoutError:
+        calls = self._list()
+        latest = [call.summary() for call in calls[-LISTED_CALLS_MAX:]]
+        return TimeoutError(
+            f"call {count} of the recording did not arrive within {timeout_s:g} s. "
+            + list_calls(latest, len(calls))
+        )
+
+
+class RecordedCalls(Live, Calls):
+    """What a server has recorded in one block."""
+
+    def __init__(self, calls: Iterable[Call] = ()) -> None:
+        self._calls = [*calls]
+
+    def _list(self) -> list[Call]:
+        return self._current()._calls
 
     def append(self, call: Call) -> None:
         """Add a call that has just begun."""
@@ -231,3 +280,48 @@ class Recording(Live, Sequence[Call]):
         """End the open calls, as a server does when it stops."""
         for call in self._calls:
             call.end("CANCELLED")
+
+
+class Recording(Calls):
+    """The value of `with etcd.recording(...)`: the calls of each run of the server."""
+
+    def __init__(self, methods: Sequence[str], blocks: ExitStack) -> None:
+        self._methods = methods
+        self._blocks = blocks
+        self._runs: list[RecordedCalls] = []
+        self.has_ended = False
+
+    def wait(self, count: int = 1, *, timeout_s: float = WAIT_S) -> Call:
+        """Wait until call number `count` has arrived with a request, and return it.
+
+        The first call has number 1. It may still be running.
+
+        Raises:
+            TimeoutError: the message lists the calls that did arrive.
+            RuntimeError: the recording has ended with fewer calls.
+        """
+        check_count("count", count, 1)
+        timeout_s = to_seconds(timeout_s)
+        deadline_s = monotonic() + timeout_s
+        while not self._has_arrived(count):
+            if self.has_ended:
+                raise RuntimeError(RECORDING_ENDED)
+            if (left_s := deadline_s - monotonic()) <= 0:
+                raise self._missing(count, timeout_s)
+            in_this_run = max(1, count - sum(map(len, self._runs[:-1])))
+            try:
+                self._call("wait", in_this_run, timeout_s=left_s)
+            except (NotRunningError, CancelledError, RuntimeError, TimeoutError):
+                pause(_DOWN_POLL_S)  # another thread may restart the server
+        return self[count - 1]
+
+    def follow(self, link: Link, control: str = "resume_recording") -> None:
+        """Record a run of the server. Only `recording` needs it to be up already."""
+        block = self._blocks.enter_context(link.block(control, *self._methods))
+        self._runs.append(link.value_of(block))
+        self._call = partial(link.call, "call_block", block)
+
+    def _list(self) -> list[Call]:
+        if len(self._runs) == 1:
+            return self._runs[0]._list()
+        return [call for run in self._runs for call in run]

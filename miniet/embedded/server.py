@@ -147,6 +147,8 @@ class Server(Controls):
         run = self._run = self._launch()
         _running.add(self)
         try:
+            for recording in [*self._recordings.values()]:
+                recording.follow(run)
             started = run.call("start_up", self._last_listeners)
         except BaseException as error:  # KeyboardInterrupt, too, must end the run
             was_stopped = self._run is not run
@@ -198,12 +200,14 @@ class Server(Controls):
             StartError: the server has a `data_dir`, or the restart failed.
         """
         self._call_or_stop("reset")
+        self._end_recordings()
 
     def restart(self) -> None:
         """Stop the server and start it again, with its data and on its ports.
 
-        Clients lose their connections and streams. As in etcd, leases start over, and
-        simple auth tokens become invalid. Faults, holds and tracing end.
+        Clients lose their connections and streams, and may fail until their reconnect
+        backoff ends. As in etcd, leases start over, and simple auth tokens become
+        invalid. Faults, holds and tracing end; recordings continue.
 
         Raises:
             StartError: the server could not start again; it is stopped then.

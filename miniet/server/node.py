@@ -302,8 +302,8 @@ class Node:
         self._ports = [each.port for each in listening]
         await self._start_member(joined, is_new=is_new)
         # Registered twice: a stop must end the calls while the member can still answer.
-        grace_s = self._stop_grace_s or _STOP_GRACE_S
-        self._to_stop.push_async_callback(self._grpc.stop, grace_s)
+        self._grace_s = self._stop_grace_s or _STOP_GRACE_S
+        self._to_stop.push_async_callback(self._grpc.stop, self._grace_s)
         self._to_stop.push_async_callback(metrics.stop, _STOP_GRACE_S)
         await self._wait_serving()
         bytes_max = self.config.receive_bytes_max

@@ -1,21 +1,23 @@
 """Each control behaves the same in every mode of running a server."""
 
 import base64
+import itertools
 import json
 import urllib.error
 import urllib.request
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
-from http.client import HTTPConnection
+from contextlib import closing, suppress
+from http.client import HTTPConnection, HTTPException
 from queue import SimpleQueue
 from tempfile import TemporaryDirectory
+from threading import Event
+from types import SimpleNamespace
 
 import grpc
 import pytest
 
 import miniet
 from miniet.client import ClientError, EtcdClient
-from miniet.compiled import is_compiled
 from miniet.embedded.controls import Controls
 from miniet.pb import rpc_pb2
 from tests.embedded.modes import MINIET, REAL, started
@@ -331,6 +333,66 @@ def recording_lists_calls(etcd):
     assert [(call.request.key, call.code) for call in calls] == [(b"a", "OK")]
 
 
+@check()
+def recording_waits_for_its_nth_call(etcd):
+    client = etcd.client()
+    with etcd.recording("Put", "Watch") as calls:
+        second = in_background(calls.wait, 2)
+        client.put("a")
+        with closing(Stream(etcd, "Watch/Watch")) as stream:
+            stream.watch(b"b")
+            assert second.result().request.create_request.key == b"b"
+            assert etcd.statistics().watch.watcher_count == 1
+            with pytest.raises(TimeoutError) as error:
+                calls.wait(3, timeout_s=0.01)
+    assert str(error.value).splitlines() == [
+        "call 3 of the recording did not arrive within 0.01 s. These calls arrived:",
+        "  Put 'a': OK",
+        "  Watch 'b': open",
+    ]
+    assert calls.wait().code == "OK"
+    with pytest.raises(RuntimeError, match="has ended"):
+        calls.wait(3)
+
+
+@check()
+def recording_continues_across_restarts(etcd):
+    with etcd.recording("Put") as calls:
+        third = in_background(calls.wait, 3)
+        etcd.client().put("before")
+        etcd.restart()
+        etcd.client().put("between")
+        etcd.stop()
+        etcd.start()
+        etcd.client().put("after")
+        assert third.result().request.key == b"after"
+    assert [call.request.key for call in calls] == [b"before", b"between", b"after"]
+
+
+@check()
+def recording_misses_no_call_around_a_restart(etcd):
+    address, is_done, succeeded = SimpleNamespace(endpoint=etcd.endpoint), Event(), []
+
+    def write():
+        for number in itertools.count():
+            is_last, key = is_done.is_set(), b"%d" % number
+            with suppress(OSError, HTTPException):
+                if post(address, "kv/put", key=key) == 200:
+                    succeeded.append(key)
+            if is_last:
+                return
+
+    with etcd.recording("Put") as calls:
+        writing = in_background(write)
+        try:
+            calls.wait(2)
+            etcd.restart()
+        finally:
+            is_done.set()
+        writing.result()
+    assert {*succeeded} <= {call.request.key for call in calls if call.code == "OK"}
+
+
 # ---- data and memory
 
 
@@ -355,9 +417,8 @@ def contents_are_reported(etcd):
 
 
 @check("set_tracing", "trace_memory")
+@pytest.mark.slow
 def memory_is_traced(etcd):
-    if is_compiled():
-        pytest.skip("a compiled build cannot trace")
     etcd.set_tracing(True)
     with etcd.trace_memory() as trace:
         etcd.load({"a": bytes(100_000)})
@@ -379,7 +440,10 @@ def server(_running):
     return server
 
 
-@pytest.mark.parametrize("run", CHECKS)
+@pytest.mark.parametrize(
+    "run",
+    [pytest.param(each, marks=getattr(each, "pytestmark", ())) for each in CHECKS],
+)
 @pytest.mark.parametrize("_running", MINIET, indirect=True)
 def test_control(server, run):
     run(server)
@@ -389,6 +453,17 @@ def test_control(server, run):
 @pytest.mark.parametrize("_running", [REAL], indirect=True)
 def test_control_on_etcd(server, run):
     run(server)
+
+
+@pytest.mark.parametrize("_running", MINIET, indirect=True)
+def test_reset_ends_a_recording(_running):
+    etcd, reset = _running
+    with etcd.recording("Put") as calls:
+        reset()
+        etcd.client().put("a")
+        with pytest.raises(RuntimeError, match="has ended"):
+            calls.wait()
+    assert [*calls] == []
 
 
 def test_table_covers_every_control():

@@ -2,7 +2,8 @@
 
 The first message sets it up. For a `Server`, that is its `Options`. A member of a
 cluster gets only the state of its clock: it takes the flags of `miniet serve`, and
-starts, logs and stops as that command does. Each further message is a call.
+starts, logs and stops as that command does. Each further message is a call. A member
+starts after the call `begin`, so that a recording can see its first client.
 """
 
 import asyncio
@@ -86,9 +87,17 @@ class _Child(HostedServer):
 
 
 class _Member(_Child):
+    def __init__(self, options: Options, pipe: socket.socket) -> None:
+        super().__init__(options, pipe)
+        self._may_begin = asyncio.Event()
+
+    def begin(self) -> None:
+        self._may_begin.set()
+
     async def start(self, listening: Sequence[Listening] | None = None) -> None:
         # First, because the startup may wait for the other members.
         self._serving_parent = asyncio.create_task(self.serve_parent())
+        await self._may_begin.wait()
         await super().start(listening)
         self._parents_clients.take()  # by the next reply, the clients may be in use
 

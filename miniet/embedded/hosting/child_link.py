@@ -56,6 +56,11 @@ class ChildLink(Link):
         self._process.pipe.send((name, arguments, {}))
         return None
 
+    def begin(self) -> None:
+        """Let a member start, without waiting for its process."""
+        with suppress(OSError):  # the next call reports that the process has ended
+            self._process.pipe.send(("begin", (), {}))
+
     def update_values(self) -> None:
         for block, value in [*self._values.items()]:
             if isinstance(value, Live):
@@ -82,8 +87,8 @@ class ChildLink(Link):
             raise error
         return result
 
-    def _value(self, block: int) -> Any:
-        value = self._values[block] = super()._value(block)
+    def value_of(self, block: int) -> Any:
+        value = self._values[block] = super().value_of(block)
         if isinstance(value, Live):
             value.update = partial(self._update, block)
         return value

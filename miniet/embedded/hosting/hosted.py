@@ -72,6 +72,7 @@ class HostedServer(AsyncServer):
         try:
             await self.stop()
         finally:
+            self._recorder.clear()
             self._blocks.clear()
 
     def is_up(self) -> bool:
@@ -128,6 +129,10 @@ class HostedServer(AsyncServer):
         """Drop the value of a block that has ended."""
         self._blocks.pop(block, None)
 
+    def resume_recording(self, *methods: str) -> AbstractAsyncContextManager[Any]:
+        """Continue the recording of an earlier run; call this before the startup."""
+        return self._recorder.recording(methods)
+
     # ---- a member of a cluster; no fault or login is in the way of these
 
     def member_status(self) -> dict[str, int] | None:
@@ -170,6 +175,12 @@ class HostedServer(AsyncServer):
         self._movable_clock.reset()
         if self.is_running:
             await self._clear_faults()
+
+    async def close_client_port(self) -> None:
+        """Take the first steps of a stop, after which no recording changes."""
+        if self.is_running:
+            await self._faults.clear()
+            await self._grpc.stop(self._grace_s)
 
     async def add_users(self, users: Users) -> str:
         """Create or check the cluster's `Users`, and return the default user."""

@@ -63,9 +63,10 @@ class Link(ABC):
     def within(self, name: str, /, *arguments: Any, **keywords: Any) -> Iterator[Any]:
         """Like `block`, but yield the value of the context."""
         with self.block(name, *arguments, **keywords) as block:
-            yield self._value(block)
+            yield self.value_of(block)
 
-    def _value(self, block: int) -> Any:
+    def value_of(self, block: int) -> Any:
+        """Return the value of an open block; call this at most once for each."""
         return self.call("read_block", block)
 
     def _exit(self, block: int, *, has_failed: bool) -> None:
