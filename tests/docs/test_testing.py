@@ -1,5 +1,7 @@
 """Each recipe of docs/testing.md passes as a user's test file."""
 
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -25,6 +27,46 @@ def run_recipes(pytester, *options):
 def test_recipes_pass(pytester, process):
     result, count = run_recipes(pytester, "-o", f"etcd_process={process}")
     result.assert_outcomes(passed=count)
+
+
+LOCK_RECIPES = [each.text for each in blocks(PAGE) if "import aetcd" in each.text]
+REPEAT = """
+import pytest
+
+@pytest.fixture(autouse=True, params=range(200))
+def repeat():
+    pass
+"""
+
+
+def test_lock_recipe_catches_a_watch_from_the_present(pytester):
+    pytester.makeconftest("""
+        import aetcd
+
+        watch_once = aetcd.Client.watch_once
+
+        def from_the_present(self, key, start_revision, **options):
+            return watch_once(self, key, **options)
+
+        aetcd.Client.watch_once = from_the_present
+    """)
+    pytester.makepyfile(LOCK_RECIPES[0].replace("timeout=10", "timeout=0.2"))
+    result = pytester.runpytest_subprocess()
+    result.assert_outcomes(failed=1)
+    result.stdout.fnmatch_lines(["E *TimeoutError"])
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(1800)
+def test_lock_recipes_pass_200_times_beside_a_cpu_load(pytester):
+    pytester.makeconftest(REPEAT)
+    pytester.makepyfile(**{f"test_{n}": text for n, text in enumerate(LOCK_RECIPES)})
+    with subprocess.Popen([sys.executable, "-c", "while True: pass"]) as load:
+        try:
+            result = pytester.runpytest_subprocess("-Werror", "-q")
+        finally:
+            load.kill()
+    result.assert_outcomes(passed=400)
 
 
 @pytest.mark.etcd
