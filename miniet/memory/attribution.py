@@ -3,8 +3,8 @@
 The innermost frame inside the package of a component decides. All other frames are
 skipped: the standard library, libraries, `pb`, `client`, `lab`, `cli`, tests, and
 the modules at miniet's root. So the nodes of a `SortedDict` count for the component
-that fills it. A block without such a frame is unattributed. A block that `memory`
-allocates is left out: a measurement must not count for the server that takes it.
+that fills it. A block without such a frame is unattributed. So is a block that `memory`
+allocates: a measurement must not count for the server that takes it.
 
 A block thus counts for the package that allocated it. That package also keeps the
 block, because components follow two rules: copy incoming data that another component

@@ -66,7 +66,7 @@ class Growth:
     components: tuple[ComponentGrowth, ...]
     """The largest change in bytes comes first."""
     other_growth_bytes: int
-    """Traced growth that is attributed to no component."""
+    """Traced growth that is attributed to no component, without the captures' own."""
     notes: tuple[str, ...] = ()
     """Reasons why some values of the two captures cannot be compared."""
 
@@ -136,7 +136,8 @@ def _traced_growth(
         )
         for component in Component
     ]
-    return found, b.other_bytes - (a.other_bytes if a else 0)
+    before = a.other_bytes - a.measurement_bytes if a else 0
+    return found, b.other_bytes - b.measurement_bytes - before
 
 
 def _with_untraced_frees(

@@ -46,7 +46,7 @@ def sizes_by_stack(traces: Iterable[Trace]) -> dict[Stack, list[int]]:
 
 
 def attribute(sizes: Mapping[Stack, list[int]]) -> tuple[Lines, int, int]:
-    """Sum up blocks by component and line, except those that measuring allocated.
+    """Sum up blocks by component and line.
 
     Returns:
         The lines of each component, most bytes first; then the bytes and the number
@@ -54,10 +54,9 @@ def attribute(sizes: Mapping[Stack, list[int]]) -> tuple[Lines, int, int]:
     """
     sums: dict[tuple[Component, Frame] | None, list[int]] = defaultdict(lambda: [0, 0])
     for stack, blocks in sizes.items():
-        if not is_measurement(stack):
-            total = sums[owner_of(stack)]
-            total[0] += sum(blocks)
-            total[1] += len(blocks)
+        total = sums[owner_of(stack)]
+        total[0] += sum(blocks)
+        total[1] += len(blocks)
     lines: dict[Component, list[Line]] = {component: [] for component in Component}
     for owner, (size, count) in sorted(sums.items(), key=lambda item: -item[1][0]):
         if owner is not None:

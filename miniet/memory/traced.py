@@ -33,9 +33,10 @@ class Traced:
     """Attributed bytes; 0 for a component without any."""
     blocks_by_component: Mapping[Component, int]
     other_bytes: int
-    """Bytes attributed to no component: libraries and the interpreter itself.
-    Earlier captures and other measurements are left out."""
+    """Bytes attributed to no component: libraries and the interpreter itself."""
     other_blocks: int
+    measurement_bytes: int = 0
+    """The part of `other_bytes` that measuring allocated, such as earlier captures."""
     peak_bytes: int
     """Highest sum of traced bytes since tracing began or the peak was reset. It covers
     the whole process."""

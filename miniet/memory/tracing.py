@@ -25,6 +25,7 @@ from typing import NoReturn
 from miniet.clock import monotonic, time
 from miniet.compiled import INTERPRETED_VARIABLE, CompiledError, is_compiled
 from miniet.memory import stacks
+from miniet.memory.attribution import is_measurement
 from miniet.memory.components import Component
 from miniet.memory.traced import Line, Traced
 
@@ -113,9 +114,8 @@ def _reading(with_snapshot: bool) -> Callable[[], Traced]:
     traces = stacks.current_traces()
 
     def book() -> Traced:
-        lines, other_bytes, other_blocks = stacks.attribute(
-            stacks.sizes_by_stack(traces)
-        )
+        sizes = stacks.sizes_by_stack(traces)
+        lines, other_bytes, other_blocks = stacks.attribute(sizes)
         return Traced(
             since_s=_since_s,
             frame_count=frame_count,
@@ -123,6 +123,7 @@ def _reading(with_snapshot: bool) -> Callable[[], Traced]:
             blocks_by_component=_sums(lines, attrgetter("blocks")),
             other_bytes=other_bytes,
             other_blocks=other_blocks,
+            measurement_bytes=sum(sum(sizes[s]) for s in sizes if is_measurement(s)),
             peak_bytes=peak_bytes,
             tracer_bytes=tracer_bytes,
             lines=stacks.with_source(lines),
