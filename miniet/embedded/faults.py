@@ -234,9 +234,13 @@ class Faults:
                 handle = self._handle if calls.is_unary else self._handle_stream
                 calls.method = replace(method, handler=partial(handle, name, method))
 
+    @property
+    def _selects_calls(self) -> bool:
+        return bool(self._held or self._delays or self._failures)
+
     async def _handle(self, name: str, method: Any, caller: Any, request: Any) -> Any:
         run = partial(method.handler, caller, request)
-        if self._held or self._delays or self._failures:
+        if self._selects_calls:
             # The parser of Put returns the original bytes beside its own form.
             if isinstance(request, tuple):
                 request = method.request_type.FromString(request[0])
@@ -244,13 +248,19 @@ class Faults:
             await self._strike(name, lambda each: each.selects(name, request), run)
         return await run()
 
-    async def _handle_stream(self, name: str, method: Any, stream: Any) -> None:
+    def _handle_stream(self, name: str, method: Any, stream: Any) -> Any:
+        # Not a coroutine, whose frame would add to the memory of every open stream.
+        handle = partial(self._begin_stream, name, method)
+        handler = handle if self._selects_calls else method.handler
+        return handler(_CheckedStream(stream, self, name))
+
+    async def _begin_stream(self, name: str, method: Any, stream: Any) -> None:
         if name == UNREAD_STREAM:
             await self._hold(name, None)
         await self._strike(name, lambda each: each.selects_call(name))
-        await method.handler(_CheckedStream(stream, partial(self._check, name)))
+        await method.handler(stream)
 
-    async def _check(self, name: str, request: Any) -> None:
+    async def check_request(self, name: str, request: Any) -> None:
         """Apply the faults to a request of a stream."""
         is_watch = isinstance(request, rpc_pb2.WatchRequest)
         if not is_watch or request.HasField("create_request"):
@@ -291,13 +301,14 @@ class Faults:
 
 
 class _CheckedStream:
-    """A stream that passes each request to `check` before its handler gets it."""
+    """A stream that applies the faults to each request before its handler gets it."""
 
-    __slots__ = ("_check", "_stream")
+    __slots__ = ("_faults", "_name", "_stream")
 
-    def __init__(self, stream: Any, check: Callable[[Any], Awaitable[None]]) -> None:
+    def __init__(self, stream: Any, faults: Faults, name: str) -> None:
         self._stream = stream
-        self._check = check
+        self._faults = faults
+        self._name = name
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self._stream, name)
@@ -305,7 +316,7 @@ class _CheckedStream:
     async def receive(self) -> Any:
         request = await self._stream.receive()
         if request is not None:
-            await self._check(request)
+            await self._faults.check_request(self._name, request)
         return request
 
 
