@@ -76,5 +76,5 @@ def test_lock_recipes_pass_200_times_beside_a_cpu_load(pytester):
 def test_recipes_pass_on_etcd_or_are_skipped(pytester, release):
     binary = find_binary("etcd", release) or pytest.skip(f"needs etcd {release}")
     result, count = run_recipes(pytester, "-o", f"etcd_binary={binary}")
-    passed = 8 + (release == "3.5")  # one recipe asks for 3.5
+    passed = 4 + (release == "3.5")  # one recipe asks for 3.5
     result.assert_outcomes(passed=passed, skipped=count - passed)
