@@ -91,6 +91,10 @@ class RealEtcd:
         assert self._process is not None
         return self._process.pid
 
+    def has_ended(self) -> bool:
+        """Return whether the process has ended by itself."""
+        return self._process is not None and not self._process.is_running
+
     def stop(self) -> None:
         """Ask etcd to end (SIGTERM) and wait; nothing if it has ended."""
         self._end(signal.SIGTERM)

@@ -146,11 +146,11 @@ class Served:
         self.spawn()
         try:
             wait_until(
-                lambda: self._has_ended() or "serving version=" in self.log,
+                lambda: self.has_ended() or "serving version=" in self.log,
                 "miniet is serving",
                 START_SECONDS_MAX,
             )
-            assert not self._has_ended(), f"miniet has ended; it said:\n{self.log}"
+            assert not self.has_ended(), f"miniet has ended; it said:\n{self.log}"
             self.start_seconds = time.monotonic() - begun
         except BaseException:
             self.kill()
@@ -192,5 +192,6 @@ class Served:
             process.kill()
             process.wait()
 
-    def _has_ended(self) -> bool:
+    def has_ended(self) -> bool:
+        """Return whether the process has ended by itself."""
         return self._process is not None and self._process.poll() is not None

@@ -139,8 +139,7 @@ class Node:
     @property
     def has_ended(self) -> bool:
         """Whether the process has ended by itself."""
-        process = self.server._process
-        return process is not None and process.poll() is not None
+        return self.server.has_ended()
 
     def wait_end(self) -> None:
         """Wait until the process ends by itself."""
