@@ -4,10 +4,10 @@ import re
 import signal
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from miniet.clock import monotonic
 from miniet.cluster.api_link import ApiLink
 from miniet.cluster.status import MemberStatus
 from miniet.embedded.controls import Controls
@@ -15,7 +15,7 @@ from miniet.embedded.gate_faults import GateFaults
 from miniet.embedded.hosting.child_link import COMMAND, ChildLink
 from miniet.embedded.hosting.launch import python_command
 from miniet.embedded.hosting.link import Link
-from miniet.embedded.hosting.process import STOP_S_MAX, Process, pause
+from miniet.embedded.hosting.process import STOP_S_MAX, Process
 from miniet.embedded.own_clients import OwnClients
 from miniet.embedded.security import Users
 from miniet.errors import MinietError
@@ -30,7 +30,6 @@ MINIET = (*python_command("miniet"), "serve")
 START_S_MAX = 60.0
 """Startup timeout. A restart replays the WAL, which takes seconds per GiB."""
 _PROBE_S = 1.0
-_POLL_S = 0.02
 _REASON_CHARACTERS_MAX = 300
 _COMPLAINT = re.compile(r"error|not defined|refused|in use|invalid", re.IGNORECASE)
 
@@ -194,14 +193,15 @@ class Member(Controls):
         Raises:
             StartError: the member exited or timed out.
         """
-        deadline = monotonic() + START_S_MAX
-        while not (self._run and self._run.probe(2 * _PROBE_S, "is_serving", _PROBE_S)):
-            if not self.is_running:
-                raise StartError(f"{self.name} exited: {self.last_words()}")
-            if monotonic() > deadline:
+        process, run = self._process, self._run
+        if process is None or run is None:
+            raise StartError(f"{self.name} exited: {self.last_words()}")
+        probe = partial(run.probe, 2 * _PROBE_S, "is_serving", _PROBE_S)
+        if not process.wait_until(probe, START_S_MAX):
+            problem = "is not serving" if process.is_running else "exited"
+            if process.is_running:
                 self.kill()
-                raise StartError(f"{self.name} is not serving: {self.last_words()}")
-            pause(_POLL_S)
+            raise StartError(f"{self.name} {problem}: {self.last_words()}")
         self._clients.disconnect()
 
     def stop(self) -> None:

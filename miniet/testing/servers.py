@@ -9,17 +9,15 @@ from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
 from miniet.client import ClientError, EtcdClient
-from miniet.clock import monotonic
 from miniet.cluster.ports import free_ports, release_ports
 from miniet.directories import TemporaryDirectory
-from miniet.embedded.hosting.process import Process, ProcessGroup, pause
+from miniet.embedded.hosting.process import Process, ProcessGroup
 from miniet.errors import MinietError
 from miniet.testing.api import Restart
 from miniet.testing.properties import CrashError, UndecidedError
 from miniet.testing.remote import TIMEOUT_S, UNUSED_KEY, is_empty
 
 START_S_MAX = 20.0
-_POLL_S = 0.005
 _EXIT_S = 1.0
 """A crashing server closes its connections shortly before it exits."""
 _DATA_BYTES = 512 << 20
@@ -113,16 +111,14 @@ class ServerProcess:
         except MinietError as error:
             reason = getattr(error.__cause__, "strerror", error)
             raise CommandError(f"cannot run {self._command[0]}: {reason}") from None
-        deadline_s = monotonic() + START_S_MAX
-        while not self._connect():
-            if not process.is_running:
-                raise CommandError(self._ending())
-            if monotonic() > deadline_s:
-                raise CommandError(
-                    f"the server did not respond on its --listen-client-urls within "
-                    f"{START_S_MAX:g} s; its last output: {self._last_line()}"
-                )
-            pause(_POLL_S)
+        if process.wait_until(self._connect, START_S_MAX):
+            return
+        if not process.is_running:
+            raise CommandError(self._ending())
+        raise CommandError(
+            f"the server did not respond on its --listen-client-urls within "
+            f"{START_S_MAX:g} s; its last output: {self._last_line()}"
+        )
 
     def _connect(self) -> bool:
         try:
