@@ -20,7 +20,7 @@
 #   make simulate 10 minutes of deterministic simulation with injected faults
 #   make watches  watch delivery under 30 generated loads, compared with etcd 3.6
 #   make hostile  malformed input, floods and slow clients, compared with etcd
-#   make lessons  compare the explorer's lessons with etcd 3.4 to 3.7
+#   make lessons  compare the explorer's lessons and random histories with etcd
 #   make advice   follow the doctor's advice on miniet and etcd, and check the result
 #   make incidents   score the doctor on 100 generated incidents on real etcds (root)
 #   make incidents-over-time   OOM kills, seen by Prometheus and miniet record (root)

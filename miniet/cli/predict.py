@@ -265,9 +265,8 @@ def command(
         document = {"profile": name, "limit": to_json(limit)}
         document["limit_for_observed_workload"] = to_json(observed)
     else:
-        page = forecast_page(
-            f"Predicted memory of {subject.title}", forecasts, subject.flags
-        )
+        title = f"Predicted memory of {subject.title}"
+        page = forecast_page(title, forecasts, subject.flags)
         document = {"profile": name, "stages": to_json(forecasts)}
     _show(subject, page, document, as_json=as_json)
 

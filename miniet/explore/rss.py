@@ -11,6 +11,7 @@ from miniet.inspection import Inspection
 from miniet.memory.counts import Counts
 from miniet.predict import Profile, Workload
 from miniet.predict.live_heap import requests
+from miniet.predict.planned_member import BOOT_ENTRIES
 from miniet.predict.simulation import Sample, Simulation
 from miniet.releases import LogPosition, Truncation
 from miniet.server.rpc.statistics import ServerStatistics
@@ -168,8 +169,8 @@ def project(load: Workload, profile: Profile) -> dict[str, Any]:
     """Simulate puts to one key, a compaction and a defragmentation, for the page."""
     rule = profile.release.truncation(load.snapshot_count or None, load.catch_up)
     simulation = Simulation(profile, rule)
-    for _ in range(load.puts):
-        simulation.write(load.value_size)
+    for value_size in [0] * BOOT_ENTRIES + [load.value_size] * load.puts:
+        simulation.write(value_size)
     moments = [Rss.of(simulation)]
     simulation.compact(load.value_size)
     moments.append(Rss.of(simulation))

@@ -45,7 +45,8 @@ class BoltFile:
     def resident_range(self) -> tuple[int, int]:
         """The least and the most that can be resident at another pace of commits."""
         most = max(self.size + 2 * min(self._leaf_max, self.size), self._opened)
-        return round(min(self._opened, self.size - self._free)), round(most)
+        least = min(self._opened, self.size - self._free)
+        return round(least), round(most + fitted.FAULT_BYTES)
 
     def commit(self, values: Sequence[float]) -> None:
         """Read the last leaf, and write it to other pages with the new values."""
@@ -72,9 +73,12 @@ class BoltFile:
 
     def replace(self, size: float, *, is_defragmented: bool) -> None:
         """Open another file: a defragmented copy, or the leader's."""
-        self.size, self._length, self._free = size, size, 0
         if is_defragmented:
+            self.size, self._free = size, 0
             self._length = defragmented_length(round(size), self._step)
+        else:  # the leader's has an old copy of its last leaf, too
+            self._free = self.leaf
+            self.size = self._length = size + self.leaf
         self.open()
 
     def open(self) -> None:

@@ -71,7 +71,7 @@ class Simulation:
         """A leader does not truncate its log soon after it has sent a snapshot."""
         self._profile, self._rule, self._peer_count = profile, rule, peer_count
         self._log: deque[tuple[int, float]] = deque()  # index and size
-        self._allocated = self._wal_bytes = 0.0
+        self._allocated = self._wal_bytes = self._idle_s = 0.0
         self._start()
 
     # ---- requests
@@ -147,7 +147,7 @@ class Simulation:
     def receive_snapshot(self, size: float, stored: float) -> None:
         """Replace the backend with the leader's, and rebuild the index from it."""
         self._truncate(self.position.applied_index + 1)
-        self.file.replace(size + self.file.leaf, is_defragmented=False)
+        self.file.replace(size, is_defragmented=False)
         self._allocate(stored)
 
     def restart(self, stored: float) -> None:
@@ -162,10 +162,10 @@ class Simulation:
 
     def idle(self, seconds: float) -> None:
         """Let time pass. Go collects every two minutes, even without allocations."""
-        self._idle_s += seconds
-        # Further collections would find nothing.
-        for _ in range(min(2, int(self._idle_s / fitted.FORCED_COLLECTION_S))):
+        due, left_s = divmod(self._idle_s + seconds, fitted.FORCED_COLLECTION_S)
+        for _ in range(min(2, int(due))):  # further ones would find nothing
             self._collect()
+        self._idle_s = left_s
         self._heap.scavenge(share=1)
 
     def hold(self, sizes: Mapping[str, float]) -> None:

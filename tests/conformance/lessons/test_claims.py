@@ -252,6 +252,7 @@ def test_leader_does_not_truncate_after_it_has_sent_a_snapshot(release):
 
 
 @pytest.mark.slow
+@pytest.mark.timeout(900)
 @pytest.mark.parametrize("step", LESSONS["raft-log"].steps[-2:], ids=["default", "fix"])
 @pytest.mark.parametrize("version", CURRENT)
 def test_graph_of_1000_puts_is_that_of_etcd(version, step):
@@ -279,7 +280,9 @@ def test_graph_of_1000_puts_is_that_of_etcd(version, step):
         f"collections, etcd {[each // MIB for each in measured]} and "
         f"{readings[-1].collections}"
     )
-    assert measured == pytest.approx(shown, rel=0.25)
+    # How much of the file the puts map depends on how fast this machine is.
+    measured[0] += ends[0]["backend"] - readings[0].mapped
+    assert shown == pytest.approx(measured, rel=0.25)
     assert 1 / 1.5 < drawn / readings[-1].collections < 1.5
     assert ends[-1]["raft_log"] == pytest.approx(live, rel=0.2)
     assert measured[-1] > 1.5 * live

@@ -71,8 +71,8 @@ def test_range_takes_twice_its_size_and_only_a_rest_returns_that():
 def test_short_rests_add_up():
     at_once, in_steps = loaded(), loaded()
     at_once.idle(300)
-    for _ in range(10):
-        in_steps.idle(30)
+    for seconds in (200, 50, 50):
+        in_steps.idle(seconds)
     assert rss(in_steps) == pytest.approx(rss(at_once), rel=0.02)
 
 
