@@ -13,6 +13,7 @@ from miniet.datadir import OnProgress, read
 from miniet.datadir.place import Place, find_place
 from miniet.errors import DataError
 from miniet.inspection.assembly import Findings, LogFindings, assemble
+from miniet.inspection.disk import list_disk
 from miniet.inspection.holders import Holdings
 from miniet.inspection.keyspace import key_history, lease_text, pair_of
 from miniet.inspection.model import Inspection, KeyHistory, Lease, Record
@@ -48,10 +49,14 @@ def inspect_files(
     """
     scan = _FileScan(selection)
     capture = read(path, wal_dir=wal_dir, on_progress=on_progress, visitor=scan)
+    place = find_place(path, wal_dir)
     if capture.files and capture.files.is_in_use and capture.files.store == "bbolt":
         with suppress(DataError, OSError):  # the notes then describe a startup
-            capture = scan.use_running_log(capture, find_place(path, wal_dir))
-    return assemble(capture, selection, scan.findings(capture))
+            capture = scan.use_running_log(capture, place)
+    found = assemble(capture, selection, scan.findings(capture))
+    if place.log is None:
+        return found
+    return replace(found, disk=list_disk(place.backend, place.log, selection.limit))
 
 
 @dataclass(slots=True)
@@ -286,7 +291,7 @@ def _notes(
     note = f"Memory is what etcd {capture.profile} or miniet would hold after startup."
     if has_log:
         note += (
-            " The raft log has the entries since the last snapshot on disk, and its "
+            " The raft log has the entries since the last raft snapshot, and its "
             "truncation assumes the default flags."
         )
     yield note

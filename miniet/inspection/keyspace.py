@@ -9,7 +9,7 @@ from miniet.keys import key_text
 from miniet.mvcc.revision import parse_revision_key
 from miniet.protowire import LENGTH_DELIMITED, read_varint
 
-_KEY_FIELD, _VALUE_FIELD, _LEASE_FIELD = 1, 5, 6
+_KEY_FIELD, _CREATE_FIELD, _VERSION_FIELD, _VALUE_FIELD, _LEASE_FIELD = 1, 2, 4, 5, 6
 _FIELD_HEAD_BYTES: Final = 11
 
 
@@ -20,6 +20,8 @@ class Pair:
     key: bytes
     value_bytes: int
     lease: int
+    version: int
+    create_revision: int
 
     def record(
         self, backend_key: bytes, *, is_live: bool, is_committed: bool = True
@@ -34,12 +36,14 @@ class Pair:
             lease=lease_text(self.lease) if self.lease else "",
             is_live=is_live,
             is_committed=is_committed,
+            version=self.version,
+            create_revision=self.create_revision,
         )
 
 
 def read_pair(read: Callable[[int, int], bytes], start: int, size_bytes: int) -> Pair:
     """Decode a pair and skip its value; `read` takes an offset and a size."""
-    key, value_bytes, lease = b"", 0, 0
+    key, numbers = b"", {}
     position = start
     while position < start + size_bytes:
         head = read(position, _FIELD_HEAD_BYTES)
@@ -48,13 +52,11 @@ def read_pair(read: Callable[[int, int], bytes], start: int, size_bytes: int) ->
         field = head[0] >> 3
         if field == _KEY_FIELD:
             key = read(position, number)
-        elif field == _VALUE_FIELD:
-            value_bytes = number
-        elif field == _LEASE_FIELD:
-            lease = number
+        numbers[field] = number  # of a string, its length
         if head[0] & 7 == LENGTH_DELIMITED:
             position += number
-    return Pair(key, value_bytes, lease)
+    wanted = (_VALUE_FIELD, _LEASE_FIELD, _VERSION_FIELD, _CREATE_FIELD)
+    return Pair(key, *(numbers.get(each, 0) for each in wanted))
 
 
 def pair_of(record: bytes | memoryview) -> Pair:

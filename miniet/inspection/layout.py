@@ -1,22 +1,13 @@
 """Words an `Inspection` as sections of rows; `render` turns them into text or HTML."""
 
-from collections.abc import Iterator
-from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Final
+from collections.abc import Callable, Iterator
+from typing import Final
 
+from miniet.inspection import model
+from miniet.inspection.model import Structure
+from miniet.inspection.render import Page, Section, lay_out
 from miniet.memory.capture import Source
 from miniet.units import counted, duration, listed, number, rough_size, size
-
-if TYPE_CHECKING:
-    from miniet.inspection import model
-
-LABELS: Final = {
-    "raft_log": "raft log",
-    "index": "keyIndex",
-    "backend": "backend",
-    "leases": "lease heap",
-    "watchers": "watchers",
-}
 
 _STAGES: Final = {
     "unstable": "unstable",
@@ -26,42 +17,18 @@ _STAGES: Final = {
 }
 
 
-@dataclass(slots=True)
-class Section:
-    """A heading, a few facts, and a table."""
-
-    title: str
-    summary: str = ""
-    sizes: tuple[str, str] | None = None
-    """In miniet and in etcd."""
-    facts: list[str] = field(default_factory=list)
-    rows: list[tuple[str, ...]] = field(default_factory=list)
-    columns: str = ""
-    """A character per column: `<` or `>` to align, `k` for keys, which may be
-    shortened, and `w` for a last column that may wrap."""
-    omitted: str = ""
-    is_omitted_first: bool = False
-
-
-@dataclass(slots=True)
-class Page:
-    """A whole inspection."""
-
-    heading: str
-    scope: str
-    sections: list[Section]
-    notes: list[str]
-
-
-def page(inspection: "model.Inspection") -> Page:
+@lay_out.register(model.Inspection)
+def page(inspection: model.Inspection) -> Page:
     """Lay out an inspection."""
     sections = [
         raft_log_section(inspection.raft_log),
         index_section(inspection.index),
-        backend_section(inspection.backend),
+        backend_section(inspection.backend, has_versions=inspection.key is not None),
         leases_section(inspection.leases),
         watchers_section(inspection.watchers),
     ]
+    if inspection.disk:
+        sections.append(_disk_section(inspection.disk, inspection))
     notes = [f"The {alarm} alarm is active." for alarm in inspection.alarms]
     notes += inspection.notes
     if any(section.omitted for section in sections):
@@ -74,7 +41,7 @@ def page(inspection: "model.Inspection") -> Page:
     return Page(_heading(inspection), scope, sections, notes)
 
 
-def _heading(inspection: "model.Inspection") -> str:
+def _heading(inspection: model.Inspection) -> str:
     subject = {
         Source.SERVER: f"{inspection.product} as etcd {inspection.release}",
         Source.DIRECTORY: f"Data directory of {inspection.product}",
@@ -85,7 +52,7 @@ def _heading(inspection: "model.Inspection") -> str:
     return f"{subject}: revision {inspection.revision}, {compacted}"
 
 
-def _sizes(both: "model.Size") -> tuple[str, str]:
+def _sizes(both: model.Size) -> tuple[str, str]:
     return rough_size(both.miniet_bytes), rough_size(both.etcd_bytes)
 
 
@@ -93,18 +60,20 @@ def _omitted(count: int, noun: str, plural: str = "") -> str:
     return f"... {counted(count, noun, plural)}" if count else ""
 
 
-def raft_log_section(log: "model.RaftLog | None") -> Section:
+@lay_out.register(model.RaftLog)
+def raft_log_section(log: model.RaftLog | None) -> Section:
     """Lay out the raft log."""
     if log is None:
-        return Section(LABELS["raft_log"], "no WAL to read")
+        return Section(Structure.RAFT_LOG.label, "no WAL to read")
     return Section(
-        LABELS["raft_log"],
+        Structure.RAFT_LOG.label,
         f"{counted(log.entry_count, 'entry', 'entries')}, "
         f"{number(log.unstable_count) if log.unstable_count else 'none'} unstable",
         _sizes(log.size),
         [
-            f"index: first {log.first_index}, snapshot {log.snapshot_index or 'none'}, "
+            f"entries: first {log.first_index}, "
             f"committed {log.commit_index}, applied {log.applied_index}",
+            f"raft snapshot: {log.snapshot_index or 'none'}, "
             f"next truncation: in about {counted(log.truncation_in, 'write')}",
             *_replication(log),
         ],
@@ -115,13 +84,15 @@ def raft_log_section(log: "model.RaftLog | None") -> Section:
     )
 
 
-def _replication(log: "model.RaftLog") -> Iterator[str]:
+def _replication(log: model.RaftLog) -> Iterator[str]:
     if log.role:
         yield f"role: {log.role} in term {log.term}"
     for each in log.followers:
         state = each.state
-        if state != "snapshot" and each.next_index < log.first_index:
-            state += ", needs a snapshot"
+        if state == "snapshot":
+            state = "is being sent the backend"
+        elif each.next_index < log.first_index:
+            state += ", needs the backend"
         behind = number(log.last_index - each.match_index)
         position = f"has entry {each.match_index}, {behind} behind"
         yield (
@@ -130,7 +101,7 @@ def _replication(log: "model.RaftLog") -> Iterator[str]:
         )
 
 
-def _entry(entry: "model.LogEntry") -> tuple[str, ...]:
+def _entry(entry: model.LogEntry) -> tuple[str, ...]:
     words = [entry.kind]
     if entry.writes:
         first = entry.writes[0]
@@ -160,13 +131,14 @@ def _range(key: str, range_end: str) -> str:
     return f"[{key}, {end})"
 
 
-def index_section(index: "model.Index") -> Section:
-    """Lay out the index."""
+@lay_out.register(model.Index)
+def index_section(index: model.Index) -> Section:
+    """Lay out the keyIndexes."""
     deleted = index.key_count - index.live_key_count
     keys = counted(index.key_count, "key")
     keys += f" ({number(deleted)} deleted)" if deleted else ""
     return Section(
-        LABELS["index"],
+        Structure.INDEX.label,
         f"{keys}, {counted(index.revision_count, 'revision')}",
         _sizes(index.size),
         rows=[(each.key, _generations(each)) for each in index.keys],
@@ -175,7 +147,7 @@ def index_section(index: "model.Index") -> Section:
     )
 
 
-def _generations(history: "model.KeyHistory") -> str:
+def _generations(history: model.KeyHistory) -> str:
     words = (
         [f"({number(history.omitted_count)} older)"] if history.omitted_count else []
     )
@@ -192,7 +164,8 @@ def _revision(main: int, sub: int) -> str:
     return f"{main}.{sub}" if sub else str(main)
 
 
-def backend_section(backend: "model.Backend") -> Section:
+@lay_out.register(model.Backend)
+def backend_section(backend: model.Backend, *, has_versions: bool = False) -> Section:
     """Lay out the backend."""
     pages = (
         f"pages: {size(backend.in_use_bytes)} in use, {size(backend.free_bytes)} free"
@@ -206,36 +179,41 @@ def backend_section(backend: "model.Backend") -> Section:
             f"{size(backend.uncommitted_bytes)}"
         )
     return Section(
-        LABELS["backend"],
+        Structure.BACKEND.label,
         counted(backend.record_count, "record"),
         _sizes(backend.size),
         facts,
-        [_record(each) for each in backend.records],
-        "<k><",
+        [_record(each, has_versions) for each in backend.records],
+        "<k>w",
         _omitted(backend.omitted_count, "older record"),
         is_omitted_first=True,
     )
 
 
-def _record(record: "model.Record") -> tuple[str, ...]:
+def _record(record: model.Record, has_version: bool) -> tuple[str, ...]:
     state = "current" if record.is_live else "old"
     if record.value_bytes is None:
         state = "tombstone"
+    if not record.is_committed:
+        state += ", uncommitted"
+    if has_version and record.version:
+        state += f", version {record.version}, create_revision {record.create_revision}"
     return (
         f"rev {_revision(record.revision, record.sub)}",
         record.key,
         "" if record.value_bytes is None else size(record.value_bytes),
-        state if record.is_committed else f"{state}, uncommitted",
+        state,
     )
 
 
-def leases_section(leases: "model.Leases") -> Section:
+@lay_out.register(model.Leases)
+def leases_section(leases: model.Leases) -> Section:
     """Lay out the lease heap."""
     summary = counted(leases.lease_count, "lease")
     if leases.heap_count > leases.lease_count:
         summary += f", {number(leases.heap_count - leases.lease_count)} revoked"
     return Section(
-        LABELS["leases"],
+        Structure.LEASES.label,
         summary,
         _sizes(leases.size),
         rows=[_lease(each) for each in leases.leases],
@@ -244,7 +222,7 @@ def leases_section(leases: "model.Leases") -> Section:
     )
 
 
-def _lease(lease: "model.Lease") -> tuple[str, ...]:
+def _lease(lease: model.Lease) -> tuple[str, ...]:
     if lease.is_revoked:
         return lease.id, "revoked", "stays until it is at the top"
     when = f"TTL {duration(lease.ttl_s)}"
@@ -253,16 +231,17 @@ def _lease(lease: "model.Lease") -> tuple[str, ...]:
     return lease.id, when, listed(list(lease.keys[:2]), lease.key_count) or "no keys"
 
 
-def watchers_section(watchers: "model.Watchers | None") -> Section:
+@lay_out.register(model.Watchers)
+def watchers_section(watchers: model.Watchers | None) -> Section:
     """Lay out the watchers."""
     if watchers is None:
-        return Section(LABELS["watchers"], "not stored on disk")
+        return Section(Structure.WATCHERS.label, "not stored on disk")
     facts = []
     if watchers.event_count:
         events = counted(watchers.event_count, "event")
         facts.append(f"waiting: {events}, {size(watchers.event_bytes)}")
     return Section(
-        LABELS["watchers"],
+        Structure.WATCHERS.label,
         f"{number(watchers.synced_count)} synced, "
         f"{number(watchers.unsynced_count)} unsynced, "
         f"{counted(watchers.victim_count, 'victim')}",
@@ -274,7 +253,7 @@ def watchers_section(watchers: "model.Watchers | None") -> Section:
     )
 
 
-def _watcher(watcher: "model.Watcher") -> tuple[str, ...]:
+def _watcher(watcher: model.Watcher) -> tuple[str, ...]:
     queue = f"{watcher.queued_count} of {watcher.queue_limit} responses queued"
     if watcher.victim_event_count:
         queue += f", keeps {counted(watcher.victim_event_count, 'more event')}"
@@ -284,7 +263,36 @@ def _watcher(watcher: "model.Watcher") -> tuple[str, ...]:
     return key, watcher.state.value, queue
 
 
-def _holders(inspection: "model.Inspection") -> Section:
+def _disk_section(disk: model.Disk, inspection: model.Inspection) -> Section:
+    log, backend = inspection.raft_log, inspection.backend
+    groups: list[tuple[model.FileGroup, Callable[[int], str]]] = [
+        (disk.segments, lambda index: f"from entry {max(1, index)}"),
+        (disk.spare_segments, lambda _: "next segment, empty"),
+        (disk.raft_snapshots, lambda index: f"raft snapshot at {index}"),
+        (disk.others, lambda _: ""),
+    ]
+    rows: list[tuple[str, ...]] = []
+    for group, describe in groups:
+        if group.omitted_count:
+            rest = group.size_bytes - sum(each.size_bytes for each in group.files)
+            more = counted(group.omitted_count, "more file")
+            rows.append((f"... {more}", size(rest), ""))
+        rows += [
+            (each.name, size(each.size_bytes), describe(each.index or 0))
+            for each in group.files
+        ]
+    rows.append(("snap/db", size(disk.db_bytes), "the backend"))
+    total = disk.db_bytes + sum(group.size_bytes for group, _ in groups)
+    reported = size(backend.in_use_bytes + backend.free_bytes)
+    facts = [f"db in endpoint status: {reported}, {size(backend.in_use_bytes)} in use"]
+    if log and disk.segments.files:
+        written = log.last_index - log.unstable_count
+        facts.append(f"WAL: up to entry {written}; segments are preallocated")
+    summary = f"{size(total)}, as ls adds it up"
+    return Section("files", summary, facts=facts, rows=rows, columns="k>w")
+
+
+def _holders(inspection: model.Inspection) -> Section:
     key = f"{inspection.key}{'*' * inspection.is_prefix}"
     if not inspection.holders:
         return Section("", f"Nothing holds {key}")

@@ -133,8 +133,8 @@ class LiveScan:
             yield "A compaction is still running."
         if self._engine.is_log_held:
             yield (
-                "The raft log's truncation is delayed for a follower: during a "
-                f"snapshot send, and for up to {SNAPSHOT_HOLD_S:.0f} s afterwards."
+                "The raft log's truncation is delayed while a follower is sent the "
+                f"whole backend, and for up to {SNAPSHOT_HOLD_S:.0f} s afterwards."
             )
 
 

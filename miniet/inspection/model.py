@@ -12,12 +12,13 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import Any, Self
 
-from miniet.inspection import layout, render
+from miniet.inspection import render
 from miniet.memory import records
 from miniet.memory.capture import Source
 
 FORMAT = "miniet inspection"
 VERSION = 1
+_LABELS = {"raft_log": "raft log", "index": "keyIndex", "leases": "lease heap"}
 
 
 class Structure(StrEnum):
@@ -32,7 +33,7 @@ class Structure(StrEnum):
     @property
     def label(self) -> str:
         """The name in reports."""
-        return layout.LABELS[self]
+        return _LABELS.get(self, self.value)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -102,7 +103,7 @@ class Follower:
     next_index: int
     state: str
     """`replicate`: gets entries as they come. `probe`: the leader waits for a response
-    before it sends more. `snapshot`: is being sent the whole database."""
+    before it sends more. `snapshot`: is being sent the whole backend."""
     is_learner: bool = False
 
 
@@ -134,7 +135,7 @@ class RaftLog:
     """By name; only a leader has them."""
 
     def __repr__(self) -> str:
-        return render.section_text(layout.raft_log_section(self))
+        return render.text(self)
 
 
 # ---- index
@@ -183,7 +184,7 @@ class Index:
     omitted_count: int
 
     def __repr__(self) -> str:
-        return render.section_text(layout.index_section(self))
+        return render.text(self)
 
 
 # ---- backend
@@ -203,6 +204,10 @@ class Record:
     """Whether it is the key's current value."""
     is_committed: bool = True
     """False while it is only in the open write transaction."""
+    version: int = 0
+    """The puts of the key in this generation so far; 0 for a tombstone."""
+    create_revision: int = 0
+    """The revision that began this generation; 0 for a tombstone."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -229,7 +234,7 @@ class Backend:
     omitted_count: int
 
     def __repr__(self) -> str:
-        return render.section_text(layout.backend_section(self))
+        return render.text(self)
 
 
 # ---- leases
@@ -263,7 +268,7 @@ class Leases:
     omitted_count: int
 
     def __repr__(self) -> str:
-        return render.section_text(layout.leases_section(self))
+        return render.text(self)
 
 
 # ---- watchers
@@ -334,7 +339,48 @@ class Watchers:
     omitted_count: int
 
     def __repr__(self) -> str:
-        return render.section_text(layout.watchers_section(self))
+        return render.text(self)
+
+
+# ---- the data directory
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class File:
+    """A file of the data directory."""
+
+    name: str
+    """Begins with `wal/` or `snap/`."""
+    size_bytes: int
+    """As `ls` shows it, with any preallocated space."""
+    index: int | None = None
+    """The entry at which a WAL segment begins, or that a raft snapshot ends with."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class FileGroup:
+    """The files of one kind."""
+
+    size_bytes: int
+    files: tuple[File, ...]
+    """The last ones by name, which for the WAL and raft snapshots are the newest."""
+    omitted_count: int
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Disk:
+    """The data directory."""
+
+    segments: FileGroup
+    """The WAL."""
+    spare_segments: FileGroup
+    """etcd preallocates its next segment as `0.tmp` or `1.tmp`; miniet does not."""
+    raft_snapshots: FileGroup
+    others: FileGroup
+    """Such as LMDB's lock file, or a backend that is being received."""
+    db_bytes: int
+    """The backend's file, as `ls` shows it. `etcdctl endpoint status` reports the sum
+    of `Backend.in_use_bytes` and `Backend.free_bytes`."""
 
 
 # ---- the whole
@@ -357,7 +403,7 @@ class Holder:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Inspection:
-    """What a member holds in its raft log, index, backend, lease heap and watchers."""
+    """What a member holds in its raft log, keyIndex, backend, leases and watchers."""
 
     product: str
     """`miniet 0.1.0`, `etcd 3.6`: the server, or the writer of the files."""
@@ -377,6 +423,8 @@ class Inspection:
     leases: Leases
     watchers: Watchers | None
     """None for files."""
+    disk: Disk | None = None
+    """None for a snapshot file, and for a server without a data directory."""
     holders: tuple[Holder, ...] = ()
     """The places that hold the selected keys; empty without a selection."""
     alarms: tuple[str, ...] = ()
@@ -385,10 +433,10 @@ class Inspection:
     """Sentences about what is assumed, damaged or incomplete."""
 
     def __repr__(self) -> str:
-        return render.text(layout.page(self))
+        return render.text(self)
 
     def _repr_html_(self) -> str:
-        return render.html(layout.page(self))
+        return render.html(self)
 
     def to_json(self) -> dict[str, Any]:
         """Return the inspection for `json.dumps`: format, version, and the fields."""

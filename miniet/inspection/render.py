@@ -1,12 +1,13 @@
-"""Renders a laid-out inspection for an 80-column terminal, or for a notebook."""
+"""Renders sections of rows for an 80-column terminal, or for a notebook."""
 
 import textwrap
 import unicodedata
 from collections.abc import Iterator
+from dataclasses import dataclass, field
+from functools import singledispatch
 from html import escape as escape_html
 from typing import Final
 
-from miniet.inspection.layout import Page, Section
 from miniet.terminal import escape
 
 _WIDTH: Final = 80
@@ -19,20 +20,55 @@ _WRAPPED_WIDTH_MIN: Final = 36
 _SIZE_NAMES: Final = ("miniet", "etcd")
 
 
-def text(page: Page) -> str:
-    """Return the page as plain text without control characters."""
+@dataclass(slots=True)
+class Section:
+    """A heading, a few facts, and a table."""
+
+    title: str
+    summary: str = ""
+    sizes: tuple[str, str] | None = None
+    """In miniet and in etcd."""
+    facts: list[str] = field(default_factory=list)
+    rows: list[tuple[str, ...]] = field(default_factory=list)
+    columns: str = ""
+    """A character per column: `<` or `>` to align, `k` for keys, which may be
+    shortened, and `w` for a last column that may wrap."""
+    omitted: str = ""
+    is_omitted_first: bool = False
+
+
+@dataclass(slots=True)
+class Page:
+    """A whole inspection."""
+
+    heading: str
+    scope: str
+    sections: list[Section]
+    notes: list[str]
+
+
+@singledispatch
+def lay_out(value: object) -> Page | Section:
+    """Word an inspection or one of its structures; `layout` registers how."""
+    raise TypeError(f"{type(value).__name__} has no layout")
+
+
+def text(value: object) -> str:
+    """Return an inspection or a structure as plain text without control characters."""
+    page = lay_out(value)
+    if isinstance(page, Section):
+        return _section_text(page)
     sizes = "".join(name.rjust(_SIZE_WIDTH) for name in _SIZE_NAMES)
     legend = f"estimated memory in{sizes}".rjust(_WIDTH - len(page.scope))
     lines = [escape(page.heading), page.scope + legend]
     for section in page.sections:
-        lines += [section_text(section), ""]
+        lines += [_section_text(section), ""]
     for note in page.notes:
         lines += textwrap.wrap(escape(note), _WIDTH)
     return "\n".join(lines).rstrip()
 
 
-def section_text(section: Section) -> str:
-    """Return one section as `text` does."""
+def _section_text(section: Section) -> str:
     return "\n".join(line.rstrip() for line in _section(section))
 
 
@@ -76,7 +112,7 @@ def _row(row: tuple[str, ...], kinds: list[str], widths: list[int]) -> Iterator[
     line = ""
     for cell, kind, width in zip(row, kinds, widths, strict=True):
         if kind == "w":
-            for part in textwrap.wrap(cell, width):
+            for part in textwrap.wrap(cell, width) or [""]:
                 yield line + part
                 line = " " * _width(line)
             return
@@ -100,8 +136,10 @@ def _shortened(cell: str, width: int) -> str:
     return shown
 
 
-def html(page: Page) -> str:
-    """Return the page as an HTML fragment that takes its colors from the notebook."""
+def html(inspection: object) -> str:
+    """Return an HTML fragment that takes its colors from the notebook."""
+    page = lay_out(inspection)
+    assert isinstance(page, Page)
     parts = [_element("p", page.heading, "font-weight:bold")]
     parts += [_element("p", page.scope, "opacity:.7")] if page.scope else []
     parts += map(_html_section, page.sections)

@@ -14,6 +14,8 @@ from miniet.client import ClientError
 from miniet.client.slow import SlowClient
 from miniet.client.watch import watcher_of
 from miniet.inspection import live_store
+from miniet.inspection.files import inspect_files
+from miniet.inspection.selection import Selection
 from miniet.memory.components import Component
 from miniet.pb import rpc_pb2
 from miniet.units import KIB, MIB
@@ -75,6 +77,28 @@ def test_revisions_of_replayed_entries_are_unknown(tmp_path):
     with etcd:
         etcd.client().put("foo", "2")
         assert [e.revision for e in etcd.inspect("foo").raft_log.entries] == [None, 3]
+
+
+def test_server_and_its_directory_list_the_same_files(tmp_path, frozen):
+    data, wal = tmp_path / "data", tmp_path / "log"
+    with miniet.Server(data, wal_dir=str(wal), snapshot_count=5) as etcd:
+        etcd.client().put_all([(b"foo", b"x")] * 20, in_flight=1)
+        (data / "member/snap/\x1b[2J.snap.db").write_bytes(bytes(7))
+        with etcd.hold("commit"):  # so that the file does not grow in between
+            live = etcd.inspect("foo", limit=1)
+            everything = str(etcd.inspect())
+            files = inspect_files(data, Selection.of(None, False, 1), wal_dir=wal)
+    assert live.disk.segments == files.disk.segments
+    assert live.disk.db_bytes == files.disk.db_bytes > 0
+    assert live.disk.segments.size_bytes == 64_000_000
+    assert live.disk.raft_snapshots.omitted_count > 0
+    text = str(live)
+    assert r"snap/\x1b[2J.snap.db" in everything
+    assert f"raft snapshot at {live.disk.raft_snapshots.files[0].index}" in text
+    assert "current, version 20, create_revision 2" in text
+    assert all(line.isprintable() and len(line) <= 80 for line in text.splitlines())
+    assert miniet.Inspection.from_json(live.to_json()) == live
+    assert frozen.inspect().disk is None
 
 
 def test_revisions_are_unknown_after_many_entries_without_one(frozen):

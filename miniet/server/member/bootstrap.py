@@ -253,10 +253,11 @@ def _founds(config: Config, identity: etcdserver_pb2.Metadata) -> bool:
 
 def has_log(config: Config, data_dir: str | os.PathLike[str] | None) -> bool:
     """Say whether the member has started before: then its log has its ids."""
-    return data_dir is not None and _is_filled(_wal_directory(config, Path(data_dir)))
+    return data_dir is not None and _is_filled(wal_directory_of(config, Path(data_dir)))
 
 
-def _wal_directory(config: Config, data_dir: Path) -> Path:
+def wal_directory_of(config: Config, data_dir: Path) -> Path:
+    """Return the directory of the WAL's segments."""
     return Path(config.wal_dir) if config.wal_dir else data_dir / "member" / "wal"
 
 
@@ -397,7 +398,7 @@ def _open_log(
         The log, and the ids of its member and cluster. As in etcd, the settings decide
         the ids only at the first start, so a member can move to other peer URLs.
     """
-    directory = _wal_directory(config, root.parent)
+    directory = wal_directory_of(config, root.parent)
     database = root / "snap" / "db"
     snapshots = SnapshotFiles(
         root / "snap",

@@ -1,16 +1,19 @@
 """Inspects this member on the event loop, while it keeps serving."""
 
 from asyncio.tasks import sleep
+from dataclasses import replace
 from functools import partial
+from pathlib import Path
 
 from miniet.clock import time
+from miniet.inspection.disk import list_disk
 from miniet.inspection.live import LiveScan
 from miniet.inspection.model import Inspection
 from miniet.inspection.selection import Selection
 from miniet.memory.capture import Capture
 from miniet.memory.counts import Counts
 from miniet.memory.process import read_mapped_bytes
-from miniet.server.member.bootstrap import BuiltMember
+from miniet.server.member.bootstrap import BuiltMember, wal_directory_of
 from miniet.server.member.driver import Driver
 from miniet.server.member.memory import MemoryReader, flags_in_force
 from miniet.server.rpc.workers import in_thread
@@ -47,7 +50,13 @@ async def inspect_member(
         counts=Counts.of(member.statistics()),
         past=past,
     )
-    return scan.result(capture, mapped_bytes)
+    found = scan.result(capture, mapped_bytes)
+    if member.temporary_directory is not None:
+        return found
+    backend = Path(member.backend.path)
+    wal = wal_directory_of(config, backend.parents[2])
+    disk = await in_thread(partial(list_disk, backend, wal, selection.limit))
+    return replace(found, disk=disk)
 
 
 async def _wait_quiet(member: BuiltMember, driver: Driver) -> None:

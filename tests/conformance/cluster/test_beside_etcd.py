@@ -86,4 +86,4 @@ def test_follower_behind_the_log_limit_catches_up(cluster, etcd, behind):
     else:
         cluster.start([behind])
     assert len(cluster.hashes()) == 1
-    assert "snapshot send" in str(cluster.servers["m1"].inspect())
+    assert "is delayed" in str(cluster.servers["m1"].inspect())
