@@ -18,6 +18,7 @@ _TICKS_PER_S = 1 << 20
 class MovableClock:
     """The clock of leases, automatic compaction, auth tokens and watch progress.
 
+    It also ends the 30 s in which a leader keeps its log after it has sent its backend.
     Raft, request timeouts and database commits use the system clock. So a jump fails no
     request, and a frozen server still commits.
     """

@@ -85,7 +85,7 @@ class Engine:
         backend: must be open; has the state up to its consistent index.
         rng: for the election timeout and the watch progress interval.
         tokens: the tokens of users; by default etcd's simple tokens.
-        timer_clock: replaces `clock` for leases and watch progress.
+        timer_clock: replaces `clock` for leases, watch progress and `is_log_held`.
     """
 
     def __init__(
@@ -104,7 +104,7 @@ class Engine:
         self.backend = backend
         self._raft_storage = raft_storage
         self.compactor = compactor
-        timer_clock = timer_clock or clock
+        timer_clock = self._timer_clock = timer_clock or clock
         state = self._state = State(config, clock, backend, rng, tokens, timer_clock)
         self.lessor = state.lessor
         self.store = state.store
@@ -168,7 +168,9 @@ class Engine:
         self._space = Space(
             state.quota, state.backend, state.alarms, self._proposals, own_id
         )
-        self._snapshots = LogSnapshots(config, storage, membership, self.peers, clock)
+        self._snapshots = LogSnapshots(
+            config, storage, membership, self.peers, self._timer_clock
+        )
         self._compactions = Compactions(
             state.store,
             state.backend,
