@@ -25,10 +25,11 @@ from miniet.lab.scenarios import SCENARIOS
 from miniet.lab.subject import Progress
 from miniet.lab.summary import summary_page
 from miniet.lab.target import Embedded
-from miniet.releases import ARTICLE_RELEASE, CURRENT
+from miniet.releases import ARTICLE_RELEASE
 from miniet.report import data, plot, text
 from miniet.report.html.lab import lab_page
 from miniet.report.run import Run
+from miniet.server.settings.flag import RELEASE
 from miniet.terminal import escape
 
 _WIDTH = 80
@@ -125,9 +126,11 @@ def list_scenarios() -> None:
 @click.option(
     "--emulate",
     "--profile",
-    type=click.Choice(CURRENT),
+    type=RELEASE.parse,
+    metavar="VERSION",
     help=(
-        "etcd release to emulate and predict for; requires --target=embedded. "
+        "etcd release to emulate and predict for, such as 3.5 or 3.4.9; requires "
+        "--target=embedded. "
         f"--profile is a deprecated alias. [default: {ARTICLE_RELEASE}]"
     ),
 )

@@ -23,7 +23,7 @@ def lab(out: Path, *words: str) -> Result:
         (["--idle=-1"], "--idle must be 0 or more, not -60 s"),
         (["--idle=nan"], "--idle must be 0 or more, not nan s"),
         (["--scale=1e9"], "the experiment needs "),
-        (["--emulate=3.6", f"--target={sys.executable}"], "--emulate requires"),
+        (["--emulate=3.4.9", f"--target={sys.executable}"], "--emulate requires"),
         (["--pid=1"], "--pid requires"),
         (["--target=/no/such/program"], "/no/such/program is not executable"),
         (["--target=http://[", "--yes"], "is not an endpoint"),
