@@ -3,13 +3,14 @@
 from collections.abc import Callable
 from itertools import count
 
+from miniet.client import ClientError
 from miniet.cluster.member import Member
-from miniet.errors import MinietError
 from miniet.explore.fields import ActionError, Fields
 from miniet.explore.readers import RangeReader, WatchReader
 from miniet.explore.sandbox import QUOTA_BYTES, Sandbox
 from miniet.keys import key_text, prefix_range
 from miniet.pb import rpc_pb2
+from miniet.server.errors import NotRunningError
 from miniet.units import MIB, counted, size
 
 PUTS_MAX = 200
@@ -22,6 +23,13 @@ _FULL = (
     f"the backend has exceeded its quota of {size(QUOTA_BYTES)}; press Reset, "
     "or compact, defragment and disarm the alarm with etcdctl"
 )
+_REVIVE = "start, resume or reconnect the members, or press Reset"
+_REASONS = {
+    "database space exceeded": _FULL,
+    "required revision has been compacted": (
+        "the history is already compacted up to that revision; use a later one"
+    ),
+}
 _STEPS = {
     "wal": "step: write to the WAL",
     "apply": "step: apply",
@@ -33,8 +41,8 @@ def run(sandbox: Sandbox, fields: Fields) -> str:
     """Run one action, and return its line for the history.
 
     Raises:
-        ActionError: the action is invalid, or not possible now.
-        MinietError: the server has rejected the request.
+        ActionError: the action is invalid, or not possible now, or the server has
+            rejected its request.
     """
     name = fields.text("action")
     if name not in _ACTIONS:
@@ -43,10 +51,18 @@ def run(sandbox: Sandbox, fields: Fields) -> str:
         raise ActionError("a put is paused; press Step until it is complete")
     try:
         return _ACTIONS[name](sandbox, fields)
-    except MinietError as error:
-        if not str(error).endswith("database space exceeded"):
-            raise
-        raise ActionError(_FULL) from error
+    except ClientError as error:
+        raise ActionError(_explain(error)) from error
+    except NotRunningError as error:
+        raise ActionError(f"{error}; {_REVIVE}") from error
+
+
+def _explain(error: ClientError) -> str:
+    """Word a failed request without gRPC's terms and the member's address."""
+    if error.code in ("UNAVAILABLE", "DEADLINE_EXCEEDED"):
+        return f"the server did not respond; {_REVIVE}"
+    reason = str(error).rpartition(": ")[2]
+    return _REASONS.get(reason, f"the server has rejected the request ({reason})")
 
 
 def _put(sandbox: Sandbox, fields: Fields) -> str:
@@ -73,6 +89,7 @@ def _step(sandbox: Sandbox, fields: Fields) -> str:
         status = sandbox.client.status()
         if paused_at == "apply" and status.header.revision == revision:
             sandbox.finish_put()
+            sandbox.put_clients[-1]["outcome"] = "rejected"
             is_full = any("NOSPACE" in each for each in status.errors)
             raise ActionError(_FULL if is_full else "the server has rejected the put")
         return _STEPS[paused_at]
@@ -99,6 +116,9 @@ def _compact(sandbox: Sandbox, fields: Fields) -> str:
 
 
 def _defragment(sandbox: Sandbox, fields: Fields) -> str:
+    if fields.text("member"):
+        (one := _member(sandbox, fields, "running")).client().defragment()
+        return f"defragment {one.name}"
     for member in {sandbox.leader, *sandbox.running()}:  # `leader` needs a quorum
         member.client().defragment()
     return "defragment"

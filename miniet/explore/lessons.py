@@ -30,8 +30,9 @@ class Step:
     text: str
     """What the drawing shows after the actions; a blank line separates paragraphs."""
     focus: str
-    """The box that the text is about: one of the diagram, `rss`, `members`, or
-    the `graph` of `workload`."""
+    """The box that the text is about, or the `graph` of `workload`, or the `table`."""
+    boxes: str = ""
+    """The boxes to show from this step on, if they change; see `Lesson.boxes`."""
     revision: int | None = None
     """A revision to select."""
     member: str | None = None
@@ -40,10 +41,12 @@ class Step:
     """Whether the effects that the text describes have arrived."""
     workload: Workload | None = None
     """A load that is too large to run. Its RSS is drawn in place of the diagram."""
+    table: tuple[tuple[str, ...], ...] = ()
+    """A heading and rows to show in place of the diagram."""
 
     def describe(self) -> dict[str, Any]:
         """Return what the page needs, as JSON values."""
-        names = ("button", "heading", "text", "focus", "revision")
+        names = ("button", "heading", "text", "focus", "boxes", "revision", "table")
         described = {name: getattr(self, name) for name in names}
         if load := self.workload:
             profile, flags = profile_of(DEFAULT_RELEASE), "default flags"
@@ -64,6 +67,9 @@ class Lesson:
     title: str
     question: str
     text: str
+    boxes: str
+    """The boxes to show first, separated by spaces: fields of an `Inspection`, such as
+    `raft_log` and `disk`, and `server` and `rss`."""
     steps: tuple[Step, ...]
     process_count: int = 0
     """Members that run as processes; 0 for one server on a thread."""
@@ -81,6 +87,7 @@ class Lesson:
             "title": self.title,
             "question": self.question,
             "text": self.text,
+            "boxes": self.boxes,
             "steps": [each.describe() for each in self.steps],
         }
 
@@ -106,10 +113,10 @@ _FIXED = replace(_CASE, snapshot_count=500, catch_up=100)
 _RAFT_LOG = Lesson(
     "Raft log",
     "Why does compaction not free the memory?",
-    "The diagram shows the inside of a running etcd-compatible server. A write enters "
-    "at the top, passes through the raft log, and is applied to the four structures "
-    "below it. The graph simulates what `top` would show for a real etcd.\n\n"
-    "Begin by overwriting one key with large values.",
+    "This is the inside of a running etcd-compatible server. Each write is appended to "
+    "the **raft log**, in memory, and then applied to the **backend**, a file."
+    "\n\nBegin by overwriting one key with large values.",
+    "raft_log backend",
     (
         Step(
             "Put foo 4 times, 1 MiB each",
@@ -125,9 +132,8 @@ _RAFT_LOG = Lesson(
             "Compact",
             (_do("compact"),),
             "The old revisions are gone",
-            "Compaction removed revisions 2 to 4 from the keyIndex and the backend. "
-            "Their pages are now free, but still part of the file. RSS even rises, "
-            "because compaction reads the mapped file.\n\nDefragmentation rewrites the "
+            "Compaction removed revisions 2 to 4 from the backend. Their pages are "
+            "now free, but still part of the file.\n\nDefragmentation rewrites the "
             "file without the free pages.",
             "backend",
         ),
@@ -137,31 +143,34 @@ _RAFT_LOG = Lesson(
             "Why is the memory still there?",
             "The file shrank to 1 MiB, but **the raft log still holds all four "
             "values**. It keeps recent entries so that a lagging follower can catch "
-            "up, and neither compaction nor defragmentation touches it.\n\nThe log is "
-            "truncated by the number of entries, whatever their size. Only more writes "
-            "push the old ones out.",
+            "up, and neither compaction nor defragmentation touches it.\n\nSo **RSS**, "
+            "the memory that `top` shows for a process, has hardly fallen. The graph "
+            "simulates it for a real etcd.",
             "raft_log",
+            "raft_log backend rss",
         ),
         Step(
             "Put 8 tiny values",
             (_do("put", key="bar", size=1, count=8),),
             "Eight bytes freed 4 MiB",
-            f"After more than {SNAPSHOT_COUNT} entries, this server takes a raft "
-            f"snapshot and drops all but {CATCHUP_ENTRIES} entries before it. RSS has "
-            "not fallen: they are garbage now, until Go's next collection.\n\nBy "
-            "default, etcd keeps at least **5,000 entries**. With values of 1 MiB, "
-            "that is 5 GiB of heap for a single key.",
+            f"After more than {SNAPSHOT_COUNT} entries of any size, this server saves "
+            "a **raft snapshot**: a small record that all entries so far are applied. "
+            f"It then drops all but {CATCHUP_ENTRIES} of them. RSS has not fallen: "
+            "the dropped entries are garbage, until Go's next collection.\n\n"
+            "By default, etcd keeps at least **5,000 entries**. With values of 1 MiB, "
+            "that is 5 GiB.",
             "raft_log",
         ),
         Step(
             "Scale up to 1,000 puts",
             (),
             "Why 2 GB, and not 1?",
-            "This is etcd with default flags. Its raft log grows to 1 GiB, and every "
-            "put also leaves temporary copies. **Go collects this garbage only when "
-            "the heap has doubled** (`GOGC=100`), and keeps the freed pages. So RSS is "
-            "about twice the live heap.\n\nCompaction reads the whole file, and "
-            "defragmentation drops it. Neither frees any heap.",
+            "This is etcd with default flags. Its raft log grows to 1 GiB of **live "
+            "heap**, memory that is still in use. Every put also leaves temporary "
+            "copies. **Go collects this garbage only when "
+            "the heap has doubled** (`GOGC=100`, the dashed goal), and keeps the "
+            "freed pages. So RSS is about twice the live heap.\n\nCompaction reads the "
+            "whole file, and defragmentation drops it. Neither frees any heap.",
             "graph",
             workload=_CASE,
         ),
@@ -181,17 +190,19 @@ _RAFT_LOG = Lesson(
 )
 
 _INDEX = Lesson(
-    "Index",
+    "keyIndex",
     "What is a generation?",
     "etcd never overwrites a value. Each change gets the next **revision**, a number "
-    "that all keys share. The keyIndex records which revisions belong to which key.",
+    "that all keys share. The keyIndex records which revisions belong to which key, "
+    "and the backend stores their values.",
+    "index backend",
     (
         Step(
             "Put foo, bar and foo",
             tuple(_do("put", key=key, size="64KiB") for key in ("foo", "bar", "foo")),
-            "The index holds numbers, not values",
+            "The keyIndex holds numbers, not values",
             "`foo` has revisions 2 and 4, and `bar` has revision 3. A read finds the "
-            "revision in the index, then fetches its value from the backend.\n\n"
+            "revision in the keyIndex, then fetches its value from the backend.\n\n"
             "Revision 2 is selected. Click any other revision to see its copies.",
             "index",
             revision=2,
@@ -210,8 +221,11 @@ _INDEX = Lesson(
             "A generation is one life of a key",
             "A **generation** lists a key's revisions from its creation to its "
             "tombstone. `foo` now has two: the closed one with 2, 4 and 5, and a new "
-            "one that begins with 6.\n\nThe key's `version` starts again at 1.",
+            "one that begins with 6.\n\nIts record, selected here, has `version` 1 "
+            "and `create_revision` 6. Select revision 4 to compare: both fields start "
+            "again with each generation.",
             "index",
+            revision=6,
         ),
         Step(
             "Compact",
@@ -219,7 +233,7 @@ _INDEX = Lesson(
             "Compaction drops closed generations",
             "The first generation of `foo` is gone, with its three backend records. "
             "`bar` keeps revision 3, which is old but still its current value.\n\n"
-            "Without compaction, the index grows with every write and every delete.",
+            "Without compaction, the keyIndex grows with every write and every delete.",
             "index",
         ),
     ),
@@ -228,9 +242,22 @@ _INDEX = Lesson(
 _BACKEND = Lesson(
     "Backend",
     "When does a value reach the file, and when does it leave?",
-    "The backend is a B+ tree in a memory-mapped file. Follow one put there in slow "
-    "motion: the server pauses at each stage.",
+    "The backend is a B+ tree in a memory-mapped file. Look at etcd's files first, and "
+    "then follow one put there in slow motion.",
+    "backend",
     (
+        Step(
+            "Look at the disk",
+            (),
+            "Why does an empty etcd take 128 MB?",
+            "The **write-ahead log** (WAL) stores each entry of the raft log on disk, "
+            "in segments of 64 MB. etcd **preallocates two**: the current segment, "
+            "and the next one as a `.tmp` file. Although almost empty, they take "
+            "128 MB, or 122 MiB.\n\n`db` is the backend's file. It holds the keys and "
+            "values of all revisions, and the leases and users.",
+            "disk",
+            "backend disk",
+        ),
         Step(
             "Propose a put",
             (_do("step", key="foo", size="1MiB"),),
@@ -239,13 +266,14 @@ _BACKEND = Lesson(
             "memory, so the client gets no response yet. The lesson Crash kills the "
             "server at each of these stages.",
             "raft_log",
+            "raft_log backend disk",
         ),
         Step(
             "Write it to the WAL",
             (_do("step"),),
             "Committed, but not applied",
-            "The entry is in the write-ahead log (WAL) on disk. Once a majority of "
-            "members has it there, it is **committed**; this cluster has one member."
+            "The entry is now in the WAL on disk. Once a majority of members has it "
+            "there, it is **committed**; this cluster has one member."
             "\n\nIt has no revision yet, and the backend is still empty.",
             "raft_log",
         ),
@@ -277,6 +305,18 @@ _BACKEND = Lesson(
             "backend",
         ),
         Step(
+            "Compare the sizes of db",
+            (),
+            "Why do ls and etcdctl disagree?",
+            "`ls` shows 16 MiB, because etcd **extends the file up to 16 MiB ahead** "
+            "of its data. That unused end takes no disk space yet.\n\n"
+            "`etcdctl endpoint status` leaves it out. Its DB SIZE counts every page "
+            "that was ever written, free or not. The part **in use** also leaves out "
+            "the free pages, and is about what a defragmentation would keep.",
+            "disk",
+            "backend disk",
+        ),
+        Step(
             "Defragment",
             (_do("defragment"),),
             "Only defragmentation shrinks the file",
@@ -285,6 +325,30 @@ _BACKEND = Lesson(
             "all of it counts toward RSS. These pages are page cache, which the kernel "
             "reclaims before it OOM-kills a process.",
             "backend",
+            "backend disk rss",
+        ),
+        Step(
+            "Put 8 tiny values",
+            (_do("put", key="bar", size=1, count=8),),
+            "What is in a .snap file?",
+            f"After more than {SNAPSHOT_COUNT} entries (`--snapshot-count`), the "
+            "server has saved a **raft snapshot** as a `.snap` file. It has the "
+            "number of the last entry that it covers, and the members, but **no keys "
+            "or values**: those are in `db`. So it takes a few KiB, and is no backup."
+            "\n\nIt tells a restart where to begin reading the WAL.",
+            "disk",
+            "raft_log backend disk",
+        ),
+        Step(
+            "Look at the WAL",
+            (),
+            "When is a WAL file deleted?",
+            "The raft log has dropped the four large values, but the WAL still has "
+            "them. Neither compaction nor defragmentation changes it.\n\nEvery 30 s, "
+            "etcd deletes old segments, but only those that **end before the last raft "
+            "snapshot**, and it **keeps the newest five** (`--max-wals`). So the WAL "
+            "of a busy etcd takes 384 MB or more, with the `.tmp` file.",
+            "disk",
         ),
     ),
 )
@@ -294,6 +358,7 @@ _WATCHERS = Lesson(
     "How can one watcher cause an OOM kill?",
     "A **watcher** receives every change of some keys. A **lease** deletes its keys "
     "when it expires. This server's clock stands still until you advance it.",
+    "leases watchers",
     (
         Step(
             "Watch job/*, and put two leased keys",
@@ -307,6 +372,7 @@ _WATCHERS = Lesson(
             "only the first.\n\nThe watcher is **synced**: its client has read both "
             "events, and its queue is empty.",
             "leases",
+            "server leases watchers",
             is_reached=_has_read(2),
         ),
         Step(
@@ -316,6 +382,7 @@ _WATCHERS = Lesson(
             "The server revoked the expired lease through the raft log. That left a "
             "tombstone for `job/b`, and the client received a DELETE event.",
             "leases",
+            "server backend leases watchers",
             revision=4,
             is_reached=_has_read(3),
         ),
@@ -329,6 +396,7 @@ _WATCHERS = Lesson(
             "watch channel does not: etcd's client library keeps reading, and fills "
             "its own heap.",
             "watchers",
+            "server watchers",
         ),
         Step(
             "Put 80 more",
@@ -350,6 +418,7 @@ _WATCHERS = Lesson(
             "in the backend**, so its heap has stopped growing.\n\nThat lasts only as "
             "long as the client reads nothing at all.",
             "watchers",
+            "server backend watchers",
         ),
         Step(
             "Let the client read 10 events",
@@ -380,15 +449,16 @@ _RANGE = Lesson(
     "Expensive range",
     "How can reads exhaust the memory?",
     "A range request reads all keys with a prefix, as a Kubernetes list does. It "
-    "stores nothing, yet it is a common cause of OOM kills.",
+    "stores nothing, yet it is a common cause of OOM kills. The gRPC server builds "
+    "its response from the backend.",
+    "server backend",
     (
         Step(
             "Put 16 keys of 256 KiB",
             (_do("put", key="pod/", prefix="on", size="256KiB", count=16),),
             "4 MiB of data",
-            "The backend's file holds all 16 values, and the raft log still has the "
-            "last 10. Next, a client asks for all of them, but reads the response "
-            "slowly.",
+            "The backend's file holds all 16 values. Next, a client asks for all of "
+            "them, but reads the response slowly.",
             "backend",
         ),
         Step(
@@ -416,6 +486,7 @@ _RANGE = Lesson(
             "a collection they are **freed heap**, which Go returns to the OS only "
             "gradually.",
             "rss",
+            "server backend rss",
         ),
         Step(
             "Advance the clock by 5 min",
@@ -445,6 +516,7 @@ _FOLLOWERS = Lesson(
     "This is a cluster of three processes. The **leader** appends each write to its "
     "raft log and sends it to the **followers**. A write is committed once two of the "
     "three have it.\n\nSelect a member to see its structures.",
+    "raft_log",
     (
         Step(
             "Put 3 values of 1 MiB",
@@ -457,6 +529,7 @@ _FOLLOWERS = Lesson(
             "Followers keep their log too, because any of them may become the leader."
             "\n\nMore members add fault tolerance. They do not divide the memory.",
             "members",
+            "raft_log backend",
             member="infra1",
         ),
         Step(
@@ -497,24 +570,58 @@ _FOLLOWERS = Lesson(
             "Resume infra3",
             (_do("unpause", member="infra3"),),
             "The price of a short log",
-            "`infra3` missed 16 bytes, and was sent **the whole database**, with all "
-            "5 MiB of values. In production, such a snapshot is gigabytes of disk and "
+            "`infra3` missed 16 bytes, and was sent **the whole backend**, with all "
+            "5 MiB of values. In production, such a transfer is gigabytes of disk and "
             "network I/O. Until 30 s after it, the leader does not truncate its log."
             "\n\nAt 1,000 writes a second, ten entries cover an outage of 10 ms. "
             "etcd's 5,000 cover 5 s.",
             "members",
             member="infra3",
         ),
+        Step(
+            "Compact",
+            (_do("compact"),),
+            "Every member compacts",
+            "A compaction is an entry in the raft log, so all three members apply it. "
+            "Each now has free pages in **its own file**.\n\nThe sizes from `endpoint "
+            "status` are etcd's. They are a few MiB above this server's, because etcd "
+            "leaves more copied pages behind.",
+            "members",
+            "backend disk",
+            member="infra2",
+        ),
+        Step(
+            "Defragment infra2",
+            (_do("defragment", member="infra2"),),
+            "Why do the members' sizes differ?",
+            "**Defragmentation is not replicated.** It rewrote only the file of "
+            "`infra2`. The members have the same keys and revisions, but each has its "
+            "own pages, so `endpoint status` reports different sizes.\n\nA member "
+            "serves no reads or writes while it defragments, so do one at a time.",
+            "members",
+            member="infra2",
+        ),
     ),
     process_count=3,
 )
 
-_CRASH_AND_START = (_do("kill", member="infra1"), _do("start", member="infra1"))
+_KILL, _START = _do("kill", member="infra1"), _do("start", member="infra1")
+_SUMMARY = (
+    ("Part", "What it holds", "What frees it"),
+    ("Raft log", "Recent writes, with their values", "More writes, which truncate it"),
+    ("keyIndex", "Every key, and its revision numbers", "Compaction"),
+    ("Backend", "The value of every revision", "Compaction, then defragmentation"),
+    ("Leases", "Every lease, and its keys", "Expiry or revocation"),
+    ("Watchers", "Events that are not yet read", "The client reading or disconnecting"),
+    ("gRPC server", "A copy of each range's values", "The client reading its response"),
+    ("Garbage", "About as much as the live heap", "Go's garbage collector"),
+)
 _CRASH = Lesson(
     "Crash",
     "What survives a crash, and what does a restart cost?",
-    "This member is a process of its own. Stop a put at each of its three stages, kill "
-    "the process with SIGKILL, and start it again.",
+    "This member is a process of its own. Stop a client's put at each of its three "
+    "stages, kill the process with SIGKILL, and see what is left on disk.",
+    "raft_log backend disk",
     (
         Step(
             "Stop a put before the WAL",
@@ -524,12 +631,19 @@ _CRASH = Lesson(
             "raft_log",
         ),
         Step(
-            "Kill and restart",
-            _CRASH_AND_START,
+            "Kill",
+            (_KILL,),
+            "Only the files are left",
+            "The heap is gone, and the client has lost its connection. `one` is "
+            "neither in the WAL nor in the backend.",
+            "disk",
+        ),
+        Step(
+            "Restart",
+            (_START,),
             "The put is lost",
-            "`one` was never on disk, and a new entry has taken its index. No promise "
-            "is broken, because its client had no response.\n\nRSS has risen: etcd "
-            "grows its file in steps of 16 MiB, and a restart maps all of it.",
+            "A new entry has taken the place of `one`. No promise is broken, because "
+            "its client was never told that it had succeeded.",
             "raft_log",
         ),
         Step(
@@ -538,11 +652,19 @@ _CRASH = Lesson(
             "Stage 2: in the WAL",
             "The put of `two` is **committed**, but has no revision yet. This client "
             "is still waiting too.",
-            "raft_log",
+            "disk",
         ),
         Step(
-            "Kill and restart",
-            _CRASH_AND_START,
+            "Kill",
+            (_KILL,),
+            "The same error, but other files",
+            "This client has lost its connection, like the first. But `two` is in the "
+            "WAL.",
+            "disk",
+        ),
+        Step(
+            "Restart",
+            (_START,),
             "The put survives",
             "The restart read `two` from the WAL and applied it.\n\nBoth clients saw "
             "the same error. **A write that fails with a timeout or a lost connection "
@@ -560,12 +682,19 @@ _CRASH = Lesson(
             revision=3,
         ),
         Step(
-            "Kill and restart",
-            _CRASH_AND_START,
+            "Kill",
+            (_KILL,),
+            "The backend has lost a write",
+            "The client was told OK, but the open transaction is gone. Only the WAL "
+            "has `three`.",
+            "backend",
+        ),
+        Step(
+            "Restart",
+            (_START,),
             "The WAL repairs the backend",
-            "The open transaction was lost. The backend stores the index of its last "
-            "applied entry, so the restart applied the later ones again, and `three` "
-            "got the same revision.",
+            "The backend stores the number of its last applied entry, so the restart "
+            "applied the later ones again, and `three` got the same revision.",
             "backend",
             revision=3,
         ),
@@ -583,17 +712,19 @@ _CRASH = Lesson(
             "compacted. The lease of `lock` has 10 of its 60 seconds left.\n\nWill a "
             "restart free the memory?",
             "leases",
+            "raft_log leases",
         ),
         Step(
             "Kill and restart",
-            _CRASH_AND_START,
-            "Memory is high right after a restart",
+            (_KILL, _START),
+            "A restart does not free the raft log",
             "The restart **refilled the raft log from the WAL** with every entry since "
             "the last raft snapshot: by default up to 10,000, and 100,000 before etcd "
-            "3.6.\n\netcd also **maps its whole file**, 16 MiB with its unused "
-            "end, and reads every record to rebuild the keyIndex. So an OOM-killed "
-            "member can be killed again as it starts.",
-            "rss",
+            "3.6. **That heap can get an OOM-killed member killed again** as it starts."
+            "\n\netcd also maps its whole file, which adds 16 MiB of RSS. The kernel "
+            "can reclaim those pages, so they cause no OOM kill.",
+            "raft_log",
+            "raft_log leases rss",
         ),
         Step(
             "Advance the clock by 30 s",
@@ -601,8 +732,21 @@ _CRASH = Lesson(
             "The lease outlives its TTL",
             "`lock` should have expired 20 s ago. Only a lease's TTL is on disk, and "
             "not its remaining time, so **a restart or a new leader starts every TTL "
-            "again**, unless lease checkpoints are enabled.",
+            "again**.\n\nLease checkpoints, if enabled, save the remaining time every "
+            "five minutes. They do not help a lease that is shorter than that.",
             "leases",
+            "raft_log leases",
+        ),
+        Step(
+            "Sum up",
+            (),
+            "What holds memory, and what frees it",
+            "Each part has its own remedy, so first find the part that is large.\n\n"
+            "**Free play** lets you try your own actions. For a real etcd, "
+            "`miniet doctor` explains its memory, and `miniet inspect` lists what its "
+            "data directory holds. `docs/internals.md` is a tour of the source.",
+            "table",
+            table=_SUMMARY,
         ),
     ),
     process_count=1,

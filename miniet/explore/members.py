@@ -1,6 +1,6 @@
 """`MemberViewer`: follows one member, and the memory of an etcd with its history."""
 
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from functools import cached_property
 from typing import Any
 
@@ -28,6 +28,8 @@ class MemberView:
     snapshots_received: int = 0
     sample_number: int = 0
     """The last sample of its RSS so far, also while it is down."""
+    etcd_files: dict[str, int] = field(default_factory=dict)
+    """The used part of the last WAL segment, and the simulated sizes of etcd's `db`."""
 
     @property
     def log(self) -> RaftLog:
@@ -79,7 +81,10 @@ class MemberViewer:
                     selection = Selection.of(None, False, self._rows)
                     found = inspect_files(member.data_dir, selection)
                     number = view.sample_number if view else 0
-                    view = MemberView(state, found, sample_number=number)
+                    files = view.etcd_files if view else {}
+                    view = MemberView(
+                        state, found, sample_number=number, etcd_files=files
+                    )
         else:
             view = self._running()
         self._view = view
@@ -103,6 +108,13 @@ class MemberViewer:
         mapped_bytes, backend = rss.samples[-1].parts["backend"], inspection.backend
         self._member._link().call("note_simulated", mapped_bytes)
         size = replace(backend.size, etcd_bytes=mapped_bytes)
+        files = {"written_bytes": statistics.wal.tail_bytes}
+        if self._view and not all(each.is_committed for each in backend.records):
+            files = {**self._view.etcd_files, **files}  # the simulation has committed
+        else:
+            listed, reported = rss.db_bytes
+            reported = max(reported, backend.in_use_bytes + backend.free_bytes)
+            files |= {"db_bytes": max(listed, reported), "reported_bytes": reported}
         return MemberView(
             "running",
             replace(
@@ -113,4 +125,5 @@ class MemberViewer:
             statistics.requests.response_in_flight_bytes_max,
             received,
             rss.samples[-1].number,
+            files,
         )

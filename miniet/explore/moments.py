@@ -20,6 +20,7 @@ class Scene:
     watch_clients: list[dict[str, Any]]
     unread_range_count: int
     paused_at: str | None
+    put_clients: list[dict[str, str]]
 
     @classmethod
     def of(cls, sandbox: Sandbox) -> Self:
@@ -40,6 +41,7 @@ class Scene:
             ],
             len(sandbox.ranges),
             sandbox.paused_at,
+            [dict(each) for each in sandbox.put_clients],
         )
 
     def has_requests_since(self, earlier: "Scene") -> bool:
@@ -72,6 +74,7 @@ class Scene:
                 "leader_first_index": leader.first_index if leader else None,
                 "leader_last_index": leader.last_index if leader else None,
                 "snapshots_received": member.snapshots_received,
+                "etcd_files": member.etcd_files,
             }
             for name, member in self.members.items()
         ]
@@ -109,6 +112,7 @@ class Moment:
                 "rss_bytes": before.rss and before.rss.likely,
             },
             "watch_clients": scene.watch_clients,
+            "put_clients": scene.put_clients,
             "unread_range_count": scene.unread_range_count,
             "paused_at": scene.paused_at,
         }

@@ -30,12 +30,16 @@ class Rss:
     """The last one is the present."""
     mapped_range: tuple[int, int]
     """The least and the most that the part `backend` can be."""
+    db_bytes: tuple[int, int]
+    """The backend's file, as `ls` and as `etcdctl endpoint status` would report it."""
 
     @classmethod
     def of(cls, simulation: Simulation) -> Self:
         """Read a simulation."""
         simulation.sample()
-        return cls(tuple(simulation.samples), simulation.file.resident_range)
+        file = simulation.file
+        db_bytes = round(file.length), round(file.size)
+        return cls(tuple(simulation.samples), file.resident_range, db_bytes)
 
     @property
     def likely(self) -> int:

@@ -3,6 +3,7 @@
 import shutil
 import threading
 import time
+from collections import deque
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
 from pathlib import Path
@@ -17,6 +18,7 @@ from miniet.errors import MinietError, RequestError
 from miniet.explore.members import MemberViewer
 from miniet.explore.readers import RangeReader, WatchReader
 from miniet.explore.rss import RssModel
+from miniet.keys import key_text
 from miniet.memory.traced import Traced
 from miniet.pb import rpc_pb2
 from miniet.predict import profile_of
@@ -72,6 +74,8 @@ class Sandbox:
         self.watchers: dict[int, WatchReader] = {}
         """By the number that the page shows."""
         self.ranges: list[RangeReader] = []
+        self.put_clients: deque[dict[str, str]] = deque(maxlen=3)
+        """The `key` of each of the last stepped puts, and its client's `outcome`."""
         self._holds: dict[str, ExitStack] = {}
         self._stop_lock = threading.Lock()  # keeps the server up during a capture
 
@@ -141,6 +145,7 @@ class Sandbox:
     def reset(self, process_count: int) -> None:
         """Start again without data."""
         self.stop()
+        self.put_clients.clear()
         with suppress(FileNotFoundError):
             shutil.rmtree(self._data_dir)
         self.start(process_count)
@@ -195,6 +200,7 @@ class Sandbox:
     def kill(self, member: Member) -> None:
         """Send SIGKILL. A paused put stays where it is."""
         member.kill()
+        self._respond("connection lost")
         self._disconnect(member.endpoint)
         self._cut_links()
 
@@ -248,14 +254,22 @@ class Sandbox:
         except BaseException:
             self.finish_put()
             raise
+        self.put_clients.append({"key": key_text(key), "outcome": "waiting"})
 
     def step(self) -> None:
         """Let the paused put continue to the next hold, or to the end.
 
         Errors are ignored: the put usually times out while the user reads the page.
         """
+        point = next(iter(self._holds))
         with suppress(RequestError):
-            self._holds.pop(next(iter(self._holds))).close()
+            self._holds.pop(point).close()
+        if point == "apply":
+            self._respond("OK")
+
+    def _respond(self, outcome: str) -> None:
+        if self.put_clients and self.put_clients[-1]["outcome"] == "waiting":
+            self.put_clients[-1]["outcome"] = outcome
 
     def finish_put(self) -> None:
         """Let the paused put, if any, run to the end."""

@@ -89,7 +89,7 @@ def _write_page(endpoint: str) -> str:
         write_path.script(),
         *(
             bundle.read_asset(name, "miniet.explore")
-            for name in ("graph.js", "rss.js", "members.js", "explore.js")
+            for name in ("graph.js", "rss.js", "disk.js", "members.js", "explore.js")
         ),
     ]
     styles = [

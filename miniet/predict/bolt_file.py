@@ -31,8 +31,9 @@ class BoltFile:
         self.size = 0.0
         """All pages that were ever written: etcd's DbSize."""
         self.resident = 0.0
+        self.length = float(step)
+        """With its unused end: what `ls` shows."""
         self._step = step
-        self._length = float(step)
         self._opened = self._free = self._leaf_max = 0.0
         self._leaf: deque[float] = deque(maxlen=LEAF_VALUES)
 
@@ -54,8 +55,8 @@ class BoltFile:
         reused = min(self._free, written)
         self.size += written - reused
         self._free += REUSED_SHARE * self.leaf - reused
-        if self.size > self._length:
-            self._length = self.size + self._step
+        if self.size > self.length:
+            self.length = self.size + self._step
         self._touch(TOUCHED_SHARE * (self.leaf + fitted.FAULT_BYTES))
         self._leaf.extend(values)
         self._leaf_max = max(self._leaf_max, self.leaf)
@@ -75,15 +76,15 @@ class BoltFile:
         """Open another file: a defragmented copy, or the leader's."""
         if is_defragmented:
             self.size, self._free = size, 0
-            self._length = defragmented_length(round(size), self._step)
+            self.length = defragmented_length(round(size), self._step)
         else:  # the leader's has an old copy of its last leaf, too
             self._free = self.leaf
-            self.size = self._length = size + self.leaf
+            self.size = self.length = size + self.leaf
         self.open()
 
     def open(self) -> None:
         """Map the whole file, even its unused end (`MAP_POPULATE`)."""
-        self.resident = self._opened = self._length
+        self.resident = self._opened = self.length
 
     def _touch(self, size: float) -> None:
         self.resident = min(self.resident + size, max(self.size, self._opened))

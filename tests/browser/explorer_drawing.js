@@ -16,6 +16,13 @@
     entries: texts(box("raft_log"), ".position").filter(Boolean),
     entryRevisions: texts(box("raft_log"), ".number"),
     leases: texts(box("leases"), ".lease:not(.ghost) .number"),
+    watchers: [...box("watchers").querySelectorAll(".watcher")].map((row) => ({
+      state: texts(row, "strong.state")[0],
+      queued: row.querySelectorAll(".slot.full").length,
+      batch: texts(row, ".batch .pill"),
+      inBackend: texts(row, ".behind:not(.lost) .omitted"),
+      compacted: texts(row, ".lost .omitted"),
+    })),
     summaries: ["raft_log", "index", "leases"].map((part) => texts(box(part), ".summary")[0]),
     clock: texts(document, ".revisions")[0],
   };

@@ -16,11 +16,11 @@ class ExplorerPage:
     def __init__(self, page, url):
         self.page = page
         page.goto(url)
-        page.locator(".graph").first.wait_for()
+        page.locator("#explanation h1").wait_for()
 
     @property
     def endpoint(self):
-        return self.page.locator("#connect pre").inner_text().split()[1].split("=")[1]
+        return self.page.locator("#connect pre").text_content().split()[1].split("=")[1]
 
     def click(self, locator):
         locator.click()
@@ -28,6 +28,14 @@ class ExplorerPage:
 
     def begin(self, lesson):
         self.click(self.page.locator("#lessons").get_by_text(lesson))
+
+    def play(self, lesson):
+        """Begin a lesson with all boxes and controls."""
+        self.begin(lesson)
+        self.toggle_free_play()
+
+    def toggle_free_play(self):
+        self.page.locator("#everything").click()
 
     def next(self, clicks=1):
         for _ in range(clicks):
@@ -77,6 +85,14 @@ class ExplorerPage:
     def is_focus_in_view(self):
         """Whether the box that the lesson discusses is on the screen, and uncovered."""
         return self.page.evaluate(IS_FOCUS_IN_VIEW)
+
+    def fits_height(self):
+        cards = "#lesson, #rss, #stage"
+        bottoms = "nodes => nodes.map((node) => node.getBoundingClientRect().bottom)"
+        height = self.page.viewport_size["height"]
+        return max(self.page.locator(cards).evaluate_all(bottoms)) <= height and (
+            self.page.evaluate("document.documentElement.scrollHeight") <= height
+        )
 
     def fits_width(self):
         return self.page.evaluate("document.documentElement.scrollWidth <= innerWidth")

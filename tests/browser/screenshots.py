@@ -31,7 +31,6 @@ def take_picture(browser, url):
     page = browser.new_page(viewport=DESKTOP, device_scale_factor=1.5)
     explorer = ExplorerPage(page, url)
     explorer.next(3)
-    explorer.find("raft_log", ".figures").get_by_text("traced").wait_for()
     page.mouse.move(0, 0)
     image = Image.open(BytesIO(page.screenshot())).convert("RGB")
     image.quantize(256, Image.Quantize.MAXCOVERAGE).save(PICTURE, optimize=True)

@@ -11,6 +11,7 @@ from miniet.client import EtcdClient
 from miniet.pb import rpc_pb2
 from tests.browser.explorer_page import DESKTOP, PHONE, ExplorerPage
 from tests.support.binaries import find_binary
+from tests.support.served import wait_until
 from tests.support.view import viewing
 
 expect = pytest.importorskip("playwright.sync_api").expect
@@ -36,6 +37,7 @@ def explorer(url, page):
 
 def check_views(explorer):
     """Go back through a lesson on a phone, then forward on a desktop."""
+    explorer.toggle_free_play()
     count = explorer.page.locator("#progress .done").count()
     explorer.back()
     explorer.page.set_viewport_size(PHONE)
@@ -46,8 +48,11 @@ def check_views(explorer):
     explorer.back()
     explorer.page.set_viewport_size(DESKTOP)
     for _ in range(count):
+        assert explorer.fits_height(), heading(explorer)
         explorer.next()
         assert explorer.is_focus_in_view(), heading(explorer)
+    assert explorer.fits_height(), heading(explorer)
+    explorer.toggle_free_play()
 
 
 def heading(explorer):
@@ -58,8 +63,20 @@ def logged_puts(explorer):
     return sum(text.startswith(PUT) for text in explorer.texts("raft_log", ".tile"))
 
 
-def test_raft_log_lesson_shows_why_the_memory_is_still_there(explorer):
+def test_first_screen_has_two_boxes_and_few_words_until_free_play(explorer):
+    def shown(selector):
+        return explorer.page.locator(f"{selector} >> visible=true").all_inner_texts()
+
     explorer.begin("Raft log")
+    assert len(explorer.page.inner_text("body").split()) <= 150
+    assert shown("h3") == ["Raft log", "Backend"]
+    assert shown("input") == shown(".figures") == []
+    explorer.toggle_free_play()
+    assert (len(shown(".box")), len(shown("input"))) == (7, 7)
+
+
+def test_raft_log_lesson_shows_why_the_memory_is_still_there(explorer):
+    explorer.play("Raft log")
     explorer.next()
     assert explorer.texts("raft_log", ".tile.new") == PUTS
     assert explorer.texts("backend", RECORDS) == [f"{n} foo 1.0 MiB" for n in "2345"]
@@ -94,7 +111,7 @@ def test_raft_log_lesson_shows_why_the_memory_is_still_there(explorer):
     assert explorer.rss()["total"] < rss["total"] / 3
     assert axis.all_text_contents() == labels
     assert log.bounding_box()["height"] < height / 3
-    expect(explorer.page.locator("#next")).to_have_text("Next lesson: Index")
+    expect(explorer.page.locator("#next")).to_have_text("Next lesson: keyIndex")
     check_views(explorer)
 
 
@@ -102,7 +119,7 @@ def test_index_lesson_shows_generations(explorer):
     def generations(key):
         return explorer.texts("index", f".history:has([title={key}]) .generation")
 
-    explorer.begin("Index")
+    explorer.play("keyIndex")
     explorer.next()
     assert generations("foo") == ["generation 2 4"]
     explorer.next()
@@ -110,6 +127,10 @@ def test_index_lesson_shows_generations(explorer):
     assert explorer.texts("backend", ".new") == ["5 foo tombstone"]
     explorer.next()
     assert generations("foo") == ["closed generation 2 4 ✕ 5", "generation 6"]
+    selection = explorer.page.locator(".selection")
+    expect(selection).to_contain_text("version 1, create_revision 6")
+    explorer.find("backend", "[data-revision='4']").click()
+    expect(selection).to_contain_text("version 2, create_revision 2")
     explorer.next()
     assert generations("foo") + generations("bar") == ["generation 6", "generation 3"]
     assert explorer.texts("backend", f"{RECORDS} .subject") == ["3 bar", "6 foo"]
@@ -121,28 +142,44 @@ def test_backend_lesson_follows_a_put_into_the_file(explorer):
     def flags():
         return explorer.texts("raft_log", ".flags")[-1]
 
-    explorer.begin("Backend")
+    def db_mebibytes():
+        sizes = explorer.texts("disk", ".bracket:last-child .bytes")
+        return [round(float(re.search(r"[\d.]+", each)[0])) for each in sizes]
+
+    explorer.play("Backend")
+    explorer.next()
+    assert explorer.mebibytes("disk") == 122
     explorer.next()
     assert (explorer.texts("raft_log", ".pending .tile"), flags()) == ([PUT], "")
     expect(explorer.page.get_by_role("button", name="Compact")).to_be_disabled()
     explorer.next()
     assert (explorer.texts("raft_log", ".stored .tile")[-1], flags()) == (PUT, "commit")
     position = explorer.texts("raft_log", ".position")[-1]
-    expect(explorer.page.locator(".wal")).to_contain_text(f"up to entry {position[1:]}")
+    assert explorer.texts("disk", ".written span")[-1] == f"{position} put foo"
     assert explorer.texts("backend", RECORDS) == []
     explorer.next()
     assert flags() == "commit applied"
     assert explorer.texts("backend", ".pending .record") == ["2 foo 1.0 MiB"]
-    assert explorer.mebibytes("backend") == 0
+    assert (explorer.mebibytes("backend"), db_mebibytes()) == (0, [16, 0, 0])
     explorer.next()
     assert explorer.texts("backend", ".stored .number") == ["2", "3", "4", "5"]
     explorer.next()
     expect(explorer.find("backend", ".summary")).to_contain_text("in use 3.")
     assert explorer.mebibytes("backend") == 4
     explorer.next()
+    listed, reported, in_use = db_mebibytes()
+    assert listed == 16 > reported > in_use == 1
+    explorer.next()
     assert explorer.mebibytes("backend") == 1
     assert 1 <= explorer.rss()["mapped backend"] <= 2.2
     expect(explorer.find("backend", ".figures")).to_contain_text("2 MiB resident (1")
+    explorer.next()
+    expect(explorer.find("disk", ".file").nth(2)).to_contain_text(
+        re.compile("snap.*KiB")
+    )
+    explorer.next()
+    assert explorer.texts("disk", ".bytes")[0] == "4.0 MiB written of 61.0 MiB"
+    assert logged_puts(explorer) == 0
     check_views(explorer)
 
 
@@ -150,7 +187,7 @@ def test_watcher_lesson_shows_where_events_wait(explorer):
     client = explorer.find("server", ".connection")
     state = explorer.find("watchers", "strong.state")
     queue = explorer.find("watchers", ".slot.full")
-    explorer.begin("Watchers and leases")
+    explorer.play("Watchers and leases")
     explorer.next()
     leases = ["a2 expires in 30 s job/b", "a1 expires in 60 s job/a"]
     assert explorer.texts("leases", ".lease") == leases
@@ -185,18 +222,19 @@ def test_watcher_lesson_shows_where_events_wait(explorer):
 
 
 def test_compaction_cancels_a_victim(explorer):
-    explorer.begin("Raft log")
+    explorer.play("Raft log")
     # The buffers, the queue and the victim's batch can hold about 200 events.
     for button in ("Watch", "Stall", "Put", "Put"):
         explorer.press(button, size="4KiB", count=200)
     expect(explorer.find("watchers", "strong.state")).to_have_text("victim")
-    for button in ("Compact", "Resume"):
-        explorer.press(button)
+    explorer.press("Compact")
+    expect(explorer.find("watchers", ".behind")).to_contain_text("will be cancelled")
+    explorer.press("Resume")
     expect(explorer.find("server", ".connection")).to_contain_text("cancelled")
 
 
 def test_range_lesson_shows_a_response_for_each_client(explorer):
-    explorer.begin("Expensive range")
+    explorer.play("Expensive range")
     explorer.next()
     assert len(explorer.texts("backend", RECORDS)) == 16
     assert explorer.mebibytes("backend") == 4
@@ -224,7 +262,7 @@ def test_followers_lesson_shows_the_price_of_a_short_log(explorer):
     def standing():
         return explorer.members(".standing > span")[2]
 
-    explorer.begin("Followers")
+    explorer.play("Followers")
     explorer.next()
     roles = [role.split(",")[0] for role in explorer.members(".role")]
     assert roles == ["leader", "follower", "follower"]
@@ -237,14 +275,19 @@ def test_followers_lesson_shows_the_price_of_a_short_log(explorer):
     assert standing() == "up to date"
     assert len(set(explorer.members(".large"))) == 1
     explorer.next()
-    assert standing().endswith("16 entries behind · needs the whole database")
+    assert standing().endswith("16 entries behind · needs the whole backend")
     explorer.next()
-    assert standing() == "up to date · received the whole database"
+    assert standing() == "up to date · received the whole backend"
     assert (explorer.mebibytes("raft_log"), explorer.mebibytes("backend")) == (0, 5)
+    explorer.next(2)
+    sizes = [numbers(each)[0] for each in explorer.members(".db")]
+    assert min(sizes[0], sizes[2]) >= 5 > sizes[1] == 1
     check_views(explorer)
 
     explorer.press("infra1")
     expect(explorer.page.locator("#notes")).to_contain_text("truncation is delayed")
+    explorer.press("Advance clock", seconds=30)
+    expect(explorer.page.locator("#notes")).to_be_empty()
     explorer.press("Isolate")
     explorer.press("Put", key="new", size=1)
     assert explorer.find("index", "[title=new]").count() == 0
@@ -264,20 +307,30 @@ def test_crash_lesson_shows_what_survives(explorer):
     def stored():
         return explorer.texts("backend", ".stored .subject")
 
-    explorer.begin("Crash")
+    def kill_and_restart(last_entry, *outcomes):
+        explorer.next()
+        assert explorer.texts("raft_log", ".omitted") == ["Gone with the process"]
+        assert last_entry in explorer.texts("disk", ".written span")[-1]
+        told = explorer.page.locator(".senders strong").all_inner_texts()
+        assert told == list(outcomes)
+        explorer.next()
+
+    lost = "connection lost"
+    explorer.play("Crash")
     explorer.next()
     assert explorer.texts("raft_log", ".pending .subject") == ["one"]
     position = explorer.texts("raft_log", ".position")[-1]
-    explorer.next()
+    expect(explorer.page.locator(".senders strong")).to_have_text("waiting")
+    kill_and_restart("cluster version", lost)
     assert explorer.texts("raft_log", ".position")[-1] == position
     assert (explorer.texts("raft_log", ".kind")[-1], stored()) == ("new leader", [])
     explorer.next()
     assert (explorer.texts("raft_log", ".flags")[-1], stored()) == ("commit", [])
-    explorer.next()
+    kill_and_restart("put two", lost, lost)
     assert stored() == ["2 two"]
     explorer.next()
     assert explorer.texts("backend", ".pending .subject") == ["3 three"]
-    explorer.next()
+    kill_and_restart("put three", lost, lost, "OK")
     assert stored() == ["2 two", "3 three"]
     explorer.next()
     assert explorer.texts("leases", ".lease")[0] == "a1 expires in 10 s lock"
@@ -287,11 +340,13 @@ def test_crash_lesson_shows_what_survives(explorer):
     assert explorer.rss()["mapped backend"] == 16
     explorer.next()
     assert explorer.texts("leases", ".lease")[0] == "a1 expires in 31 s lock"
+    explorer.next()
+    expect(explorer.page.locator("#summary")).to_contain_text("What frees it")
     check_views(explorer)
 
 
 def test_graph_marks_collections_and_a_point_shows_its_moment(explorer):
-    explorer.begin("Raft log")
+    explorer.play("Raft log")
     explorer.press("Put", count=16)
     loaded = explorer.rss()["total"]
     explorer.press("Restart")
@@ -304,7 +359,7 @@ def test_graph_marks_collections_and_a_point_shows_its_moment(explorer):
 
 
 def test_history_shows_earlier_moments_and_a_lesson_can_be_resumed(explorer):
-    explorer.begin("Index")
+    explorer.play("keyIndex")
     explorer.next(2)
     step = heading(explorer)
     explorer.press("Range", key="foo", revision=4)
@@ -317,14 +372,14 @@ def test_history_shows_earlier_moments_and_a_lesson_can_be_resumed(explorer):
     explorer.click(explorer.page.locator("#history tr").nth(1))
     assert explorer.texts("backend", ".number") == ["2", "3", "4"]
     explorer.click(explorer.page.locator("#history tr").last)
-    expect(explorer.page.locator("#next")).to_have_text("Resume “Index” at step 2")
+    expect(explorer.page.locator("#next")).to_have_text("Resume “keyIndex” at step 2")
     explorer.next()
     assert heading(explorer) == step
     assert explorer.texts("backend", ".number") == ["2", "3", "4", "5"]
 
 
 def test_enter_performs_an_action_that_uses_the_field(explorer):
-    explorer.begin("Raft log")
+    explorer.play("Raft log")
     for field, done in [
         ("revision", "range"),
         ("seconds", "advance the clock by 30 s"),
@@ -336,7 +391,7 @@ def test_enter_performs_an_action_that_uses_the_field(explorer):
 
 
 def test_active_alarm_is_shown(explorer):
-    explorer.begin("Raft log")
+    explorer.play("Raft log")
     alarm = rpc_pb2.AlarmRequest(action="ACTIVATE", alarm="NOSPACE", memberID=1)
     with EtcdClient(explorer.endpoint) as client:
         client.call("Maintenance/Alarm", alarm, rpc_pb2.AlarmResponse)
@@ -348,7 +403,7 @@ def test_selecting_a_revision_highlights_all_its_copies(explorer):
         parts = ("raft_log", "index", "backend")
         return [explorer.texts(part, "[aria-pressed=true]") for part in parts]
 
-    explorer.begin("Raft log")
+    explorer.play("Raft log")
     explorer.next()
     explorer.find("index", ".pill").nth(1).press("Enter")
     assert selected() == [[PUTS[1]], ["3"], ["3 foo 1.0 MiB"]]
@@ -360,7 +415,7 @@ def test_selecting_a_revision_highlights_all_its_copies(explorer):
 
 def test_binary_keys_and_markup_stay_text_and_fit_a_phone(explorer):
     explorer.page.set_viewport_size({"width": 360, "height": 740})
-    explorer.begin("Raft log")
+    explorer.play("Raft log")
     key = MARKUP + r"\xff\x00\\" + "W" * 80
     for button in ("Watch", "Lease"):
         explorer.press(button, key=key, size=1)
@@ -376,7 +431,7 @@ def test_binary_keys_and_markup_stay_text_and_fit_a_phone(explorer):
 @pytest.mark.etcd
 def test_etcdctl_changes_the_picture_also_after_a_restart(explorer):
     etcdctl = find_binary("etcdctl", "3.6") or pytest.skip("etcdctl 3.6 is missing")
-    explorer.begin("Raft log")
+    explorer.play("Raft log")
     explorer.press("Put")
     explorer.press("Restart")
     _, *arguments = explorer.page.locator("#connect pre").inner_text().split()
@@ -389,7 +444,7 @@ def test_etcdctl_changes_the_picture_also_after_a_restart(explorer):
 def test_error_is_shown_until_the_next_action(url, browser):
     with browser.new_page() as page:  # the fixture `page` rejects failed requests
         explorer = ExplorerPage(page, url)
-        explorer.begin("Raft log")
+        explorer.play("Raft log")
         explorer.press("Put", size="2 MiB")
         expect(page.get_by_role("alert")).to_contain_text("use 0 B to 1 MiB")
         explorer.press("Put", size="1")
@@ -442,7 +497,7 @@ def check_list(drawn, before, now):
 
 def test_drawing_agrees_with_the_complete_store(explorer):
     rng = Random(1)
-    explorer.begin("Raft log")
+    explorer.play("Raft log")
     with EtcdClient(explorer.endpoint) as client:
         now = client.inspect(limit=1_000)
         for _ in range(30):
@@ -477,3 +532,48 @@ def test_drawing_agrees_with_the_complete_store(explorer):
             ]
             clock = [now.revision, now.compact_revision]
             assert numbers(drawn["clock"]) == [each for each in clock if each]
+
+
+def watchers_of(store):
+    """Return how the watchers must be drawn; all revisions are of the watched key."""
+    stored = {each.revision for each in store.backend.records}
+    rows = []
+    for each in store.watchers.watchers:
+        missed = range(each.next_revision, store.revision + 1)
+        lost = [revision for revision in missed if revision not in stored]
+        span = lost or missed
+        text = [f"revisions {span[0]} to {span[-1]}"] if span else []
+        batch = [f"{e.revision}" for e in each.events if e.is_in_victim_batch]
+        rows.append(
+            {"state": each.state, "queued": each.queued_count, "batch": batch}
+            | {"inBackend": [] if lost else text, "compacted": text if lost else []}
+        )
+    return rows
+
+
+def test_drawn_watchers_agree_with_the_complete_store(explorer):
+    def is_drawn():
+        nonlocal store
+        store = client.inspect(limit=1_000)
+        return explorer.page.evaluate(DRAWING)["watchers"] == watchers_of(store)
+
+    rng, seen = Random(3), set()
+    explorer.play("Raft log")
+    for number in (1, 2):
+        explorer.act("watch", {"key": "a"})
+        explorer.act("stall", {"watcher": number})
+        explorer.act("put", {"key": "a", "size": "16KiB", "count": 100})
+    with EtcdClient(explorer.endpoint) as client:
+        store = client.inspect()
+        for _ in range(10):
+            choices = [
+                ("put", {"key": "a", "size": "16KiB", "count": rng.choice([1, 40])}),
+                ("resume", {"watcher": rng.choice([1, 2]), "count": 10}),
+            ]
+            if store.revision > store.compact_revision:
+                at = rng.randint(store.compact_revision + 1, store.revision)
+                choices.append(("compact", {"revision": at}))
+            explorer.act(*rng.choice(choices))
+            wait_until(is_drawn, "the drawing of the watchers")
+            seen |= {name for row in watchers_of(store) for name in row if row[name]}
+    assert seen >= {"inBackend", "compacted", "batch"}

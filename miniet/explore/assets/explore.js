@@ -13,6 +13,8 @@ let traced = {};
 /** Requests run one after another, so that an old state never replaces a newer one. */
 let lastRequest = Promise.resolve();
 let actionCount = 0;
+/** Whether the user has asked for all actions, boxes and figures. */
+let isFreePlay = false;
 
 // ---- requests
 
@@ -75,6 +77,14 @@ async function followTracing() {
 const lesson = () => report.lessons[state.lesson];
 const lessonStep = () => lesson().steps[state.position - 1];
 
+const isGuided = () => !isFreePlay && state.position !== null;
+
+/** The boxes that the lesson has introduced; undefined for all. */
+function shownParts() {
+  if (!isGuided()) return undefined;
+  return (lesson().steps.slice(0, state.position).findLast((step) => step.boxes) ?? lesson()).boxes.split(" ");
+}
+
 /** A button that sends `action`. Those of an earlier moment would act on the present. */
 function actionButton(label, action) {
   return element("button", { type: "button", name: "action", value: JSON.stringify(action), hidden: state.is_earlier }, label);
@@ -83,12 +93,19 @@ function actionButton(label, action) {
 function show(next) {
   const isChange = ["row", "change_count", "member"].some((name) => next[name] !== state?.[name]);
   const isOtherMember = next.row === state?.row;
-  [state, traced] = [next, {}];
+  if (next !== state) [state, traced] = [next, {}];
   const step = lessonStep();
+  const has = (part) => shownParts()?.includes(part) ?? true;
+  document.body.classList.toggle("guided", isGuided());
+  Object.assign(byId("everything"), { ariaPressed: !isGuided(), disabled: state.position === null });
   showDiagram(isChange && state.position !== null ? (step?.revision ?? null) : undefined);
   drawRss(byId("rss"), byId("projection"), state, lesson().steps);
-  byId("diagram").hidden = byId("past").hidden = Boolean(step?.projection);
-  drawMembers(byId("members"), state, step);
+  showSummary(step?.table ?? []);
+  const isSummary = isGuided() && step?.focus === "table";
+  byId("rss").hidden = !has("rss");
+  byId("diagram").hidden = byId("past").hidden = Boolean(step?.projection) || isSummary;
+  drawMembers(byId("members"), state, step, has("disk"));
+  byId("members").hidden ||= isSummary;
   showNotes();
   showHistory();
   if (!isChange) return;
@@ -100,9 +117,20 @@ function show(next) {
   if (!isOtherMember) showFocus();
 }
 
-function showFocus() {
+function showSummary([heading, ...rows]) {
+  const row = (tag, cells) => element("tr", {}, ...cells.map((text) => element(tag, { className: "text" }, text)));
+  byId("summary").hidden = !heading;
+  byId("summary").classList.toggle("focus", Boolean(heading));
+  patchChildren(byId("summary"), heading ? [element("table", {}, row("th", heading), ...rows.map((cells) => row("td", cells)))] : []);
+}
+
+function scrollHistory() {
   const [past, row] = [byId("past"), byId("history").querySelector(".shown")];
   if (row && !row.matches(":hover")) past.scrollTop += row.getBoundingClientRect().bottom - past.getBoundingClientRect().bottom + 6;
+}
+
+function showFocus() {
+  scrollHistory();
   if (state.position === null) return;
   const focus = document.querySelector(".focus");
   // On a wide screen, RSS stays in view while the rest scrolls.
@@ -120,10 +148,10 @@ function showNotes() {
     ...state.inspection.alarms.map((alarm) => note(`The ${alarm} alarm is active: ${ALARMS[alarm] ?? "writes may be rejected"}.`, "critical")),
     ...(state.rss
       ? state.inspection.notes.map((text) => note(text))
-      : [note(`${name} is ${condition === "starting" ? "waiting for a quorum" : condition}. The diagram shows what a startup loads from its files.`)]),
+      : [note(condition === "starting" ? `${name} is waiting for a quorum. The diagram shows what it loads from its files.` : `${name} is down.`)]),
   ];
-  patchChildren(byId("notes"), notes);
-  byId("diagram").classList.toggle("down", !state.rss);
+  // A lesson's own text covers its steps.
+  patchChildren(byId("notes"), isGuided() && !state.inspection.alarms.length ? [] : notes);
 }
 
 function showDiagram(select) {
@@ -133,7 +161,12 @@ function showDiagram(select) {
     state.response_bytes_max && `peak ${size(state.response_bytes_max)}`,
     state.response_bytes && `in etcd ≈ ${size(state.rss.parts.server)}`,
   ];
+  const { etcd_files: files, state: condition } = state.members.find((member) => member.name === state.member);
   drawWritePath(byId("diagram"), state.inspection, {
+    parts: shownParts(),
+    isDown: condition === "down",
+    clients: state.put_clients.map(putClient),
+    disk: dataDirectory(state.inspection, files),
     previous: state.previous?.inspection,
     scaleBytes: Math.max(2 ** 20, ...state.history.map(largest)),
     focus: lessonStep()?.focus,
@@ -148,6 +181,13 @@ function showDiagram(select) {
       children: connections(),
     },
   });
+}
+
+/** The client of a stepped put, and what it was told. */
+function putClient({ key, outcome }) {
+  const className = { OK: "good", waiting: "" }[outcome] ?? "critical";
+  const request = element("span", { className: "key-text" }, `Client: put ${key}`);
+  return element("div", { className: "connection" }, request, element("strong", { className }, outcome));
 }
 
 function connections() {
@@ -232,10 +272,19 @@ function showLesson() {
   const choices = Object.entries(report.lessons).map(([name, { title }], index) => ({
     label: `${index + 1}. ${title}`,
     isPressed: name === state.lesson && state.position !== null,
-    choose: () => act({ action: "lesson", lesson: name }),
+    choose: () => {
+      isFreePlay = false;
+      act({ action: "lesson", lesson: name });
+    },
   }));
   showChoices(byId("lessons"), choices);
 }
+
+byId("everything").onclick = () => {
+  isFreePlay = !isFreePlay;
+  show(state);
+  scrollHistory();
+};
 
 // ---- the form
 

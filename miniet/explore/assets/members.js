@@ -24,12 +24,12 @@ const drawMembers = (() => {
 
   /** The member's position as the leader knows it. */
   function standing({ progress, leader_first_index: first, leader_last_index: last, snapshots_received: snapshots }) {
-    const received = snapshots ? [" · ", element("strong", { className: "critical" }, `received the whole database${snapshots > 1 ? ` ${snapshots} times` : ""}`)] : [];
+    const received = snapshots ? [" · ", element("strong", { className: "critical" }, `received the whole backend${snapshots > 1 ? ` ${snapshots} times` : ""}`)] : [];
     if (!progress) return received.slice(1);
     const behind = last - progress.match_index;
     const known = behind ? `has entry ${progress.match_index}, ${entries(behind)} behind` : "up to date";
     const position = progress.match_index ? known : "has not responded to this leader";
-    const need = progress.state === "snapshot" ? "is being sent the whole database" : "needs the whole database";
+    const need = progress.state === "snapshot" ? "is being sent the whole backend" : "needs the whole backend";
     const isLost = (progress.match_index ? progress.match_index + 1 : progress.next_index) < first;
     return [position, ...(isLost ? [" · ", element("strong", { className: "critical" }, need)] : []), ...received];
   }
@@ -39,10 +39,10 @@ const drawMembers = (() => {
     if (condition === "down") return [button("Start", "start")];
     if (!hasPeers || condition === "starting") return [button("Kill", "kill")];
     if (condition === "paused") return [button("Resume", "unpause"), button("Kill", "kill")];
-    return [button("Pause", "pause"), isIsolated ? button("Reconnect", "reconnect") : button("Isolate", "isolate"), button("Kill", "kill")];
+    return [button("Defragment", "defragment"), button("Pause", "pause"), isIsolated ? button("Reconnect", "reconnect") : button("Isolate", "isolate"), button("Kill", "kill")];
   }
 
-  function row(state, member, indexes) {
+  function row(state, member, indexes, hasDisk) {
     const { name, raft_log: log } = member;
     const isSelected = name === state.member;
     const hasPeers = state.members.length > 1;
@@ -52,7 +52,8 @@ const drawMembers = (() => {
     const select = JSON.stringify({ action: "select", member: name });
     const label = hasPeers ? element("button", { type: "button", name: "action", value: select, ariaPressed: isSelected }, name) : element("strong", {}, name);
     const identity = div("identity", label, role);
-    const controls = div("standing", span("", ...standing(member)), ...(isSelected ? faults(member, hasPeers) : []));
+    const db = hasDisk && hasPeers ? element("strong", { className: "db" }, `endpoint status ≈ ${size(member.etcd_files.reported_bytes)}`) : "";
+    const controls = div("standing", span("", ...standing(member)), ...(isSelected ? faults(member, hasPeers) : []), db);
     if (!hasPeers) return div("member alone", identity, controls);
     const isDown = !log.role;
     const node = div(
@@ -66,13 +67,13 @@ const drawMembers = (() => {
     return node;
   }
 
-  return (container, state, step) => {
+  return (container, state, step, hasDisk) => {
     container.hidden = !state.has_processes;
     container.classList.toggle("focus", step?.focus === "members");
     const logs = state.members.map((member) => member.raft_log);
     const last = Math.max(...logs.map((log) => log.last_index));
     const first = Math.max(Math.min(...logs.map((log) => log.first_index)), last - COLUMNS_MAX + 1);
     const indexes = Array.from({ length: last - first + 1 }, (_, position) => first + position);
-    patchChildren(container, state.has_processes ? state.members.map((member) => row(state, member, indexes)) : []);
+    patchChildren(container, state.has_processes ? state.members.map((member) => row(state, member, indexes, hasDisk)) : []);
   };
 })();

@@ -251,7 +251,7 @@ def _run(etcds, name, readings, read):
         for action in step.actions if step else ():
             actions.run(etcds, Fields(action))
         now = [each for each in readings if each.step == number]
-        for client in now[0].page["watch_clients"]:
+        for client in now[0].page["watch_clients"] if now else ():
             reader = etcds.watchers[client["number"]]
             wanted = client["event_count"]
             wait_until(lambda r=reader, n=wanted: r.event_count >= n, "the events")

@@ -16,12 +16,15 @@ observed from outside, and rest on the source of etcd v3.6.14:
   until it is at the top: `runLoop` and `expireExists`, server/lease/lessor.go.
 - Victims are retried every 10 ms: `syncVictimsLoop`, mvcc/watchable_store.go.
 - Go collects at least every two minutes: `forcegcperiod`, runtime/proc.go.
+- A defragmentation blocks reads and writes: `defrag` takes both locks, backend.go.
+- Leases are checkpointed every 5 minutes: `defaultLeaseCheckpointInterval`, lessor.go.
 - The kernel reclaims clean file pages before an OOM kill: Linux, mm/vmscan.c.
 """
 
 import resource
 import subprocess
 import sys
+import time
 from contextlib import contextmanager
 
 import pytest
@@ -36,6 +39,12 @@ from miniet.explore.rss import project
 from miniet.inspection.files import inspect_files
 from miniet.inspection.selection import Selection
 from miniet.memory.process import read_process
+from miniet.pb.rpc_pb2 import (
+    AuthUserAddRequest,
+    AuthUserAddResponse,
+    HashRequest,
+    HashResponse,
+)
 from miniet.predict import profile_of
 from miniet.releases import CURRENT, DEFAULT_RELEASE, release_of
 from miniet.units import KIB, MIB
@@ -124,6 +133,113 @@ def test_restart_starts_a_ttl_again_and_expiry_is_a_write(release):
         assert member.client().ttl(lease) >= 60
 
 
+def test_checkpoints_do_not_save_a_short_lease(release):
+    flag = "--feature-gates=LeaseCheckpoint=true,LeaseCheckpointPersist=true"
+    if release == "3.4":
+        pytest.skip("etcd 3.4.23 panics at startup with lease checkpoints")
+    if release == "3.5":
+        flag = "--experimental-enable-lease-checkpoint"
+    with running(release, flag) as etcds:
+        member, lease = etcds.leader, etcds.client.grant(60)
+        wait_until(lambda: member.client().ttl(lease) < 58, "the lease to age")
+        member.kill()
+        member.start()
+        assert member.client().ttl(lease) >= 59
+
+
+def disk_usage(member):
+    return sum(512 * path.stat().st_blocks for path in member.data_dir.rglob("*"))
+
+
+def test_files_are_as_the_backend_lesson_draws_them(release):
+    """Empty, compacted, defragmented, and after a raft snapshot."""
+    with untraced_explorer(release) as explorer:
+        explorer.act({"action": "lesson", "lesson": "backend"})
+        pages = [explorer.act({"action": "next"}) for _ in LESSONS["backend"].steps]
+    with running(release) as etcds:
+        member = etcds.leader
+        for step, page in zip(LESSONS["backend"].steps, pages, strict=True):
+            for action in step.actions:
+                actions.run(etcds, Fields(action))
+            if step.focus != "disk":
+                continue
+            wait_until(lambda: files(member).disk.spare_segments.files, "the .tmp file")
+            etcds.client.call(
+                "Maintenance/Hash", HashRequest(), HashResponse
+            )  # commits
+            found, status = files(member), etcds.client.status()
+            disk, backend = found.disk, found.backend
+            assert backend.in_use_bytes + backend.free_bytes == status.dbSize
+            assert disk.segments.size_bytes == disk.spare_segments.size_bytes == 64e6
+            assert disk_usage(member) == pytest.approx(
+                128e6 + status.dbSize, abs=2 * MIB
+            )
+            assert status.dbSize <= disk.db_bytes <= status.dbSize + 17 * MIB
+            if release != DEFAULT_RELEASE:
+                continue
+            shown, own = page["members"][0]["etcd_files"], page["inspection"]
+            # Under load, each put is a commit of its own, which copies the last values.
+            assert shown["reported_bytes"] == pytest.approx(status.dbSize, abs=5 * MIB)
+            assert shown["db_bytes"] == pytest.approx(disk.db_bytes, abs=2 * MIB)
+            # etcd 3.4 still counts the pages that a compaction has just freed.
+            for in_use in (own["backend"]["in_use_bytes"], backend.in_use_bytes):
+                assert in_use == pytest.approx(status.dbSizeInUse, abs=MIB / 4)
+        assert disk.raft_snapshots.files[-1].index >= 13
+        (wal,) = member.data_dir.glob("member/wal/*.wal")
+        with wal.open("rb") as file:
+            assert file.read(5 * MIB).count(b"foo") >= 4
+
+
+def test_snap_file_has_the_members_and_db_has_the_data(release):
+    with running(release) as etcds:
+        member, client = etcds.leader, etcds.client
+        client.put("some-key", b"some-value" * 50_000, lease=client.grant(600))
+        add = AuthUserAddRequest(name="some-user", password="x")
+        client.call("Auth/UserAdd", add, AuthUserAddResponse)
+        put(client, b"bar", 1, 12)
+        wait_until(lambda: files(member).disk.raft_snapshots.files, "a .snap file")
+        client.defragment()  # commits
+        snap = max(member.data_dir.glob("member/snap/*.snap")).read_bytes()
+        db = (member.data_dir / "member/snap/db").read_bytes()
+        for text in (b"some-key", b"some-value", b"some-user"):
+            assert (text in snap, text in db) == (False, True)
+        assert files(member).leases.lease_count == 1
+        assert len(snap) < 16 * KIB
+        assert member.name.encode() in snap
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(400)
+@pytest.mark.parametrize("version", CURRENT)
+def test_wal_keeps_five_segments_and_all_since_the_raft_snapshot(version):
+    def segment_count():
+        return len([*member.data_dir.glob("member/wal/*.wal")])
+
+    with running(version, "--snapshot-count=500", environment=None) as etcds:
+        member, client = etcds.leader, etcds.client
+        while segment_count() < 6:  # the WAL gets both branches, and the backend none
+            client.txn(compare={"a": "b"}, success={"foo": bytes(MIB)})
+        time.sleep(32)
+        assert segment_count() == 6
+        put(client, b"bar", 1, 500)
+        wait_until(lambda: segment_count() == 5, "the purge", 45)
+        assert disk_usage(member) > 384e6
+
+
+def test_compaction_is_replicated_and_defragmentation_is_not(release):
+    with running(release, size=3) as etcds:
+        put(etcds.client, b"foo", MIB, 5)
+        etcds.client.compact(etcds.client.status().header.revision)
+        members = etcds.processes
+        wait_until(
+            lambda: all(files(each).backend.record_count == 1 for each in members),
+            "the compaction",
+        )
+        actions.run(etcds, Fields({"action": "defragment", "member": "infra2"}))
+        is_small = [each.client().status().dbSize < 2 * MIB for each in members]
+        assert is_small == [False, True, False]
+
+
 def test_version_starts_again_and_old_revisions_stay_readable(release):
     with running(release) as etcds:
         client = etcds.client
@@ -136,7 +252,8 @@ def test_version_starts_again_and_old_revisions_stay_readable(release):
             with client.watch("foo", start_revision=old + 1) as events:
                 assert next(events).type == "DELETE"
         client.put("foo", "3")
-        assert client.range("foo").kvs[0].version == 1
+        (pair,) = client.range("foo").kvs
+        assert (pair.version, pair.create_revision) == (1, old + 2)
 
 
 def test_each_holder_is_freed_by_what_its_line_names(release):

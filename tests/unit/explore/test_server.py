@@ -97,6 +97,7 @@ def test_only_the_page_itself_can_act(server, request_, status):
         ({"action": "compact", "revision": "9999"}, "revision '9999' is out of range"),
         ({"action": "stall", "watcher": "2"}, "there is no watch client 2"),
         ({"action": "kill", "member": "default"}, "select Followers or Crash"),
+        ({"action": "defragment", "member": "x"}, "select Followers or Crash"),
         ({"action": "select", "member": "x"}, "unknown member 'x'; use default"),
         ({"action": "show", "row": "9999"}, "row '9999' is out of range"),
         ({"action": "lesson", "lesson": "index", "step": "5"}, "use 1 to 4"),
@@ -119,14 +120,22 @@ def test_body_with_a_bad_length_is_not_read(server, length):
     assert send(server, None, {"Content-Length": length})[0] == 400
 
 
-def test_error_of_the_server_is_passed_on(server, explorer):
+def test_error_of_the_server_is_explained_without_its_address(server, explorer):
     for action in (PUT, PUT, {"action": "compact"}):
         explorer.act(action)
     for name in ("range", "slow-range"):
         _, response = send(server, {"action": name, "key": "foo", "revision": "2"})
-        assert "required revision has been compacted" in response
-    assert "refused Compact" in send(server, {"action": "compact"})[1]
+        assert json.loads(response)["error"].startswith("the history is already")
+    assert "already compacted" in send(server, {"action": "compact"})[1]
     assert explorer.state()["history"][-1]["text"] == "rejected request"
+    for code, start in [
+        ("UNAVAILABLE", "did not respond"),
+        ("INTERNAL", "has rejected"),
+    ]:
+        with explorer.sandbox.server.failing("Put", code):
+            error = json.loads(send(server, PUT)[1])["error"]
+        assert error.startswith(f"the server {start}")
+        assert explorer.sandbox.endpoints not in error
 
 
 def test_paused_put_allows_only_step_and_reset(server, explorer):
@@ -154,6 +163,9 @@ def test_full_database_is_explained_to_a_stepped_put(server, explorer):
         assert [send(server, step)[0] for _ in range(2)] == [200, 200]
         assert "quota of 64.0 MiB; press" in send(server, step)[1]
         assert explorer.state()["paused_at"] is None
+        assert explorer.state()["put_clients"] == [
+            {"key": "foo", "outcome": "rejected"}
+        ]
         assert explorer.state()["history"][-1]["text"] == "rejected request"
 
 

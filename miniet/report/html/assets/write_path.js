@@ -26,6 +26,10 @@ function patchChildren(parent, children) {
  *   scaleBytes  the size of a full meter; by default, that of the largest structure
  *   focus       the box to emphasize: "server", or a field name such as "raft_log"
  *   select      the revision to select; null for none
+ *   parts       the boxes to draw; by default, all
+ *   isDown      whether the process has ended, so that only its files are left
+ *   clients     nodes to draw above the server
+ *   disk        {bytes, children}: a box for the data directory
  *   traced      bytes that tracemalloc attributes to each component
  *   mappedRange the least and the most of the backend that is resident in etcd
  *   server      {bytes, previousBytes, summary, children}: a box for the gRPC server;
@@ -47,6 +51,7 @@ const drawWritePath = (() => {
     backend: { title: "Backend", where: "in a mapped file" },
     leases: { title: "Leases", where: "on the heap", component: "lease" },
     watchers: { title: "Watchers", where: "on the heap", component: "watch" },
+    disk: { title: "Data directory", where: "on etcd’s disk" },
   };
   const WATCHER_STATES = {
     synced: "Gets each new event as it happens",
@@ -115,11 +120,11 @@ const drawWritePath = (() => {
   /** The size of a structure. That of the backend is its file's. */
   function bytesOf(inspection, part) {
     const structure = inspection?.[part];
-    if (!structure) return undefined;
+    if (!structure || part === "disk") return undefined;
     return part === "backend" ? structure.in_use_bytes + structure.free_bytes : structure.size.miniet_bytes;
   }
 
-  function box(view, part, { bytes, previousBytes, summary, children, fills, footer = "" }) {
+  function box(view, part, { bytes, previousBytes, summary = "", children, fills, footer = "" }) {
     const { title, where } = BOXES[part];
     const change = bytes - (previousBytes ?? bytes);
     const delta = change ? span("delta", `${change > 0 ? "+" : "−"}${size(Math.abs(change))}`) : "";
@@ -159,10 +164,10 @@ const drawWritePath = (() => {
     });
   }
 
-  function unavailable(part) {
+  function unavailable(part, reason = "Not stored in this source") {
     const { title } = BOXES[part];
     const header = element("header", {}, element("h3", {}, title));
-    const node = element("section", { className: "box", ariaLabel: title }, header, span("omitted", "Not stored in this source"));
+    const node = element("section", { className: "box unavailable", ariaLabel: title }, header, span("omitted", reason));
     node.dataset.part = part;
     return node;
   }
@@ -182,7 +187,7 @@ const drawWritePath = (() => {
       span("bytes", size(entry.size_bytes)),
       entry.revision === null ? "" : span("number", `rev ${entry.revision}`),
     );
-    const positions = { snapshot: log.snapshot_index, commit: log.commit_index, applied: log.applied_index };
+    const positions = { "raft\nsnapshot": log.snapshot_index, commit: log.commit_index, applied: log.applied_index };
     const flags = Object.keys(positions).filter((name) => positions[name] === entry.index);
     return div(
       "entry",
@@ -263,7 +268,8 @@ const drawWritePath = (() => {
     const face = (record) => [span("subject", span("number", revisionText(record)), keyText(record.key)), span("bytes", value(record))];
     const tile = (record) => {
       const className = classes("tile record", record.is_live ? "live" : "old", record.value_bytes === null && "tombstone", mark(record));
-      const place = `backend${record.is_committed ? "" : "’s open transaction"} (${value(record)})`;
+      const version = record.version ? `, version ${record.version}, create_revision ${record.create_revision}` : "";
+      const place = `backend${record.is_committed ? "" : "’s open transaction"} (${value(record)}${version})`;
       return withShare(copy(className, record.revision, place, ...face(record)), record.value_bytes ?? 0, view.tileBytes);
     };
     const ghosts = removedRevisions(view, recordsOf(view.previous?.backend), recordsOf(file), face, "record");
@@ -325,12 +331,15 @@ const drawWritePath = (() => {
         ? element("strong", { className: classes("state", state, view.previous && before?.state !== state && "new"), title }, state)
         : element("span", { className: "state", title, ariaHidden: true }, state),
     );
-    const behind = view.now.revision - item.next_revision + 1;
-    const rest = bracket("behind", "only in the backend", span("omitted", `revisions ${item.next_revision} to ${view.now.revision}`));
+    // A watcher that needs a compacted revision reads nothing more from the backend.
+    const isLost = item.next_revision < view.now.compact_revision;
+    const last = isLost ? view.now.compact_revision - 1 : view.now.revision;
+    const label = isLost ? "compacted, so it will be cancelled" : "only in the backend";
+    const rest = bracket(isLost ? "behind lost" : "behind", label, span("omitted", `revisions ${item.next_revision} to ${last}`));
     const waiting = [
       queued.length ? bracket("queued", "in the queue", omitted(earlierCount, "older"), ...queued.map(pill("watch queue"))) : "",
       batch.length ? bracket("batch", "victim batch", ...batch.map(pill("victim batch"))) : "",
-      item.state !== "synced" && behind > 0 ? rest : "",
+      item.state !== "synced" && item.next_revision <= last ? rest : "",
     ];
     const range = item.range_end ? ` to ${item.range_end}` : "";
     return div(
@@ -358,12 +367,38 @@ const drawWritePath = (() => {
     const written = (each) => each.last_index - each.unstable_count;
     const lit = (position) => log && before && position(log) > position(before) && "lit";
     const arrow = (label, position) => div(classes("arrow", lit(position)), span("", label));
-    const wal = log && div("to-wal", arrow("append", written), div("wal", element("strong", {}, "WAL"), ` on disk, up to entry ${written(log)}`));
     return {
       propose: arrow("propose", (each) => each.last_index),
-      apply: div("junction", arrow("apply", (each) => each.applied_index), wal || ""),
+      apply: arrow("apply", (each) => each.applied_index),
+      append: arrow("append", written),
+      wal: log && div("wal", element("strong", {}, "WAL"), ` on disk, up to entry ${written(log)}`),
       isApplied: lit((each) => each.applied_index),
     };
+  }
+
+  /** The chosen boxes from the top down, and the arrows between them. */
+  function diagram(view) {
+    const { propose, apply, append, wal, isApplied } = arrows(view);
+    const has = (part) => view.parts?.includes(part) ?? true;
+    const drawn = (part, draw) => {
+      if (!has(part)) return [];
+      const isGone = view.isDown && BOXES[part].where === "on the heap";
+      return [isGone ? unavailable(part, "Gone with the process") : draw(view)];
+    };
+    const server = view.server ? drawn("server", () => box(view, "server", view.server)) : [];
+    const clients = view.clients?.length ? [div("senders", ...view.clients)] : [];
+    const top = [...clients, ...server];
+    const applied = Object.entries({ index: keyIndex, backend, leases: leaseHeap, watchers }).flatMap((each) => drawn(...each));
+    const disk = view.disk ? drawn("disk", () => box(view, "disk", view.disk)) : [wal].filter(Boolean);
+    const structures = applied.length ? [div(classes("applied-to", isApplied), ...applied)] : [];
+    if (!has("raft_log")) return [div("unconnected", ...server, ...structures, ...disk)];
+    return [
+      ...(top.length ? top : [div("clients", "Clients")]),
+      propose,
+      ...drawn("raft_log", raftLog),
+      div("junction", ...(applied.length ? [apply] : []), ...structures, disk.length ? div("to-wal", append) : ""),
+      ...disk,
+    ];
   }
 
   function showSelection(container) {
@@ -404,16 +439,8 @@ const drawWritePath = (() => {
       now,
       tileBytes: Math.max(TILE_BYTES_MIN, ...valueSizes),
     };
-    const { propose, apply, isApplied } = arrows(view);
     container.classList.add("write-path");
-    patchChildren(container, [
-      options.server ? box(view, "server", options.server) : div("clients", "Clients"),
-      propose,
-      raftLog(view),
-      apply,
-      div(classes("applied-to", isApplied), keyIndex(view), backend(view), leaseHeap(view), watchers(view)),
-      legend(now),
-    ]);
+    patchChildren(container, [...diagram(view), legend(now)]);
     if (options.select !== undefined) container.dataset.selected = options.select ?? "";
     container.onclick = ({ target }) => {
       const revision = target.closest("[data-revision]")?.dataset.revision;
