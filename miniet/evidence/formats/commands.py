@@ -5,6 +5,7 @@ import shlex
 from collections import deque
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
+from io import StringIO
 
 from miniet.evidence.errors import LimitError
 from miniet.evidence.etcd_flags import DISTINCTIVE, GO_VARIABLES, KEPT
@@ -26,16 +27,26 @@ TOOL = re.compile(r"\betcd(?:ctl|utl)\b")
 _ASSIGNMENT = re.compile(rf"(ETCD_[A-Z0-9_]{{1,100}}+|{'|'.join(GO_VARIABLES)})=(.*)")
 _UNIT_FILE = re.compile(r"(?m)^(?=# /\S{0,500}\.service\b)")
 """`systemctl cat` prints the path of each unit file and drop-in before its text."""
-_DOCKER_RUN = re.compile(r"\b(?:docker|podman|nerdctl) +(?:container +)?run +(.*)")
+_SECTION = re.compile(r"(?m)^[ \t]*\[(\w[\w-]*)\][ \t]*$")
+_UNIT_SECTION = re.compile(r"(?mi)^[ \t]*\[(?:Unit|Service|Install)\][ \t]*$")
+_SERVICE_KEY = re.compile(r"(?m)^[ \t]*(Memory(?:Max|Limit)|Environment(?:File)?) *=")
+_DOCKER_RUN = re.compile(
+    r"\b(?:docker|podman|nerdctl) +(?:-\S++ +(?:[^-\s]\S*+ +)??){0,10}"
+    r"(?:container +)?run +(.*)"
+)
 _DOCKER_UPDATE = re.compile(r"(?>.*?\b(?:docker|podman|nerdctl) )(?>.*?\bupdate ).*-m")
 _VARIABLE = re.compile(r"\$\{?(\w+)\}?")
 _DOCKER_OPTION = re.compile(r"(?s)(?:--([a-z-]+)|-[dit]*([a-zA-Z]))=?(.*)")
 _DOCKER_SWITCHES = {
     "d", "i", "t", "P", "q", "detach", "interactive", "tty", "rm", "init", "privileged",
     "publish-all", "read-only", "quiet", "replace", "no-healthcheck", "sig-proxy",
-    "oom-kill-disable",
+    "oom-kill-disable", "no-hosts", "no-hostname", "env-host", "http-proxy", "rmi",
+    "read-only-tmpfs", "tls-verify", "unsetenv-all", "disable-content-trust",
 }  # fmt: skip
-"""The options of `docker run` that take no value."""
+"""The options of `docker run` and `podman run` that take no value."""
+_COMMENT = re.compile(r"\s*#")
+_LOCAL = re.compile(r"[ \t]*(\w+)=")
+_EXPORTS_ALL = re.compile(r"(?m)^(?:[ \t]*set|#!\S+) +(?:-[a-z]*a|-o allexport)")
 SETTINGS_BYTES_MAX = 2 << 20
 _COMMAND_BYTES_MAX = 64 << 10
 _LINES_MAX = 100_000
@@ -63,15 +74,24 @@ def parse_commands(text: str, name: str, *, is_named: bool = True) -> list[Evide
             (" ".join(re.findall(r"(?m)^Id=.*", each)), each)
             for each in text.split("\n\n")
         ]
-    elif "[Service]" in text:
+    elif _UNIT_SECTION.search(text):
         units = list(_unit_files(text, name).items())
+    elif not "".join(lines := _lines(text)).strip():
+        is_template = is_named and _ASSIGNMENT.search(text)
+        part = settings_part(name, read_flags([], {}))
+        note = f"{name}: every line is a comment, so this file sets nothing."
+        return [part.with_notes(note)] if is_template else []
     else:
-        return list(_script(_lines(text), name, {}))
+        local = _not_exported(text, lines, name)
+        note = f"{name}: etcd does not get {' and '.join(local)} without `export`."
+        used = [x for x in lines if COMMAND.search(x) or _assigned(x) not in local]
+        parts = list(_script(used, name, {}))
+        return [part.with_notes(note) for part in parts] if local else parts
     parts = []
     for path, unit in units:
         is_anonymous = ".service" not in path and "ExecStart" not in unit
         is_own = bool(UNIT.search(path)) or (is_named and is_anonymous)
-        parts += _unit(_lines(unit), name, is_own=is_own)
+        parts += _unit(unit, name, is_own=is_own)
         _limit_items(len(parts), name, "commands")
     return parts
 
@@ -87,14 +107,15 @@ def _limit_items(count: int, name: str, kind: str) -> None:
 
 def split_words(command: str) -> list[str]:
     """Split the first command of a line as a shell does."""
-    lexer = shlex.shlex(
-        command[:_COMMAND_BYTES_MAX], posix=True, punctuation_chars=";&|"
-    )
+    stream = StringIO(command[:_COMMAND_BYTES_MAX])
+    lexer = shlex.shlex(stream, posix=True, punctuation_chars=";&|")
     lexer.whitespace_split = True
+    lexer.commenters = ""  # shlex would also begin a comment inside a word
     words: list[str] = []
     with suppress(ValueError):  # a quote that was opened before the command
-        for word in lexer:
-            if word in (";", "&", "&&", "|", "||"):
+        while not _COMMENT.match(command, stream.tell()):
+            word = lexer.get_token()
+            if word is None or word in (";", "&", "&&", "|", "||"):
                 break
             words.append(word)
         return words
@@ -107,20 +128,50 @@ def _lines(text: str) -> list[str]:
     return re.sub(r"(?:\\| [`^])[ \t]*\n", " ", text).splitlines()
 
 
+def _assigned(line: str) -> str:
+    """Return the variable that a line assigns without `export`; otherwise empty."""
+    found = _LOCAL.match(line)
+    return found[1] if found and not _DOCKER_RUN.search(line) else ""
+
+
+def _not_exported(text: str, lines: Sequence[str], name: str) -> list[str]:
+    """Return the variables that a shell script sets, but keeps from its commands."""
+    is_script = text.startswith("#!") or name.endswith(".sh")
+    if not is_script or _EXPORTS_ALL.search(text) or not COMMAND.search(text):
+        return []
+    assigned = variables_in(x for x in lines if _assigned(x) and not COMMAND.search(x))
+    _limit_items(len(assigned), name, "variables")
+    exported = set(re.findall(r"\w+", " ".join(re.findall(r"\bexport .*", text))))
+    used = set(_VARIABLE.findall(text))  # a helper of the script, such as ETCD_VERSION
+    return sorted(assigned.keys() - exported - used)
+
+
 def _unit_files(text: str, name: str) -> dict[str, str]:
     """Return the text of each unit, followed by its drop-ins."""
     units: dict[str, list[str]] = {}
     for file in _UNIT_FILE.split(text):
         found = re.match(r"# \S*/([^\s/]+?\.service)", file)
         unit = found[1] if found else name
-        units.setdefault(unit, []).append(file)
+        # A section ends with its file. Only an excerpt may begin inside [Service].
+        section = "[None]\n" if found or "[Service]" in file else ""
+        units.setdefault(unit, []).append(f"{section}{file}\n")
     return {unit: "".join(files) for unit, files in units.items()}
 
 
-def _unit(lines: Iterable[str], name: str, *, is_own: bool) -> list[Evidence]:
+def _service_section(text: str) -> tuple[str, list[str]]:
+    """Return the text of [Service], and the keys that systemd ignores elsewhere."""
+    own, *pieces = _SECTION.split(text)
+    sections = list(zip(pieces[::2], pieces[1::2], strict=True))
+    others = "".join(body for title, body in sections if title != "Service")
+    own += "".join(body for title, body in sections if title == "Service")
+    return own, sorted(set(_SERVICE_KEY.findall(others)))
+
+
+def _unit(text: str, name: str, *, is_own: bool) -> list[Evidence]:
     """Read a unit: the last value wins, and an empty one resets a list."""
     keys: dict[str, list[str]] = {}
-    for line in lines:
+    service, ignored = _service_section(text)
+    for line in _lines(service):
         key, _, value = (each.strip() for each in line.partition("="))
         if value:
             keys.setdefault(key, []).append(value)
@@ -132,17 +183,22 @@ def _unit(lines: Iterable[str], name: str, *, is_own: bool) -> list[Evidence]:
     parts = list(_script(starts, name, variables))
     is_own |= any(is_program(word) for each in starts for word in each.split()[:1])
     unread = [w for each in starts for w in each.split() if _VARIABLE.fullmatch(w)]
-    unread += ["EnvironmentFile"] * bool(keys.get("EnvironmentFile"))
+    unread += ["EnvironmentFile"] * any(
+        keys.get(key) for key in ("EnvironmentFile", "EnvironmentFiles")
+    )
     # MemoryMax replaces the older MemoryLimit, which `systemctl show` lists as well.
     limits = keys.get("MemoryLimit", [])[-1:] + keys.get("MemoryMax", [])[-1:]
     limits = [each for each in limits if each != "infinity"]
-    if not parts and is_own and (limits or variables or (starts and unread)):
+    if not parts and is_own and (limits or variables or ignored or (starts and unread)):
         parts = [settings_part(name, read_flags([], variables), variables)]
     if unread:
         note = (
             f"{name}: the settings from {' and '.join(unread)} were not read from "
             "this unit. An environment file overrides the unit, so pass it last."
         )
+        parts = [part.with_notes(note) for part in parts]
+    if ignored:
+        note = f"{name}: systemd ignores {' and '.join(ignored)} outside [Service]."
         parts = [part.with_notes(note) for part in parts]
     if keys.get("MemoryHigh", [])[-1:] not in ([], ["infinity"]):
         parts = [part.with_notes(f"{name}: MemoryHigh was not read.") for part in parts]
@@ -218,7 +274,8 @@ def _docker_run(
     while left and (found := _DOCKER_OPTION.fullmatch(left[0])):
         left.popleft()
         option, value = found[1] or found[2], found[3]
-        if not value and option not in _DOCKER_SWITCHES and left:
+        has_value = left and not _DOCKER_OPTION.fullmatch(left[0])
+        if not value and option not in _DOCKER_SWITCHES and has_value:
             value = left.popleft()
         if option in ("m", "memory"):
             limit = value

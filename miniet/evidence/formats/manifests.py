@@ -47,7 +47,13 @@ _HELM_UNREAD = (
 
 
 class _Loader(yaml.BaseLoader):
-    """Keeps scalars as strings, and applies the merge keys that Compose files use."""
+    """Keeps scalars as strings, null as the empty one, and applies merge keys."""
+
+    def construct_scalar(self, node: Any) -> Any:
+        value = super().construct_scalar(node)
+        return (
+            "" if not node.style and value in ("null", "Null", "NULL", "~") else value
+        )
 
     def construct_mapping(self, node: Any, deep: bool = False) -> Any:
         own = super().construct_mapping(node, deep)
@@ -134,10 +140,16 @@ def _helm(document: Any, name: str, *, is_named: bool) -> list[Evidence]:
     variables |= _environment(values.get("extraEnvVars"))
     unread = [key for key in _HELM_UNREAD if values.get(key)]
     # The sizes of the presets differ between versions of the chart.
-    if not values.get("resources") and values.get("resourcesPreset", "none") != "none":
-        unread.append("resourcesPreset")
+    preset = "none" if values.get("resources") else values.get("resourcesPreset")
+    unread += ["resourcesPreset"] * (preset not in ("none", "", None))
     settings = read_flags(_command(values), variables)
     part = settings_part(name, settings, variables, unread=unread)
+    if preset is None:
+        part = part.with_notes(
+            f"{name}: without resources or resourcesPreset, recent versions of "
+            "Bitnami's chart limit the memory to 384 MiB. Pass the pod's manifest to "
+            "show the limit in force."
+        )
     return [with_limit(part, _limit(values), Sizes.KUBERNETES)]
 
 

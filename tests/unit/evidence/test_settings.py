@@ -42,6 +42,22 @@ READ = {
     "docker fraction": (f"docker run -d --memory=1.5g {IMAGE}", 1536, {}),
     "docker short": (f"docker run -dm 0.5G {IMAGE}", 512, {}),
     "docker attached": (f"docker run --rm -m512MiB {IMAGE}", 512, {}),
+    "docker context": (f"docker --context prod -D run -m 1g {IMAGE}", 1024, {}),
+    "docker unknown switch": (f"podman run --new-switch -m 1g {IMAGE}", 1024, {}),
+    "hash in a word": (f"docker run -e A=a#b -e '#' -m 1g {IMAGE} # -m 2g", 1024, {}),
+    "comment": ("etcd --snapshot-count=500 # --snapshot-count=9", None, COUNT),
+    "export later": (
+        "#!/bin/sh\nGOMEMLIMIT=400MiB\nexport GOMEMLIMIT\netcd --name a",
+        None,
+        GO,
+    ),
+    "export all": ("#!/bin/sh\nset -ea\nGOMEMLIMIT=400MiB\netcd --name a", None, GO),
+    "helm null": (f"{VALUES}autoCompactionRetention: null", None, HELM),
+    "unit excerpt": (
+        "ExecStart=/bin/etcd --snapshot-count=500\n[Install]",
+        None,
+        COUNT,
+    ),
     "docker last wins": (f"docker run -m 1g --memory '2g' {IMAGE}", 2048, {}),
     "docker swap": (f"docker run --memory-swap 2g --name etcd {IMAGE}", None, {}),
     "docker variables": (
@@ -248,6 +264,7 @@ def test_variables_of_a_script_or_unit_are_applied(members, text):
     ("text", "name"),
     [
         (unit("Environment=GOGC=50", "EnvironmentFile=-/etc/x"), "EnvironmentFile"),
+        ("Environment=GOGC=5\nEnvironmentFiles=/x\nId=etcd.service", "EnvironmentFile"),
         ("[Service]\nExecStart=/usr/bin/etcd $DAEMON_ARGS\n", "$DAEMON_ARGS"),
         (f"docker run -m 2g {IMAGE}\ndocker update --memory 1g etcd", "docker update"),
     ],
@@ -255,6 +272,26 @@ def test_variables_of_a_script_or_unit_are_applied(members, text):
 def test_settings_from_elsewhere_are_named(members, text, name):
     [member] = members(text)
     assert any(name in note and "not read" in note for note in member.notes)
+
+
+@pytest.mark.parametrize(
+    ("text", "note"),
+    [
+        (unit("[Install]", "MemoryMax=1G"), "ignores MemoryMax outside [Service]"),
+        ("[Unit]\nEnvironment=GOGC=50\n", "ignores Environment outside [Service]"),
+        (
+            f"# /etcd.service\n{unit()}# /etcd.service.d/a.conf\nMemoryMax=1G\n",
+            "ignores MemoryMax outside [Service]",
+        ),
+        ("#!/bin/sh\nGOGC=50\netcd --name a\n", "GOGC without `export`"),
+        ('## Settings\n# ETCD_NAME="default"\n\n', "every line is a comment"),
+        ("image: {repository: bitnami/etcd}\nresources: {}\n", "384 MiB"),
+    ],
+)
+def test_setting_without_effect_is_not_applied_but_noted(members, text, note):
+    [member] = members(text)
+    assert summary(member) == (None, {})
+    assert any(note in each for each in member.notes)
 
 
 def test_limit_of_an_override_file_wins_and_the_other_is_noted(tmp_path):
