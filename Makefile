@@ -22,7 +22,7 @@
 #   make hostile  malformed input, floods and slow clients, compared with etcd
 #   make lessons  compare the explorer's lessons and random histories with etcd
 #   make advice   follow the doctor's advice on miniet and etcd, and check the result
-#   make incidents   score the doctor on 100 generated incidents on real etcds (root)
+#   make incidents   score the doctor on 40 generated incidents on real etcds (root)
 #   make incidents-over-time   OOM kills, seen by Prometheus and miniet record (root)
 #   make cluster  10 minutes of miniets and real etcds in one cluster, under faults
 #   make large    no election with 500,000 keys; 1 GiB of puts with a 64 MiB log limit

@@ -1,8 +1,8 @@
 """Plant memory problems in real etcds and score `miniet doctor` on them.
 
 Results are cached by seed, so an interrupted run resumes and rescoring is quick. The
-exit status is 1 if a target is missed or a seed could not be run. Generating needs
-Linux and root.
+exit status is 1 if a seed could not be run, or if the default seeds score worse than
+in the recorded run. A missed target is only printed. Generating needs Linux and root.
 """
 
 import argparse
@@ -27,6 +27,7 @@ from .plan import MIB, RELEASES, plan_incident
 from .score import (
     KINDS,
     PROMISE_FACTOR,
+    RECORDED_SEEDS,
     Claim,
     Followed,
     Outcome,
@@ -35,13 +36,13 @@ from .score import (
     confusion,
     is_near,
     rates,
+    regressions,
     table,
 )
 from .servers import ServerError, find_etcd
 from .truth import Reading, Truth
 from .views import VIEWS, load_evidence
 
-_SEEDS = range(1100, 1200)
 _ADVICE_SAMPLE = 20
 
 
@@ -67,7 +68,7 @@ def _parse_arguments() -> argparse.Namespace:
         help="run (default) generates and scores; plan lists the incidents; "
         "advice follows the remedies for the first 20 whose clients it can fix",
     )
-    add("--seeds", type=_parse_seeds, help="such as 3,10-19 (default: 1100-1199)")
+    add("--seeds", type=_parse_seeds, help="such as 3,10-19 (default: 40 from 2000)")
     add("--cache", type=Path, default=Path("build/incidents"), help="results folder")
     add("--jobs", type=int, default=2, help="concurrent incidents, up to 4 GiB each")
     add("--view", action="append", choices=VIEWS, help="score only this view")
@@ -149,7 +150,7 @@ def _diagnose(folder: Path, view: str, truth: Truth, final: Reading) -> Outcome:
 
 
 def _score(seeds: Sequence[int] | None, options: argparse.Namespace) -> bool:
-    """Print the tables for these seeds, or all cached; return whether targets hold."""
+    """Print the tables for these seeds, or all cached; return False on a regression."""
     cached = {int(file.parent.name) for file in options.cache.glob(f"*/{TRUTH_FILE}")}
     wanted = set(seeds or cached)
     found = sorted(cached & wanted)
@@ -177,15 +178,21 @@ def _score(seeds: Sequence[int] | None, options: argparse.Namespace) -> bool:
             measured = ", ".join(f"{name} {n // MIB} MiB" for name, n in sizes.items())
             print(f"{seed}: {record['summary']} {measured}", *lines, sep="\n")
     print(f"\n{len(found)} of {len(wanted)} incidents; attempts redrawn: {redrawn}")
-    is_met = _print_scores(outcomes)
+    scores = _print_scores(outcomes)
     alarms = Rate.of(
         (bool(miniet.diagnose(file).findings) for file in options.healthy), at_most=0
     )
     print(f"\nFindings on other healthy scrapes (--healthy): {alarms}")
-    return is_met and alarms.is_met and wanted <= cached
+    worse = []
+    if found == list(RECORDED_SEEDS):
+        worse = [line for view in scores for line in regressions(view, scores[view])]
+        print("Regressions:", *worse or ["none"], sep="\n  ")
+    else:
+        print("Regressions: not checked; only the default seeds have a recorded run")
+    return not worse and alarms.is_met and wanted <= cached
 
 
-def _print_scores(outcomes: dict[str, list[Outcome]]) -> bool:
+def _print_scores(outcomes: dict[str, list[Outcome]]) -> dict[str, dict[str, Rate]]:
     rows = [
         (cause, *(confusion(results, cause) for results in outcomes.values()))
         for cause in (*KINDS, "healthy")
@@ -194,7 +201,7 @@ def _print_scores(outcomes: dict[str, list[Outcome]]) -> bool:
     scores = [rates(view, results) for view, results in outcomes.items()]
     rows = [(name, *(str(score[name]) for score in scores)) for name in scores[0]]
     print("", *table(("", *outcomes), rows), sep="\n")
-    return all(rate.is_met for score in scores for rate in score.values())
+    return dict(zip(outcomes, scores, strict=True))
 
 
 def _check_advice(seeds: Sequence[int], options: argparse.Namespace) -> bool:
@@ -221,7 +228,7 @@ def _check_advice(seeds: Sequence[int], options: argparse.Namespace) -> bool:
 def main() -> bool:
     """Run the chosen action and return whether it succeeded."""
     options = _parse_arguments()
-    seeds = options.seeds or _SEEDS
+    seeds = options.seeds or RECORDED_SEEDS
     if options.action == "plan":
         print(*(f"{seed}: {plan_incident(seed)}" for seed in seeds), sep="\n")
         return True

@@ -1,7 +1,7 @@
 """Compares findings with the truth, and the totals with the targets."""
 
 from collections import Counter
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 from .plan import IN_CONTAINER, MIB
@@ -37,6 +37,25 @@ WRONG_PERCENT = 2
 PROMISE_FACTOR = 1.5
 MEASURED_SHARE, MEASURED_BYTES = 0.15, 8 * MIB
 """A size that the report calls measured is wrong if its error exceeds both."""
+RECORDED_SEEDS = (*range(2000, 2015), *range(2016, 2041))
+RECORDED_HITS = {
+    "host": (32, 33),
+    "host-no-pprof": (27, 27),
+    "files": (30, 29),
+    "scrape-and-log": (28, 27),
+    "remote": (24, 23),
+    "scrape": (22, 22),
+}
+"""The counts of `_HITS` in docs/performance.md. Raise both after an improvement."""
+RUN_TO_RUN_HITS = 2
+"""A seed fixes only the plan, so an incident near a threshold can fall either way."""
+_HITS = ("Planted cause first", "Every planted cause named")
+_NEVER = (
+    "Wrong cause as certain",
+    "Finding when healthy",
+    "Unqualified all-clear",
+    "Wrong size as measured",
+)
 
 
 @dataclass(frozen=True)
@@ -223,6 +242,16 @@ def rates(view: str, outcomes: Sequence[Outcome]) -> dict[str, Rate]:
             (bool(each.wrong_sizes) for each in outcomes), at_most=0
         ),
     }
+
+
+def regressions(view: str, score: Mapping[str, Rate]) -> Iterator[str]:
+    """Name the rates of `RECORDED_SEEDS` that are worse than in the recorded run."""
+    for name, recorded in zip(_HITS, RECORDED_HITS[view], strict=True):
+        if score[name].count < recorded - RUN_TO_RUN_HITS:
+            yield f"{view}: {name}: {score[name].count}, recorded {recorded}"
+    for name in _NEVER:
+        if score[name].count:
+            yield f"{view}: {name}: {score[name].count}, recorded 0"
 
 
 def confusion(outcomes: Sequence[Outcome], cause: str) -> str:

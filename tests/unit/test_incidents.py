@@ -26,6 +26,7 @@ from benchmarks.incidents.score import (
     confusion,
     is_near,
     rates,
+    regressions,
 )
 from benchmarks.incidents.servers import ServerError
 from benchmarks.incidents.truth import Reading, Truth, effect
@@ -194,6 +195,21 @@ def test_rates_and_confusion():
     assert rates("files", outcomes)["Planted cause first"].is_met
     assert confusion(outcomes, "raft-log") == "raft-log 8, healthy 1"
     assert confusion(outcomes, "watch-leak") == "watchers 1"
+
+
+@pytest.mark.parametrize(
+    ("hits", "false_alarms", "count"), [(24, 0, 0), (22, 0, 0), (20, 0, 2), (24, 1, 2)]
+)
+def test_regression_is_judged_by_the_recorded_run_not_the_target(
+    hits, false_alarms, count
+):
+    planted = Truth({"raft-log": 200}, {})
+    outcomes = [outcome(planted, "raft-log")] * hits
+    outcomes += [outcome(planted, "unexplained")] * (33 - hits)
+    outcomes += [outcome(HEALTHY, "history")] * false_alarms
+    score = rates("remote", outcomes)
+    assert not score["Planted cause first"].is_met
+    assert len(list(regressions("remote", score))) == count
 
 
 def test_promise_is_checked_in_both_directions():
