@@ -12,7 +12,6 @@ from miniet.doctor.parts import Method, Part
 from miniet.doctor.thresholds import (
     CAUSE_SHARE,
     FAN_OUT_MIN,
-    MOST,
     STUCK_RANGES,
     UNUSUAL_FACTOR,
 )
@@ -45,7 +44,7 @@ def cause_of(before: Case, after: Case, rise_bytes: float) -> Cause | None:
         _counted(before, after, least)
         or _backlog(old, new, least)
         or _snapshot_send(old, new, least)
-        or _writes(old, new, least / MOST)  # first, if they explain the whole rise
+        or _writes(old, new, 2 * least)  # first, if they explain the whole rise
         or _deletes(old, new, least)
         or _fan_out(old, new, least)
         or _ranges(old, new, least)
@@ -77,7 +76,7 @@ def _counted(before: Case, after: Case, least: float) -> Cause | None:
 def _backlog(old: Facts, new: Facts, least: float) -> Cause | None:
     was, now = old.counts, new.counts
     is_worse = now.slow_watcher_count > was.slow_watcher_count
-    is_worse |= was.pending_event_count < MOST * now.pending_event_count
+    is_worse |= now.pending_event_count > 2 * was.pending_event_count
     if new.has_backlog and is_worse:
         events = counted(now.pending_event_count, "event")
         return Cause(
@@ -127,7 +126,7 @@ def _deletes(old: Facts, new: Facts, least: float) -> Cause | None:
     returned = new.unary_bytes - old.unary_bytes
     unusual = returned - _usual(old, new, old.unary_bytes)
     gone = (old.counts.key_count - new.counts.key_count) * old.mean_record_bytes
-    if calls <= 0 or READ_COPIES * unusual < least or gone < MOST * unusual:
+    if calls <= 0 or READ_COPIES * unusual < least or gone < unusual / 2:
         return None
     return Cause(
         Part.DELETES,

@@ -14,7 +14,12 @@ from miniet.doctor.facts import Facts
 from miniet.doctor.heap_owners import PART_OF
 from miniet.doctor.operations import OPERATIONS
 from miniet.doctor.parts import Entry, Method, Part, Suspect
-from miniet.doctor.thresholds import CLOSE_FACTOR, MOST, NOISE_BYTES, NOISE_SHARE
+from miniet.doctor.thresholds import (
+    CLOSE_FACTOR,
+    NOISE_BYTES,
+    NOISE_SHARE,
+    SUSPECT_SHARE,
+)
 from miniet.evidence.metrics import STARTED
 from miniet.evidence.traffic import ALLOCATION_FACTOR
 from miniet.memory.components import COUNTERPARTS, GoComponent
@@ -73,7 +78,7 @@ def split_heap(facts: Facts) -> Heap:
     # A profile that misses most of the heap was taken at another time.
     if facts.profiled:
         entries = _profiled(facts, claims)
-        if max(total(entries), facts.profiled.total()) >= MOST * (live - NOISE_BYTES):
+        if max(total(entries), facts.profiled.total()) >= (live - NOISE_BYTES) / 2:
             return Heap(entries)
     if go is None:
         return Heap(list(claims.values()))
@@ -88,9 +93,11 @@ def split_heap(facts: Facts) -> Heap:
         return Heap(fit(list(claims.values()), room))
     rooms = []
     if rest > max(NOISE_BYTES, NOISE_SHARE * live):
-        rooms = [r for r in _rooms(facts, claims) if r.size_bytes >= MOST * rest]
+        least = SUSPECT_SHARE * rest
+        rooms = [room for room in _rooms(facts, claims) if room.size_bytes >= least]
     suspects = tuple(Suspect(room.part, min(rest, room.size_bytes)) for room in rooms)
-    if owner := _owner(rooms, rest):
+    owner = _owner(rooms, rest)
+    if owner and not (owner.part is Part.RANGES and facts.may_mistake_garbage):
         part, more = owner.part, min(rest, owner.size_bytes)
         size = more + (claims[part].size_bytes if part in claims else 0)
         basis = "the otherwise unexplained heap, and the traffic"
@@ -262,11 +269,11 @@ def _upper_bounds(facts: Facts) -> Iterator[_Room]:
         operations.append(_Room(part, most, seen.is_shown, seen.is_current))
     yield from (room for room in operations if room.is_shown)
     if not facts.is_log_read:
-        is_replayed = facts.is_restarted and facts.applied_count < facts.full_log_count
         entries = min(facts.full_log_count, counts.raft_last_index or _UNBOUNDED)
         most = entries * facts.request_bytes_max
         written = round(ALLOCATION_FACTOR * facts.written_bytes)
-        yield _Room(Part.RAFT_LOG, most if is_replayed else min(most, written))
+        most = most if facts.has_replayed_log else min(most, written)
+        yield _Room(Part.RAFT_LOG, most)
     yield from (room for room in operations if not room.is_shown)
     # Startup may have loaded v2 keys, which no metric counts.
     is_open = _snapshot_file_bytes(facts) is None and not facts.v2_write_count

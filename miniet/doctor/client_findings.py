@@ -6,7 +6,7 @@ from miniet.doctor.claims import TOKEN_TTL_S
 from miniet.doctor.finding import Confidence, Finding, Step, by_hand, run, run_at_server
 from miniet.doctor.parts import Part
 from miniet.doctor.remedies import change_settings
-from miniet.doctor.thresholds import FLOOR_BYTES, MOST, NAMES_SHOWN
+from miniet.doctor.thresholds import FLOOR_BYTES, NAMES_SHOWN
 from miniet.doctor.usage import Usage, usage_of
 from miniet.memory.go_numbers import go_integer
 from miniet.units import counted, number, rough_size
@@ -152,7 +152,7 @@ def leases(case: Case) -> Finding | None:
     count, idle = counts.lease_count, 0
     if case.knows("keyed_lease_count"):
         idle = count - case.counts.keyed_lease_count
-    is_idle = idle > MOST * count
+    is_idle = idle > count / 2
     inspect = case.ctl("lease", "timetolive", "{}", "--keys").stages[0]
     sample = (
         case.ctl("lease", "list")

@@ -1,7 +1,7 @@
 """Rules about the container: its limit, past kills, and memory outside the process."""
 
 from collections.abc import Iterator
-from math import ceil
+from math import ceil, inf
 
 from miniet.doctor.case import Case, NotKnownError
 from miniet.doctor.container import Charge
@@ -16,7 +16,7 @@ from miniet.doctor.thresholds import (
 )
 from miniet.doctor.usage import is_large
 from miniet.predict.limit import CACHE_BYTES, STEP_BYTES
-from miniet.units import MIB, counted, size
+from miniet.units import MIB, counted, rough_size, size
 
 RAISE_LIMIT = by_hand("Raise the memory limit until the cause is fixed.")
 
@@ -51,7 +51,7 @@ def near_limit(case: Case) -> Finding | None:
     ledger, cgroup = case.ledger, case.facts.own_cgroup
     limit, high = ledger.limit_bytes, cgroup.high_bytes if cgroup else None
     used, step = highest_bytes(case), RAISE_LIMIT
-    if limit and not case.is_running and used >= limit:
+    if limit and not case.is_running and _startup_heap(case) >= LIMIT_SHARE * limit:
         return _cannot_start(case, limit, used)
     if case.facts.was_oom_killed:
         title = "was OOM-killed"
@@ -78,18 +78,33 @@ def near_limit(case: Case) -> Finding | None:
     )
 
 
+def startup_limit_bytes(case: Case) -> int:
+    """Return the memory limit under which a stopped member starts."""
+    facts = case.facts
+    heap = facts.heap_factor * highest_bytes(case) + facts.batch_bytes
+    needed = heap + facts.release.program_bytes + CACHE_BYTES
+    return ceil(max(needed, killed_bytes(case) / LIMIT_SHARE) / STEP_BYTES) * STEP_BYTES
+
+
+def _startup_heap(case: Case) -> float:
+    """Return the heap of a startup, with the garbage from decoding its files."""
+    live, facts = highest_bytes(case), case.facts
+    return max(live, min(facts.heap_factor * live, facts.go_limit_bytes or inf))
+
+
 def _cannot_start(case: Case, limit: int, used: int) -> Finding:
     """Describe files that need more memory than the limit before etcd serves."""
-    facts = case.facts
-    needed = facts.heap_factor * used + facts.release.program_bytes + CACHE_BYTES
-    advised = ceil(needed / STEP_BYTES) * STEP_BYTES // MIB
+    advised, is_sure = startup_limit_bytes(case) // MIB, used >= limit
+    is_down = is_sure and not case.files.is_in_use
     return Finding(
         kind="memory-limit",
-        severity=Severity.SOON if case.files.is_in_use else Severity.STOPPED,
+        severity=Severity.STOPPED if is_down else Severity.SOON,
+        confidence=Confidence.CERTAIN if is_sure else Confidence.LIKELY,
         title=f"The member cannot start under its memory limit of {size(limit)}",
         evidence=[
             "Before it serves, etcd loads the keyIndex and the whole WAL since its "
-            f"last raft snapshot. That takes at least {size(used)}.",
+            f"last raft snapshot. That takes at least {size(used)}, and about "
+            f"{rough_size(_startup_heap(case))} with Go's garbage.",
             *_past_kills(case),
         ],
         steps=[by_hand(f"First raise the memory limit to at least {advised} MiB.")],
@@ -107,7 +122,7 @@ def page_cache(case: Case) -> Finding | None:
     cache = container.charges.get(Charge.ACTIVE_CACHE, 0)
     unmapped = min(cache, working_set - ledger.resident_bytes)
     is_misleading = working_set >= CACHE_RATIO * ledger.resident_bytes
-    is_misleading |= working_set >= LIMIT_SHARE * (ledger.limit_bytes or float("inf"))
+    is_misleading |= working_set >= LIMIT_SHARE * (ledger.limit_bytes or inf)
     if unmapped < CACHE_BYTES_MIN or not is_misleading:
         return None
     return Finding(

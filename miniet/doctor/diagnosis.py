@@ -111,6 +111,8 @@ class Diagnosis:
     observed_limit: MemoryLimit | None = None
     """The limit for the workload that a running member has had so far."""
     limit_after_remedies: ReducedLimit | None = None
+    startup_limit_bytes: int | None = None
+    """The limit under which a data directory starts."""
     listing_clients: int = 1
     """Concurrent full listings that the limits cover."""
     knows_recent_writes: bool = False
@@ -146,6 +148,7 @@ class Diagnosis:
             "memory_limits": to_json(self.limits),
             "memory_limit_for_observed_workload": to_json(self.observed_limit),
             "memory_limit_after_remedies": to_json(self.limit_after_remedies),
+            "memory_limit_for_startup_bytes": self.startup_limit_bytes,
             "notes": list(self.notes),
             "timeline": to_json(self.timeline),
         }
@@ -198,6 +201,7 @@ def diagnose(
         limits=advice.worst_case,
         observed_limit=advice.observed,
         limit_after_remedies=advice.after_remedies,
+        startup_limit_bytes=advice.startup_bytes,
         listing_clients=listing_clients,
         knows_recent_writes=advice.knows_recent_writes,
         notes=notes,

@@ -42,6 +42,10 @@ _OFF = 1 << 60
 """With GOGC=off and no GOMEMLIMIT, the collector's goal is at least this."""
 _GOAL_RATIO_MAX = 2.5
 """With the default GOGC, the collector's goal is at most twice the heap."""
+_PEAK_GOAL_SHARE = 0.75
+"""Under a steady load, the collector's goal stays above this share of the peak."""
+_GOAL_CYCLES = 5
+"""The goal over what a mean cycle allocates: 2 with GOGC=800, 15 during ranges."""
 _EMPTY_GOAL_BYTES = 2 * HEAP_MIN_BYTES
 """Below this, the goal follows Go's minimum heap and says nothing about GOGC."""
 _REWRITES_MIN = 10
@@ -346,6 +350,11 @@ class Facts(Traffic):
         """The length of the raft log under the present flags."""
         return LogLength(self.release, self.snapshot_count, self.catch_up_count)
 
+    @property
+    def has_replayed_log(self) -> bool:
+        """Whether entries that the startup read from the WAL may still be in memory."""
+        return self.is_restarted and self.applied_count < self.full_log_count
+
     @cached_property
     def request_bytes_max(self) -> int:
         """The largest request that the member accepts, which bounds a raft entry.
@@ -439,7 +448,7 @@ class Facts(Traffic):
             return 0
         by_count = in_use * old // counts.index_revision_count
         if keys is not None and keys.is_complete:
-            live = keys.live_bytes + _RECORD_BYTES * counts.key_count
+            live = self.read_live_bytes
             if not keys.is_exact or keys.history_bytes is None:
                 # A sample can miss large live values: rewrites must support the rest.
                 most = max(by_count, _SAMPLE_ERROR * (keys.history_bytes or 0))
@@ -456,6 +465,14 @@ class Facts(Traffic):
     def live_data_bytes(self) -> int:
         """Size of the database after a compaction and a defragmentation."""
         return self.counts.backend_in_use_bytes - self.history_bytes
+
+    @property
+    def read_live_bytes(self) -> int:
+        """The records of the live keys that were read; no compaction frees them."""
+        keys = self.evidence.keys
+        if keys is None or not keys.is_complete:
+            return 0
+        return keys.live_bytes + _RECORD_BYTES * self.counts.key_count
 
     @property
     def hottest_keys(self) -> Sequence[KeySize]:
@@ -567,6 +584,25 @@ class Facts(Traffic):
         usual = max(LARGE_MEAN_BYTES * self.read_count, self.replayed_bytes_max)
         # A profile records every allocation of several MiB, so it outranks the mean.
         return not largest and self.range_bytes > usual
+
+    @property
+    def may_mistake_garbage(self) -> bool:
+        """Whether an unknown, high GOGC would explain the heap as well as ranges do.
+
+        It makes every collection cycle long, and keeps the collector's goal at the
+        heap's peak. A moderate mean response also fits paginated lists.
+        """
+        go = self.capture.go
+        if go is None or self.setting("GOGC") or self.allocated or self.logged_ranges:
+            return False
+        if self.open_calls("Range") or self.concurrent_range_bytes:
+            return False
+        is_moderate = self.range_bytes < LARGE_RESPONSE_BYTES * self.read_count
+        peak = go.heap_in_use_bytes + go.heap_idle_bytes
+        cycles = max(1, self.total(_COLLECTIONS))
+        cycle = self.total("go_memstats_alloc_bytes_total") / cycles
+        is_steady = _PEAK_GOAL_SHARE * peak < go.next_gc_bytes < _GOAL_CYCLES * cycle
+        return is_moderate and is_steady
 
     @property
     def unary_bytes(self) -> int:

@@ -107,6 +107,8 @@ class Finding:
     """The cause's effect on RSS at its peak, by which findings are ranked."""
     flags: Mapping[str, int] = field(default_factory=dict, hash=False)
     """The raft log flags that `steps` set, by name."""
+    condition: str = ""
+    """What qualifies `at_stake_bytes`, such as `if all keys are deleted`."""
 
     @property
     def command(self) -> str:

@@ -7,6 +7,7 @@ from contextlib import suppress
 from miniet.doctor import remedies
 from miniet.doctor.case import Case, NotKnownError
 from miniet.doctor.finding import Confidence, Finding, Severity, Step, by_hand, run
+from miniet.doctor.space import Filler, Space
 from miniet.doctor.thresholds import BEHIND_ENTRIES
 from miniet.memory.health import Alarm, Member
 from miniet.units import counted, number, size
@@ -21,18 +22,27 @@ def no_space(case: Case) -> Finding | None:
     if not raised:
         return None
     evidence = [f"The NOSPACE alarm was raised by {_names(case, raised)}."]
-    if case.knows("backend_size_bytes") and case.knows("backend_in_use_bytes"):
-        evidence.append(
-            f"The backend is {size(case.counts.backend_size_bytes)}, with "
-            f"{size(case.counts.backend_in_use_bytes)} in use."
-        )
-    if not remedies.knows_alarms(case):
-        evidence.append("The sources do not show that the alarm was cleared.")
-    steps, price = _free_space(case, raised)
+    space = None
+    with suppress(NotKnownError):  # an alarm is reported however little is known
+        space = Space.of(case)
+    if space:
+        evidence += space.describe()
+    elif case.knows("backend_size_bytes"):
+        whole = size(case.counts.backend_size_bytes)
+        evidence.append(f"The backend is {whole}; no source shows its quota.")
+    # A log may end before the disarm, and etcd's metric can stay above 0 after it.
+    is_stated = remedies.knows_alarms(case) or case.evidence.alarms
+    if not is_stated:
+        evidence.append("The sources do not show whether the alarm was cleared.")
+    is_sure = is_stated or space is None or space.filler is not Filler.NOTHING
+    steps, price = _free_space(case, raised, space)
     return Finding(
         kind="no-space",
         severity=Severity.STOPPED,
-        title="The cluster rejects writes: a backend reached its quota",
+        confidence=Confidence.CERTAIN if is_sure else Confidence.POSSIBLE,
+        title="The cluster rejects writes: a backend reached its quota"
+        if is_sure
+        else "An earlier NOSPACE alarm may still block writes",
         evidence=evidence,
         steps=steps,
         price=price,
@@ -214,7 +224,9 @@ def member_behind(case: Case) -> Finding | None:
     )
 
 
-def _free_space(case: Case, raised: Sequence[Alarm]) -> tuple[list[Step], str]:
+def _free_space(
+    case: Case, raised: Sequence[Alarm], space: Space | None
+) -> tuple[list[Step], str]:
     """Return the steps that end a NOSPACE alarm, and a closing remark."""
     if _raised(case, "CORRUPT"):
         first = "Resolve the CORRUPT alarm first, then run `miniet doctor` again."
@@ -229,24 +241,31 @@ def _free_space(case: Case, raised: Sequence[Alarm]) -> tuple[list[Step], str]:
             "The member that raised the alarm has left the cluster, but the alarm "
             "remains."
         )
-    larger: list[Step] = []
-    with suppress(NotKnownError):  # an alarm is reported however little is known
-        larger = remedies.larger_quota(case) if case.is_running else []
     clear = (
         remedies.disarm if remedies.knows_alarms(case) else remedies.check_and_disarm
     )
-    if larger:
-        why = (
-            "Compaction would not free enough space, so the quota must grow. A "
-            "larger backend needs more memory."
+    start = (
+        [] if case.is_running else [by_hand("Start the server if it is not running.")]
+    )
+    after = "Then clear the alarm:"
+    if case.facts.has_peers:
+        after = "When all members have room, clear the alarm:"
+    if space is None:
+        steps = [*start, *remedies.make_room(case), *clear(case, after)]
+        return [*steps, *remedies.regular_compaction(case)], (
+            "If the alarm returns, live keys fill the quota: raise "
+            "--quota-backend-bytes."
         )
-        return [*larger, *clear(case, "Then clear the alarm:")], why
-    steps = remedies.make_room(case)
-    after = "When every member is defragmented:" if case.facts.has_peers else ""
-    if not case.is_running:
-        steps.insert(0, by_hand("Start the server if it is not running."))
-    why = "If the alarm returns, live keys fill the quota: raise --quota-backend-bytes."
-    return [*steps, *clear(case, after), *remedies.regular_compaction(case)], why
+    if space.filler is not Filler.NOTHING:
+        steps = [*start, *space.make_room(), *clear(case, after)]
+        return [*steps, *space.keep_room()], ""
+    if space.has_all_members:
+        return [*start, *clear(case, "There is room, so only the alarm is left:")], ""
+    check = (
+        "This backend has room. Run `miniet doctor` on each other member, and follow "
+        "the steps for one that is full. If all have room:"
+    )
+    return [*start, *clear(case, check)], ""
 
 
 def _agreeing_majority(case: Case, raised: Sequence[Alarm]) -> list[Member]:

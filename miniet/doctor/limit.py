@@ -15,6 +15,7 @@ from miniet.doctor.container_findings import (
     RAISE_LIMIT,
     highest_bytes,
     killed_bytes,
+    startup_limit_bytes,
     unreclaimable_bytes,
 )
 from miniet.doctor.facts import Facts
@@ -33,7 +34,7 @@ from miniet.doctor.raft_findings import (
 from miniet.doctor.setting_forms import can_configure
 from miniet.doctor.thresholds import LIMIT_SHARE, WORTH_SHARE
 from miniet.evidence.traffic import ALLOCATION_FACTOR
-from miniet.memory.capture import Capture
+from miniet.memory.capture import Capture, Source
 from miniet.memory.go_numbers import go_integer
 from miniet.predict import MemoryLimit, limit_of, under_release
 from miniet.predict.calibration import SEGMENT_BYTES
@@ -237,6 +238,7 @@ class Advice:
     knows_recent_writes: bool = False
     withheld: str = ""
     """Why there is no limit, as a note."""
+    startup_bytes: int | None = None
 
 
 def advise(period: Period, findings: Sequence[Finding], listing_clients: int) -> Advice:
@@ -261,7 +263,12 @@ def advise(period: Period, findings: Sequence[Finding], listing_clients: int) ->
     )
     is_recent = bool(full_log or sizing.case.facts.recent_entry_bytes)
     if not limits or not case.is_running:
-        return Advice(findings, limits, knows_recent_writes=is_recent)
+        is_member = case.capture.source is Source.DIRECTORY
+        has_wal = is_member and case.knows("raft_entry_count")
+        startup = startup_limit_bytes(case) if has_wal else None
+        return Advice(
+            findings, limits, knows_recent_writes=is_recent, startup_bytes=startup
+        )
     observed = max((each.observed_workload() for each in sizings), key=_size)
     reduced = _after_remedies(period, sizings, limits[0])
     findings = _in_agreement(case, findings, observed)

@@ -33,6 +33,7 @@ def operation_finding(operation: Operation, case: Case) -> Finding | None:
         evidence=(*operation.signs(facts), operation.cost),
         steps=[by_hand(operation.remedy(facts))],
         price=operation.price,
+        condition="at the peak",
     )
     # A peak that has doubled the process decides its memory limit.
     if operation.is_routine and is_past and peak < case.ledger.total_bytes:

@@ -11,7 +11,7 @@ from miniet.doctor.claims import Heap, total
 from miniet.doctor.facts import Facts
 from miniet.doctor.operations import OPERATIONS
 from miniet.doctor.parts import Part, Suspect
-from miniet.doctor.thresholds import MOST, SPIKE_BYTES_MIN
+from miniet.doctor.thresholds import SPIKE_BYTES_MIN, SUSPECT_SHARE
 from miniet.evidence.traffic import ALLOCATION_FACTOR
 from miniet.predict import calibration as fitted
 from miniet.units import MIB
@@ -66,7 +66,7 @@ def spike_of(facts: Facts, heap: Heap) -> Spike | None:
     suspects = [
         Suspect(part, min(size, round(most)))
         for part, most in _upper_bounds(facts, size, writes)
-        if most >= MOST * size
+        if most >= SUSPECT_SHARE * size
     ]
     return Spike(size, suspects, min(size, round(writes)))
 
@@ -84,7 +84,7 @@ def _upper_bounds(
         if operation.is_routine
     }
     burst = facts.heap_factor * facts.full_log_count * facts.mean_record_bytes
-    is_routine = max(min(writes, burst), *routine.values()) >= MOST * size
+    is_routine = max(min(writes, burst), *routine.values()) >= SUSPECT_SHARE * size
     # Paginated lists add up to many bytes too, so a total decides only if the spike is
     # too large for routine work or for a full raft log of ordinary values.
     for part, activity in list(seen.items()):

@@ -20,7 +20,7 @@ from miniet.doctor.finding import Confidence
 from miniet.doctor.ledger import Ledger
 from miniet.doctor.moments import OPEN_ENDED, Run, explained, runs_of
 from miniet.doctor.parts import Part
-from miniet.doctor.thresholds import HEALTHY_LOG_BYTES, MOST, RISE_BYTES_MIN
+from miniet.doctor.thresholds import HEALTHY_LOG_BYTES, RISE_BYTES_MIN
 from miniet.doctor.timeline import Event, EventKind, Forecast, Point, Timeline
 from miniet.evidence import series
 from miniet.evidence.endpoint.health import parse_alarms
@@ -41,7 +41,7 @@ _COUNTED_EVENTS = {
     "etcd_disk_backend_defrag_duration_seconds_count": EventKind.DEFRAGMENTATION,
     _SNAPSHOTS: EventKind.RAFT_SNAPSHOT,
 }
-_ADD_LOG = ", or add it and etcd's log to this command"
+_ADD_LOG = ", or pass it and etcd's log to `miniet doctor`"
 _NEEDED = {
     "process_start_time_seconds": "restart times",
     "go_memstats_next_gc_bytes": "the live heap",
@@ -220,7 +220,7 @@ class Period:
         """Apply the cause of the latest rise that has not receded by then."""
         begun = (e for e in self.episodes if e.run is run and e.start < index)
         for episode in sorted(begun, key=lambda episode: -episode.start):
-            half = run.used[episode.start] + MOST * episode.rise_bytes
+            half = run.used[episode.start] + episode.rise_bytes / 2
             is_high = all(run.used[n] >= half for n in range(episode.peak, index + 1))
             if episode.cause and is_high and not episode.is_healthy:
                 if episode.cause.part not in OPEN_ENDED:

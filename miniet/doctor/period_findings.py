@@ -202,7 +202,7 @@ def _rise(
 
 def _more_evidence(period: Period) -> str:
     has_log = period.present.evidence.log is not None
-    return _RECORD if has_log else f"Add etcd's log to this command. {_RECORD}"
+    return _RECORD if has_log else f"Also pass etcd's log to `miniet doctor`. {_RECORD}"
 
 
 def _remedy(period: Period, episode: Episode, present: Sequence[Finding]) -> Finding:

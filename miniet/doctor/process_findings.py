@@ -6,7 +6,7 @@ from miniet.doctor.finding import Confidence, Finding, Severity, by_hand, run
 from miniet.doctor.operations import OPERATIONS
 from miniet.doctor.parts import Part
 from miniet.doctor.remedies import change_settings
-from miniet.doctor.thresholds import MOST, UNEXPLAINED_BYTES_MIN, UNEXPLAINED_SHARE
+from miniet.doctor.thresholds import UNEXPLAINED_BYTES_MIN, UNEXPLAINED_SHARE
 from miniet.doctor.usage import (
     is_large,
     is_spike_notable,
@@ -40,9 +40,10 @@ def no_evidence(case: Case) -> Finding | None:
         steps=[
             run(scrape),
             by_hand(
-                "Add metrics.txt to this command. If the client port does not serve "
-                "/metrics, use the port of --listen-metrics-urls (often 2381). If the "
-                "member does not start, add its data directory instead."
+                "Then run `miniet doctor` again, with metrics.txt as another source. "
+                "If the client port does not serve /metrics, use the port of "
+                "--listen-metrics-urls (often 2381). If the member does not start, "
+                "pass its data directory instead."
             ),
         ],
         price="",
@@ -57,7 +58,7 @@ def no_wal(case: Case) -> Finding | None:
         kind="no-evidence",
         title="The data directory has no WAL, so the raft log is unknown",
         evidence=("The raft log is the most common cause of high memory usage.",),
-        steps=[by_hand("Run this command again with the member's --wal-dir.")],
+        steps=[by_hand("Run `miniet doctor` again with the member's --wal-dir.")],
         price="",
     )
 
@@ -76,7 +77,7 @@ def unexplained(case: Case) -> Finding | None:
         evidence = f"Possible owners of this memory, likeliest first: {names}."
     may_be_garbage = case.capture.go is not None and not case.facts.setting("GOGC")
     sentences, steps = (evidence, *[_HIGH_GOGC] * may_be_garbage), settle(case)
-    if (stacks := _spare_stack_bytes(case)) >= MOST * rest:
+    if (stacks := _spare_stack_bytes(case)) >= rest / 2:
         goroutines = counted(case.facts.total("go_goroutines"), "goroutine")
         sentences = (
             f"At least {rough_size(stacks)} are the stacks of {goroutines}, which no "

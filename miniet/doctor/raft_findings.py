@@ -4,12 +4,12 @@ from dataclasses import replace
 from math import prod
 
 from miniet.doctor.case import Case
-from miniet.doctor.finding import Finding, by_hand
+from miniet.doctor.finding import Finding, Severity, by_hand
 from miniet.doctor.parts import Part
 from miniet.doctor.remedies import change_settings
 from miniet.doctor.setting_forms import can_configure, no_setting
-from miniet.doctor.thresholds import HOT_SHARE, LOG_BYTES_MIN, MOST
-from miniet.doctor.usage import usage_of
+from miniet.doctor.thresholds import HOT_SHARE, LOG_BYTES_MIN
+from miniet.doctor.usage import Usage, usage_of
 from miniet.evidence.traffic import ALLOCATION_FACTOR
 from miniet.predict.limit import LEARNT_BYTES, LEARNT_ENTRIES
 from miniet.predict.raft_log import (
@@ -34,12 +34,15 @@ def raft_log(case: Case) -> Finding | None:
     if usage is None or usage.size_bytes < LOG_BYTES_MIN or is_capped:
         case.require("raft_entry_count")
         return None
-    each, flags = entry_bytes(case), advised_flags(case)
+    each, flags = _written_entry_bytes(case), advised_flags(case)
+    is_beyond_flags = usage.size_bytes > each * facts.full_log_count
+    if _has_new_flags(case) and is_beyond_flags and not flags:
+        return _not_yet_truncated(case, usage, each)
     shorter = facts.log_length.with_flags(flags)
     remaining = each * (shorter.catch_up_count + shorter.longest) // 2  # the mean
     steps = change_settings(case, flags) if flags else []
-    price = _effect(case, shorter)
-    if remaining > MOST * usage.size_bytes or not flags:
+    price, condition = _effect(case, shorter), ""
+    if remaining > usage.size_bytes / 2 or not flags:
         advice = "Make the client write smaller values, or write them less often."
         steps.append(by_hand(advice))
     if remaining > (1 - _SAVED_SHARE_MIN) * usage.size_bytes or not flags:
@@ -48,8 +51,7 @@ def raft_log(case: Case) -> Finding | None:
             price = "These flags only limit the growth of the raft log."
         elif flags:
             price += " This flag only limits what a restart reads from the WAL."
-        if not usage.candidate:
-            usage = replace(usage, basis=f"only by changing the client; {usage.basis}")
+        condition = "only by changing the client"
     finding = usage.finding(
         "raft-log",
         f"The raft log holds {usage.amount} of recent writes",
@@ -64,8 +66,61 @@ def raft_log(case: Case) -> Finding | None:
             filter(None, (price, _catch_up_reason(case, shorter), _byte_limit(case)))
         ),
         remaining_bytes=remaining,
+        condition=condition,
     )
     return finding if usage.candidate else replace(finding, flags=flags)
+
+
+def _not_yet_truncated(case: Case, usage: Usage, each: int) -> Finding:
+    """Describe a log whose flags are low enough, but have not taken effect yet."""
+    count = case.facts.full_log_count
+    finding = usage.finding(
+        "raft-log",
+        f"The raft log still holds {usage.amount} from before the restart",
+        evidence=(
+            "At startup, etcd reads the whole WAL since its last raft snapshot. New "
+            f"writes shrink the log to at most {number(count)} entries.",
+        ),
+        steps=[
+            by_hand(
+                "Keep the present flags, and run `miniet doctor` again after "
+                f"{counted(count - case.facts.applied_count, 'more write')}."
+            )
+        ],
+        remaining_bytes=each * count,
+    )
+    return replace(finding, severity=Severity.PASSES)
+
+
+def _has_new_flags(case: Case) -> bool:
+    """Return whether the log has not cycled since a restart with lowered flags."""
+    facts = case.facts
+    is_lowered = facts.catch_up_count < CATCHUP_ENTRIES
+    is_lowered |= facts.snapshot_count < CATCHUP_ENTRIES
+    return case.is_running and facts.has_replayed_log and is_lowered
+
+
+def _written_entry_bytes(case: Case) -> int:
+    """Return `entry_bytes` without the effect of entries that await a truncation.
+
+    They are in the heap but not in the log's length, which inflates the mean. A memory
+    limit must cover them; flags that were chosen for them would be too low.
+    """
+    facts, wal = case.facts, case.evidence.wal
+    if not _has_new_flags(case):
+        return entry_bytes(case)
+    each = _usual_entry_bytes(case)
+    if wal and wal.entry_count:
+        logged = max(wal.size_bytes // wal.entry_count, facts.recent_entry_bytes)
+        each = facts.log_heap_bytes(logged, 1)
+    return min(each, entry_bytes(case))
+
+
+def _usual_entry_bytes(case: Case) -> int:
+    """Return the size of an entry that holds a typical stored or written value."""
+    facts = case.facts
+    written = facts.mean_entry_bytes if facts.applied_count >= LEARNT_ENTRIES else 0
+    return facts.log_heap_bytes(max(facts.mean_record_bytes, written), 1)
 
 
 def entry_bytes(case: Case) -> int:
@@ -90,12 +145,8 @@ def mean_entry_bytes(case: Case, held_bytes: int) -> int:
     if is_cycling and facts.applied_count > facts.full_log_count:
         count = facts.full_log_count  # its length at Go's last collection is unknown
     mean = held_bytes // count
-    is_replayed = facts.is_restarted and facts.applied_count < facts.full_log_count
-    if is_replayed and not facts.is_log_read and held_bytes < LEARNT_BYTES:
-        usual = facts.mean_record_bytes
-        if facts.applied_count >= LEARNT_ENTRIES:
-            usual = max(usual, facts.mean_entry_bytes)
-        return min(mean, facts.log_heap_bytes(usual, 1))
+    if facts.has_replayed_log and not facts.is_log_read and held_bytes < LEARNT_BYTES:
+        return min(mean, _usual_entry_bytes(case))
     return mean
 
 
@@ -109,7 +160,8 @@ def burst_bytes(case: Case, count: int) -> int:
         key.key: (key.value_bytes, key.old_revision_count or key.version or 1)
         for key in case.facts.hottest_keys
     }
-    for share in case.evidence.wal.by_key if case.evidence.wal else ():
+    wal = case.evidence.wal
+    for share in (*wal.by_key, *wal.batches) if wal else ():
         logged = (share.size_bytes // share.count, share.count)
         writes[share.name] = max(logged, writes.get(share.name, logged), key=prod)
     total, usual = 0, (entry_bytes(case), count)
@@ -125,22 +177,30 @@ def advised_flags(case: Case, replication: Replication | None = None) -> dict[st
     facts, context = case.facts, case.evidence.context
     if facts.version and not facts.knows_release:
         return {}  # a newer release may have dropped either flag
+    can_lower = can_configure(context, CATCH_UP) and not _is_rate_premature(case)
     flags = advise_flags(
         facts.log_length,
         replication or facts.replication,
-        entry_bytes(case),
-        facts.catch_up_flag if can_configure(context, CATCH_UP) else "",
+        _written_entry_bytes(case),
+        facts.catch_up_flag if can_lower else "",
     )
     return {name: n for name, n in flags.items() if can_configure(context, name)}
 
 
+def _is_rate_premature(case: Case) -> bool:
+    """Return whether a cluster's write rate rests on the moments after a restart."""
+    facts = case.facts
+    is_early = facts.applied_count < LEARNT_ENTRIES
+    return facts.has_peers and is_early and _has_new_flags(case)
+
+
 def _effect(case: Case, shorter: LogLength) -> str:
-    full = entry_bytes(case) * shorter.longest
+    full = _written_entry_bytes(case) * shorter.longest
     text = (
         "After the restart, new writes shrink the log to at most "
         f"{number(shorter.longest)} entries (about {rough_size(full)})."
     )
-    if full < MOST * (burst := burst_bytes(case, shorter.longest)):
+    if (burst := burst_bytes(case, shorter.longest)) > 2 * full:
         text += (
             " If the largest writes fill the log, it can still take "
             f"{rough_size(burst)}."
@@ -167,6 +227,8 @@ def _catch_up_reason(case: Case, shorter: LogLength) -> str:
     if not replication.has_peers:
         is_lowered = shorter.catch_up_count < facts.catch_up_count
         return "Restore the catch-up entries before you add a member." * is_lowered
+    if _is_rate_premature(case):
+        return "Keep the catch-up entries: the write rate is not known yet."
     if replication.rate is None:
         return (
             "Fewer catch-up entries are safe only for a known write rate, which needs "
@@ -214,7 +276,7 @@ def _growth(case: Case, each: int) -> str:
 
 def _assumed_defaults(case: Case) -> str:
     facts = case.facts
-    is_profiled = "profile" in case.ledger.entry(Part.RAFT_LOG).basis
+    is_profiled = facts.profiled[Part.RAFT_LOG] >= LOG_BYTES_MIN
     is_known = facts.is_log_read or is_profiled or facts.setting(CATCH_UP)
     if is_known or not facts.catch_up_flag:
         return ""

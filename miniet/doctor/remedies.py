@@ -17,13 +17,9 @@ from miniet.commands import command
 from miniet.doctor.case import Case
 from miniet.doctor.finding import How, Step, by_hand, run, run_at_server
 from miniet.doctor.setting_forms import setting_steps
-from miniet.doctor.thresholds import QUOTA_SHARE
 from miniet.memory.health import Member
-from miniet.releases import QUOTA_BYTES
 from miniet.units import MIB, counted
 
-QUOTA_BYTES_MAX = 8 << 30
-"""The largest quota that etcd's documentation recommends."""
 _SLOW_DISK_BYTES_PER_S = 2 * MIB
 _TIMEOUT_MINUTES_MIN = 5
 _AUTO_COMPACTION = {
@@ -91,9 +87,11 @@ def regular_compaction(case: Case) -> list[Step]:
         )
         settings = {**_AUTO_COMPACTION, "auto-compaction-retention": retention}
     else:
-        unit = "a number of revisions" if counts_revisions else "a duration"
-        advice = "To keep less history, lower auto-compaction-retention"
-        return [by_hand(f"{advice} (now {retention}, {unit}).")]
+        kept = retention
+        if retention.isdecimal():
+            kept = counted(int(retention), "revision" if counts_revisions else "hour")
+        advice = "To keep less, lower auto-compaction-retention."
+        return [by_hand(f"etcd keeps {kept} of history. {advice}")]
     first, *others = change_settings(case, settings)
     return [replace(first, precondition=f"{why} {first.precondition}".strip()), *others]
 
@@ -102,7 +100,7 @@ def defragment(case: Case) -> list[Step]:
     """Return free pages to the file system: offline if an etcd is not running."""
     files = None if case.is_running else case.capture.files
     if files is None or not files.data_dir or files.is_in_use or case.is_miniet:
-        return _defragment_online(case)
+        return defragment_online(case)
     if files.damages:
         return [by_hand("Do not defragment damaged files; recover the member first.")]
     tool = "etcdctl" if case.release.minor < 5 else "etcdutl"
@@ -119,28 +117,7 @@ def defragment(case: Case) -> list[Step]:
 
 def make_room(case: Case) -> list[Step]:
     """Back up, compact and defragment: shrink the database to its live keys."""
-    return [*compact(case), *_defragment_online(case)]
-
-
-def larger_quota(case: Case) -> list[Step]:
-    """Raise the quota if live keys are known to need that; otherwise []."""
-    limit = case.flag("quota-backend-bytes") or QUOTA_BYTES
-    if limit < 0 or least_live_bytes(case) < QUOTA_SHARE * QUOTA_SHARE * limit:
-        return []
-    larger = 2 * limit if limit >= QUOTA_BYTES_MAX else min(2 * limit, QUOTA_BYTES_MAX)
-    return change_settings(case, {"quota-backend-bytes": larger})
-
-
-def least_live_bytes(case: Case) -> int:
-    """Return the part of the database that no compaction is known to free."""
-    facts, live = case.facts, case.live_data_bytes
-    if not facts.knows("index_revision_count", "key_count"):
-        return 0
-    if facts.has_key_sizes or facts.compacts_regularly:
-        return live
-    # A few old revisions can be most of the database.
-    most = facts.old_revision_count * facts.request_bytes_max
-    return max(0, min(live, facts.counts.backend_in_use_bytes - most))
+    return [*compact(case), *defragment_online(case)]
 
 
 def change_settings(case: Case, settings: Mapping[str, int | str]) -> list[Step]:
@@ -234,7 +211,7 @@ def endpoint_of(case: Case, member: Member) -> str:
     return member.verified_endpoint or (case.ctl.endpoint if is_examined else "")
 
 
-def _defragment_online(case: Case) -> list[Step]:
+def defragment_online(case: Case) -> list[Step]:
     effect = (
         "A member blocks requests while it is defragmented, and needs disk space for "
         "a second copy of its data."

@@ -10,13 +10,12 @@ from miniet.doctor.remedies import (
     check_and_disarm,
     defragment,
     knows_alarms,
-    larger_quota,
     make_room,
     regular_compaction,
     restart,
 )
+from miniet.doctor.space import Filler, Space
 from miniet.doctor.thresholds import (
-    MOST,
     NAMES_SHOWN,
     QUOTA_SHARE,
     WASTE_BYTES_MIN,
@@ -24,7 +23,6 @@ from miniet.doctor.thresholds import (
 )
 from miniet.doctor.usage import Usage, is_large, usage_of
 from miniet.memory.capture import Source
-from miniet.releases import QUOTA_BYTES
 from miniet.units import counted, number, rough_size, size
 
 _REVISION_BYTES = 22
@@ -33,7 +31,6 @@ _KEY_BYTES = 170
 """A key in the index, without its name."""
 _MINOR_SHARE = 0.1
 """A smaller share of the history or of the pages is not worth a sentence."""
-_STILL_FULL = "If the backend does not shrink, raise --quota-backend-bytes."
 
 
 def history(case: Case) -> Finding | None:
@@ -59,7 +56,7 @@ def history(case: Case) -> Finding | None:
         held = _hidden_history_bytes(case)
         if not held:
             return None
-        confidence, basis = Confidence.POSSIBLE, "backend pages; an upper bound"
+        confidence, basis = Confidence.POSSIBLE, "backend pages"
         steps = [
             run(
                 case.ctl.miniet("keys"),
@@ -79,6 +76,7 @@ def history(case: Case) -> Finding | None:
             hottest_keys(case),
         ),
         steps=steps,
+        condition="at most" if confidence is Confidence.POSSIBLE else "",
     )
 
 
@@ -119,7 +117,7 @@ def open_backup(case: Case) -> Finding | None:
         steps=[
             by_hand(
                 "Stop the client that runs the backup, such as a stalled `etcdctl "
-                "snapshot save`, then run this command again."
+                "snapshot save`, then run `miniet doctor` again."
             )
         ],
         price="Do not defragment before that: it would block the member until the "
@@ -130,34 +128,30 @@ def open_backup(case: Case) -> Finding | None:
 
 def quota(case: Case) -> Finding | None:
     """Find a database near its quota, at which etcd rejects all writes."""
-    counts, health = case.counts, case.capture.health
-    limit = case.flag("quota-backend-bytes") or QUOTA_BYTES
-    if limit < 0 or counts.backend_size_bytes < QUOTA_SHARE * limit:
-        return None
+    health = case.capture.health
     if health is not None and any(alarm.kind == "NOSPACE" for alarm in health.alarms):
         return None  # reported as `no-space`
-    larger, share = larger_quota(case), counts.backend_size_bytes / limit
-    live = f"Live keys need about {rough_size(case.live_data_bytes)}."
+    space = Space.of(case)
+    if space.fullest.share < QUOTA_SHARE:
+        return None
     evidence = (
-        f"The backend is {size(counts.backend_size_bytes)}, and the quota is "
-        f"{size(limit)}.",
-        live if case.knows("index_revision_count") else "",
+        *space.describe(),
         "At the quota, etcd raises NOSPACE and rejects all writes.",
-        largest_keys(case) if larger else hottest_keys(case),
+        largest_keys(case) if space.filler is Filler.LIVE_KEYS else hottest_keys(case),
     )
-    steps = larger or [*_start(case), *make_room(case)]
+    steps = [*_start(case), *space.make_room()]
     if not knows_alarms(case):
         check = "Then check whether the alarm was already raised:"
-        steps = [*steps, *check_and_disarm(case, check)]
+        steps += check_and_disarm(case, check)
     return Finding(
         kind="quota",
         severity=Severity.SOON,
-        title=f"The backend is at {share:.0%} of its quota",
+        title=f"The backend is at {space.fullest.share:.0%} of its quota",
         evidence=tuple(filter(None, evidence)),
-        at_stake_bytes=counts.backend_size_bytes,
+        at_stake_bytes=space.fullest.size_bytes,
         basis="the whole backend, which becomes read-only",
-        steps=steps if larger else [*steps, *regular_compaction(case)],
-        price="A larger backend also maps more memory." if larger else _STILL_FULL,
+        steps=[*steps, *space.keep_room()],
+        price="",
     )
 
 
@@ -174,10 +168,10 @@ def many_keys(case: Case) -> Finding | None:
     if not is_large(case, resident):
         return None
     mapped = _mapped(case, facts.live_data_bytes)
-    basis = "index and mapped pages that deleting all keys would free"
+    basis = "keyIndex and mapped pages"
     return Usage(held + mapped, resident + mapped, usage.confidence, basis).finding(
         "keys",
-        f"The index of all keys takes {size(held)}",
+        f"The keyIndex takes {size(held)}",
         evidence=(count, "etcd keeps every key name in memory.", _most_keys(case)),
         steps=[
             run(case.ctl.miniet("keys")),
@@ -186,6 +180,7 @@ def many_keys(case: Case) -> Finding | None:
                 "defragment. If all keys are needed, provide this memory."
             ),
         ],
+        condition="if all keys are deleted",
     )
 
 
@@ -198,7 +193,7 @@ def deleted_keys(case: Case) -> Finding | None:
     held = case.ledger.size(Part.INDEX)
     needed = _live_index_bytes(case) + _REVISION_BYTES * facts.old_revision_count
     resident = round(facts.cost_factor * (held - needed))
-    if needed > MOST * held or not is_large(case, resident):
+    if held < 2 * needed or not is_large(case, resident):
         return None
     steps = make_room(case)
     if not facts.old_revision_count and case.release.keeps_deletes_at_compaction:
@@ -217,7 +212,7 @@ def deleted_keys(case: Case) -> Finding | None:
         "deleted-keys",
         "The keyIndex still holds deleted keys or revisions",
         evidence=(
-            f"The index takes {size(held)}, but needs only {size(needed)} for "
+            f"The keyIndex takes {size(held)}, but needs only {size(needed)} for "
             f"{counted(facts.counts.key_count, 'live key')}. A deleted key stays until "
             "a later revision is compacted, and a live key's revision array shrinks "
             "only at a restart.",

@@ -6,8 +6,6 @@ etcd and Go, see `predict.calibration`.
 
 from miniet.units import KIB, MIB
 
-MOST = 0.5
-"""Whatever holds this share of a total outweighs all other candidates together."""
 NAMES_SHOWN = 3
 """Keys, clients or requests that one sentence lists."""
 
@@ -38,6 +36,8 @@ WASTE_SHARE = 0.5
 """The share of the file at which etcd's own fragmentation alert fires."""
 QUOTA_SHARE = 0.8
 """etcd's own quota alert fires at 95 %, which leaves no time to compact."""
+ROOMY_SHARE = 0.64
+"""A remedy must bring the backend below this share of its quota, to leave it room."""
 
 # Heap that no part claims
 
@@ -45,6 +45,8 @@ NOISE_BYTES = 32 * MIB
 """Less unclaimed heap may be the error of the model, or of a sampled profile."""
 NOISE_SHARE = 0.15
 """The live heap derived from the collector's goal was up to 13 % off."""
+SUSPECT_SHARE = 0.5
+"""A part is a suspect only if it could hold this share of the memory in question."""
 CLOSE_FACTOR = 4
 """A part that could hold more than this multiple of the heap fits only by chance."""
 UNEXPLAINED_BYTES_MIN = 40 * MIB

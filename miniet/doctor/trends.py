@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from itertools import groupby, pairwise
 from statistics import linear_regression
 
-from miniet.doctor.thresholds import GROWTH_RATIO, MOST, PEAK_RATIO, RISE_BYTES_MIN
+from miniet.doctor.thresholds import GROWTH_RATIO, PEAK_RATIO, RISE_BYTES_MIN
 
 _WINDOWS = 6
 """The lows of this many windows seldom rise in a row by chance."""
@@ -61,7 +61,7 @@ def growth_of(times: Sequence[float], sizes: Sequence[float]) -> Growth | None:
         if len(times) - edges[0] < 2 * _WINDOWS:  # a low needs two samples
             break
         gap_s = max(b - a for a, b in pairwise(times[edges[-2] - 1 :]))
-        if gap_s > MOST * span_s / _WINDOWS:
+        if gap_s > span_s / _WINDOWS / 2:
             break  # the growth may have ended in this gap
         span_s *= _SHRINK
         windows = [range(a, b) for a, b in pairwise(edges) if a < b]
@@ -122,7 +122,7 @@ def onset_of(times: Sequence[float], sizes: Sequence[float], peak: int) -> int:
     top = sizes[peak]
     low = min(top, quantile(sizes[first : peak + 1], _LOW_QUANTILE))
     recent = min(sizes[max(first, peak - _LEAD_UP) : peak + 1])
-    if top - recent >= MOST * (top - low):
+    if top - recent >= (top - low) / 2:
         low = recent
     level = low + _ONSET_SHARE * (top - low)
     start = next(n for n in range(peak, -1, -1) if sizes[n] <= level)
@@ -148,7 +148,7 @@ def _knee(times: Sequence[float], sizes: Sequence[float], start: int, peak: int)
     low, rise = sizes[start], sizes[peak] - sizes[start]
     if rise <= 0:
         return start
-    half = next(n for n in range(start, peak + 1) if sizes[n] >= low + MOST * rise)
+    half = next(n for n in range(start, peak + 1) if sizes[n] >= low + rise / 2)
     mean = slope(start, half)
     knee = min(
         range(start, half), key=lambda n: sizes[n] - mean * (times[n] - times[start])

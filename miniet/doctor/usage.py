@@ -47,6 +47,7 @@ class Usage:
         steps: Sequence[Step],
         price: str = "",
         remaining_bytes: int = 0,
+        condition: str = "",
     ) -> Finding:
         """Return a finding whose steps free all but `remaining_bytes`.
 
@@ -62,6 +63,7 @@ class Usage:
             evidence=tuple(filter(None, evidence)),
             at_stake_bytes=max(0, self.size_bytes - remaining_bytes),
             basis=self.basis,
+            condition=condition,
             steps=steps,
             price=price,
             confidence=self.confidence,
@@ -115,6 +117,7 @@ def spike_bytes(case: Case, part: Part) -> int:
         return 0
     # The other causes are past, or not shown firmly: `freed_heap` reports them.
     is_shown = part in OPERATIONS and OPERATIONS[part].activity(case.facts).is_shown
+    is_shown &= not (part is Part.RANGES and case.facts.may_mistake_garbage)
     is_shown |= part is Part.WATCH_BACKLOG
     return spike.suspects[0].size_bytes if is_shown else 0
 
@@ -152,4 +155,5 @@ def settle(case: Case) -> list[Step]:
             "The given heap profile does not show this memory, and may be outdated. "
             "This command collects garbage first; run it while memory is high."
         )
-    return [run(fetch, precondition=why), by_hand("Add heap.pb.gz to this command.")]
+    again = "Then run `miniet doctor` again, with heap.pb.gz as another source."
+    return [run(fetch, precondition=why), by_hand(again)]

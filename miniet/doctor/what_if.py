@@ -21,7 +21,6 @@ from miniet.doctor.operations import OPERATIONS
 from miniet.doctor.parts import Entry, Method, Part
 from miniet.doctor.raft_findings import entry_bytes
 from miniet.doctor.remedies import change_settings
-from miniet.doctor.thresholds import MOST
 from miniet.evidence.model import Form
 from miniet.evidence.traffic import DELETE_TOTAL, PUT_TOTAL
 from miniet.memory.counts import Counts
@@ -295,7 +294,7 @@ class _Projection:
         elif grows_forever and 0 < quota - stored < _WEEK_S * growth:
             left = duration((quota - stored) / growth)
             yield f"If nothing compacts it, the backend reaches its quota in {left}."
-        if stored < MOST * facts.counts.backend_size_bytes:
+        if stored < facts.counts.backend_size_bytes / 2:
             yield "The backend shrinks only when it is defragmented."
         if scenario.value_bytes > MAX_REQUEST_BYTES:
             yield "Writes of this size exceed the default --max-request-bytes."

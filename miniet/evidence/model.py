@@ -305,8 +305,10 @@ class WalFacts:
     """`put`, `txn`, `delete_range`, `compaction`, `lease_grant`, `lease_revoke`,
     `authenticate`, `v2` and `other`."""
     by_key: Sequence[Share] = ()
-    """Largest first. A transaction counts for its first key."""
+    """Largest first. A transaction counts if its first key takes most of it."""
     by_prefix: Sequence[Share] = ()
+    batches: Sequence[Share] = ()
+    """The other transactions, by their first key. Their further keys are not read."""
     snapshot_file_bytes: int | None = None
     """Size of the newest `.snap` file, which holds the v2 store."""
     purged_entry_count: int = 0

@@ -25,6 +25,21 @@ class DataHash:
     revision: int
 
 
+@dataclass(frozen=True, slots=True)
+class Backend:
+    """The size of a member's backend, and its quota."""
+
+    size_bytes: int
+    in_use_bytes: int
+    quota_bytes: int
+    """Negative if the quota is disabled."""
+
+    @property
+    def share(self) -> float:
+        """The share of the quota that the backend takes."""
+        return self.size_bytes / self.quota_bytes if self.quota_bytes > 0 else 0.0
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Member:
     """A member of the cluster, seen from the server that was asked."""
@@ -45,6 +60,8 @@ class Member:
     """Whether the examined member has a peer connection to it; None if not checked."""
     data_hash: DataHash | None = None
     """Read only under a CORRUPT alarm."""
+    backend: Backend | None = None
+    """Read only if a NOSPACE alarm may be active."""
 
     @property
     def is_observer(self) -> bool:

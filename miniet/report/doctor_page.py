@@ -9,7 +9,7 @@ from miniet.doctor.limit import limit_text
 from miniet.doctor.parts import Part
 from miniet.doctor.thresholds import NOISE_BYTES
 from miniet.memory.capture import Capture, Source
-from miniet.predict.limit import Term
+from miniet.predict.limit import MemoryLimit, Term
 from miniet.predict.prediction import Prediction
 from miniet.report.document import Bar, BarChart, Block, Document, Heading, Paragraph
 from miniet.report.limit import (
@@ -21,7 +21,7 @@ from miniet.report.limit import (
 )
 from miniet.report.process import container_blocks
 from miniet.report.steps import step_blocks
-from miniet.units import rough_size, size
+from miniet.units import MIB, rough_size, size
 
 WHOLE_COUNT = 3
 """Findings that a brief page shows in full; the others get one line each."""
@@ -192,7 +192,8 @@ def finding_blocks(finding: Finding, *, is_brief: bool = False) -> Iterator[Bloc
     if finding.at_stake_bytes and finding.severity >= Severity.COSTS:
         amount = rough_size(finding.at_stake_bytes)
         basis = "" if is_brief else f" ({finding.basis})"
-        text.append(f"Reclaimable: about {amount}{basis}.")
+        condition = finding.condition and f", {finding.condition}"
+        text.append(f"Reclaimable: about {amount}{condition}{basis}.")
     if finding.estimated and not is_brief:
         text.append(f"Estimated from {'; '.join(finding.estimated)}.")
     yield Paragraph(" ".join(text))
@@ -203,15 +204,26 @@ def one_limit(capture: Capture, diagnosis: Diagnosis) -> tuple[int, str]:
     """Return the limit to act on, with its sentences; (0, "") if none can be given.
 
     That is the limit for the load so far if the present one is too low, or else the
-    limit after the fixes, or else the worst case.
+    limit after the fixes, or else the worst case. A stopped member gets the limit for
+    its startup, unless the worst case costs little more.
     """
     if not diagnosis.limits:
         return 0, ""
     limit, reduced = diagnosis.limits[0], diagnosis.limit_after_remedies
     observed, scope = diagnosis.observed_limit, _WORST_CASE
-    if capture.source is not Source.SERVER:
+    is_too_low = any(each.kind in _OF_LIMIT for each in diagnosis.findings)
+    startup = diagnosis.startup_limit_bytes
+    if startup and (is_too_low or limit.limit_bytes > 2 * startup):
+        return startup, (
+            f"Memory limit: {startup // MIB} MiB to start with this data. New writes "
+            "need more, so run `miniet doctor` on the member once it serves. --verbose "
+            "shows the limit for a full raft log."
+        )
+    if "raft_entry_count" in capture.unseen and capture.source is not Source.SERVER:
+        scope = f"for this data on etcd {limit.profile}"
+    elif capture.source is not Source.SERVER:
         scope = f"for this data and a full raft log on etcd {limit.profile}"
-    elif observed and any(each.kind in _OF_LIMIT for each in diagnosis.findings):
+    elif observed and is_too_low:
         is_filling = observed.log_entry_count < limit.log_entry_count
         scope = (
             "for the load so far" + ", but the raft log is not full yet" * is_filling
@@ -228,6 +240,9 @@ def one_limit(capture: Capture, diagnosis: Diagnosis) -> tuple[int, str]:
     sentences = (
         f"Memory limit: {least}{advised}, {scope}{_for_etcd(capture)}.",
         "" if limit is observed else _present_limit(diagnosis),
+        *missing_terms(limit),
+        _FULL_LOG_OF_MEAN
+        * (_adds_log(limit, observed) and not diagnosis.knows_recent_writes),
         "--verbose explains it.",
     )
     return limit.limit_bytes, " ".join(filter(None, sentences))
@@ -250,6 +265,8 @@ def limit_blocks(capture: Capture, diagnosis: Diagnosis) -> list[Block]:
             NOISE_BYTES, 2 * diagnosis.ledger.size(Part.RAFT_LOG)
         ):
             blocks.append(Paragraph(_FILLED_LOG))
+        if startup := diagnosis.startup_limit_bytes:
+            blocks.append(Paragraph(f"Startup alone needs {startup // MIB} MiB."))
         return blocks
     limit, observed = diagnosis.limits[0], diagnosis.observed_limit
     first = [
@@ -262,11 +279,9 @@ def limit_blocks(capture: Capture, diagnosis: Diagnosis) -> list[Block]:
         _present_limit(diagnosis),
         *missing_terms(limit),
     ]
-    log = limit.terms.get(Term.RAFT_LOG, 0)
-    added = log - observed.terms.get(Term.RAFT_LOG, 0) if observed else 0
     last = [
         (_FULL_LOG if diagnosis.knows_recent_writes else _FULL_LOG_OF_MEAN)
-        * (10 * added > limit.limit_bytes),
+        * _adds_log(limit, observed),
         _largest_term(diagnosis),
         _reduced_limit(diagnosis),
         _NO_GROWTH * (not diagnosis.findings and not diagnosis.ledger.limit_bytes),
@@ -277,6 +292,13 @@ def limit_blocks(capture: Capture, diagnosis: Diagnosis) -> list[Block]:
         terms_sheet(limit, observed),
         *_paragraph(last),
     ]
+
+
+def _adds_log(limit: MemoryLimit, observed: MemoryLimit | None) -> bool:
+    """Return whether a tenth of a limit is for raft entries that do not exist yet."""
+    log = limit.terms.get(Term.RAFT_LOG, 0)
+    added = log - observed.terms.get(Term.RAFT_LOG, 0) if observed else 0
+    return 10 * added > limit.limit_bytes
 
 
 def _paragraph(sentences: Sequence[str]) -> list[Block]:

@@ -180,7 +180,7 @@ def _sheet(table: PrefixTable, profile: str) -> Sheet:
             Column(name="live", group=scale.unit),
             Column(name="history", group=scale.unit),
             Column(name="raft log", group=scale.unit),
-            Column(name="index", group=scale.unit),
+            Column(name="keyIndex", group=scale.unit),
         ),
         rows=[
             (
@@ -201,7 +201,7 @@ def _sheet(table: PrefixTable, profile: str) -> Sheet:
         "live": "current key-value pairs in the backend",
         "history": "old revisions not yet compacted",
         "raft log": "recent writes kept in memory",
-        "index": f"predicted size of the in-memory keyIndex in etcd {profile}",
+        "keyIndex": f"its predicted size in the memory of etcd {profile}",
     }
     shown = (column.name for column in sheet.without_empty_columns().columns)
     notes = (f"{name}: {meanings[name]}." for name in shown if name in meanings)

@@ -12,7 +12,7 @@ from miniet.client import EtcdClient
 from miniet.cluster.ports import free_ports
 from miniet.embedded.gate import UNNAMED, PeerGate
 from miniet.pb import rpc_pb2
-from tests.advice.patient import Patient, wait_answering
+from tests.advice.patient import Patient, quick_flags, wait_answering
 from tests.support.binaries import find_binary
 from tests.support.real_etcd import RealEtcd
 from tests.support.served import wait_until
@@ -41,8 +41,7 @@ class Cluster(Patient):
                 f"--name={name}",
                 f"--initial-cluster={peers}",
                 f"--initial-advertise-peer-urls={self._gates[name].url}",
-                "--enable-pprof",
-                "--unsafe-no-fsync",
+                *quick_flags(kind),
                 # Else members may only change once all were connected for 5 seconds.
                 "--strict-reconfig-check=false",
                 *flags,
@@ -68,6 +67,11 @@ class Cluster(Patient):
                 stack.callback(etcd.kill)
             for gate in self._gates.values():
                 stack.callback(gate.close)
+
+    @property
+    def etcds(self) -> Sequence[RealEtcd]:
+        """All members."""
+        return list(self.members.values())
 
     def cut_off(self, name: str) -> None:
         """Let a member and the others hear nothing of each other."""

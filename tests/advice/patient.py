@@ -24,6 +24,11 @@ SERVERS = (MINIET, "3.4", "3.5", "3.6")
 STEP_SECONDS_MAX = 60
 
 
+def quick_flags(release: str) -> Sequence[str]:
+    """Return the flags for a profile and, from 3.4 on, for writes without fsync."""
+    return ["--enable-pprof", *["--unsafe-no-fsync"] * (release != "3.3")]
+
+
 class Patient:
     """One member with its data, on a port of its own.
 
@@ -37,7 +42,7 @@ class Patient:
         if kind == MINIET:
             self._server = ForkedServed(directory / "data", "--unsafe-no-fsync", *flags)
         else:
-            flags = ("--enable-pprof", "--unsafe-no-fsync", *flags)
+            flags = (*quick_flags(kind), *flags)
             binary = find_binary("etcd", kind)
             self._server = RealEtcd(directory / "data", *flags, binary=binary)
             # What is at stake may come from the heap profile, which is a sample. With
@@ -63,6 +68,12 @@ class Patient:
         if isinstance(server, Served):
             return server.endpoint
         return server.client_url.removeprefix("http://")
+
+    @property
+    def etcds(self) -> Sequence[RealEtcd]:
+        """All members, which must be real etcds."""
+        assert isinstance(self._server, RealEtcd)
+        return [self._server]
 
     def client(self) -> EtcdClient:
         """Connect."""

@@ -2,15 +2,17 @@
 
 import json
 import socket
+from itertools import repeat
 
 import pytest
 from click.testing import CliRunner
 
 from miniet.cli.group import main
-from miniet.client import EtcdClient
+from miniet.client import ClientError, EtcdClient
 from miniet.doctor.setting_forms import setting_steps
 from miniet.evidence.model import Configuration, Form, Setting
 from miniet.pb import rpc_pb2
+from miniet.units import MIB
 from tests.advice.cluster import Cluster
 from tests.advice.patient import Patient
 from tests.support.binaries import find_binary
@@ -27,7 +29,8 @@ pytestmark = [
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
-    with Cluster("3.6", tmp_path_factory.mktemp("cluster")) as cluster:
+    quota = f"--quota-backend-bytes={8 * MIB}"
+    with Cluster("3.6", tmp_path_factory.mktemp("cluster"), quota) as cluster:
         yield cluster
 
 
@@ -50,6 +53,8 @@ def test_pasted_page_fixes_only_the_examined_cluster(cluster, tmp_path, monkeypa
         for _ in range(5):
             cluster.write()
             other.write()
+        with cluster.client() as client, pytest.raises(ClientError, match="space"):
+            client.put_all(repeat((b"hot", bytes(200_000))), in_flight=1)
         raise_alarm(cluster, "NOSPACE", cluster.member_id("one"))
         monkeypatch.setenv("ETCDCTL_ENDPOINTS", other.endpoint)
         monkeypatch.setenv("ETCDCTL_COMMAND_TIMEOUT", "9s")

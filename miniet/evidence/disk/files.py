@@ -48,7 +48,7 @@ SUPPORTED = (
     "captures and recordings, Prometheus query_range results, "
     "snapshots and data directories, also inside gzip, xz, bzip2, zip or tar archives"
 )
-_IF_BACKUP = "if this file is a backup, it is damaged or is not an etcd database"
+_IF_BACKUP = "if this file is a backup, it is damaged or is not an etcd backend"
 _NEAR_MISSES = {
     r"(?m)^(?:fatal error: |runtime: ).*(?:out of memory|cannot allocate)": (
         "this is Go's out-of-memory error, which does not show what held the memory"
@@ -344,7 +344,7 @@ class _Reader:
             from miniet.evidence.disk.stored import read_data
         except ModuleNotFoundError as error:
             raise ValueError(
-                f"reading a database needs Linux, macOS or WSL ({error})"
+                f"reading a backend needs Linux, macOS or WSL ({error})"
             ) from error
         return read_data(path, self._options)
 

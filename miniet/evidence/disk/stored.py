@@ -24,6 +24,8 @@ from miniet.wal.sizes import entry_heads
 _LOG_COUNTS = ("log_entry_count", "log_bytes")
 _HEAD_BYTES = 768
 """Enough of an entry for a comparison and a put with long keys."""
+_ENVELOPE_BYTES = 512
+"""What a header, a comparison and a read on failure add to a single write."""
 _CHUNK_ENTRIES = 100
 _CHUNKS_MAX = 2000
 _REQUEST_HEADER = 100
@@ -109,7 +111,7 @@ def read_keys(backend: Path, options: Options) -> KeyFacts | None:
 
 def read_wal(directory: Path, snapshots: Path, first_index: int) -> WalFacts | None:
     """Summarize the entries from `first_index` on; None if they cannot be read."""
-    types, keys, prefixes = Totals(), Totals(), Totals()
+    types, keys, prefixes, batches = Totals(), Totals(), Totals(), Totals()
     sizes: list[int] = []
     try:
         oldest = list_segments(directory)[0].first_index
@@ -117,9 +119,11 @@ def read_wal(directory: Path, snapshots: Path, first_index: int) -> WalFacts | N
         for index, size, head in entry_heads(directory, after, _HEAD_BYTES):
             del sizes[index - after - 1 :]  # a new leader may overwrite entries
             sizes.append(size)
-            kind, key = _request(head)
+            kind, key, own = _request(head)
             types.add(kind, size)
-            if key:
+            if key and size - own > max(own, _ENVELOPE_BYTES):
+                batches.add(key, size)
+            elif key:
                 keys.add(key, size)
                 prefixes.add(prefix_of(key), size)
         newest = max(snapshots.glob("*.snap"), default=None)
@@ -139,33 +143,39 @@ def read_wal(directory: Path, snapshots: Path, first_index: int) -> WalFacts | N
         by_type=types.shares(),
         by_key=keys.shares(),
         by_prefix=prefixes.shares(),
+        batches=batches.shares(),
         snapshot_file_bytes=snapshot_bytes,
     )
 
 
-def _request(head: bytes) -> tuple[bytes, bytes]:
-    """Return the type and the first key of a request, from its first bytes."""
-    for number, body in _fields(head):
+def _request(head: bytes) -> tuple[bytes, bytes, int]:
+    """Return a request's type, its first key, and the size of that key's operation."""
+    for number, _, _ in _fields(head):
         if number != _REQUEST_HEADER:
             kind = _TYPES.get(number, b"other")
-            keys = (_find(body, path) for path in _KEY_PATHS.get(kind, ()))
-            return kind, next(filter(None, keys), b"")
-    return b"other", b""
+            for *operation, field in _KEY_PATHS.get(kind, ()):
+                message, size = _find(head, (number, *operation))
+                if key := _find(message, (field,))[0]:
+                    return kind, key, size
+            return kind, b"", 0
+    return b"other", b"", 0
 
 
-def _find(message: bytes, path: tuple[int, ...]) -> bytes:
+def _find(message: bytes, path: tuple[int, ...]) -> tuple[bytes, int]:
+    size = 0
     for wanted in path:
-        message = next((body for n, body in _fields(message) if n == wanted), b"")
-    return message
+        found = ((body, whole) for n, body, whole in _fields(message) if n == wanted)
+        message, size = next(found, (b"", 0))
+    return message, size
 
 
-def _fields(message: bytes) -> Iterator[tuple[int, bytes]]:
-    """Yield the length-delimited fields of a message that may be truncated."""
+def _fields(message: bytes) -> Iterator[tuple[int, bytes, int]]:
+    """Yield the length-delimited fields of a truncated message, and their full size."""
     position = 0
     with suppress(ValueError, IndexError):
         while position < len(message):
             tag, position = read_varint(message, position)
             value, position = read_varint(message, position)
             if tag & 7 == LENGTH_DELIMITED:
-                yield tag >> 3, message[position : position + value]
+                yield tag >> 3, message[position : position + value], value
                 position += value

@@ -131,7 +131,7 @@ def _add_told(seen: SeenCounts, server: EtcdView) -> None:
                 "backend_last_commit_count": puts // commits,
                 "backend_last_commit_bytes": put_bytes // commits,
             },
-            "the mean size of database commits since startup",
+            "the mean size of backend commits since startup",
         )
 
 

@@ -10,7 +10,7 @@ from miniet.client.errors import ClientError
 from miniet.client.etcd import EtcdClient
 from miniet.evidence.endpoint.pages import Pages
 from miniet.evidence.metrics import Metrics, MetricSample
-from miniet.memory.health import Alarm, DataHash, Health, Member
+from miniet.memory.health import Alarm, Backend, DataHash, Health, Member
 from miniet.pb import rpc_pb2
 
 MEMBER_TIMEOUT_S = 1.0
@@ -128,7 +128,19 @@ def _query(
 
 def _with_state(member: Member, client: EtcdClient, status: Any) -> Member:
     applied = int(status.raftAppliedIndex or status.raftIndex)  # 3.3 lacks the first
-    return replace(member, applied_index=applied, data_hash=_hash(client, status))
+    member = replace(member, applied_index=applied, data_hash=_hash(client, status))
+    return replace(member, backend=_backend(client, status))
+
+
+def _backend(client: EtcdClient, status: Any) -> Backend | None:
+    """Read a member's size and quota under NOSPACE, which 3.3's status cannot show."""
+    is_full = any(alarm.kind == "NOSPACE" for alarm in parse_alarms(status.errors))
+    if status.raftAppliedIndex and not is_full:
+        return None
+    metrics = _fetch_metrics(client)  # before 3.6, the status has no quota
+    quota = metrics.get("etcd_server_quota_backend_bytes") or status.dbSizeQuota
+    in_use = metrics.get("etcd_mvcc_db_total_size_in_use_in_bytes") or status.dbSize
+    return Backend(status.dbSize, int(in_use), int(quota)) if quota else None
 
 
 def _hash(client: EtcdClient, status: Any) -> DataHash | None:

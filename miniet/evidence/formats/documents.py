@@ -36,7 +36,7 @@ class TooLargeError(LimitError):
     def __init__(self, name: str) -> None:
         super().__init__(
             f"{name}: the file is larger than {DOCUMENT_BYTES_MAX >> 20} MiB, which is "
-            "supported only for etcd logs and databases; pass only the relevant part"
+            "supported only for etcd logs and backends; pass only the relevant part"
         )
 
 

@@ -37,7 +37,7 @@ def test_busy_cluster_is_told_that_only_the_writes_can_change():
     assert CATCH_UP not in finding.command
     assert "only limits what a restart reads" in finding.price
     assert "Do not lower the catch-up entries" in finding.price
-    assert finding.basis.startswith("only by changing the client")
+    assert finding.condition == "only by changing the client"
 
 
 def test_cluster_without_a_write_rate_keeps_its_catch_up_entries():
@@ -75,10 +75,11 @@ def test_unknown_release_gets_no_limit(version):
     ("settings", "step"),
     [
         ({}, "--auto-compaction-mode=periodic --auto-compaction-retention=1h"),
-        ({"auto-compaction-retention": "5h"}, "(now 5h, a duration)"),
+        ({"auto-compaction-retention": "5h"}, "keeps 5h of history"),
+        ({"auto-compaction-retention": "1"}, "keeps 1 hour of history"),
         (
             {"auto-compaction-retention": "1000", "auto-compaction-mode": "revision"},
-            "(now 1000, a number of revisions)",
+            "keeps 1,000 revisions of history",
         ),
     ],
 )
@@ -205,13 +206,17 @@ def test_small_extra_at_startup_is_not_called_the_peak():
     assert "Usage peaks" in page(scraped(db=800))
 
 
-@pytest.mark.parametrize(("limit_mib", "can_start"), [(512, False), (2000, True)])
+@pytest.mark.parametrize(
+    ("limit_mib", "can_start"), [(512, False), (1024, False), (2000, True)]
+)
 def test_wal_that_exceeds_the_limit_needs_a_higher_limit_first(limit_mib, can_start):
     counts = replace(IDLE, raft_entry_count=6000, raft_payload_bytes=600 * MIB)
     files = Files(path="db", store="bbolt", disk_bytes=MIB, data_dir="/etcd")
     stored = capture(counts, product="etcd 3.5", source=Source.DIRECTORY, files=files)
     limited = Configuration(memory_limit_bytes=limit_mib * MIB)
-    finding = first(Evidence(capture=stored, configuration=limited))
+    evidence = Evidence(capture=stored, configuration=limited)
+    finding = first(evidence)
+    assert "limit: 1392 MiB to start with this data" in page(evidence, is_brief=True)
     assert ("cannot start" not in finding.title) == can_start
     if not can_start:
         assert finding.steps[0].text.endswith("at least 1392 MiB.")
@@ -222,15 +227,74 @@ def test_status_alone_does_not_show_that_compaction_is_useless():
     for errors in ("", "memberID:161 alarm:NOSPACE"):
         finding = first(read(f"{row}, {errors}"))
         assert " compact " in finding.command
-        assert "quota-backend-bytes" not in finding.command
-        assert "Live keys need" not in " ".join(finding.evidence)
+        assert quota_step(finding).precondition.startswith("Only if DB SIZE")
+        assert "Live keys" not in " ".join(finding.evidence)
 
 
-@pytest.mark.parametrize(("old", "is_raised"), [(10, True), (500, False)])
-def test_quota_is_raised_only_if_old_revisions_cannot_fill_it(old, is_raised):
+def quota_step(finding):
+    [step] = (each for each in finding.steps if "--quota-backend-bytes=" in each.text)
+    return step
+
+
+@pytest.mark.parametrize("old", [10, 500])
+def test_scrape_raises_the_quota_only_after_a_compaction_has_failed(old):
     series = {"etcd_server_quota_backend_bytes": 310 * MIB}
     finding = first(scraped(db=300, keys=9000, puts=9000 + old, series=series))
-    assert ("--quota-backend-bytes=" in finding.command) == is_raised
+    assert finding.command.index(" compact ") < finding.command.index("--quota")
+    assert "still above 208 MB" in quota_step(finding).precondition
+
+
+def test_few_keys_cannot_fill_the_quota():
+    series = {"etcd_server_quota_backend_bytes": 310 * MIB}
+    finding = first(scraped(db=300, keys=3, puts=300, series=series))
+    assert finding.evidence[1].startswith("History fills it")
+    assert "--quota-backend-bytes" not in finding.command
+
+
+@pytest.mark.parametrize(
+    ("db", "quota", "advised"),
+    [(2000, 2048, 4096), (7000, 2048, 16384), (5000, 5120, 8192), (7000, 7168, 14336)],
+)
+def test_advised_quota_leaves_room(db, quota, advised):
+    series = {"etcd_server_quota_backend_bytes": quota * MIB}
+    step = quota_step(first(scraped(db=db, keys=90_000, puts=90_000, series=series)))
+    assert step.text == f"--quota-backend-bytes={advised * MIB}"
+    assert ("at most 8 GiB" in step.precondition) == (advised > 8192)
+
+
+def test_brief_report_keeps_the_conditions_of_its_promises():
+    busy = page(scraped(**LARGE_WRITES, peers=2, uptime_s=4), is_brief=True)
+    assert "MiB, only by changing the client." in busy
+    assert "too low if large writes continue" in busy
+    unknown_rate = page(scraped(**LARGE_WRITES, peers=2), is_brief=True)
+    assert "does not cover a snapshot send" in unknown_rate
+
+
+@pytest.mark.parametrize("peers", [0, 2])
+def test_flags_are_not_lowered_again_before_they_take_effect(peers):
+    restarted = {"keys": 40, "puts": 2, "revision": 1203, "compacted": 1200}
+    evidence = scraped(**restarted, live=130, db=4, peers=peers, uptime_s=5)
+    evidence = profiled(evidence, 125, "go.etcd.io/raft/v3/raftpb.(*Entry).Unmarshal")
+    finding = first(configured(evidence, {"snapshot-count": "300", CATCH_UP: "200"}))
+    assert (finding.kind, finding.command) == ("raft-log", "")
+    assert "after 298 more writes" in finding.steps[0].text
+
+
+@pytest.mark.parametrize(
+    ("mean_kib", "collections", "is_blamed"),
+    [(800, 4, False), (20_000, 4, True), (800, 50, True)],
+)
+def test_garbage_of_an_unknown_gogc_is_not_blamed_on_paginated_lists(
+    mean_kib, collections, is_blamed
+):
+    series = {
+        "go_gc_duration_seconds_count": collections,
+        "go_memstats_alloc_bytes_total": 600 * MIB,
+    }
+    sent = 150 * mean_kib * 1024
+    evidence = scraped("3.5.33", live=150, ranges=150, sent=sent, series=series)
+    found = {each.kind: each.confidence for each in miniet.diagnose(evidence).findings}
+    assert (found["large-ranges"] != "possible") == is_blamed
 
 
 COMPACTED = {

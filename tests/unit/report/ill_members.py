@@ -100,6 +100,8 @@ class Row:
 CTL = "etcdctl --endpoints=db:2379 --discovery-srv="
 BACKUP = f"{CTL} snapshot save etcd-backup-STAMP.db"
 COMPACT = f"{BACKUP}\n{CTL} compact --physical 1001"
+SHRINK = f"{CTL} defrag\n{CTL} endpoint status --write-out=table"
+AT_QUOTA = {"quota-backend-bytes": str(1000 * MIB)}
 AUTOMATIC = "--auto-compaction-mode=periodic --auto-compaction-retention=1h"
 ONE = Member(member_id=1, name="one", applied_index=20_000)
 TWO_AWAY = Member(member_id=2, name="two", endpoint="http://b:2379", is_connected=False)
@@ -123,11 +125,11 @@ ROWS = [
         steps=f"{CTL} defrag",
     ),
     Row(
-        name="near the quota, with keys that live",
+        name="near the quota, with keys that were not read",
         counts=FULL,
         kind="quota",
         stake_bytes=1800 * MIB,
-        steps=f"--quota-backend-bytes={4 * GIB}",
+        steps=f"{SHRINK}\n--quota-backend-bytes={4 * GIB}",
     ),
     Row(
         name="near the quota, with pages free",
@@ -150,10 +152,11 @@ ROWS = [
         flags={"quota-backend-bytes": str(8 * GIB)},
         kind="quota",
         stake_bytes=7 * GIB,
-        steps=f"--quota-backend-bytes={16 * GIB}",
+        steps=f"{SHRINK}\n--quota-backend-bytes={16 * GIB}",
     ),
     Row(
         name="quota reached",
+        flags=AT_QUOTA,
         counts=HISTORY,
         kind="no-space",
         stake_bytes=None,

@@ -238,7 +238,7 @@ def prefix_table(**doubts: Any) -> PrefixTable:
         b"/registry/events/dev/x": (20_000, 800, 9_000, 1),
         b"/registry/leases/kube-node-lease/x": (500, 300, 15_000, 15_000),
         b"/registry/secrets/prod/x": (900, 40_000, 100, 2),
-        b"/registry/cilium.io/ciliumidentities/x": (4_000, 500, 0, 0),
+        b"/registry/cilium.io/ciliumendpoints/x": (4_000, 500, 0, 0),
         b"/registry/namespaces/x": (12, 300, 0, 0),
         b"compact_rev_key": (1, 5, 20, 20),
     }

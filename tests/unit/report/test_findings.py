@@ -12,6 +12,7 @@ from miniet.memory.counts import Counts
 from miniet.memory.health import Alarm
 from miniet.predict.prediction import Prediction
 from tests.unit.report.ill_members import (
+    AT_QUOTA,
     AUTOMATIC,
     COMPACT,
     CTL,
@@ -96,7 +97,7 @@ def test_what_stops_the_server_comes_first() -> None:
 
 def test_finding_that_an_earlier_one_mends_is_left_out() -> None:
     ill = health(alarms=[Alarm(kind="NOSPACE", member_id=1)])
-    finding = only(HISTORY, health=ill)
+    finding = only(HISTORY, health=ill, flags=AT_QUOTA)
     assert (
         steps_of(finding) == f"{COMPACT}\n{CTL} defrag\n{CTL} alarm disarm\n{AUTOMATIC}"
     )

@@ -116,7 +116,8 @@ def test_backup_comes_first_and_the_leader_is_defragmented_last():
 
 
 def test_unverified_client_url_is_never_a_target():
-    *found, _ = advice("no-space", members(7, None, 7), NOSPACE, counts=HISTORY)
+    counts = replace(HISTORY, backend_size_bytes=2 * GIB)
+    *found, _ = advice("no-space", members(7, None, 7), NOSPACE, counts=counts)
     assert {step.arguments[1] for step in found} == {"--endpoints=db:2379"}
     assert "all members are healthy" in found[2].precondition
 

@@ -1,0 +1,116 @@
+"""Run the doctor, follow its steps, and run it again: the problem must be gone."""
+
+import os
+from contextlib import suppress
+
+import pytest
+
+import miniet
+from miniet.client import ClientError
+from miniet.evidence import collect
+from miniet.units import size
+from tests.advice.cluster import Cluster
+from tests.advice.full_backends import Plan, connect, fill, prepare
+from tests.advice.patient import Patient
+from tests.advice.reader import Reader, quota_of
+from tests.support.binaries import find_binary
+from tests.support.served import wait_until
+
+pytestmark = [pytest.mark.etcd, pytest.mark.timeout(300)]
+QUICK_SEEDS = (0, 6)
+SEEDS = (*range(20), *range(100, 120))
+
+
+def require(release):
+    if not (find_binary("etcd", release) and find_binary("etcdctl", "3.4")):
+        pytest.skip(f"no etcd {release} with an etcdctl 3.4")
+
+
+def cases():
+    for seed in SEEDS:
+        marks = [] if seed in QUICK_SEEDS else [pytest.mark.slow]
+        yield pytest.param(Plan.of(seed), marks=marks, id=f"seed{seed}-{Plan.of(seed)}")
+
+
+def read(etcd, **options):
+    """Return all keys and values, once the member has a leader."""
+    found = []
+
+    def has_read():
+        with suppress(ClientError), connect(etcd) as client:
+            found.append(client.range(b"/", b"0", **options).kvs)
+        return found
+
+    wait_until(has_read, "a read succeeds", 30.0)
+    return {pair.key: pair.value for pair in found[0]}
+
+
+@pytest.mark.parametrize("plan", list(cases()))
+def test_steps_end_nospace(plan, tmp_path):
+    require(plan.release)
+    patient = (Patient if plan.member_count == 1 else Cluster)(plan.release, tmp_path)
+    prepare(plan, patient)
+    with patient:
+        fill(plan, patient)
+        full = patient.etcds[-1]
+        kept, quotas = read(full), list(map(quota_of, patient.etcds))
+        reader = Reader(patient, plan.view, tmp_path)
+
+        finding = reader.examine(patient.etcds[0])
+        assert finding is not None
+        evidence = " ".join(finding.evidence)
+        if plan.view == "host" and plan.change != "raised":
+            assert f"its quota is {size(quota_of(full))}" in evidence
+        if plan.cause != "live-keys":
+            assert "Live keys fill it" not in evidence
+        reader.follow(finding, patient.etcds[0])
+
+        assert read(full) == kept
+        if plan.change == "raised" and plan.cause != "free-pages":
+            assert read(full, revision=2)  # no history was discarded
+        for etcd, before in zip(patient.etcds, quotas, strict=True):
+            assert quota_of(etcd) >= before
+            if plan.cause != "live-keys":
+                assert quota_of(etcd) == before
+            read(etcd)
+            with connect(etcd) as client:
+                client.put(b"afterwards", bytes(plan.value_bytes))
+        for again in filter(None, map(reader.examine, patient.etcds)):
+            # From 3.6 on, etcd's metric can outlast the alarm.
+            assert (plan.view, again.confidence) == ("scrape", "possible")
+            assert all(" alarm " in step.text for step in again.steps)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("release", ["3.5", "3.6", "3.7"])
+def test_raft_flags_are_advised_once(release, tmp_path):
+    def raft_log():
+        patient.capture()  # collects garbage, so that the profile is current
+        findings = miniet.diagnose(collect(patient.endpoint, interval_s=0)).findings
+        return next((each for each in findings if each.kind == "raft-log"), None)
+
+    def write(count):
+        with patient.client() as client:
+            pairs = ((b"/%d" % (n % 40), os.urandom(100_000)) for n in range(count))
+            client.compact(client.put_all(pairs, in_flight=4))
+            client.defragment()
+
+    require(release)
+    with Patient(release, tmp_path) as patient:
+        write(1200)
+        patient.restart(raft_log().command.split())
+        again = raft_log()
+        assert again is None or not again.command
+        write(400)
+        assert raft_log() is None
+
+
+def test_transaction_is_not_blamed_on_its_first_key(tmp_path):
+    require("3.6")
+    with Patient("3.6", tmp_path) as patient, patient.client() as client:
+        client.put_together((b"/batch/%d" % n, bytes(4000)) for n in range(20))
+        client.put_together([(b"/single/key", bytes(4000))])
+        wal = collect(patient.endpoint, interval_s=0).wal
+    assert [share.name for share in wal.by_key] == ["/single/key"]
+    assert [share.name for share in wal.by_prefix] == ["/single/"]
+    assert wal.batches[0].size_bytes > 20 * 4000  # the memory limit covers it
