@@ -141,8 +141,9 @@ def _progress(limit_s: int | None) -> Iterator[Callable[[str], None]]:
 
     def show(text: str) -> None:
         nonlocal logged_s
-        limit = f" of {limit_s}" if limit_s else ""
-        line = f"{monotonic() - begun_s:.0f}{limit} s: {text}"
+        spent_s = monotonic() - begun_s
+        limit = f" of {limit_s}" if limit_s and spent_s <= limit_s else ""
+        line = f"{spent_s:.0f}{limit} s: {text}"
         if is_terminal:
             click.echo(f"\r\x1b[K{line}\r", err=True, nl=False)
         elif monotonic() - logged_s >= _LOG_INTERVAL_S:

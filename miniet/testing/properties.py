@@ -169,7 +169,7 @@ def play(
 def _ask_stream(
     watchers: Watchers, request: StreamRequest, checks: "Counter[Property]"
 ) -> tuple[Property, Outcome, Outcome]:
-    if isinstance(request, ReadEvents):
+    if isinstance(request, ReadEvents) and watchers.are_open:
         checks.update([Property.DELIVERY, *[Property.PROGRESS] * watchers.has_asked])
     expected, actual = watchers.apply(request)
     is_early = isinstance(actual, ProgressAnswer)

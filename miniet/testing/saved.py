@@ -2,7 +2,7 @@
 
 import json
 from collections.abc import Iterator
-from dataclasses import fields
+from dataclasses import MISSING, fields
 from pathlib import Path
 from typing import Any, get_args
 
@@ -102,6 +102,7 @@ def read_counterexamples(path: Path) -> list[tuple[History, bool]]:
     Raises:
         ReplayFileError, OSError
     """
+    place, found = "", []
     try:
         with path.open("rb") as file:
             data = file.read(FILE_BYTES_MAX + 1)
@@ -112,17 +113,18 @@ def read_counterexamples(path: Path) -> list[tuple[History, bool]]:
             raise ValueError(f'its "format" is not "{FORMAT}"')
         if len(saved["counterexamples"]) > HISTORIES_MAX:
             raise ValueError(f"it has more than {HISTORIES_MAX} counterexamples")
-        found = [
-            (_history(each["history"]), each.get("minimal") is not False)
-            for each in saved["counterexamples"]
-        ]
+        for number, each in enumerate(saved["counterexamples"], 1):
+            place = f"counterexample {number}: "
+            found.append((_history(each["history"]), each.get("minimal") is not False))
     except (ValueError, TypeError, KeyError, RecursionError) as error:
         problem = f"{error} is missing" if isinstance(error, KeyError) else error
+        if isinstance(error, json.JSONDecodeError):
+            problem = f"it is not valid JSON at line {error.lineno}"
         raise ReplayFileError(
-            f"cannot replay {path}: {problem}; pass the output of "
+            f"cannot replay {path}: {place}{problem}; pass the output of "
             "`miniet check compaction --json`"
         ) from None
-    if not found or not all(history for history, _ in found):
+    if not found:
         raise ReplayFileError(f"{path} has no counterexample to replay")
     return found
 
@@ -131,6 +133,8 @@ def _history(saved: Any) -> History:
     too_long = ValueError(f"a history has more than {REQUESTS_MAX:,} requests")
     if len(saved) > REQUESTS_MAX:
         raise too_long
+    if not saved:
+        raise ValueError("its history is empty")
     history: History = [*map(_decode, saved)]
     parts = [part for request in history for part in _parts(request)]
     opened = [each for each in parts if isinstance(each, OpenWatcher)]
@@ -199,4 +203,7 @@ def _decode(saved: Any, depth: int = 0) -> Any:
         allowed = get_args(wanted) or (wanted,)
         if type(values[name]) not in allowed or (name, value) == ("key", ""):
             raise ValueError(f"{kind.__name__} cannot have {name}={value!r:.80}")
+    for each in fields(kind):
+        if each.default is MISSING and each.name not in values:
+            raise ValueError(f"a {kind.__name__} lacks its {each.name!r}")
     return kind(**values)

@@ -137,6 +137,11 @@ class Watchers:
         self._error = ""
 
     @property
+    def are_open(self) -> bool:
+        """Whether the stream has any watcher to check."""
+        return bool(self._watchers)
+
+    @property
     def has_asked(self) -> bool:
         """Whether a progress response is awaited or not yet checked."""
         return bool(self._asked) or any(w.progress for w in self._watchers.values())

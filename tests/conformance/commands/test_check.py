@@ -254,12 +254,13 @@ WATCHER = {"type": "OpenWatcher", "watcher_id": 1, "key": "a"}
 @pytest.mark.parametrize(
     ("text", "problem"),
     [
-        ("Violated: A read", "Expecting value"),
+        ("Violated: A read", "not valid JSON at line 1"),
+        (with_request(DEFRAGMENT, times=0), "counterexample 1: its history is empty"),
         ("[]", '"format"'),
         (json.dumps({"format": FORMAT}), "'counterexamples' is missing"),
         (json.dumps({"format": FORMAT, "counterexamples": []}), "no counterexample"),
         (with_request({"type": "Reboot"}), "is not a request"),
-        (with_request({"type": "Put"}), "'key'"),
+        (with_request({"type": "Put"}), "a Put lacks its 'key'"),
         (with_request({"type": "Put", "key": ""}), "cannot have key=''"),
         (with_request({"type": "Compact", "revision": "3"}), "cannot have revision"),
         (with_request({"type": "Compact", "revision": 1 << 70}), "out of range"),
@@ -284,6 +285,11 @@ def test_bad_replay_file_is_refused(tmp_path, text, problem):
     result = check("--replay", tmp_path / "saved.json")
     assert result.exit_code == 2
     assert problem in result.stderr
+
+
+def test_reading_without_a_watcher_checks_no_delivery(tmp_path):
+    (path := tmp_path / "saved.json").write_text(with_request({"type": "ReadEvents"}))
+    assert statuses(check("--replay", path, "--json")).get("delivery") != "held"
 
 
 # ---- commands
