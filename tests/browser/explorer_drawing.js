@@ -1,16 +1,21 @@
 // Returns the numbers and revisions that the explorer's diagram shows.
 () => {
-  const texts = (root, selector) => [...root.querySelectorAll(selector)].map((node) => node.textContent.replace("✕ ", ""));
+  const texts = (root, selector) =>
+    [...root.querySelectorAll(selector)].map((node) => node.textContent.replace("✕ ", ""));
   const box = (part) => document.querySelector(`.box[data-part=${part}]`);
   const list = (root, item, label) => ({
     kept: texts(root, `${item}:not(.ghost)${label}`),
     added: texts(root, `${item}.new${label}`),
-    ghosts: [...root.querySelectorAll(`${item}.ghost`)].map((node) => (node.querySelector(".number") ?? node).textContent.replace("✕ ", "")),
+    ghosts: [...root.querySelectorAll(`${item}.ghost`)].map((node) =>
+      (node.querySelector(".number") ?? node).textContent.replace("✕ ", ""),
+    ),
     older: texts(root, ".omitted").filter((text) => text.endsWith("older")),
   });
   return {
     records: list(box("backend"), ".record", " .number"),
-    keys: Object.fromEntries([...box("index").querySelectorAll(".history")].map((row) => [row.firstChild.title, list(row, ".pill", "")])),
+    keys: Object.fromEntries(
+      [...box("index").querySelectorAll(".history")].map((row) => [row.firstChild.title, list(row, ".pill", "")]),
+    ),
     removedKeyCount: box("index").querySelectorAll(".removed").length + parseInt(texts(box("index"), ".keys")[0] ?? 0),
     omittedKeys: texts(box("index"), ".histories > .omitted"),
     entries: texts(box("raft_log"), ".position").filter(Boolean),
@@ -26,4 +31,4 @@
     summaries: ["raft_log", "index", "leases"].map((part) => texts(box(part), ".summary")[0]),
     clock: texts(document, ".revisions")[0],
   };
-}
+};

@@ -32,7 +32,11 @@ const dataDirectory = (() => {
     return group(
       `WAL, up to entry ${log.last_index - log.unstable_count}`,
       older(segments.omitted_count + segments.files.length - 1),
-      bar(shortName(last.name), `${size(files.written_bytes)} written of ${size(last.size_bytes)}`, files.written_bytes / last.size_bytes),
+      bar(
+        shortName(last.name),
+        `${size(files.written_bytes)} written of ${size(last.size_bytes)}`,
+        files.written_bytes / last.size_bytes,
+      ),
       bar("wal/*.tmp", `empty, ${size(last.size_bytes)}`),
       div("written", ...written.map(entry)),
     );
@@ -42,12 +46,22 @@ const dataDirectory = (() => {
     const newest = files.at(-1);
     if (!newest) return group("raft snapshots", span("omitted", "No .snap file yet"));
     const file = bar(shortName(newest.name), size(newest.size_bytes));
-    return group("raft snapshots", older(omittedCount + files.length - 1), file, span("omitted", `at entry ${newest.index}`));
+    return group(
+      "raft snapshots",
+      older(omittedCount + files.length - 1),
+      file,
+      span("omitted", `at entry ${newest.index}`),
+    );
   }
 
   function db(backend, files) {
     const row = (name, bytes) => bar(name, rough(bytes), bytes / files.db_bytes);
-    return group("db, the backend’s file", row("ls -l", files.db_bytes), row("endpoint status", files.reported_bytes), row("in use", backend.in_use_bytes));
+    return group(
+      "db, the backend’s file",
+      row("ls -l", files.db_bytes),
+      row("endpoint status", files.reported_bytes),
+      row("in use", backend.in_use_bytes),
+    );
   }
 
   return (inspection, files) => {

@@ -4,7 +4,10 @@
 const POLL_MS = 300;
 const DISCONNECTED = "miniet explore has stopped. Run it again, and open the URL that it prints.";
 const HEAP_PARTS = ["raft_log", "index", "leases", "watchers", "server"];
-const ALARMS = { NOSPACE: "the backend has exceeded its quota, so puts are rejected", CORRUPT: "the members’ data differs" };
+const ALARMS = {
+  NOSPACE: "the backend has exceeded its quota, so puts are rejected",
+  CORRUPT: "the members’ data differs",
+};
 const PAUSES = { wal: "before the WAL", apply: "before it is applied", commit: "before the backend commits" };
 
 /** The state on the screen. */
@@ -82,12 +85,20 @@ const isGuided = () => !isFreePlay && state.position !== null;
 /** The boxes that the lesson has introduced; undefined for all. */
 function shownParts() {
   if (!isGuided()) return undefined;
-  return (lesson().steps.slice(0, state.position).findLast((step) => step.boxes) ?? lesson()).boxes.split(" ");
+  return (
+    lesson()
+      .steps.slice(0, state.position)
+      .findLast((step) => step.boxes) ?? lesson()
+  ).boxes.split(" ");
 }
 
 /** A button that sends `action`. Those of an earlier moment would act on the present. */
 function actionButton(label, action) {
-  return element("button", { type: "button", name: "action", value: JSON.stringify(action), hidden: state.is_earlier }, label);
+  return element(
+    "button",
+    { type: "button", name: "action", value: JSON.stringify(action), hidden: state.is_earlier },
+    label,
+  );
 }
 
 function show(next) {
@@ -121,12 +132,16 @@ function showSummary([heading, ...rows]) {
   const row = (tag, cells) => element("tr", {}, ...cells.map((text) => element(tag, { className: "text" }, text)));
   byId("summary").hidden = !heading;
   byId("summary").classList.toggle("focus", Boolean(heading));
-  patchChildren(byId("summary"), heading ? [element("table", {}, row("th", heading), ...rows.map((cells) => row("td", cells)))] : []);
+  patchChildren(
+    byId("summary"),
+    heading ? [element("table", {}, row("th", heading), ...rows.map((cells) => row("td", cells)))] : [],
+  );
 }
 
 function scrollHistory() {
   const [past, row] = [byId("past"), byId("history").querySelector(".shown")];
-  if (row && !row.matches(":hover")) past.scrollTop += row.getBoundingClientRect().bottom - past.getBoundingClientRect().bottom + 6;
+  if (row && !row.matches(":hover"))
+    past.scrollTop += row.getBoundingClientRect().bottom - past.getBoundingClientRect().bottom + 6;
 }
 
 function showFocus() {
@@ -144,11 +159,21 @@ function showNotes() {
   const isBypassed = state.position === null && state.members.some((member) => member.progress && member.name === name);
   const notes = [
     ...(isBypassed && state.rss ? [note(`Actions go to the majority’s leader, and not to ${name}.`)] : []),
-    ...(state.is_earlier && state.position === null ? [note("This is an earlier moment. Actions apply to the newest one.")] : []),
-    ...state.inspection.alarms.map((alarm) => note(`The ${alarm} alarm is active: ${ALARMS[alarm] ?? "writes may be rejected"}.`, "critical")),
+    ...(state.is_earlier && state.position === null
+      ? [note("This is an earlier moment. Actions apply to the newest one.")]
+      : []),
+    ...state.inspection.alarms.map((alarm) =>
+      note(`The ${alarm} alarm is active: ${ALARMS[alarm] ?? "writes may be rejected"}.`, "critical"),
+    ),
     ...(state.rss
       ? state.inspection.notes.map((text) => note(text))
-      : [note(condition === "starting" ? `${name} is waiting for a quorum. The diagram shows what it loads from its files.` : `${name} is down.`)]),
+      : [
+          note(
+            condition === "starting"
+              ? `${name} is waiting for a quorum. The diagram shows what it loads from its files.`
+              : `${name} is down.`,
+          ),
+        ]),
   ];
   // A lesson's own text covers its steps.
   patchChildren(byId("notes"), isGuided() && !state.inspection.alarms.length ? [] : notes);
@@ -203,7 +228,9 @@ function connections() {
       client.compact_revision ? element("strong", { className: "critical" }, "cancelled by compaction") : "",
       note(received),
       client.is_stalled ? actionButton("Read 10", { action: "resume", watcher, count: "10" }) : "",
-      client.is_stalled ? actionButton("Resume", { action: "resume", watcher }) : actionButton("Stall", { action: "stall", watcher }),
+      client.is_stalled
+        ? actionButton("Resume", { action: "resume", watcher })
+        : actionButton("Stall", { action: "stall", watcher }),
       actionButton("Close", { action: "close", watcher }),
     );
   });
@@ -211,7 +238,9 @@ function connections() {
     const response = () => element("span", { className: "response" }, "unread response");
     const sent = state.response_bytes ? "" : note("small enough to have left the server");
     const responses = Array.from({ length: state.unread_range_count }, response);
-    all.push(connection(element("strong", {}, "Slow ranges"), ...responses, sent, actionButton("Read", { action: "read" })));
+    all.push(
+      connection(element("strong", {}, "Slow ranges"), ...responses, sent, actionButton("Read", { action: "read" })),
+    );
   }
   return all.length ? [element("div", { className: "connections" }, ...all)] : [];
 }
@@ -251,10 +280,16 @@ function lessonCard() {
       "begin with the lesson Followers or Crash.";
     const done = state.steps_done;
     const button = done ? `Resume “${title}” at step ${done}` : `Start the lesson “${title}”`;
-    return { heading: "Your own experiment", text: help, button, action: { ...begin(state.lesson), step: `${done || ""}` } };
+    return {
+      heading: "Your own experiment",
+      text: help,
+      button,
+      action: { ...begin(state.lesson), step: `${done || ""}` },
+    };
   }
   const card = lessonStep() ?? { heading: question, text };
-  if (state.position < steps.length) return { ...card, button: steps[state.position].button, action: { action: "next" } };
+  if (state.position < steps.length)
+    return { ...card, button: steps[state.position].button, action: { action: "next" } };
   const following = names[names.indexOf(state.lesson) + 1];
   if (!following) return { ...card, button: "Back to the first lesson", action: begin(names[0]) };
   return { ...card, button: `Next lesson: ${report.lessons[following].title}`, action: begin(following) };

@@ -16,7 +16,8 @@ const RSS_PARTS = {
 };
 
 const rssOf = (point) => Object.values(point.parts).reduce((sum, bytes) => sum + bytes);
-const highestOf = (rows) => Math.max(1, ...rows.flatMap((row) => row.points.map((point) => Math.max(rssOf(point), point.goal))));
+const highestOf = (rows) =>
+  Math.max(1, ...rows.flatMap((row) => row.points.map((point) => Math.max(rssOf(point), point.goal))));
 
 /**
  * Return the graph of `rows`, each with a `text` and the `points` of one action.
@@ -46,12 +47,18 @@ const rssGraph = (() => {
   /** Give each row its `left` and `width` in percent. A busy action gets more room. */
   function layOut(rows, isFull) {
     const units = rows.map((row) => row.share ?? Math.min(4, 1 + row.points.length / 8));
-    const total = Math.max(isFull ? 0 : UNITS_MIN, units.reduce((sum, each) => sum + each, 0));
+    const total = Math.max(
+      isFull ? 0 : UNITS_MIN,
+      units.reduce((sum, each) => sum + each, 0),
+    );
     let right = 0;
     return rows.map((row, index) => {
       const [left, width] = [right, (100 * units[index]) / total];
       right += width;
-      const points = row.points.map((point) => ({ ...point, x: left + point.x * width * (1 - LEVEL_UNITS / units[index]) }));
+      const points = row.points.map((point) => ({
+        ...point,
+        x: left + point.x * width * (1 - LEVEL_UNITS / units[index]),
+      }));
       return { ...row, left, width, points: points.concat(points.slice(-1).map((last) => ({ ...last, x: right }))) };
     });
   }
@@ -73,14 +80,27 @@ const rssGraph = (() => {
       return shape("polygon", { "data-part": part, points });
     });
     const outline = (name, heights) => shape("polyline", { class: name, points: line(heights).join(" ") });
-    return [...areas, outline("total", below), outline("goal", run.map(({ goal }) => goal))];
+    return [
+      ...areas,
+      outline("total", below),
+      outline(
+        "goal",
+        run.map(({ goal }) => goal),
+      ),
+    ];
   }
 
   function grid(highest, height) {
     const step = 2 ** Math.ceil(Math.log2(highest / (GRID_LINES_MAX + 1)));
     return Array.from({ length: Math.floor(highest / step) + 1 }, (_, index) => {
-      const label = index ? size(index * step).replace(".0", "").replace(/(\d{4}) MiB/, (_, mib) => `${mib / 1024} GiB`) : "0";
-      return placed(element("div", { className: "grid" }, element("span", {}, label)), { bottom: height(index * step) });
+      const label = index
+        ? size(index * step)
+            .replace(".0", "")
+            .replace(/(\d{4}) MiB/, (_, mib) => `${mib / 1024} GiB`)
+        : "0";
+      return placed(element("div", { className: "grid" }, element("span", {}, label)), {
+        bottom: height(index * step),
+      });
     });
   }
 
@@ -103,12 +123,22 @@ const rssGraph = (() => {
       "div",
       { className: "plot" },
       ...grid(highest, height),
-      shape("svg", { viewBox: "0 0 100 100", preserveAspectRatio: "none" }, ...runs.flatMap((run) => stack(run, height))),
+      shape(
+        "svg",
+        { viewBox: "0 0 100 100", preserveAspectRatio: "none" },
+        ...runs.flatMap((run) => stack(run, height)),
+      ),
       ...marks.map(({ x }) => placed(element("i", { className: "collection" }), { left: x })),
       ...columns.map((each) => column(each, shown)),
     );
     const key = (className, label) => element("span", {}, element("i", { className }), label);
-    const keys = element("div", { className: "keys" }, key("total", "RSS"), key("goal", "Go’s goal"), key("collection", "garbage collection"));
+    const keys = element(
+      "div",
+      { className: "keys" },
+      key("total", "RSS"),
+      key("goal", "Go’s goal"),
+      key("collection", "garbage collection"),
+    );
     return element("div", { className: "graph" }, plot, keys);
   };
 })();

@@ -12,19 +12,34 @@ const drawMembers = (() => {
 
   function cell(member, index) {
     const log = member.raft_log;
-    const draw = (className, title) => element("span", { className: `cell ${className}`, title: `Entry ${index}: ${title}` }, `${index}`);
+    const draw = (className, title) =>
+      element("span", { className: `cell ${className}`, title: `Entry ${index}: ${title}` }, `${index}`);
     if (index < log.first_index) return span("cell");
     if (index <= log.last_index) {
       const entry = log.entries.find((each) => each.index === index);
-      return draw(entry?.size_bytes >= LARGE_BYTES ? "held large" : "held", entry ? `${entry.kind}, ${size(entry.size_bytes)}` : "in memory");
+      return draw(
+        entry?.size_bytes >= LARGE_BYTES ? "held large" : "held",
+        entry ? `${entry.kind}, ${size(entry.size_bytes)}` : "in memory",
+      );
     }
     if (index > member.leader_last_index) return span("cell");
-    return index < member.leader_first_index ? draw("missing lost", "missing, and dropped by the leader") : draw("missing", "missing");
+    return index < member.leader_first_index
+      ? draw("missing lost", "missing, and dropped by the leader")
+      : draw("missing", "missing");
   }
 
   /** The member's position as the leader knows it. */
   function standing({ progress, leader_first_index: first, leader_last_index: last, snapshots_received: snapshots }) {
-    const received = snapshots ? [" · ", element("strong", { className: "critical" }, `received the whole backend${snapshots > 1 ? ` ${snapshots} times` : ""}`)] : [];
+    const received = snapshots
+      ? [
+          " · ",
+          element(
+            "strong",
+            { className: "critical" },
+            `received the whole backend${snapshots > 1 ? ` ${snapshots} times` : ""}`,
+          ),
+        ]
+      : [];
     if (!progress) return received.slice(1);
     const behind = last - progress.match_index;
     const known = behind ? `has entry ${progress.match_index}, ${entries(behind)} behind` : "up to date";
@@ -39,7 +54,12 @@ const drawMembers = (() => {
     if (condition === "down") return [button("Start", "start")];
     if (!hasPeers || condition === "starting") return [button("Kill", "kill")];
     if (condition === "paused") return [button("Resume", "unpause"), button("Kill", "kill")];
-    return [button("Defragment", "defragment"), button("Pause", "pause"), isIsolated ? button("Reconnect", "reconnect") : button("Isolate", "isolate"), button("Kill", "kill")];
+    return [
+      button("Defragment", "defragment"),
+      button("Pause", "pause"),
+      isIsolated ? button("Reconnect", "reconnect") : button("Isolate", "isolate"),
+      button("Kill", "kill"),
+    ];
   }
 
   function row(state, member, indexes, hasDisk) {
@@ -47,13 +67,27 @@ const drawMembers = (() => {
     const isSelected = name === state.member;
     const hasPeers = state.members.length > 1;
     const conditions = [member.state !== "running" && member.state, member.is_isolated && "isolated"].filter(Boolean);
-    const role = span("role", log.role && element(log.role === "leader" ? "strong" : "span", {}, log.role), log.role && `, term ${log.term} `);
+    const role = span(
+      "role",
+      log.role && element(log.role === "leader" ? "strong" : "span", {}, log.role),
+      log.role && `, term ${log.term} `,
+    );
     role.append(element("strong", { className: "critical" }, conditions.join(", ")));
     const select = JSON.stringify({ action: "select", member: name });
-    const label = hasPeers ? element("button", { type: "button", name: "action", value: select, ariaPressed: isSelected }, name) : element("strong", {}, name);
+    const label = hasPeers
+      ? element("button", { type: "button", name: "action", value: select, ariaPressed: isSelected }, name)
+      : element("strong", {}, name);
     const identity = div("identity", label, role);
-    const db = hasDisk && hasPeers ? element("strong", { className: "db" }, `endpoint status ≈ ${size(member.etcd_files.reported_bytes)}`) : "";
-    const controls = div("standing", span("", ...standing(member)), ...(isSelected ? faults(member, hasPeers) : []), db);
+    const db =
+      hasDisk && hasPeers
+        ? element("strong", { className: "db" }, `endpoint status ≈ ${size(member.etcd_files.reported_bytes)}`)
+        : "";
+    const controls = div(
+      "standing",
+      span("", ...standing(member)),
+      ...(isSelected ? faults(member, hasPeers) : []),
+      db,
+    );
     if (!hasPeers) return div("member alone", identity, controls);
     const isDown = !log.role;
     const node = div(
@@ -74,6 +108,9 @@ const drawMembers = (() => {
     const last = Math.max(...logs.map((log) => log.last_index));
     const first = Math.max(Math.min(...logs.map((log) => log.first_index)), last - COLUMNS_MAX + 1);
     const indexes = Array.from({ length: last - first + 1 }, (_, position) => first + position);
-    patchChildren(container, state.has_processes ? state.members.map((member) => row(state, member, indexes, hasDisk)) : []);
+    patchChildren(
+      container,
+      state.has_processes ? state.members.map((member) => row(state, member, indexes, hasDisk)) : [],
+    );
   };
 })();

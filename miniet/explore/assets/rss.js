@@ -9,7 +9,8 @@ const drawRss = (() => {
 
   const span = (className, ...children) => element("span", { className }, ...children);
   const div = (className, ...children) => element("div", { className }, ...children);
-  const rough = (bytes) => (bytes >= 2 ** 30 ? `${(bytes / 2 ** 30).toFixed(1)} GiB` : size(bytes).replace(/(?<=\d\d)\.\d/, ""));
+  const rough = (bytes) =>
+    bytes >= 2 ** 30 ? `${(bytes / 2 ** 30).toFixed(1)} GiB` : size(bytes).replace(/(?<=\d\d)\.\d/, "");
   /** From the top down, as in the graph. */
   const PARTS = Object.keys(RSS_PARTS).reverse();
 
@@ -54,7 +55,8 @@ const drawRss = (() => {
     const graph = projection ? div("") : rssGraph(history, { shown: state.row });
     if (!rss) return patchChildren(container, [element("header", {}, title, span("group", "not serving")), graph]);
     const change = projection ? 0 : rss.likely - (state.previous?.rss_bytes ?? rss.likely);
-    const delta = Math.abs(change) < 2 ** 20 ? "" : span("delta", `${change > 0 ? "+" : "−"}${rough(Math.abs(change))}`);
+    const delta =
+      Math.abs(change) < 2 ** 20 ? "" : span("delta", `${change > 0 ? "+" : "−"}${rough(Math.abs(change))}`);
     const scope = projection ? "at the end of the graph" : "what top would show after this history";
     patchChildren(container, [
       element("header", {}, title, delta, element("strong", {}, `≈ ${rough(rss.likely)}`)),

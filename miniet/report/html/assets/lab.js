@@ -22,10 +22,24 @@ function showLines(container, { unit, axis, marks, series }) {
     font: { family: getComputedStyle(container).fontFamily, size: 11, color: themed("quiet") },
     showlegend: false,
     dragmode: matchMedia("(pointer: coarse)").matches ? false : "zoom",
-    xaxis: { ...common, title: { text: axis, standoff: 8 }, showgrid: false, ticks: "outside", tickcolor: themed("line") },
+    xaxis: {
+      ...common,
+      title: { text: axis, standoff: 8 },
+      showgrid: false,
+      ticks: "outside",
+      tickcolor: themed("line"),
+    },
     yaxis: { ...common, ticksuffix: suffix, ticklabelstandoff: 6, gridcolor: themed("line") },
     shapes: marks.map(([x]) => ({ type: "line", x0: x, x1: x, yref: "paper", y0: 0, y1: 1, line })),
-    annotations: marks.map(([x, text]) => ({ x, text, yref: "paper", y: 1, xanchor: "left", yanchor: "bottom", showarrow: false })),
+    annotations: marks.map(([x, text]) => ({
+      x,
+      text,
+      yref: "paper",
+      y: 1,
+      xanchor: "left",
+      yanchor: "bottom",
+      showarrow: false,
+    })),
   };
   Plotly.react(container, traces, layout, { displayModeBar: false, responsive: true, showTips: false });
 }
@@ -39,7 +53,10 @@ function showStructures() {
   const stages = selectedTrack()?.points.filter(({ milestone }) => milestone?.inspection) ?? [];
   byId("structures").hidden = !stages.length;
   if (!stages.length) return;
-  const index = Math.max(0, stages.findLastIndex(({ time }) => time <= selectedPoint().time));
+  const index = Math.max(
+    0,
+    stages.findLastIndex(({ time }) => time <= selectedPoint().time),
+  );
   const choices = stages.map((point) => ({
     label: point.milestone.name,
     isPressed: point === stages[index],
@@ -48,7 +65,10 @@ function showStructures() {
   showChoices(byId("stages"), choices);
   const inspections = stages.map(({ milestone }) => milestone.inspection);
   const sizes = inspections.flatMap((each) => Object.values(each).map((part) => part?.size?.miniet_bytes ?? 0));
-  drawWritePath(byId("diagram"), inspections[index], { previous: inspections[index - 1], scaleBytes: Math.max(1, ...sizes) });
+  drawWritePath(byId("diagram"), inspections[index], {
+    previous: inspections[index - 1],
+    scaleBytes: Math.max(1, ...sizes),
+  });
 }
 
 document.addEventListener("momentchange", showStructures);

@@ -4,8 +4,7 @@
 const VISIBLE_SHARE = 0.005;
 
 const bytesOf = (ledger, part) => ledger.parts[part.id]?.[0] ?? 0;
-const methodOf = (ledger, part) =>
-  part.id === "unexplained" ? "unexplained" : (ledger.parts[part.id]?.[1] ?? "");
+const methodOf = (ledger, part) => (part.id === "unexplained" ? "unexplained" : (ledger.parts[part.id]?.[1] ?? ""));
 const peakOf = (points) => points.reduce((a, b) => (b.total > a.total ? b : a));
 /** Return the ledger to draw for a point: in a lab run, its growth above the idle server. */
 const drawn = (point) => point.growth ?? point;
@@ -57,10 +56,7 @@ function ledgerBar(ledger, scale) {
 
 function fillTable(table, columns, rows) {
   const heads = columns.map(([text, className = ""]) => element("th", { className }, text));
-  table.replaceChildren(
-    element("thead", {}, element("tr", {}, ...heads)),
-    element("tbody", {}, ...rows),
-  );
+  table.replaceChildren(element("thead", {}, element("tr", {}, ...heads)), element("tbody", {}, ...rows));
 }
 
 function showTotals(track, point) {
@@ -78,9 +74,7 @@ function showTotals(track, point) {
     totals.push([`Memory limit${used}`, size(point.limit)]);
   }
   byId("totals").replaceChildren(
-    ...totals.map(([label, value]) =>
-      element("div", {}, element("small", {}, label), element("strong", {}, value)),
-    ),
+    ...totals.map(([label, value]) => element("div", {}, element("small", {}, label), element("strong", {}, value))),
   );
 }
 

@@ -3,8 +3,7 @@
 
 let isPaused = false;
 
-const hasSelectedText = (region) =>
-  !getSelection().isCollapsed && getSelection().containsNode(region, true);
+const hasSelectedText = (region) => !getSelection().isCollapsed && getSelection().containsNode(region, true);
 
 /** Replace a region's HTML, which the server has escaped, and keep the focus. */
 function replaceRegion(region, html) {
@@ -12,11 +11,13 @@ function replaceRegion(region, html) {
   const focusable = () => [...region.querySelectorAll("button, [tabindex]")];
   const before = focusable().map((node) => [node === document.activeElement, node.scrollLeft]);
   region.innerHTML = html;
-  focusable().slice(0, before.length).forEach((node, index) => {
-    const [hadFocus, scrollLeft] = before[index];
-    node.scrollLeft = scrollLeft;
-    if (hadFocus) node.focus({ preventScroll: true });
-  });
+  focusable()
+    .slice(0, before.length)
+    .forEach((node, index) => {
+      const [hadFocus, scrollLeft] = before[index];
+      node.scrollLeft = scrollLeft;
+      if (hadFocus) node.focus({ preventScroll: true });
+    });
 }
 
 async function refresh() {

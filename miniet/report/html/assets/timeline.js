@@ -38,10 +38,26 @@ function areaTraces(track, unit) {
     if (part.id === "unexplained") {
       fillpattern = { shape: ".", size: 4, solidity: 0.15, bgcolor: themed("card"), fgcolor: themed("quiet") };
     } else if (points.some((point) => ["sampled", "estimated"].includes(methodOf(point, part)))) {
-      fillpattern = { shape: "/", size: 6, solidity: 0.25, bgcolor: part.colour, fgcolor: themed("card"), fgopacity: 0.4 };
+      fillpattern = {
+        shape: "/",
+        size: 6,
+        solidity: 0.25,
+        bgcolor: part.colour,
+        fgcolor: themed("card"),
+        fgopacity: 0.4,
+      };
     }
     const y = points.map((point) => bytesOf(drawn(point), part) / unit);
-    return { x, y, name: part.label, stackgroup: "memory", mode: "none", fillcolor: part.colour, fillpattern, hoverinfo: "skip" };
+    return {
+      x,
+      y,
+      name: part.label,
+      stackgroup: "memory",
+      mode: "none",
+      fillcolor: part.colour,
+      fillpattern,
+      hoverinfo: "skip",
+    };
   });
 }
 
@@ -119,14 +135,39 @@ function showTimeline(track, point, select) {
     hoverlabel: { bgcolor: themed("ink"), font: { color: themed("card") } },
     dragmode: matchMedia("(pointer: coarse)").matches ? false : "zoom",
     uirevision: track.name,
-    xaxis: { range, automargin: true, showgrid: false, zeroline: false, nticks, tickangle: 0, ticks: "outside", tickcolor: themed("line"), ticksuffix: track.isRelative ? " s" : "" },
-    yaxis: { ticksuffix, domain: [0, marks.x.length ? 0.85 : 1], automargin: true, fixedrange: true, rangemode: "tozero", zeroline: false, nticks: 6, ticklabelstandoff: 6, gridcolor: themed("line") },
+    xaxis: {
+      range,
+      automargin: true,
+      showgrid: false,
+      zeroline: false,
+      nticks,
+      tickangle: 0,
+      ticks: "outside",
+      tickcolor: themed("line"),
+      ticksuffix: track.isRelative ? " s" : "",
+    },
+    yaxis: {
+      ticksuffix,
+      domain: [0, marks.x.length ? 0.85 : 1],
+      automargin: true,
+      fixedrange: true,
+      rangemode: "tozero",
+      zeroline: false,
+      nticks: 6,
+      ticklabelstandoff: 6,
+      gridcolor: themed("line"),
+    },
     yaxis2: { domain: [0.85, 1], range: [-0.5, 2.5], fixedrange: true, visible: false },
     shapes: [cursor(track, point)],
   };
   const traces = [...areaTraces(track, unit), totalTrace(track, unit), limitTrace(track, unit, peak)];
   if (marks.x.length) traces.push(marks);
-  Plotly.react(chart, traces, layout, { displayModeBar: false, responsive: true, showTips: false, doubleClick: "autosize" });
+  Plotly.react(chart, traces, layout, {
+    displayModeBar: false,
+    responsive: true,
+    showTips: false,
+    doubleClick: "autosize",
+  });
   chart.removeAllListeners("plotly_click");
   chart.on("plotly_click", ({ points }) => select(track.points[points[0].pointIndex]));
 }

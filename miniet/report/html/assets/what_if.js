@@ -47,7 +47,12 @@ function showComparison(measured, predicted) {
   );
   const rows = visibleParts([measured, predicted]).map((part) => {
     const sizes = [measured, predicted].map((ledger) => bytesOf(ledger, part));
-    return element("tr", {}, nameCell(measured, part), ...sizes.map((bytes) => cell("size", bytes ? size(bytes) : "–")));
+    return element(
+      "tr",
+      {},
+      nameCell(measured, part),
+      ...sizes.map((bytes) => cell("size", bytes ? size(bytes) : "–")),
+    );
   });
   fillTable(byId("changes"), [["Component", "text"], ["Now"], ["Predicted"]], rows);
 }

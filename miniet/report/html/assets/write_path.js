@@ -132,7 +132,14 @@ const drawWritePath = (() => {
     const node = element(
       "section",
       { className: classes("box", part === view.focus && "focus"), ariaLabel: title },
-      element("header", {}, element("h3", {}, span("swatch fill"), title), span("where", where), delta, element("strong", {}, size(bytes))),
+      element(
+        "header",
+        {},
+        element("h3", {}, span("swatch fill"), title),
+        span("where", where),
+        delta,
+        element("strong", {}, size(bytes)),
+      ),
       div("meter", ...meter),
       div("contents", ...children),
       element("footer", {}, span("summary", summary), span("figures", footer)),
@@ -152,10 +159,7 @@ const drawWritePath = (() => {
 
   function structureBox(view, part, contents) {
     const traced = view.traced?.[BOXES[part].component];
-    const figures = [
-      traced === undefined ? "" : `traced ${size(traced)}`,
-      inEtcd(view, part),
-    ];
+    const figures = [traced === undefined ? "" : `traced ${size(traced)}`, inEtcd(view, part)];
     return box(view, part, {
       bytes: bytesOf(view.now, part),
       previousBytes: bytesOf(view.previous, part),
@@ -167,7 +171,12 @@ const drawWritePath = (() => {
   function unavailable(part, reason = "Not stored in this source") {
     const { title } = BOXES[part];
     const header = element("header", {}, element("h3", {}, title));
-    const node = element("section", { className: "box unavailable", ariaLabel: title }, header, span("omitted", reason));
+    const node = element(
+      "section",
+      { className: "box unavailable", ariaLabel: title },
+      header,
+      span("omitted", reason),
+    );
     node.dataset.part = part;
     return node;
   }
@@ -176,7 +185,9 @@ const drawWritePath = (() => {
 
   function logEntry(view, entry, mark) {
     const log = view.now.raft_log;
-    const subject = entry.writes.length ? keyText(entry.writes[0].key) : span("detail", leaseId(entry.detail).replace("revision", "at"));
+    const subject = entry.writes.length
+      ? keyText(entry.writes[0].key)
+      : span("detail", leaseId(entry.detail).replace("revision", "at"));
     const moreCount = entry.writes.length + entry.omitted_write_count - 1;
     const tile = copy(
       classes("tile", entry.stage, mark),
@@ -203,31 +214,59 @@ const drawWritePath = (() => {
     const before = view.previous?.raft_log;
     const { mark } = difference(before?.entries, log.entries, (entry) => `${entry.index} ${entry.term} ${entry.stage}`);
     const draw = (isUnstable) =>
-      log.entries.filter((entry) => (entry.stage === "unstable") === isUnstable).map((entry) => logEntry(view, entry, mark(entry)));
+      log.entries
+        .filter((entry) => (entry.stage === "unstable") === isUnstable)
+        .map((entry) => logEntry(view, entry, mark(entry)));
     // A leader's snapshot empties the log, and skips entries that were never in it.
     const droppedCount = before ? (log.entry_count ? log.first_index - before.first_index : before.entry_count) : 0;
-    const dropped = div("entry", span("position"), div("tile ghost", span("", whole(droppedCount)), span("", "dropped")));
+    const dropped = div(
+      "entry",
+      span("position"),
+      div("tile ghost", span("", whole(droppedCount)), span("", "dropped")),
+    );
     const stored = [droppedCount > 0 ? dropped : "", omitted(log.omitted_count, "older"), ...draw(false)];
     return structureBox(view, "raft_log", {
       // Files do not record the flags that decide when the log is truncated.
-      summary: counted(log.entry_count, "entry", "entries") + (view.now.watchers ? ` · truncated after ${whole(log.truncation_in)} more` : ""),
-      children: [div("brackets", bracket("stored", "MemoryStorage", ...stored), bracket("pending", "unstable", ...draw(true)))],
+      summary:
+        counted(log.entry_count, "entry", "entries") +
+        (view.now.watchers ? ` · truncated after ${whole(log.truncation_in)} more` : ""),
+      children: [
+        div("brackets", bracket("stored", "MemoryStorage", ...stored), bracket("pending", "unstable", ...draw(true))),
+      ],
     });
   }
 
   function keyHistory(view, history) {
-    const revisionsOf = (each) => each && { items: each.generations.flatMap(({ revisions }) => revisions), count: each.revision_count };
+    const revisionsOf = (each) =>
+      each && { items: each.generations.flatMap(({ revisions }) => revisions), count: each.revision_count };
     const before = view.previous?.index.keys.find(({ key }) => key === history.key);
     const label = (item) => `${item.is_tombstone ? "✕ " : ""}${revisionText(item)}`;
-    const generations = history.generations.filter(({ revisions }) => revisions.length).map(({ revisions }) => {
-      const isClosed = revisions.at(-1).is_tombstone;
-      const pills = revisions.map((item) => {
-        const place = item.is_tombstone ? "keyIndex (a tombstone)" : "keyIndex (only the number)";
-        return copy(classes("pill", item.is_tombstone && "tombstone", isNew(view, item) && "new"), item.revision, place, label(item));
+    const generations = history.generations
+      .filter(({ revisions }) => revisions.length)
+      .map(({ revisions }) => {
+        const isClosed = revisions.at(-1).is_tombstone;
+        const pills = revisions.map((item) => {
+          const place = item.is_tombstone ? "keyIndex (a tombstone)" : "keyIndex (only the number)";
+          return copy(
+            classes("pill", item.is_tombstone && "tombstone", isNew(view, item) && "new"),
+            item.revision,
+            place,
+            label(item),
+          );
+        });
+        return bracket(
+          classes("generation", isClosed && "closed"),
+          isClosed ? "closed generation" : "generation",
+          ...pills,
+        );
       });
-      return bracket(classes("generation", isClosed && "closed"), isClosed ? "closed generation" : "generation", ...pills);
-    });
-    const ghosts = removedRevisions(view, revisionsOf(before), revisionsOf(history), (item) => [label(item)], "revision");
+    const ghosts = removedRevisions(
+      view,
+      revisionsOf(before),
+      revisionsOf(history),
+      (item) => [label(item)],
+      "revision",
+    );
     return div(
       classes("history", history.isRemoved && "removed"),
       keyText(history.key),
@@ -241,11 +280,16 @@ const drawWritePath = (() => {
     const index = view.now.index;
     const before = view.previous?.index.keys;
     const { removed } = difference(before, index.keys, ({ key }) => key, !index.omitted_count);
-    const histories = [...index.keys, ...removed.map(({ key }) => ({ key, generations: [], revision_count: 0, isRemoved: true }))];
+    const histories = [
+      ...index.keys,
+      ...removed.map(({ key }) => ({ key, generations: [], revision_count: 0, isRemoved: true })),
+    ];
     const rows = histories.map((history) => keyHistory(view, history));
     // Only without a write in between does the number of keys tell how many are gone.
-    const goneCount = view.previous?.revision === view.now.revision ? view.previous.index.key_count - index.key_count : 0;
-    if (goneCount > removed.length) rows.push(span("pill ghost keys", counted(goneCount - removed.length, removed.length ? "more key" : "key")));
+    const goneCount =
+      view.previous?.revision === view.now.revision ? view.previous.index.key_count - index.key_count : 0;
+    if (goneCount > removed.length)
+      rows.push(span("pill ghost keys", counted(goneCount - removed.length, removed.length ? "more key" : "key")));
     return structureBox(view, "index", {
       summary: `${counted(index.key_count, "key")} · ${counted(index.revision_count, "revision")}`,
       children: [
@@ -263,14 +307,27 @@ const drawWritePath = (() => {
     const file = view.now.backend;
     const recordsOf = (each) => each && { items: each.records, count: each.record_count };
     const wasOpen = new Set(view.previous?.backend.records.filter((record) => !record.is_committed).map(revisionText));
-    const mark = (record) => (isNew(view, record) || (record.is_committed && wasOpen.has(revisionText(record)))) && "new";
+    const mark = (record) =>
+      (isNew(view, record) || (record.is_committed && wasOpen.has(revisionText(record)))) && "new";
     const value = (record) => (record.value_bytes === null ? "tombstone" : size(record.value_bytes));
-    const face = (record) => [span("subject", span("number", revisionText(record)), keyText(record.key)), span("bytes", value(record))];
+    const face = (record) => [
+      span("subject", span("number", revisionText(record)), keyText(record.key)),
+      span("bytes", value(record)),
+    ];
     const tile = (record) => {
-      const className = classes("tile record", record.is_live ? "live" : "old", record.value_bytes === null && "tombstone", mark(record));
+      const className = classes(
+        "tile record",
+        record.is_live ? "live" : "old",
+        record.value_bytes === null && "tombstone",
+        mark(record),
+      );
       const version = record.version ? `, version ${record.version}, create_revision ${record.create_revision}` : "";
       const place = `backend${record.is_committed ? "" : "’s open transaction"} (${value(record)}${version})`;
-      return withShare(copy(className, record.revision, place, ...face(record)), record.value_bytes ?? 0, view.tileBytes);
+      return withShare(
+        copy(className, record.revision, place, ...face(record)),
+        record.value_bytes ?? 0,
+        view.tileBytes,
+      );
     };
     const ghosts = removedRevisions(view, recordsOf(view.previous?.backend), recordsOf(file), face, "record");
     const stored = [
@@ -279,12 +336,26 @@ const drawWritePath = (() => {
     ];
     const open = file.records.filter((record) => !record.is_committed).map(tile);
     return structureBox(view, "backend", {
-      fills: [["fill", file.in_use_bytes], ["fill estimated", file.free_bytes]],
-      summary: span("", span("swatch fill"), `${size(file.in_use_bytes)} in use `, span("swatch fill estimated"), `${size(file.free_bytes)} free`),
+      fills: [
+        ["fill", file.in_use_bytes],
+        ["fill estimated", file.free_bytes],
+      ],
+      summary: span(
+        "",
+        span("swatch fill"),
+        `${size(file.in_use_bytes)} in use `,
+        span("swatch fill estimated"),
+        `${size(file.free_bytes)} free`,
+      ),
       children: [
         div(
           "brackets",
-          bracket(classes("stored", stored.length > RECORDS_ROOMY_MAX && "crowded"), "records in the file, by revision", omitted(file.omitted_count, "older"), ...stored),
+          bracket(
+            classes("stored", stored.length > RECORDS_ROOMY_MAX && "crowded"),
+            "records in the file, by revision",
+            omitted(file.omitted_count, "older"),
+            ...stored,
+          ),
           bracket("pending", "open txn", ...open),
         ),
       ],
@@ -293,7 +364,12 @@ const drawWritePath = (() => {
 
   function leaseHeap(view) {
     const heap = view.now.leases;
-    const { mark, removed } = difference(view.previous?.leases.leases, heap.leases, ({ id }) => id, !heap.omitted_count);
+    const { mark, removed } = difference(
+      view.previous?.leases.leases,
+      heap.leases,
+      ({ id }) => id,
+      !heap.omitted_count,
+    );
     const isKnown = !view.previous?.leases.omitted_count;
     const longest = Math.max(1, ...heap.leases.map((lease) => lease.ttl_s));
     const row = (lease) => {
@@ -313,13 +389,18 @@ const drawWritePath = (() => {
     ];
     return structureBox(view, "leases", {
       summary: counted(heap.lease_count, "lease"),
-      children: [rows.length ? bracket("heap", "lease heap, next to expire first", ...rows) : empty(rows, "No leases"), omitted(heap.omitted_count, "more")],
+      children: [
+        rows.length ? bracket("heap", "lease heap, next to expire first", ...rows) : empty(rows, "No leases"),
+        omitted(heap.omitted_count, "more"),
+      ],
     });
   }
 
   function watcher(view, item) {
     const before = view.previous?.watchers?.watchers.find(({ stream, id }) => stream === item.stream && id === item.id);
-    const slots = Array.from({ length: item.queue_limit }, (_, position) => span(position < item.queued_count ? "slot full" : "slot"));
+    const slots = Array.from({ length: item.queue_limit }, (_, position) =>
+      span(position < item.queued_count ? "slot full" : "slot"),
+    );
     const { mark } = difference(view.previous && (before?.events ?? []), item.events, ({ revision }) => revision);
     const pill = (place) => (event) =>
       copy(classes("pill", mark(event)), event.revision, `${place} (${size(event.size_bytes)})`, `${event.revision}`);
@@ -328,16 +409,26 @@ const drawWritePath = (() => {
     const earlierCount = item.event_count - item.victim_event_count - queued.length;
     const states = Object.entries(WATCHER_STATES).map(([state, title]) =>
       state === item.state
-        ? element("strong", { className: classes("state", state, view.previous && before?.state !== state && "new"), title }, state)
+        ? element(
+            "strong",
+            { className: classes("state", state, view.previous && before?.state !== state && "new"), title },
+            state,
+          )
         : element("span", { className: "state", title, ariaHidden: true }, state),
     );
     // A watcher that needs a compacted revision reads nothing more from the backend.
     const isLost = item.next_revision < view.now.compact_revision;
     const last = isLost ? view.now.compact_revision - 1 : view.now.revision;
     const label = isLost ? "compacted, so it will be cancelled" : "only in the backend";
-    const rest = bracket(isLost ? "behind lost" : "behind", label, span("omitted", `revisions ${item.next_revision} to ${last}`));
+    const rest = bracket(
+      isLost ? "behind lost" : "behind",
+      label,
+      span("omitted", `revisions ${item.next_revision} to ${last}`),
+    );
     const waiting = [
-      queued.length ? bracket("queued", "in the queue", omitted(earlierCount, "older"), ...queued.map(pill("watch queue"))) : "",
+      queued.length
+        ? bracket("queued", "in the queue", omitted(earlierCount, "older"), ...queued.map(pill("watch queue")))
+        : "",
       batch.length ? bracket("batch", "victim batch", ...batch.map(pill("victim batch"))) : "",
       item.state !== "synced" && item.next_revision <= last ? rest : "",
     ];
@@ -356,7 +447,11 @@ const drawWritePath = (() => {
     const count = all.synced_count + all.unsynced_count + all.victim_count;
     return structureBox(view, "watchers", {
       summary: `${counted(count, "watcher")} · ${counted(all.event_count, "event")} waiting`,
-      children: [...all.watchers.map((item) => watcher(view, item)), omitted(all.omitted_count, "more"), empty(all.watchers, "No watchers")],
+      children: [
+        ...all.watchers.map((item) => watcher(view, item)),
+        omitted(all.omitted_count, "more"),
+        empty(all.watchers, "No watchers"),
+      ],
     });
   }
 
@@ -388,7 +483,9 @@ const drawWritePath = (() => {
     const server = view.server ? drawn("server", () => box(view, "server", view.server)) : [];
     const clients = view.clients?.length ? [div("senders", ...view.clients)] : [];
     const top = [...clients, ...server];
-    const applied = Object.entries({ index: keyIndex, backend, leases: leaseHeap, watchers }).flatMap((each) => drawn(...each));
+    const applied = Object.entries({ index: keyIndex, backend, leases: leaseHeap, watchers }).flatMap((each) =>
+      drawn(...each),
+    );
     const disk = view.disk ? drawn("disk", () => box(view, "disk", view.disk)) : [wal].filter(Boolean);
     const structures = applied.length ? [div(classes("applied-to", isApplied), ...applied)] : [];
     if (!has("raft_log")) return [div("unconnected", ...server, ...structures, ...disk)];
