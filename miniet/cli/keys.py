@@ -204,7 +204,7 @@ def _cost(capture: Capture) -> str:
         said += f"; this takes about {duration(count * _KEY_S)}"
     if release_of(capture.profile).reads_values_for_keys:
         held = size(capture.counts.backend_in_use_bytes)
-        said += f". The server also reads their values from its database, up to {held}"
+        said += f". The server also reads their values from its backend, up to {held}"
     return f"{said}."
 
 

@@ -72,7 +72,7 @@ _HELP = {
     "ranges": "Number of concurrent range requests that each read all keys.",
     "deletes": "Number of keys to delete, in one request.",
     "compact": "Compact the history at the latest revision.",
-    "defragment": "Defragment the database.",
+    "defragment": "Defragment the backend.",
     "restart": "Restart the server on the same data.",
     "rest": "Also predict memory usage after 1 and 6 idle minutes.",
 }

@@ -148,7 +148,7 @@ def _of_restarts(variant: Variant) -> Iterator[str]:
     why = (
         "bbolt preloads the whole file with MAP_POPULATE"
         if is_etcd
-        else "LMDB does not preload the file, but rebuilding the index reads all of it"
+        else "LMDB does not preload the file, but rebuilding the keyIndex reads it all"
     )
     ends = f"{_resident(first)}, and after the second restart {_resident(again)}"
     if min(_share(first) or 0, _share(again) or 0) >= MOST_SHARE:

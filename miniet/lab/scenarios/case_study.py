@@ -459,7 +459,7 @@ def _remedy(variants: Sequence[Variant]) -> str:
             f"Fix: --snapshot-count={snapshot_count(fixed)} "
             f"{CATCH_UP_FLAG}={catchup_entries(fixed)}. A follower more than "
             f"{catchup_entries(fixed)} entries behind is then sent the whole "
-            "database. The second flag needs etcd 3.6 (--experimental- prefix in "
+            "backend. The second flag needs etcd 3.6 (--experimental- prefix in "
             "3.5.14); on older releases, write smaller values."
         )
     end = counts_of(variants[0], "defragmented")

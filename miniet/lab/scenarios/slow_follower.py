@@ -274,7 +274,7 @@ def _answer(returns: Sequence[_Return], holds: Sequence[_Hold]) -> str:
     answer = (
         "The leader truncates its raft log even while a follower is down, retaining "
         "only the catch-up entries. A follower that missed more entries than that "
-        "receives a snapshot of the whole database."
+        "is sent the whole backend."
     )
     hold = max(holds, key=lambda h: h.leader_bytes - h.follower_bytes, default=None)
     if hold is None or hold.leader_bytes < HELD_TIMES * hold.follower_bytes:
@@ -327,7 +327,7 @@ def _table(returns: Sequence[_Return]) -> Table:
                 each.setup,
                 each.missed,
                 log.raft_entry_count,
-                "database" if each.needs_database else "entries",
+                "backend" if each.needs_database else "entries",
                 round(follower.counts.peer_received_bytes_total / MIB, 1),
                 "" if growth is None else round(growth / MIB),
                 "" if peak is None else round(peak / MIB),

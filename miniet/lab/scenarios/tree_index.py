@@ -220,7 +220,7 @@ def _of_deletion(variant: Variant) -> Iterator[str]:
     left = counts_of(variant, "compacted").index_key_count
     left -= counts_of(variant, "started").index_key_count
     if left > 0:
-        yield f"{kept}. The compaction left {counted(left, 'key')} in the index."
+        yield f"{kept}. The compaction left {counted(left, 'key')} in the keyIndex."
     else:
         yield (
             f"{kept}. The next compaction removes the keys, leaving "
@@ -257,7 +257,7 @@ def _of_history(variant: Variant) -> Iterator[str]:
         )
         if _is_less(restarted, again):
             yield (
-                f"A restart rebuilds the index, which shrinks a key from {again} to "
+                f"A restart rebuilds the keyIndex, which shrinks a key from {again} to "
                 f"{restarted}."
             )
 
@@ -305,7 +305,7 @@ def _shrinks_here(before: Cost, after: Cost) -> str:
             f"{number(after.traced)} B: the remaining revisions are copied into a new "
             "array."
         )
-    return " The index entry does not shrink in miniet either."
+    return " The keyIndex does not shrink in miniet either."
 
 
 def _table(variants: Sequence[Variant]) -> Table:

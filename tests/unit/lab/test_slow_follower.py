@@ -76,7 +76,7 @@ def test_table_has_a_row_for_each_absence_of_each_setup() -> None:
         ("default", 1_000, 1_010, "entries"),
         ("default", 10_000, 11_010, "entries"),
         ("--emulate=3.6", 1_000, 1_010, "entries"),
-        ("--emulate=3.6", 10_000, 5_000, "database"),
+        ("--emulate=3.6", 10_000, 5_000, "backend"),
     ]
     assert table.rows[3][4:] == (round((10_000 << 10) / MIB, 1), 30, 60)
 
