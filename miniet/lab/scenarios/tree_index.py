@@ -214,7 +214,7 @@ def _of_deletion(variant: Variant) -> Iterator[str]:
     if after.index_key_count < before.index_key_count:
         return
     kept = (
-        f"Deleting all {number(_key_count(variant))} keys frees no index memory and "
+        f"Deleting all {number(_key_count(variant))} keys frees no keyIndex memory and "
         f"adds a tombstone to each, so a key then takes {deleted}"
     )
     left = counts_of(variant, "compacted").index_key_count

@@ -97,7 +97,7 @@ def test_deleted_keys_go_with_the_compaction() -> None:
 
 def test_keys_that_a_compaction_left_are_counted() -> None:
     text = verdict(deleted(keys_left=7))
-    assert "The compaction left 7 keys in the index" in text
+    assert "The compaction left 7 keys in the keyIndex" in text
     assert "removes the keys" not in text
 
 
