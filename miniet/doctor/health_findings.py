@@ -7,7 +7,7 @@ from contextlib import suppress
 from miniet.doctor import remedies
 from miniet.doctor.case import Case, NotKnownError
 from miniet.doctor.finding import Confidence, Finding, Severity, Step, by_hand, run
-from miniet.doctor.space import Filler, Space
+from miniet.doctor.space import Filler, Space, size_check
 from miniet.doctor.thresholds import BEHIND_ENTRIES
 from miniet.memory.health import Alarm, Member
 from miniet.units import counted, number, size
@@ -251,8 +251,12 @@ def _free_space(
     if case.facts.has_peers:
         after = "When all members have room, clear the alarm:"
     if space is None:
-        steps = [*start, *remedies.make_room(case), *clear(case, after)]
-        return [*steps, *remedies.regular_compaction(case)], (
+        steps = [*start, *remedies.make_room(case)]
+        if case.knows("backend_size_bytes"):  # it stopped growing at the quota
+            status, condition = size_check(case, case.counts.backend_size_bytes)
+            double = f"{condition}: double --quota-backend-bytes, and restart."
+            steps += [status, by_hand(double)]
+        return [*steps, *clear(case, after), *remedies.regular_compaction(case)], (
             "If the alarm returns, live keys fill the quota: raise "
             "--quota-backend-bytes."
         )
@@ -325,7 +329,8 @@ def _raised(case: Case, kind: str) -> list[Alarm]:
 
 
 def _names(case: Case, alarms: Sequence[Alarm]) -> str:
-    names = {member.member_id: member.name for member in case.health.members}
+    named = (member for member in case.health.members if member.name)
+    names = {member.member_id: f"member {member.name}" for member in named}
     names[0] = "an unidentified member"
     return " and ".join(
         names.get(alarm.member_id) or f"member {alarm.member_id:x}" for alarm in alarms

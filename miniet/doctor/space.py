@@ -125,19 +125,15 @@ class Space:
         steps = remedies.compact(case) if self._needs_compaction else []
         steps += remedies.defragment_online(case)
         if self.filler is Filler.UNKNOWN:
-            megabytes = ROOMY_SHARE * self.fullest.quota_bytes / 1e6  # etcdctl's unit
-            most = f"{megabytes:.0f} MB"
-            if megabytes >= 1000:
-                most = f"{megabytes / 1000:.1f} GB"
-            steps.append(run(case.ctl("endpoint", "status", "--write-out=table")))
-            steps += self._raise_quota(
-                f"Only if DB SIZE is still above {most}, raise the quota."
-            )
+            status, condition = size_check(case, self.fullest.quota_bytes)
+            steps += [status, *self._raise_quota(f"{condition}.")]
         return steps
 
     def keep_room(self) -> list[Step]:
         """Return the steps that keep history from filling the backend again."""
         is_about_history = self.filler is Filler.FREE_PAGES or self._needs_compaction
+        if self.filler is Filler.LIVE_KEYS:  # history would fill a larger quota too
+            is_about_history = self._has_much_history
         return remedies.regular_compaction(self.case) if is_about_history else []
 
     @property
@@ -149,6 +145,10 @@ class Space:
     def _is_counted(self) -> bool:
         keys = self.case.evidence.keys
         return keys is not None and keys.is_complete and keys.is_exact
+
+    @property
+    def _has_much_history(self) -> bool:
+        return self.case.facts.history_bytes > _MINOR_SHARE * self._in_use_bytes
 
     @property
     def _live_bytes_max(self) -> int:
@@ -167,7 +167,7 @@ class Space:
         if self.filler is not Filler.UNKNOWN:
             return self.filler is Filler.HISTORY
         if self._is_counted:
-            return facts.history_bytes > _MINOR_SHARE * in_use
+            return self._has_much_history
         return bool(remedies.compact(self.case))
 
     def _raise_quota(self, condition: str = "") -> list[Step]:
@@ -192,3 +192,11 @@ class Space:
             first.precondition,
         )
         return [replace(first, precondition=" ".join(filter(None, sentences))), *others]
+
+
+def size_check(case: Case, full_bytes: int) -> tuple[Step, str]:
+    """Return a step that shows the backend's size, and when to raise the quota then."""
+    megabytes = ROOMY_SHARE * full_bytes / 1e6  # etcdctl's unit
+    most = f"{megabytes / 1000:.1f} GB" if megabytes >= 1000 else f"{megabytes:.0f} MB"
+    status = run(case.ctl("endpoint", "status", "--write-out=table"))
+    return status, f"Only if DB SIZE is still above {most}, raise the quota"

@@ -81,6 +81,23 @@ def test_steps_end_nospace(plan, tmp_path):
             assert all(" alarm " in step.text for step in again.steps)
 
 
+def test_live_keys_beside_history_get_a_quota_and_regular_compaction(tmp_path):
+    require("3.6")
+    patient = Patient("3.6", tmp_path)
+    (etcd,) = patient.etcds
+    etcd.flags = (*etcd.flags, f"--quota-backend-bytes={8 << 20}")
+    with patient:
+        with patient.client() as client, suppress(ClientError):
+            for number in range(300):
+                client.put(b"/%d" % min(number, 60), os.urandom(100_000))
+        running = miniet.diagnose(collect(patient.endpoint, interval_s=0)).findings[0]
+    stopped = miniet.diagnose(etcd.data_dir).findings[0]
+    for finding in (running, stopped):
+        steps = " ".join(step.text for step in finding.steps)
+        assert steps.index("--quota-backend-bytes") < steps.index("alarm disarm")
+        assert "--auto-compaction-retention" in steps
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("release", ["3.5", "3.6", "3.7"])
 def test_raft_flags_are_advised_once(release, tmp_path):
