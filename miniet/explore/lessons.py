@@ -169,8 +169,9 @@ _RAFT_LOG = Lesson(
             "heap**, memory that is still in use. Every put also leaves temporary "
             "copies. **Go collects this garbage only when "
             "the heap has doubled** (`GOGC=100`, the dashed goal), and keeps the "
-            "freed pages. So RSS is about twice the live heap.\n\nCompaction reads the "
-            "whole file, and defragmentation drops it. Neither frees any heap.",
+            "freed pages. So a large heap makes RSS about twice its size.\n\nThe "
+            "peak is the backend: compaction reads all its pages into memory, and "
+            "defragmentation replaces the file with a small one. Neither frees heap.",
             "graph",
             workload=_CASE,
         ),
@@ -179,10 +180,10 @@ _RAFT_LOG = Lesson(
             (),
             "A short log keeps the heap small",
             "The load and the scale are the same, but the log now keeps only "
-            f"{_FIXED.catch_up} entries for followers. It is truncated again and "
-            "again, so **the live heap stops growing, and so does Go's goal**.\n\nWhat "
-            "still grows is the mapped backend, until the defragmentation. The lesson "
-            "Followers shows the price of a short log.",
+            f"{_FIXED.catch_up} entries for followers. etcd 3.6 truncates it every "
+            "100 entries, so **the live heap stops growing, and so does Go's goal**."
+            "\n\nWhat still grows is the mapped backend, until the defragmentation. "
+            "The lesson Followers shows the price of a short log.",
             "graph",
             workload=_FIXED,
         ),
@@ -323,7 +324,8 @@ _BACKEND = Lesson(
             "The server copied the remaining record into a new file of 1 MiB.\n\netcd "
             "**maps the whole file at once** after a defragmentation or a restart, so "
             "all of it counts toward RSS. These pages are page cache, which the kernel "
-            "reclaims before it OOM-kills a process.",
+            "reclaims before it OOM-kills a process.\n\nThe copying also needs heap, "
+            "so a defragmentation can raise RSS.",
             "backend",
             "backend disk rss",
         ),
@@ -335,7 +337,8 @@ _BACKEND = Lesson(
             "server has saved a **raft snapshot** as a `.snap` file. It has the "
             "number of the last entry that it covers, and the members, but **no keys "
             "or values**: those are in `db`. So it takes a few KiB, and is no backup."
-            "\n\nIt tells a restart where to begin reading the WAL.",
+            "\n\nIt tells a restart where to begin reading the WAL. (These puts also "
+            "made etcd extend `db` by 16 MiB again.)",
             "disk",
             "raft_log backend disk",
         ),
@@ -614,7 +617,7 @@ _SUMMARY = (
     ("Leases", "Every lease, and its keys", "Expiry or revocation"),
     ("Watchers", "Events that are not yet read", "The client reading or disconnecting"),
     ("gRPC server", "A copy of each range's values", "The client reading its response"),
-    ("Garbage", "About as much as the live heap", "Go's garbage collector"),
+    ("Garbage", "Up to the live heap at the last collection", "Go's garbage collector"),
 )
 _CRASH = Lesson(
     "Crash",

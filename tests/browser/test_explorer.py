@@ -272,12 +272,12 @@ def test_followers_lesson_shows_the_price_of_a_short_log(explorer):
     missing = explorer.members(".missing")[2]
     assert explorer.members(".large")[0].endswith(missing)
     explorer.next()
-    assert standing() == "up to date"
+    assert standing() == "has every entry"
     assert len(set(explorer.members(".large"))) == 1
     explorer.next()
     assert standing().endswith("16 entries behind · needs the whole backend")
     explorer.next()
-    assert standing() == "up to date · received the whole backend"
+    assert standing() == "has every entry · received the whole backend"
     assert (explorer.mebibytes("raft_log"), explorer.mebibytes("backend")) == (0, 5)
     explorer.next(2)
     sizes = [numbers(each)[0] for each in explorer.members(".db")]

@@ -125,7 +125,8 @@ function show(next) {
     button.disabled = state.is_put_paused && !["step", "reset"].includes(button.value);
   }
   byId("connect").querySelector("pre").textContent = `etcdctl --endpoints=${state.endpoints} put hello world`;
-  if (!isOtherMember) showFocus();
+  if (isOtherMember) scrollHistory();
+  else showFocus();
 }
 
 function showSummary([heading, ...rows]) {
