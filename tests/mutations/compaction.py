@@ -97,7 +97,7 @@ ETCD_BUGS = (
         name="server/anybody-compacts",
         breaks="a user without the root role may compact",
         file="miniet/server/services/kv.py",
-        old='KV/Compact", self._callers.check_root,',
+        old='KV/Compact", compactor,',
         new='KV/Compact", by_request,',
     ),
     _bug(

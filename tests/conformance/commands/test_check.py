@@ -327,7 +327,7 @@ def test_command_that_does_not_serve_shows_its_last_output(monkeypatch, script, 
         logs = Path(tempfile.gettempdir()).glob("miniet-*/output")
         return next(ticks) * 1e3 * any(b"waiting" in log.read_bytes() for log in logs)
 
-    monkeypatch.setattr(servers, "monotonic", clock)
+    monkeypatch.setattr("miniet.embedded.hosting.process.monotonic", clock)
     monkeypatch.setattr(servers, "_DATA_BYTES", None)
     result = check("--", "sh", "-c", script)
     assert (result.exit_code, result.stdout) == (2, "")
