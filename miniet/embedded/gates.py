@@ -65,8 +65,8 @@ class Gates:
             return self._process.pipe.ask(request)
         except OSError:
             raise NotRunningError(
-                "the process that proxies the traffic has ended; call reset(), or "
-                "open a new second_endpoint()"
+                "the process that proxies the traffic has ended; reset() a cluster, "
+                "or use a second_endpoint() only inside its block"
             ) from None
 
 

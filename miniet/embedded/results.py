@@ -24,7 +24,10 @@ if TYPE_CHECKING:
 
 WAIT_S = 30.0
 """How long a test waits for a call, by default."""
-HOLD_ENDED = "this hold has ended; call wait() inside its block, before release()"
+HOLD_ENDED = (
+    "this hold has ended; call wait() inside its block, before release(), restart() "
+    "or reset()"
+)
 RECORDING_ENDED = "this recording has ended; call wait() inside its block"
 _DOWN_POLL_S = 0.01
 
