@@ -15,9 +15,9 @@ from miniet.steps import step_items
 from miniet.watch import WatchStream
 
 # The streams may use this many steps' worth of items in one event loop iteration.
-_STEPS_PER_ITERATION: Final = 4
+_STEPS_PER_ITERATION: Final = 2
 # About as many streams with little to send fit into one iteration.
-_WAKE_COUNT_MAX: Final = 512
+_WAKE_COUNT_MAX: Final = 256
 
 
 class WatchTurns:

@@ -122,7 +122,7 @@ class WatchCall:
 
     def _read(self):
         while responses := self._source():
-            self.response_count += len(responses)
+            self.response_count += sum(map(len, responses))
 
 
 def test_the_responses_of_many_streams_are_spread_over_many_turns():
