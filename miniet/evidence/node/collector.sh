@@ -109,8 +109,9 @@ host() {
     words environ | grep -E "^($VARIABLES)=" | safe | section words "$proc/environ"
     [ -n "$config" ] && grep -E "^($FLAGS):" "$config" | safe | section file "$config"
     readlink "$proc/cwd" | section link "$proc/cwd"
+    # A connection may close while ls lists the descriptors.
     # shellcheck disable=SC2012
-    wal=$(ls -ln "$proc/fd/" | sed -n 's/.* -> \(.*\.wal\)$/\1/p' | head -n 1)
+    wal=$(ls -ln "$proc/fd/" 2>/dev/null | sed -n 's/.* -> \(.*\.wal\)$/\1/p' | head -n 1)
     echo "$wal" | section links "$proc/fd"
     for file in "$db" "$wal"; do
         # shellcheck disable=SC2012
