@@ -1,7 +1,6 @@
 """The encoder's shared path gives the same bytes as encoding each response alone."""
 
 import asyncio
-from types import SimpleNamespace
 
 from hypothesis import given, settings
 from hypothesis import strategies as st
@@ -9,9 +8,12 @@ from hypothesis import strategies as st
 from miniet.server.services import convert
 from miniet.server.services.watch_encoder import WatchEncoder
 from miniet.watch import WatchCreate
+from tests.support.engine_rig import EngineRig
 from tests.support.watch_rig import Rig
 
 HEADERS = convert.Headers(7, 8)
+ENGINE = EngineRig().started().engine
+"""Supplies only the term; the streams have their own store."""
 
 options = st.fixed_dictionaries(
     {name: st.booleans() for name in ("prev_kv", "fragment", "no_delete")}
@@ -35,11 +37,11 @@ def filled(watchers, history):
     return rig, streams
 
 
-def takes(rig, streams):
+def takes(streams):
     """Return the messages of each take of each stream, all in one loop iteration."""
 
     async def main():
-        encoder = WatchEncoder(SimpleNamespace(store=rig.store, term=3), HEADERS)
+        encoder = WatchEncoder(ENGINE, HEADERS)
         return [[*iter(lambda s=s: encoder.take(s)[0], [])] for s in streams]
 
     return asyncio.run(main())
@@ -52,11 +54,13 @@ def takes(rig, streams):
 )
 def test_shared_encodings_equal_separate_ones(watchers, history):
     rig, streams = filled(watchers, history)
-    found = [[each for take in own for each in take] for own in takes(rig, streams)]
+    found = [[each for take in own for each in take] for own in takes(streams)]
     rig.check()
     assert found == [
         [
-            convert.watch_response(HEADERS.encode(response.revision, 3), response)
+            convert.watch_response(
+                HEADERS.encode(response.revision, ENGINE.term), response
+            )
             for response in stream.take(1000)
         ]
         for stream in filled(watchers, history)[1]
@@ -66,10 +70,10 @@ def test_shared_encodings_equal_separate_ones(watchers, history):
 def test_streams_share_the_previous_values_that_one_has_read():
     rig, streams = filled([[{"prev_kv": True}] * 2] * 3, [{b"a": b"2"}])
     reads = rig.store.range_total
-    takes(rig, streams)
+    takes(streams)
     assert rig.store.range_total == reads + 1
 
 
 def test_one_take_leaves_most_large_responses_in_the_outbox():
     rig, streams = filled([[{}]], [{b"a": bytes(9000)}] * 5)
-    assert [len(take) for take in takes(rig, streams)[0]] == [3, 2, 1]
+    assert [len(take) for take in takes(streams)[0]] == [3, 2, 1]
