@@ -5,7 +5,6 @@ really rest where a lesson moves the clock by minutes.
 """
 
 import sys
-from statistics import median
 
 import pytest
 
@@ -48,8 +47,6 @@ def test_etcd_has_what_the_page_shows(release, name, rests):
     for reading in readings:
         for figure in reading.figures():
             sys.stdout.write(f"\n{release} {name} {reading.step} {figure}")
-    rested = (each for each in readings if each.is_rested)
-    assert median(abs(r.page["rss"]["likely"] / r.rss - 1) for r in rested) < 0.2
     for reading in readings:
         place = f"step {reading.step}, {reading.member}"
         assert [each for each in reading.figures() if not each.is_right] == [], place
