@@ -75,5 +75,5 @@ def test_streams_share_the_previous_values_that_one_has_read():
 
 
 def test_one_take_leaves_most_large_responses_in_the_outbox():
-    rig, streams = filled([[{}]], [{b"a": bytes(9000)}] * 5)
+    _, streams = filled([[{}]], [{b"a": bytes(9000)}] * 5)
     assert [len(take) for take in takes(streams)[0]] == [3, 2, 1]
