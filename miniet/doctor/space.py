@@ -75,7 +75,7 @@ class Space:
 
     @cached_property
     def filler(self) -> Filler:
-        """What fills the fullest backend. Only key sizes can blame the live keys."""
+        """What fills the fullest backend; live keys only if their sizes were read."""
         backend, facts = self.fullest, self.case.facts
         roomy = ROOMY_SHARE * backend.quota_bytes
         # etcd rejects the write that would exceed the quota.

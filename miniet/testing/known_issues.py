@@ -172,7 +172,7 @@ def _lacks_values(found: _Evidence) -> bool:
 
 
 def _without(lost: list[Change], answer: WatchAnswer) -> list[str]:
-    """Describe a watch's response, apart from what it says about these changes."""
+    """Describe a watch's response without the events and values of `lost`."""
     places = {(each.key, each.revision) for each in lost}
     events = [
         (

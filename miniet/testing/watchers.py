@@ -245,7 +245,7 @@ class Watchers:
     ) -> tuple[WatchAnswer, Outcome]:
         model, needed = self._model, watcher.too_old or watcher.next_revision
         events = promised(model, watcher.events)
-        # The server looks up a previous pair when it sends, maybe after a compaction.
+        # prev_kv may be missing: it is read at send time, and can be compacted by then.
         bare = {each for each, previous in events if previous is None}
         due = [
             (each, None)

@@ -84,7 +84,7 @@ class HostedServer(AsyncServer):
         return tracemalloc.is_tracing()
 
     def note_simulated(self, mapped_bytes: int) -> None:
-        """Take the explorer's figure for etcd's backend, so that commands agree."""
+        """Put the explorer's simulated size of etcd's mapped backend in captures."""
         self._check_running()
         self._memory_reader().note_simulated(mapped_bytes)
 
