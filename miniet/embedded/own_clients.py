@@ -3,12 +3,19 @@
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from miniet.embedded.security import Certificates, Users
 
 if TYPE_CHECKING:
     from miniet.client.etcd import SharedClient
+
+
+class Disconnects(NamedTuple):
+    """How often a server in a child process has called `OwnClients.disconnect`."""
+
+    total: int = 0
+    outages: int = 0
 
 
 class OwnClients:

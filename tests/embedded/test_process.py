@@ -8,6 +8,7 @@ import threading
 import tracemalloc
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
+from threading import Event
 from types import MappingProxyType
 
 import pytest
@@ -90,6 +91,38 @@ def test_interrupted_call_does_not_confuse_the_next(etcd):
     finally:
         signal.signal(signal.SIGUSR1, before)
     assert etcd.dump() == {}
+
+
+def test_reply_that_is_handled_late_closes_no_new_connection(etcd, monkeypatch):
+    """The restart ends the other thread's wait, and that thread is then starved."""
+    pipe, main = etcd._link()._process.pipe, threading.current_thread()
+    send, ask, is_waiting, may_go_on = pipe.send, pipe.ask, Event(), Event()
+
+    def note_wait(request, *rest):
+        send(request, *rest)
+        if request[0] == "call_block":
+            is_waiting.set()
+
+    def starve(request, *rest):
+        reply = ask(request, *rest)
+        if threading.current_thread() is not main and request[0] == "call_block":
+            may_go_on.wait()
+        return reply
+
+    monkeypatch.setattr(pipe, "send", note_wait)
+    monkeypatch.setattr(pipe, "ask", starve)
+    with ThreadPoolExecutor(1) as other, etcd.holding_calls("Txn") as held:
+        try:
+            waiting = other.submit(held.wait)
+            is_waiting.wait()
+            etcd.restart()
+            events = etcd.client().watch("a")
+        finally:
+            may_go_on.set()
+        with pytest.raises(RuntimeError, match="has ended"):
+            waiting.result()
+        etcd.client().put("a", "1")
+        assert next(events).value == b"1"
 
 
 @pytest.mark.traced

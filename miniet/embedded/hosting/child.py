@@ -19,7 +19,7 @@ from typing import Any, NoReturn
 from miniet.embedded.hosting.hosted import HostedServer
 from miniet.embedded.hosting.pipe import HEADER, encode
 from miniet.embedded.options import Options
-from miniet.embedded.own_clients import OwnClients
+from miniet.embedded.own_clients import Disconnects, OwnClients
 from miniet.embedded.security import Users
 from miniet.errors import MinietError
 from miniet.server import serve
@@ -31,20 +31,19 @@ from miniet.terminal import escape
 
 
 class _ParentsClients(OwnClients):
-    """Notes each `disconnect`; the next reply makes the parent carry it out."""
+    """Counts each `disconnect`; every reply tells the parent the counts."""
 
     are_local = False
 
     def __init__(self) -> None:
         super().__init__(Users(), None)
-        self._disconnects: list[bool] = []
+        self.disconnects = Disconnects()
+        self.is_counting = True
 
     def disconnect(self, is_outage: bool = False) -> None:
-        self._disconnects.append(is_outage)
-
-    def take(self) -> list[bool]:
-        taken, self._disconnects = self._disconnects, []
-        return taken
+        if self.is_counting:
+            total, outages = self.disconnects
+            self.disconnects = Disconnects(total + 1, outages + is_outage)
 
 
 class _Child(HostedServer):
@@ -73,15 +72,15 @@ class _Child(HostedServer):
     async def _reply(
         self, number: int, request: bytes, writer: asyncio.StreamWriter
     ) -> None:
-        take = self._parents_clients.take
+        clients = self._parents_clients
         try:
             result = await self.dispatch(*pickle.loads(request))
-            reply = encode(number, (None, result, take()))
+            reply = encode(number, (None, result, clients.disconnects))
         except asyncio.CancelledError:
             stopped = NotRunningError("the server stopped during the call")
-            reply = _error_reply(number, stopped, take())
+            reply = _error_reply(number, stopped, clients.disconnects)
         except Exception as error:
-            reply = _error_reply(number, error, take())
+            reply = _error_reply(number, error, clients.disconnects)
         if not writer.is_closing():
             writer.write(reply)
 
@@ -90,6 +89,8 @@ class _Member(_Child):
     def __init__(self, options: Options, pipe: socket.socket) -> None:
         super().__init__(options, pipe)
         self._may_begin = asyncio.Event()
+        # The parent need not wait for the startup, and may be using its clients.
+        self._parents_clients.is_counting = False
 
     def begin(self) -> None:
         self._may_begin.set()
@@ -99,10 +100,10 @@ class _Member(_Child):
         self._serving_parent = asyncio.create_task(self.serve_parent())
         await self._may_begin.wait()
         await super().start(listening)
-        self._parents_clients.take()  # by the next reply, the clients may be in use
+        self._parents_clients.is_counting = True
 
 
-def _error_reply(number: int, error: Exception, disconnects: list[bool]) -> bytes:
+def _error_reply(number: int, error: Exception, disconnects: Disconnects) -> bytes:
     try:
         reply = encode(number, (error, None, disconnects))
         pickle.loads(reply[HEADER.size :])

@@ -4,14 +4,14 @@ import signal
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
-from threading import get_ident
+from threading import Lock, get_ident
 from typing import Any
 
 from miniet.embedded.hosting.launch import python_command
 from miniet.embedded.hosting.link import Link, ServerLink
 from miniet.embedded.hosting.process import Process, ProcessGroup
 from miniet.embedded.options import Options
-from miniet.embedded.own_clients import OwnClients
+from miniet.embedded.own_clients import Disconnects, OwnClients
 from miniet.embedded.results import Live
 from miniet.server.errors import NotRunningError
 
@@ -32,6 +32,7 @@ class ChildLink(Link):
         self._process = process
         self._clients = clients
         self._name = name
+        self._disconnects, self._disconnecting = Disconnects(), Lock()
         # Of the open blocks, and of ended ones whose value is still open.
         self._values: dict[int, Any] = {}
         self._ended: set[int] = set()
@@ -81,11 +82,21 @@ class ChildLink(Link):
             raise NotRunningError(
                 f"the process of {self._name} has {process.ending}; call start()"
             ) from None
-        if disconnects:
-            self._clients.disconnect(is_outage=any(disconnects))
+        self._catch_up(disconnects)
         if error is not None:
             raise error
         return result
+
+    def _catch_up(self, wanted: Disconnects) -> None:
+        """Carry out new disconnects, or wait while another thread does.
+
+        Threads handle their replies in any order. Once a call has returned, no earlier
+        reply may close the connection that its caller opens next.
+        """
+        with self._disconnecting:
+            if wanted.total > (done := self._disconnects).total:
+                self._clients.disconnect(is_outage=wanted.outages > done.outages)
+                self._disconnects = wanted
 
     def value_of(self, block: int) -> Any:
         value = self._values[block] = super().value_of(block)
