@@ -54,6 +54,8 @@ def run(sandbox: Sandbox, fields: Fields) -> str:
     except ClientError as error:
         raise ActionError(_explain(error)) from error
     except NotRunningError as error:
+        if len(sandbox.processes) == 1:
+            raise ActionError("the member is down; press Start") from error
         raise ActionError(f"{error}; {_REVIVE}") from error
 
 
@@ -77,7 +79,13 @@ def _put(sandbox: Sandbox, fields: Fields) -> str:
     numbers = range(1, puts + 1) if fields.is_prefix else ()
     keys = [b"%s%d" % (key, number) for number in numbers] or [key] * puts
     # One at a time, so that the log is truncated at the same entries in every run.
-    sandbox.client.put_all(((each, value) for each in keys), in_flight=1)
+    client = sandbox.client
+    for done, each in enumerate(keys):
+        try:
+            client.put(each, value)
+        except ClientError as error:
+            rest = f"puts {done + 1} to {puts}, because " if done else ""
+            raise ActionError(rest + _explain(error)) from error
     times = f"{puts} \N{MULTIPLICATION SIGN} " if puts > 1 else ""
     return f"put {_label(key, fields)}, {times}{size(value_bytes)}"
 

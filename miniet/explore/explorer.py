@@ -140,7 +140,7 @@ class Explorer:
                 if number:  # etcd's RSS depends on the states in between
                     sandbox.settle()
                     Scene.of(sandbox)
-                actions.run(sandbox, Fields(each))
+                self._run(Fields(each))
         except MinietError:
             self._record(_REJECTED, None)
             raise
@@ -156,7 +156,7 @@ class Explorer:
     def _experiment(self, fields: Fields) -> None:
         paused_at = self.sandbox.paused_at
         try:
-            summary = actions.run(self.sandbox, fields)
+            summary = self._run(fields)
         except MinietError:
             # The server rejects some requests only when it applies their entries.
             if self.sandbox.paused_at == paused_at:
@@ -166,6 +166,12 @@ class Explorer:
             raise
         is_harmless = self._lesson.allows(fields.text("action"))
         self._record(summary, self._history[-1].position if is_harmless else None)
+
+    def _run(self, fields: Fields) -> str:
+        summary = actions.run(self.sandbox, fields)
+        if fields.text("action") in ("put", "delete", "lease"):
+            self.sandbox.put_clients.clear()  # they would seem to be this write's
+        return summary
 
     def _show(self, fields: Fields) -> None:
         row = fields.integer("row", self._change_count, default=self._change_count)

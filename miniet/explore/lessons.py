@@ -30,7 +30,8 @@ class Step:
     text: str
     """What the drawing shows after the actions; a blank line separates paragraphs."""
     focus: str
-    """The box that the text is about, or the `graph` of `workload`, or the `table`."""
+    """The box that the text is about, the `table`, or the `graph` of `workload` or its
+    `heap`."""
     boxes: str = ""
     """The boxes to show from this step on, if they change; see `Lesson.boxes`."""
     revision: int | None = None
@@ -115,7 +116,8 @@ _RAFT_LOG = Lesson(
     "Why does compaction not free the memory?",
     "This is the inside of a running etcd-compatible server. Each write is appended to "
     "the **raft log**, in memory, and then applied to the **backend**, a file."
-    "\n\nBegin by overwriting one key with large values.",
+    "\n\nThe log's first four entries are from the startup. Now overwrite one key with "
+    "large values.",
     "raft_log backend",
     (
         Step(
@@ -143,9 +145,10 @@ _RAFT_LOG = Lesson(
             "Why is the memory still there?",
             "The file shrank to 1 MiB, but **the raft log still holds all four "
             "values**. It keeps recent entries so that a lagging follower can catch "
-            "up, and neither compaction nor defragmentation touches it.\n\nSo **RSS**, "
-            "the memory that `top` shows for a process, has hardly fallen. The graph "
-            "simulates it for a real etcd.",
+            "up, and neither compaction nor defragmentation touches it.\n\nThe graph "
+            "simulates etcd's **RSS**, its memory in `top`, over these steps. The "
+            "puts raised it by far more than 4 MiB, mostly with temporary copies, and "
+            "it has hardly fallen since.",
             "raft_log",
             "raft_log backend rss",
         ),
@@ -155,8 +158,9 @@ _RAFT_LOG = Lesson(
             "Eight bytes freed 4 MiB",
             f"After more than {SNAPSHOT_COUNT} entries of any size, this server saves "
             "a **raft snapshot**: a small record that all entries so far are applied. "
-            f"It then drops all but {CATCHUP_ENTRIES} of them. RSS has not fallen: "
-            "the dropped entries are garbage, until Go's next collection.\n\n"
+            f"It keeps only the last {CATCHUP_ENTRIES} of those, so the snapshot at "
+            "#13 dropped #1 to #10.\n\nRSS has not fallen: they are garbage until Go's "
+            "next collection.\n\n"
             "By default, etcd keeps at least **5,000 entries**. With values of 1 MiB, "
             "that is 5 GiB.",
             "raft_log",
@@ -164,15 +168,26 @@ _RAFT_LOG = Lesson(
         Step(
             "Scale up to 1,000 puts",
             (),
-            "Why 2 GB, and not 1?",
-            "This is etcd with default flags. Its raft log grows to 1 GiB of **live "
-            "heap**, memory that is still in use. Every put also leaves temporary "
-            "copies. **Go collects this garbage only when "
-            "the heap has doubled** (`GOGC=100`, the dashed goal), and keeps the "
-            "freed pages. So a large heap makes RSS about twice its size.\n\nThe "
-            "peak is the backend: compaction reads all its pages into memory, and "
-            "defragmentation replaces the file with a small one. Neither frees heap.",
+            "1 GiB of log, 1.8 GiB of RSS",
+            "With etcd's default flags, the raft log keeps all 1,000 values. They are "
+            "**live heap**: memory that is still in use.\n\nThe top layer is the "
+            "backend's file. Compaction reads all its pages into memory, and "
+            "defragmentation replaces it with a small one. **Neither frees heap.**"
+            "\n\nSo what are the two grey layers?",
             "graph",
+            workload=_CASE,
+        ),
+        Step(
+            "Look at the heap",
+            (),
+            "Why is RSS twice the live heap?",
+            "Every put leaves temporary copies, the garbage. **Go collects it only "
+            "when the heap reaches twice the live heap** (`GOGC=100`). That is the "
+            "dashed goal, and each sawtooth is one cycle."
+            "\n\nGo keeps the **freed heap**, because the next cycle fills it again. "
+            "So RSS follows the goal: 1 GiB of live heap, and almost as much garbage "
+            "and freed heap.",
+            "heap",
             workload=_CASE,
         ),
         Step(
@@ -181,9 +196,9 @@ _RAFT_LOG = Lesson(
             "A short log keeps the heap small",
             "The load and the scale are the same, but the log now keeps only "
             f"{_FIXED.catch_up} entries for followers. etcd 3.6 truncates it every "
-            "100 entries, so **the live heap stops growing, and so does Go's goal**."
-            "\n\nWhat still grows is the mapped backend, until the defragmentation. "
-            "The lesson Followers shows the price of a short log.",
+            "100 entries, so **the live heap stays at 100 to 200 MiB**, and Go's "
+            "goal at twice that.\n\nWhat still grows is the mapped backend, until the "
+            "defragmentation. The lesson Followers shows the price of a short log.",
             "graph",
             workload=_FIXED,
         ),
@@ -293,8 +308,8 @@ _BACKEND = Lesson(
             (_do("step"), _do("put", key="foo", size="1MiB", count=3)),
             "Every revision takes its own pages",
             "The file now has four records of 1 MiB. The backend is keyed by revision, "
-            "so a put never replaces a record.\n\netcd's file would be a few MiB "
-            "larger: each commit copies the last page of the tree, with its values.",
+            "so a put never replaces a record.\n\netcd's `db` is larger than that: "
+            "each commit copies the last page of the tree, with its values.",
             "backend",
         ),
         Step(
@@ -321,11 +336,12 @@ _BACKEND = Lesson(
             "Defragment",
             (_do("defragment"),),
             "Only defragmentation shrinks the file",
-            "The server copied the remaining record into a new file of 1 MiB.\n\netcd "
+            "The server copied the remaining record into a new file. In etcd, that has "
+            "2 MiB with its unused end.\n\netcd "
             "**maps the whole file at once** after a defragmentation or a restart, so "
             "all of it counts toward RSS. These pages are page cache, which the kernel "
             "reclaims before it OOM-kills a process.\n\nThe copying also needs heap, "
-            "so a defragmentation can raise RSS.",
+            "so RSS can even rise.",
             "backend",
             "backend disk rss",
         ),
@@ -371,9 +387,9 @@ _WATCHERS = Lesson(
                 _do("lease", key="job/b", size="1KiB", seconds=30),
             ),
             "The next lease to expire is on top",
-            "Leases wait in a heap that is ordered by expiry, so the server checks "
-            "only the first.\n\nThe watcher is **synced**: its client has read both "
-            "events, and its queue is empty.",
+            "Leases wait in a priority queue, the lease heap, so the server checks "
+            "only the first.\n\nThe watcher is **synced**: each event goes straight "
+            "into its queue. The client has read both, so the queue is empty.",
             "leases",
             "server leases watchers",
             is_reached=_has_read(2),
@@ -393,7 +409,8 @@ _WATCHERS = Lesson(
             "Stall the client, and put 70 values",
             (_do("stall"), _do("put", key="job/c", size="16KiB", count=70)),
             "Events wait in the server's heap",
-            "The client stopped reading, but writes never wait for it. Its events wait "
+            "The client stopped reading, but writes never wait for it. A few events "
+            "fit into the connection's buffers. The others wait "
             "**in the watch stream's queue, each with its whole value**.\n\nA slow "
             "network or a frozen client does this. A Go program that only neglects its "
             "watch channel does not: etcd's client library keeps reading, and fills "
@@ -418,7 +435,8 @@ _WATCHERS = Lesson(
             ),
             "The backlog waits in the backend",
             "The watcher still holds 2 MiB. The 16 MiB that it has missed are **only "
-            "in the backend**, so its heap has stopped growing.\n\nThat lasts only as "
+            "in the backend**, so its heap has stopped growing. (Ten tiny puts of "
+            "`other` have pushed them out of the raft log.)\n\nThat lasts only as "
             "long as the client reads nothing at all.",
             "watchers",
             "server backend watchers",
@@ -518,11 +536,12 @@ _FOLLOWERS = Lesson(
     "Why not keep a log of ten entries?",
     "This is a cluster of three processes. The **leader** appends each write to its "
     "raft log and sends it to the **followers**. A write is committed once two of the "
-    "three have it.\n\nSelect a member to see its structures.",
+    "three have it.\n\nEach row shows a member's raft log and its size. Select a "
+    "member to see its structures.",
     "raft_log",
     (
         Step(
-            "Put 3 values of 1 MiB",
+            "Put 6 tiny and 3 large values",
             (
                 _do("put", key="bar", size=1, count=6),  # passes the first truncation
                 _do("put", key="foo", size="1MiB", count=3),
@@ -561,11 +580,11 @@ _FOLLOWERS = Lesson(
             "Pause infra3, and put 16 bytes",
             (_do("pause", member="infra3"), _do("put", key="bar", size=1, count=16)),
             "The log is truncated past the follower",
-            "Those were 16 puts of one byte. Truncation does not wait for a "
+            "Those were 16 puts of one byte. The leader does not wait for a "
             "follower: it keeps a fixed number of "
-            f"**catch-up entries**, here {CATCHUP_ENTRIES}, before its last raft "
-            "snapshot.\n\nThe next entry that `infra3` needs is no longer in the "
-            "leader's log.",
+            f"**catch-up entries**, here {CATCHUP_ENTRIES}, up to its last raft "
+            "snapshot.\n\nThe red entries, which `infra3` needs next, are no longer "
+            "in the leader's log.",
             "members",
             member="infra1",
         ),
@@ -574,8 +593,9 @@ _FOLLOWERS = Lesson(
             (_do("unpause", member="infra3"),),
             "The price of a short log",
             "`infra3` missed 16 bytes, and was sent **the whole backend**, with all "
-            "5 MiB of values. In production, such a transfer is gigabytes of disk and "
-            "network I/O. Until 30 s after it, the leader does not truncate its log."
+            "5 MiB of values. Its log begins again from there. In production, such a "
+            "transfer is gigabytes of disk and network I/O. Until 30 s after it, the "
+            "leader does not truncate its log."
             "\n\nAt 1,000 writes a second, ten entries cover an outage of 10 ms. "
             "etcd's 5,000 cover 5 s.",
             "members",
@@ -617,7 +637,7 @@ _SUMMARY = (
     ("Leases", "Every lease, and its keys", "Expiry or revocation"),
     ("Watchers", "Events that are not yet read", "The client reading or disconnecting"),
     ("gRPC server", "A copy of each range's values", "The client reading its response"),
-    ("Garbage", "Up to the live heap at the last collection", "Go's garbage collector"),
+    ("Garbage", "Unused objects, as much as the live heap", "Go's garbage collector"),
 )
 _CRASH = Lesson(
     "Crash",
@@ -660,7 +680,7 @@ _CRASH = Lesson(
         Step(
             "Kill",
             (_KILL,),
-            "The same error, but other files",
+            "The same error, but the put is on disk",
             "This client has lost its connection, like the first. But `two` is in the "
             "WAL.",
             "disk",
@@ -676,7 +696,7 @@ _CRASH = Lesson(
             revision=2,
         ),
         Step(
-            "Stop a put before the backend commits",
+            "Stop a put after it is applied",
             (_do("step", key="three", size="64KiB"), _do("step"), _do("step")),
             "Stage 3: acknowledged, but not in the file",
             "This client has its response. `three` is in the WAL, but the backend has "
@@ -724,8 +744,8 @@ _CRASH = Lesson(
             "The restart **refilled the raft log from the WAL** with every entry since "
             "the last raft snapshot: by default up to 10,000, and 100,000 before etcd "
             "3.6. **That heap can get an OOM-killed member killed again** as it starts."
-            "\n\netcd also maps its whole file, which adds 16 MiB of RSS. The kernel "
-            "can reclaim those pages, so they cause no OOM kill.",
+            "\n\nOnly garbage and buffers are gone. RSS also has the whole mapped "
+            "file, 16 MiB, but the kernel can reclaim that, so it causes no OOM kill.",
             "raft_log",
             "raft_log leases rss",
         ),
@@ -735,8 +755,9 @@ _CRASH = Lesson(
             "The lease outlives its TTL",
             "`lock` should have expired 20 s ago. Only a lease's TTL is on disk, and "
             "not its remaining time, so **a restart or a new leader starts every TTL "
-            "again**.\n\nLease checkpoints, if enabled, save the remaining time every "
-            "five minutes. They do not help a lease that is shorter than that.",
+            "again**, plus an election timeout of 1 s.\n\nLease checkpoints, if "
+            "enabled, save the remaining time every five minutes. That can help a long "
+            "lease such as that of `session`, but not a shorter one.",
             "leases",
             "raft_log leases",
         ),

@@ -27,7 +27,7 @@ class MemberView:
     response_bytes_max: int = 0
     snapshots_received: int = 0
     sample_number: int = 0
-    """The last sample of its RSS so far, also while it is down."""
+    """Where its graph continues: its last sample, or while it is down, the next."""
     etcd_files: dict[str, int] = field(default_factory=dict)
     """The used part of the last WAL segment, and the simulated sizes of etcd's `db`."""
 
@@ -80,7 +80,7 @@ class MemberViewer:
                 if view is None or view.state != state:
                     selection = Selection.of(None, False, self._rows)
                     found = inspect_files(member.data_dir, selection)
-                    number = view.sample_number if view else 0
+                    number = view.sample_number + bool(view.rss) if view else 0
                     files = view.etcd_files if view else {}
                     view = MemberView(
                         state, found, sample_number=number, etcd_files=files

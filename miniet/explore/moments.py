@@ -107,6 +107,7 @@ class Moment:
             "response_bytes_max": member.response_bytes_max,
             "previous": before
             and {
+                "state": before.state,
                 "inspection": before.document,
                 "response_bytes": before.response_bytes,
                 "rss_bytes": before.rss and before.rss.likely,

@@ -94,6 +94,9 @@ def test_raft_log_lesson_shows_why_the_memory_is_still_there(explorer):
     explorer.next()
     assert (logged_puts(explorer), explorer.mebibytes("raft_log")) == (0, 0)
     assert explorer.texts("raft_log", ".delta") == ["\N{MINUS SIGN}4.0 MiB"]
+    assert explorer.texts("raft_log", ".entry:has(.ghost) + .entry .position") == [
+        "#11"
+    ]
     assert explorer.rss()["total"] == pytest.approx(before, abs=2)
     explorer.next()
     rss = explorer.rss()
@@ -106,6 +109,11 @@ def test_raft_log_lesson_shows_why_the_memory_is_still_there(explorer):
     height, labels = log.bounding_box()["height"], axis.all_text_contents()
     zero, one_gib = (each.bounding_box()["y"] for each in axis.all()[:2])
     assert (labels[1], height) == ("1 GiB", pytest.approx(zero - one_gib, rel=0.05))
+    layers = graph.locator(".layer").all_inner_texts()
+    assert layers == ["raft log", "garbage", "freed heap", "mapped backend"]
+    assert heading(explorer) == f"1 GiB of log, {rss['total'] / 1024:.1f} GiB of RSS"
+    explorer.next()
+    assert 0.75 < (rss["garbage"] + rss["freed heap"]) / rss["Live heap"] < 1
     explorer.next()
     expect(graph).to_contain_text("--snapshot-catchup-entries=100")
     assert explorer.rss()["total"] < rss["total"] / 3
@@ -163,6 +171,7 @@ def test_backend_lesson_follows_a_put_into_the_file(explorer):
     assert (explorer.mebibytes("backend"), db_mebibytes()) == (0, [16, 0, 0])
     explorer.next()
     assert explorer.texts("backend", ".stored .number") == ["2", "3", "4", "5"]
+    expect(explorer.page.locator(".senders")).to_have_count(0)
     explorer.next()
     expect(explorer.find("backend", ".summary")).to_contain_text("in use 3.")
     assert explorer.mebibytes("backend") == 4
@@ -200,6 +209,7 @@ def test_watcher_lesson_shows_where_events_wait(explorer):
     expect(state).to_have_text("synced")
     assert 50 < queue.count() < 70
     assert explorer.mebibytes("watchers") == 1
+    expect(explorer.find("server", ".figures")).to_contain_text("encoded ahead")
     explorer.next()
     expect(state).to_have_text("victim")
     expect(queue).to_have_count(128)
@@ -268,16 +278,16 @@ def test_followers_lesson_shows_the_price_of_a_short_log(explorer):
     assert roles == ["leader", "follower", "follower"]
     assert explorer.members(":scope > strong") == ["3.0 MiB"] * 3
     explorer.next()
-    assert standing().endswith(", 2 entries behind")
+    assert standing() == "2 entries behind"
     missing = explorer.members(".missing")[2]
     assert explorer.members(".large")[0].endswith(missing)
     explorer.next()
-    assert standing() == "has every entry"
+    assert standing() == "up to date"
     assert len(set(explorer.members(".large"))) == 1
     explorer.next()
-    assert standing().endswith("16 entries behind · needs the whole backend")
+    assert standing() == "16 entries behind · needs the whole backend"
     explorer.next()
-    assert standing() == "has every entry · received the whole backend"
+    assert standing() == "up to date · received the whole backend"
     assert (explorer.mebibytes("raft_log"), explorer.mebibytes("backend")) == (0, 5)
     explorer.next(2)
     sizes = [numbers(each)[0] for each in explorer.members(".db")]
@@ -313,7 +323,10 @@ def test_crash_lesson_shows_what_survives(explorer):
         assert last_entry in explorer.texts("disk", ".written span")[-1]
         told = explorer.page.locator(".senders strong").all_inner_texts()
         assert told == list(outcomes)
+        assert explorer.texts("backend", ".stored .ghost, .figures:not(:empty)") == []
         explorer.next()
+        (delta,) = explorer.texts("raft_log", ".delta")
+        assert [delta[1:]] == explorer.texts("raft_log", "header strong")
 
     lost = "connection lost"
     explorer.play("Crash")
@@ -356,6 +369,9 @@ def test_graph_marks_collections_and_a_point_shows_its_moment(explorer):
     explorer.click(explorer.page.locator("#rss .column").nth(1))
     assert explorer.rss()["total"] == loaded
     expect(explorer.page.locator("#history .shown")).to_contain_text("put foo")
+    expect(explorer.page.locator("#history .shown")).to_contain_text(
+        f"{loaded:.0f} MiB"
+    )
 
 
 def test_history_shows_earlier_moments_and_a_lesson_can_be_resumed(explorer):

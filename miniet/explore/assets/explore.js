@@ -5,7 +5,7 @@ const POLL_MS = 300;
 const DISCONNECTED = "miniet explore has stopped. Run it again, and open the URL that it prints.";
 const HEAP_PARTS = ["raft_log", "index", "leases", "watchers", "server"];
 const ALARMS = {
-  NOSPACE: "the backend has exceeded its quota, so puts are rejected",
+  NOSPACE: "the backend reached its quota, and puts are rejected until you run etcdctl alarm disarm",
   CORRUPT: "the members’ data differs",
 };
 const PAUSES = { wal: "before the WAL", apply: "before it is applied", commit: "before the backend commits" };
@@ -183,14 +183,17 @@ function showNotes() {
 function showDiagram(select) {
   const largest = ({ sizes }) => Math.max(sizes.in_use + sizes.free, ...HEAP_PARTS.map((part) => sizes[part]));
   const paused = state.paused_at && `A put is paused ${PAUSES[state.paused_at]}`;
+  const hasEncodedEvents = state.rss?.parts.server > state.response_bytes;
   const figures = [
     state.response_bytes_max && `peak ${size(state.response_bytes_max)}`,
-    state.response_bytes && `in etcd ≈ ${size(state.rss.parts.server)}`,
+    state.rss?.parts.server &&
+      `in etcd ≈ ${size(state.rss.parts.server)}${hasEncodedEvents ? ", with events encoded ahead" : ""}`,
   ];
   const { etcd_files: files, state: condition } = state.members.find((member) => member.name === state.member);
   drawWritePath(byId("diagram"), state.inspection, {
     parts: shownParts(),
     isDown: condition === "down",
+    wasDown: state.previous?.state === "down",
     clients: state.put_clients.map(putClient),
     disk: dataDirectory(state.inspection, files),
     previous: state.previous?.inspection,
@@ -254,7 +257,7 @@ function showHistory() {
       { className: row === state.row ? "shown" : "" },
       element("td", { className: "text" }, element("button", { type: "button", name: "action", value }, text)),
       element("td", {}, `${points.filter((point) => point.is_collection).length}`),
-      element("td", {}, points.length ? `${Math.round(rssOf(points.at(-1)) / 2 ** 20)} MiB` : "–"),
+      element("td", {}, points.length ? rssSize(rssOf(points.at(-1))) : "–"),
     );
   });
   patchChildren(byId("history"), rows);
@@ -266,7 +269,8 @@ function paragraphs(text) {
     if (part.startsWith("`")) return element("code", {}, part.slice(1, -1));
     return part.startsWith("**") ? element("strong", {}, part.slice(2, -2)) : part;
   };
-  return text.split("\n\n").map((each) => element("p", {}, ...each.split(/(`.+?`|\*\*.+?\*\*)/).map(inline)));
+  const unbroken = text.replace(/(?<=\d) (?=([KMG]i?B|m?s)\b)/g, "\u00a0");
+  return unbroken.split("\n\n").map((each) => element("p", {}, ...each.split(/(`.+?`|\*\*.+?\*\*)/).map(inline)));
 }
 
 /** What the lesson's card shows now, and what its button does. */
@@ -277,8 +281,10 @@ function lessonCard() {
   if (state.position === null) {
     const help =
       "Point at an action to see which fields it uses. **Step** moves one put through the write path." +
-      "\n\nTry a restart after some large puts, or a watch from an old revision. To pause, isolate or kill a member, " +
-      "begin with the lesson Followers or Crash.";
+      "\n\nTry a restart after some large puts, or a watch from an old revision. " +
+      (state.has_processes
+        ? "The selected member has buttons of its own."
+        : "To pause, isolate or kill a member, begin with the lesson Followers or Crash.");
     const done = state.steps_done;
     const button = done ? `Resume “${title}” at step ${done}` : `Start the lesson “${title}”`;
     return {

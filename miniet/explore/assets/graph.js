@@ -3,17 +3,23 @@
 
 /** The parts of RSS from the bottom up: label, explanation, and whether it is live heap. */
 const RSS_PARTS = {
-  idle: ["idle process", "The program, Go’s runtime and the buffers of an empty server"],
-  raft_log: ["raft log", "Recent entries, with their values", true],
-  index: ["keyIndex", "Keys and the numbers of their revisions", true],
-  leases: ["leases", "Leases and their keys", true],
-  watchers: ["watchers", "Events that clients have not read", true],
-  buffers: ["write buffers", "The backend’s buffers still point to the values of its last commits", true],
-  server: ["requests", "Requests in progress, and responses that clients have not read", true],
-  garbage: ["garbage", "Go collects it when the heap reaches its goal, twice the live heap"],
-  freed: ["freed heap", "Collected, but not yet returned to the OS"],
-  backend: ["mapped backend", "Page cache, which the kernel can reclaim"],
+  idle: ["idle process", "all that an empty etcd takes"],
+  raft_log: ["raft log", "recent entries, with their values", true],
+  index: ["keyIndex", "keys and revision numbers", true],
+  leases: ["leases", "leases and their keys", true],
+  watchers: ["watchers", "events that are not yet read", true],
+  buffers: ["write buffers", "the backend’s copy of recent puts", true],
+  server: ["requests", "in progress, or not yet read", true],
+  garbage: ["garbage", "unused, but not yet collected"],
+  freed: ["freed heap", "collected, but kept by Go"],
+  backend: ["mapped backend", "pages of its file in memory"],
 };
+
+/** The simulation is no more exact than this. */
+function rssSize(bytes) {
+  const mib = bytes / 2 ** 20;
+  return mib >= 1024 ? `${(mib / 1024).toFixed(1)} GiB` : `${mib.toFixed(mib < 9.95 ? 1 : 0)} MiB`;
+}
 
 const rssOf = (point) => Object.values(point.parts).reduce((sum, bytes) => sum + bytes);
 const highestOf = (rows) =>
@@ -24,13 +30,14 @@ const highestOf = (rows) =>
  *
  * Options:
  *   highest  the bytes that the axis must reach
- *   shown    the number of the row to mark; without it, rows are labelled and not selectable
+ *   shown    the number of the row to mark; without it, rows and layers are labelled, and nothing is selectable
  */
 const rssGraph = (() => {
   const UNITS_MIN = 8;
   const GRID_LINES_MAX = 4;
   /** An action's result stays level for the rest of its column, so that it can be seen. */
   const LEVEL_UNITS = 0.45;
+  const LABELLED_PERCENT_MIN = 4;
 
   function shape(tag, attributes, ...children) {
     const node = document.createElementNS("http://www.w3.org/2000/svg", tag);
@@ -104,10 +111,22 @@ const rssGraph = (() => {
     });
   }
 
+  /** Name each layer that is thick enough at a point. */
+  function layerLabels({ x, parts }, height) {
+    let top = 0;
+    return Object.entries(RSS_PARTS).flatMap(([part, [label]]) => {
+      top += parts[part];
+      const middle = { left: x, bottom: height(top - parts[part] / 2) };
+      const node = element("span", { className: "layer" }, label);
+      node.dataset.part = part;
+      return height(parts[part]) >= LABELLED_PERCENT_MIN ? [placed(node, middle)] : [];
+    });
+  }
+
   function column({ row, text, left, width, points }, shown) {
     const box = { left, width };
     if (shown === undefined) return placed(element("div", { className: "column" }, element("span", {}, text)), box);
-    const title = `${text}: ${points.length ? size(rssOf(points.at(-1))) : "not serving"}`;
+    const title = `${text}: ${points.length ? rssSize(rssOf(points.at(-1))) : "not serving"}`;
     const value = JSON.stringify({ action: "show", row: `${row}` });
     const className = row === shown ? "column shown" : "column";
     // The history's table has the same buttons for the keyboard.
@@ -130,6 +149,7 @@ const rssGraph = (() => {
       ),
       ...marks.map(({ x }) => placed(element("i", { className: "collection" }), { left: x })),
       ...columns.map((each) => column(each, shown)),
+      ...(shown === undefined ? layerLabels(columns.at(-1).points[0], height) : []),
     );
     const key = (className, label) => element("span", {}, element("i", { className }), label);
     const keys = element(

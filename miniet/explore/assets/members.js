@@ -42,7 +42,7 @@ const drawMembers = (() => {
       : [];
     if (!progress) return received.slice(1);
     const behind = last - progress.match_index;
-    const known = behind ? `has entry ${progress.match_index}, ${entries(behind)} behind` : "has every entry";
+    const known = behind ? `${entries(behind)} behind` : "up to date";
     const position = progress.match_index ? known : "has not responded to this leader";
     const need = progress.state === "snapshot" ? "is being sent the whole backend" : "needs the whole backend";
     const isLost = (progress.match_index ? progress.match_index + 1 : progress.next_index) < first;
@@ -79,7 +79,7 @@ const drawMembers = (() => {
       : element("strong", {}, name);
     const identity = div("identity", label, role);
     const db =
-      hasDisk && hasPeers
+      hasDisk && hasPeers && log.role
         ? element("strong", { className: "db" }, `endpoint status ≈ ${size(member.etcd_files.reported_bytes)}`)
         : "";
     const controls = div(

@@ -9,8 +9,6 @@ const drawRss = (() => {
 
   const span = (className, ...children) => element("span", { className }, ...children);
   const div = (className, ...children) => element("div", { className }, ...children);
-  const rough = (bytes) =>
-    bytes >= 2 ** 30 ? `${(bytes / 2 ** 30).toFixed(1)} GiB` : size(bytes).replace(/(?<=\d\d)\.\d/, "");
   /** From the top down, as in the graph. */
   const PARTS = Object.keys(RSS_PARTS).reverse();
 
@@ -30,8 +28,8 @@ const drawRss = (() => {
     const parts = PARTS.filter((part) => Boolean(RSS_PARTS[part][2]) === isLive);
     const total = parts.reduce((sum, part) => sum + sizes[part], 0);
     const listed = parts.filter((part) => !isLive || sizes[part] >= LISTED_BYTES_MIN || isVisible(part, rows));
-    const entries = listed.map((part) => entry(part, span("", rough(sizes[part]))));
-    return div("", div("part group", span("", title), span("", rough(total))), ...entries);
+    const entries = listed.map((part) => entry(part, span("hint", RSS_PARTS[part][1]), span("", rssSize(sizes[part]))));
+    return div("", div("part group", span("", title), span("", rssSize(total))), ...entries);
   }
 
   /** All projections of a lesson have one scale, so that they can be compared. */
@@ -49,6 +47,7 @@ const drawRss = (() => {
     const { rss, history } = projection ?? state;
     large.hidden = !projection;
     large.classList.toggle("focus", Boolean(projection));
+    large.classList.toggle("heap", focus === "heap");
     container.classList.toggle("focus", focus === "rss");
     if (projection) drawProjection(large, projection, steps);
     const title = element("h3", {}, "etcd’s RSS");
@@ -56,11 +55,11 @@ const drawRss = (() => {
     if (!rss) return patchChildren(container, [element("header", {}, title, span("group", "not serving")), graph]);
     const change = projection ? 0 : rss.likely - (state.previous?.rss_bytes ?? rss.likely);
     const delta =
-      Math.abs(change) < 2 ** 20 ? "" : span("delta", `${change > 0 ? "+" : "−"}${rough(Math.abs(change))}`);
-    const scope = projection ? "at the end of the graph" : "what top would show after this history";
+      Math.abs(change) < 2 ** 20 ? "" : span("delta", `${change > 0 ? "+" : "−"}${rssSize(Math.abs(change))}`);
+    const scope = projection ? "at the end of the graph" : "simulated; this action is shaded";
     patchChildren(container, [
-      element("header", {}, title, delta, element("strong", {}, `≈ ${rough(rss.likely)}`)),
-      div("scope", span("", scope), span("limits", `${rough(rss.low)} to ${rough(rss.high)}`)),
+      element("header", {}, title, delta, element("strong", {}, `≈ ${rssSize(rss.likely)}`)),
+      div("scope", span("", scope), span("limits", `${rssSize(rss.low)} to ${rssSize(rss.high)}`)),
       graph,
       div("parts", legend("Live heap", true, rss.parts, history), legend("The rest", false, rss.parts, history)),
     ]);

@@ -3,7 +3,7 @@
 import json
 import tempfile
 import time
-from contextlib import closing
+from contextlib import closing, nullcontext
 from http.client import HTTPConnection
 
 import pytest
@@ -157,6 +157,22 @@ def test_full_database_is_explained(server, explorer):
         assert "quota of 64.0 MiB; press" in send(server, PUT)[1]
 
 
+def test_puts_that_fail_midway_report_which_were_not_done(
+    server, explorer, monkeypatch
+):
+    client = explorer.sandbox.client
+    put = type(client).put
+
+    def put_two(self, key, value):
+        with explorer.sandbox.server.no_space() if key == b"foo3" else nullcontext():
+            return put(self, key, value)
+
+    monkeypatch.setattr(type(client), "put", put_two)
+    _, response = send(server, PUT | {"prefix": "on", "count": "5"})
+    assert "puts 3 to 5, because the backend has exceeded" in response
+    assert explorer.state()["inspection"]["index"]["key_count"] == 2
+
+
 def test_full_database_is_explained_to_a_stepped_put(server, explorer):
     step = PUT | {"action": "step"}
     with explorer.sandbox.server.no_space():
@@ -269,6 +285,16 @@ def test_cluster_without_a_quorum_is_explained_and_recovers(server, explorer):
     assert [each["raft_log"]["entries"][-1]["kind"] for each in members] == ["put"] * 3
     explorer.act({"action": "lesson", "lesson": "index"})
     assert explorer.sandbox.processes == ()
+
+
+@pytest.mark.extended
+def test_graph_after_a_crash_begins_with_the_new_process(server, explorer):
+    explorer.act({"action": "lesson", "lesson": "crash"})
+    explorer.act(PUT | {"size": "1MiB"})
+    explorer.act({"action": "kill", "member": "infra1"})
+    assert "the member is down; press Start" in send(server, PUT)[1]
+    row = explorer.act({"action": "start", "member": "infra1"})["history"][-1]
+    assert row["points"][0]["parts"]["raft_log"] == 0
 
 
 def test_lesson_that_cannot_start_leaves_the_earlier_one(server, explorer, monkeypatch):

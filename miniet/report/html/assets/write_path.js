@@ -28,6 +28,7 @@ function patchChildren(parent, children) {
  *   select      the revision to select; null for none
  *   parts       the boxes to draw; by default, all
  *   isDown      whether the process has ended, so that only its files are left
+ *   wasDown     the same for `previous`
  *   clients     nodes to draw above the server
  *   disk        {bytes, children}: a box for the data directory
  *   traced      bytes that tracemalloc attributes to each component
@@ -162,8 +163,8 @@ const drawWritePath = (() => {
     const figures = [traced === undefined ? "" : `traced ${size(traced)}`, inEtcd(view, part)];
     return box(view, part, {
       bytes: bytesOf(view.now, part),
-      previousBytes: bytesOf(view.previous, part),
-      footer: figures.filter(Boolean).join(" · "),
+      previousBytes: view.wasDown && part !== "backend" ? 0 : bytesOf(view.previous, part),
+      footer: view.isDown ? "" : figures.filter(Boolean).join(" · "),
       ...contents,
     });
   }
@@ -224,7 +225,11 @@ const drawWritePath = (() => {
       span("position"),
       div("tile ghost", span("", whole(droppedCount)), span("", "dropped")),
     );
-    const stored = [droppedCount > 0 ? dropped : "", omitted(log.omitted_count, "older"), ...draw(false)];
+    const stored = [
+      droppedCount > 0 && !view.wasDown ? dropped : "",
+      omitted(log.omitted_count, "older"),
+      ...draw(false),
+    ];
     return structureBox(view, "raft_log", {
       // Files do not record the flags that decide when the log is truncated.
       summary:
@@ -330,11 +335,10 @@ const drawWritePath = (() => {
       );
     };
     const ghosts = removedRevisions(view, recordsOf(view.previous?.backend), recordsOf(file), face, "record");
-    const stored = [
-      ...ghosts.map((children) => div("tile record ghost", ...children)),
-      ...file.records.filter((record) => record.is_committed).map(tile),
-    ];
+    const stored = file.records.filter((record) => record.is_committed).map(tile);
     const open = file.records.filter((record) => !record.is_committed).map(tile);
+    // A crash removes only records that were never in the file.
+    (view.isDown ? open : stored).unshift(...ghosts.map((children) => div("tile record ghost", ...children)));
     return structureBox(view, "backend", {
       fills: [
         ["fill", file.in_use_bytes],
