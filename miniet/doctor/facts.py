@@ -593,9 +593,11 @@ class Facts(Traffic):
         heap's peak. A moderate mean response also fits paginated lists.
         """
         go = self.capture.go
-        if go is None or self.setting("GOGC") or self.allocated or self.logged_ranges:
+        if go is None or self.setting("GOGC") or self.logged_ranges:
             return False
-        if self.open_calls("Range") or self.concurrent_range_bytes:
+        # A profile also records small responses, and those prove nothing.
+        is_seen = self.concurrent_range_bytes >= LARGE_RESPONSE_BYTES
+        if is_seen or self.open_calls("Range") or self.profiled_discarded_bytes:
             return False
         is_moderate = self.range_bytes < LARGE_RESPONSE_BYTES * self.read_count
         peak = go.heap_in_use_bytes + go.heap_idle_bytes
