@@ -16,7 +16,7 @@ from miniet.doctor import health_findings as health
 from miniet.doctor import process_findings as process
 from miniet.doctor import storage_findings as storage
 from miniet.doctor.case import Case, NotKnownError
-from miniet.doctor.finding import Confidence, Finding, Severity, Step
+from miniet.doctor.finding import Confidence, Finding, How, Severity
 from miniet.doctor.ledger import Ledger
 from miniet.doctor.limit import ReducedLimit, advise
 from miniet.doctor.operation_findings import operation_finding
@@ -241,18 +241,27 @@ def _rank(finding: Finding) -> tuple[Severity, float]:
 
 def _without_repeats(findings: Sequence[Finding]) -> Iterator[Finding]:
     """Leave out findings that an earlier one fixes too, and minor transient ones."""
-    advised: list[set[Step]] = []
+    advised: list[set[str]] = []
     largest = max((finding.resident_bytes for finding in findings), default=0)
     for finding in findings:
         if finding.severity is Severity.PASSES and finding.resident_bytes < largest:
             continue
-        steps = set(finding.steps)
+        steps = set(_actions(finding))
         is_open = finding.confidence is Confidence.POSSIBLE
         if is_open or finding.kind == "unexplained":
             yield finding
         elif not any(steps <= before for before in advised):
             advised.append(steps)
             yield finding
+
+
+def _actions(finding: Finding) -> Iterator[str]:
+    """Yield each step, and each setting singly: one restart may apply several."""
+    for step in finding.steps:
+        if step.how is How.START_WITH:
+            yield from step.arguments or step.text.splitlines()
+        else:
+            yield step.text
 
 
 def _context(case: Case, findings: Sequence[Finding]) -> Iterator[str]:

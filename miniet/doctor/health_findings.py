@@ -2,13 +2,12 @@
 
 from collections import Counter
 from collections.abc import Iterable, Sequence
-from contextlib import suppress
 
 from miniet.doctor import remedies
 from miniet.doctor.case import Case, NotKnownError
 from miniet.doctor.finding import Confidence, Finding, Severity, Step, by_hand, run
-from miniet.doctor.space import Filler, Space, size_check
-from miniet.doctor.thresholds import BEHIND_ENTRIES
+from miniet.doctor.space import Filler, Space
+from miniet.doctor.thresholds import BEHIND_ENTRIES, QUOTA_SHARE
 from miniet.memory.health import Alarm, Member
 from miniet.units import counted, number, size
 
@@ -23,13 +22,13 @@ def no_space(case: Case) -> Finding | None:
         return None
     evidence = [f"The NOSPACE alarm was raised by {_names(case, raised)}."]
     space = None
-    with suppress(NotKnownError):  # an alarm is reported however little is known
+    try:
         space = Space.of(case)
+    except NotKnownError:  # an alarm is reported however little is known
+        if case.knows("backend_size_bytes"):
+            space = Space.at_unknown_quota(case)
     if space:
         evidence += space.describe()
-    elif case.knows("backend_size_bytes"):
-        whole = size(case.counts.backend_size_bytes)
-        evidence.append(f"The backend is {whole}; no source shows its quota.")
     # A log may end before the disarm, and etcd's metric can stay above 0 after it.
     is_stated = remedies.knows_alarms(case) or case.evidence.alarms
     if not is_stated:
@@ -241,35 +240,30 @@ def _free_space(
             "The member that raised the alarm has left the cluster, but the alarm "
             "remains."
         )
-    clear = (
-        remedies.disarm if remedies.knows_alarms(case) else remedies.check_and_disarm
-    )
-    start = (
-        [] if case.is_running else [by_hand("Start the server if it is not running.")]
-    )
-    after = "Then clear the alarm:"
-    if case.facts.has_peers:
-        after = "When all members have room, clear the alarm:"
+    when = "When all members have room," if case.facts.has_peers else "Then"
+    if space and space.filler is Filler.NOTHING:
+        when = "There is room, so just"
+        if not space.has_all_members:
+            when = (
+                "This backend has room. Run `miniet doctor` on each other member, and "
+                "follow the steps for one that is full. If all have room,"
+            )
+    clear = remedies.clear_no_space(case, when)
     if space is None:
-        steps = [*start, *remedies.make_room(case)]
-        if case.knows("backend_size_bytes"):  # it stopped growing at the quota
-            status, condition = size_check(case, case.counts.backend_size_bytes)
-            double = f"{condition}: double --quota-backend-bytes, and restart."
-            steps += [status, by_hand(double)]
-        return [*steps, *clear(case, after), *remedies.regular_compaction(case)], (
+        return remedies.drop_history(case, clear), (
             "If the alarm returns, live keys fill the quota: raise "
             "--quota-backend-bytes."
         )
-    if space.filler is not Filler.NOTHING:
-        steps = [*start, *space.make_room(), *clear(case, after)]
-        return [*steps, *space.keep_room()], ""
-    if space.has_all_members:
-        return [*start, *clear(case, "There is room, so only the alarm is left:")], ""
-    check = (
-        "This backend has room. Run `miniet doctor` on each other member, and follow "
-        "the steps for one that is full. If all have room:"
-    )
-    return [*start, *clear(case, check)], ""
+    steps = space.steps(clear)
+    is_own = {alarm.member_id for alarm in raised} == {case.health.member_id}
+    if not space.knows_quota and (is_own or not case.facts.has_peers):
+        enough = size(space.fullest.size_bytes / QUOTA_SHARE)
+        shortcut = (
+            f"If the quota is above {enough} by now, only clear the alarm, with the "
+            "server running."
+        )
+        steps.insert(0, by_hand(shortcut))
+    return steps, ""
 
 
 def _agreeing_majority(case: Case, raised: Sequence[Alarm]) -> list[Member]:

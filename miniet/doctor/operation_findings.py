@@ -5,9 +5,8 @@ from dataclasses import replace
 from miniet.doctor.case import Case
 from miniet.doctor.finding import Confidence, Finding, Severity, by_hand
 from miniet.doctor.operations import Operation
-from miniet.doctor.parts import Part
+from miniet.doctor.parts import Part, rough_part
 from miniet.doctor.usage import Usage, is_large, is_spike_notable, spike_bytes, usage_of
-from miniet.units import rough_size
 
 
 def operation_finding(operation: Operation, case: Case) -> Finding | None:
@@ -29,7 +28,7 @@ def operation_finding(operation: Operation, case: Case) -> Finding | None:
     peak = min(peak, case.ledger.peak_bytes or peak)
     finding = replace(usage, size_bytes=peak, basis="peak memory").finding(
         operation.kind,
-        operation.title.format(rough_size(peak)),
+        operation.title.format(rough_part(peak, case.ledger.peak_bytes or 0)),
         evidence=(*operation.signs(facts), operation.cost),
         steps=[by_hand(operation.remedy(facts))],
         price=operation.price,

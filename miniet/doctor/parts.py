@@ -3,6 +3,9 @@
 from dataclasses import dataclass
 from enum import StrEnum
 
+from miniet.quantities import parse_size
+from miniet.units import rough_size, size
+
 
 class Part(StrEnum):
     """A use of memory; the value is its name in JSON."""
@@ -109,3 +112,10 @@ class Suspect:
     part: Part
     size_bytes: int
     """The most that the evidence allows it to explain."""
+
+
+def rough_part(part_bytes: int, *whole_bytes: int) -> str:
+    """Return an estimate, with more digits if rounding would take it past a whole."""
+    rough = rough_size(part_bytes)
+    is_past = any(part_bytes <= whole < parse_size(rough) for whole in whole_bytes)
+    return size(part_bytes) if is_past else rough

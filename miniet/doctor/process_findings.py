@@ -4,7 +4,7 @@ from miniet.doctor.case import Case
 from miniet.doctor.facts import DEFAULT_HEAP_FACTOR
 from miniet.doctor.finding import Confidence, Finding, Severity, by_hand, run
 from miniet.doctor.operations import OPERATIONS
-from miniet.doctor.parts import Part
+from miniet.doctor.parts import Part, rough_part
 from miniet.doctor.remedies import change_settings
 from miniet.doctor.thresholds import UNEXPLAINED_BYTES_MIN, UNEXPLAINED_SHARE
 from miniet.doctor.usage import (
@@ -66,9 +66,9 @@ def no_wal(case: Case) -> Finding | None:
 def unexplained(case: Case) -> Finding | None:
     """Report much memory that the ledger cannot attribute, and how to settle it."""
     ledger = case.ledger
-    rest = ledger.size(Part.UNEXPLAINED)
+    rest, whole = ledger.size(Part.UNEXPLAINED), ledger.total_bytes
     resident = DEFAULT_HEAP_FACTOR * rest
-    least = max(UNEXPLAINED_BYTES_MIN, UNEXPLAINED_SHARE * ledger.total_bytes)
+    least = max(UNEXPLAINED_BYTES_MIN, UNEXPLAINED_SHARE * whole)
     if rest < least and not (ledger.suspects and is_large(case, resident)):
         return None
     evidence = "The sources do not show what holds this memory."
@@ -92,7 +92,7 @@ def unexplained(case: Case) -> Finding | None:
         ]
     return Finding(
         kind="unexplained",
-        title=f"About {rough_size(rest)} of {size(ledger.total_bytes)} are unexplained",
+        title=f"About {rough_part(rest, whole)} of {size(whole)} are unexplained",
         evidence=sentences,
         steps=steps,
         price="",

@@ -7,16 +7,18 @@
 - Members are defragmented and restarted one at a time, the leader last, and each must
   serve again before the next one stops.
 - No member is defragmented while a snapshot stream is open.
+- A remedy starts or restarts each member at most once.
 """
 
 import time
-from collections.abc import Mapping, Sequence
-from dataclasses import replace
+from collections.abc import Sequence
+from dataclasses import dataclass, field, replace
 
 from miniet.commands import command
 from miniet.doctor.case import Case
 from miniet.doctor.finding import How, Step, by_hand, run, run_at_server
-from miniet.doctor.setting_forms import setting_steps
+from miniet.doctor.setting_forms import Settings, setting_steps
+from miniet.memory.capture import Source
 from miniet.memory.health import Member
 from miniet.units import MIB, counted
 
@@ -27,6 +29,14 @@ _AUTO_COMPACTION = {
     "auto-compaction-retention": "1h",
 }
 """The mode is essential: in revision mode, etcd reads 1h as 3.6e12 revisions."""
+
+
+@dataclass(frozen=True)
+class Change:
+    """Settings and the sentences that introduce them, or else advice for a person."""
+
+    text: str
+    settings: Settings = field(default_factory=dict)
 
 
 def backup(case: Case, member: Member | None = None) -> list[Step]:
@@ -64,8 +74,8 @@ def compact(case: Case, revision: int | None = None) -> list[Step]:
     return [*backup(case), run(compaction, side_effect=effect)]
 
 
-def regular_compaction(case: Case) -> list[Step]:
-    """Keep the history short from now on; no step if Kubernetes already does."""
+def regular_compaction(case: Case) -> Change | None:
+    """Keep the history short from now on; None if Kubernetes already does."""
     facts = case.facts
     retention = facts.setting("auto-compaction-retention")
     counts_revisions = facts.setting("auto-compaction-mode") == "revision"
@@ -74,10 +84,10 @@ def regular_compaction(case: Case) -> list[Step]:
             "kube-apiserver should compact every 5 minutes: check its "
             "--etcd-compaction-interval."
         )
-        return [] if facts.compacts_regularly else [by_hand(check)]
+        return None if facts.compacts_regularly else Change(check)
     if retention in ("", "0", "0s"):
         if facts.compacts_regularly:
-            return [by_hand("To keep less history, make the client compact sooner.")]
+            return Change("To keep less history, make the client compact sooner.")
         why = "From now on, let etcd discard revisions that are older than an hour."
         settings = _AUTO_COMPACTION
     elif counts_revisions and not retention.isdecimal():
@@ -91,9 +101,43 @@ def regular_compaction(case: Case) -> list[Step]:
         if retention.isdecimal():
             kept = counted(int(retention), "revision" if counts_revisions else "hour")
         advice = "To keep less, lower auto-compaction-retention."
-        return [by_hand(f"etcd keeps {kept} of history. {advice}")]
+        return Change(f"etcd keeps {kept} of history. {advice}")
+    return Change(why, settings)
+
+
+def apply(case: Case, *changes: Change | None) -> list[Step]:
+    """Make all changes with one restart, which follows the last setting."""
+    given = [change for change in changes if change]
+    advice = [by_hand(change.text) for change in given if not change.settings]
+    settings = {name: v for change in given for name, v in change.settings.items()}
+    if not settings:
+        return advice
     first, *others = change_settings(case, settings)
-    return [replace(first, precondition=f"{why} {first.precondition}".strip()), *others]
+    sentences = [*(each.text for each in given if each.settings), first.precondition]
+    others = [replace(step, precondition="Together with that:") for step in others]
+    return [*advice, replace(first, precondition=" ".join(sentences).strip()), *others]
+
+
+def is_stopped(case: Case) -> bool:
+    """Return whether the member may have to start before commands can reach it."""
+    files = case.capture.files
+    return case.capture.source is Source.DIRECTORY and not (files and files.is_in_use)
+
+
+def start_with(case: Case, *changes: Change | None) -> list[Step]:
+    """Make each change, and only then start the stopped member."""
+    steps = [
+        replace(step, side_effect="") for each in changes for step in apply(case, each)
+    ]
+    start = "Start the server if it is not running."
+    if any(step.how is How.START_WITH for step in steps):
+        start += " Otherwise, restart it to apply your changes."
+        if order := _restart_order(case):
+            start = (
+                "Start all stopped members with these changes. Only then restart the "
+                f"running members with them. {order}"
+            )
+    return [*steps, by_hand(start)]
 
 
 def defragment(case: Case) -> list[Step]:
@@ -120,7 +164,15 @@ def make_room(case: Case) -> list[Step]:
     return [*compact(case), *defragment_online(case)]
 
 
-def change_settings(case: Case, settings: Mapping[str, int | str]) -> list[Step]:
+def drop_history(case: Case, clear: Sequence[Step] = ()) -> list[Step]:
+    """Make room, `clear` any alarm, and keep the history short from then on."""
+    steps, retention = [*make_room(case), *clear], regular_compaction(case)
+    if is_stopped(case):
+        return [*start_with(case, retention), *steps]
+    return [*steps, *apply(case, retention)]
+
+
+def change_settings(case: Case, settings: Settings) -> list[Step]:
     """Restart the members with new settings.
 
     Args:
@@ -193,6 +245,13 @@ def knows_alarms(case: Case) -> bool:
     if evidence.status or (files and files.data_dir) or (health and health.members):
         return True
     return not (evidence.metrics or evidence.log)
+
+
+def clear_no_space(case: Case, when: str) -> list[Step]:
+    """Clear a NOSPACE alarm. `when` begins the sentence above the first command."""
+    if knows_alarms(case):
+        return disarm(case, f"{when} clear the alarm:")
+    return check_and_disarm(case, f"{when} list the alarms:")
 
 
 def check_and_disarm(case: Case, precondition: str) -> list[Step]:

@@ -1,5 +1,6 @@
 """`Space`: what fills a backend's quota, and the steps that make room."""
 
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from enum import Enum, auto
 from functools import cached_property
@@ -7,7 +8,9 @@ from functools import cached_property
 from miniet.doctor import remedies
 from miniet.doctor.case import Case
 from miniet.doctor.finding import Step, run
+from miniet.doctor.parts import rough_part
 from miniet.doctor.pending_pages import pending_bytes
+from miniet.doctor.remedies import Change
 from miniet.doctor.thresholds import (
     QUOTA_SHARE,
     ROOMY_SHARE,
@@ -16,7 +19,7 @@ from miniet.doctor.thresholds import (
 )
 from miniet.memory.health import Backend
 from miniet.releases import QUOTA_BYTES
-from miniet.units import rough_size, size
+from miniet.units import size
 
 _QUOTA_BYTES_MAX = 8 << 30
 """The largest quota that etcd's documentation recommends."""
@@ -41,6 +44,7 @@ class Space:
     case: Case
     backends: dict[str, Backend]
     """By the name of their member; the examined member's name may be empty."""
+    knows_quota: bool = True
 
     @classmethod
     def of(cls, case: Case) -> "Space":
@@ -49,11 +53,17 @@ class Space:
         backends = {each.label: each.backend for each in members if each.backend}
         if len(backends) < 2:
             quota = case.flag("quota-backend-bytes") or QUOTA_BYTES
-            whole = case.counts.backend_size_bytes
-            is_read = case.knows("backend_in_use_bytes")
-            in_use = case.counts.backend_in_use_bytes if is_read else whole
-            backends = {"": Backend(whole, in_use, quota)}
+            own = cls.at_unknown_quota(case).fullest
+            backends = {"": replace(own, quota_bytes=quota)}
         return cls(case, backends)
+
+    @classmethod
+    def at_unknown_quota(cls, case: Case) -> "Space":
+        """Assume that the backend has stopped growing at its quota."""
+        whole = case.counts.backend_size_bytes
+        is_read = case.knows("backend_in_use_bytes")
+        in_use = case.counts.backend_in_use_bytes if is_read else whole
+        return cls(case, {"": Backend(whole, in_use, whole)}, knows_quota=False)
 
     @cached_property
     def member(self) -> str:
@@ -76,6 +86,8 @@ class Space:
     @cached_property
     def filler(self) -> Filler:
         """What fills the fullest backend; live keys only if their sizes were read."""
+        if not self.knows_quota:
+            return Filler.UNKNOWN
         backend, facts = self.fullest, self.case.facts
         roomy = ROOMY_SHARE * backend.quota_bytes
         # etcd rejects the write that would exceed the quota.
@@ -93,48 +105,75 @@ class Space:
     def describe(self) -> list[str]:
         """Return sentences on the backend's size, its quota and what fills it."""
         backend, case = self.fullest, self.case
+        whole = backend.size_bytes
+        if not self.knows_quota:
+            return [f"The backend is {size(whole)}; no source shows its quota."]
         subject = f"The backend of {self.member}" if self.member else "The backend"
         quota = size(backend.quota_bytes) if backend.quota_bytes > 0 else "disabled"
-        text = f"{subject} is {size(backend.size_bytes)}, and its quota is {quota}."
+        text = f"{subject} is {size(whole)}, and its quota is {quota}."
         if self.filler is Filler.NOTHING:
             return [text]
         if self.filler is Filler.FREE_PAGES:
             cause = f"Free pages fill it: only {size(self._in_use_bytes)} are in use."
         elif self.filler is Filler.LIVE_KEYS:
+            live = rough_part(min(case.live_data_bytes, whole), whole)
             cause = (
-                f"Live keys fill it: they take about {rough_size(case.live_data_bytes)}"
-                ", so compaction would not free enough space."
+                f"Live keys fill it: they take about {live}, so compaction would not "
+                "free enough space."
             )
         elif self.filler is Filler.HISTORY:
-            live = rough_size(self._live_bytes_max)
+            live = rough_part(self._live_bytes_max, whole)
             cause = f"History fills it: live keys need no more than about {live}."
         elif case.facts.has_key_sizes:
-            live = rough_size(case.facts.read_live_bytes)
+            live = rough_part(min(case.facts.read_live_bytes, whole), whole)
             cause = f"Live keys take about {live}, without the unused parts of pages."
         else:
             cause = "The sources do not show how much of it the live keys need."
         return [text, cause]
 
-    def make_room(self) -> list[Step]:
-        """Return the steps that bring every backend well below its quota."""
-        case = self.case
-        if self.filler is Filler.NOTHING:
-            return []
+    def steps(self, clear: Sequence[Step]) -> list[Step]:
+        """Return the steps that make room, `clear` the alarm, and keep that room.
+
+        Writes resume first if they can do so without a restart.
+        """
+        case, retention = self.case, self._retention()
+        shrink = remedies.compact(case) if self._needs_compaction else []
+        if self.filler not in (Filler.NOTHING, Filler.LIVE_KEYS):
+            shrink += remedies.defragment_online(case)
+        if remedies.is_stopped(case):
+            start = remedies.start_with(case, self._quota_at_start(), retention)
+            return [*start, *shrink, *clear]
         if self.filler is Filler.LIVE_KEYS:
-            return self._raise_quota()
-        steps = remedies.compact(case) if self._needs_compaction else []
-        steps += remedies.defragment_online(case)
-        if self.filler is Filler.UNKNOWN:
-            status, condition = size_check(case, self.fullest.quota_bytes)
-            steps += [status, *self._raise_quota(f"{condition}.")]
+            return [*remedies.apply(case, self._larger_quota(), retention), *clear]
+        if self.filler is not Filler.UNKNOWN:
+            return [*shrink, *clear, *remedies.apply(case, retention)]
+        status = run(case.ctl("endpoint", "status", "--write-out=table"))
+        most = _as_db_size(ROOMY_SHARE * self.fullest.quota_bytes)
+        quota = self._larger_quota(f"Only if DB SIZE is still above {most}")
+        steps = [*shrink, status, *remedies.apply(case, quota, retention), *clear]
+        if retention and retention.settings:
+            otherwise = f"Skip this if you raised the quota. {retention.text}"
+            steps += remedies.apply(case, replace(retention, text=otherwise))
         return steps
 
-    def keep_room(self) -> list[Step]:
-        """Return the steps that keep history from filling the backend again."""
+    def _retention(self) -> Change | None:
+        """Return what keeps history from filling the backend again."""
         is_about_history = self.filler is Filler.FREE_PAGES or self._needs_compaction
         if self.filler is Filler.LIVE_KEYS:  # history would fill a larger quota too
             is_about_history = self._has_much_history
-        return remedies.regular_compaction(self.case) if is_about_history else []
+        return remedies.regular_compaction(self.case) if is_about_history else None
+
+    def _quota_at_start(self) -> Change | None:
+        """Decide from the files: a check after the start could need a restart."""
+        if self.filler not in (Filler.LIVE_KEYS, Filler.UNKNOWN):
+            return None
+        if self.knows_quota:
+            return self._larger_quota()
+        kept = min(self._live_bytes_max, self._in_use_bytes)
+        if kept < _MINOR_SHARE * self.fullest.size_bytes:
+            return None
+        least = size(kept / ROOMY_SHARE)
+        return self._larger_quota(f"Only if the quota is below {least}")
 
     @property
     def _in_use_bytes(self) -> int:
@@ -170,33 +209,27 @@ class Space:
             return self._has_much_history
         return bool(remedies.compact(self.case))
 
-    def _raise_quota(self, condition: str = "") -> list[Step]:
+    def _larger_quota(self, condition: str = "") -> Change:
         """Double the quota until every backend has room, and lower no member's."""
         largest = max(each.size_bytes for each in self.backends.values())
-        quota = 2 * self.fullest.quota_bytes
+        quota = 2 * max(1, self.fullest.quota_bytes)
         while largest >= ROOMY_SHARE * quota:
             quota *= 2
         if largest < QUOTA_SHARE * _QUOTA_BYTES_MAX:
             quota = min(quota, _QUOTA_BYTES_MAX)
         quota = max(quota, *(each.quota_bytes for each in self.backends.values()))
-        first, *others = remedies.change_settings(
-            self.case, {"quota-backend-bytes": quota}
-        )
         sentences = (
-            condition,
+            f"{condition}, raise the quota." if condition else "Raise the quota.",
             "A larger backend needs more memory.",
             "etcd recommends at most 8 GiB, so also delete what you can."
             * (quota > _QUOTA_BYTES_MAX),
-            "Skip any member whose quota is larger already."
-            * (not self.has_all_members),
-            first.precondition,
+            "Do not lower the quota of any member."
+            * (not (self.has_all_members and self.knows_quota)),
         )
-        return [replace(first, precondition=" ".join(filter(None, sentences))), *others]
+        return Change(" ".join(filter(None, sentences)), {"quota-backend-bytes": quota})
 
 
-def size_check(case: Case, full_bytes: int) -> tuple[Step, str]:
-    """Return a step that shows the backend's size, and when to raise the quota then."""
-    megabytes = ROOMY_SHARE * full_bytes / 1e6  # etcdctl's unit
-    most = f"{megabytes / 1000:.1f} GB" if megabytes >= 1000 else f"{megabytes:.0f} MB"
-    status = run(case.ctl("endpoint", "status", "--write-out=table"))
-    return status, f"Only if DB SIZE is still above {most}, raise the quota"
+def _as_db_size(size_bytes: float) -> str:
+    """Return a size in the units of `etcdctl endpoint status`."""
+    megabytes = size_bytes / 1e6
+    return f"{megabytes / 1000:.1f} GB" if megabytes >= 1000 else f"{megabytes:.0f} MB"

@@ -9,9 +9,9 @@ from miniet.doctor.pending_pages import pending_bytes
 from miniet.doctor.remedies import (
     check_and_disarm,
     defragment,
+    drop_history,
     knows_alarms,
     make_room,
-    regular_compaction,
     restart,
 )
 from miniet.doctor.space import Filler, Space
@@ -22,7 +22,6 @@ from miniet.doctor.thresholds import (
     WASTE_SHARE,
 )
 from miniet.doctor.usage import Usage, is_large, usage_of
-from miniet.memory.capture import Source
 from miniet.units import counted, number, rough_size, size
 
 _REVISION_BYTES = 22
@@ -46,7 +45,7 @@ def history(case: Case) -> Finding | None:
         if facts.has_key_sizes
         else "backend pages, from the mean size of a revision"
     )
-    steps = [*_drop_history(case), *regular_compaction(case)]
+    steps = _drop_history(case)
     index = round(facts.cost_factor * _REVISION_BYTES * old)
     # Without compaction, history only grows, so it need not be half of the file yet.
     is_growing = case.evidence.metrics and not facts.compacts_regularly
@@ -64,7 +63,9 @@ def history(case: Case) -> Finding | None:
             )
         ]
     verb = "may take" if confidence is Confidence.POSSIBLE else "takes"
-    usage = Usage(held, _mapped(case, held) + index, confidence, basis)
+    usage = Usage(
+        held, _mapped(case, held) + index, confidence, basis, whole_bytes=in_use
+    )
     return usage.finding(
         "history",
         f"Uncompacted history {verb} {usage.amount} of the backend",
@@ -105,7 +106,13 @@ def open_backup(case: Case) -> Finding | None:
     pending, in_use = pending_bytes(facts), facts.counts.backend_in_use_bytes
     if not _is_waste(pending, in_use):
         return None
-    usage = Usage(pending, _mapped(case, pending), Confidence.LIKELY, "backend pages")
+    usage = Usage(
+        pending,
+        _mapped(case, pending),
+        Confidence.LIKELY,
+        "backend pages",
+        whole_bytes=in_use,
+    )
     finding = usage.finding(
         "open-backup",
         f"An unfinished backup keeps {usage.amount} of the backend from being reused",
@@ -139,10 +146,8 @@ def quota(case: Case) -> Finding | None:
         "At the quota, etcd raises NOSPACE and rejects all writes.",
         largest_keys(case) if space.filler is Filler.LIVE_KEYS else hottest_keys(case),
     )
-    steps = [*_start(case), *space.make_room()]
-    if not knows_alarms(case):
-        check = "Then check whether the alarm was already raised:"
-        steps += check_and_disarm(case, check)
+    check = "Then check whether the alarm was already raised:"
+    clear = [] if knows_alarms(case) else check_and_disarm(case, check)
     return Finding(
         kind="quota",
         severity=Severity.SOON,
@@ -150,7 +155,7 @@ def quota(case: Case) -> Finding | None:
         evidence=tuple(filter(None, evidence)),
         at_stake_bytes=space.fullest.size_bytes,
         basis="the whole backend, which becomes read-only",
-        steps=[*steps, *space.keep_room()],
+        steps=space.steps(clear),
         price="",
     )
 
@@ -309,7 +314,7 @@ def _drop_history(case: Case) -> list[Step]:
                 "removed these revisions."
             )
         ]
-    return [*_start(case), *make_room(case)]
+    return drop_history(case)
 
 
 def _last_compaction(case: Case) -> str:
@@ -359,10 +364,3 @@ def _most_keys(case: Case) -> str:
     row = max(keys.prefixes.rows, key=lambda row: row.counts.key_count)
     least = "" if keys.is_complete else "at least "
     return f"{row.prefix} has {least}{counted(row.counts.key_count, 'key')}."
-
-
-def _start(case: Case) -> list[Step]:
-    """Return what must happen before commands can reach the data."""
-    if case.capture.source is Source.DIRECTORY:
-        return [by_hand("Start the server if it is not running.")]
-    return []

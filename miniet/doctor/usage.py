@@ -6,14 +6,14 @@ from dataclasses import dataclass
 from miniet.doctor.case import Case
 from miniet.doctor.finding import Confidence, Finding, Step, by_hand, run
 from miniet.doctor.operations import OPERATIONS
-from miniet.doctor.parts import Method, Part
+from miniet.doctor.parts import Method, Part, rough_part
 from miniet.doctor.thresholds import (
     IDLE_SHARE,
     LIVE_BYTES_MIN,
     PAST_SPIKE_BYTES_MIN,
     RESIDENT_SHARE_MIN,
 )
-from miniet.units import rough_size, size
+from miniet.units import size
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,6 +29,8 @@ class Usage:
     """For a part that is only suspected: the part, and the steps that would decide."""
     is_exact: bool = True
     """False if the cause may be certain, but its size is not."""
+    whole_bytes: int = 0
+    """The size of what it is a part of."""
 
     @property
     def amount(self) -> str:
@@ -36,7 +38,7 @@ class Usage:
         if self.confidence is Confidence.CERTAIN and self.is_exact:
             return size(self.size_bytes)
         word = "up to" if self.confidence is Confidence.POSSIBLE else "about"
-        return f"{word} {rough_size(self.size_bytes)}"
+        return f"{word} {rough_part(self.size_bytes, self.whole_bytes)}"
 
     def finding(
         self,
@@ -107,7 +109,15 @@ def usage_of(case: Case, part: Part) -> Usage | None:
         confidence = Confidence.LIKELY  # large only together with its spike
     candidate = (part, settle(case)) if confidence is Confidence.POSSIBLE else None
     is_exact = entry.method.is_exact
-    return Usage(held, round(resident), confidence, basis, candidate, is_exact)
+    return Usage(
+        held,
+        round(resident),
+        confidence,
+        basis,
+        candidate,
+        is_exact,
+        ledger.total_bytes,
+    )
 
 
 def spike_bytes(case: Case, part: Part) -> int:

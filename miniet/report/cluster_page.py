@@ -90,8 +90,9 @@ def cluster_page(
     summary = [cluster_verdict(members, groups), *differences(members)]
     blocks: list[Block] = [Paragraph(" ".join(summary)), members_sheet(members)]
     for number, group in enumerate(groups, 1):
-        blocks += [Heading(numbered_title(number, group[0][1])), found_on(group)]
-        blocks += finding_blocks(group[0][1], is_brief=is_brief)
+        member, finding = group[0]
+        blocks += [Heading(numbered_title(number, finding)), found_on(group)]
+        blocks += finding_blocks(finding, member.evidence.capture, is_brief=is_brief)
     blocks += _brief_limits(members) if is_brief else shared_limit(members)
     if notes := list(member_notes(members)):
         blocks += [Heading("Notes"), *map(Paragraph, notes)]

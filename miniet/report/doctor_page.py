@@ -3,10 +3,10 @@
 from collections.abc import Iterator, Sequence
 
 from miniet.doctor.diagnosis import Diagnosis
-from miniet.doctor.finding import Confidence, Finding, Severity
+from miniet.doctor.finding import Confidence, Finding, How, Severity
 from miniet.doctor.ledger import Ledger
 from miniet.doctor.limit import limit_text
-from miniet.doctor.parts import Part
+from miniet.doctor.parts import Part, rough_part
 from miniet.doctor.thresholds import NOISE_BYTES
 from miniet.memory.capture import Capture, Source
 from miniet.predict.limit import MemoryLimit, Term
@@ -88,11 +88,13 @@ def doctor_page(
     is_mapped = 2 * ledger.size(Part.MAPPED_FILE) > ledger.total_bytes
     if is_mapped and not is_pinned and not (is_brief and findings):
         blocks.append(Paragraph(_MOSTLY_MAPPED))
+    blocks += _paragraph([_one_restart(findings)])
     others = []
     for number, finding in enumerate(findings, 1):
         title = numbered_title(number, finding)
         if number <= WHOLE_COUNT or finding.kind == "unexplained" or not is_brief:
-            blocks += [Heading(title), *finding_blocks(finding, is_brief=is_brief)]
+            blocks.append(Heading(title))
+            blocks += finding_blocks(finding, capture, is_brief=is_brief)
         else:
             others.append(Paragraph(title))
     if others:
@@ -186,11 +188,28 @@ def ledger_chart(ledger: Ledger, small_share: float = _SMALL_SHARE) -> BarChart:
     return BarChart(title, bars)
 
 
-def finding_blocks(finding: Finding, *, is_brief: bool = False) -> Iterator[Block]:
+def _one_restart(findings: Sequence[Finding]) -> str:
+    """Keep the reader from restarting once for each finding."""
+    numbers = [
+        str(number)
+        for number, finding in enumerate(findings, 1)
+        if any(step.how is How.START_WITH for step in finding.steps)
+    ]
+    if len(numbers) < 2:
+        return ""
+    return (
+        f"Findings {', '.join(numbers[:-1])} and {numbers[-1]} change settings. Make "
+        "those changes together, so that each member restarts once."
+    )
+
+
+def finding_blocks(
+    finding: Finding, capture: Capture | None = None, *, is_brief: bool = False
+) -> Iterator[Block]:
     """Yield a finding's evidence, fix and side effects."""
     text = list(finding.evidence)
     if finding.at_stake_bytes and finding.severity >= Severity.COSTS:
-        amount = rough_size(finding.at_stake_bytes)
+        amount = rough_part(finding.at_stake_bytes, *_wholes(capture))
         basis = "" if is_brief else f" ({finding.basis})"
         condition = finding.condition and f", {finding.condition}"
         text.append(f"Reclaimable: about {amount}{condition}{basis}.")
@@ -198,6 +217,15 @@ def finding_blocks(finding: Finding, *, is_brief: bool = False) -> Iterator[Bloc
         text.append(f"Estimated from {'; '.join(finding.estimated)}.")
     yield Paragraph(" ".join(text))
     yield from step_blocks(finding.steps, finding.price)
+
+
+def _wholes(capture: Capture | None) -> Iterator[int]:
+    """Yield the measured sizes of which a reclaimable amount can be a part."""
+    if capture:
+        yield capture.counts.backend_size_bytes
+        yield capture.counts.backend_in_use_bytes
+        if capture.process:
+            yield capture.process.resident_bytes
 
 
 def one_limit(capture: Capture, diagnosis: Diagnosis) -> tuple[int, str]:

@@ -23,7 +23,7 @@ def step_blocks(steps: Sequence[Step], price: str = "") -> Iterator[Block]:
     for group in _groups(steps):
         first, texts = group[0], [step.text for step in group]
         if first.how is How.BY_HAND:
-            yield Paragraph(" ".join(texts))
+            yield Paragraph(" ".join([first.precondition, *texts]).strip())
             continue
         before = [first.precondition, first.place or _INTRODUCTIONS[first.how]]
         if any(ENDPOINT_VARIABLE in text for text in texts):

@@ -53,12 +53,16 @@ def _status(findings: Sequence[Finding]) -> Badge:
 
 
 def _card(group: FindingGroup, *, is_cluster: bool) -> Card:
-    _, finding = group[0]
+    member, finding = group[0]
     badges = [_SEVERITIES[finding.severity]]
     if finding.confidence is not Confidence.CERTAIN:
         badges.append(Badge(finding.confidence.capitalize()))
     where = [cluster.found_on(group)] if is_cluster else []
-    return Card(finding.title, badges, [*where, *finding_blocks(finding)])
+    return Card(
+        finding.title,
+        badges,
+        [*where, *finding_blocks(finding, member.evidence.capture)],
+    )
 
 
 def _details(members: Sequence[MemberReport]) -> Iterator[Block]:

@@ -9,14 +9,20 @@ from miniet.doctor.facts import Facts
 from miniet.evidence.model import (
     Configuration,
     Evidence,
+    HeapProfile,
+    HeapStack,
     History,
+    KeyFacts,
     ProcessFacts,
 )
 from miniet.memory.capture import Source
 from miniet.memory.files import Files
+from miniet.memory.prefix_table import table_of
+from miniet.memory.prefixes import PrefixTally
 from miniet.predict.limit import Situation, Term
 from miniet.units import MIB
 from tests.unit.doctor.members import configured, first, page, profiled, read, scraped
+from tests.unit.report import ill_members
 from tests.unit.report.ill_members import IDLE, capture
 
 LARGE_WRITES = {"live": 520, "put_bytes": 500 * MIB}
@@ -258,8 +264,62 @@ def test_few_keys_cannot_fill_the_quota():
 def test_advised_quota_leaves_room(db, quota, advised):
     series = {"etcd_server_quota_backend_bytes": quota * MIB}
     step = quota_step(first(scraped(db=db, keys=90_000, puts=90_000, series=series)))
-    assert step.text == f"--quota-backend-bytes={advised * MIB}"
+    assert step.arguments[0] == f"--quota-backend-bytes={advised * MIB}"
     assert ("at most 8 GiB" in step.precondition) == (advised > 8192)
+
+
+def full(**values):
+    series = {
+        "etcd_server_quota_backend_bytes": values["db"] * MIB,
+        'etcd_debugging_server_alarms{alarm_type="NOSPACE",server_id="1"}': 1,
+    }
+    return scraped(**values, series=series)
+
+
+def test_raised_quota_and_regular_compaction_share_one_restart():
+    evidence = full(**HISTORY)
+    findings = miniet.diagnose(evidence).findings
+    both, alone = (step for f in findings for step in f.steps if step.place)
+    assert both.precondition.startswith("Only if DB SIZE")
+    assert both.arguments[1:] == alone.arguments
+    assert alone.precondition.startswith("Skip this if you raised the quota.")
+
+
+def test_settings_of_several_findings_share_one_restart():
+    assert "Findings 1 and 2 change settings" in page(full(**HISTORY, live=400))
+    assert "change settings" not in page(full(**HISTORY))
+
+
+def test_stopped_member_gets_regular_compaction_before_its_start():
+    files = Files(path="db", store="bbolt", disk_bytes=MIB, data_dir="/etcd")
+    stored = capture(ill_members.HISTORY, source=Source.DIRECTORY, files=files)
+    settings, start, *others = first(Evidence(capture=stored)).steps
+    assert "--auto-compaction-retention=1h" in settings.arguments
+    assert not settings.side_effect
+    assert start.text.startswith("Start ")
+    assert {step.how for step in others} == {"run"}
+
+
+def test_alarm_steps_from_a_scrape_name_their_commands():
+    steps = first(full(db=9)).steps
+    said = {step.text.split()[-1]: step.precondition for step in steps}
+    assert said["list"] == "Then list the alarms:"
+    assert said["disarm"].endswith("clear it:")
+
+
+def test_estimated_part_is_not_rounded_past_its_whole():
+    evidence = full(db=15.9, keys=100, puts=100)
+    keys = KeyFacts(
+        live_bytes=round(15.6 * MIB),
+        history_bytes=0,
+        is_exact=True,
+        is_complete=True,
+        prefixes=table_of(PrefixTally()),
+    )
+    assert "they take about 15.9 MiB" in page(replace(evidence, keys=keys))
+    history = page(scraped(db=897, keys=10, puts=9000, put_bytes=890 * MIB))
+    assert "about 897.0 MiB of the backend" in history
+    assert "Reclaimable: about 897.0 MiB" in history
 
 
 def test_brief_report_keeps_the_conditions_of_its_promises():
@@ -281,11 +341,17 @@ def test_flags_are_not_lowered_again_before_they_take_effect(peers):
 
 
 @pytest.mark.parametrize(
-    ("mean_kib", "collections", "is_blamed"),
-    [(800, 4, False), (20_000, 4, True), (800, 50, True)],
+    ("mean_kib", "collections", "profiled_kib", "is_blamed"),
+    [
+        (800, 4, 0, False),
+        (20_000, 4, 0, True),
+        (800, 50, 0, True),
+        (800, 4, 800, False),
+        (800, 4, 20_000, True),
+    ],
 )
 def test_garbage_of_an_unknown_gogc_is_not_blamed_on_paginated_lists(
-    mean_kib, collections, is_blamed
+    mean_kib, collections, profiled_kib, is_blamed
 ):
     series = {
         "go_gc_duration_seconds_count": collections,
@@ -293,6 +359,12 @@ def test_garbage_of_an_unknown_gogc_is_not_blamed_on_paginated_lists(
     }
     sent = 150 * mean_kib * 1024
     evidence = scraped("3.5.33", live=150, ranges=150, sent=sent, series=series)
+    if profiled_kib:  # one response, long before the heap grew
+        frames = ("go.etcd.io/etcd/api/v3/etcdserverpb.(*RangeResponse).Marshal",)
+        stack = HeapStack(
+            frames=frames, allocated_bytes=profiled_kib << 10, allocated_count=1
+        )
+        evidence = replace(evidence, heap=HeapProfile(stacks=[stack]))
     found = {each.kind: each.confidence for each in miniet.diagnose(evidence).findings}
     assert (found["large-ranges"] != "possible") == is_blamed
 
