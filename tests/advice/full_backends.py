@@ -2,23 +2,27 @@
 
 import random
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import count
 from typing import Self
 
 from miniet.client import ClientError, EtcdClient
+from miniet.pb import rpc_pb2
 from miniet.units import MIB
 from tests.advice.patient import Patient, wait_answering
 from tests.support.real_etcd import RealEtcd
 
 RELEASES = ("3.6", "3.4", "3.5", "3.7", "3.3")
 CAUSES = ("history", "hot-key", "live-keys", "free-pages")
+STOPPED_VIEWS = ("directory", "directory-and-settings")
+WIDER_SEED = 1000
+"""From this seed on, a plan has the cause `mixed`, a stopped member, or both."""
 _TIMEOUT_S = 60
 
 
 @dataclass(frozen=True)
 class Plan:
-    """One situation. Any 20 consecutive seeds have each cause on each release."""
+    """One situation. Seeds 0 to 19 have each of `CAUSES` on each release."""
 
     release: str
     cause: str
@@ -26,15 +30,20 @@ class Plan:
     """What happened to the quota: `none`, `raised` after the alarm, or `lowered`."""
     member_count: int
     view: str
-    """`host` or `scrape`."""
+    """`host`, `scrape`, or one of `STOPPED_VIEWS`."""
     quota_bytes: int
     value_bytes: int
+    live_share: float = 0.0
+    """For `mixed`: the share of the backend that is written once, before the rest."""
+    live_value_bytes: int = 0
+    is_killed: bool = False
+    """Whether a stopped member got SIGKILL, and not SIGTERM."""
 
     @classmethod
     def of(cls, seed: int) -> Self:
         """Draw a plan."""
         draw = random.Random(seed)
-        return cls(
+        plan = cls(
             release=RELEASES[seed % len(RELEASES)],
             cause=CAUSES[seed % len(CAUSES)],
             change=draw.choice(("none", "none", "raised", "lowered")),
@@ -42,6 +51,19 @@ class Plan:
             view=draw.choice(("host", "scrape")),
             quota_bytes=draw.randrange(6 * MIB, 16 * MIB),
             value_bytes=round(3000 * 100 ** draw.random()),
+        )
+        if seed < WIDER_SEED:
+            return plan
+        if seed % 3:
+            view = draw.choice(STOPPED_VIEWS)
+            plan = replace(plan, view=view, is_killed=draw.random() < 0.5)
+        if seed % 3 == 2:
+            return plan
+        return replace(
+            plan,
+            cause="mixed",
+            live_share=draw.uniform(0.2, 0.85),
+            live_value_bytes=round(1000 * 100 ** draw.random()),
         )
 
     def __str__(self) -> str:
@@ -74,9 +96,16 @@ def fill(plan: Plan, patient: Patient) -> None:
     """Bring the situation about."""
     *others, full = patient.etcds
     writes = _writes(plan)
+    total_bytes = plan.quota_bytes * (3 if plan.change == "lowered" else 1)
+    if plan.cause == "mixed":
+        live_count = round(plan.live_share * total_bytes / plan.live_value_bytes)
+        value = random.Random(live_count).randbytes(plan.live_value_bytes)
+        with connect(full) as client:
+            pairs = ((b"/live/%d" % n, value) for n in range(live_count))
+            _write_until_full(client, pairs, max(4, MIB // 8 // len(value)))
     if plan.change == "lowered":
         with connect(full) as client:
-            needed = 3 * plan.quota_bytes // plan.value_bytes
+            needed = int((1 - plan.live_share) * total_bytes) // plan.value_bytes
             client.put_all((next(writes) for _ in range(needed)), in_flight=8)
         restart(full, [_quota(plan.quota_bytes)])
     with connect(full) as client:
@@ -89,6 +118,15 @@ def fill(plan: Plan, patient: Patient) -> None:
     if plan.change == "raised":
         for etcd in patient.etcds:
             restart(etcd, [_quota(10 * plan.quota_bytes)])
+
+
+def stop(plan: Plan, etcd: RealEtcd) -> None:
+    """End a member, once its backend has the alarm: `Hash` commits the backend."""
+    with connect(etcd) as client:
+        client.call("Maintenance/Hash", rpc_pb2.HashRequest(), rpc_pb2.HashResponse)
+    if plan.is_killed:
+        etcd.kill()
+    etcd.stop()
 
 
 def _quota(size: int) -> str:
@@ -106,10 +144,10 @@ def _writes(plan: Plan) -> Iterator[tuple[bytes, bytes]]:
 
 
 def _write_until_full(
-    client: EtcdClient, writes: Iterator[tuple[bytes, bytes]]
+    client: EtcdClient, writes: Iterator[tuple[bytes, bytes]], in_flight: int = 4
 ) -> None:
     try:
-        client.put_all(writes, in_flight=4)
+        client.put_all(writes, in_flight=in_flight)
     except ClientError as error:
         if "space exceeded" not in str(error):
             raise

@@ -11,8 +11,9 @@ _HEAD = """\
 For these [findings](../../docs/doctor-reference.md#findings), `test_advice.py` creates
 the problem, follows the doctor's advice and checks that the finding is gone.
 `test_loop.py` fills etcd 3.3 to 3.7 in generated ways, follows the steps for NOSPACE
-with all their conditions, and asks the doctor again. It skips a release that is not on
-`PATH` or in the cache; conda-forge has 3.3.
+with all their conditions, and asks the doctor again. No member may start twice. From
+seed 1000 on, live keys and history fill the backend together, or the member is stopped.
+It skips a release that is not on `PATH` or in the cache; conda-forge has 3.3.
 `test_ordinary_day.py` runs three members under the advised flags and cgroup limit, then
 restarts a follower, takes a backup and defragments. It needs root.
 `python -m tests.advice` writes this page.

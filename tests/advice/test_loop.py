@@ -10,7 +10,7 @@ from miniet.client import ClientError
 from miniet.evidence import collect
 from miniet.units import size
 from tests.advice.cluster import Cluster
-from tests.advice.full_backends import Plan, connect, fill, prepare
+from tests.advice.full_backends import STOPPED_VIEWS, Plan, connect, fill, prepare, stop
 from tests.advice.patient import Patient
 from tests.advice.reader import Reader, quota_of
 from tests.support.binaries import find_binary
@@ -18,7 +18,7 @@ from tests.support.served import wait_until
 
 pytestmark = [pytest.mark.etcd, pytest.mark.timeout(300)]
 QUICK_SEEDS = (0, 6)
-SEEDS = (*range(20), *range(100, 120))
+SEEDS = (*range(20), *range(100, 120), *range(1000, 1030), *range(2000, 2020))
 
 
 def require(release):
@@ -55,22 +55,32 @@ def test_steps_end_nospace(plan, tmp_path):
         full = patient.etcds[-1]
         kept, quotas = read(full), list(map(quota_of, patient.etcds))
         reader = Reader(patient, plan.view, tmp_path)
+        examined = patient.etcds[0]
+        if plan.view in STOPPED_VIEWS:
+            examined = full
+            stop(plan, full)
+        # Pages can take over twice the size of their values.
+        live_share = sum(map(len, kept.values())) / quota_of(full)
+        may_need_quota = plan.cause == "live-keys" or (
+            plan.cause == "mixed" and live_share > 0.25
+        )
 
-        finding = reader.examine(patient.etcds[0])
+        finding = reader.examine(examined)
         assert finding is not None
         evidence = " ".join(finding.evidence)
-        if plan.view == "host" and plan.change != "raised":
+        if plan.view in ("host", "directory-and-settings") and plan.change != "raised":
             assert f"its quota is {size(quota_of(full))}" in evidence
-        if plan.cause != "live-keys":
+        if live_share < 0.55:
             assert "Live keys fill it" not in evidence
-        reader.follow(finding, patient.etcds[0])
+        reader.follow(finding, examined)
 
+        assert max(reader.starts.values(), default=0) <= 1
         assert read(full) == kept
         if plan.change == "raised" and plan.cause != "free-pages":
             assert read(full, revision=2)  # no history was discarded
         for etcd, before in zip(patient.etcds, quotas, strict=True):
             assert quota_of(etcd) >= before
-            if plan.cause != "live-keys":
+            if not may_need_quota:
                 assert quota_of(etcd) == before
             read(etcd)
             with connect(etcd) as client:
@@ -95,7 +105,7 @@ def test_live_keys_beside_history_get_a_quota_and_regular_compaction(tmp_path):
     for finding in (running, stopped):
         steps = " ".join(step.text for step in finding.steps)
         assert steps.index("--quota-backend-bytes") < steps.index("alarm disarm")
-        assert "--auto-compaction-retention" in steps
+        assert steps.index("--auto-compaction") < steps.index("alarm disarm")
 
 
 @pytest.mark.slow
