@@ -311,9 +311,10 @@ class Recording(Calls):
                 raise RuntimeError(RECORDING_ENDED)
             if (left_s := deadline_s - monotonic()) <= 0:
                 raise self._missing(count, timeout_s)
+            call = self._call  # first, because another thread may add a run
             in_this_run = max(1, count - sum(map(len, self._runs[:-1])))
             try:
-                self._call("wait", in_this_run, timeout_s=left_s)
+                call("wait", in_this_run, timeout_s=left_s)
             except (NotRunningError, CancelledError, RuntimeError, TimeoutError):
                 pause(_DOWN_POLL_S)  # another thread may restart the server
         return self[count - 1]

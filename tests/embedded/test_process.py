@@ -125,6 +125,21 @@ def test_reply_that_is_handled_late_closes_no_new_connection(etcd, monkeypatch):
         assert next(events).value == b"1"
 
 
+def test_recording_is_read_while_another_thread_stops_the_server(etcd, monkeypatch):
+    process, counts = etcd._link()._process, []
+    end = process.end
+
+    def read_then_end(number):
+        counts.append(len(calls))  # the server has stopped, but its process remains
+        end(number)
+
+    with etcd.recording("Put") as calls:
+        etcd.client().put("a")
+        monkeypatch.setattr(process, "end", read_then_end)
+        etcd.stop()
+    assert counts == [1]
+
+
 @pytest.mark.traced
 def test_tracing_stays_in_the_child(etcd):
     with etcd.trace_memory() as trace:

@@ -36,6 +36,7 @@ class ChildLink(Link):
         # Of the open blocks, and of ended ones whose value is still open.
         self._values: dict[int, Any] = {}
         self._ended: set[int] = set()
+        self._adopting = Lock()
         with suppress(OSError):  # the first call reports that the process has ended
             process.pipe.send(setup)
 
@@ -108,13 +109,17 @@ class ChildLink(Link):
         if (value := self._values.get(block)) is None:
             return
         try:
-            value.adopt(self.call("read_block", block))
+            self._adopt(value, self.call("read_block", block))
         except NotRunningError:  # the last known state remains
             if not self.is_open:
                 value.abandon()
             return
         if block in self._ended and not value.is_open:
             self._forget(block)
+
+    def _adopt(self, value: Live, newer: Live) -> None:
+        with self._adopting:  # two threads would both append a recording's new calls
+            value.adopt(newer)
 
     def _exit(self, block: int, *, has_failed: bool) -> None:
         value = self._values.get(block)
@@ -129,7 +134,7 @@ class ChildLink(Link):
             return  # the process has just been killed, which ended the block
         if isinstance(value, Live):
             if final is not None:
-                value.adopt(final)
+                self._adopt(value, final)
             self._ended.add(block)
             if final is not None and not value.is_open:
                 self._forget(block)

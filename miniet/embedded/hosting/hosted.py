@@ -18,7 +18,7 @@ from miniet.embedded.own_clients import OwnClients
 from miniet.embedded.results import Live
 from miniet.embedded.security import Users
 from miniet.errors import RequestError
-from miniet.server.errors import StartError
+from miniet.server.errors import NotRunningError, StartError
 
 
 class HostedServer(AsyncServer):
@@ -100,7 +100,9 @@ class HostedServer(AsyncServer):
         return block
 
     def read_block(self, block: int) -> Any:
-        """Return the value of a block."""
+        """Return the value of a block, unless another thread has just ended it."""
+        if block not in self._blocks:
+            raise NotRunningError("the block has ended, or the server has stopped")
         return self._blocks[block][1]
 
     async def call_block(

@@ -21,6 +21,8 @@ class ThreadLink(ServerLink):
         self._loop = NEW_EVENT_LOOP()
         self._stop_asked: Future[None] = Future()
         self._ended: Future[None] = Future()
+        # A call that reached the loop after its last iteration would never return.
+        self._submitting = threading.Lock()
         self._thread = threading.Thread(target=self._run, name="miniet", daemon=True)
         self._thread.start()
 
@@ -29,17 +31,25 @@ class ThreadLink(ServerLink):
         return self._owner_pid == os.getpid()
 
     def call(self, name: str, /, *arguments: Any, **keywords: Any) -> Any:
-        if not self.is_open:
-            raise NotRunningError("the server is not running; call start() first")
-        work = self._server.dispatch(name, arguments, keywords, threading.get_ident())
-        return asyncio.run_coroutine_threadsafe(work, self._loop).result()
+        self._check_open()  # in a forked child, the lock may be held for good
+        caller = threading.get_ident()
+        with self._submitting:
+            self._check_open()
+            work = self._server.dispatch(name, arguments, keywords, caller)
+            future = asyncio.run_coroutine_threadsafe(work, self._loop)
+        return future.result()
 
     def close(self) -> None:
         if self.is_open:
-            self._owner_pid = None
+            with self._submitting:
+                self._owner_pid = None
             self._stop_asked.set_result(None)
             self._thread.join()
             self._ended.result()
+
+    def _check_open(self) -> None:
+        if not self.is_open:
+            raise NotRunningError("the server is not running; call start() first")
 
     def _run(self) -> None:
         loop = self._loop
