@@ -2,6 +2,7 @@
 
 import re
 import signal
+import threading
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
@@ -99,6 +100,8 @@ class Member(Controls):
         self._alarms: list[ExitStack] = []
         self._process: Process | None = None
         self._run: Link | None = None
+        # Two threads that start it at once would lose track of one process.
+        self._changing = threading.RLock()
 
     def __repr__(self) -> str:
         return f"<Member {self.name} {self.endpoint} {self.state}>"
@@ -166,8 +169,17 @@ class Member(Controls):
         Raises:
             StartError: the member is already running, or the program is missing.
         """
+        with self._changing:
+            self._spawn()
+
+    def _spawn(self) -> None:
         if self.is_running:
             raise StartError(f"{self.name} is already running")
+        if not self.log_path.parent.is_dir():
+            raise StartError(
+                f"the cluster of {self.name} was stopped or replaced by reset(); take "
+                "a current member from cluster.members"
+            )
         self.kill()  # releases what a crashed process has left
         with open(self.log_path, "wb") as log:
             process = self._process = Process(
@@ -206,11 +218,13 @@ class Member(Controls):
 
     def stop(self) -> None:
         """Shut the member down gracefully (SIGTERM), if it is running."""
-        self._end(signal.SIGTERM)
+        with self._changing:
+            self._end(signal.SIGTERM)
 
     def kill(self) -> None:
         """Crash the member (SIGKILL), if it is running."""
-        self._end(signal.SIGKILL)
+        with self._changing:
+            self._end(signal.SIGKILL)
 
     def restart(self) -> None:
         """Stop the member gracefully, and start it again with its data."""

@@ -338,6 +338,7 @@ class AsyncServer(Node):
         self._initial_members = [*self._member.engine.membership.members]
 
     async def _release(self) -> None:
+        self._is_serving = False  # other tasks may call controls during the stop
         with suppress(RequestError):  # a failed member cannot disarm an alarm
             await self._faults.clear()
         self._clients.disconnect(is_outage=True)

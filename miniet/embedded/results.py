@@ -28,7 +28,9 @@ HOLD_ENDED = (
     "this hold has ended; call wait() inside its block, before release(), restart() "
     "or reset()"
 )
-RECORDING_ENDED = "this recording has ended; call wait() inside its block"
+RECORDING_ENDED = (
+    "this recording has ended; call wait() inside its block, before reset()"
+)
 _DOWN_POLL_S = 0.01
 
 

@@ -3,6 +3,7 @@
 import threading
 from collections.abc import Mapping
 from concurrent.futures import thread as _registers_its_exit_hook  # noqa: F401
+from contextlib import nullcontext
 from datetime import timedelta
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, Literal, Self
@@ -88,6 +89,7 @@ class Server(Controls):
         self._run: ServerLink | None = None
         self._has_started = False  # the current run
         self._last_listeners: Listeners | None = None
+        self._restarting = threading.RLock()  # a restart, reset or stop waits for one
 
     def __repr__(self) -> str:
         return f"<miniet.Server {self.endpoint if self.is_running else 'stopped'}>"
@@ -168,7 +170,9 @@ class Server(Controls):
 
         Do nothing if the server is not running. Raise the error if a write failed.
         """
-        run, self._run, self._has_started = self._run, None, False
+        # In a forked child, the server is not running and the lock may be held.
+        with self._restarting if self.is_running else nullcontext():
+            run, self._run, self._has_started = self._run, None, False
         if run is not None:
             try:
                 run.close()
@@ -232,15 +236,16 @@ class Server(Controls):
 
     def _call_or_stop(self, name: str) -> None:
         """Call a method that may restart the server; clean up if that fails."""
-        link = self._link()
-        try:
-            link.call(name)
-        except Exception:
-            if not (link.is_open and link.call("is_up")):
-                self.stop()
-            raise
-        link.update_values()  # releases the recordings of the streams that have ended
-        self._clients.wait_out_backoff(self.client_urls[0])
+        with self._restarting:
+            link = self._link()
+            try:
+                link.call(name)
+            except Exception:
+                if not (link.is_open and link.call("is_up")):
+                    self.stop()
+                raise
+            link.update_values()  # releases the recordings of streams that have ended
+            self._clients.wait_out_backoff(self.client_urls[0])
 
     def _link(self) -> Link:
         run = self._run

@@ -128,6 +128,13 @@ def test_reset_removes_keys_and_leases(cluster: miniet.Cluster) -> None:
         assert not client.range(b"\0", b"\0").kvs
 
 
+def test_member_of_a_stopped_cluster_says_why_it_cannot_start() -> None:
+    with miniet.Cluster(1, has_gates=False) as cluster:
+        member = cluster.members[0]
+    with pytest.raises(miniet.StartError, match="stopped or replaced"):
+        member.start()
+
+
 FORGETFUL = """
 import os
 import sys

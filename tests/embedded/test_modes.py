@@ -5,7 +5,7 @@ import itertools
 import json
 import urllib.error
 import urllib.request
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import CancelledError, ThreadPoolExecutor
 from contextlib import closing, suppress
 from http.client import HTTPConnection, HTTPException
 from queue import SimpleQueue
@@ -391,6 +391,40 @@ def recording_misses_no_call_around_a_restart(etcd):
             is_done.set()
         writing.result()
     assert {*succeeded} <= {call.request.key for call in calls if call.code == "OK"}
+
+
+@check()
+def recording_has_the_status_of_a_call_that_a_stop_ended(etcd):
+    with etcd.recording("Put") as calls, etcd.holding_calls("Put") as held:
+        put = in_background(post, etcd, "kv/put")
+        held.wait()
+        etcd.stop()
+        etcd.start()
+    assert put.result() == 503
+    assert [call.code for call in calls] == ["UNAVAILABLE"]
+
+
+# ---- several threads
+
+
+@check()
+def control_during_a_restart_works_or_says_that_the_server_is_down(etcd):
+    etcd.load({"a": "1"})
+    restart = in_background(etcd.restart)
+    while not restart.done():
+        with suppress(miniet.NotRunningError, CancelledError):
+            assert etcd.dump() == {"a": "1"}
+    restart.result()
+
+
+@check()
+def overlapping_restarts_keep_the_server_and_its_data(etcd):
+    etcd.load({"a": "1"})
+    restarts = [in_background(etcd.restart) for _ in range(2)]
+    errors = [error for each in restarts if (error := each.exception())]
+    assert len(errors) < 2
+    assert all(isinstance(error, miniet.MinietError) for error in errors)
+    assert etcd.dump() == {"a": "1"}
 
 
 # ---- data and memory

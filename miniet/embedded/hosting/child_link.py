@@ -13,6 +13,7 @@ from miniet.embedded.hosting.process import Process, ProcessGroup
 from miniet.embedded.options import Options
 from miniet.embedded.own_clients import Disconnects, OwnClients
 from miniet.embedded.results import Live
+from miniet.errors import MinietError
 from miniet.server.errors import NotRunningError
 
 COMMAND = python_command("miniet.embedded.hosting.child")
@@ -166,6 +167,9 @@ class ServerProcess(ChildLink, ServerLink):
         try:
             if self.is_open:
                 self._process.send_signal(signal.SIGCONT)
+                if self._values:  # so that recordings have each call's last status
+                    with suppress(MinietError):  # `shut_down` reports a failure
+                        self.call("close_client_port")
                 self.update_values()
                 with suppress(NotRunningError):
                     self.call("shut_down")
