@@ -32,7 +32,9 @@ def browser(pytestconfig):
         )
         # A zone other than UTC reveals times that were formatted as local.
         context = browser.new_context(
-            timezone_id="Asia/Tokyo", permissions=["clipboard-read", "clipboard-write"]
+            timezone_id="Asia/Tokyo",
+            permissions=["clipboard-read", "clipboard-write"],
+            reduced_motion="reduce",  # animations take a quarter of the CPU time
         )
         context.set_default_timeout(timeout_ms)
         yield context
@@ -40,13 +42,29 @@ def browser(pytestconfig):
 
 
 @pytest.fixture
-def page(browser):
-    page = browser.new_page()
-    problems, requests = [], []
-    page.on("console", lambda message: problems.append(message.text))
-    page.on("pageerror", lambda error: problems.append(str(error)))
-    page.on("request", lambda request: requests.append(request.url))
+def tab(browser):
+    """The same page for every test: opening one takes a second of CPU time."""
+    page = browser.pages[0] if browser.pages else browser.new_page()
+    viewport = page.viewport_size
     yield page
-    page.close()
+    page.goto("about:blank")
+    page.set_viewport_size(viewport)
+    page.emulate_media(color_scheme="light")
+
+
+@pytest.fixture
+def page(tab):
+    problems, requests = [], []
+    listeners = {
+        "console": lambda message: problems.append(message.text),
+        "pageerror": lambda error: problems.append(str(error)),
+        "request": lambda request: requests.append(request.url),
+    }
+    for event, listener in listeners.items():
+        tab.on(event, listener)
+    yield tab
+    tab.evaluate("0")  # delivers the events so far
+    for event, listener in listeners.items():
+        tab.remove_listener(event, listener)
     assert problems == []
     assert [url for url in requests if not url.startswith(requests[0])] == []

@@ -8,8 +8,10 @@ from random import Random
 import pytest
 
 from miniet.client import EtcdClient
+from miniet.explore.server import ExploreServer
 from miniet.pb import rpc_pb2
 from tests.browser.explorer_page import DESKTOP, PHONE, ExplorerPage
+from tests.conformance.lessons.replay import untraced_explorer
 from tests.support.binaries import find_binary
 from tests.support.served import wait_until
 from tests.support.view import viewing
@@ -25,6 +27,13 @@ RECORDS = ".record:not(.ghost)"
 
 @pytest.fixture(scope="module")
 def url():
+    with untraced_explorer("3.6") as explorer, ExploreServer(explorer) as server:
+        yield server.url
+
+
+@pytest.fixture
+def command_url():
+    """The real command. It traces its server, which triples the CPU time."""
     with viewing(name="explore") as url:
         yield url
 
@@ -75,8 +84,10 @@ def test_first_screen_has_two_boxes_and_few_words_until_free_play(explorer):
     assert (len(shown(".box")), len(shown("input"))) == (7, 7)
 
 
-def test_raft_log_lesson_shows_why_the_memory_is_still_there(explorer):
-    explorer.play("Raft log")
+def test_raft_log_lesson_shows_why_the_memory_is_still_there(command_url, page):
+    page.set_viewport_size(DESKTOP)
+    explorer = ExplorerPage(page, command_url)
+    explorer.toggle_free_play()
     explorer.next()
     assert explorer.texts("raft_log", ".tile.new") == PUTS
     assert explorer.texts("backend", RECORDS) == [f"{n} foo 1.0 MiB" for n in "2345"]
@@ -457,14 +468,13 @@ def test_etcdctl_changes_the_picture_also_after_a_restart(explorer):
     assert logged_puts(explorer) == 1  # read back from the WAL
 
 
-def test_error_is_shown_until_the_next_action(url, browser):
-    with browser.new_page() as page:  # the fixture `page` rejects failed requests
-        explorer = ExplorerPage(page, url)
-        explorer.play("Raft log")
-        explorer.press("Put", size="2 MiB")
-        expect(page.get_by_role("alert")).to_contain_text("use 0 B to 1 MiB")
-        explorer.press("Put", size="1")
-        expect(page.get_by_role("alert")).to_be_hidden()
+def test_error_is_shown_until_the_next_action(url, tab):
+    explorer = ExplorerPage(tab, url)  # the fixture `page` rejects failed requests
+    explorer.play("Raft log")
+    explorer.press("Put", size="2 MiB")
+    expect(tab.get_by_role("alert")).to_contain_text("use 0 B to 1 MiB")
+    explorer.press("Put", size="1")
+    expect(tab.get_by_role("alert")).to_be_hidden()
 
 
 # ---- the drawing never contradicts the store

@@ -11,22 +11,19 @@ from click.testing import CliRunner
 
 from miniet.cli.group import main
 from miniet.explore import readers, sandbox
-from miniet.explore.explorer import exploring
 from miniet.explore.lessons import LESSONS
 from miniet.explore.server import ExploreServer
 from miniet.keys import key_text
 from miniet.pb import rpc_pb2
+from tests.conformance.lessons.replay import untraced_explorer
 
 PUT = {"action": "put", "key": "foo", "size": "1"}
 
 
 @pytest.fixture(scope="module")
 def server():
-    with pytest.MonkeyPatch.context() as patch:
-        # Without tracing, which is slow; the browser tests cover it.
-        patch.setattr(sandbox, "is_compiled", lambda: True)
-        with exploring() as explorer, ExploreServer(explorer) as server:
-            yield server
+    with untraced_explorer("3.6") as explorer, ExploreServer(explorer) as server:
+        yield server
 
 
 @pytest.fixture
