@@ -158,9 +158,8 @@ _RAFT_LOG = Lesson(
             "Eight bytes freed 4 MiB",
             f"After more than {SNAPSHOT_COUNT} entries of any size, this server saves "
             "a **raft snapshot**: a small record that all entries so far are applied. "
-            f"It keeps only the last {CATCHUP_ENTRIES} of those, so the snapshot at "
-            "#13 dropped #1 to #10.\n\nRSS has not fallen: they are garbage until Go's "
-            "next collection.\n\n"
+            f"Of those, it keeps the last {CATCHUP_ENTRIES}: here #11 to #13. The "
+            "others are garbage until Go's next collection, so RSS has not fallen.\n\n"
             "By default, etcd keeps at least **5,000 entries**. With values of 1 MiB, "
             "that is 5 GiB.",
             "raft_log",
@@ -335,9 +334,9 @@ _BACKEND = Lesson(
         Step(
             "Defragment",
             (_do("defragment"),),
-            "Only defragmentation shrinks the file",
-            "The server copied the remaining record into a new file. In etcd, that has "
-            "2 MiB with its unused end.\n\netcd "
+            "Only now does the file shrink",
+            "The server copied the record into a new file: 2 MiB in etcd, "
+            "with its unused end.\n\netcd "
             "**maps the whole file at once** after a defragmentation or a restart, so "
             "all of it counts toward RSS. These pages are page cache, which the kernel "
             "reclaims before it OOM-kills a process.\n\nThe copying also needs heap, "
@@ -607,8 +606,8 @@ _FOLLOWERS = Lesson(
             "Every member compacts",
             "A compaction is an entry in the raft log, so all three members apply it. "
             "Each now has free pages in **its own file**.\n\nThe sizes from `endpoint "
-            "status` are etcd's. They are a few MiB above this server's, because etcd "
-            "leaves more copied pages behind.",
+            "status` are simulated for etcd, and can be off by a MiB or two. They are "
+            "above this server's, because etcd leaves more copied pages behind.",
             "members",
             "backend disk",
             member="infra2",
@@ -740,8 +739,8 @@ _CRASH = Lesson(
         Step(
             "Kill and restart",
             (_KILL, _START),
-            "A restart does not free the raft log",
-            "The restart **refilled the raft log from the WAL** with every entry since "
+            "A restart refills the raft log",
+            "The restart **read the raft log from the WAL**, with every entry since "
             "the last raft snapshot: by default up to 10,000, and 100,000 before etcd "
             "3.6. **That heap can get an OOM-killed member killed again** as it starts."
             "\n\nOnly garbage and buffers are gone. RSS also has the whole mapped "

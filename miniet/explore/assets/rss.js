@@ -36,7 +36,7 @@ const drawRss = (() => {
   function drawProjection(container, { title, history }, steps) {
     const highest = highestOf(steps.flatMap((step) => step.projection?.history ?? []));
     patchChildren(container, [
-      element("h3", {}, title),
+      element("h3", {}, ...title.split(/(--\S+)/).map((text, index) => (index % 2 ? span("", text) : text))),
       rssGraph(history, { highest }),
       div("keys", ...PARTS.filter((part) => part === "idle" || isVisible(part, history)).map((part) => entry(part))),
     ]);
