@@ -63,16 +63,20 @@ def spike_of(facts: Facts, heap: Heap) -> Spike | None:
     size = round(peak - needed)
     log = total(entry for entry in heap.entries if entry.part is Part.RAFT_LOG)
     writes = facts.heap_factor * max(0, ALLOCATION_FACTOR * facts.written_bytes - log)
+    # A startup's decoded records are live until they are indexed, so Go's goal rises.
+    startup = facts.heap_factor * (lasting + facts.batch_bytes) - needed
     suspects = [
         Suspect(part, min(size, round(most)))
-        for part, most in _upper_bounds(facts, size, writes)
+        for part, most in _upper_bounds(
+            facts, size, writes, facts.is_restarted * startup
+        )
         if most >= SUSPECT_SHARE * size
     ]
     return Spike(size, suspects, min(size, round(writes)))
 
 
 def _upper_bounds(
-    facts: Facts, size: int, writes: float
+    facts: Facts, size: int, writes: float, startup: float
 ) -> Iterator[tuple[Part, float]]:
     """Yield the largest spike that each activity can have caused, likeliest first."""
     if facts.has_backlog:
@@ -84,7 +88,8 @@ def _upper_bounds(
         if operation.is_routine
     }
     burst = facts.heap_factor * facts.full_log_count * facts.mean_record_bytes
-    is_routine = max(min(writes, burst), *routine.values()) >= SUSPECT_SHARE * size
+    usual = max(min(writes, burst), startup, *routine.values())
+    is_routine = usual >= SUSPECT_SHARE * size
     # Paginated lists add up to many bytes too, so a total decides only if the spike is
     # too large for routine work or for a full raft log of ordinary values.
     for part, activity in list(seen.items()):
@@ -93,4 +98,5 @@ def _upper_bounds(
             yield part, seen.pop(part).peak_bytes_max
     yield from routine.items()
     yield Part.RAFT_LOG, writes
+    yield Part.INDEX, startup
     yield from ((part, activity.peak_bytes_max) for part, activity in seen.items())

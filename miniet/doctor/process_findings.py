@@ -18,6 +18,7 @@ from miniet.doctor.usage import (
 from miniet.units import counted, duration, rough_size, size
 
 _SPIKE_CAUSES = {
+    Part.INDEX: "rebuilding the keyIndex at startup",
     Part.RAFT_LOG: "a burst of writes",
     Part.WATCH_BACKLOG: "watchers that caught up",
     **{part: operation.name for part, operation in OPERATIONS.items()},

@@ -27,6 +27,7 @@ REQUEST_FIELDS = (
 """The fields of requests and responses that are read. The collector keeps no others."""
 _QUOTED = r'"([^"\\]*(?:\\.[^"\\]*)*)"'
 _RANGE = re.compile(rf"key: ?{_QUOTED}(?: +range_end: ?{_QUOTED})?( +limit:)?")
+_LIMIT = re.compile(r'" +limit: ?(\d{1,19})')
 _SORTED = re.compile(r"(?: *\d+)?(?: +revision: ?\d+)? +(sort_order|m(in|ax)_\w+_rev)")
 _ESCAPE = re.compile(rb"\\(?:([0-3][0-7]{2})|x([0-9a-f]{2})|(.))")
 _METHOD = re.compile(r"\b(put|txn|delete_range):")
@@ -73,14 +74,16 @@ class Requests:
         method = _RPCS.get(get("response type", ""), "other")
         client = _host(get("remote", ""))
         sent, size = int(get("request size", 0)), int(get("response size", 0))
-        request = get("request content", "")
+        request, count = get("request content", ""), int(get("response count", 0))
+        if limit := _LIMIT.search(request):  # the count is that of the whole range
+            count = min(count, int(limit[1]))
         self._add(
             ("request stats", _refined(method, request), client, *_scope(request)),
             time_s,
             _seconds(get("time spent", "")),
             request_bytes=sent if sent > 0 else 0,  # -1 means unknown
             size=size if size > 0 else 0,
-            count=int(get("response count", 0)),
+            count=count,
         )
 
     def add_slow(self, record: Mapping[str, Any], time_s: float | None) -> None:

@@ -34,6 +34,27 @@ def test_the_peak_of_a_startup_is_no_spike():
     assert (diagnosis.findings, diagnosis.ledger.spike) == ([], None)
 
 
+@pytest.mark.parametrize(("value_kib", "released"), [(10, 210), (40, 800)])
+def test_pages_are_not_blamed_for_the_garbage_of_a_startup(value_kib, released):
+    """With 80,000 values of 10 kB, etcd 3.5 had up to 219 MiB of heap on starting."""
+    data = PAGINATING | RESTARTED | {"keys": 80_000, "db": 80 * value_kib}
+    data["sent"] = 3000 * MIB
+    diagnosis = miniet.diagnose(scraped(**data, released=released))
+    assert (diagnosis.findings, diagnosis.ledger.spike.suspects[0].part) == (
+        [],
+        "index",
+    )
+    assert first(scraped(**data, released=4 * released)).kind == "large-ranges"
+
+
+def test_a_page_is_judged_by_its_limit_and_not_by_the_size_of_the_range():
+    page = SORT.replace("limit:1 sort_order:DESCEND sort_target:MOD", "limit:500")
+    page = page.replace(":586", f':{6 * MIB},"response count":22528')
+    evidence = scraped(**RESTARTED, db=300, keys=24_000, released=2000)
+    finding = first(replace(evidence, log=read(f"{page}\n" * 30).log))
+    assert "smaller pages (limit=50)" in finding.steps[0].text
+
+
 def test_replayed_entries_of_unknown_size_are_only_a_suspect():
     evidence = scraped("3.5.33", **RESTARTED, live=400, db=120, keys=4000)
     assert dict(causes(evidence))["raft-log"] == "possible"
