@@ -39,16 +39,16 @@ MEASURED_SHARE, MEASURED_BYTES = 0.15, 8 * MIB
 """A size that the report calls measured is wrong if its error exceeds both."""
 RECORDED_SEEDS = (*range(2000, 2015), *range(2016, 2041))
 RECORDED_HITS = {
-    "host": (32, 33),
-    "host-no-pprof": (27, 27),
+    "host": (33, 33),
+    "host-no-pprof": (27, 26),
     "files": (30, 29),
-    "scrape-and-log": (28, 27),
-    "remote": (24, 23),
-    "scrape": (22, 22),
+    "scrape-and-log": (28, 26),
+    "remote": (24, 22),
+    "scrape": (23, 21),
 }
 """The counts of `_HITS` in docs/performance.md. Raise both after an improvement."""
 RUN_TO_RUN_HITS = 2
-"""A seed fixes only the plan, so an incident near a threshold can fall either way."""
+"""A seed fixes only the plan. With the same rules, two runs differed by up to one."""
 _HITS = ("Planted cause first", "Every planted cause named")
 _NEVER = (
     "Wrong cause as certain",

@@ -198,7 +198,7 @@ def test_rates_and_confusion():
 
 
 @pytest.mark.parametrize(
-    ("hits", "false_alarms", "count"), [(24, 0, 0), (22, 0, 0), (20, 0, 2), (24, 1, 2)]
+    ("hits", "false_alarms", "count"), [(24, 0, 0), (22, 0, 0), (19, 0, 2), (24, 1, 2)]
 )
 def test_regression_is_judged_by_the_recorded_run_not_the_target(
     hits, false_alarms, count
