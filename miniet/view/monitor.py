@@ -60,7 +60,7 @@ class Monitor:
         wait_s = _EARLY_RESCAN_S if self._has_drifted else _RESCAN_S
         scans = self._clock() - self._scanned_s >= wait_s
         try:
-            found = {_key(each): each for each in self._collect(scans)}
+            found = {_key(e): e for e in self._collect(scans) if self._is_whole(e)}
         except (MinietError, OSError) as error:
             problem = f"Showing the last reading, and retrying: {error}"
             self.latest = replace(self.latest, problem=problem)
@@ -73,6 +73,11 @@ class Monitor:
         away = ", ".join(m.name for key, m in self._members.items() if key not in found)
         problem = f"No response from {away}; showing the last reading." if away else ""
         self.latest = Reading(list(self._members.values()), problem)
+
+    def _is_whole(self, evidence: Evidence) -> bool:
+        """Return False if the member ended after its status, before its metrics."""
+        before = self._members.get(_key(evidence))
+        return bool(evidence.metrics) or not (before and before.evidence.metrics)
 
     def _with_scan(self, evidence: Evidence) -> Evidence:
         """Reuse the last scan of keys and WAL, which costs too much to repeat."""

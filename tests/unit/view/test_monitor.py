@@ -41,7 +41,7 @@ class Watched:
                 each,
                 identity=Identity(name=name),
                 capture=replace(each.capture, time_s=self.now_s),
-                metrics=[replace(each.metrics[0], time_s=self.now_s)],
+                metrics=[replace(m, time_s=self.now_s) for m in each.metrics],
                 keys=KEYS if keys else None,
             )
             for name, each in self.members.items()
@@ -73,6 +73,13 @@ def test_outage_keeps_the_last_reading_and_shows_as_gap_and_restart():
     assert (reading.problem, [m.name for m in reading.members]) == ("", ["a", "b"])
     events = reading.members[0].diagnosis.timeline.events
     assert {event.kind for event in events} == {EventKind.GAP, EventKind.RESTART}
+
+
+def test_member_that_dies_between_its_status_and_its_metrics_keeps_the_last_reading():
+    watched = Watched(a=scraped(rss=70))
+    reading = watched.read(a=replace(scraped(rss=1), metrics=[]))
+    assert "No response from a" in reading.problem
+    assert reading.members[0].diagnosis.ledger.resident_bytes == 70 * MIB
 
 
 def test_lasting_alarm_is_one_event():
