@@ -65,8 +65,8 @@ COMPILED_SUITES := \
 		wal watch wire test_compiled.py test_decoders.py test_steps.py) \
 	$(addprefix tests/conformance/,api raft commands/test_compiled.py) \
 	$(addprefix tests/embedded/,test_faults.py test_process.py test_restart.py \
-		test_selected_calls.py test_server.py) \
-	tests/property tests/simulation
+		test_selected_calls.py test_server.py)
+COMPILED_SEARCHES ?= tests/property tests/simulation
 
 # Options for a target, as in `make oracle ARGS="--seconds 60"`; try ARGS=--help.
 ARGS ?=
@@ -97,7 +97,7 @@ test-compiled: $(COMPILED)
 		Makefile README.md pyproject.toml setup.py $(COMPILED_TREE)
 	@cd $(COMPILED_TREE) && ln -s ../lib/python*/site-packages/miniet . && \
 		../bin/$(PYTEST) --compiled -m '$(QUICK) and not (traced or patching)' \
-			$(COMPILED_SUITES) $(PYTEST_ARGS)
+			$(COMPILED_SUITES) $(COMPILED_SEARCHES) $(PYTEST_ARGS)
 
 lint: $(INSTALLED)
 	$(BIN)/ruff check .
@@ -128,7 +128,7 @@ protos: $(INSTALLED)
 
 oracle: $(INSTALLED)
 	@tests/conformance/api/install_etcd
-	@$(BIN)/$(PYTEST) -m slow tests/conformance/api
+	@$(BIN)/$(PYTEST) -m slow tests/conformance/api tests/conformance/commands/test_check.py
 	@$(BIN)/python -m tests.conformance.api.lockstep --seconds 600 $(ARGS)
 
 mutants: $(INSTALLED)

@@ -15,13 +15,15 @@ from tests.support.served import wait_until
 
 CHANGED = (b"afterwards", b"large0")
 """Keys that clients write again while life goes on."""
+_LONG_SETUP = ("abandoned-observer", "member-behind", "deleted-keys")
 
 
 def _cases() -> Iterator[Any]:
     for situation in SITUATIONS:
         for kind in situation.servers:
-            # The default run has each situation once; `make advice` has all.
-            is_slow = situation.is_slow or kind != situation.servers[0]
+            # The default run has each quick situation once; `make advice` has all.
+            is_slow = situation.is_slow or situation.kind in _LONG_SETUP
+            is_slow |= kind != situation.servers[0]
             marks = [pytest.mark.slow, pytest.mark.timeout(300)] if is_slow else []
             if kind != MINIET:
                 is_there = find_binary("etcd", kind) and find_binary("etcdctl", "3.4")

@@ -127,10 +127,10 @@ def traced(workload, etcd):
     [
         large_values,
         large_range,
-        *(
-            pytest.param(each, marks=pytest.mark.extended)
-            for each in (many_keys, compaction, leases, stalled_watcher)
-        ),
+        pytest.param(many_keys, marks=pytest.mark.extended),
+        pytest.param(compaction, marks=pytest.mark.extended),
+        pytest.param(leases, marks=pytest.mark.slow),
+        pytest.param(stalled_watcher, marks=pytest.mark.slow),
     ],
 )
 def test_growth_and_peak_match_plain_tracemalloc(workload, tmp_path):
@@ -241,7 +241,7 @@ def watcher_count(client):
         compacted_keys,
         pytest.param(compacted_revisions, marks=pytest.mark.slow),
         pytest.param(compacted_keys_among_new_ones, marks=pytest.mark.slow),
-        truncated_log,
+        pytest.param(truncated_log, marks=pytest.mark.slow),
         pytest.param(revoked_leases, marks=pytest.mark.slow),
         pytest.param(closed_watchers, marks=pytest.mark.slow),
     ],

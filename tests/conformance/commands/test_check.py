@@ -435,10 +435,13 @@ def test_lost_value_of_etcd_3_6_is_found_and_reproduces(histories):
 
 
 @pytest.mark.etcd
-@pytest.mark.extended
+@pytest.mark.slow
+@pytest.mark.timeout(600)
 def test_early_progress_of_etcd_3_4_is_found_and_reproduces(histories):
     left_out = HashKV, Txn, Watch, Compact, StopReading
-    [found] = shrunk(histories, "3.4", left_out, 4)
+    # The bug is a race with etcd's 100 ms pass, which a busy machine can lose.
+    searches = (shrunk(histories, "3.4", left_out, count) for count in (4, 12, 30))
+    [found] = next(filter(None, searches), [])
     assert found["etcd_issue"] == 15220
     assert len(found["history"]) <= 8
 

@@ -1,6 +1,6 @@
 """After every step of every lesson, a real etcd has what the page shows.
 
-`-s` prints each figure in MiB. With `-m slow`, etcd 3.4 to 3.7 run the lessons, and
+`-s` prints each figure in MiB. With `-m slow`, etcd 3.4 to 3.7 run all lessons, and
 really rest where a lesson moves the clock by minutes.
 """
 
@@ -18,7 +18,7 @@ pytestmark = pytest.mark.etcd
 RUNS = [
     *(
         pytest.param(DEFAULT_RELEASE, name, False, marks=pytest.mark.extended)
-        for name in LESSONS
+        for name in ("raft-log", "backend", "watchers")
     ),
     *(
         pytest.param(release, name, True, marks=pytest.mark.slow)

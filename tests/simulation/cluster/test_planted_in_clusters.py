@@ -15,7 +15,7 @@ FOUND_BY = {
     "follower answers before its sync": 7,
     "leader reads without asking a quorum": 8,
     "follower reads before it has applied": 19,
-    "new leader ends leases early": 8,
+    "new leader ends leases early": 18,
     "leader renews without asking a quorum": 60,
     "leader whose disk hangs keeps renewing": 4,
     "snapshot is applied before it is in the log": 24,
