@@ -88,12 +88,14 @@ def _upper_bounds(
         if operation.is_routine
     }
     burst = facts.heap_factor * facts.full_log_count * facts.mean_record_bytes
-    usual = max(min(writes, burst), startup, *routine.values())
-    is_routine = usual >= SUSPECT_SHARE * size
+    usual = max(min(writes, burst), *routine.values())
     # Paginated lists add up to many bytes too, so a total decides only if the spike is
     # too large for routine work or for a full raft log of ordinary values.
     for part, activity in list(seen.items()):
         is_measured = activity.measured_bytes >= SPIKE_BYTES_MIN
+        # Clients list after every startup, so those two always occur together.
+        other = max(usual, startup) if part is Part.RANGES else usual
+        is_routine = other >= SUSPECT_SHARE * size
         if is_measured or (activity.is_shown and not is_routine):
             yield part, seen.pop(part).peak_bytes_max
     yield from routine.items()
