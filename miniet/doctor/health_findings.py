@@ -6,7 +6,7 @@ from collections.abc import Iterable, Sequence
 from miniet.doctor import remedies
 from miniet.doctor.case import Case, NotKnownError
 from miniet.doctor.finding import Confidence, Finding, Severity, Step, by_hand, run
-from miniet.doctor.space import Filler, Space
+from miniet.doctor.space import Filler, Space, steps_without_sizes
 from miniet.doctor.thresholds import BEHIND_ENTRIES, QUOTA_SHARE
 from miniet.memory.health import Alarm, Member
 from miniet.units import counted, number, size
@@ -250,10 +250,7 @@ def _free_space(
             )
     clear = remedies.clear_no_space(case, when)
     if space is None:
-        return remedies.drop_history(case, clear), (
-            "If the alarm returns, live keys fill the quota: raise "
-            "--quota-backend-bytes."
-        )
+        return steps_without_sizes(case, clear), ""
     steps = space.steps(clear)
     is_own = {alarm.member_id for alarm in raised} == {case.health.member_id}
     if not space.knows_quota and (is_own or not case.facts.has_peers):

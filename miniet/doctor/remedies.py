@@ -164,9 +164,9 @@ def make_room(case: Case) -> list[Step]:
     return [*compact(case), *defragment_online(case)]
 
 
-def drop_history(case: Case, clear: Sequence[Step] = ()) -> list[Step]:
-    """Make room, `clear` any alarm, and keep the history short from then on."""
-    steps, retention = [*make_room(case), *clear], regular_compaction(case)
+def drop_history(case: Case) -> list[Step]:
+    """Make room, and keep the history short from then on."""
+    steps, retention = make_room(case), regular_compaction(case)
     if is_stopped(case):
         return [*start_with(case, retention), *steps]
     return [*steps, *apply(case, retention)]

@@ -147,7 +147,7 @@ class Space:
             return [*remedies.apply(case, self._larger_quota(), retention), *clear]
         if self.filler is not Filler.UNKNOWN:
             return [*shrink, *clear, *remedies.apply(case, retention)]
-        status = run(case.ctl("endpoint", "status", "--write-out=table"))
+        status = _show_sizes(case)
         most = _as_db_size(ROOMY_SHARE * self.fullest.quota_bytes)
         quota = self._larger_quota(f"Only if DB SIZE is still above {most}")
         steps = [*shrink, status, *remedies.apply(case, quota, retention), *clear]
@@ -227,6 +227,24 @@ class Space:
             * (not (self.has_all_members and self.knows_quota)),
         )
         return Change(" ".join(filter(None, sentences)), {"quota-backend-bytes": quota})
+
+
+def steps_without_sizes(case: Case, clear: Sequence[Step]) -> list[Step]:
+    """Make room in a backend whose size no source shows, and `clear` the alarm."""
+    retention = remedies.regular_compaction(case)
+    restart = ", and restart the members one at a time"
+    if retention and retention.settings:
+        restart = " when you set the flags below"
+    quota = Change(
+        f"Only if DB SIZE is still above {ROOMY_SHARE:.0%} of your quota (by default "
+        f"{_as_db_size(QUOTA_BYTES)}), double --quota-backend-bytes{restart}."
+    )
+    changes = remedies.apply(case, quota, retention)
+    return [*remedies.make_room(case), _show_sizes(case), *changes, *clear]
+
+
+def _show_sizes(case: Case) -> Step:
+    return run(case.ctl("endpoint", "status", "--write-out=table"))
 
 
 def _as_db_size(size_bytes: float) -> str:

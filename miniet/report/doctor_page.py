@@ -268,6 +268,7 @@ def one_limit(capture: Capture, diagnosis: Diagnosis) -> tuple[int, str]:
     sentences = (
         f"Memory limit: {least}{advised}, {scope}{_for_etcd(capture)}.",
         "" if limit is observed else _present_limit(diagnosis),
+        _load_so_far(limit, observed),
         *missing_terms(limit),
         _FULL_LOG_OF_MEAN
         * (_adds_log(limit, observed) and not diagnosis.knows_recent_writes),
@@ -320,6 +321,13 @@ def limit_blocks(capture: Capture, diagnosis: Diagnosis) -> list[Block]:
         terms_sheet(limit, observed),
         *_paragraph(last),
     ]
+
+
+def _load_so_far(limit: MemoryLimit, observed: MemoryLimit | None) -> str:
+    """Explain a limit that is many times what the member has ever needed."""
+    if not observed or limit.limit_bytes < 10 * observed.limit_bytes:
+        return ""
+    return f"The load so far needs only {observed.limit_bytes // MIB} MiB."
 
 
 def _adds_log(limit: MemoryLimit, observed: MemoryLimit | None) -> bool:

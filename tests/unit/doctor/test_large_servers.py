@@ -8,6 +8,7 @@ import miniet
 from miniet.doctor.facts import Facts
 from miniet.evidence.model import HeapProfile, HeapStack
 from miniet.evidence.profiles.parser import parse_text
+from miniet.report.doctor_page import one_limit
 from miniet.units import MIB
 from tests.unit.doctor.members import causes, first, read, scraped
 
@@ -58,6 +59,16 @@ def test_a_page_is_judged_by_its_limit_and_not_by_the_size_of_the_range():
 def test_replayed_entries_of_unknown_size_are_only_a_suspect():
     evidence = scraped("3.5.33", **RESTARTED, live=400, db=120, keys=4000)
     assert dict(causes(evidence))["raft-log"] == "possible"
+
+
+def test_short_report_says_if_its_limit_is_mostly_for_a_log_that_is_not_full():
+    loaded = {"puts": 220, "put_bytes": 110 * MIB, "wal": 110 * MIB, "keys": 220}
+    evidence = scraped("3.5.33", **loaded, live=120, db=120)
+    diagnosis = replace(miniet.diagnose(evidence), limit_after_remedies=None)
+    limit, text = one_limit(evidence.capture, diagnosis)
+    so_far = diagnosis.observed_limit.limit_bytes
+    assert limit > 20 * so_far
+    assert f"The load so far needs only {so_far // MIB} MiB." in text
 
 
 def test_a_sorted_range_is_named_despite_its_small_response():
