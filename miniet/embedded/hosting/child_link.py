@@ -4,7 +4,7 @@ import signal
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
-from threading import Lock, get_ident
+from threading import RLock, get_ident
 from typing import Any
 
 from miniet.embedded.hosting.launch import python_command
@@ -33,11 +33,11 @@ class ChildLink(Link):
         self._process = process
         self._clients = clients
         self._name = name
-        self._disconnects, self._disconnecting = Disconnects(), Lock()
+        self._disconnects, self._disconnecting = Disconnects(), RLock()
         # Of the open blocks, and of ended ones whose value is still open.
         self._values: dict[int, Any] = {}
         self._ended: set[int] = set()
-        self._adopting = Lock()
+        self._adopting = RLock()
         with suppress(OSError):  # the first call reports that the process has ended
             process.pipe.send(setup)
 

@@ -22,7 +22,7 @@ class ThreadLink(ServerLink):
         self._stop_asked: Future[None] = Future()
         self._ended: Future[None] = Future()
         # A call that reached the loop after its last iteration would never return.
-        self._submitting = threading.Lock()
+        self._submitting = threading.RLock()
         self._thread = threading.Thread(target=self._run, name="miniet", daemon=True)
         self._thread.start()
 
