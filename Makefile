@@ -4,6 +4,7 @@
 #   make test     lint, type checks and the tests that need nothing but Python
 #   make test-all        also the slower tests, and those with etcds and a browser
 #   make lint     lint and type checks only
+#   make translate       check that mypyc can translate the core to C
 #   make test-compiled   the tests of the core, compiled to C
 #   make bench    the benchmarks, compiled; ARGS="puts --rounds 1" for some of them
 #   make bench-large     expensive requests on 50,000 and 500,000 keys, against etcd
@@ -44,8 +45,10 @@ PIP := $(BIN)/python -m pip install --quiet --disable-pip-version-check
 RUNNABLE := .venv/.runnable
 INSTALLED := .venv/.installed
 
-# One worker more than cores, because many tests wait for a server.
-WORKERS ?= $(shell echo $$(($$(getconf _NPROCESSORS_ONLN) + 1)))
+# More workers than cores, because many tests wait for a server; the slower ones most.
+CORES := $(shell getconf _NPROCESSORS_ONLN)
+WORKERS ?= $(shell echo $$(($(CORES) + 1)))
+SLOWER_WORKERS ?= $(shell echo $$((2 * $(CORES))))
 PYTEST := python -m pytest -n $(WORKERS) --maxprocesses 12 --dist worksteal
 QUICK := not (slow or extended or etcd)
 
@@ -65,13 +68,13 @@ COMPILED_SUITES := \
 		wal watch wire test_compiled.py test_decoders.py test_steps.py) \
 	$(addprefix tests/conformance/,api raft commands/test_compiled.py) \
 	$(addprefix tests/embedded/,test_faults.py test_process.py test_restart.py \
-		test_selected_calls.py test_server.py)
-COMPILED_SEARCHES ?= tests/property tests/simulation
+		test_selected_calls.py test_server.py) \
+	tests/property tests/simulation
 
 # Options for a target, as in `make oracle ARGS="--seconds 60"`; try ARGS=--help.
 ARGS ?=
 
-.PHONY: docs demo test test-all test-compiled compiler lint bench bench-large wheel large protos clean oracle mutants compaction-mutants soak simulate watches hostile advice incidents incidents-over-time crash lessons cluster installs embedded clients
+.PHONY: docs demo test test-all translate test-compiled compiler lint bench bench-large wheel large protos clean oracle mutants compaction-mutants soak simulate watches hostile advice incidents incidents-over-time crash lessons cluster installs embedded clients
 
 demo: $(RUNNABLE)
 	@$(BIN)/python -m miniet.cli.demo $(ARGS)
@@ -86,7 +89,15 @@ test: $(INSTALLED)
 	exit $$status
 
 test-all: test
-	@$(BIN)/$(PYTEST) -m '(extended or etcd) and not slow' $(PYTEST_ARGS)
+	@$(BIN)/$(PYTEST) -n $(SLOWER_WORKERS) -m '(extended or etcd) and not slow' $(PYTEST_ARGS)
+
+# The first step of the compiled build, on a copy. It needs no C compiler.
+translate: $(INSTALLED)
+	@copy=$$(mktemp -d) && trap 'rm -rf "$$copy"' EXIT && \
+		cp -Rp miniet setup.py pyproject.toml README.md LICENSE NOTICE "$$copy" && cd "$$copy" && \
+		MINIET_COMPILE=1 "$(CURDIR)/$(BIN)/python" -c 'import runpy, setuptools; \
+			setuptools.setup = lambda ext_modules: print("mypyc translated the core"); \
+			runpy.run_path("setup.py")'
 
 # Copy the tests into a tree that has the compiled package in place of the sources, so
 # that their subprocesses import it too.
@@ -97,7 +108,7 @@ test-compiled: $(COMPILED)
 		Makefile README.md pyproject.toml setup.py $(COMPILED_TREE)
 	@cd $(COMPILED_TREE) && ln -s ../lib/python*/site-packages/miniet . && \
 		../bin/$(PYTEST) --compiled -m '$(QUICK) and not (traced or patching)' \
-			$(COMPILED_SUITES) $(COMPILED_SEARCHES) $(PYTEST_ARGS)
+			$(COMPILED_SUITES) $(PYTEST_ARGS)
 
 lint: $(INSTALLED)
 	$(BIN)/ruff check .

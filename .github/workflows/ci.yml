@@ -23,3 +23,13 @@ jobs:
           cache: false
       # As root, the script installs etcd 3.4 and the other programs that tests need.
       - run: sudo env "PATH=$PATH" CI=true .ci/run
+
+  compiled:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 45
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/setup-python@v5
+        with:
+          python-version: "3.11"
+      - run: make test-compiled OPTIMIZE=0
