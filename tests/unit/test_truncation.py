@@ -12,6 +12,7 @@ from miniet.releases import CURRENT, LogPosition, release_of
 from tests.support.binaries import find_binary
 from tests.support.engine_rig import EngineRig
 from tests.support.real_etcd import RealEtcd
+from tests.support.served import wait_until
 
 LAST_INDEX = 520
 FLAGS = pytest.mark.parametrize(
@@ -88,14 +89,19 @@ def test_etcd_truncates_where_the_rule_says(version, snapshot_count, tmp_path):
     # Without the flag, only a long run drops more than the first entry.
     last_index = rule.catchup_entries + 500
     etcd = RealEtcd(tmp_path / "data", *flags, "--unsafe-no-fsync", binary=binary)
-    with etcd, EtcdClient(etcd.client_url) as client:
-        for _ in range(last_index - client.status().raftIndex):
-            client.put("key", "value")
-    logged = re.findall(r'"compact-index":(\d+)', etcd.log_path.read_text())
+
+    def logged():
+        found = re.findall(r'"compact-index":(\d+)', etcd.log_path.read_text())
+        return set(map(int, found))
 
     expected, at = set(), LogPosition()
-    while (index := rule.next_snapshot(at)) <= last_index:
-        at = rule.advance(at, index)
-        expected.add(rule.first_kept(index) - 1)
+    with etcd, EtcdClient(etcd.client_url) as client:
+        while (index := rule.next_snapshot(at)) <= last_index:
+            for _ in range(index - client.status().raftIndex):
+                client.put("key", "value")
+            at = rule.advance(at, index)
+            expected.add(rule.first_kept(index) - 1)
+            # Before 3.6, a snapshot runs in the background, and the next can pass it.
+            wait_until(lambda: expected <= logged(), "the log is truncated")
     assert len(expected) > 2
-    assert set(map(int, logged)) == expected
+    assert logged() == expected
