@@ -45,10 +45,8 @@ PIP := $(BIN)/python -m pip install --quiet --disable-pip-version-check
 RUNNABLE := .venv/.runnable
 INSTALLED := .venv/.installed
 
-# More workers than cores, because many tests wait for a server; the slower ones most.
-CORES := $(shell getconf _NPROCESSORS_ONLN)
-WORKERS ?= $(shell echo $$(($(CORES) + 1)))
-SLOWER_WORKERS ?= $(shell echo $$((2 * $(CORES))))
+# One worker more than cores, because many tests wait for a server.
+WORKERS ?= $(shell echo $$(($$(getconf _NPROCESSORS_ONLN) + 1)))
 PYTEST := python -m pytest -n $(WORKERS) --maxprocesses 12 --dist worksteal
 QUICK := not (slow or extended or etcd)
 
@@ -89,7 +87,7 @@ test: $(INSTALLED)
 	exit $$status
 
 test-all: test
-	@$(BIN)/$(PYTEST) -n $(SLOWER_WORKERS) -m '(extended or etcd) and not slow' $(PYTEST_ARGS)
+	@$(BIN)/$(PYTEST) -m '(extended or etcd) and not slow' $(PYTEST_ARGS)
 
 # The first step of the compiled build, on a copy. It needs no C compiler.
 translate: $(INSTALLED)
