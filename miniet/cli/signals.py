@@ -1,12 +1,16 @@
 """Let a command clean up when a signal ends it."""
 
+import os
 import signal
+import sys
+import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
 from types import FrameType
 
 _FATAL = ("SIGTERM", "SIGHUP", "SIGQUIT", "SIGUSR1", "SIGUSR2", "SIGXCPU")
 """Signals that end a process by default. Of these, Windows has only SIGTERM."""
+_RESEND_S = 0.05
 
 
 @contextmanager
@@ -17,10 +21,22 @@ def exit_on_signals() -> Iterator[None]:
     would stay. Only Ctrl-C raises an exception by itself.
     """
 
+    received: list[int] = []
+
     def leave(number: int, frame: FrameType | None) -> None:
+        received.append(number)
         for other in before:
             signal.signal(other, signal.SIG_IGN)  # a second signal must not interrupt
         raise SystemExit(128 + number)
+
+    def resend(lost: "sys.UnraisableHookArgs") -> None:
+        # Python discards what a finalizer raises, and every import runs one.
+        if not (received and isinstance(lost.exc_value, SystemExit)):
+            hook(lost)
+            return
+        for number in before:
+            signal.signal(number, leave)
+        threading.Timer(_RESEND_S, os.kill, (os.getpid(), received.pop())).start()
 
     numbers = [getattr(signal, name) for name in _FATAL if hasattr(signal, name)]
     # Keep ignored signals ignored: `nohup` sets this.
@@ -29,9 +45,11 @@ def exit_on_signals() -> Iterator[None]:
         for number in numbers
         if signal.getsignal(number) is not signal.SIG_IGN
     }
+    hook, sys.unraisablehook = sys.unraisablehook, resend
     try:
         yield
     finally:
+        sys.unraisablehook = hook
         for number, handler in before.items():
             signal.signal(number, handler)
 

@@ -20,7 +20,9 @@ _POLL_S = 0.005
 
 def pause(seconds: float) -> None:
     """Sleep without `time.sleep`, which a test may have mocked."""
-    threading.Event().wait(seconds)
+    # Not `Event.wait`, which can turn a signal's exception into a RuntimeError.
+    with (held := threading.Lock()):
+        held.acquire(timeout=max(0.0, seconds))
 
 
 class Process:
@@ -111,7 +113,8 @@ class Process:
             self.send_signal(signal.SIGCONT)  # a paused process does not see SIGTERM
             if number == signal.SIGKILL or not self.wait(STOP_S_MAX):
                 self._popen.kill()
-                self._popen.wait()
+                # `Popen.wait` never returns if a signal's exception interrupted `poll`.
+                self.wait(STOP_S_MAX)
         self.pipe.close()
 
 
