@@ -114,7 +114,11 @@ class Process:
             if number == signal.SIGKILL or not self.wait(STOP_S_MAX):
                 self._popen.kill()
                 # `Popen.wait` never returns if a signal's exception interrupted `poll`.
-                self.wait(STOP_S_MAX)
+                # Count the polls, because a test may have replaced the clock.
+                for _ in range(round(STOP_S_MAX / _POLL_S)):
+                    if self._popen.poll() is not None:
+                        break
+                    pause(_POLL_S)
         self.pipe.close()
 
 
