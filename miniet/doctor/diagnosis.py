@@ -256,7 +256,7 @@ def _without_repeats(findings: Sequence[Finding]) -> Iterator[Finding]:
 
 
 def _actions(finding: Finding) -> Iterator[str]:
-    """Yield each step, and each setting singly: one restart may apply several."""
+    """Yield a finding's steps as text, with one item per changed setting."""
     for step in finding.steps:
         if step.how is How.START_WITH:
             yield from step.arguments or step.text.splitlines()

@@ -189,7 +189,7 @@ def ledger_chart(ledger: Ledger, small_share: float = _SMALL_SHARE) -> BarChart:
 
 
 def _one_restart(findings: Sequence[Finding]) -> str:
-    """Keep the reader from restarting once for each finding."""
+    """Return the advice to apply several findings' settings in one restart."""
     numbers = [
         str(number)
         for number, finding in enumerate(findings, 1)

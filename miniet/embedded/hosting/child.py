@@ -31,7 +31,7 @@ from miniet.terminal import escape
 
 
 class _ParentsClients(OwnClients):
-    """Counts each `disconnect`; every reply tells the parent the counts."""
+    """Counts requests to disconnect the parent's clients; replies carry the counts."""
 
     are_local = False
 
