@@ -8,6 +8,7 @@ from miniet.doctor.diagnosis import Diagnosis
 from miniet.doctor.facts import Facts
 from miniet.errors import MinietError
 from miniet.evidence import Evidence, series
+from miniet.evidence.endpoint.live import INTERRUPTED
 from miniet.evidence.metrics import MetricSample, series_name, split_series
 from miniet.evidence.model import History
 from miniet.report.cluster_page import MemberReport
@@ -60,24 +61,20 @@ class Monitor:
         wait_s = _EARLY_RESCAN_S if self._has_drifted else _RESCAN_S
         scans = self._clock() - self._scanned_s >= wait_s
         try:
-            found = {_key(e): e for e in self._collect(scans) if self._is_whole(e)}
+            members = self._collect(scans)
         except (MinietError, OSError) as error:
             problem = f"Showing the last reading, and retrying: {error}"
             self.latest = replace(self.latest, problem=problem)
             return
+        found = {_key(each): each for each in members if INTERRUPTED not in each.notes}
         if scans:
-            self._scans, self._scanned_s = found, self._clock()
-            self._has_drifted = False
+            self._scans |= found
+            self._scanned_s, self._has_drifted = self._clock(), False
         for key, evidence in found.items():
             self._members[key] = self._continued(self._with_scan(evidence))
         away = ", ".join(m.name for key, m in self._members.items() if key not in found)
         problem = f"No response from {away}; showing the last reading." if away else ""
         self.latest = Reading(list(self._members.values()), problem)
-
-    def _is_whole(self, evidence: Evidence) -> bool:
-        """Return False if the member ended after its status, before its metrics."""
-        before = self._members.get(_key(evidence))
-        return bool(evidence.metrics) or not (before and before.evidence.metrics)
 
     def _with_scan(self, evidence: Evidence) -> Evidence:
         """Reuse the last scan of keys and WAL, which costs too much to repeat."""

@@ -177,7 +177,6 @@ def test_lab_report_shows_each_stage_and_variant(page, show, monkeypatch, has_pl
 def test_view_follows_an_etcd_and_predicts(page, tmp_path):
     etcd = RealEtcd(tmp_path / "data", binary=find_binary("etcd", "3.6"))
     with etcd, EtcdClient(etcd.client_url) as client:
-        # So few that 2,000 catch-up entries are safe, even if one second has them all.
         client.put_all((f"/{MARKUP}/{n}".encode(), bytes(999 * n)) for n in range(40))
         with viewing(etcd.client_url, "--interval=1") as url:
             page.goto(url)

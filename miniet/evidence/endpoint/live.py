@@ -42,6 +42,9 @@ FILE_SCAN_BYTES_MAX = 2 << 30
 FILE_SCAN_REVISIONS_MAX = 1_000_000
 API_SCAN_KEYS_MAX = 100_000
 API_SCAN_S = 8.0
+INTERRUPTED = (
+    "The member stopped responding while it was read, so this report may be incomplete."
+)
 _PAGE_BYTES = 4 << 20
 """Values that a page of the scan should make the server load."""
 _PAGE_KEYS_MAX = 128
@@ -70,11 +73,17 @@ def read_endpoint(target: str, options: Options) -> Evidence:
     target = target.rstrip("/").removesuffix("/metrics")
     with EtcdClient(target, credentials=options.credentials) as client:
         try:
-            return _read_member(client, options)
+            evidence = _read_member(client, options)
         except ClientError as error:
             if error.code not in _NO_SERVICE:
                 raise
             return _read_pages(client.endpoint, options, error)
+        # Most sources are optional, so an outage looks like a server that lacks them.
+        try:
+            client.status()
+        except ClientError:
+            return evidence.with_notes(INTERRUPTED)
+        return evidence
 
 
 def _read_member(client: EtcdClient, options: Options) -> Evidence:

@@ -75,11 +75,12 @@ def test_outage_keeps_the_last_reading_and_shows_as_gap_and_restart():
     assert {event.kind for event in events} == {EventKind.GAP, EventKind.RESTART}
 
 
-def test_member_that_dies_between_its_status_and_its_metrics_keeps_the_last_reading():
-    watched = Watched(a=scraped(rss=70))
-    reading = watched.read(a=replace(scraped(rss=1), metrics=[]))
-    assert "No response from a" in reading.problem
-    assert reading.members[0].diagnosis.ledger.resident_bytes == 70 * MIB
+def test_member_that_misses_a_key_scan_keeps_its_last_one():
+    watched = Watched(a=scraped(), b=scraped())
+    watched.read(after_s=600, b=scraped())
+    assert watched.scans == [1000, 1600]
+    a, _ = watched.read(a=scraped(), b=scraped()).members
+    assert a.evidence.keys == KEYS
 
 
 def test_lasting_alarm_is_one_event():
