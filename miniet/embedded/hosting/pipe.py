@@ -127,6 +127,9 @@ class Pipe:
 def _wait_readable(end: socket.socket, timeout_s: float) -> None:
     # Not `settimeout`, which would also apply to another thread's `sendall`.
     with selectors.DefaultSelector() as selector:
-        selector.register(end, selectors.EVENT_READ)
+        try:
+            selector.register(end, selectors.EVENT_READ)
+        except ValueError:
+            raise BrokenPipeError("another thread has closed the pipe") from None
         if not selector.select(timeout_s):
             raise TimeoutError
