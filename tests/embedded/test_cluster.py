@@ -18,16 +18,12 @@ from miniet.evidence.metrics import Metrics
 from tests.support.served import wait_until
 
 CATCH_UP = 100
-FLAGS = (
-    "--heartbeat-interval=20",
-    "--election-timeout=200",
-    f"--snapshot-catchup-entries={CATCH_UP}",
-)
 
 
 @pytest.fixture(scope="module")
 def started() -> Iterator[miniet.Cluster]:
-    with miniet.Cluster(3, flags=FLAGS) as cluster:
+    # With a shorter election timeout, a busy machine causes unexpected elections.
+    with miniet.Cluster(3, flags=[f"--snapshot-catchup-entries={CATCH_UP}"]) as cluster:
         yield cluster
 
 
@@ -120,6 +116,15 @@ def test_member_that_crashes_says_how(cluster: miniet.Cluster) -> None:
     assert member.pid is None
 
 
+def test_member_that_another_thread_kills_during_a_probe_has_no_status(monkeypatch):
+    with miniet.Cluster(1, has_gates=False) as cluster:
+        member = cluster.members[0]
+        pipe = member._process.pipe
+        send = pipe.send
+        monkeypatch.setattr(pipe, "send", lambda *sent: (send(*sent), member.kill()))
+        assert member.raft_status() is None
+
+
 def test_reset_removes_keys_and_leases(cluster: miniet.Cluster) -> None:
     with EtcdClient(cluster.endpoints[0]) as client:
         client.put(b"key", lease=client.grant(60))
@@ -181,16 +186,16 @@ def test_member_that_does_not_start_ends_the_others() -> None:
 
 
 @pytest.fixture
-def steady_cluster():
-    """New counters, and default timeouts so that a slow disk causes no election."""
+def new_cluster():
+    """A cluster whose counters start at zero."""
     with miniet.Cluster(3, flags=[f"--snapshot-catchup-entries={CATCH_UP}"]) as cluster:
         yield cluster
 
 
 def test_follower_that_missed_too_much_gets_the_database_and_metrics_tell(
-    steady_cluster: miniet.Cluster,
+    new_cluster: miniet.Cluster,
 ) -> None:
-    cluster = steady_cluster
+    cluster = new_cluster
     leader = cluster.leader
     follower = next(each for each in cluster.members if each is not leader)
     follower.stop()
@@ -204,7 +209,8 @@ def test_follower_that_missed_too_much_gets_the_database_and_metrics_tell(
     bytes_received = received.get("etcd_network_peer_received_bytes_total") or 0
     assert bytes_received > 20_000  # more than the last entries: an empty file's pages
     assert follower.capture().counts.peer_received_bytes_total >= bytes_received
-    assert received.get("etcd_network_active_peers") == 2
+    active = "etcd_network_active_peers"
+    wait_until(lambda: metrics(follower).get(active) == 2, "both peers are connected")
     assert received.get("etcd_network_known_peers") == 3
 
 

@@ -7,12 +7,11 @@ from miniet.client import ClientError
 from tests.support.binaries import find_binary
 
 SECURE = {"tls": True, "client_cert_auth": True, "users": {"app": "secret"}}
-FAST = {"heartbeat_interval_ms": 50, "election_timeout_ms": 500}
 
 
 @pytest.fixture(scope="module")
 def started():
-    with miniet.Cluster(3, clock="frozen", **SECURE, **FAST) as cluster:
+    with miniet.Cluster(3, clock="frozen", **SECURE) as cluster:
         yield cluster
 
 
@@ -53,7 +52,7 @@ def test_users_and_tls_survive_a_failover_and_a_reset(cluster):
 @pytest.mark.parametrize("release", ["3.4", "3.6"])
 def test_users_and_tls_on_etcd(release):
     binary = find_binary("etcd", release) or pytest.skip(f"needs etcd {release}")
-    with miniet.Cluster(3, command=binary, **SECURE, **FAST) as cluster:
+    with miniet.Cluster(3, command=binary, **SECURE) as cluster:
         check_security_and_failover(cluster)
         with cluster.without_quorum():
             pass

@@ -12,8 +12,11 @@ from tests.conformance.cluster.node import ETCD, Kind, Node
 from tests.support.api_client import ApiClient, CallRefused
 from tests.support.served import wait_until
 
-ELECTION_MS = 500
-"""Election timeout: half of etcd's default, so that a leader is replaced soon."""
+ELECTION_MS = 1000
+"""etcd's default. With less, a busy machine causes elections that no test expects."""
+
+STEADY = {"heartbeat_interval_ms": 50, "election_timeout_ms": 2000}
+"""For a `ServerCluster`: its members sync, and a busy disk can take half a second."""
 
 _FLAGS = (
     "--snapshot-count=20",  # so that snapshots are common

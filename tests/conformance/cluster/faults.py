@@ -4,13 +4,13 @@ import time
 from collections.abc import Callable
 from random import Random
 
-from tests.conformance.cluster.cluster import Cluster
+from tests.conformance.cluster.cluster import ELECTION_MS, Cluster
 from tests.conformance.cluster.node import CATCHUP_ENTRIES, Node
 from tests.conformance.cluster.writers import Writers
 
 _AWAY_WRITES = CATCHUP_ENTRIES + 20
 """Written while a member is away: more than a leader keeps for it."""
-_PAUSE_S = 1.0
+_PAUSE_S = 2 * ELECTION_MS / 1000
 
 
 def kill_leader(cluster: Cluster, writers: Writers, random: Random) -> float:

@@ -5,10 +5,11 @@ from pathlib import Path
 
 import pytest
 
+from tests.conformance.cluster.cluster import STEADY
 from tests.support.api_client import ApiClient
 from tests.support.binaries import find_binary
 from tests.support.real_etcd import RealEtcd
-from tests.support.server_cluster import FAST, ServerCluster
+from tests.support.server_cluster import ServerCluster
 
 pytestmark = pytest.mark.etcd
 
@@ -34,11 +35,12 @@ def cluster(
         {"test": etcd.peer_url},
         emulate=request.node.callspec.params["etcd"],
         max_raft_log_bytes=2 << 20,
+        **STEADY,
     )
     etcd.flags = (
         f"--initial-cluster={cluster.initial_cluster}",
-        f"--heartbeat-interval={FAST['heartbeat_interval_ms']}",
-        f"--election-timeout={FAST['election_timeout_ms']}",
+        f"--heartbeat-interval={STEADY['heartbeat_interval_ms']}",
+        f"--election-timeout={STEADY['election_timeout_ms']}",
     )
     etcd.spawn()
     try:

@@ -7,6 +7,7 @@ import pytest
 
 import miniet
 from miniet.engine.requests import AlarmType
+from tests.conformance.cluster.cluster import STEADY
 from tests.support.api_client import ApiClient
 from tests.support.served import wait_until
 from tests.support.server_cluster import ServerCluster
@@ -40,7 +41,7 @@ def corrupt_members(client: ApiClient) -> list[int]:
 def test_member_with_other_data_is_refused_at_its_start_or_found_by_the_leader(
     tmp_path: Path, settings: dict[str, Any], names_member: bool
 ) -> None:
-    with ServerCluster(tmp_path, **settings) as cluster:
+    with ServerCluster(tmp_path, **STEADY, **settings) as cluster:
         client, spoilt = cluster.clients[cluster.leader()], cluster.followers()[0]
         revision = client.put(b"key", b"precious")
         assert len(cluster.hashes()) == 1
@@ -61,6 +62,7 @@ def test_member_with_other_data_is_refused_at_its_start_or_found_by_the_leader(
         assert corrupt_members(client) == [spoilt_id if names_member else 0]
         assert client.refusal("Put", key=b"key").text == "etcdserver: corrupt cluster"
         for name in cluster.servers:
+            assert corrupt_members(cluster.clients[name])  # waits until it has applied
             assert cluster.page(name, "/livez") == (200, "ok\n")
             status, text = cluster.page(name, "/readyz")
             assert status == 503

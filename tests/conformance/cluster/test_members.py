@@ -1,11 +1,13 @@
 """Three servers with real connections between them, as their clients see them."""
 
+import time
 from collections.abc import Iterator
 
 import pytest
 
 from miniet.cluster.ports import free_ports
 from miniet.pb import rpc_pb2
+from tests.conformance.cluster.cluster import STEADY
 from tests.support.api_client import ApiClient, CallRefused
 from tests.support.served import wait_until
 from tests.support.server_cluster import ServerCluster
@@ -15,7 +17,7 @@ from tests.support.server_cluster import ServerCluster
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServerCluster]:
     # The strict check would want five seconds without a broken connection.
     directory = tmp_path_factory.mktemp("cluster")
-    with ServerCluster(directory, strict_reconfig_check=False) as cluster:
+    with ServerCluster(directory, strict_reconfig_check=False, **STEADY) as cluster:
         yield cluster
 
 
@@ -42,12 +44,12 @@ def test_every_member_knows_the_names_and_urls_of_all(cluster: ServerCluster) ->
 def test_a_lease_is_renewed_and_looked_up_at_any_member(cluster: ServerCluster) -> None:
     lease_id = cluster.clients[cluster.followers()[0]].grant(60)
     for client in cluster.clients.values():
-        renewals = client.keep_alive()
+        renewals, begun_s = client.keep_alive(), time.monotonic()
         renewals.send(rpc_pb2.LeaseKeepAliveRequest(ID=lease_id))
         assert renewals.receive().TTL == 60
         renewals.cancel()
         found = client.call("LeaseTimeToLive", ID=lease_id, keys=True)
-        assert (found.grantedTTL, found.TTL) in ((60, 59), (60, 60))
+        assert 59 - (time.monotonic() - begun_s) < found.TTL <= found.grantedTTL == 60
         assert client.call("LeaseTimeToLive", ID=lease_id + 1).TTL == -1
 
 
@@ -92,7 +94,7 @@ def test_a_learner_joins_is_promoted_and_leaves(cluster: ServerCluster) -> None:
 
 def test_learner_at_another_peer_url_catches_up_and_warns(tmp_path, caplog):
     added_url, url = (f"http://127.0.0.1:{port}" for port in free_ports(2))
-    with ServerCluster(tmp_path, 2, strict_reconfig_check=False) as cluster:
+    with ServerCluster(tmp_path, 2, strict_reconfig_check=False, **STEADY) as cluster:
         client = cluster.clients[cluster.leader()]
         client.put(b"before", b"v")
         added = client.call("MemberAdd", peerURLs=[added_url], isLearner=True)

@@ -28,12 +28,12 @@ def assert_all_serve(cluster):
 
 @pytest.mark.parametrize("kinds", [[OLD, DEFAULT], [OLD, DEFAULT, DEFAULT]], ids=len)
 def test_bootstrap(tmp_path, kinds):
-    with Cluster(tmp_path, kinds, election_ms=1000) as cluster:
+    with Cluster(tmp_path, kinds) as cluster:
         assert_all_serve(cluster)
 
 
 def test_join_and_newer_requests(tmp_path):
-    with Cluster(tmp_path, [OLD], election_ms=1000) as cluster:
+    with Cluster(tmp_path, [OLD]) as cluster:
         first = cluster.add(DEFAULT)
         first.wait_answering()
         cluster.move_leader(first)
@@ -49,7 +49,7 @@ def test_join_and_newer_requests(tmp_path):
 def test_a_denied_txn_is_not_applied_by_a_more_lenient_member(tmp_path, kind):
     if not kind.is_here:
         pytest.skip("that etcd is not installed")
-    cluster = Cluster(tmp_path, [kind, DEFAULT], election_ms=1000)
+    cluster = Cluster(tmp_path, [kind, DEFAULT])
     old, new = cluster.nodes
     with cluster, ApiClient(old.endpoint) as etcd, ApiClient(new.endpoint) as client:
         etcd.call("RoleAdd", name="writer")
@@ -81,7 +81,7 @@ def test_a_newer_cluster_is_refused(tmp_path, release):
         pytest.skip(f"etcd {release} is not installed")
     is_founder = release == "3.7"
     kinds = [newer, newer, Kind(MINIET, "3.4")]
-    cluster = Cluster(tmp_path, kinds if is_founder else kinds[:2], election_ms=1000)
+    cluster = Cluster(tmp_path, kinds if is_founder else kinds[:2])
     node = cluster.nodes.pop() if is_founder else Node("late", kinds[2], tmp_path)
     with cluster, ApiClient(cluster.nodes[0].endpoint) as client:
         if not is_founder:

@@ -21,7 +21,7 @@ def pair(request, tmp_path_factory):
     kinds = [Kind(ETCD, request.param), Kind(MINIET, request.param)]
     if not kinds[0].is_here:
         pytest.skip(f"etcd {request.param} is not installed")
-    cluster = Cluster(tmp_path_factory.mktemp("pair"), kinds, election_ms=1000)
+    cluster = Cluster(tmp_path_factory.mktemp("pair"), kinds)
     for node in cluster.nodes:
         node.server.flags += ("--bcrypt-cost=4",)
     endpoints = [node.endpoint for node in cluster.nodes]

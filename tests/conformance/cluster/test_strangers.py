@@ -133,6 +133,7 @@ def test_a_removed_member_that_returns_ends_and_changes_nothing(
     removed = cluster.nodes[2]
     cluster.remove(removed)
     removed.wait_end()
+    cluster.leader()  # the removed member may have led
     with ApiClient(cluster.nodes[0].endpoint) as client:
         client.put(b"after", b"its removal")
     removed.server.spawn()
