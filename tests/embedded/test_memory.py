@@ -303,8 +303,9 @@ def test_failed_start_switches_tracing_off(tmp_path: Path) -> None:
 
 @pytest.mark.traced
 def test_requests_go_on_while_blocks_are_booked(tmp_path: Path) -> None:
+    flags = "--memory-trace", "--unsafe-no-fsync"  # one sync can outlast the capture
     with (
-        ForkedServed(tmp_path / "data", "--memory-trace") as server,
+        ForkedServed(tmp_path / "data", *flags) as server,
         ApiClient(server.endpoint) as client,
         ThreadPoolExecutor(1) as beside,
     ):

@@ -10,6 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from threading import Event
 from types import MappingProxyType
+from unittest.mock import patch
 
 import pytest
 
@@ -77,19 +78,14 @@ def test_calls_of_several_threads_overlap(etcd):
 
 
 def test_interrupted_call_does_not_confuse_the_next(etcd):
-    def interrupt(*_):
-        raise KeyboardInterrupt
-
-    before = signal.signal(signal.SIGUSR1, interrupt)
-    try:
-        with ExitStack() as holds, ThreadPoolExecutor(1) as other:
-            other.submit(holds.enter_context, etcd.hold("wal")).result()
-            main = threading.get_ident()
-            threading.Timer(0.1, signal.pthread_kill, (main, signal.SIGUSR1)).start()
-            with pytest.raises(KeyboardInterrupt):
-                etcd.compact()  # waits for the other's hold; its reply comes too late
-    finally:
-        signal.signal(signal.SIGUSR1, before)
+    pipe = etcd._link()._process.pipe
+    with ExitStack() as holds, ThreadPoolExecutor(1) as other:
+        other.submit(holds.enter_context, etcd.hold("wal")).result()
+        with (
+            patch.object(pipe, "receive", side_effect=KeyboardInterrupt),
+            pytest.raises(KeyboardInterrupt),
+        ):
+            etcd.compact()  # waits for the other's hold; its reply comes too late
     assert etcd.dump() == {}
 
 
