@@ -15,6 +15,7 @@ repeats it.
 
 import gc
 import os
+from contextlib import suppress
 
 import pytest
 from hypothesis import HealthCheck, settings
@@ -51,6 +52,13 @@ settings.register_profile(
     "thorough", _UNHURRIED, max_examples=20 * settings().max_examples
 )
 settings.load_profile("default")
+
+# Hypothesis also draws the literals of the project's modules, as far as they are
+# imported. A test's examples would then depend on which tests ran before it.
+with suppress(ImportError):  # older releases draw none
+    from hypothesis.internal.conjecture import providers
+
+    providers.is_local_module_file = lambda path: False
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
