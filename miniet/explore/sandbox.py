@@ -296,12 +296,15 @@ class Sandbox:
             wait_until(is_quiet, _SETTLE_S_MAX)
 
     def _is_replicated(self) -> bool:
+        """Whether the followers have applied all entries, and the leader knows it."""
         last_index = self.client.status().raftIndex
-        linked = (each for each in self.processes if each is not self.isolated)
-        statuses = (each.raft_status() for each in linked)
-        return all(
-            each is None or each.applied_index >= last_index for each in statuses
-        )
+        running = (each for each in self.processes if each.state == "running")
+        statuses = {m.name: m.raft_status() for m in running if m is not self.isolated}
+        if not all(s and s.applied_index >= last_index for s in statuses.values()):
+            return False
+        log = self.leader.inspect(limit=1).raft_log
+        followers = log.followers if log else ()
+        return all(f.match_index >= last_index for f in followers if f.name in statuses)
 
     def traced(self) -> Traced | None:
         """Return tracemalloc's measurement; None if the server is not traced now."""
