@@ -8,6 +8,7 @@ import time
 import tracemalloc
 import warnings
 from collections.abc import Iterator
+from pathlib import Path
 from queue import Queue
 
 import pytest
@@ -17,6 +18,7 @@ from miniet.memory.components import Component
 from miniet.memory.tracing import TracingError, read_traced, read_traced_apart
 from miniet.protowire import varint
 from miniet.raft import Entry, MemoryStorage
+from tests.support.served import wait_until
 
 pytestmark = pytest.mark.traced
 
@@ -47,6 +49,19 @@ def children(monkeypatch: pytest.MonkeyPatch) -> Queue[int]:
 
     monkeypatch.setattr(os, "fork", fork_and_note)
     return forked
+
+
+@pytest.fixture
+def permit(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """A child reads the traces only when this file exists."""
+    path, reading = tmp_path / "permit", tracing._reading
+
+    def wait_and_read(with_snapshot: bool) -> object:
+        wait_until(path.exists, "the permit")
+        return reading(with_snapshot)
+
+    monkeypatch.setattr(tracing, "_reading", wait_and_read)
+    return path
 
 
 def filled_storage(count: int) -> MemoryStorage:
@@ -122,8 +137,9 @@ def test_a_child_reads_the_same() -> None:
 
 
 @pytest.mark.usefixtures("traced")
-def test_a_child_lets_go_of_all_that_is_open(children: Queue[int]) -> None:
-    kept = [bytearray(40) for _ in range(200_000)]
+def test_a_child_lets_go_of_all_that_is_open(
+    children: Queue[int], permit: Path
+) -> None:
     receiver, sender = os.pipe()
     reading = threading.Thread(target=read_traced_apart)
     reading.start()
@@ -133,12 +149,12 @@ def test_a_child_lets_go_of_all_that_is_open(children: Queue[int]) -> None:
     assert os.read(receiver, 1) == b""
     ended = os.waitid(os.P_PID, child, os.WEXITED | os.WNOHANG | os.WNOWAIT)
     assert ended is None, "the child ended before it let go"
+    permit.touch()
     reading.join()
     os.close(receiver)
-    assert len(kept) == 200_000
 
 
-@pytest.mark.usefixtures("traced")
+@pytest.mark.usefixtures("traced", "permit")
 def test_a_child_that_takes_too_long_is_killed(children: Queue[int]) -> None:
     with pytest.raises(TracingError, match=f"signal {signal.SIGKILL.value}"):
         read_traced_apart(seconds_max=0)
@@ -147,19 +163,19 @@ def test_a_child_that_takes_too_long_is_killed(children: Queue[int]) -> None:
 
 
 @pytest.mark.usefixtures("traced")
-def test_a_program_that_waits_for_no_child_gets_its_reading() -> None:
+def test_a_program_that_waits_for_no_child_gets_its_reading(permit: Path) -> None:
     before = signal.signal(signal.SIGCHLD, signal.SIG_IGN)
     try:
-        assert read_traced_apart().frame_count == tracing.FRAME_COUNT
         with pytest.raises(TracingError, match="exit code 1"):
             read_traced_apart(seconds_max=0)
+        permit.touch()
+        assert read_traced_apart().frame_count == tracing.FRAME_COUNT
     finally:
         signal.signal(signal.SIGCHLD, before)
 
 
 @pytest.mark.usefixtures("traced")
-def test_threads_go_on_while_a_child_reads() -> None:
-    kept = [bytearray(40) for _ in range(100_000)]
+def test_threads_go_on_while_a_child_reads(children: Queue[int], permit: Path) -> None:
     ended = threading.Event()
 
     def read() -> None:
@@ -168,12 +184,12 @@ def test_threads_go_on_while_a_child_reads() -> None:
 
     reading = threading.Thread(target=read)
     reading.start()
-    turns = 0
-    while not ended.wait(0.001):
-        turns += 1
+    children.get(timeout=30)
+    for _ in range(20):
+        assert not ended.wait(0.001)
+    permit.touch()
     reading.join()
-    assert turns > 20
-    assert len(kept) == 100_000
+    assert ended.is_set()
 
 
 def test_nothing_is_read_while_tracing_is_off() -> None:
