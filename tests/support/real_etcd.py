@@ -4,7 +4,7 @@ import json
 import os
 import signal
 import urllib.request
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from types import TracebackType
 from typing import Any, Self
@@ -47,6 +47,8 @@ class RealEtcd:
         self.spawn()
         try:
             self.wait_healthy()
+            # The startup's last raft entry can follow the first successful check.
+            self._wait(self._has_cluster_version)
         except BaseException:
             self.kill()
             raise
@@ -126,16 +128,24 @@ class RealEtcd:
         Raises:
             RuntimeError: it has ended, or does not in time.
         """
+        self._wait(self._is_healthy)
+
+    def _wait(self, is_ready: Callable[[], bool]) -> None:
         assert self._process is not None
-        if not self._process.wait_until(self._is_healthy, START_SECONDS_MAX):
+        if not self._process.wait_until(is_ready, START_SECONDS_MAX):
             end = self.log_path.read_text(errors="replace")[-2000:]
             raise RuntimeError(f"etcd is not healthy; its log ends:\n{end}")
 
     def _is_healthy(self) -> bool:
+        return self._page("health").get("health") == "true"
+
+    def _has_cluster_version(self) -> bool:
+        return self._page("version").get("etcdcluster") not in (None, "not_decided")
+
+    def _page(self, name: str) -> dict[str, Any]:
+        url = f"{self.client_url}/{name}"
         try:
-            with urllib.request.urlopen(
-                f"{self.client_url}/health", timeout=1
-            ) as reply:
-                return json.load(reply)["health"] == "true"
+            with urllib.request.urlopen(url, timeout=1) as reply:
+                return dict(json.load(reply))
         except OSError:  # refused, reset, or "unhealthy" as status 503
-            return False
+            return {}
