@@ -91,6 +91,15 @@ class Cluster(Patient):
             )
         return next(member.ID for member in answer.members if member.name == name)
 
+    def raise_alarm(self, kind: str, member_id: int) -> None:
+        """Raise an alarm through each member, so that each has applied it."""
+        request = rpc_pb2.AlarmRequest(
+            action="ACTIVATE", alarm=kind, memberID=member_id
+        )
+        for etcd in self.members.values():
+            with EtcdClient(etcd.client_url) as client:
+                client.call("Maintenance/Alarm", request, rpc_pb2.AlarmResponse)
+
     def follow(self, step: Mapping[str, str]) -> None:
         """Do what a step says; of what is done by hand, starting and stopping."""
         if step["how"] != "by-hand":

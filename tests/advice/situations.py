@@ -216,14 +216,7 @@ def corrupt_leader(patient: Patient) -> Iterator[None]:
     assert patient.contents()[b"k"] == b"BAD-VALUE"
     urls = ",".join(etcd.client_url for etcd in patient.members.values())
     patient.run(f"etcdctl --endpoints={urls} move-leader {patient.member_id('one'):x}")
-    with patient.client() as client:
-        member = patient.member_id("two")
-        request = rpc_pb2.AlarmRequest(
-            action=rpc_pb2.AlarmRequest.ACTIVATE,
-            memberID=member,
-            alarm=rpc_pb2.CORRUPT,
-        )
-        client.call("Maintenance/Alarm", request, rpc_pb2.AlarmResponse)
+    patient.raise_alarm("CORRUPT", patient.member_id("two"))
     yield
 
 

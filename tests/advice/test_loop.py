@@ -101,6 +101,7 @@ def test_live_keys_beside_history_get_a_quota_and_regular_compaction(tmp_path):
             for number in range(300):
                 client.put(b"/%d" % min(number, 60), os.urandom(100_000))
         running = miniet.diagnose(collect(patient.endpoint, interval_s=0)).findings[0]
+        etcd.stop()  # a kill can come before the commit of the alarm
     stopped = miniet.diagnose(etcd.data_dir).findings[0]
     for finding in (running, stopped):
         steps = " ".join(step.text for step in finding.steps)

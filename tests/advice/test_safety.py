@@ -11,7 +11,6 @@ from miniet.cli.group import main
 from miniet.client import ClientError, EtcdClient
 from miniet.doctor.setting_forms import setting_steps
 from miniet.evidence.model import Configuration, Form, Setting
-from miniet.pb import rpc_pb2
 from miniet.units import MIB
 from tests.advice.cluster import Cluster
 from tests.advice.patient import Patient
@@ -34,13 +33,6 @@ def cluster(tmp_path_factory):
         yield cluster
 
 
-def raise_alarm(cluster, kind, member_id):
-    request = rpc_pb2.AlarmRequest(action="ACTIVATE", alarm=kind, memberID=member_id)
-    for etcd in cluster.members.values():  # so that every member has applied it
-        with EtcdClient(etcd.client_url) as client:
-            client.call("Maintenance/Alarm", request, rpc_pb2.AlarmResponse)
-
-
 def defragmentation(etcd):
     lines = [json.loads(line) for line in etcd.log_path.read_text().splitlines()]
     marks = ("defragmenting", "finished defragmenting directory")
@@ -55,7 +47,7 @@ def test_pasted_page_fixes_only_the_examined_cluster(cluster, tmp_path, monkeypa
             other.write()
         with cluster.client() as client, pytest.raises(ClientError, match="space"):
             client.put_all(repeat((b"hot", bytes(200_000))), in_flight=1)
-        raise_alarm(cluster, "NOSPACE", cluster.member_id("one"))
+        cluster.raise_alarm("NOSPACE", cluster.member_id("one"))
         monkeypatch.setenv("ETCDCTL_ENDPOINTS", other.endpoint)
         monkeypatch.setenv("ETCDCTL_COMMAND_TIMEOUT", "9s")
         page = CliRunner().invoke(main, ["doctor", cluster.endpoint]).stdout
@@ -84,7 +76,7 @@ def test_compaction_finds_the_revision_that_a_status_table_lacks(tmp_path):
 
 
 def test_false_corrupt_alarm_without_a_member_replaces_nobody(cluster):
-    raise_alarm(cluster, "CORRUPT", 0)
+    cluster.raise_alarm("CORRUPT", 0)
     backup, disarm = cluster.diagnose()["corrupt"]["steps"]
     cluster.follow(backup)
     cluster.follow(disarm)
@@ -100,14 +92,20 @@ def test_cluster_option_reads_every_member(cluster):
 
 
 def test_member_with_an_unreachable_client_url_is_not_down(tmp_path):
+    found = {}
+
+    def is_down():  # a later diagnosis could fall into an election
+        found.update(cluster.diagnose())
+        return "members-away" in found
+
     with socket.socket() as closed:
         closed.bind(("127.0.0.1", 0))
         flag = f"--advertise-client-urls=http://127.0.0.1:{closed.getsockname()[1]}"
         with Cluster("3.6", tmp_path, flag) as cluster:
             wait_until(lambda: not cluster.diagnose(), "nothing is found", 20.0)
             cluster.members["two"].kill()
-            wait_until(lambda: "members-away" in cluster.diagnose(), "it is down", 20.0)
-            [step] = cluster.diagnose()["members-away"]["steps"]
+            wait_until(is_down, "it is down", 20.0)
+    [step] = found["members-away"]["steps"]
     assert step["text"].startswith("Start two ")
 
 
