@@ -28,6 +28,14 @@ from tests.support.server_cluster import ServerCluster
 from tests.support.tls_files import Files
 
 ETCD = find_binary("etcd", "3.6")
+STEADY = {
+    # A slow disk or a pause of one member must not cause an election.
+    "unsafe_no_fsync": True,
+    "heartbeat_interval_ms": 100,
+    "election_timeout_ms": 2000,
+    # Otherwise the members must be connected for 5 s before another one may join.
+    "strict_reconfig_check": False,
+}
 
 
 @pytest.fixture(scope="module")
@@ -259,8 +267,7 @@ def test_members_that_use_tls_want_a_certificate(tmp_path: Path) -> None:
 
 
 def test_it_leaves_three_miniets_when_the_asked_one_is_gone(tmp_path: Path) -> None:
-    # Otherwise the members must be connected for 5 s before another one may join.
-    with ServerCluster(tmp_path, strict_reconfig_check=False) as cluster:
+    with ServerCluster(tmp_path, **STEADY) as cluster:
         asked, other = cluster.followers()
         observer = Observer(cluster.servers[asked].endpoint, NO_CREDENTIALS)
         with EtcdClient(cluster.servers[asked].endpoint) as client:
@@ -350,7 +357,7 @@ def test_credentials_never_fall_back_to_a_weaker_transport():
 
 def test_a_promoted_observer_keeps_the_quorum_never_leads_and_leaves(tmp_path):
     with (
-        ServerCluster(tmp_path, 1, strict_reconfig_check=False) as cluster,
+        ServerCluster(tmp_path, 1, **STEADY) as cluster,
         EtcdClient(cluster.servers["m1"].endpoint) as client,
     ):
         leader = client.status().leader

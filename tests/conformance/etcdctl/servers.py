@@ -26,8 +26,9 @@ _FLAGS = (
 
 
 _CLUSTER_FLAGS = (
-    "--heartbeat-interval=50",
-    "--election-timeout=500",
+    # A script names the leader, so a slow disk or a pause must not cause an election.
+    "--unsafe-no-fsync",
+    "--election-timeout=3000",
     # Else a cluster takes new members only after five seconds.
     "--strict-reconfig-check=false",
 )
