@@ -183,7 +183,7 @@ def test_expired_lease_takes_its_keys_in_order_and_in_one_revision(
 ) -> None:
     watch = server.watch(key=b"\x00", range_end=b"\x00", filters=["NOPUT"])
     assert watch.receive().created
-    server.call("LeaseGrant", ID=7, TTL=1)
+    server.call("LeaseGrant", ID=7, TTL=3)  # it must outlast the puts
     for key in (b"b", b"c", b"a"):
         server.call("Put", key=key, lease=7)
     answer = watch.receive()

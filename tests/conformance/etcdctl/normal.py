@@ -26,6 +26,8 @@ _REPLACEMENTS = [
         (r"(took )[\d.]+[µmn]?s$", r"\1TIME"),
         (r"\b\d+%", "SHARE"),  # of free pages
         (rf"\b{_REMAINING_S}(?!\d)", "4999"),
+        # A keep-alive renews again while the next command of its script starts.
+        (r"^((.* keepalived with .*\n)\2)\2+", r"\1"),
         (r'"(raftIndex|raftAppliedIndex)":\d+', r'"\1":INDEX'),
         (r'"(RaftIndex|RaftAppliedIndex)" : \d+', r'"\1" : INDEX'),
         (r"((?:true|false)), \d+, \d+, \d+,", r"\1, TERM, INDEX, INDEX,"),

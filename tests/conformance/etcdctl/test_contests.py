@@ -54,7 +54,9 @@ def wait_for(server: Target, count: int) -> None:
 @pytest.mark.etcd
 @pytest.mark.skipif(ETCDCTL is None, reason="no etcdctl 3.6")
 @pytest.mark.parametrize(
-    "command", [("lock", "name", "--ttl=1"), ("elect", "name", "value")]
+    # The lease of a living client must outlast a pause of that client.
+    "command",
+    [("lock", "name", "--ttl=4"), ("elect", "name", "value")],
 )
 def test_killed_holder_is_followed_by_the_client_that_came_next(
     server: Target, command: tuple[str, ...]
