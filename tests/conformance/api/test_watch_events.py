@@ -228,12 +228,12 @@ def notifying_server(
 
 def test_silent_watcher_is_told_of_progress(notifying_server: Target) -> None:
     notifying_server.put_all((b"a", b"1"), (b"b", b"1"))
-    stream = notifying_server.watch(key=b"a", progress_notify=True)
-    stream.create(key=b"a")
+    stream = notifying_server.watch(key=b"a")
+    stream.create(key=b"a", progress_notify=True)  # last, so no notice comes between
     stream.receive(), stream.receive()
     for _ in range(2):
         notice = stream.receive()
-        assert (notice.watch_id, notice.header.revision) == (0, 3)
+        assert (notice.watch_id, notice.header.revision) == (1, 3)
         assert not notice.events
 
 

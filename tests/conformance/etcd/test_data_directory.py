@@ -100,6 +100,9 @@ def test_running_etcd_is_read_while_it_writes(etcd: RealEtcd) -> None:
             while read(etcd.data_dir).counts.current_revision < before.header.revision:
                 pass
             captures = [read(etcd.data_dir) for _ in range(8)]
+            first = captures[0].counts.current_revision
+            while captures[-1].counts.current_revision == first:  # no commit yet
+                captures.append(read(etcd.data_dir))
         finally:
             stopping.set()
             writer.join()

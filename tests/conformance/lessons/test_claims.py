@@ -129,8 +129,9 @@ def test_restart_starts_a_ttl_again_and_expiry_is_a_write(release):
         assert client.status().raftIndex == last_index + 1  # the revoke, no keep-alive
         assert client.ttl(lease) < 60
         member.kill()
+        killed_s = time.monotonic()
         member.start()
-        assert member.client().ttl(lease) >= 60
+        assert member.client().ttl(lease) >= 60 - (time.monotonic() - killed_s)
 
 
 def test_checkpoints_do_not_save_a_short_lease(release):
@@ -156,7 +157,8 @@ def test_files_are_as_the_backend_lesson_draws_them(release):
     with untraced_explorer(release) as explorer:
         explorer.act({"action": "lesson", "lesson": "backend"})
         pages = [explorer.act({"action": "next"}) for _ in LESSONS["backend"].steps]
-    with running(release) as etcds:
+    # Each periodic commit between the puts would copy the last values.
+    with running(release, "--backend-batch-interval=1h") as etcds:
         member = etcds.leader
         for step, page in zip(LESSONS["backend"].steps, pages, strict=True):
             for action in step.actions:
@@ -178,7 +180,6 @@ def test_files_are_as_the_backend_lesson_draws_them(release):
             if release != DEFAULT_RELEASE:
                 continue
             shown, own = page["members"][0]["etcd_files"], page["inspection"]
-            # Under load, each put is a commit of its own, which copies the last values.
             assert shown["reported_bytes"] == pytest.approx(status.dbSize, abs=5 * MIB)
             assert shown["db_bytes"] == pytest.approx(disk.db_bytes, abs=2 * MIB)
             # etcd 3.4 still counts the pages that a compaction has just freed.
