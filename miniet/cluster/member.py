@@ -282,9 +282,9 @@ class Member(Controls):
         return next(complaints, said[-1])[:_REASON_CHARACTERS_MAX]
 
     def _link(self) -> Link:
-        if self._run is None:
+        if (run := self._run) is None:  # read once: another thread may stop the member
             raise NotRunningError(f"{self.name} is stopped; call start() first")
-        return self._run
+        return run
 
     def _client_url(self) -> str:
         return self._url
