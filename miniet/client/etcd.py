@@ -556,10 +556,14 @@ class SharedClient(EtcdClient):
 
     def close(self) -> None:
         """Close the connection and every stream on it; the next call reconnects."""
+        close_channel = self.detach()
+        close_channel()
+
+    def detach(self) -> Callable[[], None]:
+        """Let the next call reconnect; return a function that ends the open calls."""
         with self._lock:
             channel, self._opened, self._metadata = self._opened, None, ()
-        if channel is not None:
-            channel.close()
+        return channel.close if channel is not None else lambda: None
 
     def _error(self, method: str, error: grpc.RpcError) -> ClientError:
         if "Channel closed!" in (error.details() or ""):

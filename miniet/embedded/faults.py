@@ -270,8 +270,8 @@ class Faults:
     async def _hold(self, name: str, request: Any) -> None:
         """Wait for each hold that takes a call, oldest first."""
         clear_count = self._clear_count
-        for held in [*self._held]:
-            await held.admit(name, request)
+        for held, arrival in [(each, each.note(name, request)) for each in self._held]:
+            await held.admit(arrival, name, request)
         if clear_count != self._clear_count:
             raise StoppedError
 

@@ -65,5 +65,5 @@ class GateFaults:
 
     def _update(self) -> None:
         names = self._active.values()
-        faults = "unreachable" in names, "black_hole" in names
-        self._gates.call(self._port, "set_faults", *faults)
+        is_silent = self.clients.is_silenced = "black_hole" in names
+        self._gates.call(self._port, "set_faults", "unreachable" in names, is_silent)

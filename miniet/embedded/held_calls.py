@@ -2,12 +2,21 @@
 
 import asyncio
 from collections import deque
+from dataclasses import dataclass
 from typing import Any
 
 from miniet.embedded.arguments import check_count, to_seconds
 from miniet.embedded.methods import LISTED_CALLS_MAX, Selector, describe, list_calls
 from miniet.embedded.results import HOLD_ENDED, WAIT_S
 from miniet.embedded.waiting import Changes
+
+
+@dataclass(slots=True)
+class Arrival:
+    """A call as a timeout lists it."""
+
+    description: str
+    state: str = ": held by an earlier hold"
 
 
 class AsyncHeldCalls:
@@ -17,7 +26,7 @@ class AsyncHeldCalls:
         self._selector = selector
         self._times = times
         self._held_count = self._seen_count = 0
-        self._latest: deque[str] = deque(maxlen=LISTED_CALLS_MAX)
+        self._latest: deque[Arrival] = deque(maxlen=LISTED_CALLS_MAX)
         self._released = asyncio.Event()
         self._changes = Changes()
 
@@ -34,9 +43,10 @@ class AsyncHeldCalls:
             return
         if is_released():
             raise RuntimeError(HOLD_ENDED)
+        latest = [each.description + each.state for each in self._latest]
         raise TimeoutError(
             f"{self._held_count} of {count} calls were held within {timeout_s:g} s. "
-            + list_calls(self._latest, self._seen_count)
+            + list_calls(latest, self._seen_count)
         )
 
     async def release(self) -> None:
@@ -44,12 +54,17 @@ class AsyncHeldCalls:
         self._released.set()
         self._changes.notify()
 
-    async def admit(self, method: str, request: Any) -> None:
-        """Return when a call that has just arrived may run."""
+    def note(self, method: str, request: Any) -> Arrival:
+        """Note a call that has just arrived, before any hold takes it."""
+        self._seen_count += 1
+        self._latest.append(arrival := Arrival(describe(method, request)))
+        return arrival
+
+    async def admit(self, arrival: Arrival, method: str, request: Any) -> None:
+        """Return when a call that has passed the earlier holds may go on."""
         is_due = self._held_count != self._times
         is_held = is_due and self._selector.selects(method, request)
-        self._seen_count += 1
-        self._latest.append(describe(method, request) + (": held" if is_held else ""))
+        arrival.state = ": held" if is_held else ""
         if is_held:
             self._held_count += 1
             self._changes.notify()

@@ -1,7 +1,7 @@
 """`OwnClients`: the clients that `client()` returns for one server or member."""
 
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -22,6 +22,7 @@ class OwnClients:
     """One client per URL and login, in the test's process, wherever the server runs.
 
     had_outage: whether connections were refused since the last `wait_out_backoff`.
+    is_silenced: whether a black hole of their proxy hides the server from them.
     """
 
     are_local = True
@@ -32,7 +33,8 @@ class OwnClients:
         self._certificates = certificates
         self._clients: dict[tuple[str, tuple[str, str]], SharedClient] = {}
         self._proxied: list[OwnClients] = []
-        self.had_outage = False
+        self._detached: list[Callable[[], None]] = []  # each closes a connection
+        self.had_outage = self.is_silenced = False
 
     @contextmanager
     def behind_proxy(self) -> Iterator["OwnClients"]:
@@ -70,8 +72,18 @@ class OwnClients:
         self.had_outage |= is_outage
         for client in [*self._clients.values()]:
             client.close()
+        detached, self._detached = self._detached, []
+        for close in detached:
+            close()
         for clients in [*self._proxied]:
-            clients.disconnect(is_outage)
+            if clients.is_silenced:
+                clients._detach()
+            else:
+                clients.disconnect(is_outage)
+
+    def _detach(self) -> None:
+        """Make new calls reconnect, and leave open calls until `disconnect`."""
+        self._detached += [client.detach() for client in [*self._clients.values()]]
 
     def wait_out_backoff(self, url: str) -> None:
         """After an outage, wait until the program's other clients can reconnect."""

@@ -127,7 +127,7 @@ class HeldCalls:
         """
         if self.has_ended or not self._link.is_open:
             raise RuntimeError(HOLD_ENDED)
-        self._link.call("call_block", self._block, "wait", count, timeout_s=timeout_s)
+        self._link.wait(self._block, count, to_seconds(timeout_s))
 
     def release(self) -> None:
         """End the hold now: its calls run in order of arrival, and later ones pass."""
@@ -313,10 +313,10 @@ class Recording(Calls):
                 raise RuntimeError(RECORDING_ENDED)
             if (left_s := deadline_s - monotonic()) <= 0:
                 raise self._missing(count, timeout_s)
-            call = self._call  # first, because another thread may add a run
+            wait = self._wait  # first, because another thread may add a run
             in_this_run = max(1, count - sum(map(len, self._runs[:-1])))
             try:
-                call("wait", in_this_run, timeout_s=left_s)
+                wait(in_this_run, left_s)
             except (NotRunningError, CancelledError, RuntimeError, TimeoutError):
                 pause(_DOWN_POLL_S)  # another thread may restart the server
         return self[count - 1]
@@ -325,7 +325,7 @@ class Recording(Calls):
         """Record a run of the server. Only `recording` needs it to be up already."""
         block = self._blocks.enter_context(link.block(control, *self._methods))
         self._runs.append(link.value_of(block))
-        self._call = partial(link.call, "call_block", block)
+        self._wait = partial(link.wait, block)
 
     def _list(self) -> list[Call]:
         if len(self._runs) == 1:

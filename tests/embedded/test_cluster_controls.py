@@ -1,5 +1,8 @@
 """A `Cluster` has the controls of `Server`: users, TLS, time, data and faults."""
 
+import os
+import signal
+
 import pytest
 
 import miniet
@@ -95,6 +98,28 @@ def test_blocks_outlast_a_pause_or_a_crash(cluster):
         member.client().put("a")
         member.kill()
     assert [call.code for call in calls] == ["OK"]
+
+
+@pytest.mark.parametrize("control", ["recording", "holding_calls"])
+def test_wait_times_out_if_the_member_is_paused_meanwhile(
+    cluster, monkeypatch, control
+):
+    member = follower_of(cluster)
+    pipe = member._process.pipe
+    send = pipe.send
+
+    def pause_before_the_wait_arrives(request, *rest):
+        if request[0] == "call_block":
+            member._process.send_signal(signal.SIGSTOP)
+            os.waitpid(member.pid, os.WUNTRACED)
+        send(request, *rest)
+
+    monkeypatch.setattr(pipe, "send", pause_before_the_wait_arrives)
+    with (
+        getattr(member, control)("Put") as calls,
+        pytest.raises(TimeoutError, match=r"0\.2 s"),
+    ):
+        calls.wait(timeout_s=0.2)
 
 
 def test_reset_removes_a_leaked_fault(cluster):

@@ -206,6 +206,20 @@ def timeout_of_a_hold_lists_the_calls_that_arrived(etcd):
 
 
 @check()
+def timeout_of_a_hold_lists_a_call_in_an_earlier_hold(etcd):
+    with etcd.holding_calls("Put") as outer, etcd.holding_calls(key="a") as inner:
+        put = in_background(etcd.client().put, "a")
+        outer.wait()
+        with pytest.raises(TimeoutError, match=r"Put 'a': held by an earlier hold$"):
+            inner.wait(timeout_s=0)
+        outer.release()
+        inner.wait()
+        with pytest.raises(TimeoutError, match=r"arrived:\n  Put 'a': held$"):
+            inner.wait(2, timeout_s=0)
+    put.result()
+
+
+@check()
 def restart_ends_a_hold_without_running_its_calls(etcd):
     with etcd.holding_calls("Put") as held:
         put = in_background(post, etcd, "kv/put")
@@ -254,9 +268,12 @@ def second_endpoint_shares_faults_and_outlasts_a_restart(etcd):
         second.client().put("a", "1")
         with etcd.unreachable(), pytest.raises(ClientError):
             second.client().get("a")
+        assert second.client().get("a") == b"1"
         with second.black_hole():
+            reading = second.client().begin_range(b"a")
             etcd.restart()
             assert_silent(second.endpoint)
+            assert not reading.done()
         assert second.client().get("a") == b"1"
 
 

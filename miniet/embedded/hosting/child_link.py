@@ -1,12 +1,14 @@
 """`ChildLink`: reaches a server in a child process, which runs `child`."""
 
 import signal
+from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from threading import RLock, get_ident
 from typing import Any
 
+from miniet.clock import monotonic
 from miniet.embedded.hosting.launch import python_command
 from miniet.embedded.hosting.link import Link, ServerLink
 from miniet.embedded.hosting.process import Process, ProcessGroup
@@ -17,6 +19,7 @@ from miniet.errors import MinietError
 from miniet.server.errors import NotRunningError
 
 COMMAND = python_command("miniet.embedded.hosting.child")
+_PAUSE_POLL_S = 0.1
 
 
 class ChildLink(Link):
@@ -59,6 +62,19 @@ class ChildLink(Link):
         self._process.pipe.send((name, arguments, {}))
         return None
 
+    def wait(self, block: int, count: int, timeout_s: float) -> None:
+        # A server that runs ends the wait itself, and lists the calls that arrived.
+        def is_late() -> bool:
+            return self._process.is_paused and monotonic() >= deadline_s
+
+        deadline_s = monotonic() + timeout_s
+        request = "call_block", (block, "wait", count), {"timeout_s": timeout_s}
+        try:
+            self._ask(request, _PAUSE_POLL_S, is_late)
+        except TimeoutError as error:
+            paused = f"{self._name} was paused, and did not respond in {timeout_s:g} s"
+            raise TimeoutError(str(error) or paused) from None
+
     def begin(self) -> None:
         """Let a member start, without waiting for its process."""
         with suppress(OSError):  # the next call reports that the process has ended
@@ -69,14 +85,19 @@ class ChildLink(Link):
             if isinstance(value, Live):
                 self._update(block)
 
-    def _ask(self, request: object, timeout_s: float | None) -> Any:
+    def _ask(
+        self,
+        request: object,
+        timeout_s: float | None,
+        is_late: Callable[[], bool] = lambda: True,
+    ) -> Any:
         process = self._process
         if process.is_paused and self.is_open:
             raise NotRunningError(f"{self._name} is paused; call resume() first")
         try:
             if not self.is_open:
                 raise BrokenPipeError
-            error, result, disconnects = process.pipe.ask(request, timeout_s)
+            error, result, disconnects = process.pipe.ask(request, timeout_s, is_late)
         except TimeoutError:
             raise
         except OSError:

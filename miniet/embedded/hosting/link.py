@@ -38,6 +38,10 @@ class Link(ABC):
         """Like `call`, but a paused server runs it when it resumes."""
         return self.call(name, *arguments)
 
+    def wait(self, block: int, count: int, timeout_s: float) -> None:
+        """Call `wait` of a block's value; it times out even if the server is paused."""
+        self.call("call_block", block, "wait", count, timeout_s=timeout_s)
+
     def update_values(self) -> None:  # noqa: B027
         """Fetch the values of open blocks, before the server stops responding."""
 

@@ -11,6 +11,7 @@ import selectors
 import socket
 import struct
 import threading
+from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import fields, is_dataclass
 from itertools import count
@@ -64,11 +65,16 @@ class Pipe:
                 self.close()
                 raise
 
-    def ask(self, request: object, timeout_s: float | None = None) -> Any:
+    def ask(
+        self,
+        request: object,
+        timeout_s: float | None = None,
+        is_late: Callable[[], bool] = lambda: True,
+    ) -> Any:
         """Send a request and return the reply.
 
         Raises:
-            TimeoutError: nothing arrived for `timeout_s`.
+            TimeoutError: nothing arrived for `timeout_s`, and `is_late` agrees.
             OSError: one end is closed.
         """
         number = next(self._numbers)
@@ -76,7 +82,11 @@ class Pipe:
         try:
             self.send(request, number)
             while (reply := self._replies[number]) is None:
-                self._read_or_wait(number, timeout_s)
+                try:
+                    self._read_or_wait(number, timeout_s)
+                except TimeoutError:
+                    if is_late():
+                        raise
         finally:
             with self._changed:
                 del self._replies[number]
