@@ -61,9 +61,10 @@ def test_defragmentation_that_is_killed_leaves_all_data(
 
 
 def ended_by_the_kill(calls: ApiClient) -> None:
-    """Ask for a defragmentation; how it ends is no matter."""
+    """Defragment until the kill: a test that is descheduled can miss a whole run."""
     with suppress(CallRefused):
-        calls.call("Defragment")
+        while True:
+            calls.call("Defragment")
 
 
 def test_compaction_that_is_killed_is_carried_out_later(tmp_path: Path) -> None:
