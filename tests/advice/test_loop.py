@@ -8,6 +8,7 @@ import pytest
 import miniet
 from miniet.client import ClientError
 from miniet.evidence import collect
+from miniet.pb.rpc_pb2 import HashRequest, HashResponse
 from miniet.units import size
 from tests.advice.cluster import Cluster
 from tests.advice.full_backends import STOPPED_VIEWS, Plan, connect, fill, prepare, stop
@@ -93,15 +94,19 @@ def test_steps_end_nospace(plan, tmp_path):
 
 def test_live_keys_beside_history_get_a_quota_and_regular_compaction(tmp_path):
     require("3.6")
-    patient = Patient("3.6", tmp_path)
-    (etcd,) = patient.etcds
-    etcd.flags = (*etcd.flags, f"--quota-backend-bytes={8 << 20}")
-    with patient:
-        with patient.client() as client, suppress(ClientError):
-            for number in range(300):
+    # The quota applies to the committed size, so periodic commits would decide how much
+    # history there is.
+    flags = f"--quota-backend-bytes={8 << 20}", "--backend-batch-interval=1h"
+    with Patient("3.6", tmp_path, *flags) as patient:
+        (etcd,) = patient.etcds
+        with patient.client() as client:
+            for number in range(100):
                 client.put(b"/%d" % min(number, 60), os.urandom(100_000))
+            client.call("Maintenance/Hash", HashRequest(), HashResponse)  # commits
+            with pytest.raises(ClientError, match="space exceeded"):
+                client.put(b"/60")
         running = miniet.diagnose(collect(patient.endpoint, interval_s=0)).findings[0]
-        etcd.stop()  # a kill can come before the commit of the alarm
+        etcd.stop()  # commits the alarm
     stopped = miniet.diagnose(etcd.data_dir).findings[0]
     for finding in (running, stopped):
         steps = " ".join(step.text for step in finding.steps)
