@@ -24,6 +24,7 @@ from miniet.explore.sandbox import ROWS, Sandbox
 from miniet.inspection.files import inspect_files
 from miniet.inspection.selection import Selection
 from miniet.memory.process import read_process
+from miniet.pb.rpc_pb2 import HashRequest, HashResponse
 from miniet.units import MIB
 from tests.support.go_heap import EXACT_PROFILE, live_heap, sampling_error
 from tests.support.served import wait_until
@@ -270,6 +271,7 @@ def _read_process(reading, member):
 
 def _read_contents(reading, member):
     reading.heap = live_heap(f"http://{member.endpoint}")
+    member.client().call("Maintenance/Hash", HashRequest(), HashResponse)  # commits
     reading.status = member.client().status()
     reading.files = inspect_files(member.data_dir, Selection.of(None, False, ROWS))
     reading.metrics = {
