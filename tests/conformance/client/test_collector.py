@@ -86,6 +86,7 @@ def _configure(member, name, peers, tls, *, in_file):
         "initial-cluster-token": "SECRET",
         "snapshot-count": 77777,
         "enable-pprof": True,
+        "unsafe-no-fsync": True,  # a slow disk must not cause an election
     }
     security = {
         "cert-file": tls.cert,

@@ -61,6 +61,7 @@ def cluster(request, tmp_path):
                 "--client-cert-auth",
                 "--peer-client-cert-auth",
                 "--enable-pprof",
+                "--unsafe-no-fsync",  # a slow disk must not cause an election
                 f"--{experimental}corrupt-check-time=1s",  # also asks the observer
                 "--strict-reconfig-check=false",  # else a learner has to wait for 5 s
             ]
