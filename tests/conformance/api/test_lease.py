@@ -196,11 +196,11 @@ def test_expired_lease_takes_its_keys_in_order_and_in_one_revision(
 
 def test_renewed_lease_outlives_its_first_term(server: Target) -> None:
     for lease_id in (1, 2):
-        server.call("LeaseGrant", ID=lease_id, TTL=1)
+        server.call("LeaseGrant", ID=lease_id, TTL=3)
         server.call("Put", key=b"%d" % lease_id, lease=lease_id)
 
     def first_is_gone() -> bool:
-        assert renewed(server, 2) == [(2, 1)]
+        assert renewed(server, 2) == [(2, 3)]
         return server.call("Range", key=b"1").count == 0
 
     wait_until(first_is_gone)
