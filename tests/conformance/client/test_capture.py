@@ -10,6 +10,7 @@ from miniet.client import ClientError, EtcdClient
 from miniet.doctor.ledger import ledger_of
 from miniet.doctor.parts import Part
 from miniet.evidence import Evidence, read_capture, set_tracing
+from miniet.evidence.node import etcd_process
 from miniet.memory.capture import Capture
 from miniet.memory.components import GoComponent
 from miniet.pb import rpc_pb2
@@ -101,7 +102,14 @@ def test_process_is_found_by_itself(etcd: RealEtcd) -> None:
     assert capture.process.mapped_bytes is not None
 
 
-def test_process_is_found_behind_a_proxy(etcd: RealEtcd) -> None:
+def test_process_is_found_behind_a_proxy(
+    etcd: RealEtcd, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    # Only the start time identifies it, and another test's server may have the same.
+    search = etcd_process._etcds
+    monkeypatch.setattr(
+        etcd_process, "_etcds", lambda at: (p for p in search(at) if p.pid == etcd.pid)
+    )
     port = int(etcd.client_url.rpartition(":")[2])
     with tcp_proxy(port) as proxy:
         for pid in (None, etcd.pid):
