@@ -6,6 +6,7 @@ import sys
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
+from traceback import walk_stack
 from types import FrameType
 
 _FATAL = ("SIGTERM", "SIGHUP", "SIGQUIT", "SIGUSR1", "SIGUSR2", "SIGXCPU")
@@ -24,6 +25,9 @@ def exit_on_signals() -> Iterator[None]:
     received: list[int] = []
 
     def leave(number: int, frame: FrameType | None) -> None:
+        if any(each.f_code is resend.__code__ for each, _ in walk_stack(frame)):
+            send_later(number)  # Python would discard the exception here too
+            return
         received.append(number)
         for other in before:
             signal.signal(other, signal.SIG_IGN)  # a second signal must not interrupt
@@ -36,7 +40,10 @@ def exit_on_signals() -> Iterator[None]:
             return
         for number in before:
             signal.signal(number, leave)
-        threading.Timer(_RESEND_S, os.kill, (os.getpid(), received.pop())).start()
+        send_later(received.pop())
+
+    def send_later(number: int) -> None:
+        threading.Timer(_RESEND_S, os.kill, (os.getpid(), number)).start()
 
     numbers = [getattr(signal, name) for name in _FATAL if hasattr(signal, name)]
     # Keep ignored signals ignored: `nohup` sets this.
