@@ -14,7 +14,7 @@ from tests.support.api_client import ApiClient
 from tests.support.served import wait_until
 
 FAST = {"heartbeat_interval_ms": 20, "election_timeout_ms": 200}
-"""So short that an election takes no time, and long enough for a busy machine."""
+"""For a quick startup. A slow sync can exceed it, so raise it for several members."""
 
 
 class ServerCluster:
