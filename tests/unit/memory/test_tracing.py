@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from queue import Queue
 
+import lmdb
 import pytest
 
 from miniet.memory import tracing
@@ -210,3 +211,9 @@ def test_on_and_off_may_be_said_twice() -> None:
     tracing.stop()
     tracing.stop()
     assert not tracing.is_tracing()
+
+
+def test_statistics_of_lmdb_intern_no_new_string(tmp_path: Path) -> None:
+    with lmdb.open(str(tmp_path)) as environment:
+        keys = [*environment.stat(), *environment.info()]
+    assert {*map(id, keys)} <= {*map(id, tracing._LMDB_KEYS)}
