@@ -8,6 +8,7 @@ import pytest
 from click.testing import CliRunner, Result
 
 from miniet.cli.group import main
+from miniet.cluster.ports import free_ports
 from tests.unit.report import records
 
 MIB = 1 << 20
@@ -20,9 +21,7 @@ def invoke(*words: str) -> Result:
 @pytest.fixture
 def nobody() -> str:
     """An endpoint at which no server listens."""
-    with socket.socket() as free:
-        free.bind(("127.0.0.1", 0))
-        return f"127.0.0.1:{free.getsockname()[1]}"
+    return f"127.0.0.1:{free_ports(1)[0]}"
 
 
 @pytest.mark.parametrize(

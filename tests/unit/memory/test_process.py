@@ -192,7 +192,9 @@ def test_connections_are_counted_once_each_by_the_servers_port(
         server.listen()
         port = server.getsockname()[1]
         assert connection_count([port]) == 0
-        clients = [socket.create_connection((address, port)) for _ in range(3)]
+        # Bound, or the system may give a client's port to other connections as well.
+        target, source = (address, port), (address, 0)
+        clients = [socket.create_connection(target, None, source) for _ in range(3)]
         accepted = [server.accept()[0] for _ in clients]
         assert connection_count([port]) == 3
         assert connection_count({port, 1}, os.getpid()) == 3
