@@ -450,7 +450,7 @@ _WATCHERS = Lesson(
             "values of 1 MiB, each response is 1 GiB. So one slow watcher, or one "
             "that starts at an old revision, can cause an OOM kill.",
             "watchers",
-            is_reached=_has_queued_all,
+            is_reached=lambda scene: _has_read(13)(scene) and _has_queued_all(scene),
         ),
         Step(
             "Resume the client",
