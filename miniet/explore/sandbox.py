@@ -12,6 +12,7 @@ from typing import Any, Final
 from miniet.client import EtcdClient
 from miniet.cluster.cluster import Cluster
 from miniet.cluster.member import Member
+from miniet.cluster.ports import free_ports
 from miniet.compiled import is_compiled
 from miniet.embedded.server import Server
 from miniet.errors import MinietError, RequestError
@@ -60,6 +61,7 @@ class Sandbox:
             self._settings["snapshot_catchup_entries"] = CATCHUP_ENTRIES
         self.server = Server(
             data_dir,
+            port=free_ports(1)[0],  # reserved, also while the server is stopped
             clock="frozen",
             memory_trace=not is_compiled(),
             backend_batch_interval_s=0.02,

@@ -15,6 +15,7 @@ from miniet.explore.lessons import LESSONS
 from miniet.explore.server import ExploreServer
 from miniet.keys import key_text
 from miniet.pb import rpc_pb2
+from miniet.system import reserve_port
 from tests.conformance.lessons.replay import untraced_explorer
 
 PUT = {"action": "put", "key": "foo", "size": "1"}
@@ -207,6 +208,14 @@ def test_port_in_use_is_reported_and_leaves_no_data(server, tmp_path, monkeypatc
     assert result.exit_code == 2
     assert "choose another --port" in result.stderr
     assert [*tmp_path.iterdir()] == []
+
+
+def test_port_stays_reserved_while_the_server_is_stopped():
+    with untraced_explorer("3.6") as explorer:
+        port = explorer.sandbox.server.port
+        explorer.sandbox.stop()
+        with pytest.raises(OSError, match="in use"):
+            reserve_port(port).close()
 
 
 def test_watcher_lesson_waits_for_a_slow_client(explorer, monkeypatch):
