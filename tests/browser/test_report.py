@@ -3,6 +3,7 @@
 import json
 import sys
 from dataclasses import replace
+from functools import partial
 from itertools import pairwise
 
 import pytest
@@ -25,6 +26,7 @@ from miniet.units import MIB, size
 from tests.support.binaries import find_binary
 from tests.support.member_series import Load, simulate
 from tests.support.real_etcd import RealEtcd
+from tests.support.served import wait_until
 from tests.support.view import viewing
 from tests.unit.doctor.members import scraped
 from tests.unit.report.records import run
@@ -97,7 +99,9 @@ def test_doctor_report_matches_its_json_and_commands_can_be_copied(page, tmp_pat
     assert log["width"] / bar["width"] == pytest.approx(log_bytes / 2**31, abs=0.002)
     page.keyboard.press("Tab")
     page.keyboard.press("Enter")
-    assert page.evaluate("navigator.clipboard.readText()") == finding["command"]
+    copied = partial(page.evaluate, "navigator.clipboard.readText()")
+    wait_until(copied, "the clipboard is written")
+    assert copied() == finding["command"]
     assert_fits_a_phone(page)
 
 
