@@ -23,6 +23,8 @@ except ImportError:
 else:
     IS_UNIX = True
 
+EPHEMERAL_PORT_MIN = 32_768
+"""The system takes ports from here on for connections, and for servers on port 0."""
 _LINUX_FLOCK = struct.Struct("hhqqi4x")
 _MACOS_OPEN_MAX = 10_240
 _SHARED_MEMORY = "/dev/shm"
@@ -248,3 +250,21 @@ def reserve_port(port: int) -> socket.socket:
         held.close()
         raise
     return held
+
+
+def close_listener(listener: socket.socket) -> None:
+    """Close a TCP listener, so that a restart soon afterwards finds its port free.
+
+    Linux could give an ephemeral port to another program at once. It does not while a
+    connection of that port is in TIME_WAIT, which lasts a minute and needs no file
+    descriptor. A server can still listen there, with `SO_REUSEADDR`.
+    """
+    with suppress(OSError):
+        with listener:
+            family, address = listener.family, listener.getsockname()
+        if _is_linux() and address[1] >= EPHEMERAL_PORT_MIN:
+            with socket.socket(family) as own:
+                own.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+                own.settimeout(0.1)  # a firewall may drop the packet
+                own.bind(address)
+                own.connect(address)  # to itself

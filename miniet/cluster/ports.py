@@ -6,9 +6,9 @@ import socket
 from collections.abc import Iterable
 from contextlib import suppress
 
-from miniet.system import reserve_port
+from miniet.system import EPHEMERAL_PORT_MIN, reserve_port
 
-_PORTS = (10_000, 32_768)
+_PORTS = (10_000, EPHEMERAL_PORT_MIN)
 _HELD_MAX = 64
 _held: dict[int, socket.socket] = {}  # oldest first
 

@@ -432,6 +432,21 @@ def test_nothing_is_left_open_after_a_stop() -> None:
     assert descriptors() <= before
 
 
+@pytest.mark.skipif(sys.platform != "linux", reason="relies on Linux's choice of ports")
+@pytest.mark.parametrize("process", [False, True])
+def test_port_of_a_stopped_server_is_not_given_to_others(process: bool) -> None:
+    with miniet.Server(process=process) as etcd:
+        address = etcd.host, etcd.port
+        etcd.stop()
+        # For port 0, Linux chooses only among those that a plain bind could take.
+        with socket.socket() as other, pytest.raises(OSError, match="in use"):
+            other.bind(address)
+        with pytest.raises(ConnectionRefusedError):
+            socket.create_connection(address)
+        etcd.start()
+        assert (etcd.host, etcd.port) == address
+
+
 def test_server_never_stopped_is_stopped_with_the_process(tmp_path: Path) -> None:
     code = """
 import os, sys

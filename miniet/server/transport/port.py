@@ -26,7 +26,7 @@ from miniet.server.transport.descriptors import connections_max
 from miniet.server.transport.listening import Listening
 from miniet.server.transport.tls import Tls
 from miniet.server.transport.tls_alerts import on_handshake_failure
-from miniet.system import keep_from_forks
+from miniet.system import close_listener, keep_from_forks
 from miniet.terminal import get_logger
 
 logger = get_logger(__name__)
@@ -243,7 +243,9 @@ class _Listener:
         if self._socket.family == socket.AF_UNIX:
             with suppress(OSError):  # somebody has removed it already
                 os.unlink(self._socket.getsockname())
-        self._socket.close()
+            self._socket.close()
+        else:
+            close_listener(self._socket)
 
 
 class Port:
