@@ -181,7 +181,7 @@ _RAFT_LOG = Lesson(
             (),
             "Why is RSS twice the live heap?",
             "Every put leaves temporary copies, the garbage. **Go collects it only "
-            "when the heap reaches twice the live heap** (`GOGC=100`). That is the "
+            "when the heap nears twice the live heap** (`GOGC=100`). That is the "
             "dashed goal, and each sawtooth is one cycle."
             "\n\nGo keeps the **freed heap**, because the next cycle fills it again. "
             "So RSS follows the goal: 1 GiB of live heap, and almost as much garbage "
@@ -195,8 +195,9 @@ _RAFT_LOG = Lesson(
             "A short log keeps the heap small",
             "The load and the scale are the same, but the log now keeps only "
             f"{_FIXED.catch_up} entries for followers. etcd 3.6 truncates it every "
-            "100 entries, so **the live heap stays at 100 to 200 MiB**, and Go's "
-            "goal at twice that.\n\nWhat still grows is the mapped backend, until the "
+            "100 entries (older releases, at the snapshot count), so **the live heap "
+            "stays at 100 to 200 MiB**, and Go's goal at twice that."
+            "\n\nWhat still grows is the mapped backend, until the "
             "defragmentation. The lesson Followers shows the price of a short log.",
             "graph",
             workload=_FIXED,
