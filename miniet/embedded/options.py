@@ -50,7 +50,7 @@ class Options:
         if reason := unsupported("the server"):
             raise StartError(reason)
         is_frozen, accounts = is_frozen_clock(clock), Users(users)
-        certificates = Certificates() if tls else None
+        certificates = Certificates(settings.get("host")) if tls else None
         if config is None:
             settings = {**accounts.settings, **settings}
         if emulate:

@@ -19,11 +19,11 @@ class Certificates:
 
     Attributes:
         ca: path of the CA certificate, which clients must trust.
-        cert, key: paths of a certificate for localhost and its private key. The server
-            uses them, and so can clients.
+        cert, key: paths of a certificate for localhost and `host`, and of its private
+            key. The server uses them, and so can clients.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, host: str | None = None) -> None:
         try:
             import trustme
         except ImportError:
@@ -36,7 +36,11 @@ class Certificates:
             for name in ("ca", "cert", "key")
         )
         ca = trustme.CA()
-        issued = ca.issue_cert("localhost", "127.0.0.1", "::1")
+        names = ["localhost", "127.0.0.1", "::1", *([host.strip("[]")] if host else [])]
+        try:
+            issued = ca.issue_cert(*dict.fromkeys(names))
+        except ValueError as error:
+            raise ConfigError(f"no certificate can name {host!r}: {error}") from None
         ca.cert_pem.write_to_path(self.ca)
         issued.cert_chain_pems[0].write_to_path(self.cert)
         issued.private_key_pem.write_to_path(self.key)

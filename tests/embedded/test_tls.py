@@ -380,3 +380,14 @@ def test_untrusted_certificate_gets_an_alert(
         runner.run(main())
     [message] = caplog.messages
     assert "certificate verify failed" in message
+
+
+@pytest.mark.parametrize("host", ["0.0.0.0", "localhost", None])
+def test_generated_certificate_names_the_host(host: str | None) -> None:
+    with miniet.Server(tls=True, host=host) as etcd:
+        assert etcd.client().put("a", "1") == 2
+
+
+def test_host_that_no_certificate_can_name_is_rejected() -> None:
+    with pytest.raises(miniet.ConfigError, match="no certificate can name 'a b'"):
+        miniet.Server(tls=True, host="a b")
