@@ -7,6 +7,7 @@ import subprocess
 import sys
 import tempfile
 from contextlib import contextmanager, nullcontext
+from dataclasses import replace
 from pathlib import Path
 from random import Random
 from typing import get_args
@@ -63,6 +64,14 @@ def save(path, *histories):
     return path
 
 
+def without_races(history):
+    """Let each compaction end before the next request, and keep no watcher open."""
+    return [
+        replace(request, physical=True) if isinstance(request, Compact) else request
+        for request in without(history, (Restart, *get_args(StreamRequest)))
+    ]
+
+
 def statuses(result):
     return {p["name"]: p["status"] for p in json.loads(result.stdout)["properties"]}
 
@@ -100,9 +109,9 @@ def embedded(monkeypatch, etcd_factory):
 
 def test_search_goes_on_after_a_violation_and_saves_it_for_replay(histories, embedded):
     embedded(emulate="3.4")
-    histories += [random_history(Random(n), 30, restarts=False) for n in range(6)]
+    histories += [without_races(random_history(Random(n), 30)) for n in range(6)]
     result = check("--seed", 7)
-    assert result.exit_code == 1
+    assert result.exit_code == 1, result.output
     assert result.stdout.startswith("miniet (etcd 3.4.23): 6 histories from seed 7\n")
     assert result.stdout.count("\nviolated ") == result.stdout.count("Violated:") == 1
     assert "miniet has it on purpose" in result.stdout
