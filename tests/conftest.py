@@ -93,6 +93,16 @@ def pytest_collection_finish() -> None:
     gc.freeze()
 
 
+@pytest.fixture(scope="module", autouse=True)
+def _short_collections() -> None:
+    """Hide what earlier modules have cached, too.
+
+    Otherwise, a collection can stop the embedded servers and their clients for seconds.
+    """
+    gc.collect()
+    gc.freeze()
+
+
 @pytest.fixture
 def interpreted(monkeypatch: pytest.MonkeyPatch) -> None:
     """Let the processes that a test starts run interpreted: they are to be traced."""
