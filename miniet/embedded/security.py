@@ -36,11 +36,11 @@ class Certificates:
             for name in ("ca", "cert", "key")
         )
         ca = trustme.CA()
-        names = ["localhost", "127.0.0.1", "::1", *([host.strip("[]")] if host else [])]
+        names = ["localhost", "127.0.0.1", "::1"]
         try:
-            issued = ca.issue_cert(*dict.fromkeys(names))
-        except ValueError as error:
-            raise ConfigError(f"no certificate can name {host!r}: {error}") from None
+            issued = ca.issue_cert(*names, *([host.strip("[]")] if host else []))
+        except ValueError:  # `Config` rejects this host, with a clearer message
+            issued = ca.issue_cert(*names)
         ca.cert_pem.write_to_path(self.ca)
         issued.cert_chain_pems[0].write_to_path(self.cert)
         issued.private_key_pem.write_to_path(self.key)

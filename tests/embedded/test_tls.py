@@ -388,6 +388,7 @@ def test_generated_certificate_names_the_host(host: str | None) -> None:
         assert etcd.client().put("a", "1") == 2
 
 
-def test_host_that_no_certificate_can_name_is_rejected() -> None:
-    with pytest.raises(miniet.ConfigError, match="no certificate can name 'a b'"):
-        miniet.Server(tls=True, host="a b")
+@pytest.mark.parametrize("tls", [False, True])
+def test_invalid_host_gets_the_same_error_with_tls(tls: bool) -> None:
+    with pytest.raises(miniet.ConfigError, match="expected IP in URL"):
+        miniet.Server(tls=tls, host="my_host")
