@@ -253,11 +253,11 @@ def reserve_port(port: int) -> socket.socket:
 
 
 def close_listener(listener: socket.socket) -> None:
-    """Close a TCP listener, so that a restart soon afterwards finds its port free.
+    """Close a TCP listener, and keep its port available for a restart.
 
-    Linux could give an ephemeral port to another program at once. It does not while a
-    connection of that port is in TIME_WAIT, which lasts a minute and needs no file
-    descriptor. A server can still listen there, with `SO_REUSEADDR`.
+    Linux does not assign a port to other programs while it has a connection in
+    TIME_WAIT, which lasts a minute. So this function leaves such a connection behind.
+    The restarted server can still listen on the port, because it sets `SO_REUSEADDR`.
     """
     with suppress(OSError):
         with listener:

@@ -560,7 +560,7 @@ class SharedClient(EtcdClient):
         close_channel()
 
     def detach(self) -> Callable[[], None]:
-        """Let the next call reconnect; return a function that ends the open calls."""
+        """Stop using the connection for new calls; return a function that closes it."""
         with self._lock:
             channel, self._opened, self._metadata = self._opened, None, ()
         return channel.close if channel is not None else lambda: None

@@ -85,7 +85,7 @@ class Space:
 
     @cached_property
     def filler(self) -> Filler:
-        """What fills the fullest backend. Blaming live keys needs measured sizes."""
+        """What fills the fullest backend; `LIVE_KEYS` only if key sizes were read."""
         if not self.knows_quota:
             return Filler.UNKNOWN
         backend, facts = self.fullest, self.case.facts
@@ -134,7 +134,7 @@ class Space:
     def steps(self, clear: Sequence[Step]) -> list[Step]:
         """Return the steps that make room, `clear` the alarm, and keep that room.
 
-        If making room needs no restart, the alarm is cleared before any restart.
+        Unless the quota may have to grow, the alarm is cleared before any restart.
         """
         case, retention = self.case, self._retention()
         shrink = remedies.compact(case) if self._needs_compaction else []

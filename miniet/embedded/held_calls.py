@@ -13,7 +13,7 @@ from miniet.embedded.waiting import Changes
 
 @dataclass(slots=True)
 class Arrival:
-    """A call as a timeout lists it."""
+    """A received call, for the list in the error message of a timeout."""
 
     description: str
     state: str = ": held by an earlier hold"

@@ -82,7 +82,7 @@ class OwnClients:
                 clients.disconnect(is_outage)
 
     def _detach(self) -> None:
-        """Make new calls reconnect, and leave open calls until `disconnect`."""
+        """Give new calls a new connection; old calls go on until `disconnect`."""
         self._detached += [client.detach() for client in [*self._clients.values()]]
 
     def wait_out_backoff(self, url: str) -> None:

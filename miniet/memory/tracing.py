@@ -40,9 +40,9 @@ _READ_BYTES = 1 << 16
 _GRPC_FALSE = {"0", "f", "false", "n", "no"}
 # Requests are more urgent than the child, which only reports memory.
 _CHILD_NICENESS = 10
-# lmdb interns these keys for the statistics of each commit. If nothing held them, they
-# would fill Python's table of interned strings, and its replacement would be traced as
-# megabytes of the backend.
+# This tuple keeps the keys of lmdb's statistics interned. Without it, each commit
+# interns them again, until Python reallocates its table of interned strings.
+# tracemalloc would then attribute that table, about 2 MB, to the backend.
 _LMDB_KEYS = (
     *("psize", "depth", "branch_pages", "leaf_pages", "overflow_pages", "entries"),
     *("map_addr", "map_size", "last_pgno", "last_txnid", "max_readers", "num_readers"),

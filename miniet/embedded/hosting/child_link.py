@@ -63,7 +63,8 @@ class ChildLink(Link):
         return None
 
     def wait(self, block: int, count: int, timeout_s: float) -> None:
-        # A server that runs ends the wait itself, and lists the calls that arrived.
+        # Time out here only if the server is paused. Otherwise the server reports the
+        # timeout, with a list of the calls that it received.
         def is_late() -> bool:
             return self._process.is_paused and monotonic() >= deadline_s
 

@@ -39,7 +39,11 @@ class Link(ABC):
         return self.call(name, *arguments)
 
     def wait(self, block: int, count: int, timeout_s: float) -> None:
-        """Call `wait` of a block's value; it times out even if the server is paused."""
+        """Wait until a hold or a recording has `count` calls.
+
+        Raises:
+            TimeoutError: the time is up, even if the server was paused meanwhile.
+        """
         self.call("call_block", block, "wait", count, timeout_s=timeout_s)
 
     def update_values(self) -> None:  # noqa: B027
