@@ -5,4 +5,6 @@
 The clients are grpcio's, with its default limits. A watcher that falls behind gets
 merged responses, and its client ends the stream at the first one above 4 MiB. etcd also
 loses streams that way, so only the totals of many runs can be compared.
+
+Meanwhile a bystander writes an unwatched key, renews a lease and checks /health.
 """

@@ -1,9 +1,13 @@
-"""Compares miniet with etcd; fails if miniet loses more streams or one gets stuck."""
+"""Compares miniet with etcd.
+
+It fails if miniet loses more streams, one gets stuck, or the bystander's request fails.
+"""
 
 import argparse
 import random
 import sys
 from pathlib import Path
+from statistics import median
 from tempfile import TemporaryDirectory
 
 from tests.conformance.watch_load.loads import draw
@@ -22,19 +26,29 @@ def main():
     if find_binary("etcd", "3.6") is None:
         sys.exit("etcd 3.6 is missing; run tests/conformance/api/install_etcd")
     totals, stream_count = {"miniet": Delivery(), "etcd": Delivery()}, 0
+    reconnecting = {name: [] for name in totals}
     for seed in range(arguments.first_seed, arguments.first_seed + arguments.loads):
         load = draw(seed)
         _say(f"seed {seed}: {load}")
-        stream_count += load.stream_count * arguments.runs
+        if not load.reconnects:
+            stream_count += load.stream_count * arguments.runs
         for name in totals:
             seen = sum((_run(name, load) for _ in range(arguments.runs)), Delivery())
             _report(name, seen)
             totals[name] += seen
+            if load.reconnects:
+                reconnecting[name] += seen.shares
     _say(f"all {stream_count} streams:")
     for name, seen in totals.items():
         _report(name, seen)
+    if all(reconnecting.values()):
+        _say("beside a watcher that reconnects:")
+        for name, shares in reconnecting.items():
+            _say(f"  {name:6}  the bystander {_kept(shares)}")
     ours, theirs = totals.values()
-    return int(ours.lost_count > theirs.lost_count or ours.stuck_count > 0)
+    return int(
+        ours.lost_count > theirs.lost_count or ours.stuck_count + ours.failed_count > 0
+    )
 
 
 def _run(name, load):
@@ -51,7 +65,16 @@ def _report(name, seen):
     _say(
         f"  {name:6}  {seen.lost_count:2} lost, {seen.stuck_count} never synced; "
         f"largest response {seen.response_bytes_max:9,} B, lag {seen.lag_max:4} "
-        f"revisions, {seen.progress_count} progress responses during the writes"
+        f"writes, {seen.progress_count} progress responses during the writes\n"
+        f"          the bystander {_kept(seen.shares)}, waited up to "
+        f"{seen.wait_s_max:.2f} s, and had {seen.failed_count} failed requests"
+    )
+
+
+def _kept(shares):
+    return (
+        f"kept {median(shares):.0%} of its puts "
+        f"({min(shares):.0%} to {max(shares):.0%})"
     )
 
 

@@ -1,9 +1,10 @@
 """Draws the writes and the watchers of a load from a seed."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from random import Random
 
 PREFIX, PREFIX_END = b"k/", b"k0"
+DELETED, DELETED_END = PREFIX + b"d/", PREFIX + b"d0"
 
 _REQUEST_BYTES_MAX = 1_400_000
 # These keep a load to seconds, and are totals over all watchers.
@@ -20,6 +21,9 @@ class Load:
 
     history_count: writes before the watchers are created; they start at the first.
     pause_s: how long a reader sleeps after each response.
+    deleted_count: other watched keys, which one request deletes before the writes.
+    reconnects: there is only history, and the stream starts over whenever it has read
+        all of it or is lost.
     """
 
     value_bytes: int
@@ -31,6 +35,8 @@ class Load:
     watchers_per_stream: int
     prev_kv: bool
     pause_s: float
+    deleted_count: int = 0
+    reconnects: bool = False
 
     def __str__(self):
         return (
@@ -38,15 +44,34 @@ class Load:
             f"{self.in_flight} in flight; {self.stream_count} streams of "
             f"{self.watchers_per_stream}"
             + ", prev_kv" * self.prev_kv
+            + f", a delete of {self.deleted_count:,} keys" * bool(self.deleted_count)
+            + ", reconnecting" * self.reconnects
             + f", from {self.history_count} back" * bool(self.history_count)
             + f", {self.pause_s * 1000:g} ms per response" * bool(self.pause_s)
         )
 
 
 def draw(seed):
-    """Return the load of a seed; it is never so large that only a few writes fit."""
+    """Return the load of a seed."""
     random = Random(seed)
-    while (load := _candidate(random)).write_count < 40:
+    kind = random.random()
+    if kind < 0.2:
+        load = _with_writes(random, 40)
+        total = load.history_count + load.write_count
+        return replace(
+            load, write_count=0, history_count=total, stream_count=1, reconnects=True
+        )
+    if kind < 0.55:
+        load = _with_writes(random, 1)  # few writes leave room for many watchers
+        copies = load.stream_count * load.watchers_per_stream
+        count = random.choice((1_000, 1_200, 5_000, 30_000))
+        return replace(load, deleted_count=min(count, _DELIVERED_EVENTS_MAX // copies))
+    return _with_writes(random, 40)
+
+
+def _with_writes(random, count_min):
+    """Return a load that is small enough to have this many writes."""
+    while (load := _candidate(random)).write_count < count_min:
         pass
     return load
 
@@ -55,8 +80,9 @@ def _candidate(random):
     value_bytes = round(10 ** random.uniform(2, 6))
     txn_size = random.choice((1, 1, 1, 8, 128))
     txn_size = min(txn_size, _REQUEST_BYTES_MAX // (value_bytes + 30))
-    streams, watchers = random.choice((1, 1, 4)), random.choice((1, 1, 3, 20, 150))
-    prev_kv = random.random() < 0.3
+    streams = random.choice((1, 1, 4))
+    watchers = random.choice((1, 1, 3, 20, 150, 300))
+    prev_kv = random.random() < 0.5
     pause_s = random.choice((0, 0, 0, 0.001))
     write_bytes, copies = txn_size * value_bytes, streams * watchers
     total = min(
