@@ -410,7 +410,7 @@ class Driver:
         """Let others run, then do the engine's next step; True if it was the last."""
         await pause()
         # While the store loads, the streams wait for this work.
-        if self.watch_turns.is_behind and not self.engine.store.is_loading:
+        if not self.engine.store.is_loading and self.watch_turns.defers_write():
             return False
         self._apply_steps_total += 1
         self.engine.step_apply()
@@ -560,14 +560,28 @@ class Driver:
 
     async def _catch_up(self) -> None:
         # Other long reads must not slow this down, or it might not outrun the writes.
-        watch, pacer = self.engine.watch, Pacer()
+        watch, pacer, due_s = self.engine.watch, Pacer(), 0.0
         while True:
             await self._unsynced.wait()
             self._unsynced.clear()
+            await self._delay_new_watchers(due_s)
             await self._wait_for_streams()
             await self._gather_watchers()
+            revision = watch.current_revision
             if await self.read(lambda _: watch.unsynced_steps(), pacer):
                 self._unsynced.set()
+            if watch.current_revision != revision:  # the pass has slowed down writes
+                due_s = self._loop.time() + _WATCH_PERIOD_S
+
+    async def _delay_new_watchers(self, until_s: float) -> None:
+        """Wait if the next pass would begin a new watcher's catch-up.
+
+        A client that reconnects endlessly then leaves time for the writes. In etcd,
+        every new watcher waits for the next period.
+        """
+        oldest = next(iter(self.engine.watch.places.unsynced), None)
+        if oldest is not None and oldest.min_revision == oldest.start_revision:
+            await sleep(until_s - self._loop.time())
 
     async def _wait_for_streams(self) -> None:
         """Wait while the watch streams are behind, but no longer than the writes do."""

@@ -1,9 +1,10 @@
 """`WatchTurns`: shares the event loop among watch streams, writes and everything else.
 
 etcd sends on each stream concurrently, so only a slow client fills a stream's queue.
-miniet has one thread, and a response can also wait because the server is busy. That
-must not make a victim. So the streams take turns, and the driver applies no entry while
-they are `is_behind`. A stream whose client has no room delays nothing.
+miniet has one thread, and a response can also wait because the server is busy. So the
+streams take turns, and writes wait briefly while the streams are `is_behind`. After
+that, writes go on, even if this makes victims: no client may stop the others' writes.
+A stream whose client has no room delays nothing.
 """
 
 import asyncio
@@ -18,6 +19,8 @@ from miniet.watch import WatchStream
 _STEPS_PER_ITERATION: Final = 2
 # About as many streams with little to send fit into one iteration.
 _WAKE_COUNT_MAX: Final = 256
+# A step of applying waits for the streams for at most this many iterations in a row.
+_DEFERRALS_MAX: Final = 3
 
 
 class WatchTurns:
@@ -31,11 +34,20 @@ class WatchTurns:
         self._sending: WatchStream | None = None
         self._spent_items = 0
         self._is_reset_due = False
+        self._deferral_count = 0
 
     @property
     def is_behind(self) -> bool:
         """Whether an outbox is half full only because the server has not sent yet."""
         return any(stream.outbox.is_half_full for stream in self.sendable)
+
+    def defers_write(self) -> bool:
+        """Return whether the next step of applying must wait for one more iteration."""
+        if self._deferral_count < _DEFERRALS_MAX and self.is_behind:
+            self._deferral_count += 1
+            return True
+        self._deferral_count = 0
+        return False
 
     def admit(self, stream: WatchStream, wake: Callable[[], None]) -> bool:
         """Return whether a stream may send now; if not, call `wake` when it may."""

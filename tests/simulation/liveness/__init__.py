@@ -9,7 +9,8 @@ lease, a watcher's catch-up and live delivery, a large delete, and the catch-up 
 member that was away. Many watchers that resume together must become synced, and then
 get one response per revision, in order. A renewed lease must not expire. Then a burst
 of writes must not merge the responses of a client that keeps up, and resumed watchers
-must overtake writers that never pause.
+must overtake writers that never pause. A writer of an unwatched key must keep half of
+its puts beside a large delete under 300 watchers, and beside endless reconnections.
 
     python -m tests.simulation --liveness --seconds 60
 

@@ -2,9 +2,11 @@
 
 import asyncio
 from functools import partial
+from math import inf
 from unittest.mock import patch
 
 from miniet.engine import Engine
+from miniet.server.member import watch_turns
 from miniet.server.member.driver import Driver
 from miniet.server.member.received import ReceivedDatabases
 from miniet.server.member.watch_turns import WatchTurns
@@ -53,6 +55,12 @@ def snapshot_install_waits_for_a_backup():
 @under_load
 def writes_do_not_wait_for_streams_that_have_room():
     with patch.object(WatchTurns, "is_behind", False):
+        yield
+
+
+@under_load
+def writes_wait_for_streams_without_a_limit():
+    with patch.object(watch_turns, "_DEFERRALS_MAX", inf):
         yield
 
 

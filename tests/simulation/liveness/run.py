@@ -14,7 +14,7 @@ from miniet.watch import STREAM_WATCH_ID
 from tests.simulation.calls import KV, Compact, Grant, Read, Renew
 from tests.simulation.clients import KEYS, Client
 from tests.simulation.cluster.run import ClusterRun
-from tests.simulation.liveness.watch_work import burst, overtake
+from tests.simulation.liveness.watch_work import burst, overtake, stand_by
 from tests.simulation.loop import wait_until
 from tests.simulation.machine import Machine
 from tests.simulation.network import Connection, LostError, RefusedError
@@ -22,6 +22,7 @@ from tests.simulation.plan import Plan
 from tests.simulation.run import cancelled
 from tests.simulation.stalled_readers import stall_readers
 from tests.simulation.watchers import EVERYTHING
+from tests.support.small_steps import small_steps
 
 BOUND_S = 10.0
 """Time for each piece of work, including the wait for a lease's TTL."""
@@ -136,8 +137,11 @@ class LivenessRun(ClusterRun):
         connection = Connection(leader, random)
         await self._bounded("a burst", check(burst(connection, random)))
         # A pass over history shrinks with the steps, or one would always be enough.
-        leader.life.member.engine.watch._pass_events_max = 2 * self.plan.step_items
-        await self._bounded("a catch-up under heavy txns", overtake(connection))
+        leader.life.member.engine.watch._pass_events_max = 24
+        with small_steps(12, 0.005):  # the txns then need more time than their syncs
+            work = check(overtake(connection))
+            await self._bounded("a catch-up under heavy txns", work)
+        await self._bounded("a bystander's puts", check(stand_by(connection, random)))
 
     async def _compact_then_resume(self) -> None:
         await self._bounded("a compaction", self._compact())

@@ -15,7 +15,11 @@ FOUND_BY = {
         2,
         "a client that keeps up got merged responses",
     ),
-    "writes are as fast as the catch up": (1, f"a catch-up under heavy txns{LATE}"),
+    "writes wait for streams without a limit": (0, f"a bystander's puts{LATE}"),
+    "writes are as fast as the catch up": (
+        15,
+        "writes were nearly as fast as the catch-up",
+    ),
 }
 """A seed that finds it, and what the run reports."""
 

@@ -1,4 +1,4 @@
-"""The server's own scheduling never lets a watcher fall behind a client with room."""
+"""A watcher whose client has room keeps up with bursts, and stops no other write."""
 
 import asyncio
 
@@ -60,6 +60,7 @@ def run(scenario):
     async def main():
         async with AsyncServer(max_txn_ops=2000) as server:
             protocols = []
+            server._grpc.clients._count_max = 1000  # these need no file descriptors
             try:
                 await scenario(server, protocols)
             finally:
@@ -110,6 +111,24 @@ def test_client_without_room_delays_no_write():
         await until(lambda: watch.statistics().synced_count)
         await asyncio.gather(*(write(server, 1, 10_000) for _ in range(200)))
         assert watch.statistics().victim_count == 1
+
+    run(scenario)
+
+
+@pytest.mark.parametrize("key_count", [1000, 1200], ids=["one step", "several"])
+def test_put_does_not_wait_until_a_stream_has_sent_a_large_delete(key_count):
+    async def scenario(server, protocols):
+        sent = server._calls["/etcdserverpb.Watch/Watch"]._counters
+        await write(server, key_count)
+        protocols.append(connect(server, 300, range_end=b"l", prev_kv=True))
+        await until(lambda: sent.sent == 300)
+        delete = rpc_pb2.DeleteRangeRequest(key=b"k", range_end=b"l")
+        await call(server, "KV/DeleteRange", delete)
+        for _ in range(3):
+            before = sent.sent
+            await call(server, "KV/Put", rpc_pb2.PutRequest(key=b"unwatched"))
+            assert sent.sent - before <= 16
+        assert server._driver.watch_turns.is_behind
 
     run(scenario)
 
