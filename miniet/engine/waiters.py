@@ -51,14 +51,18 @@ class Waiters:
 
     def resolve(self, request_id: int, outcome: ApplyResult | RequestError) -> None:
         """Call the request's callback with `outcome`, if it still waits."""
-        self._answers.pop(request_id, ignore)(outcome)
+        self.take(request_id)(outcome)
 
     def take(self, request_id: int) -> Answer:
         """Remove and return the request's callback; it no longer has a deadline.
 
         If the request does not wait any more, the returned callback does nothing.
         """
-        return self._answers.pop(request_id, ignore)
+        answers, deadlines = self._answers, self._deadlines
+        answer = answers.pop(request_id, ignore)
+        while deadlines and deadlines[0][1] not in answers:
+            deadlines.popleft()
+        return answer
 
     def expire(self, now_s: float, applying_id: int | None = None) -> int:
         """Answer all requests that have timed out; return their number.

@@ -305,8 +305,8 @@ MUTATIONS = (
         name="engine/timeout-answered-twice",
         breaks="a request that timed out is answered again when it is applied",
         file="miniet/engine/waiters.py",
-        old="        return self._answers.pop(request_id, ignore)",
-        new="        return self._answers.get(request_id, ignore)",
+        old="        answer = answers.pop(request_id, ignore)",
+        new="        answer = answers.get(request_id, ignore)",
         tests=(_UNIT + "test_waiters.py",),
     ),
 )

@@ -79,3 +79,13 @@ def test_a_stop_answers_everyone() -> None:
         [StoppedError]
     ] * 2
     assert len(waiters) == 0
+
+
+def test_deadlines_are_freed_with_their_requests() -> None:
+    """Otherwise, a trace that ends before the next tick would count them."""
+    waiters = Waiters(7.0)
+    for request_id in range(3):
+        waiting(waiters, request_id)
+    waiters.resolve(1, DoneResult())
+    waiters.take(0)
+    assert [request_id for _, request_id in waiters._deadlines] == [2]
