@@ -18,7 +18,8 @@ import os
 from contextlib import suppress
 
 import pytest
-from hypothesis import HealthCheck, settings
+from hypothesis import HealthCheck, given, settings
+from hypothesis import strategies as st
 
 from miniet import pytest_plugin
 from miniet.compiled import INTERPRETED_VARIABLE, is_compiled
@@ -90,6 +91,9 @@ def pytest_collection_modifyitems(
 
 def pytest_collection_finish() -> None:
     """Hide the modules and test items from `gc.collect`, which memory tests call."""
+    # At its first use, Hypothesis asks the collector who holds its random generator. It
+    # warns if the holder is frozen, so that use must come first.
+    given(st.none())(lambda _: None)()
     gc.freeze()
 
 

@@ -112,7 +112,9 @@ def test_a_run_that_asks_for_no_server_does_not_import_one(
             assert heavy.isdisjoint(sys.modules)
         """
     )
-    pytester.runpytest_subprocess("-p", "no:asyncio").assert_outcomes(passed=1)
+    # These two plugins import asyncio themselves; pdb does from Python 3.14 on.
+    result = pytester.runpytest_subprocess("-p", "no:asyncio", "-p", "no:debugging")
+    result.assert_outcomes(passed=1)
 
 
 @pytest.mark.extended

@@ -219,6 +219,7 @@ def test_calls_are_booked_to_the_server(tmp_path: Path) -> None:
     def load() -> None:
         client = subprocess.Popen(
             [*command, server.endpoint, "300"],
+            bufsize=0,  # buffers would be traced: 256 KiB from Python 3.14 on
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             cwd=_ROOT,
@@ -296,6 +297,9 @@ def test_a_waiting_event_has_one_number_of_mvcc_and_no_more(
     stream = member.engine.watch.new_stream(lambda: None)
     stream.create(WatchCreate(b"key/000000"))
     store = member.engine.store
+    while store.current_revision < 1024:  # Python 3.15 allocates no smaller integer
+        with store.write() as txn:
+            txn.put(b"unwatched", b"v")
 
     def load() -> None:
         for _ in range(100):

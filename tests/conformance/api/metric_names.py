@@ -32,8 +32,8 @@ def metrics_of(endpoint: str) -> set[str]:
     for path in ("health", "readyz"):
         try:
             urllib.request.urlopen(f"http://{endpoint}/{path}").close()
-        except urllib.error.HTTPError:
-            continue  # the alarm; or 3.4, which has no probes
+        except urllib.error.HTTPError as error:
+            error.close()  # the alarm; or 3.4, which has no probes
     with urllib.request.urlopen(f"http://{endpoint}/metrics") as page:
         return _lines(page.read().decode())
 

@@ -44,8 +44,8 @@ def test_received_messages_are_the_callers_alone() -> None:
     assert isinstance(event, MessageReceived)
     body = event.message
     del event
-    # `body` and the argument of getrefcount.
-    assert getrefcount(body) == 2
+    unshared = bytes(len(body))
+    assert getrefcount(body) == getrefcount(unshared)
 
 
 @pytest.mark.parametrize("size", [0, 1, 16_379, 16_380, 65_530, 65_531, 3 * MIB])
