@@ -32,7 +32,7 @@
 #   make installs miniet beside each Python client, and at its lowest dependencies
 #   make clients  third-party clients' test suites, on etcd and on miniet
 
-PYTHON ?= $(shell for python in python3 python3.13 python3.12 python3.11; do \
+PYTHON ?= $(shell for python in python3 python3.15 python3.14 python3.13 python3.12 python3.11; do \
 	"$$python" -c 'import sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null \
 	&& echo "$$python" && break; done)
 

@@ -9,6 +9,20 @@ permissions:
   contents: read
 
 jobs:
+  python:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 20
+    strategy:
+      fail-fast: false
+      matrix:
+        python: ["3.11", "3.12", "3.13", "3.14", "3.15"]
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/setup-python@v5
+        with:
+          python-version: ${{ matrix.python }}
+      - run: make demo test
+
   test:
     runs-on: ubuntu-24.04
     timeout-minutes: 45
@@ -16,7 +30,10 @@ jobs:
       - uses: actions/checkout@v4
       - uses: actions/setup-python@v5
         with:
-          python-version: "3.11"
+          # The last one is the default.
+          python-version: |
+            3.15
+            3.11
       - uses: actions/setup-go@v5
         with:
           go-version: stable
