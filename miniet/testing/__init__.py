@@ -14,6 +14,7 @@ Hypothesis.
     wire, remote, servers    protobuf, gRPC, and server processes
     shrinking, etcdctl, counterexample, known_issues    what a person reads
     checking                 `check_history`
+    caches, outages          `check_cache`, and the outages that it uses
     search, saved            `miniet check compaction` and its JSON
 """
 
@@ -21,13 +22,29 @@ from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
+    from miniet.testing.caches import check_cache
     from miniet.testing.checking import check_history
     from miniet.testing.model import Model
+    from miniet.testing.outages import cannot_resume, compacted_before_watch
     from miniet.testing.strategies import histories
 
-__all__ = ["Model", "check_history", "histories"]
+__all__ = [
+    "Model",
+    "cannot_resume",
+    "check_cache",
+    "check_history",
+    "compacted_before_watch",
+    "histories",
+]
 
-_MODULES = {"Model": "model", "check_history": "checking", "histories": "strategies"}
+_MODULES = {
+    "Model": "model",
+    "cannot_resume": "outages",
+    "check_cache": "caches",
+    "check_history": "checking",
+    "compacted_before_watch": "outages",
+    "histories": "strategies",
+}
 
 
 def __getattr__(name: str) -> Any:

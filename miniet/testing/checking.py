@@ -36,6 +36,7 @@ def check_history(
             code in between.
         outage: returns a block in which your client is cut off. The block spans the
             last compaction and writes that it discards, so that a watch cannot resume.
+            `cannot_resume` and `compacted_before_watch` are such blocks.
     Raises:
         AssertionError: a property is violated; the message is the counterexample.
         ValueError: something else has written or compacted, or a request is invalid.

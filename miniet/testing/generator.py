@@ -101,16 +101,22 @@ class Generator:
     """Appends requests to `history`; a model tells it where the boundaries are.
 
     Args:
-        restarts, watchers, prefix: as for `histories`.
+        restarts, watchers, prefix, double_writes: as for `histories`.
     """
 
     def __init__(
-        self, *, restarts: bool, watchers: bool = False, prefix: bytes = b""
+        self,
+        *,
+        restarts: bool,
+        watchers: bool = False,
+        prefix: bytes = b"",
+        double_writes: bool = True,
     ) -> None:
         self.history: History = []
         self._model = Model()
         self._restarts = restarts
         self._watchers = watchers
+        self._double_writes = double_writes
         self._keys = [prefix + key for key in _KEYS]
         self._everything = min(self._keys), _FROM_KEY
         self._put_count = self._watcher_count = self._crowd_id = 0
@@ -204,7 +210,11 @@ class Generator:
                 new = DeleteRange(*self._interval(target))
             else:
                 new = Range(*self._interval(target), revision=self._revision())
-            if not any(_conflicts(new, other) for other in operations):
+            if any(_conflicts(new, other) for other in operations):
+                continue
+            if self._double_writes or not writes_a_key_twice(
+                Txn((), (*operations, new))
+            ):
                 operations.append(new)
         return tuple(operations)
 

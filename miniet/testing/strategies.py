@@ -16,6 +16,7 @@ def histories(
     restarts: bool = True,
     watchers: bool = False,
     prefix: str | bytes = b"",
+    double_writes: bool = True,
 ) -> History:
     """Draw a list of requests for an empty server.
 
@@ -24,8 +25,15 @@ def histories(
         restarts: include restarts and kills.
         watchers: include watchers that stay open, and values that fill their stream.
         prefix: of every key that is written.
+        double_writes: include txns that write one key twice. Their two events have the
+            same revision.
     """
-    generator = Generator(restarts=restarts, watchers=watchers, prefix=to_bytes(prefix))
+    generator = Generator(
+        restarts=restarts,
+        watchers=watchers,
+        prefix=to_bytes(prefix),
+        double_writes=double_writes,
+    )
     # As elements of a list, whole steps can be deleted when Hypothesis shrinks.
     draw(st.lists(_step(generator), min_size=min_steps, max_size=max_steps))
     return generator.finish()

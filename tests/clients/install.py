@@ -5,6 +5,7 @@
 `lowest` has no client; it pins miniet's dependencies to their lower bounds.
 """
 
+import re
 import shutil
 import subprocess
 import sys
@@ -22,6 +23,8 @@ REQUIREMENTS = {
     "etcd3gw": ["etcd3gw==2.8.0"],
     "etcetra": ["etcetra==0.1.19", "setuptools<81"],
     "etcd-client-py": ["etcd-client-py==0.5.1"],
+    "patroni": ["patroni[etcd3]==4.1.5", "psycopg[binary]", "hypothesis"],
+    "patroni-4.0.6": ["patroni[etcd3]==4.0.6", "psycopg[binary]", "hypothesis"],
     "lowest": [each.replace(">=", "==") for each in DECLARED["dependencies"]],
 }
 PIP = (sys.executable, "-m", "pip", "--disable-pip-version-check")
@@ -29,7 +32,7 @@ PIP = (sys.executable, "-m", "pip", "--disable-pip-version-check")
 
 def run(*command, cwd=None):
     return subprocess.check_output(
-        command, cwd=cwd, stderr=subprocess.STDOUT, text=True, timeout=900
+        command, cwd=cwd, stderr=subprocess.STDOUT, text=True, timeout=3600
     )
 
 
@@ -53,7 +56,7 @@ def check(name, wheel, directory):
     # A second step, as for a user: it must not break what is installed.
     run(*pip, "install", "--no-compile", wheel)
     run(*pip, "check")
-    project = PROJECTS / f"{name.replace('-', '_')}.py"
+    project = PROJECTS / f"{re.sub(r'-[0-9.]+$', '', name).replace('-', '_')}.py"
     shutil.copy(project, directory / "test_project.py")
     summary = run(python, "-m", "pytest", "-q", "test_project.py", cwd=directory)
     versions = [

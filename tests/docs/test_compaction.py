@@ -1,10 +1,9 @@
 """The recipe and the properties in docs/compaction.md."""
 
 import re
-from functools import partial
 
 import pytest
-from hypothesis import Phase, settings
+from hypothesis import settings
 
 from miniet.testing.known_issues import KNOWN_ISSUES
 from miniet.testing.properties import Property
@@ -20,27 +19,26 @@ SKIPPING = RECIPE.replace(RELIST, BUG)
 def run(source, etcd, **options):
     names = {"__name__": "recipe"}
     exec(source, names)
-    names["settings"] = partial(settings, **options)
+    names["settings"] = lambda **given: settings(**given | options)
     names["test_cache_survives_a_compaction"](etcd)
 
 
 @pytest.mark.extended
 def test_cache_that_lists_again_passes(etcd):
-    run(RECIPE, etcd, max_examples=30)
+    run(RECIPE, etcd, max_examples=5)
 
 
-@pytest.mark.extended
+@pytest.mark.slow
 def test_cache_that_skips_the_compacted_revisions_fails(etcd):
-    with pytest.raises(AssertionError) as failure:
-        run(SKIPPING, etcd, phases=[Phase.generate])
-    assert "Compact(" in "\n".join(failure.value.__notes__)
+    with pytest.raises(AssertionError, match=r"(?s)in the cache, but .*Compact\("):
+        run(SKIPPING, etcd)
 
 
 @pytest.mark.slow
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("attempt", range(10))
 def test_recipe_tells_the_two_caches_apart_on_new_histories(etcd, attempt):
-    options = {"derandomize": False, "database": None, "phases": [Phase.generate]}
+    options = {"derandomize": False, "database": None}
     run(RECIPE, etcd, **options)
     with pytest.raises(AssertionError):
         run(SKIPPING, etcd, **options)

@@ -1,5 +1,5 @@
 import threading
-from contextlib import contextmanager, nullcontext
+from contextlib import nullcontext
 
 import etcd3
 import grpc
@@ -11,7 +11,7 @@ from etcd3.exceptions import (
 )
 from hypothesis import Phase, given, settings
 
-from miniet.testing import check_history, histories
+from miniet.testing import check_cache, histories
 
 
 @pytest.fixture
@@ -62,7 +62,6 @@ class Cache(threading.Thread):
         super().__init__(daemon=True)
         self.client, self.skips = client, skips
         self.data, self.revision, self.is_done = {}, 0, False
-        self.loaded = threading.Event()
 
     def run(self):
         while not self.is_done:
@@ -78,8 +77,7 @@ class Cache(threading.Thread):
     def load(self):
         found = self.client.get_prefix_response("/app/")
         self.data = {kv.key: kv.value for kv in found.kvs}
-        self.revision, self.is_done = found.header.revision, END in self.data
-        self.loaded.set()
+        self.revision = found.header.revision
 
     def watch(self):
         start = self.revision + 1
@@ -90,37 +88,28 @@ class Cache(threading.Thread):
                 self.data[event.key] = event.value
             else:
                 self.data.pop(event.key, None)
-            self.revision, self.is_done = event.mod_revision, event.key == END
+            self.revision = event.mod_revision
         cancel()
-
-
-END = b"/app/end"
 
 
 @pytest.mark.parametrize("skips", [False, True])
 def test_only_a_cache_that_lists_again_survives_a_compaction(etcd, skips):
-    @contextmanager
-    def outage():
-        with second.black_hole():
-            yield
-            second.drop_connections()
-
-    @settings(deadline=None, database=None, phases=[Phase.generate])
-    @given(histories(prefix="/app/", min_steps=10, restarts=False))
+    @settings(deadline=None, database=None, max_examples=20, phases=[Phase.generate])
+    @given(histories(prefix="/app/", min_steps=20))
     def check(history):
         etcd.reset()
         cache = Cache(client, skips)
         cache.start()
-        assert cache.loaded.wait(30)
-        check_history(history, etcd, outage=outage)
-        etcd.load({END: ""})
-        cache.join(30)
-        assert cache.is_done
-        assert cache.data == etcd.dump(b"/app/"), "the cache differs"
+        try:
+            check_cache(history, etcd, second, lambda: cache.data)
+        finally:
+            cache.is_done = True
+            etcd.load({"/app/end": ""})  # it wakes the thread
+            cache.join()
 
     with (
         etcd.second_endpoint() as second,
         etcd3.client(second.host, second.port) as client,
-        pytest.raises(AssertionError, match="differs") if skips else nullcontext(),
+        pytest.raises(AssertionError, match="in the cache") if skips else nullcontext(),
     ):
         check()

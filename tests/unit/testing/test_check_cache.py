@@ -1,0 +1,256 @@
+"""`check_cache` and its outages, on caches with and without bugs."""
+
+import threading
+from contextlib import contextmanager, suppress
+from functools import partial
+from random import Random
+
+import pytest
+
+from miniet.client import ClientError, EtcdClient
+from miniet.testing import (
+    caches,
+    cannot_resume,
+    check_cache,
+    check_history,
+    compacted_before_watch,
+    outages,
+)
+from miniet.testing.api import Compact, Put
+from miniet.testing.generator import Generator
+
+
+def history_of(seed):
+    generator, random = Generator(restarts=False, prefix=b"/app/"), Random(seed)
+    for _ in range(25):
+        generator.step(random.randrange)
+    return generator.finish()
+
+
+class Resuming(threading.Thread):
+    """A correct cache: it resumes its watch, and lists again after a notice."""
+
+    def __init__(self, endpoint):
+        super().__init__(daemon=True)
+        self.client, self.done = EtcdClient(endpoint), threading.Event()
+        self.data, self.revision, self.notices, self.stream = {}, 0, 0, None
+
+    def run(self):
+        while not self.done.wait(0.002):
+            try:
+                self.follow()
+            except (ClientError, ValueError):  # the latter from a closed channel
+                self.on_disconnection()
+
+    def follow(self):
+        if not self.revision:
+            self.load(self.client.range("/app/", prefix=True))
+        with self.watch(self.start_revision()) as stream:
+            self.read(stream)
+
+    def watch(self, start):
+        self.stream = self.client.watch("/app/", prefix=True, start_revision=start)
+        return self.stream
+
+    def read(self, stream):
+        while not self.done.is_set():
+            response = stream.receive()
+            if response.compact_revision:
+                self.notices += 1
+                if self.on_notice(response.compact_revision) != "read on":
+                    return
+            for event in response.events:
+                if event.type == event.DELETE:
+                    self.data.pop(event.kv.key, None)
+                else:
+                    self.data[event.kv.key] = event.kv.value
+                self.revision = event.kv.mod_revision
+
+    def load(self, found):
+        self.data = {kv.key: kv.value for kv in found.kvs}
+        self.revision = found.header.revision
+
+    def start_revision(self):
+        return self.revision + 1
+
+    def on_notice(self, revision):
+        self.revision = 0
+
+    def on_disconnection(self):
+        pass
+
+
+class Listing(Resuming):
+    """A correct cache that lists again after each disconnection."""
+
+    def on_disconnection(self):
+        self.revision = 0
+
+
+class WatchingFirst(Resuming):
+    """A correct cache that never gets a notice."""
+
+    def follow(self):
+        with self.watch(0) as stream:
+            self.load(self.client.range("/app/", prefix=True))
+            self.read(stream)
+
+
+class IgnoresNotices(Listing):
+    def on_notice(self, revision):
+        return "read on"
+
+
+class SkipsCompactedEvents(Resuming):
+    def on_notice(self, revision):
+        self.revision = revision - 1
+
+
+class KeepsDeletedKeys(Resuming):
+    def load(self, found):
+        old = self.data
+        super().load(found)
+        self.data = old | self.data
+
+
+class IgnoresAnEmptyList(Resuming):
+    def load(self, found):
+        old = self.data
+        super().load(found)
+        self.data = self.data or old
+
+
+class WatchesFromNowAfterAList(Resuming):
+    def load(self, found):
+        super().load(found)
+        self.listed = self.revision
+
+    def start_revision(self):
+        return 0 if self.revision == self.listed else self.revision + 1
+
+
+class WatchesFromItsNewestKey(Resuming):
+    def load(self, found):
+        super().load(found)
+        self.revision = max((kv.mod_revision for kv in found.kvs), default=1)
+
+
+class SkipsOneRevisionAfterANotice(Resuming):
+    def load(self, found):
+        super().load(found)
+        self.revision += bool(self.notices)
+
+
+class ListsOnlyOnce(Resuming):
+    def on_notice(self, revision):
+        self.revision = 0 if self.notices == 1 else revision - 1
+
+
+class EndsIfTheListFails(Resuming):
+    def on_disconnection(self):
+        if self.notices and not self.revision:
+            self.done.set()
+
+
+@contextmanager
+def running(kind, endpoint):
+    cache = kind(endpoint)
+    cache.start()
+    try:
+        yield cache
+    finally:
+        cache.done.set()
+        while cache.is_alive():
+            with suppress(AttributeError):
+                cache.stream.cancel()
+            cache.join(0.01)
+        cache.client.close()
+
+
+@pytest.fixture(scope="module")
+def second(etcd_server):
+    with etcd_server.second_endpoint() as opened:
+        yield opened
+
+
+@pytest.fixture(autouse=True)
+def _patient(monkeypatch):
+    monkeypatch.setattr(outages, "PATIENCE_S", 60)
+
+
+def check(kind, etcd, second, seeds):
+    for seed in seeds:
+        etcd.reset()
+        with running(kind, second.endpoint) as cache:
+            check_cache(history_of(seed), etcd, second, lambda: cache.data)
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("kind", [Resuming, Listing, WatchingFirst])
+def test_correct_cache_passes(etcd, second, kind):
+    check(kind, etcd, second, range(2))
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize(
+    "kind",
+    [
+        IgnoresNotices,
+        SkipsCompactedEvents,
+        KeepsDeletedKeys,
+        IgnoresAnEmptyList,
+        WatchesFromNowAfterAList,
+        WatchesFromItsNewestKey,
+        SkipsOneRevisionAfterANotice,
+        ListsOnlyOnce,
+        EndsIfTheListFails,
+    ],
+)
+def test_faulty_cache_fails(etcd, second, kind, monkeypatch):
+    monkeypatch.setattr(outages, "PATIENCE_S", 10)
+    with pytest.raises(AssertionError, match="The last steps"):
+        check(kind, etcd, second, range(30))
+
+
+def test_history_without_writes_still_has_both_outages(etcd, second):
+    with running(Resuming, second.endpoint) as cache:
+        check_cache([], etcd, second, lambda: cache.data)
+    assert cache.notices >= 2
+
+
+@pytest.mark.parametrize(
+    ("outage", "kind", "notices"),
+    [
+        (cannot_resume, Resuming, 1),
+        (cannot_resume, Listing, 0),
+        (compacted_before_watch, Listing, 1),
+    ],
+)
+def test_outage_of_a_history_causes_a_notice(etcd, second, outage, kind, notices):
+    history = [*[Put(b"/app/a")] * 3, Compact(4)]
+    with running(kind, second.endpoint) as cache:
+        check_history(history, etcd, outage=partial(outage, etcd, second))
+        assert outages.eventually(lambda: outages.is_watched(etcd))
+    assert cache.notices == notices
+
+
+def test_wrong_cache_is_reported_with_its_keys_and_steps(etcd, second, monkeypatch):
+    monkeypatch.setattr(caches, "eventually", lambda is_true: is_true())
+    with running(Resuming, second.endpoint), pytest.raises(AssertionError) as error:
+        check_cache([], etcd, second, lambda: {"/app/gone": "old"})
+    assert "/app/gone is 'old' in the cache, but missing in etcd" in str(error.value)
+    assert "\n    Compact(revision=3)\n" in str(error.value)
+
+
+@pytest.mark.parametrize("outage", [cannot_resume, compacted_before_watch])
+def test_outage_that_reaches_no_client_says_why(etcd, second, outage, monkeypatch):
+    monkeypatch.setattr(outages, "PATIENCE_S", 0)
+    with pytest.raises(ValueError, match="nothing watched"), outage(etcd, second):
+        pass
+    with (
+        etcd.client().watch("a"),
+        pytest.raises(ValueError, match="member list"),
+        outage(etcd, second),
+    ):
+        pass
