@@ -24,7 +24,7 @@ from miniet.testing.api import Compact
 from miniet.testing.counterexample import issue_notes, violation_text
 from miniet.testing.known_issues import KNOWN_ISSUES
 from miniet.testing.saved import read_counterexamples, to_json
-from miniet.testing.search import Finding, Search
+from miniet.testing.search import EXERCISES_MIN, REPLAYS, TOO_FEW, Finding, Search
 
 _LOG_INTERVAL_S = 10.0
 
@@ -38,10 +38,14 @@ def command() -> None:
 @click.argument("program", metavar="[-- COMMAND...]", nargs=-1, type=click.UNPROCESSED)
 @click.option("--seed", type=int, help="Try the histories of an earlier run.")
 @click.option(
+    "--histories",
+    type=hide_bounds(click.IntRange(min=1, max=10**9)),
+    metavar="N",
+    help=f"Stop after N histories. With --replay, play each N times, not {REPLAYS}.",
+)
+@click.option(
     "--time-limit",
     type=hide_bounds(click.IntRange(min=1, max=10**9)),
-    default=45,
-    show_default=True,
     metavar="SECONDS",
     help="Stop after this time. Shrinking may take 10 s more.",
 )
@@ -65,7 +69,8 @@ def command() -> None:
 def compaction(
     program: tuple[str, ...],
     seed: int | None,
-    time_limit: int,
+    histories: int | None,
+    time_limit: int | None,
     emulate: str | None,
     replay: Path | None,
     accept: tuple[str, ...],
@@ -81,6 +86,9 @@ def compaction(
     and kills, so it never connects to a running server. It prints each violation as a
     few etcdctl commands.
 
+    A property is inconclusive until 15 histories have exercised it. Without a limit,
+    the check runs for 45 s, and then until it has a violation or that minimum for each.
+
     Exit status: 0 if no property is violated except by an accepted bug, 1 if one is, 2
     on error or if the result is inconclusive.
     """
@@ -93,40 +101,40 @@ def compaction(
     own = [f"--emulate={emulate}"] if emulate else []
     try:
         search = Search(program or [*MINIET, *own], {*map(int, accept)})
-        is_complete = _run(search, seed, time_limit, replay)
+        is_complete = _run(search, seed, histories, time_limit, replay)
         if not (is_complete or search.history_count):
             raise SystemExit(2)
         if as_json:
             click.echo(json.dumps(to_json(search), indent=1))
         else:
             _print(search, join(program) or "miniet")
-            if _failures(search) and not replay:
+            if search.failures and not replay:
                 accepting = [f"--accept={number}" for number in accept]
                 _save(search, accepting + (["--", *program] if program else own))
     except (MinietError, OSError) as error:
         give_up(error)
     is_decided = "inconclusive" not in map(search.status, search.properties)
-    raise SystemExit(1 if _failures(search) else 0 if is_complete and is_decided else 2)
+    raise SystemExit(1 if search.failures else 0 if is_complete and is_decided else 2)
 
 
-def _failures(search: Search) -> list[Finding]:
-    return [f for f in search.findings if not search.is_accepted(f.violation.issue)]
-
-
-def _run(search: Search, seed: int | None, limit_s: int, replay: Path | None) -> bool:
-    """Return False if an error or Ctrl-C ended the search; its results still count."""
-    deadline_s = monotonic() + limit_s
+def _run(
+    search: Search,
+    seed: int | None,
+    count: int | None,
+    limit_s: int | None,
+    replay: Path | None,
+) -> bool:
+    """Return False if the search was cut short; its results still count."""
     saved = read_counterexamples(replay) if replay else None
     try:
-        with exit_on_signals(), _progress(None if replay else limit_s) as show:
+        with exit_on_signals(), _progress(limit_s) as show:
             search.on_progress = show
             search.prepare()
             if saved:
-                search.replay(saved)
+                search.replay(saved, count or REPLAYS, limit_s)
             else:
-                search.run(
-                    secrets.randbelow(10**6) if seed is None else seed, deadline_s
-                )
+                seed = secrets.randbelow(10**6) if seed is None else seed
+                search.run(seed, count, limit_s)
     except (KeyboardInterrupt, MinietError) as error:
         click.echo(f"miniet: {escape(str(error)) or 'interrupted'}", err=True)
         return False
@@ -159,22 +167,33 @@ def _progress(limit_s: int | None) -> Iterator[Callable[[str], None]]:
 
 def _print(search: Search, name: str) -> None:
     version = f"etcd {search.version}" if search.version else "unknown version"
-    source = "replayed" if search.seed is None else f"from seed {search.seed}"
+    times = f"{search.replay_count} time{'s' * (search.replay_count != 1)}"
+    source = f"replayed {times}" if search.seed is None else f"from seed {search.seed}"
     count = (
         f"{search.history_count} histor{'y' if search.history_count == 1 else 'ies'}"
     )
     click.echo(escape(f"{name} ({version}): {count} {source}"))
     if search.added_flags:
         click.echo(f"Added flags: {join(search.added_flags)}")
-    click.echo(f"\n{'Result':15}{'Checks':>6}  Property")
+    click.echo(f"\n{'Result':15}{'Checks':>6}{'Exercised':>11}  Property")
     for each in search.properties:
-        click.echo(f"{search.status(each):15}{search.checks[each]:6,}  {each.value}")
-        if reason := search.reason(each):
-            click.echo(f"{'':23}({escape(reason)})")
+        counts = f"{search.checks[each]:6,}{search.exercises[each]:11,}"
+        click.echo(f"{search.status(each):15}{counts}  {each.value}")
+        if (reason := search.reason(each)) and reason != TOO_FEW:
+            click.echo(f"{'':34}({escape(reason)})")
+    if search.seed is not None:
+        click.echo(
+            "\nExercised: the histories that checked it after a compaction; a pass "
+            f"needs {EXERCISES_MIN}."
+        )
+    if search.lacking and not search.failures:
+        click.echo(
+            "Too few have run for a verdict; allow more time, or more histories."
+        )
     for finding in search.findings:
         if (issue := finding.violation.issue) and search.is_accepted(issue):
             click.echo(f"\nAccepted known bug: {issue.summary}.\n{issue.url}")
-    for finding in _failures(search):
+    for finding in search.failures:
         text = violation_text(finding.reported, _notes(search, finding), is_whole=True)
         click.echo(f"\n{text}")
 
@@ -192,7 +211,12 @@ def _notes(search: Search, finding: Finding) -> list[str]:
         notes.append("It needs a running compaction, so etcdctl may be too slow.")
     if finding.is_confirmed is False:
         notes.append("It did not occur again on a new server; it may depend on timing.")
-    elif finding.is_confirmed and search.seed is not None:
+    elif failed := finding.failed_replays:
+        # The time limit or Ctrl-C may have ended a round after this history.
+        notes.append(
+            f"It failed in {failed} of {max(failed, search.replay_count)} replays."
+        )
+    elif finding.is_confirmed:
         notes.append("Confirmed on a new server.")
     return notes
 

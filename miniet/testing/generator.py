@@ -37,6 +37,8 @@ from miniet.testing.model import Model, in_range
 
 _Option = TypeVar("_Option")
 _KEYS = (b"a", b"b", b"ab", b"c")
+_IDLE_KEY = b"0"
+"""It sorts before `_KEYS`, so that no range of those has it."""
 _FROM_KEY = b"\0"
 _SOMETIMES = (False, False, True)
 _CROWD = 48
@@ -46,11 +48,16 @@ _LARGE_BYTES = 20_000
 
 
 def random_history(random: Random, steps: int, *, restarts: bool = True) -> History:
-    """Return a history that depends only on the state of `random`."""
+    """Return a history that depends only on the state of `random`.
+
+    One watcher stays idle until the end: no compaction may cancel it. Servers drop
+    progress requests while a watcher is behind, so one more follows the last read.
+    """
     generator = Generator(restarts=restarts, watchers=True)
     for _ in range(steps):
         generator.step(random.randrange)
-    return generator.finish()
+    ending: History = [RequestProgress(), Put(_IDLE_KEY, b"v"), ReadEvents()]
+    return [OpenWatcher(0, _IDLE_KEY), *generator.finish(), *ending]
 
 
 def has_last_event(model: Model, watch: Watch) -> bool:

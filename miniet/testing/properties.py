@@ -130,6 +130,7 @@ def play(
     checks: "Counter[Property] | None" = None,
     after: Callable[[int], object] = lambda position: None,
     release: Release = BASE_RELEASE,
+    exercised: set[Property] | None = None,
 ) -> Iterator[Violation]:
     """Send a history to an empty server, and yield each wrong response.
 
@@ -139,18 +140,26 @@ def play(
         checks: counts how often each property was checked.
         after: called with the position of each request that is done.
         release: the one whose rules the server follows.
+        exercised: gets each property that was checked where a compaction matters.
     """
     model, checks = Model(release=release), Counter() if checks is None else checks
+    exercised = set() if exercised is None else exercised
     with closing(Watchers(model, lambda: target.open_stream())) as watchers:
         for position, request in enumerate(history):
             expected = model.apply(request)
             try:
                 if isinstance(request, StreamRequest):
                     checked, expected, actual = _ask_stream(watchers, request, checks)
+                    if watchers.has_crossed:
+                        exercised.add(Property.DELIVERY)
+                    if watchers.has_progress:
+                        exercised.add(Property.PROGRESS)
                 else:
                     ended = watchers.close() if isinstance(request, Restart) else []
                     checked, expected, actual = _ask(target, model, request, expected)
                     checks[checked] += 1
+                    if _exercises(checked, model, expected):
+                        exercised |= {checked, Property.AVAILABILITY}
                     watchers.open(ended)
             except CrashError as crash:
                 checked, actual = Property.AVAILABILITY, str(crash)
@@ -164,6 +173,18 @@ def play(
                 if checked not in (*OF_WATCHES, Property.HASHES):
                     return
             after(position)
+
+
+def _exercises(checked: Property, model: Model, expected: Outcome) -> bool:
+    """Return whether a request follows a compaction, and gets what its property is on.
+
+    A rejected HashKV, for example, says nothing about hashes.
+    """
+    if model.compact_revision <= 1:
+        return False
+    if checked is Property.BOUNDS:
+        return expected is Reason.COMPACTED
+    return not isinstance(expected, Reason)
 
 
 def _ask_stream(

@@ -43,14 +43,14 @@ UNUSED_KEY = b"-"
 """No generated history has this key, so that a read of it cannot crash a server."""
 
 _REASONS = {
-    "required revision has been compacted": Reason.COMPACTED,
-    "required revision is a future revision": Reason.FUTURE_REVISION,
-    "key not found": Reason.KEY_NOT_FOUND,
-    "requested lease not found": Reason.LEASE_NOT_FOUND,
-    "lease already exists": Reason.LEASE_EXISTS,
-    "too large lease TTL": Reason.LEASE_TTL_TOO_LARGE,
+    "required revision has been compacted": (Reason.COMPACTED, "OUT_OF_RANGE"),
+    "required revision is a future revision": (Reason.FUTURE_REVISION, "OUT_OF_RANGE"),
+    "key not found": (Reason.KEY_NOT_FOUND, "INVALID_ARGUMENT"),
+    "requested lease not found": (Reason.LEASE_NOT_FOUND, "NOT_FOUND"),
+    "lease already exists": (Reason.LEASE_EXISTS, "FAILED_PRECONDITION"),
+    "too large lease TTL": (Reason.LEASE_TTL_TOO_LARGE, "OUT_OF_RANGE"),
 }
-"""The ends of etcd's error texts. They are its API: the status codes are ambiguous."""
+"""The ends of etcd's error texts, with their gRPC codes. Clients rely on both."""
 
 
 class Host(Protocol):
@@ -119,9 +119,10 @@ class Remote:
         code, details = "", str(error)
         if isinstance(status, grpc.Call):
             code, details = status.code().name, status.details()
-        for text, reason in _REASONS.items():
+        for text, (reason, its_code) in _REASONS.items():
             if details.endswith(text):
-                return reason
+                wrong = f"error with the gRPC code {code}, not {its_code}: {details}"
+                return reason if code == its_code else wrong
         if code == "UNIMPLEMENTED":
             raise UnsupportedRequestError(request, details)
         if code in ("INVALID_ARGUMENT", "RESOURCE_EXHAUSTED"):

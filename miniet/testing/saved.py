@@ -28,7 +28,7 @@ from miniet.testing.api import (
     Watch,
 )
 from miniet.testing.etcdctl import PREAMBLE, commands
-from miniet.testing.search import Finding, Search
+from miniet.testing.search import EXERCISES_MIN, Finding, Search
 
 FORMAT = "miniet-check-compaction/1"
 FILE_BYTES_MAX = 8 << 20
@@ -55,12 +55,15 @@ def to_json(search: Search) -> dict[str, Any]:
         "version": search.version,
         "seed": search.seed,
         "history_count": search.history_count,
+        "replay_count": search.replay_count,
+        "exercises_min": EXERCISES_MIN,
         "properties": [
             {
                 "name": each.label,
                 "statement": each.value,
                 "status": search.status(each),
                 "checks": search.checks[each],
+                "exercises": search.exercises[each],
                 "reason": search.reason(each),
             }
             for each in search.properties
@@ -79,6 +82,7 @@ def _finding(search: Search, finding: Finding) -> dict[str, Any]:
         "actual": violation.actual,
         "minimal": finding.is_minimal,
         "confirmed": bool(finding.is_confirmed),
+        "failed_replays": finding.failed_replays,
         "etcd_issue": violation.issue and violation.issue.number,
         "emulated": search.is_emulated(violation.issue),
         "accepted": search.is_accepted(violation.issue),

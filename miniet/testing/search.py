@@ -1,10 +1,11 @@
 """`Search`: plays histories on new servers, and shrinks those that fail."""
 
 from collections import Counter, defaultdict
-from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
+from math import inf
 from random import Random
 
 from miniet.client import ClientError
@@ -28,6 +29,16 @@ from miniet.testing.remote import Remote
 from miniet.testing.servers import CommandError, check_command, new_server
 from miniet.testing.shrinking import Shrinker, without
 
+EXERCISES_MIN = 15
+"""The histories that must exercise a property before it has held. The rarest property
+then takes about 60 histories, and one in eight shows etcd's issue 22376."""
+TOO_FEW = f"fewer than {EXERCISES_MIN} histories exercised it"
+DEFAULT_S = 45.0
+"""How long a search without limits runs at least."""
+HISTORIES_MAX = 300
+"""Here it stops waiting for a property that the server never lets it exercise."""
+REPLAYS = 10
+"""How often a saved history is played by default: its bug may be a race."""
 SHRINK_GRACE_S = 10.0
 """How long shrinking may continue after the time limit."""
 _COLLECT_S = 20.0
@@ -47,11 +58,13 @@ class Finding:
     """A violation, as short as it has become so far.
 
     is_confirmed: whether it occurred again after shrinking; None if not tried.
+    failed_replays: in a replay, how many plays of its history failed.
     """
 
     violation: Violation
     is_minimal: bool = False
     is_confirmed: bool | None = None
+    failed_replays: int = 0
 
     @property
     def reported(self) -> Violation:
@@ -82,6 +95,8 @@ class Search:
     added_flags: those that `prepare` appends to the command, if it accepts them.
     version: what the server's Status reports; empty if it has none.
     checks: how many responses were compared for each property.
+    exercises: how many histories exercised each property; see `play`.
+    replay_count: how often a replay has played each of its histories.
     findings: one per known issue, and one per property for the other violations.
     unsupported, undecided: why a property was not checked, or not always.
 
@@ -96,12 +111,14 @@ class Search:
         self.version = ""
         self.is_miniet = False
         self.seed: int | None = None  # None in a replay
-        self.history_count = 0
+        self.history_count = self.replay_count = 0
         self.findings: list[Finding] = []
         self.checks: Counter[Property] = Counter()
+        self.exercises: Counter[Property] = Counter()
         self.unsupported: dict[Property, str] = {}
         self.undecided: dict[Property, str] = {}
         self._accepted = accepted
+        self._begun_s = monotonic()
         self._issues: dict[Property, set[KnownIssue]] = defaultdict(set)
         self._skipped_kinds: tuple[type, ...] = ()
         self.on_progress: Callable[[str], None] = lambda text: None
@@ -149,13 +166,25 @@ class Search:
         reached = self.checks.keys() | self.unsupported.keys() | self.undecided.keys()
         return [each for each in Property if self.seed is not None or each in reached]
 
+    @property
+    def lacking(self) -> list[Property]:
+        """The properties that need more histories for a verdict; none in a replay."""
+        settled = self.unsupported.keys() | self.undecided.keys()
+        open_ones = (p for p in Property if self.seed is not None and p not in settled)
+        return [each for each in open_ones if self.exercises[each] < EXERCISES_MIN]
+
+    @property
+    def failures(self) -> list[Finding]:
+        """The findings that the user has not accepted."""
+        return [f for f in self.findings if not self.is_accepted(f.violation.issue)]
+
     def reason(self, checked: Property) -> str | None:
         """Return why a property is not supported or inconclusive, or its issues."""
         if self.status(checked) in ("held", "violated", "accepted"):
             numbers = sorted(each.number for each in self._causes(checked) if each)
             return ", ".join(f"etcd issue {number}" for number in numbers) or None
         reasons = self.undecided | self.unsupported
-        return reasons.get(checked, "no history reached it in time")
+        return reasons.get(checked, TOO_FEW)
 
     def status(self, checked: Property) -> str:
         """Return `held`, `violated`, `accepted`, `not supported` or `inconclusive`."""
@@ -164,7 +193,7 @@ class Search:
             return "violated"
         if checked in self.unsupported:
             return "not supported"
-        if checked in self.undecided or not self.checks[checked]:
+        if checked in self.undecided or checked in self.lacking:
             return "inconclusive"
         return "accepted" if causes else "held"
 
@@ -174,56 +203,105 @@ class Search:
         found = {each.issue for each in reported if each.property is checked}
         return found | self._issues[checked]
 
-    def run(self, seed: int, deadline_s: float) -> None:
-        """Try the histories of a seed until `monotonic()` reaches the deadline.
+    def run(self, seed: int, count: int | None, limit_s: float | None) -> None:
+        """Try the histories of a seed until either limit is reached.
 
-        It collects failures for a while first, to shrink the shortest of each kind.
+        Without limits, it runs for `DEFAULT_S`, and on until it has a verdict. It
+        collects failures for a while first, to shrink the shortest of each kind.
+
+        Args:
+            limit_s: seconds since this object was created.
         """
-        self.seed, random, begun_s = seed, Random(seed), monotonic()
-        shrink_from_s = begun_s + min((deadline_s - begun_s) / 2, _COLLECT_S)
-        while monotonic() < deadline_s:
-            self.on_progress(
-                f"History {self.history_count + 1}; violations: {len(self.findings)}"
-            )
+        self.seed, random = seed, Random(seed)
+        deadline_s = self._begun_s + (limit_s or DEFAULT_S)
+        shrink_from_s = monotonic() + min((deadline_s - monotonic()) / 2, _COLLECT_S)
+
+        def is_done() -> bool:
+            is_late = monotonic() >= deadline_s
+            if count or limit_s:
+                return self.history_count == count or bool(limit_s and is_late)
+            has_verdict = bool(self.failures) or not self.lacking
+            return is_late and (has_verdict or self.history_count >= HISTORIES_MAX)
+
+        def shrink() -> None:
+            end_s = deadline_s if limit_s else max(deadline_s, monotonic() + _COLLECT_S)
+            self._shrink_all(end_s + SHRINK_GRACE_S)
+
+        while not is_done():
+            self.on_progress(self._progress(count))
             history = without(random_history(random, _STEPS), self._skipped_kinds)
             for violation in self._check(history):
                 self._note(violation)
-            if monotonic() >= shrink_from_s:
-                self._shrink_all(deadline_s + SHRINK_GRACE_S)
+            self.history_count += 1
+            if shrink_from_s <= monotonic() and not is_done():
+                shrink()
+        shrink()
 
-    def replay(self, saved: Iterable[tuple[History, bool]]) -> None:
-        """Play saved histories as they are; each comes with whether it is minimal."""
-        for history, is_minimal in saved:
-            self.on_progress(f"Replaying history {self.history_count + 1}")
+    def _progress(self, count: int | None) -> str:
+        total = f" of {count}" if count else ""
+        text = (
+            f"History {self.history_count + 1}{total}; violations: {len(self.findings)}"
+        )
+        if not self.lacking:
+            return text
+        least = min(self.lacking, key=self.exercises.__getitem__)
+        return f"{text}; {least.label}: {self.exercises[least]} of {EXERCISES_MIN}"
+
+    def replay(
+        self, saved: Sequence[tuple[History, bool]], count: int, limit_s: float | None
+    ) -> None:
+        """Play each saved history `count` times, or raise `CommandError` at the limit.
+
+        Args:
+            saved: each history comes with whether it is minimal.
+        """
+        failed: dict[int, Finding] = {}
+        while self.replay_count < count:
+            for number, (history, is_minimal) in enumerate(saved, 1):
+                if monotonic() >= self._begun_s + (limit_s or inf):
+                    raise CommandError("the time limit ended the replay")
+                self.on_progress(
+                    f"Replay {self.replay_count + 1} of {count}, history {number}"
+                )
+                if violation := self._replay_once(number, history):
+                    if number not in failed:
+                        failed[number] = Finding(violation, is_minimal, True)
+                        self.findings.append(failed[number])
+                    failed[number].failed_replays += 1
+                self.history_count = max(self.history_count, number)
+            self.replay_count += 1
+
+    def _replay_once(self, number: int, history: History) -> Violation | None:
+        """Return the violation that fails the check, if any."""
+        try:
             found = self._check(history)
-            # The history was saved for its last response; a known bug may precede it.
-            found.sort(
-                key=lambda each: (self.is_accepted(each.issue), -len(each.history))
-            )
-            for violation in found[:1]:
-                if self.is_accepted(violation.issue):
-                    self._note(violation)
-                else:
-                    self.findings.append(Finding(violation, is_minimal, True))
+        except InvalidRequestError as error:
+            raise CommandError(f"cannot replay history {number}: {error}") from None
+        # The history was saved for its last response; a known bug may precede it.
+        found.sort(key=lambda each: (self.is_accepted(each.issue), -len(each.history)))
+        if found and self.is_accepted(found[0].issue):
+            self._note(found[0])
+            return None
+        return next(iter(found), None)
 
     def _check(self, history: History, *, may_retry: bool = True) -> list[Violation]:
-        found: list[Violation] = []
+        found, exercised = list[Violation](), set[Property]()
         try:
-            self._play(history, found, self.checks)
+            self._play(history, found, self.checks, exercised)
         except UnsupportedRequestError as error:
             if isinstance(error.request, Compact):
                 raise CommandError(f"the server cannot compact: {error}") from None
             self._skip(error.property, str(error), type(error.request))
         except UndecidedError as error:
             if isinstance(error, InvalidRequestError) and self.seed is None:
-                number = self.history_count + 1
-                raise CommandError(f"cannot replay history {number}: {error}") from None
+                raise
             if isinstance(error, StricterServerError):
-                return found
-            if may_retry and error.property not in self.undecided:
+                pass
+            elif may_retry and error.property not in self.undecided:
                 return found + self._check(history, may_retry=False)
-            self.undecided[error.property] = str(error)
-        self.history_count += 1
+            else:
+                self.undecided[error.property] = str(error)
+        self.exercises.update(exercised)
         return found
 
     def _play(
@@ -231,13 +309,16 @@ class Search:
         history: History,
         found: list[Violation],
         checks: "Counter[Property] | None" = None,
+        exercised: set[Property] | None = None,
         silence_s: float | None = None,
     ) -> None:
         """Play a history on a new server; `found` keeps its items after an error."""
         release = self.release or release_of(DEFAULT_RELEASE)
         with new_server([*self.command, *self.added_flags]) as server:
             target = Remote(server, silence_s)
-            for violation in play(history, target, checks, release=release):
+            for violation in play(
+                history, target, checks, release=release, exercised=exercised
+            ):
                 issue = violation.issue if self._can_have(violation.issue) else None
                 found.append(replace(violation, issue=issue))
 

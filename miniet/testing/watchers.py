@@ -67,6 +67,7 @@ class _Watcher:
     """One watcher, as its client sees it.
 
     too_old: the compacted revision at which it was opened; only a notice may follow.
+    synced_from: the future revision at which it was opened; 0 if it had to catch up.
     is_canceling: the client has canceled it, and awaits no more events.
     ending: the response that ended it, as text.
     progress: for each progress response, its revision and the events before it.
@@ -77,6 +78,7 @@ class _Watcher:
     watch: Watch
     events: list[WatchEvent] = field(default_factory=list)
     too_old: int = 0
+    synced_from: int = 0
     is_canceling: bool = False
     compact_revision: int = 0
     ending: str = ""
@@ -125,7 +127,11 @@ class _Watcher:
 
 
 class Watchers:
-    """Carries out the stream requests of a history, after `model` has."""
+    """Carries out the stream requests of a history, after `model` has.
+
+    has_crossed: whether events were checked of a watcher that a compaction passed.
+    has_progress: whether a progress response was checked after a compaction.
+    """
 
     def __init__(self, model: Model, open_stream: Callable[[], Stream]) -> None:
         self._model = model
@@ -135,6 +141,7 @@ class Watchers:
         # For each unanswered progress request, the watchers that were open then.
         self._asked: deque[list[_Watcher]] = deque()
         self._error = ""
+        self.has_crossed = self.has_progress = False
 
     @property
     def are_open(self) -> bool:
@@ -176,6 +183,8 @@ class Watchers:
             self._stream = self._stream or self._open_stream()
             if watcher.next_revision < self._model.compact_revision:
                 watcher.too_old = watcher.too_old or watcher.next_revision
+            is_future = watcher.next_revision > self._model.revision
+            watcher.synced_from = watcher.next_revision if is_future else 0
             create = wire.message(watcher.watch)
             # A watcher from the next revision asks for it as most clients do.
             is_next = watcher.next_revision == self._model.revision + 1
@@ -222,6 +231,11 @@ class Watchers:
                 pass
             if self._error or watcher.is_waiting(last):
                 break  # the others would wait as long
+        compacted = self._model.compact_revision
+        self.has_crossed |= any(
+            each.watch.start_revision < compacted and each.events for each in watchers
+        )
+        self.has_progress |= compacted > 1 and any(each.progress for each in watchers)
         for each in (watcher, *watchers):
             expected, actual = self._compare(each, due[each.watch])
             if self._error or expected != actual:
@@ -260,6 +274,10 @@ class Watchers:
             notice = model.compact_revision if needed < model.compact_revision else 0
         elif not notice and watcher.too_old and not watcher.is_canceling:
             notice = model.compact_revision
+        if watcher.synced_from and not any(
+            watcher.synced_from <= each.revision <= notice for each, _ in due
+        ):
+            notice = 0  # only an event that does not fit makes it fall behind
         if notice or (watcher.is_canceling and not watcher.compact_revision):
             due = [each for each in due if each[0].revision < needed]
         actual = watcher.fault or WatchAnswer(events, watcher.compact_revision)

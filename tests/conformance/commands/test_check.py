@@ -8,6 +8,7 @@ import sys
 import tempfile
 from contextlib import contextmanager, nullcontext
 from dataclasses import replace
+from itertools import count
 from pathlib import Path
 from random import Random
 from typing import get_args
@@ -83,6 +84,7 @@ def histories(monkeypatch):
     monkeypatch.setattr(search, "random_history", lambda *_: waiting.pop(0))
     monkeypatch.setattr(search, "monotonic", lambda: 0 if waiting else 1e12)
     monkeypatch.setattr(search, "SHRINK_GRACE_S", 1e13)
+    monkeypatch.setattr(search, "EXERCISES_MIN", 0)
     return waiting
 
 
@@ -137,6 +139,69 @@ def test_accepted_bug_is_listed_once_and_does_not_fail(histories, embedded):
     assert check("--accept", 22376).exit_code == 1
 
 
+RESTARTED = [PUT, Compact(2), Restart()]
+
+
+@pytest.fixture
+def slow_machine(monkeypatch, embedded):
+    """Each history takes 100 s. Only restarts count, and every third has one."""
+    embedded()
+    drawn = []
+
+    def draw(*_):
+        drawn.append(RESTARTED if len(drawn) % 3 == 2 else [PUT])
+        return drawn[-1]
+
+    monkeypatch.setattr(EmbeddedHost, "restart", lambda *_: None)
+    monkeypatch.setattr(search, "random_history", draw)
+    monkeypatch.setattr(search, "monotonic", lambda: 100 * len(drawn))
+    monkeypatch.setattr(search, "Property", [Property.RESTARTS])
+    monkeypatch.setattr(search, "EXERCISES_MIN", 2)
+
+
+@pytest.mark.parametrize(
+    ("arguments", "played", "status", "exit_code"),
+    [
+        ([], 6, "held", 0),
+        (["--time-limit=350"], 4, "inconclusive", 2),
+        (["--histories=5"], 5, "inconclusive", 2),
+        (["--histories=8"], 8, "held", 0),
+        (["--histories=8", "--time-limit=150"], 2, "inconclusive", 2),
+    ],
+)
+def test_pass_needs_the_minimum(slow_machine, arguments, played, status, exit_code):
+    result = check("--json", *arguments)
+    found = json.loads(result.stdout)
+    assert (found["history_count"], result.exit_code) == (played, exit_code)
+    [restarts] = found["properties"]
+    assert (restarts["status"], restarts["exercises"]) == (status, played // 3)
+
+
+def test_search_gives_up_on_a_property_that_it_never_reaches(slow_machine, monkeypatch):
+    monkeypatch.setattr(search, "HISTORIES_MAX", 2)
+    result = check()
+    assert (result.exit_code, "Too few have run" in result.stdout) == (2, True)
+
+
+def test_replay_finds_a_bug_that_shows_now_and_then(embedded, tmp_path):
+    plays = count()
+    embedded(
+        lambda s: s.failing("Put", "INTERNAL", key="x", times=int(next(plays) % 5 == 4))
+    )
+    path = save(tmp_path / "saved.json", [Put(b"x")])
+    result = check("--replay", path)
+    assert result.exit_code == 1
+    assert "1 history replayed 10 times" in result.stdout
+    assert "It failed in 2 of 10 replays." in result.stdout
+
+
+def test_replay_that_the_time_limit_ends_is_no_pass(embedded, monkeypatch, tmp_path):
+    embedded()
+    monkeypatch.setattr(search, "monotonic", count().__next__)
+    result = check("--replay", save(tmp_path / "saved.json", [PUT]), "--time-limit=4")
+    assert (result.exit_code, "replayed 3 times" in result.stdout) == (2, True)
+
+
 def test_watcher_that_goes_silent_is_a_violation(embedded, monkeypatch, tmp_path):
     embedded()
     receive = remote._Stream._next
@@ -149,7 +214,7 @@ def test_watcher_that_goes_silent_is_a_violation(embedded, monkeypatch, tmp_path
     created = []
     monkeypatch.setattr(remote._Stream, "_next", without_events)
     path = save(tmp_path / "saved.json", [OpenWatcher(1, b"a"), PUT, ReadEvents()])
-    result = check("--replay", path, "--json")
+    result = check("--replay", path, "--json", "--histories=1")
     assert (statuses(result)["delivery"], result.exit_code) == ("violated", 1)
 
 
@@ -163,7 +228,9 @@ def test_request_past_a_limit_is_an_error_in_the_file(embedded, tmp_path):
 
 def test_replay_on_a_process_that_is_killed_and_restarted(tmp_path):
     history = [*LOST_EVENT, Restart(kill=True), Restart(), Range(b"a"), HashKV()]
-    result = check("--replay", save(tmp_path / "saved.json", history), "--json")
+    result = check(
+        "--replay", save(tmp_path / "saved.json", history), "--json", "--histories=1"
+    )
     assert result.exit_code == 0
     assert {*statuses(result).values()} == {"held"}
     assert "restarts" in statuses(result)
@@ -230,7 +297,7 @@ def test_result_of_0_4_0_replays(embedded):
     saved = Path(__file__).parents[2] / "compatibility/releases/9f36e5d/check.json"
     [before] = json.loads(saved.read_text())["counterexamples"]
     [found] = json.loads(check("--replay", saved, "--json").stdout)["counterexamples"]
-    assert found == before | {"accepted": False}
+    assert found == before | {"accepted": False, "failed_replays": 10}
 
 
 def test_watchers_that_could_exhaust_the_memory_are_refused(tmp_path):
@@ -242,9 +309,9 @@ def test_watchers_that_could_exhaust_the_memory_are_refused(tmp_path):
 def test_replay_of_an_unshrunk_history_blames_no_maintenance(tmp_path, embedded):
     embedded(emulate="3.4")
     path = save(tmp_path / "saved.json", [*[Defragment()] * 20, *LOST_EVENT])
-    found = statuses(check("--replay", path, "--json"))
+    found = statuses(check("--replay", path, "--json", "--histories=1"))
     assert (found["watches"], found["defragmentation"]) == ("violated", "held")
-    assert check("--replay", path).stdout.count("test_etcdctl defrag") == 20
+    assert check("--replay", path, "--histories=1").stdout.count("etcdctl defrag") == 20
 
 
 def with_request(request, *, times=1, histories=1):
@@ -298,7 +365,8 @@ def test_bad_replay_file_is_refused(tmp_path, text, problem):
 
 def test_reading_without_a_watcher_checks_no_delivery(tmp_path):
     (path := tmp_path / "saved.json").write_text(with_request({"type": "ReadEvents"}))
-    assert statuses(check("--replay", path, "--json")).get("delivery") != "held"
+    result = check("--replay", path, "--json", "--histories=1")
+    assert statuses(result).get("delivery") != "held"
 
 
 # ---- commands
@@ -412,10 +480,10 @@ def run_commands(lines, release, *, until=None):
         return output, s.client().range(b"", prefix=True)
 
 
-def shrunk(histories, release, left_out, count=12):
+def shrunk(histories, release, left_out, total=12):
     """Return the counterexamples that the command finds in a few random histories."""
     etcd = find_binary("etcd", release) or pytest.skip(f"needs etcd {release}")
-    generated = (random_history(Random(n), 30, restarts=False) for n in range(count))
+    generated = (random_history(Random(n), 30, restarts=False) for n in range(total))
     histories += [without(each, left_out) for each in generated]
     return json.loads(check("--json", "--", etcd).stdout)["counterexamples"]
 
@@ -449,7 +517,7 @@ def test_lost_value_of_etcd_3_6_is_found_and_reproduces(histories):
 def test_early_progress_of_etcd_3_4_is_found_and_reproduces(histories):
     left_out = HashKV, Txn, Watch, Compact, StopReading
     # The bug is a race with etcd's 100 ms pass, which a busy machine can lose.
-    searches = (shrunk(histories, "3.4", left_out, count) for count in (4, 12, 30))
+    searches = (shrunk(histories, "3.4", left_out, total) for total in (4, 12, 30))
     [found] = next(filter(None, searches), [])
     assert found["etcd_issue"] == 15220
     assert len(found["history"]) <= 8

@@ -52,6 +52,7 @@ class ModelStream(ScriptedStream):
     def __init__(self, server):
         super().__init__()
         self.model, self.watchers = server.model, {}
+        self.synced = set()
         self.is_silent = lambda: False
 
     def send(self, request):
@@ -60,6 +61,8 @@ class ModelStream(ScriptedStream):
             start = create.start_revision or self.model.revision + 1
             watch = Watch(create.key, create.range_end, start, prev_kv=create.prev_kv)
             self.watchers[self.count] = watch
+            if start > self.model.revision:
+                self.synced.add(self.count)
         super().send(request)
 
     def receive(self, *, is_creating):
@@ -69,6 +72,10 @@ class ModelStream(ScriptedStream):
         return super().receive(is_creating=is_creating)
 
     def _catch_up(self, watch_id, watch):
+        if watch_id in self.synced and (due := self.model.wanted(watch)):
+            watch = replace(watch, start_revision=due[0].revision)
+        elif watch_id in self.synced:
+            return  # an idle watcher never falls behind
         answer = self.model.watch(watch)
         start = max(watch.start_revision, self.model.revision + 1)
         self.watchers[watch_id] = replace(watch, start_revision=start)

@@ -33,6 +33,14 @@ BY_RELEASE = [
     Range(b"b", keys_only=True),
     Range(b"b", keys_only=True, sort_target=SortTarget.VALUE),
 ]
+ERRORS = [
+    Range(b"a", revision=1),
+    Range(b"a", revision=99),
+    Put(b"x", ignore_value=True),
+    Put(b"x", lease=9),
+    Grant(1),
+    Grant(2, 10**10),
+]
 LOST_EVENT = [
     Put(b"a"),
     DeleteRange(b"a"),
@@ -58,7 +66,7 @@ def test_violation_is_an_assertion_error_with_the_counterexample(etcd):
 
 @pytest.mark.parametrize("release", CURRENT)
 def test_model_follows_the_release_of_the_server(etcd_factory, release):
-    check_history(LOST_EVENT + BY_RELEASE, etcd_factory(emulate=release))
+    check_history(LOST_EVENT + BY_RELEASE + ERRORS, etcd_factory(emulate=release))
 
 
 @pytest.mark.etcd
@@ -67,7 +75,7 @@ def test_model_follows_the_release_of_the_server(etcd_factory, release):
 def test_model_follows_the_release_of_a_real_etcd(etcd_cluster_factory, release):
     binary = find_binary("etcd", release) or pytest.skip(f"needs etcd {release}")
     [member] = etcd_cluster_factory(1, command=[binary]).members
-    check_history(LOST_EVENT + BY_RELEASE, member)
+    check_history(LOST_EVENT + BY_RELEASE + ERRORS, member)
 
 
 @pytest.mark.parametrize(
@@ -133,6 +141,26 @@ def test_histories_write_only_under_their_prefix(history):
     for request in history:
         model.apply(request)
     assert all(key.startswith(b"/app/") for key in model.histories)
+
+
+@settings(max_examples=50)
+@given(histories(min_steps=20, double_writes=False))
+def test_histories_can_leave_out_double_writes(history):
+    model = Model()
+    for request in history:
+        model.apply(request)
+    places = [(each.key, each.revision) for each in model.changes()]
+    assert len(places) == len({*places})
+
+
+def test_right_error_text_with_a_wrong_code_is_a_violation(etcd):
+    text = "etcdserver: mvcc: required revision has been compacted"
+    read = Txn(success=(Range(b"a", revision=1),))
+    with (
+        etcd.failing("Txn", "UNKNOWN", message=text),
+        pytest.raises(AssertionError, match="gRPC code UNKNOWN, not OUT_OF_RANGE"),
+    ):
+        check_history([Put(b"a"), Compact(2), read], etcd)
 
 
 def test_full_stream_makes_victims_and_is_read_with_a_login(etcd_factory):

@@ -166,6 +166,29 @@ def test_correct_server_has_no_violation_and_every_property_is_checked():
 
 
 @pytest.mark.parametrize(
+    ("history", "expected"),
+    [
+        ([PUT, Range(b"a"), HashKV(), Defragment(), Restart(), Watch(b"a")], set()),
+        ([PUT, PUT, Compact(3), Range(b"a", revision=9), HashKV(1)], set()),
+        ([PUT, Compact(2), Range(b"a", revision=1)], {"availability", "bounds"}),
+        (
+            [PUT, Compact(2), Range(b"a"), Restart()],
+            {"availability", "reads", "restarts"},
+        ),
+        ([OpenWatcher(1, b"a"), PUT, RequestProgress(), ReadEvents()], set()),
+        (
+            [OpenWatcher(1, b"a"), PUT, PUT, ReadEvents(), Compact(3), ReadEvents()],
+            {"delivery"},
+        ),
+    ],
+)
+def test_property_is_exercised_only_where_a_compaction_matters(history, expected):
+    exercised = set()
+    assert not [*play(history, Correct(), exercised=exercised)]
+    assert {each.label for each in exercised} == expected
+
+
+@pytest.mark.parametrize(
     ("server", "violated", "length"),
     [
         (DropsDeletions, Property.WATCHES, 5),

@@ -94,3 +94,9 @@ def test_watcher_from_a_compacted_revision_gets_only_a_notice(responses, expecte
 def test_canceled_watcher_gets_the_first_of_its_events(responses, expected):
     history = [OpenWatcher(1, b"a"), OpenWatcher(2, b"z"), *WRITES, CancelWatcher(1)]
     assert violated(history, responses) is expected
+
+
+@pytest.mark.parametrize(("start", "expected"), [(0, DELIVERY), (1, None)])
+def test_idle_watcher_is_canceled_only_while_it_catches_up(start, expected):
+    history = [OpenWatcher(1, b"idle", b"", start), OpenWatcher(2, b"z"), *WRITES]
+    assert violated(history, [notice(4)]) is expected
