@@ -250,7 +250,14 @@ class AsyncServer(Node):
         self, method: str | None, key: str | bytes | None, prefix: bool
     ) -> Selector:
         self._check_running()
-        return Selector.of(self._calls, method, key, prefix)
+        if method is not None:
+            if not isinstance(method, str):
+                raise TypeError(
+                    f"a fault takes one method name, not {method!r}; nest one block "
+                    "for each method"
+                )
+            calls_of(self._calls, method)
+        return Selector.of(method, key, prefix)
 
     def no_space(self) -> AbstractAsyncContextManager[None]:
         """Raise the NOSPACE alarm; see `Server.no_space`."""
@@ -275,12 +282,20 @@ class AsyncServer(Node):
         self._check_running()
         return self._faults.cancel_watches(reason)
 
-    def recording(self, *methods: str) -> AbstractAsyncContextManager[AsyncRecording]:
+    def recording(
+        self, *methods: str, key: str | bytes | None = None, prefix: bool = False
+    ) -> AbstractAsyncContextManager[AsyncRecording]:
         """Record the calls that the server receives; see `Server.recording`."""
         self._check_running()
         for method in methods:
             calls_of(self._calls, method)
-        return self._recorder.recording(methods)
+        return self._record(methods, key, prefix)
+
+    def _record(
+        self, methods: Sequence[str], key: str | bytes | None, prefix: bool
+    ) -> AbstractAsyncContextManager[AsyncRecording]:
+        selectors = [Selector.of(each, key, prefix) for each in methods or [None]]
+        return self._recorder.recording(selectors)
 
     # ---- memory
 

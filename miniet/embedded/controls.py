@@ -181,9 +181,10 @@ class Controls(ABC):
         key: str | bytes | None = None,
         prefix: bool = False,
     ) -> AbstractContextManager[None]:
-        """Delay new calls, in wall-clock seconds; open streams are unaffected.
+        """Delay new calls, in wall-clock seconds.
 
-        `method`, `key` and `prefix` select the calls, as in `failing`.
+        `method`, `key` and `prefix` select the calls, as in `failing`. Without `key`, a
+        stream is delayed once, when it opens.
         """
         return self._link().within("slow", seconds, method, key=key, prefix=prefix)
 
@@ -197,9 +198,10 @@ class Controls(ABC):
         times: int | None = None,
         message: str | None = None,
     ) -> AbstractContextManager[Failure]:
-        """Fail new calls without running them.
+        """Fail calls without running them.
 
-        With `as failure`, `failure.count` is the number of failed calls.
+        A new watcher or lease renewal is a call even on an open stream, and its failure
+        ends that stream. With `as failure`, `failure.count` is the number of failures.
 
         Args:
             method: a gRPC method, such as `Put`, `Range`, `Txn` or `Watch`; by default,
@@ -285,21 +287,25 @@ class Controls(ABC):
         return int(self._link().call("cancel_watches", reason))
 
     @contextmanager
-    def recording(self, *methods: str) -> Iterator[Recording]:
+    def recording(
+        self, *methods: str, key: str | bytes | None = None, prefix: bool = False
+    ) -> Iterator[Recording]:
         """Record the calls that arrive during a block, however they end.
 
             with etcd.recording("Put") as calls:
                 ...
             assert [call.code for call in calls] == ["UNAVAILABLE", "OK"]
 
-        `calls.wait(n)` waits for the nth call. A recording continues when the server
-        restarts, and ends when it is reset.
+        `calls.wait(n)` waits for the nth call, and counts as `holding_calls` does.
+        Without `key`, the list has one item for each stream that opens in the block.
+        A recording continues when the server restarts, and ends when it is reset.
 
         Args:
             methods: the gRPC methods to record; by default, all.
+            key, prefix: select calls as in `failing`.
         """
         with ExitStack() as blocks:
-            recording = Recording(methods, blocks)
+            recording = Recording(methods, blocks, key=key, prefix=prefix)
             recording.follow(self._link(), "recording")
             self._recordings[blocks] = recording
             try:

@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager, closing, suppress
 from dataclasses import replace
 from functools import partial
 from typing import Any
@@ -10,9 +10,16 @@ from typing import Any
 from miniet.embedded.arguments import check_count, to_seconds
 from miniet.embedded.black_hole import BlackHole
 from miniet.embedded.data import RootClient
-from miniet.embedded.held_calls import AsyncHeldCalls
+from miniet.embedded.held_calls import AsyncHeldCalls, Turn
 from miniet.embedded.holds import Holds
-from miniet.embedded.methods import UNREAD_STREAM, Selector, calls_of, name_of
+from miniet.embedded.methods import (
+    LASTING_STREAMS,
+    UNREAD_STREAM,
+    Selector,
+    calls_of,
+    is_call,
+    name_of,
+)
 from miniet.embedded.results import Failure as Failure
 from miniet.engine.errors import StoppedError
 from miniet.engine.requests import AlarmAction, AlarmType, RequestKind
@@ -34,8 +41,6 @@ _MESSAGES = {
     Code.NOT_FOUND: "etcdserver: requested lease not found",
     Code.DATA_LOSS: "etcdserver: corrupt cluster",
 }
-_LASTING = ("Watch", "LeaseKeepAlive")
-"""Streams that get requests long after they have begun."""
 
 
 class Faults:
@@ -68,7 +73,7 @@ class Faults:
         self._had_black_hole = False  # since the last `clear`
         self._alarms: set[object] = set()
         self._clear_count = 0
-        self._intercept(_LASTING)
+        self._intercept(LASTING_STREAMS)
 
     @property
     def affects_connections(self) -> bool:
@@ -81,7 +86,7 @@ class Faults:
         self.holds.clear()
         self._failures.clear()
         while self._held:
-            await self._held.pop().release()
+            self._held.pop().end()
         while self._delays:
             self._delays.popitem()[0].cancel()
         if self._had_black_hole:
@@ -146,7 +151,7 @@ class Faults:
         if times is not None:
             check_count("times", times, 0)
         self._intercept()
-        self._held.append(held := AsyncHeldCalls(selector, times))
+        self._held.append(held := AsyncHeldCalls(selector, times, self.holds))
         try:
             yield held
         finally:
@@ -164,7 +169,7 @@ class Faults:
         *,
         is_applied: bool = False,
     ) -> AsyncIterator[Failure]:
-        """Fail the new calls that are selected, instead of running them or after."""
+        """Fail the calls that are selected, instead of running them or after."""
         method = selector.method
         if is_applied and method and not calls_of(self._calls, method).is_unary:
             raise ValueError(
@@ -240,13 +245,18 @@ class Faults:
 
     async def _handle(self, name: str, method: Any, caller: Any, request: Any) -> Any:
         run = partial(method.handler, caller, request)
-        if self._selects_calls:
-            # The parser of Put returns the original bytes beside its own form.
-            if isinstance(request, tuple):
-                request = method.request_type.FromString(request[0])
-            await self._hold(name, request)
-            await self._strike(name, lambda each: each.selects(name, request), run)
-        return await run()
+        if not self._selects_calls:
+            return await run()
+        # The parser of Put returns the original bytes beside its own form.
+        if isinstance(request, tuple):
+            request = method.request_type.FromString(request[0])
+        with closing(Turn(caller)) as turn:
+            await self._hold(name, request, turn)
+            await self._delay(lambda each: each.selects(name, request), turn)
+            if method.is_endless:
+                turn.close()  # it may wait for a call that was held after it
+            await self._fail(name, lambda each: each.selects(name, request), run)
+            return await run()
 
     def _handle_stream(self, name: str, method: Any, stream: Any) -> Any:
         # Not a coroutine, whose frame would add to the memory of every open stream.
@@ -255,43 +265,51 @@ class Faults:
         return handler(_CheckedStream(stream, self, name))
 
     async def _begin_stream(self, name: str, method: Any, stream: Any) -> None:
-        if name == UNREAD_STREAM:
-            await self._hold(name, None)
-        await self._strike(name, lambda each: each.selects_call(name))
+        with closing(Turn(stream)) as turn:
+            if name == UNREAD_STREAM:
+                await self._hold(name, None, turn)
+            await self._delay(lambda each: each.selects_call(name), turn)
+        await self._fail(name, lambda each: each.selects_call(name))
         await method.handler(stream)
 
-    async def check_request(self, name: str, request: Any) -> None:
+    async def check_request(self, name: str, stream: Any, request: Any) -> None:
         """Apply the faults to a request of a stream."""
-        is_watch = isinstance(request, rpc_pb2.WatchRequest)
-        if not is_watch or request.HasField("create_request"):
-            await self._hold(name, request)
-        await self._strike(name, lambda each: each.selects_request(name, request))
+        if not (self._selects_calls and is_call(name, request)):
+            return
+        with closing(Turn(stream)) as turn:
+            await self._hold(name, request, turn)
+            await self._delay(lambda each: each.selects_request(name, request), turn)
+        await self._fail(name, lambda each: each.selects(name, request))
 
-    async def _hold(self, name: str, request: Any) -> None:
+    async def _hold(self, name: str, request: Any, turn: Turn) -> None:
         """Wait for each hold that takes a call, oldest first."""
         clear_count = self._clear_count
         for held, arrival in [(each, each.note(name, request)) for each in self._held]:
-            await held.admit(arrival, name, request)
+            await held.admit(arrival, name, request, turn)
         if clear_count != self._clear_count:
             raise StoppedError
 
-    async def _strike(
+    async def _delay(self, selects: Callable[[Selector], bool], turn: Turn) -> None:
+        """Wait for the delays that select a call."""
+        clear_count = self._clear_count
+        for lifted, (selector, seconds) in [*self._delays.items()]:
+            if selects(selector):
+                turn.step_aside()
+                await asyncio.wait([lifted], timeout=seconds)
+        if clear_count != self._clear_count:
+            raise StoppedError
+
+    async def _fail(
         self,
         name: str,
         selects: Callable[[Selector], bool],
         run: Callable[[], Awaitable[Any]] | None = None,
     ) -> None:
-        """Wait for the delays that select a call; raise the first failure that does.
+        """Raise the first failure that selects a call.
 
         Args:
             run: runs the call, if its response is to be lost; None for a stream.
         """
-        clear_count = self._clear_count
-        for lifted, (selector, seconds) in [*self._delays.items()]:
-            if selects(selector):
-                await asyncio.wait([lifted], timeout=seconds)
-        if clear_count != self._clear_count:
-            raise StoppedError
         for failure, (selector, is_applied) in self._failures.items():
             if (run or not is_applied) and selects(selector) and failure.takes(name):
                 if run and is_applied:
@@ -316,7 +334,7 @@ class _CheckedStream:
     async def receive(self) -> Any:
         request = await self._stream.receive()
         if request is not None:
-            await self._faults.check_request(self._name, request)
+            await self._faults.check_request(self._name, self._stream, request)
         return request
 
 

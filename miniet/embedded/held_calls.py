@@ -2,13 +2,18 @@
 
 import asyncio
 from collections import deque
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
 
 from miniet.embedded.arguments import check_count, to_seconds
+from miniet.embedded.holds import Holds
 from miniet.embedded.methods import LISTED_CALLS_MAX, Selector, describe, list_calls
 from miniet.embedded.results import HOLD_ENDED, WAIT_S
 from miniet.embedded.waiting import Changes
+
+_RELEASE_S = 10.0
+"""After this time, a release starts its remaining calls together: one is stuck."""
 
 
 @dataclass(slots=True)
@@ -19,29 +24,53 @@ class Arrival:
     state: str = ": held by an earlier hold"
 
 
+class Turn:
+    """A call on its way through the faults. Once released, it holds up the next one."""
+
+    def __init__(self, caller: object) -> None:
+        self._caller = caller
+        self._done = asyncio.Event()
+
+    def step_aside(self) -> asyncio.Event:
+        """Prepare for a wait; return the event that marks the end of its next turn."""
+        # Only the gateway's calls have this; it is not imported until it is used.
+        if hasattr(self._caller, "cancel_if_client_leaves"):
+            self._caller.cancel_if_client_leaves()
+        self.close()
+        self._done = asyncio.Event()
+        return self._done
+
+    def close(self) -> None:
+        """Let the next released call run."""
+        self._done.set()
+
+
 class AsyncHeldCalls:
     """The value of `async with etcd.holding_calls(...)`."""
 
-    def __init__(self, selector: Selector, times: int | None) -> None:
+    def __init__(self, selector: Selector, times: int | None, holds: Holds) -> None:
         self._selector = selector
         self._times = times
         self._held_count = self._seen_count = 0
         self._latest: deque[Arrival] = deque(maxlen=LISTED_CALLS_MAX)
-        self._released = asyncio.Event()
+        self._holds = holds
+        self._is_released = False
+        # For each held call: the event that starts it, and the one that ends its turn.
+        self._waiting: deque[tuple[asyncio.Event, asyncio.Event]] = deque()
         self._changes = Changes()
 
     async def wait(self, count: int = 1, *, timeout_s: float = WAIT_S) -> None:
         """Wait until `count` calls have been held; see `HeldCalls.wait`."""
         check_count("count", count, 1)
-        timeout_s, is_released = to_seconds(timeout_s), self._released.is_set
-        if is_released():
+        timeout_s = to_seconds(timeout_s)
+        if self._is_released:
             raise RuntimeError(HOLD_ENDED)
         await self._changes.wait_until(
-            lambda: self._held_count >= count or is_released(), timeout_s
+            lambda: self._held_count >= count or self._is_released, timeout_s
         )
         if self._held_count >= count:
             return
-        if is_released():
+        if self._is_released:
             raise RuntimeError(HOLD_ENDED)
         latest = [each.description + each.state for each in self._latest]
         raise TimeoutError(
@@ -51,7 +80,22 @@ class AsyncHeldCalls:
 
     async def release(self) -> None:
         """End the hold now; see `HeldCalls.release`."""
-        self._released.set()
+        self._is_released = True
+        try:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(_RELEASE_S):
+                    while len(self._waiting) > 1 and not self._holds.stop_writes:
+                        start, done = self._waiting.popleft()
+                        start.set()
+                        await done.wait()
+        finally:
+            self.end()
+
+    def end(self) -> None:
+        """End the hold, and start its calls together."""
+        self._is_released = True
+        while self._waiting:
+            self._waiting.popleft()[0].set()
         self._changes.notify()
 
     def note(self, method: str, request: Any) -> Arrival:
@@ -60,12 +104,15 @@ class AsyncHeldCalls:
         self._latest.append(arrival := Arrival(describe(method, request)))
         return arrival
 
-    async def admit(self, arrival: Arrival, method: str, request: Any) -> None:
+    async def admit(
+        self, arrival: Arrival, method: str, request: Any, turn: Turn
+    ) -> None:
         """Return when a call that has passed the earlier holds may go on."""
-        is_due = self._held_count != self._times
+        is_due = self._held_count != self._times and not self._is_released
         is_held = is_due and self._selector.selects(method, request)
         arrival.state = ": held" if is_held else ""
         if is_held:
             self._held_count += 1
             self._changes.notify()
-            await self._released.wait()
+            self._waiting.append((start := asyncio.Event(), turn.step_aside()))
+            await start.wait()

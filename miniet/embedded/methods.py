@@ -20,6 +20,8 @@ _KEYED = (
 _CONTESTS = ("v3lockpb", "v3electionpb")
 UNREAD_STREAM = "Snapshot"
 """The stream whose handler never reads a request."""
+LASTING_STREAMS = ("Watch", "LeaseKeepAlive")
+"""Streams that get requests long after they have begun."""
 LISTED_CALLS_MAX = 20
 """The most calls that an error lists."""
 
@@ -30,6 +32,14 @@ _Interval = tuple[bytes, bytes]
 def name_of(path: str) -> str:
     """Return the method of a gRPC path, such as `Put`."""
     return path.rpartition("/")[2]
+
+
+def is_call(method: str, request: Any) -> bool:
+    """Return whether a request counts as a call, even on a stream that is open.
+
+    Each does, but for those that cancel a watcher or ask for progress.
+    """
+    return method != "Watch" or bool(request.HasField("create_request"))
 
 
 def calls_of(calls: Mapping[str, "MethodCalls"], method: str) -> "MethodCalls":
@@ -45,27 +55,14 @@ def calls_of(calls: Mapping[str, "MethodCalls"], method: str) -> "MethodCalls":
 
 @dataclass(frozen=True, slots=True)
 class Selector:
-    """The calls that a fault applies to; a field that is None selects all."""
+    """The calls of a fault or a recording; a field that is None selects all."""
 
     method: str | None
     keys: _Interval | None
 
     @classmethod
-    def of(
-        cls,
-        calls: Mapping[str, "MethodCalls"],
-        method: str | None,
-        key: str | bytes | None,
-        prefix: bool,
-    ) -> Self:
-        """Check the arguments of a fault."""
-        if method is not None:
-            if not isinstance(method, str):
-                raise TypeError(
-                    f"a fault takes one method name, not {method!r}; nest one block "
-                    "for each method"
-                )
-            calls_of(calls, method)
+    def of(cls, method: str | None, key: str | bytes | None, prefix: bool) -> Self:
+        """Check that the keys fit the method."""
         if key is None:
             if prefix:
                 raise TypeError("prefix=True needs a key")

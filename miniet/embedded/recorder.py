@@ -6,7 +6,7 @@ from typing import Any
 
 from miniet.clock import monotonic
 from miniet.embedded.arguments import check_count, to_seconds
-from miniet.embedded.methods import name_of
+from miniet.embedded.methods import LASTING_STREAMS, Selector, is_call, name_of
 from miniet.embedded.results import RECORDING_ENDED, WAIT_S, Call, RecordedCalls
 from miniet.embedded.waiting import Changes
 from miniet.server.rpc.calls import MethodCalls
@@ -16,8 +16,9 @@ from miniet.server.rpc.rpc_errors import Code
 class AsyncRecording(RecordedCalls):
     """The value of `async with etcd.recording(...)`."""
 
-    def __init__(self, changes: Changes) -> None:
+    def __init__(self, selectors: Collection[Selector], changes: Changes) -> None:
         super().__init__()
+        self.selectors = selectors
         self._changes = changes
         self.has_ended = False
 
@@ -32,7 +33,7 @@ class AsyncRecording(RecordedCalls):
             lambda: self._has_arrived(count) or self.has_ended, timeout_s
         )
         if self._has_arrived(count):
-            return self[count - 1]
+            return self._counted()[count - 1]
         if self.has_ended:
             raise RuntimeError(RECORDING_ENDED)
         raise self._missing(count, timeout_s)
@@ -42,63 +43,104 @@ class Recorder:
     """The open recordings. They keep every request, so they cost memory."""
 
     def __init__(self) -> None:
-        self._open: dict[object, tuple[AsyncRecording, Collection[str]]] = {}
-        self._changes = Changes()
+        self.open: dict[object, AsyncRecording] = {}
+        self.changes = Changes()
 
     def clear(self) -> None:
         """End all recordings."""
-        for key in [*self._open]:
+        for key in [*self.open]:
             self._end(key)
 
     @asynccontextmanager
     async def recording(
-        self, methods: Collection[str]
+        self, selectors: Collection[Selector]
     ) -> AsyncIterator[AsyncRecording]:
-        """Record new calls of these methods; of all if there are none."""
-        key, recording = object(), AsyncRecording(self._changes)
-        self._open[key] = recording, methods
+        """Record the calls that any of the selectors selects."""
+        self.open[key := object()] = AsyncRecording(selectors, self.changes)
         try:
-            yield recording
+            yield self.open[key]
         finally:
             self._end(key)
 
     def _end(self, key: object) -> None:
-        if key in self._open:
-            self._open.pop(key)[0].has_ended = True
-            self._changes.notify()
+        if key in self.open:
+            self.open.pop(key).has_ended = True
+            self.changes.notify()
 
     def observe(
         self, calls: Mapping[str, MethodCalls], path: str, metadata: Mapping[str, str]
     ) -> "_Observer | None":
-        """Add a call that has just arrived to the recordings that want it.
+        """Follow a call that has just arrived, if a recording may want its requests.
 
         Args:
             calls: the methods of the server; `path` may name another one.
         """
-        if not self._open:
+        if not (self.open or path.endswith(LASTING_STREAMS)):
             return None
-        call = Call(
-            method=name_of(path),
-            time_s=monotonic(),
-            metadata=dict(metadata),
-            request_type=calls[path].method.request_type if path in calls else None,
-        )
-        for recording, methods in self._open.values():
-            if not methods or call.method in methods:
-                recording.append(call)
-        self._changes.notify()
-        return _Observer(call, self._changes)
+        request_type = calls[path].method.request_type if path in calls else None
+        return _Observer(self, name_of(path), metadata, request_type)
 
 
 class _Observer:
-    def __init__(self, call: Call, changes: Changes) -> None:
-        self._call = call
-        self._changes = changes
+    """Adds a call or a stream to the recordings, and then each call on that stream."""
+
+    __slots__ = (
+        "_calls",
+        "_listing",
+        "_metadata",
+        "_method",
+        "_recorder",
+        "_type",
+        "_whole",
+    )
+
+    def __init__(
+        self, recorder: Recorder, method: str, metadata: Mapping[str, str], kind: Any
+    ) -> None:
+        self._recorder, self._method = recorder, method
+        self._metadata, self._type = metadata, kind
+        self._calls: list[Call] = []
+        self._whole: Call | None = None
+        # The recordings in which `_whole` stands for the call that is still to come.
+        self._listing: list[object] = []
+        for key, recording in recorder.open.items():
+            if any(each.selects_call(method) for each in recording.selectors):
+                self._whole = self._whole or self._new_call([])
+                recording.append(self._whole)
+                self._listing.append(key)
+        recorder.changes.notify()
 
     def received(self, request: bytes) -> None:
-        self._call.encoded.append(bytes(request))
-        self._changes.notify()
+        if self._whole is not None:
+            self._whole.encoded.append(bytes(request))
+        if self._recorder.open:
+            self._count(bytes(request))
+        self._recorder.changes.notify()
 
     def ended(self, code: Code) -> None:
-        self._call.end(code.name.replace("CANCELED", "CANCELLED"))  # as in grpcio
-        self._changes.notify()
+        for call in self._calls:
+            call.end(code.name.replace("CANCELED", "CANCELLED"))  # as in grpcio
+        self._recorder.changes.notify()
+
+    def _count(self, encoded: bytes) -> None:
+        method, request = self._method, self._type.FromString(encoded)
+        if not is_call(method, request):
+            return
+        for key, recording in self._recorder.open.items():
+            chosen = [s for s in recording.selectors if s.selects(method, request)]
+            if chosen and key not in self._listing:
+                has_key = chosen[0].keys is not None
+                recording.append(self._new_call([encoded], is_listed=has_key))
+        self._listing.clear()
+
+    def _new_call(self, encoded: list[bytes], *, is_listed: bool = True) -> Call:
+        call = Call(
+            method=self._method,
+            time_s=monotonic(),
+            metadata=dict(self._metadata),
+            request_type=self._type,
+            encoded=encoded,
+            is_listed=is_listed,
+        )
+        self._calls.append(call)
+        return call

@@ -130,7 +130,12 @@ class HeldCalls:
         self._link.wait(self._block, count, to_seconds(timeout_s))
 
     def release(self) -> None:
-        """End the hold now: its calls run in order of arrival, and later ones pass."""
+        """End the hold now: its calls run in order of arrival, and later ones pass.
+
+        Each call starts when the one before it has finished, and this returns when the
+        last has started. No call waits for a Lock or Campaign, for one that another
+        fault or hold stops, or for longer than 10 s.
+        """
         if not self.has_ended and self._link.is_open:
             self._link.call_or_queue("call_block", self._block, "release")
 
@@ -141,6 +146,7 @@ class Call(Live):
     method: the gRPC method, such as `Put`.
     time_s: when it arrived, in seconds of `time.monotonic`; `advance` does not move it.
     metadata: the request's headers.
+    is_listed: False for a further request of a stream, which only `wait` counts.
     """
 
     def __init__(
@@ -152,12 +158,14 @@ class Call(Live):
         code: str | None = None,
         request_type: Any,
         encoded: list[bytes] | None = None,
+        is_listed: bool = True,
     ) -> None:
         self.method = method
         self.time_s = time_s
         self.metadata = metadata
         self.request_type = request_type
         self.encoded = encoded or []
+        self.is_listed = is_listed
         self._code = code
 
     def __repr__(self) -> str:
@@ -222,6 +230,10 @@ class Calls(Sequence[Call]):
     def _list(self) -> list[Call]:
         """Return the calls so far; the caller must not change the list."""
 
+    @abstractmethod
+    def _counted(self) -> list[Call]:
+        """Return the calls that `wait` counts: also those that are not listed."""
+
     def __repr__(self) -> str:
         return repr([*self])
 
@@ -242,11 +254,11 @@ class Calls(Sequence[Call]):
         return self._list()[index]
 
     def _has_arrived(self, count: int) -> bool:
-        calls = self._list()
+        calls = self._counted()
         return len(calls) >= count and calls[count - 1].has_request_or_ended
 
     def _missing(self, count: int, timeout_s: float) -> TimeoutError:
-        calls = self._list()
+        calls = self._counted()
         latest = [call.summary() for call in calls[-LISTED_CALLS_MAX:]]
         return TimeoutError(
             f"call {count} of the recording did not arrive within {timeout_s:g} s. "
@@ -259,13 +271,19 @@ class RecordedCalls(Live, Calls):
 
     def __init__(self, calls: Iterable[Call] = ()) -> None:
         self._calls = [*calls]
+        self._listed = [call for call in self._calls if call.is_listed]
 
     def _list(self) -> list[Call]:
+        return self._current()._listed
+
+    def _counted(self) -> list[Call]:
         return self._current()._calls
 
     def append(self, call: Call) -> None:
         """Add a call that has just begun."""
         self._calls.append(call)
+        if call.is_listed:
+            self._listed.append(call)
 
     @property
     def is_open(self) -> bool:
@@ -279,7 +297,7 @@ class RecordedCalls(Live, Calls):
                 call.adopt(later)
         for call in newer._calls[len(self._calls) :]:
             call.update = self.update
-            self._calls.append(call)
+            self.append(call)
 
     def abandon(self) -> None:
         """End the open calls, as a server does when it stops."""
@@ -290,8 +308,10 @@ class RecordedCalls(Live, Calls):
 class Recording(Calls):
     """The value of `with etcd.recording(...)`: the calls of each run of the server."""
 
-    def __init__(self, methods: Sequence[str], blocks: ExitStack) -> None:
-        self._methods = methods
+    def __init__(
+        self, methods: Sequence[str], blocks: ExitStack, **keys: object
+    ) -> None:
+        self._methods, self._keys = methods, keys
         self._blocks = blocks
         self._runs: list[RecordedCalls] = []
         self.has_ended = False
@@ -299,7 +319,8 @@ class Recording(Calls):
     def wait(self, count: int = 1, *, timeout_s: float = WAIT_S) -> Call:
         """Wait until call number `count` has arrived with a request, and return it.
 
-        The first call has number 1. It may still be running.
+        The first call has number 1. It may still be running. As for a hold, each new
+        watcher or lease renewal counts, even on a stream that was open before.
 
         Raises:
             TimeoutError: the message lists the calls that did arrive.
@@ -314,16 +335,20 @@ class Recording(Calls):
             if (left_s := deadline_s - monotonic()) <= 0:
                 raise self._missing(count, timeout_s)
             wait = self._wait  # first, because another thread may add a run
-            in_this_run = max(1, count - sum(map(len, self._runs[:-1])))
+            in_this_run = max(
+                1, count - sum(len(r._counted()) for r in self._runs[:-1])
+            )
             try:
                 wait(in_this_run, left_s)
             except (NotRunningError, CancelledError, RuntimeError, TimeoutError):
                 pause(_DOWN_POLL_S)  # another thread may restart the server
-        return self[count - 1]
+        return self._counted()[count - 1]
 
     def follow(self, link: Link, control: str = "resume_recording") -> None:
         """Record a run of the server. Only `recording` needs it to be up already."""
-        block = self._blocks.enter_context(link.block(control, *self._methods))
+        block = self._blocks.enter_context(
+            link.block(control, *self._methods, **self._keys)
+        )
         self._runs.append(link.value_of(block))
         self._wait = partial(link.wait, block)
 
@@ -331,3 +356,6 @@ class Recording(Calls):
         if len(self._runs) == 1:
             return self._runs[0]._list()
         return [call for run in self._runs for call in run]
+
+    def _counted(self) -> list[Call]:
+        return [call for run in self._runs for call in run._counted()]

@@ -6,7 +6,7 @@ import json
 import urllib.error
 import urllib.request
 from concurrent.futures import CancelledError, ThreadPoolExecutor
-from contextlib import closing, suppress
+from contextlib import ExitStack, closing, contextmanager, suppress
 from http.client import HTTPConnection, HTTPException
 from queue import SimpleQueue
 from tempfile import TemporaryDirectory
@@ -15,12 +15,16 @@ from types import SimpleNamespace
 
 import grpc
 import pytest
+from google.protobuf.json_format import MessageToJson
+from websockets import ConnectionClosed
+from websockets.sync.client import connect
 
 import miniet
 from miniet.client import ClientError, EtcdClient
 from miniet.embedded.controls import Controls
 from miniet.pb import rpc_pb2
 from tests.embedded.modes import MINIET, REAL, started
+from tests.support.served import wait_until
 
 FAST = {"heartbeat_interval_ms": 10, "election_timeout_ms": 100}
 CHECKS = {}
@@ -79,6 +83,23 @@ class Stream:
     def close(self):
         self._requests.put(None)
         self._channel.close()
+
+
+class GatewayStream(Stream):
+    """The gateway's stream that stays open: a WebSocket."""
+
+    def __init__(self, etcd, path):
+        route = "watch" if path == "Watch/Watch" else "lease/keepalive"
+        self._socket = connect(f"ws://{etcd.endpoint}/v3/{route}", proxy=None)
+
+    def send(self, request):
+        self._socket.send(MessageToJson(request, indent=None))
+
+    def receive(self, kind=None):
+        return json.loads(self._socket.recv(60))["result"]
+
+    def close(self):
+        self._socket.close()
 
 
 def assert_silent(endpoint):
@@ -143,9 +164,35 @@ def held_call_of_a_client_that_left_never_runs(etcd):
         with closing(HTTPConnection(etcd.endpoint)) as connection:
             connection.request("POST", "/v3/kv/put", '{"key": "YQ=="}')
             held.wait()
-        etcd.drop_connections()
-    assert etcd.dump() == {}
-    assert [call.code for call in calls] == ["CANCELLED"]
+        wait_until(lambda: calls.wait().code == "CANCELLED", "the call has ended")
+    etcd.client().put("later")
+    assert etcd.dump() == {"later": ""}
+
+
+@check()
+def released_reads_and_writes_take_effect_in_order(etcd):
+    client, results = etcd.client(), []
+    calls = [(client.get, "a"), (client.put, "a", "1")] * 2 + [(client.get, "a")]
+    calls[3] = (client.delete, "a")
+    with etcd.holding_calls(key="a") as held:
+        for count, call in enumerate(calls, 1):
+            results.append(in_background(*call))
+            held.wait(count)
+    assert [each.result() for each in results[::2]] == [None, b"1", None]
+
+
+@check()
+def released_call_does_not_wait_for_one_that_another_hold_takes(etcd):
+    client = etcd.client()
+    with etcd.holding_calls("Put") as both, etcd.holding_calls(key="a") as again:
+        first = in_background(client.put, "a")
+        both.wait()
+        second = in_background(client.put, "b")
+        both.wait(2)
+        both.release()
+        again.wait()
+        revision = second.result()
+    assert first.result() == revision + 1
 
 
 @check()
@@ -351,6 +398,17 @@ def recording_lists_calls(etcd):
 
 
 @check()
+def recording_selects_by_key_across_a_restart(etcd):
+    with etcd.recording(key="/a/", prefix=True) as calls:
+        etcd.client().put("/a/1")
+        etcd.restart()
+        etcd.client().put("/b/1")
+        assert post(etcd, "kv/range", key=b"/a/2") == 200
+    found = [(call.method, call.request.key, call.code) for call in calls]
+    assert found == [("Put", b"/a/1", "OK"), ("Range", b"/a/2", "OK")]
+
+
+@check()
 def recording_waits_for_its_nth_call(etcd):
     client = etcd.client()
     with etcd.recording("Put", "Watch") as calls:
@@ -515,6 +573,58 @@ def test_reset_ends_a_recording(_running):
         with pytest.raises(RuntimeError, match="has ended"):
             calls.wait()
     assert [*calls] == []
+
+
+@pytest.mark.parametrize("age", ["new", "open"])
+@pytest.mark.parametrize("kind", [Stream, GatewayStream])
+@pytest.mark.parametrize(
+    ("method", "key"), [("Watch", None), ("Watch", "a"), ("LeaseKeepAlive", None)]
+)
+@pytest.mark.parametrize("_running", MINIET, indirect=True)
+def test_controls_select_and_count_the_same_calls(server, method, key, kind, age):
+    path, request = "Watch/Watch", rpc_pb2.WatchRequest(create_request={"key": b"a"})
+    if method == "LeaseKeepAlive":
+        path, request = "Lease/LeaseKeepAlive", rpc_pb2.LeaseKeepAliveRequest(ID=1)
+    response = getattr(rpc_pb2, f"{method}Response")
+
+    def ask(stream, request):
+        stream.send(request)
+        stream.receive(response)
+
+    @contextmanager
+    def stream_within(control):
+        with ExitStack() as stack:
+            if age == "open":
+                ask(stream := stack.enter_context(closing(kind(server, path))), request)
+            value = stack.enter_context(control)
+            if age == "new":
+                stream = stack.enter_context(closing(kind(server, path)))
+            if key:
+                ask(stream, rpc_pb2.WatchRequest(create_request={"key": b"other"}))
+            yield stream, value
+
+    with stream_within(server.recording(method, key=key)) as (stream, calls):
+        ask(stream, request)
+        if method == "Watch":
+            ask(stream, rpc_pb2.WatchRequest(progress_request={}))
+        ask(stream, request)
+        assert calls.wait(1).request == calls.wait(2).request == request
+        with pytest.raises(TimeoutError):
+            calls.wait(3, timeout_s=0)
+        assert len([*calls]) == (2 if key else int(age == "new"))
+
+    with stream_within(server.holding_calls(method, key=key)) as (stream, held):
+        stream.send(request)
+        held.wait(1)
+        with pytest.raises(TimeoutError):
+            held.wait(2, timeout_s=0)
+        held.release()
+        stream.receive(response)
+
+    with stream_within(server.failing(method, key=key)) as (stream, failure):
+        with pytest.raises((grpc.RpcError, KeyError, ConnectionClosed)):
+            ask(stream, request)
+        assert failure.count == 1
 
 
 def test_table_covers_every_control():

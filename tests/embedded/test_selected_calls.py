@@ -1,8 +1,10 @@
 """Faults select calls by method and key; recordings list every call."""
 
+import ssl
 import urllib.error
 import urllib.request
-from contextlib import suppress
+from contextlib import closing, suppress
+from http.client import HTTPSConnection
 
 import pytest
 
@@ -178,3 +180,16 @@ def test_second_endpoint_needs_a_tcp_port(etcd_factory, tmp_path, monkeypatch):
     etcd = etcd_factory(listen_client_urls="unix://etcd:1", process=False)
     with pytest.raises(miniet.UnsupportedError, match="TCP"), etcd.second_endpoint():
         pass
+
+
+@pytest.mark.parametrize("fault", ["holding_calls", "slow"])
+def test_waiting_gateway_call_ends_with_its_tls_client(etcd_factory, fault):
+    etcd = etcd_factory(tls=True)
+    context = ssl.create_default_context(cafile=etcd.certificates.ca)
+    waiting = etcd.slow(600) if fault == "slow" else etcd.holding_calls()
+    with etcd.recording("Put") as calls, waiting:
+        with closing(HTTPSConnection(etcd.endpoint, context=context)) as connection:
+            connection.request("POST", "/v3/kv/put", '{"key": "YQ=="}')
+            call = calls.wait()
+        wait_until(lambda: call.code == "CANCELLED", "the call has ended")
+    assert etcd.dump() == {}

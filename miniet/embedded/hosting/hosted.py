@@ -131,9 +131,11 @@ class HostedServer(AsyncServer):
         """Drop the value of a block that has ended."""
         self._blocks.pop(block, None)
 
-    def resume_recording(self, *methods: str) -> AbstractAsyncContextManager[Any]:
+    def resume_recording(
+        self, *methods: str, key: str | bytes | None, prefix: bool
+    ) -> AbstractAsyncContextManager[Any]:
         """Continue the recording of an earlier run; call this before the startup."""
-        return self._recorder.recording(methods)
+        return self._record(methods, key, prefix)
 
     # ---- a member of a cluster; no fault or login is in the way of these
 

@@ -84,10 +84,11 @@ class GatewayCall:
         CallError: the header `Grpc-Timeout` is malformed.
     """
 
-    __slots__ = ("certificate_name", "deadline_s", "metadata", "peer")
+    __slots__ = ("_request", "certificate_name", "deadline_s", "metadata", "peer")
 
     def __init__(self, request: Request) -> None:
         headers = request.headers
+        self._request = request
         self.peer = request.peer
         self.certificate_name = ""
         self.metadata = {
@@ -104,6 +105,11 @@ class GatewayCall:
                 text = f"invalid grpc-timeout: {timeout}"
                 raise CallError(Code.INVALID_ARGUMENT, text) from error
             self.deadline_s = asyncio.get_running_loop().time() + seconds
+
+    def cancel_if_client_leaves(self) -> None:
+        """From now on, end the call when its client does, as gRPC always does."""
+        if self._request.cancel_if_client_leaves is not None:
+            self._request.cancel_if_client_leaves()
 
 
 class Gateway:

@@ -32,6 +32,9 @@ class Request:
     """The client's address, `host:port`."""
     arriving: AsyncIterator[bytes] | None = None
     """The body, if the route takes it while it arrives; `body` is empty then."""
+    cancel_if_client_leaves: Callable[[], None] | None = None
+    """Call it before a long wait. Otherwise, a client that closes its side of the
+    connection is taken to await the response. None: the handler is cancelled anyway."""
 
 
 @dataclass(slots=True)
