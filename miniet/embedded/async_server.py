@@ -294,8 +294,8 @@ class AsyncServer(Node):
     def _record(
         self, methods: Sequence[str], key: str | bytes | None, prefix: bool
     ) -> AbstractAsyncContextManager[AsyncRecording]:
-        selectors = [Selector.of(each, key, prefix) for each in methods or [None]]
-        return self._recorder.recording(selectors)
+        selectors = [Selector.of(each, key, prefix) for each in methods]
+        return self._recorder.recording(selectors or [Selector.of(None, key, prefix)])
 
     # ---- memory
 

@@ -61,6 +61,8 @@ def compacted_before_watch(
         AssertionError: the client did not watch again.
     """
 
+    held: HeldCalls
+
     def hold() -> "HeldCalls":
         return holds.enter_context(server.holding_calls("Watch", times=1))
 

@@ -90,7 +90,8 @@ class GatewayStream(Stream):
 
     def __init__(self, etcd, path):
         route = "watch" if path == "Watch/Watch" else "lease/keepalive"
-        self._socket = connect(f"ws://{etcd.endpoint}/v3/{route}", proxy=None)
+        url, self._open = f"ws://{etcd.endpoint}/v3/{route}", ExitStack()
+        self._socket = self._open.enter_context(connect(url, proxy=None))
 
     def send(self, request):
         self._socket.send(MessageToJson(request, indent=None))
@@ -99,7 +100,7 @@ class GatewayStream(Stream):
         return json.loads(self._socket.recv(60))["result"]
 
     def close(self):
-        self._socket.close()
+        self._open.close()
 
 
 def assert_silent(endpoint):
