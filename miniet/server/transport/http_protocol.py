@@ -63,6 +63,8 @@ class HttpProtocol(asyncio.Protocol):
         self._is_endless = False  # the response that is being made
         self._stopped: Response | None = None  # its replacement; see `Route.stopped`
         self._is_ending = False  # whether the server has cancelled it
+        self._needs_client = False  # whether it ends with the client's bytes
+        self._has_eof = False
         self._is_last = False
         self._can_write = asyncio.Event()
         self._can_write.set()
@@ -99,7 +101,7 @@ class HttpProtocol(asyncio.Protocol):
             self._read()
         elif self._reader.arriving is not None:
             self._read_body()
-        elif not self._is_endless:
+        elif not self._needs_client:
             self._transport.pause_reading()
         elif self._reader.unparsed_bytes > _WAITING_BYTES_MAX:
             # Not `pause_reading`: the server would not notice that the client leaves,
@@ -108,12 +110,13 @@ class HttpProtocol(asyncio.Protocol):
 
     def eof_received(self) -> bool:
         """The client sends no more requests; return whether a response is still due."""
+        self._has_eof = True
         if self._answering is None:
             try:
                 self._reader.end()
             except BadRequestError as error:
                 self._refuse(error.status)
-        elif not self._is_endless and self._reader.arriving is None:
+        elif not self._needs_client and self._reader.arriving is None:
             # No other request waits, or the connection would not have been read.
             self._is_last = True
             return True
@@ -155,6 +158,8 @@ class HttpProtocol(asyncio.Protocol):
         self._stop_deadline()
         self._is_last |= received.is_last
         self._is_endless = received.route is not None and received.route.is_endless
+        self._needs_client = self._is_endless
+        received.request.cancel_if_client_leaves = self._need_client
         self._stopped = None if received.route is None else received.route.stopped
         self._is_ending = False
         self._answering = self._loop.create_task(self._answer(received))
@@ -166,6 +171,14 @@ class HttpProtocol(asyncio.Protocol):
             # Else only when more arrives: a pause costs two system calls. With TLS the
             # end of the client's bytes would close both directions.
             self._transport.pause_reading()
+
+    def _need_client(self) -> None:
+        """See `Request.cancel_if_client_leaves`."""
+        self._needs_client = True
+        if self._has_eof:
+            self._transport.close()
+        elif not self._transport.is_closing():
+            self._transport.resume_reading()
 
     def _upgrade(self, received: ReceivedRequest) -> None:
         """Hand the connection over to a `WebSocketProtocol`."""
