@@ -506,37 +506,6 @@ class Backend:
             self._release()
             raise
 
-    def _check(self) -> None:
-        """Check the whole file and compare its sizes with the counts kept here."""
-        self._require_usable()
-        assert self._fd is not None
-        used = check_pages(self._fd, str(self._path))
-        if used * self._page_size_bytes != self._size_in_use_bytes:
-            raise InvariantError(
-                f"the database has {used} pages in use, but its in-use counter is "
-                f"{self._size_in_use_bytes} bytes"
-            )
-        if not self._size_in_use_bytes <= self._size_bytes <= self._map_size_bytes:
-            raise InvariantError(
-                "the database sizes violate in use <= allocated <= mapped: "
-                f"{self.statistics()}"
-            )
-        if self._batch_tx.put_bytes and not self._batch_tx.operation_count:
-            raise InvariantError(
-                "the database has uncommitted bytes, but no uncommitted operation"
-            )
-        if not 0 < self._opened_size_bytes <= self._size_bytes:
-            raise InvariantError(
-                f"the database's size at open, {self._opened_size_bytes} bytes, is 0 "
-                "or exceeds its current size"
-            )
-        if bool(self._last_commit_operation_count) != bool(self._commit_count):
-            raise InvariantError(
-                "the database's commit count contradicts the size of its last commit"
-            )
-        if self._batch_tx.read_bytes < self._read_bytes_before:
-            raise InvariantError("the database's counter of bytes read has decreased")
-
     # Refusals and failures
 
     def _require_usable(self) -> lmdb.Environment:

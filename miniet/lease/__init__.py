@@ -30,7 +30,7 @@ returned again. *Checkpoint*: the remaining TTL of a long lease, written to the 
 every five minutes, so that the lease does not get its full TTL again when the leader
 changes.
 
-**Invariants** (all tested by `_check`).
+**Invariants.**
 
 - A key is attached to at most one lease, and both maps agree on it.
 - On the primary, every lease has exactly one heap element. Its time is the lease's

@@ -7,7 +7,6 @@ keep-alive, and the heap would grow.
 
 from heapq import heappop, heappush
 
-from miniet.errors import InvariantError
 from miniet.units import listed
 
 
@@ -120,20 +119,6 @@ class LeaseQueue:
         heap[position] = element
         element.position = position
 
-    def _check(self) -> None:
-        for position, element in enumerate(self._heap):
-            if element.position != position:
-                raise InvariantError(
-                    f"the lease heap element at position {position} records position "
-                    f"{element.position}"
-                )
-            parent = self._heap[(position - 1) >> 1] if position else element
-            if parent.time_s > element.time_s:
-                raise InvariantError(
-                    "the lease heap is out of order: the element at position "
-                    f"{position} expires before its parent"
-                )
-
     def __repr__(self) -> str:
         shown = [f"{e.lease_id:#x} at {e.time_s:.1f} s" for e in self.earliest(3)]
         return f"<LeaseQueue {listed(shown, len(self)) or 'empty'}>"
@@ -195,20 +180,6 @@ class LeaseExpiredNotifier:
         """Return the time at which to check the lease; None if it has no element."""
         element = self._elements.get(lease_id)
         return None if element is None else element.time_s
-
-    def _check(self) -> None:
-        self._queue._check()
-        if len(self._elements) != len(self._queue):
-            raise InvariantError(
-                f"the lease map has {len(self._elements)} elements, but the expiry "
-                f"heap has {len(self)}"
-            )
-        for lease_id, element in self._elements.items():
-            if element.lease_id != lease_id:
-                raise InvariantError(
-                    f"lease {lease_id:#x} maps to the heap element of lease "
-                    f"{element.lease_id:#x}"
-                )
 
     def __repr__(self) -> str:
         return f"<LeaseExpiredNotifier elements={len(self)}>"

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterator
 from heapq import heappop, heappush
 from itertools import islice
-from math import ceil, inf
+from math import ceil
 from operator import attrgetter
 from typing import Final
 
@@ -475,63 +475,6 @@ class Lessor:
             renewed_total=self._renewed_total,
             expired_total=self._expired_total,
         )
-
-    def _check(self) -> None:
-        """Verify all maps, heaps and counts; raise InvariantError if one is wrong."""
-        self._notifier._check()
-        held: dict[bytes, Lease] = {}
-        for lease_id, lease in self._leases.items():
-            if lease.id != lease_id or lease.ttl_s < self._min_ttl_s:
-                raise InvariantError(
-                    f"{lease!r} is stored under ID {lease_id:#x}, but has another ID "
-                    "or a TTL below the minimum"
-                )
-            if lease._keys == set():
-                raise InvariantError(
-                    f"{lease!r} has no keys, but its key set was not freed"
-                )
-            for key in lease.sorted_keys():
-                if held.setdefault(key, lease) is not lease:
-                    raise InvariantError(f"key {key!r} is attached to two leases")
-            self._check_time(lease)
-        if held != self._holder_of_key:
-            raise InvariantError(
-                "the key-to-lease map does not match the leases' key sets"
-            )
-        if self._keyed_lease_count != len({lease.id for lease in held.values()}):
-            raise InvariantError(
-                f"the count of leases with keys is wrong: {self._keyed_lease_count}"
-            )
-        if self._attached_key_bytes != sum(map(len, held)):
-            raise InvariantError(
-                "the total size of keys attached to leases is wrong: "
-                f"{self._attached_key_bytes} bytes"
-            )
-        if self._lease_count_max < len(self._leases):
-            raise InvariantError(
-                f"the peak lease count {self._lease_count_max} is below the current "
-                "count"
-            )
-        if self._attached_key_count_max < len(held):
-            raise InvariantError(
-                f"the peak count of leased keys, {self._attached_key_count_max}, is "
-                "below the current count"
-            )
-        may_have_heaps = self._is_primary or self._is_changing_role
-        if not may_have_heaps and (self._notifier or self._checkpoint_heap):
-            raise InvariantError(
-                "the expiry or checkpoint heap is not empty on a non-primary lessor"
-            )
-
-    def _check_time(self, lease: Lease) -> None:
-        time_s = self._notifier.time_of(lease.id)
-        if self._is_primary:
-            if time_s is None or time_s < lease.expiry_s or lease.expiry_s == inf:
-                raise InvariantError(
-                    f"{lease!r} has an invalid time in the expiry heap: {time_s}"
-                )
-        elif lease.expiry_s != inf and time_s is None:
-            raise InvariantError(f"{lease!r} has an expiry time, but no heap element")
 
     def __repr__(self) -> str:
         primary = "primary " if self._is_primary else ""

@@ -347,24 +347,3 @@ class KeyIndex:
         """
         following = closed[1] if len(closed) > 1 else self
         return bool(following.revisions) and _unpack_from(following.revisions)[0] <= at
-
-    def _check(self) -> None:
-        """Verify the invariants."""
-        flat: list[tuple[int, int]] = []
-        for generation in self.generations():
-            pairs = generation.pairs()
-            flat += pairs
-            assert generation.dropped_count >= 0
-            if pairs:
-                assert generation.created_main <= pairs[0][0]
-                assert (
-                    generation.dropped_count or generation.created_main == (pairs[0][0])
-                )
-            else:
-                assert generation.created_main == generation.dropped_count == 0
-        assert flat == sorted(set(flat)), f"revisions out of order: {flat}"
-        assert self.closed is None or self.closed
-        assert all(each.pairs() for each in self.closed or ())
-        if isinstance(self.revisions, bytearray):
-            assert len(self.revisions) > COPIED_BYTES_MAX
-        assert not self.is_empty

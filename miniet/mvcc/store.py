@@ -21,10 +21,8 @@ from miniet.mvcc.key_space import KeySpace
 from miniet.mvcc.kv import (
     Event,
     EventType,
-    KeyValue,
     decode_key_value,
     encode_deleted,
-    encode_tombstone,
 )
 from miniet.mvcc.ports import Backend, LeaseAttacher
 from miniet.mvcc.records import scan_records
@@ -32,7 +30,7 @@ from miniet.mvcc.restore import read_marks, restore_steps
 from miniet.mvcc.revision import parse_revision_key, revision_key
 from miniet.mvcc.txn import PinnedTxn, ReadTxn, WriteTxn
 from miniet.releases import BASE_RELEASE, Release
-from miniet.schema import FINISHED_COMPACT_KEY, KEY_BUCKET, SCHEDULED_COMPACT_KEY
+from miniet.schema import FINISHED_COMPACT_KEY, SCHEDULED_COMPACT_KEY
 from miniet.steps import Steps, drain, finish
 
 _HASHES_KEPT: Final = 10
@@ -400,59 +398,6 @@ class Store(KeySpace):
             put_size_bytes_total=self.put_size_bytes_total,
             compaction_deleted_total=self.compaction_deleted_total,
         )
-
-    def _check(self) -> None:
-        """Verify that index, marks and backend agree; no write may be open."""
-        self._refuse_inside_write()
-        self.index._check()
-        finished, scheduled = read_marks(self.batch_tx)
-        assert finished == self.finished_compact_revision
-        assert max(finished, scheduled) == self.compact_revision
-        assert self.compact_revision <= self.current_revision
-        if not any(job.is_inside_index for job in self._compactions):
-            # Only a compaction removes revisions from the index.
-            kept_count = self.index.compacted_revision_count
-            assert kept_count <= self.index.revision_count
-        waiting = [job.revision for job in self._compactions]
-        assert waiting == sorted(set(waiting))
-        assert self.compact_revision == (waiting[-1] if waiting else finished)
-        self._check_records(exactly=not waiting)
-
-    def _check_records(self, *, exactly: bool) -> None:
-        """Verify that the backend has each revision of the index.
-
-        Args:
-            exactly: verify that it has no other puts either; they remain during a
-                compaction.
-        """
-        expected = {}
-        for entry in self.index.entries():
-            for generation in entry.generations():
-                for position, (main, sub) in enumerate(generation.pairs()):
-                    version = generation.dropped_count + position + 1
-                    expected[main, sub] = (entry, generation.created_main, version)
-                    assert main <= self.current_revision
-        for key, value in self.batch_tx.range(KEY_BUCKET, revision_key(0, 0)):
-            main, sub, is_tombstone = parse_revision_key(key)
-            pair = KeyValue.decode(value)
-            known = expected.pop((main, sub), None)
-            if known is None:
-                # Other releases leave a tombstone at the compaction revision.
-                assert main <= self.compact_revision, f"{main}.{sub} is not known"
-                assert is_tombstone or not exactly, f"{main}.{sub} was to be deleted"
-                continue
-            entry, created, version = known
-            if is_tombstone:
-                assert value == encode_tombstone(entry.key)
-                continue
-            assert bytes(value) == pair.encode()
-            assert (
-                pair.key,
-                pair.create_revision,
-                pair.mod_revision,
-                pair.version,
-            ) == (entry.key, created, main, version)
-        assert not expected, f"in the index, not stored: {sorted(expected)}"
 
 
 def _event_of(record_key: bytes, pair: bytes) -> Event:

@@ -441,31 +441,6 @@ class TreeIndex:
                 self._entries.popitem()
             yield count
 
-    def _check(self) -> None:
-        """Verify each entry and all counts."""
-        entries = list(self._entries.items())
-        assert list(self._keys) == sorted(self._entries)
-        deleted = [key for key, entry in entries if not entry.revisions]
-        assert list(self._deleted_keys) == sorted(deleted)
-        for key, entry in entries:
-            assert entry.key == key
-            entry._check()
-            for generation in entry.generations():
-                assert all(main <= self.newest_main for main, _ in generation.pairs())
-        counted = (
-            sum(bool(entry.revisions) for _, entry in entries),
-            sum(entry.generation_count for _, entry in entries),
-            sum(entry.revision_count for _, entry in entries),
-            sum(len(key) for key, _ in entries),
-        )
-        kept = (
-            self.live_count,
-            self.generation_count,
-            self.revision_count,
-            self.key_bytes,
-        )
-        assert counted == kept, f"counted {counted}, kept {kept}"
-
 
 def _end_of(key: bytes, range_end: bytes) -> bytes | None:
     """Return the exclusive upper bound of a range, not below `key`; None: unbounded."""

@@ -393,21 +393,3 @@ class RaftLog:
         if allow_unstable:
             return self.committed
         return min(self.committed, self.unstable.offset - 1)
-
-    def _check(self) -> None:
-        self.unstable._check()
-        if not self.applied <= self.applying <= self.committed <= self.last_index():
-            raise RaftInvariantError(
-                "the raft log violates applied <= applying <= committed <= last "
-                f"index: {self!r}"
-            )
-        if self.unstable.snapshot is None:
-            if self.applying + 1 < self.storage.first_index():
-                raise RaftInvariantError(
-                    f"raft entries were compacted before they were applied: {self!r}"
-                )
-            if self.unstable.offset > self.storage.last_index() + 1:
-                raise RaftInvariantError(
-                    "the raft log has a gap between its stable and unstable entries: "
-                    f"{self!r}"
-                )

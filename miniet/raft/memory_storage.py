@@ -224,25 +224,3 @@ class MemoryStorage:
             snapshot_index=self._snapshot.index,
             snapshot_payload_bytes=len(self._snapshot.data),
         )
-
-    def _check(self) -> None:
-        offset = self._entries[0].index
-        if self._entries[0].data:
-            raise RaftInvariantError(
-                "the dummy entry at the start of the raft log has data"
-            )
-        if [entry.index for entry in self._entries] != list(
-            range(offset, offset + len(self._entries))
-        ):
-            raise RaftInvariantError(
-                "the indexes of the stored raft entries have a gap"
-            )
-        if payload_bytes(self._entries) != self._payload_bytes:
-            raise RaftInvariantError(
-                f"the stored raft entries have {payload_bytes(self._entries)} bytes "
-                f"of payload, but the counter is {self._payload_bytes}"
-            )
-        if self._snapshot.index > self.last_index():
-            raise RaftInvariantError(
-                "the raft snapshot's index is greater than the last entry's index"
-            )

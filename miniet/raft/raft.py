@@ -382,31 +382,6 @@ class Raft:
         if self._logger is not None:
             self._logger.log(LogLevel.DEBUG, template, *args)
 
-    def _check(self) -> None:
-        self.log._check()
-        is_leader = self.state is StateType.LEADER
-        if is_leader != (self.lead == self.id):
-            raise RaftInvariantError(
-                f"leader ID {self.lead:x} contradicts the node's raft state: {self!r}"
-            )
-        if self.state in (_CANDIDATE, _LEADER) and self.vote != self.id:
-            raise RaftInvariantError(
-                f"a candidate or leader has not voted for itself: {self!r}"
-            )
-        last = self.log.last_index()
-        for node_id, each in self.progress.items():
-            if is_leader and not each.match < each.next <= last + 1:
-                raise RaftInvariantError(
-                    f"the replication progress of node {node_id:x} is out of range: "
-                    f"{each}"
-                )
-        unapplied = max(self.log.applied + 1, self.log.first_index())
-        if self.uncommitted_bytes > payload_bytes(self.log.entries(unapplied)):
-            raise RaftInvariantError(
-                f"the uncommitted size, {self.uncommitted_bytes} bytes, exceeds the "
-                "size of the unapplied raft entries"
-            )
-
 
 def etcd_name(kind: MessageType) -> str:
     """Return the message type as etcd logs it, for example `MsgVoteResp`."""

@@ -494,13 +494,3 @@ class RawNode:
             inflight_payload_bytes=sum([each.payload_bytes for each in inflights]),
             storage=log.storage.statistics(),
         )
-
-    def _check(self) -> None:
-        self._raft._check()
-        handout, log = self._unapplied or self._handout, self._raft.log
-        handed_out = 0 if handout is None else handout.encoded_bytes
-        if self._allow_unstable and log.applying_bytes != handed_out:
-            raise RaftInvariantError(
-                f"the raft log counts {log.applying_bytes} bytes as being applied, "
-                f"but the last Ready contained {handed_out}"
-            )

@@ -173,28 +173,3 @@ class Unstable:
     def _info(self, template: str, *args: object) -> None:
         if self._logger is not None:
             self._logger.log(LogLevel.INFO, template, *args)
-
-    def _check(self) -> None:
-        end = self.offset + len(self.entries)
-        if [entry.index for entry in self.entries] != list(range(self.offset, end)):
-            raise RaftInvariantError(
-                "the indexes of the unstable raft entries are not consecutive from "
-                "the offset"
-            )
-        if not self.offset <= self.offset_in_progress <= end:
-            raise RaftInvariantError(
-                f"the in-progress offset is outside the unstable raft entries: {self!r}"
-            )
-        if self.snapshot is not None and self.snapshot.index >= self.offset:
-            raise RaftInvariantError(
-                "the unstable raft snapshot overlaps the unstable entries"
-            )
-        if self.snapshot is None and self.snapshot_in_progress:
-            raise RaftInvariantError(
-                "a raft snapshot is marked as in progress, but none exists"
-            )
-        if payload_bytes(self.entries) != self.payload_bytes:
-            raise RaftInvariantError(
-                "the payload counter does not match the unstable raft entries: "
-                f"{self!r}"
-            )

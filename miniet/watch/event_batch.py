@@ -6,7 +6,6 @@ encoded bytes, and mvcc's own event is no longer kept.
 
 from typing import Final
 
-from miniet.errors import InvariantError
 from miniet.mvcc import Event, EventType
 from miniet.protowire import read_varint, varint
 
@@ -129,16 +128,3 @@ class EventBatch:
         batch.more_revision = self.more_revision
         batch.history_end = self.history_end
         return batch
-
-    def _check(self) -> None:
-        revisions = [event.mod_revision for event in self.events]
-        if (
-            revisions != sorted(revisions)
-            or self.revision_count != len(set(revisions))
-            or self.byte_count != sum(len(event.encoded) for event in self.events)
-            or (self.more_revision and self.more_revision <= revisions[-1])
-        ):
-            raise InvariantError(
-                f"{self!r} has wrong counters, or its revisions are out of order: "
-                f"{revisions}"
-            )

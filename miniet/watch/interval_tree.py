@@ -16,7 +16,6 @@ Source: etcd v3.4.9 pkg/adt/interval_tree.go (red-black, same augmentation).
 """
 
 from collections.abc import Iterator
-from itertools import pairwise
 from random import Random
 from typing import Generic, TypeVar
 
@@ -144,22 +143,6 @@ class IntervalTree(Generic[Value]):
             node = node.right if node.sorts_before(begin, end) else node.left
         return node
 
-    def _check(self) -> None:
-        """Verify the order, priorities and greatest ends of all nodes."""
-        nodes = list(_in_order(self._root))
-        if len(nodes) != self._size:
-            raise InvariantError(
-                f"the interval tree has {len(nodes)} ranges, but its counter is "
-                f"{self._size}"
-            )
-        for before, after in pairwise(nodes):
-            if not before.sorts_before(after.begin, after.end):
-                raise InvariantError(
-                    f"the interval tree is out of order: {before.begin!r} precedes "
-                    f"{after.begin!r}"
-                )
-        _check_subtree(self._root)
-
 
 def _in_order(root: _Node[Value] | None) -> Iterator[_Node[Value]]:
     above: list[_Node[Value]] = []
@@ -235,22 +218,3 @@ def _join(
     after.left = _join(before, after.left)
     after.renew_end_max()
     return after
-
-
-def _check_subtree(node: _Node[Value] | None) -> None:
-    if node is None:
-        return
-    for child in (node.left, node.right):
-        _check_subtree(child)
-        if child is not None and child.priority > node.priority:
-            raise InvariantError(
-                f"interval tree node {child.begin!r} has a higher priority than its "
-                f"parent {node.begin!r}"
-            )
-    known = node.end_max
-    node.renew_end_max()
-    if node.end_max != known:
-        raise InvariantError(
-            f"interval tree node {node.begin!r} caches a wrong maximum range end: "
-            f"{known!r}"
-        )

@@ -12,7 +12,6 @@ response is sent. A single queue keeps that order by itself.
 
 from collections.abc import Callable, Iterator
 
-from miniet.errors import InvariantError
 from miniet.watch.event_batch import EventBatch
 from miniet.watch.messages import STREAM_WATCH_ID, WatchResponse
 from miniet.watch.undelivered import Undelivered
@@ -153,19 +152,3 @@ class Outbox:
         """Drop the whole queue and a waiting progress request; the stream is closed."""
         self._progress_requested = False
         self.remove(len(self._queue), sent=False)
-
-    def _check(self) -> None:
-        for queued in self._queue:
-            if isinstance(queued, tuple):
-                queued[2]._check()
-        counted = self.response_count + len(self._controls)
-        if self.room_count < 0 or counted != len(self._queue):
-            raise InvariantError(
-                f"the watch send queue {self!r} is over its limit or miscounts its "
-                f"{len(self._queue)} entries"
-            )
-        if self._progress_requested and not self.behind_count:
-            raise InvariantError(
-                f"a progress request is still pending in {self!r}, although all "
-                "watchers are synced"
-            )

@@ -4,7 +4,6 @@ from collections.abc import Iterator
 
 from sortedcontainers import SortedDict
 
-from miniet.errors import InvariantError
 from miniet.watch.watch_stream import WatchStream
 
 
@@ -55,10 +54,3 @@ class TickSchedule:
     def _set_due(self, stream: WatchStream, due_s: float, number: int) -> None:
         self._streams[due_s, number] = stream
         self._due_of[stream] = (due_s, number)
-
-    def _check(self) -> None:
-        if {due: stream for stream, due in self._due_of.items()} != self._streams:
-            raise InvariantError(
-                f"{self!r} does not match its {len(self._streams)} scheduled progress "
-                "notifications"
-            )

@@ -1,9 +1,8 @@
 """`Undelivered`: counts of all events that wait in streams or with victims."""
 
-from collections import Counter, deque
+from collections import deque
 from typing import Final
 
-from miniet.errors import InvariantError
 from miniet.steps import Steps, Work, drain, step_items
 from miniet.watch.event_batch import EventBatch, WatchEvent
 
@@ -137,49 +136,3 @@ class Undelivered:
             if not event.holder_count:
                 self.held_event_count -= 1
                 self.held_event_bytes -= len(event.encoded)
-
-    def _check(
-        self,
-        *,
-        control_count: int,
-        response_count: int,
-        pending: list[EventBatch],
-        kept: list[EventBatch],
-    ) -> None:
-        """Verify the counts.
-
-        Args:
-            pending, kept: the batches in outboxes and with victims, each as often as it
-                waits.
-        """
-        while self.backlog:
-            self.step_backlog()
-        holders = Counter((*pending, *kept))
-        events = [event for batch in holders for event in batch.events]
-        held = {id(event): event for event in events}.values()
-        expected = {
-            "control_count": control_count,
-            "response_count": response_count,
-            "pending_event_count": sum(len(batch) for batch in pending),
-            "pending_event_bytes": sum(batch.byte_count for batch in pending),
-            "victim_event_count": sum(len(batch) for batch in kept),
-            "victim_event_bytes": sum(batch.byte_count for batch in kept),
-            "held_event_count": len(held),
-            "held_event_bytes": sum(len(event.encoded) for event in held),
-        }
-        for name, value in expected.items():
-            if getattr(self, name) != value:
-                raise InvariantError(
-                    f"the watch counter {name} should be {value}, but is "
-                    f"{getattr(self, name)}"
-                )
-        if any(batch.holder_count != count for batch, count in holders.items()):
-            raise InvariantError(
-                "an event batch's reference count does not match the responses that "
-                "hold it"
-            )
-        if sum(event.holder_count for event in held) != len(events):
-            raise InvariantError(
-                "a watch event's reference count does not match the batches that "
-                "hold it"
-            )

@@ -7,7 +7,6 @@ from collections.abc import Iterable, Iterator
 from typing import Final, Protocol
 
 from miniet.deprecated import warn
-from miniet.errors import InvariantError
 from miniet.releases import BASE_RELEASE, Release
 from miniet.steps import Steps, cost, drain, finish
 from miniet.watch.errors import WatchStreamClosedError
@@ -301,15 +300,3 @@ class WatchStream:
     def _refuse_if_closed(self) -> None:
         if self._is_closed:
             raise WatchStreamClosedError
-
-    def _check(self) -> None:
-        self._outbox._check()
-        watchers = list(self.watchers())
-        behind_count = sum(watcher.is_behind for watcher in watchers)
-        if behind_count != self._outbox.behind_count:
-            raise InvariantError(
-                f"{self!r} has {behind_count} lagging watchers, but its counter differs"
-            )
-        for watch_id, watcher in self._watchers.items():
-            if watcher.watch_id != watch_id or watcher.outbox is not self._outbox:
-                raise InvariantError(f"{watcher!r} does not belong to {self!r}")

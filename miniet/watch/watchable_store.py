@@ -11,7 +11,6 @@ from typing import Final
 
 from miniet.clock import Clock
 from miniet.deprecated import warn
-from miniet.errors import InvariantError
 from miniet.mvcc import CompactedError, Event, FutureRevisionError, RangeQuery, Store
 from miniet.releases import BASE_RELEASE, Release
 from miniet.steps import Steps, cost, drain, finish, step_items
@@ -489,33 +488,6 @@ class WatchableStore:
             held_event_count=waiting.held_event_count,
             held_event_bytes=waiting.held_event_bytes,
             events_total=waiting.events_total,
-        )
-
-    def _check(self) -> None:
-        """Verify all places and counts against the streams and their queues."""
-        watchers = [w for stream in self._ticks for w in stream.watchers()]
-        for stream in self._ticks:
-            stream._check()
-        self._ticks._check()
-        self._places._check(watchers)
-        compacted = sum(w.state is WatcherState.COMPACTED for w in watchers)
-        if compacted != self._places.compacted_count:
-            raise InvariantError(
-                f"{compacted} watchers are in the compacted state, but the counter "
-                "differs"
-            )
-        if self._told_revision > self.current_revision:
-            raise InvariantError(
-                f"watchers were notified of revision {self._told_revision}, which is "
-                "beyond the current revision"
-            )
-        queued = [queued for stream in self._ticks for queued in stream.queued()]
-        response_count = sum(stream.outbox.response_count for stream in self._ticks)
-        self._undelivered._check(
-            control_count=len(queued) - response_count,
-            response_count=response_count,
-            pending=[each[2] for each in queued if isinstance(each, tuple)],
-            kept=[b for kept in self._places.victims.values() for b in kept.values()],
         )
 
 

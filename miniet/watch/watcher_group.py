@@ -109,24 +109,6 @@ class WatcherGroup:
             return self._by_range.get(watcher.key, _end(watcher))
         return self._by_key.get(watcher.key)
 
-    def _check(self) -> None:
-        self._by_range._check()
-        if self._size != sum(1 for _ in self):
-            raise InvariantError(
-                f"the size counter of {self!r} does not match its watchers"
-            )
-        places = [(key, b"", place) for key, place in self._by_key.items()]
-        places += [(key, end or _FROM_KEY, place) for key, end, place in self._by_range]
-        for key, range_end, place in places:
-            watchers = watchers_in(place)
-            if not watchers:
-                raise InvariantError(f"{self!r} has a key or range without watchers")
-            if not all((w.key, w.range_end) == (key, range_end) for w in watchers):
-                raise InvariantError(
-                    f"a watcher is indexed under key {key!r}, but watches another key "
-                    "or range"
-                )
-
 
 def watchers_in(place: Place) -> Collection[Watcher]:
     """Return the watchers of a place, without copying them."""

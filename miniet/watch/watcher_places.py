@@ -1,6 +1,6 @@
 """`WatcherPlaces`: the synced watchers, the unsynced watchers and the victims."""
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from itertools import chain
 from random import Random
 
@@ -165,58 +165,3 @@ class WatcherPlaces:
         self.key_bytes += step * (len(watcher.key) + len(watcher.range_end))
         if watcher.range_end:
             self.range_watcher_count += step
-
-    def _check(self, watchers: Iterable[Watcher]) -> None:
-        """Verify places and counts against `watchers`, the watchers of all streams."""
-        self.synced._check()
-        live = [w for w in watchers if w.state is not WatcherState.COMPACTED]
-        places = {
-            WatcherState.SYNCED: list(self.synced),
-            WatcherState.UNSYNCED: list(self.all_unsynced()),
-            WatcherState.VICTIM: [w for kept in self.victims.values() for w in kept],
-        }
-        if sum(map(len, places.values())) != len(live):
-            raise InvariantError(
-                f"the groups of {self!r} do not add up to the {len(live)} live watchers"
-            )
-        for state, found in places.items():
-            if set(found) != {w for w in live if w.state is state}:
-                raise InvariantError(
-                    f"the {state.value} group ({len(found)} watchers) does not match "
-                    "the watchers in that state"
-                )
-        if self.range_watcher_count != sum(1 for w in live if w.range_end):
-            raise InvariantError(
-                f"the count of range watchers is wrong: {self.range_watcher_count}"
-            )
-        if self.key_bytes != sum(len(w.key) + len(w.range_end) for w in live):
-            raise InvariantError(
-                f"the total size of watched keys is wrong: {self.key_bytes} bytes"
-            )
-        if self.unsynced_count != len(places[WatcherState.UNSYNCED]):
-            raise InvariantError(
-                f"the count of unsynced watchers is wrong: {self.unsynced_count}"
-            )
-        for outbox in (*self.parked, *self.victims):
-            is_due = outbox in self.resumable and outbox not in self.parked
-            if not is_due and (outbox.room_count or outbox.on_room is None):
-                raise InvariantError(f"the watchers of {outbox!r} would wait forever")
-        self._check_victims()
-
-    def _check_victims(self) -> None:
-        if self.victim_count != sum(len(kept) for kept in self.victims.values()):
-            raise InvariantError(
-                f"the count of victim watchers is wrong: {self.victim_count}"
-            )
-        for outbox, kept in self.victims.items():
-            for watcher, batch in kept.items():
-                batch._check()
-                if watcher.outbox is not outbox or not batch:
-                    raise InvariantError(
-                        f"the victim {watcher!r} is on the wrong stream, or its "
-                        f"{batch!r} is empty"
-                    )
-                if watcher.min_revision <= batch.events[-1].mod_revision:
-                    raise InvariantError(
-                        f"{watcher!r} would receive the events of {batch!r} twice"
-                    )

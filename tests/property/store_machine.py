@@ -34,6 +34,7 @@ from miniet.testing.api import DeleteRange, Put, Range, Txn
 from miniet.testing.model import Model
 from tests.property.engine_target import check_retained
 from tests.property.reports import TRACE
+from tests.support.invariants import check_invariants
 from tests.support.memory_backend import MemoryBackend
 from tests.support.model_bridge import outcome, plain, query
 from tests.support.retained import retained_counts
@@ -354,7 +355,7 @@ class StoreMachine(RuleBasedStateMachine):
 
     @invariant()
     def reads_are_those_of_the_model(self):
-        self.store._check()
+        check_invariants(self.store)
         assert self.store.current_revision == self.model.revision
         assert self.store.compact_revision == self.model.compact_revision
         assert self.store.statistics().compaction_count == len(self.unfinished)
@@ -449,4 +450,4 @@ class LmdbMachine(StoreMachine):
         TRACE.note("Defragment.")
         reach("defragmentation during a compaction", self.unfinished)
         self.backend.defragment()
-        self.backend._check()
+        check_invariants(self.backend)

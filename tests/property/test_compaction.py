@@ -91,6 +91,7 @@ from tests.property.store_machine import REACHED, LmdbMachine, MemoryMachine
 from tests.support.api_client import ApiClient
 from tests.support.engine_cluster import member
 from tests.support.engine_rig import EngineRig
+from tests.support.invariants import check_invariants
 from tests.support.model_bridge import key_value
 from tests.support.retained import retained_by_key, retained_counts, retained_names
 from tests.support.server_cluster import ServerCluster
@@ -258,7 +259,7 @@ class Run:
     def finished(self):
         for _ in self.steps():
             pass
-        self.store._check()
+        check_invariants(self.store)
         return self
 
     def crashed(self):
@@ -1033,7 +1034,7 @@ def test_writes_between_the_steps_are_kept(case, writes):
     run = case.compacting()
     for _, changes in zip(run.steps(), writes, strict=False):
         run.write(changes)
-        run.store._check()
+        check_invariants(run.store)
     run.finished().check_reads()
     assert stored_revisions(run.store) == retained_names(*run.rule)
 

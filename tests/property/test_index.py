@@ -11,6 +11,7 @@ from miniet.mvcc.revision import parse_revision_key
 from miniet.testing.api import Change, DeleteRange, Put, Txn
 from miniet.testing.model import Model
 from tests.property.machines import effort
+from tests.support.invariants import check_invariants
 from tests.support.retained import RetainedCounts, retained, retained_counts
 from tests.support.strategies import HISTORY
 
@@ -133,7 +134,7 @@ class KeyIndexMachine(RuleBasedStateMachine):
         if self.entry is None:
             assert not retained(self.history(), self.compacted)
             return
-        self.entry._check()
+        check_invariants(self.entry)
         left = retained(self.history(), self.compacted)
         assert self.entry.revision_count == len(left)
         assert self.entry.generation_count == 1 + sum(c.is_deletion for c in left)
@@ -229,7 +230,7 @@ class TreeIndexMachine(RuleBasedStateMachine):
 
     @invariant()
     def counts_are_those_of_the_rule(self) -> None:
-        self.index._check()
+        check_invariants(self.index)
         if self.running is None:
             assert self.counts() == retained_counts(self.model, self.compacted)
 

@@ -10,6 +10,7 @@ from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 from miniet.testing.api import Put, Reason
 from miniet.testing.model import Model
 from tests.property.machines import effort
+from tests.support.invariants import check_invariants
 from tests.support.model_bridge import outcome
 from tests.unit.lease.support import Bench
 
@@ -142,7 +143,7 @@ class LessorMachine(RuleBasedStateMachine):
 
     @invariant()
     def agrees_with_the_model(self) -> None:
-        self.lessor._check()
+        check_invariants(self.lessor)
         model = self.model
         assert {lease.id for lease in self.lessor.leases()} == set(model.leases)
         held = [pair for pair in model.pairs(model.revision) if pair.lease]

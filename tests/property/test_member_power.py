@@ -33,6 +33,7 @@ from tests.property.requests import (
 )
 from tests.support.crash_files import Disk, PowerFailure
 from tests.support.driven_member import DrivenMember
+from tests.support.invariants import check_invariants
 from tests.support.small_segments import small_segments
 
 SEGMENT_BYTES = 4096
@@ -115,9 +116,9 @@ class MemberMachine(RuleBasedStateMachine):
     def start(self) -> None:
         """Start on what is there, and hold it to what was answered."""
         self.member = PoweredMember(self.disk)
-        self.member.backend._check()
-        self.member.engine.store._check()
-        self.member.engine.lessor._check()
+        check_invariants(self.member.backend)
+        check_invariants(self.member.engine.store)
+        check_invariants(self.member.engine.lessor)
         reconcile(self.model, self.member, self.writes, self.asked)
         self.writes, self.asked = [], []
 

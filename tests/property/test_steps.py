@@ -33,6 +33,7 @@ from miniet.testing.api import (
 )
 from miniet.testing.model import Model
 from miniet.testing.wire import message
+from tests.support.invariants import check_invariants
 from tests.support.model_bridge import outcome, plain, query
 from tests.support.small_steps import small_steps
 from tests.support.stores import ETCD_3_4, ETCD_3_6
@@ -84,7 +85,7 @@ class Schedule:
             self.exclusive = Work(rng.choices(jobs, (20, 8, 1))[0]())
         elif self.exclusive.step():
             self.exclusive = None
-            self.store._check()
+            check_invariants(self.store)
 
     # ---- requests
 

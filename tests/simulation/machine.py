@@ -29,6 +29,7 @@ from miniet.server.services.watch import WatchService
 from miniet.server.settings.config import Config
 from tests.simulation.disk import DiskSpeed, PowerLost, SimulatedDisk
 from tests.simulation.loop import OWNER, VirtualLoop
+from tests.support.invariants import check_invariants
 
 logger = logging.getLogger(__name__)
 
@@ -281,7 +282,7 @@ class Machine:
             if part is engine.store and engine.is_applying:
                 continue  # its invariants hold between entries
             try:
-                part._check()
+                check_invariants(part)
             except Exception as error:
                 if not (isinstance(error, DataError) and self._was_full):
                     self.bug(f"{part!r}: {error!r}")

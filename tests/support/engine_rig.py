@@ -14,6 +14,7 @@ from miniet.engine.requests import RequestKind
 from miniet.pb import rpc_pb2
 from miniet.raft import Entry, HardState, MemoryStorage, Message, Ready, Snapshot
 from miniet.schema import ALARM_BUCKET, MEMBERS_BUCKET
+from tests.support.invariants import check_invariants
 from tests.support.memory_backend import MemoryBackend
 from tests.support.stores import ETCD_3_4
 
@@ -248,11 +249,11 @@ class EngineRig:
     def check(self) -> None:
         """Hold every component against itself and against the backend."""
         engine, batch_tx = self.engine, self.backend.batch_tx
-        engine._raft._check()
-        engine._raft_storage._check()
-        engine.store._check()
-        engine.lessor._check()
-        engine.watch._check()
+        check_invariants(engine._raft)
+        check_invariants(engine._raft_storage)
+        check_invariants(engine.store)
+        check_invariants(engine.lessor)
+        check_invariants(engine.watch)
         members = [
             (b"%x" % member.member_id, member.to_json())
             for member in engine.membership.members

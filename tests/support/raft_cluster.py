@@ -31,6 +31,7 @@ from miniet.raft import (
     StateType,
 )
 from miniet.raft.codec import decode_change
+from tests.support.invariants import check_invariants
 
 
 class Rules:
@@ -278,8 +279,8 @@ class Cluster:
             node.start()
         self._count += 1
         if self._count % 16 == 0:
-            node.raw._check()
-            node.storage._check()
+            check_invariants(node.raw)
+            check_invariants(node.storage)
 
     def _deliver(self, node: Node) -> None:
         """Deliver one of the messages to a node, mostly the oldest, or lose it."""

@@ -6,6 +6,7 @@ from miniet.mvcc import KeyValue, RangeQuery, Store
 from miniet.mvcc.revision import parse_revision_key
 from miniet.releases import Release, release_of
 from miniet.schema import KEY_BUCKET
+from tests.support.invariants import check_invariants
 from tests.support.lease_stub import LeaseStub
 from tests.support.memory_backend import MemoryBackend
 
@@ -36,22 +37,22 @@ def new_store(
 def put(store: Store, key: bytes, value: bytes = b"v", lease: int = 0) -> int:
     with store.write() as txn:
         revision = txn.put(key, value, lease)
-    store._check()
+    check_invariants(store)
     return revision
 
 
 def delete(store: Store, key: bytes, range_end: bytes = b"") -> int:
     with store.write() as txn:
         deleted, _ = txn.delete_range(key, range_end)
-    store._check()
+    check_invariants(store)
     return deleted
 
 
 def finish_compactions(store: Store, batch_limit: int = 1000) -> None:
-    store._check()
+    check_invariants(store)
     while store.step_compaction(batch_limit):
-        store._check()
-    store._check()
+        check_invariants(store)
+    check_invariants(store)
 
 
 def compact(store: Store, revision: int, batch_limit: int = 1000) -> None:

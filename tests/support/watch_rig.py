@@ -17,6 +17,7 @@ from miniet.watch import (
     WatchResponse,
     WatchStream,
 )
+from tests.support.invariants import check_invariants
 from tests.support.stores import ETCD_3_4, new_store
 
 
@@ -110,7 +111,7 @@ class Rig:
         return Client(self)
 
     def check(self) -> None:
-        self.watch._check()
+        check_invariants(self.watch)
 
 
 @dataclass

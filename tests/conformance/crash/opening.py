@@ -12,6 +12,7 @@ from typing import Any
 from miniet.errors import DataError
 from miniet.mvcc import KeyValue, RangeQuery
 from tests.conformance.crash.member import Member
+from tests.support.invariants import check_invariants
 
 _ROOT = Path(__file__).parents[3]
 
@@ -95,7 +96,7 @@ def state_of(member: Member) -> dict[str, Any]:
     for _ in range(10):
         member.put(2)
         member.backend.commit()
-    member.backend._check()
+    check_invariants(member.backend)
     return state
 
 

@@ -25,6 +25,7 @@ from miniet.schema import (
 )
 from tests.support.api_client import ApiClient
 from tests.support.bolt_reader import BoltFile
+from tests.support.invariants import check_invariants
 from tests.support.real_etcd import RealEtcd
 
 pytestmark = [
@@ -105,7 +106,7 @@ def backend(tmp_path: Path) -> Iterator[Backend]:
     backend = Backend(tmp_path / "db", quota_bytes=0, durable=False)
     backend.open()
     yield backend
-    backend._check()
+    check_invariants(backend)
     backend.close()
 
 

@@ -39,6 +39,7 @@ from tests.conformance.raft.wording import (
     ready_text,
 )
 from tests.support.datadriven import Directive
+from tests.support.invariants import check_invariants
 
 LEVELS = ["DEBUG", "INFO", "WARN", "ERROR", "FATAL", "NONE"]
 ELECTION_TICKS = 3
@@ -165,8 +166,8 @@ class Environment:
                 return f"{error}\n"
             self.output.print(str(error))
         for node in self.nodes:
-            node.raw._check()
-            node.storage._check()
+            check_invariants(node.raw)
+            check_invariants(node.storage)
         return "".join(f"{line}\n" for line in self.output.lines or ["ok"])
 
     def _node(self, node_id: str) -> Node:

@@ -18,6 +18,7 @@ from tests.conformance.raft.loading import (
     outcome,
     pairs_of,
 )
+from tests.support.invariants import check_invariants
 
 FILE = CaseFile("log.json")
 
@@ -46,7 +47,7 @@ def test_append(case: Case) -> None:
     assert log.append(entries_of(case["entries"])) == case["want_last_index"]
     assert pairs_of(log.entries(1)) == case["want_entries_from_1"]
     assert log.unstable.offset == case["want_unstable_offset"]
-    log._check()
+    check_invariants(log)
 
 
 @FILE.rows("TestLogMaybeAppend")

@@ -10,6 +10,7 @@ from tests.conformance.raft.loading import (
     pairs_of,
     storage_of,
 )
+from tests.support.invariants import check_invariants
 
 FILE = CaseFile("storage.json")
 
@@ -64,7 +65,7 @@ def test_compact(case: Case) -> None:
     array = _array(storage)
     assert array[0] == case["want_dummy"]
     assert len(array) == case["want_array_len"]
-    storage._check()
+    check_invariants(storage)
 
 
 @FILE.rows("TestStorageCreateSnapshot")
@@ -75,7 +76,7 @@ def test_create_snapshot(case: Case) -> None:
     made = outcome(storage.create_snapshot, case["index"], conf_state, data)
     assert case["want_error"] is None
     assert made == storage.snapshot() == _snapshot(case["want_snapshot"])
-    storage._check()
+    check_invariants(storage)
 
 
 @FILE.rows("TestStorageAppend")
@@ -83,7 +84,7 @@ def test_append(case: Case) -> None:
     storage = storage_of(case["setup"])
     assert outcome(storage.append, entries_of(case["append"])) == case["want_error"]
     assert _array(storage) == case["want_array"]
-    storage._check()
+    check_invariants(storage)
 
 
 @FILE.rows("TestStorageApplySnapshot")
@@ -94,7 +95,7 @@ def test_apply_snapshot(case: Case) -> None:
     ]
     assert errors[:-1] == [None] * (len(errors) - 1)
     assert errors[-1] == case["want_last_error"]
-    storage._check()
+    check_invariants(storage)
 
 
 def test_every_case_is_run() -> None:

@@ -9,6 +9,7 @@ from tests.conformance.raft.loading import (
     entry_id,
     pairs_of,
 )
+from tests.support.invariants import check_invariants
 
 FILE = CaseFile("log_unstable.json")
 
@@ -51,7 +52,7 @@ def test_restore(case: Case) -> None:
     assert pairs_of(unstable.entries) == case["want_entries"]
     assert _pair(unstable.snapshot) == case["want_snapshot"]
     assert unstable.snapshot_in_progress is case["want_snapshot_in_progress"]
-    unstable._check()
+    check_invariants(unstable)
 
 
 @FILE.rows("TestUnstableNextEntries")
@@ -79,7 +80,7 @@ def test_stable_to(case: Case) -> None:
     assert unstable.offset == case["want_offset"]
     assert unstable.offset_in_progress == case["want_offset_in_progress"]
     assert len(unstable.entries) == case["want_len"]
-    unstable._check()
+    check_invariants(unstable)
 
 
 @FILE.rows("TestUnstableTruncateAndAppend")
@@ -89,7 +90,7 @@ def test_truncate_and_append(case: Case) -> None:
     assert unstable.offset == case["want_offset"]
     assert unstable.offset_in_progress == case["want_offset_in_progress"]
     assert pairs_of(unstable.entries) == case["want_entries"]
-    unstable._check()
+    check_invariants(unstable)
 
 
 def test_every_case_is_run() -> None:

@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 
 from miniet.backend import Backend
+from tests.support.invariants import check_invariants
 
 Opener = Callable[..., Backend]
 
@@ -33,7 +34,7 @@ def open_backend(path: Path) -> Iterator[Opener]:
     yield open_one
     for backend in opened:
         if backend._env is not None and backend._failure is None:
-            backend._check()
+            check_invariants(backend)
         backend.close()
 
 

@@ -36,6 +36,7 @@ from miniet.schema import (
     KEY_BUCKET,
     META_BUCKET,
 )
+from tests.support.invariants import check_invariants
 from tests.unit.backend.conftest import Opener
 
 
@@ -556,7 +557,7 @@ def test_deleting_frees_pages_but_not_the_file(backend: Backend, path: Path) -> 
     emptied = backend.statistics()
     assert emptied.size_bytes >= full.size_bytes
     assert emptied.size_in_use_bytes < 100_000
-    backend._check()
+    check_invariants(backend)
 
 
 def test_freed_pages_are_used_again(backend: Backend) -> None:

@@ -26,6 +26,7 @@ from miniet.schema import (
     name_key,
 )
 from tests.support.crash_files import Disk, PowerFailure
+from tests.support.invariants import check_invariants
 
 Contents = dict[bytes, dict[bytes, bytes]]
 
@@ -56,7 +57,7 @@ def write_bolt(path: Path, contents: Contents) -> bytes:
 def read(path: Path) -> Contents:
     backend = Backend(path, quota_bytes=0, durable=False)
     backend.open()
-    backend._check()
+    check_invariants(backend)
     found = {
         bucket: {bytes(k): bytes(v) for k, v in backend.batch_tx.range(bucket, b"")}
         for bucket in BUCKETS

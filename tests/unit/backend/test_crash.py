@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from miniet.schema import KEY_BUCKET, LEASE_BUCKET, META_BUCKET
+from tests.support.invariants import check_invariants
 from tests.unit.backend.conftest import Opener
 
 PAIRS_PER_COMMIT = 40
@@ -69,7 +70,7 @@ def test_killed_writer_leaves_a_whole_commit(
     printed = run_and_kill(path, action, lines)
 
     backend = open_backend()
-    backend._check()
+    check_invariants(backend)
     value = backend.batch_tx.get(META_BUCKET, b"round")
     found = int(bytes(value)) if value is not None else 0
     # A commit may be done before its number is out.

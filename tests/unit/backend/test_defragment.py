@@ -9,6 +9,7 @@ import pytest
 
 from miniet.backend import Backend, BackendBusyError, DefragmentError
 from miniet.schema import BUCKETS, KEY_BUCKET, META_BUCKET
+from tests.support.invariants import check_invariants
 from tests.unit.backend.conftest import Opener
 
 
@@ -83,7 +84,7 @@ def test_defragment_works_again_and_when_durable(open_backend: Opener) -> None:
     for _ in range(3):
         backend.defragment()
     assert everything(backend) == before
-    backend._check()
+    check_invariants(backend)
 
 
 def test_defragment_refuses_while_a_read_tx_is_open(backend: Backend) -> None:
@@ -112,7 +113,7 @@ def test_failed_copy_leaves_the_old_store_serving(backend: Backend, path: Path) 
     assert everything(backend) == before
     backend.batch_tx.put(KEY_BUCKET, b"more", b"v")
     backend.commit()
-    backend._check()
+    check_invariants(backend)
     backend.defragment()
 
 

@@ -12,6 +12,7 @@ from miniet.backend import Backend, BoltSnapshot, ReadTx
 from miniet.backend.read_tx import Reader
 from miniet.schema import AUTH_USERS_BUCKET, BUCKETS, KEY_BUCKET, META_BUCKET
 from tests.support.bolt_reader import BoltFile
+from tests.support.invariants import check_invariants
 
 Contents = dict[bytes, dict[bytes, bytes]]
 
@@ -211,7 +212,7 @@ class BackendMachine(RuleBasedStateMachine):
 
     @invariant()
     def counts_and_pages_are_right(self) -> None:
-        self.backend._check()
+        check_invariants(self.backend)
         statistics = self.backend.statistics()
         assert statistics.uncommitted_operation_count == self.operation_count
         assert statistics.uncommitted_bytes == self.put_bytes

@@ -15,6 +15,7 @@ import pytest
 from miniet.backend import Backend, BackendDamagedError
 from miniet.backend.pages import check_pages, read_meta
 from miniet.schema import KEY_BUCKET, META_BUCKET
+from tests.support.invariants import check_invariants
 from tests.unit.backend.conftest import Opener
 
 PAGE = 4096
@@ -90,7 +91,7 @@ def test_file_shorter_than_its_meta_page_says_can_be_whole(path: Path) -> None:
                 else:
                     backend.batch_tx.delete(KEY_BUCKET, key)
             backend.commit()
-            backend._check()
+            check_invariants(backend)
             if path.stat().st_size < backend.statistics().size_bytes:
                 backend.close()
                 backend.open()

@@ -30,6 +30,7 @@ from miniet.mvcc import (
     Store,
 )
 from miniet.releases import release_of
+from tests.support.invariants import check_invariants
 from tests.support.memory_backend import MemoryBackend
 from tests.support.stores import ETCD_3_4, compact, pairs
 
@@ -61,7 +62,7 @@ class Bench:
         try:
             return execute(request, self.store, self.lessor, ETCD_3_4)
         finally:
-            self.store._check()
+            check_invariants(self.store)
             assert not self.store.is_poisoned
 
     def refuse(self, error: type[RequestError], *operations: TxnOp) -> None:

@@ -4,6 +4,7 @@ from hypothesis import strategies as st
 
 from miniet.errors import InvariantError
 from miniet.lease.lease_queue import LeaseExpiredNotifier, LeaseQueue
+from tests.support.invariants import check_invariants
 
 
 def drain(notifier: LeaseExpiredNotifier) -> list[tuple[int, float]]:
@@ -11,7 +12,7 @@ def drain(notifier: LeaseExpiredNotifier) -> list[tuple[int, float]]:
     while (first := notifier.peek()) is not None:
         drained.append(first)
         notifier.unregister()
-        notifier._check()
+        check_invariants(notifier)
     return drained
 
 
@@ -23,7 +24,7 @@ def test_update_moves_the_element_instead_of_adding_one() -> None:
     notifier = LeaseExpiredNotifier()
     for lease_id, time_s in [(1, 5.0), (2, 3.0), (3, 9.0), (2, 7.0), (3, 1.0)]:
         notifier.register_or_update(lease_id, time_s)
-        notifier._check()
+        check_invariants(notifier)
     assert len(notifier) == 3
     assert drain(notifier) == [(3, 1.0), (1, 5.0), (2, 7.0)]
 
@@ -48,7 +49,7 @@ def test_unregister_last_keeps_the_heap_valid() -> None:
     for lease_id, time_s in [(1, 3.0), (2, 1.0), (3, 2.0)]:
         notifier.register_or_update(lease_id, time_s)
     assert notifier.unregister_last() == 3
-    notifier._check()
+    check_invariants(notifier)
     assert drain(notifier) == [(2, 1.0), (1, 3.0)]
 
 
@@ -57,7 +58,7 @@ def test_check_detects_a_heap_order_violation() -> None:
     queue.push(1, 1.0)
     queue.push(2, 2.0).time_s = 0.0
     with pytest.raises(InvariantError, match="before its parent"):
-        queue._check()
+        check_invariants(queue)
 
 
 lease_ids = st.integers(1, 12)
@@ -85,6 +86,6 @@ def test_notifier_agrees_with_a_dict(
         elif first is not None:
             assert first[1] == model.pop(first[0]) <= min(model.values(), default=99)
             notifier.unregister()
-        notifier._check()
+        check_invariants(notifier)
         assert len(notifier) == len(model)
     assert dict(drain(notifier)) == model

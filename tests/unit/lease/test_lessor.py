@@ -16,6 +16,7 @@ from miniet.lease import (
     Lessor,
     NotPrimaryError,
 )
+from tests.support.invariants import check_invariants
 from tests.unit.lease.support import Bench, DictLeaseStore
 
 # ---- grant
@@ -28,7 +29,7 @@ from tests.unit.lease.support import Bench, DictLeaseStore
 def test_grant_raises_ttl_to_the_minimum(asked_s: int, granted_s: int) -> None:
     bench = Bench()
     lease = bench.lessor.grant(7, asked_s)
-    bench.lessor._check()
+    check_invariants(bench.lessor)
     assert lease.ttl_s == granted_s
     assert bench.store.records == {7: (granted_s, 0)}
     assert bench.remaining_s(7) == granted_s
@@ -51,7 +52,7 @@ def test_refused_grant_changes_nothing(
     before = bench.lessor.statistics()
     with pytest.raises(error):
         bench.lessor.grant(lease_id, ttl_s)
-    bench.lessor._check()
+    check_invariants(bench.lessor)
     assert bench.lessor.statistics() == before
     assert bench.store.records == {7: (60, 0)}
 
@@ -73,7 +74,7 @@ def test_grant_keeps_nothing_when_the_store_fails() -> None:
     with pytest.raises(OSError, match="no space"):
         lessor.grant(7, 10)
     assert lessor.lookup(7) is None
-    lessor._check()
+    check_invariants(lessor)
 
 
 # ---- revoke
@@ -86,7 +87,7 @@ def test_revoke_deletes_keys_in_byte_order_in_one_call() -> None:
         bench.keys.put(key, 7)
     bench.keys.put(b"other", 0)
     bench.lessor.revoke(7)
-    bench.lessor._check()
+    check_invariants(bench.lessor)
     assert bench.keys.deletions == [[b"a", b"a\x00", b"b", b"\xff"]]
     assert bench.keys.keys == {b"other"}
     assert bench.lessor.lookup(7) is None
@@ -105,7 +106,7 @@ def test_revoke_forgets_attached_keys_that_do_not_exist() -> None:
     bench.lessor.grant(7, 10)
     bench.lessor.attach(7, b"ghost")
     bench.lessor.revoke(7)
-    bench.lessor._check()
+    check_invariants(bench.lessor)
     assert bench.lessor.lease_of(b"ghost") == 0
 
 
@@ -122,7 +123,7 @@ def test_revoke_of_keys_needs_the_range_deleter() -> None:
     bench.lessor.range_deleter = None
     with pytest.raises(InvariantError):
         bench.lessor.revoke(7)
-    bench.lessor._check()
+    check_invariants(bench.lessor)
     assert bench.lessor.lookup(7) is not None
 
 
@@ -138,7 +139,7 @@ def test_revoked_lease_leaves_its_heap_element_until_it_is_the_earliest() -> Non
     bench.lessor.revoke(1)
     assert bench.lessor.take_expired() == []
     assert bench.lessor.statistics().heap_element_count == 0
-    bench.lessor._check()
+    check_invariants(bench.lessor)
 
 
 def test_regranted_id_reuses_its_heap_element() -> None:
@@ -146,7 +147,7 @@ def test_regranted_id_reuses_its_heap_element() -> None:
     bench.lessor.grant(1, 10)
     bench.lessor.revoke(1)
     bench.lessor.grant(1, 60)
-    bench.lessor._check()
+    check_invariants(bench.lessor)
     assert bench.lessor.statistics().heap_element_count == 1
     bench.clock.advance(10)
     assert bench.lessor.take_expired() == []
@@ -161,7 +162,7 @@ def test_attach_moves_a_key_between_leases() -> None:
     bench.lessor.grant(2, 10)
     bench.lessor.attach(1, b"k")
     bench.lessor.attach(2, b"k")
-    bench.lessor._check()
+    check_invariants(bench.lessor)
     assert bench.lessor.lease_of(b"k") == 2
     assert bench.lessor.time_to_live(1, keys=True) == (10, 10, [])
     assert bench.lessor.time_to_live(2, keys=True) == (10, 10, [b"k"])
@@ -175,7 +176,7 @@ def test_attach_to_the_same_lease_again_changes_nothing() -> None:
     before = bench.lessor.statistics()
     (kept,) = bench.lessor._holder_of_key
     bench.lessor.attach(1, b"k")
-    bench.lessor._check()
+    check_invariants(bench.lessor)
     assert bench.lessor.statistics() == before
     assert next(iter(bench.lessor._holder_of_key)) is kept
 
@@ -186,7 +187,7 @@ def test_attach_to_unknown_lease_leaves_the_key_where_it_was() -> None:
     bench.lessor.attach(1, b"k")
     with pytest.raises(LeaseNotFoundError):
         bench.lessor.attach(2, b"k")
-    bench.lessor._check()
+    check_invariants(bench.lessor)
     assert bench.lessor.lease_of(b"k") == 1
 
 
@@ -203,7 +204,7 @@ def test_detach_touches_only_what_that_lease_holds(
     bench.lessor.grant(2, 10)
     bench.lessor.attach(1, b"k")
     bench.lessor.detach(lease_id, key)
-    bench.lessor._check()
+    check_invariants(bench.lessor)
     assert bench.lessor.lease_of(b"k") == held_by
 
 
@@ -249,7 +250,7 @@ def test_renew_restarts_the_ttl() -> None:
     bench.clock.advance(9)
     assert bench.remaining_s(7) == 1
     assert bench.lessor.renew(7) == 10
-    bench.lessor._check()
+    check_invariants(bench.lessor)
     assert bench.remaining_s(7) == 10
     bench.clock.advance(9)
     assert bench.lessor.take_expired() == []
@@ -305,7 +306,7 @@ def test_expired_leases_come_earliest_first_and_up_to_the_limit() -> None:
     bench.clock.advance(30)
     assert bench.lessor.take_expired(limit=2) == [2, 3]
     assert bench.lessor.take_expired(limit=2) == [1]
-    bench.lessor._check()
+    check_invariants(bench.lessor)
 
 
 def test_expired_lease_is_returned_again_after_the_retry_interval() -> None:
@@ -317,7 +318,7 @@ def test_expired_lease_is_returned_again_after_the_retry_interval() -> None:
     assert bench.lessor.take_expired() == []
     bench.clock.advance(0.5)
     assert bench.lessor.take_expired() == [7]
-    bench.lessor._check()
+    check_invariants(bench.lessor)
 
 
 def test_no_more_than_500_expire_per_call() -> None:
@@ -358,7 +359,7 @@ def test_promote_gives_every_lease_its_ttl_and_the_extension() -> None:
     bench.lessor.grant(2, 20)
     bench.clock.advance(500)
     bench.lessor.promote(1.5)
-    bench.lessor._check()
+    check_invariants(bench.lessor)
     assert [lease.expiry_s for lease in bench.lessor.leases()] == [1511.5, 1521.5]
     bench.clock.advance(11.5)
     assert bench.lessor.take_expired() == [1]
@@ -369,7 +370,7 @@ def test_promote_spreads_out_simultaneous_expiries() -> None:
     for lease_id in range(1, 2001):
         bench.lessor.grant(lease_id, 10)
     bench.lessor.promote(1.0)
-    bench.lessor._check()
+    check_invariants(bench.lessor)
     bench.clock.advance(11)
     assert len(bench.lessor.take_expired(limit=5000)) == 750
     bench.clock.advance(1)
@@ -385,7 +386,7 @@ def test_demote_stops_time_and_empties_the_heaps() -> None:
     bench.lessor.revoke(1)
     assert bench.lessor.statistics().checkpoint_element_count == 1
     bench.lessor.demote()
-    bench.lessor._check()
+    check_invariants(bench.lessor)
     statistics = bench.lessor.statistics()
     assert not statistics.is_primary
     assert not bench.lessor.is_primary
@@ -406,7 +407,7 @@ def test_promote_after_demote_restarts_the_ttl() -> None:
     bench.clock.advance(9)
     bench.lessor.demote()
     bench.lessor.promote(0.0)
-    bench.lessor._check()
+    check_invariants(bench.lessor)
     assert bench.remaining_s(1) == 10
 
 
@@ -414,7 +415,7 @@ def test_promote_twice_schedules_once() -> None:
     bench = Bench(checkpoints=True)
     bench.lessor.grant(1, 1000)
     bench.lessor.promote(0.0)
-    bench.lessor._check()
+    check_invariants(bench.lessor)
     statistics = bench.lessor.statistics()
     assert statistics.heap_element_count == 1
     assert statistics.checkpoint_element_count == 1
@@ -447,7 +448,7 @@ def test_checkpoints_repeat_until_the_remaining_ttl_is_short() -> None:
     bench.clock.advance(300)
     assert bench.lessor.take_checkpoints() == [(7, 100)]
     bench.lessor.checkpoint(7, 100)
-    bench.lessor._check()
+    check_invariants(bench.lessor)
     assert bench.lessor.statistics().checkpoint_element_count == 0
 
 
@@ -481,7 +482,7 @@ def test_promote_continues_from_the_checkpoint() -> None:
     bench.lessor.grant(7, 1000)
     bench.lessor.checkpoint(7, 400)
     bench.lessor.promote(1.0)
-    bench.lessor._check()
+    check_invariants(bench.lessor)
     assert bench.remaining_s(7) == 401
     assert bench.lessor.statistics().checkpoint_element_count == 1
 
@@ -513,7 +514,7 @@ def test_restored_remaining_ttl_stays_without_checkpoints() -> None:
 def test_checkpoint_of_unknown_lease_is_ignored() -> None:
     bench = Bench(checkpoints=True)
     bench.lessor.checkpoint(7, 100)
-    bench.lessor._check()
+    check_invariants(bench.lessor)
     assert bench.store.records == {}
 
 
@@ -535,7 +536,7 @@ def test_restore_loads_leases_without_an_expiry() -> None:
     bench.lessor.grant(99, 10)
     bench.store.records = {-3: (60, 0), 5: (1, 0), 6: (600, 50)}
     bench.lessor.restore()
-    bench.lessor._check()
+    check_invariants(bench.lessor)
     assert not bench.lessor.is_primary
     assert {
         lease.id: (lease.ttl_s, lease.remaining_ttl_s, lease.expiry_s)
@@ -548,7 +549,7 @@ def test_reset_forgets_everything_but_the_store_and_the_totals() -> None:
     bench.lessor.grant(1, 600)
     bench.lessor.attach(1, b"k")
     bench.lessor.reset()
-    bench.lessor._check()
+    check_invariants(bench.lessor)
     statistics = bench.lessor.statistics()
     assert statistics.lease_count == statistics.attached_key_count == 0
     assert statistics.keyed_lease_count == statistics.attached_key_bytes == 0
@@ -589,4 +590,4 @@ def test_check_detects_a_corrupt_field(field: str, value: object) -> None:
     bench.lessor.attach(1, b"k")
     setattr(bench.lessor, field, value)
     with pytest.raises(InvariantError):
-        bench.lessor._check()
+        check_invariants(bench.lessor)

@@ -8,6 +8,7 @@ from miniet.clock import ManualClock
 from miniet.engine.lease_store import BackendLeaseStore
 from miniet.lease import Lessor
 from miniet.steps import Work, finish
+from tests.support.invariants import check_invariants
 from tests.support.memory_backend import MemoryBackend
 from tests.support.small_steps import small_steps
 
@@ -32,7 +33,7 @@ def run(steps, lessor):
     """Return the result of steps; check that none of them did most of the work."""
     work, count = Work(steps), 1
     while not work.step():
-        lessor._check()
+        check_invariants(lessor)
         count += 1
     assert count >= COUNT // STEP - 1
     return work.result
@@ -73,6 +74,6 @@ def test_a_demotion_at_any_step_cancels_the_promotion(lessor, clock):
         clock.advance(100)
         assert (lessor.is_primary, lessor.take_expired()) == (False, [])
         finish(lessor.stop_timers_steps())
-        lessor._check()
+        check_invariants(lessor)
     assert lessor.is_primary
     assert steps_before > COUNT // STEP

@@ -17,6 +17,7 @@ from miniet.lease import (
     LeaseNotFoundError,
     NotPrimaryError,
 )
+from tests.support.invariants import check_invariants
 from tests.unit.lease.support import Bench
 
 LEASE, TTL_S = 7, 10
@@ -88,4 +89,4 @@ def test_every_input_in_every_state_follows_the_table(state: State, name: str) -
         with pytest.raises(expected):
             INPUTS[name](bench)
         assert state_of(bench) is state
-    bench.lessor._check()
+    check_invariants(bench.lessor)

@@ -10,6 +10,7 @@ from miniet.mvcc.bulk import BarePairs, decode_columns
 from miniet.mvcc.revision import revision_key
 from miniet.pb import rpc_pb2
 from miniet.schema import KEY_BUCKET
+from tests.support.invariants import check_invariants
 from tests.support.lease_stub import LeaseStub
 from tests.support.memory_backend import MemoryBackend
 from tests.support.small_steps import small_steps
@@ -68,7 +69,7 @@ def test_restore_in_batches_builds_the_same_index(seed):
             put(store, key, random.randbytes(5), random.choice((0, 0, 1, 2)))
     compact(store, random.randrange(2, 200))
     assert restored(store.backend, 64) == restored(store.backend, 1)
-    new_store(store.backend, LeaseStub(1, 2))._check()
+    check_invariants(new_store(store.backend, LeaseStub(1, 2)))
 
 
 @pytest.mark.parametrize("position", [0, 4, 8])

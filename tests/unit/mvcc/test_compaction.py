@@ -6,6 +6,7 @@ from miniet.mvcc import CompactedError, FutureRevisionError, RangeResult, Store
 from miniet.mvcc.revision import revision_key
 from miniet.schema import META_BUCKET
 from miniet.steps import step_items
+from tests.support.invariants import check_invariants
 from tests.support.memory_backend import MemoryBackend
 from tests.support.stores import (
     compact,
@@ -155,7 +156,7 @@ def test_index_part_is_stepped_too() -> None:
     while store.step_compaction(10**6):
         steps += 1
     assert steps == 3
-    store._check()
+    check_invariants(store)
 
 
 def test_nothing_to_do_is_not_an_error(store: Store) -> None:
@@ -169,7 +170,7 @@ def test_compactions_run_in_the_order_they_came(store: Store) -> None:
     finished = []
     while store.step_compaction(1000):
         finished.append(store.finished_compact_revision)
-        store._check()
+        check_invariants(store)
     assert sorted(set(finished)) == [-1, 5]
     assert store.finished_compact_revision == 10
     assert " ".join(stored_revisions(store)) == LEFT_AFTER[10]
@@ -183,7 +184,7 @@ def test_writes_between_steps_are_not_touched(store: Store) -> None:
         put(store, b"z%d" % number)
         delete(store, b"e")
         number += 1
-    store._check()
+    check_invariants(store)
     assert pairs(store)[b"a"] == b"%d" % (number - 1)
     assert {b"z%d" % n for n in range(number)} < set(pairs(store))
 
@@ -196,7 +197,7 @@ def test_interrupted_compaction_is_resumed_at_the_next_start(
     for _ in range(steps):
         store.step_compaction(2)
     again = new_store(backend_of(store).crashed())
-    again._check()
+    check_invariants(again)
     assert again.compaction_pending == (again.finished_compact_revision != 12)
     assert again.compact_revision == 12
     finish_compactions(again)

@@ -4,6 +4,7 @@ from miniet.errors import InvariantError
 from miniet.mvcc import KeyIndex
 from miniet.mvcc.key_index import COPIED_BYTES_MAX
 from miniet.mvcc.revision import parse_revision_key
+from tests.support.invariants import check_invariants
 
 
 def worked_example() -> KeyIndex:
@@ -14,7 +15,7 @@ def worked_example() -> KeyIndex:
     entry.put(10, 0)
     entry.put(12, 1)
     entry.tombstone(15, 0)
-    entry._check()
+    check_invariants(entry)
     return entry
 
 
@@ -22,7 +23,7 @@ def live_example() -> KeyIndex:
     entry = KeyIndex(b"k", 4, 0, created_main=4, version=1)
     entry.put(7, 0)
     entry.put(9, 0)
-    entry._check()
+    check_invariants(entry)
     return entry
 
 
@@ -98,7 +99,7 @@ def test_compact_retains_the_expected_revisions(at: int, keeps: str, left: str) 
         revisions - entry.revision_count,
     )
     if not entry.is_empty:
-        entry._check()
+        check_invariants(entry)
 
 
 @pytest.mark.parametrize(("at", "keeps", "left"), COMPACTIONS)
@@ -127,7 +128,7 @@ def test_compacted_live_key_keeps_its_version_and_creation(
 ) -> None:
     entry, keep = live_example(), set[bytes]()
     entry.compact(at, keep)
-    entry._check()
+    check_invariants(entry)
     assert (show(entry), kept(keep)) == (left, keeps)
     assert entry.get(99) == (9, 0, 4, 3)
 
@@ -136,7 +137,7 @@ def test_successive_compactions_do_not_change_reads() -> None:
     entry, untouched = worked_example(), worked_example()
     for compacted in range(2, 15):
         entry.compact(compacted, set())
-        entry._check()
+        check_invariants(entry)
         for at in range(compacted, 20):
             assert entry.get(at) == untouched.get(at)
 
@@ -150,10 +151,10 @@ def test_version_restarts_with_each_generation() -> None:
 
 def test_restored_key_keeps_its_create_revision_and_version() -> None:
     entry = KeyIndex(b"k", 9, 2, created_main=4, version=3)
-    entry._check()
+    check_invariants(entry)
     assert entry.get(9) == (9, 2, 4, 3)
     entry.put(11, 0)
-    entry._check()
+    check_invariants(entry)
     assert entry.get(11) == (11, 0, 4, 4)
     assert entry.get(10) == (9, 2, 4, 3)
 
@@ -170,7 +171,7 @@ def test_delete_and_put_in_one_transaction_start_a_generation() -> None:
     entry, keep = live_example(), set[bytes]()
     entry.tombstone(12, 0)
     entry.put(12, 1)
-    entry._check()
+    check_invariants(entry)
     assert entry.get(12) == (12, 1, 12, 1)
     entry.compact(12, keep)
     assert (show(entry), kept(keep)) == ("12.1", "12.1")
@@ -200,7 +201,7 @@ def long_example(last_main: int) -> KeyIndex:
     entry = KeyIndex(b"k", 2, 0, created_main=2, version=1)
     for main in range(3, last_main + 1):
         entry.put(main, 0)
-        entry._check()
+        check_invariants(entry)
     return entry
 
 
@@ -216,7 +217,7 @@ def test_short_and_long_histories_read_the_same(count: int) -> None:
         *((at, 0, 2, at - 1) for at in range(2, count + 2)),
     ]
     entry.tombstone(count + 2, 0)
-    entry._check()
+    check_invariants(entry)
     assert (entry.get(count + 1), entry.get(count + 2)) == (
         (count + 1, 0, 2, count),
         None,
@@ -236,7 +237,7 @@ def test_compaction_frees_the_memory_of_dropped_revisions() -> None:
     entry.compact(1002, set())
     assert entry.revisions.__sizeof__() < before // 10
     assert entry.get(1002) == (1002, 0, 2, 1001)
-    entry._check()
+    check_invariants(entry)
 
 
 def test_repr_shows_the_key_and_its_generations() -> None:

@@ -6,6 +6,7 @@ from miniet.mvcc import KeyValue, Store, StoreDamagedError
 from miniet.mvcc.kv import encode_tombstone
 from miniet.mvcc.revision import revision_key, tombstone_key
 from miniet.schema import KEY_BUCKET, META_BUCKET
+from tests.support.invariants import check_invariants
 from tests.support.lease_stub import LeaseStub
 from tests.support.memory_backend import MemoryBackend
 from tests.support.stores import (
@@ -23,7 +24,7 @@ from tests.support.stores import (
 def reopened(store: Store, *lease_ids: int) -> Store:
     assert isinstance(store.backend, MemoryBackend)
     again = new_store(store.backend, LeaseStub(*lease_ids))
-    again._check()
+    check_invariants(again)
     return again
 
 
@@ -83,7 +84,7 @@ def test_restore_forgets_what_was_there() -> None:
     store.batch_tx.delete(KEY_BUCKET, revision_key(2, 0))
     assert pairs(new_store(other)) == {}
     store.restore()
-    store._check()
+    check_invariants(store)
     assert (store.current_revision, len(store.index)) == (1, 0)
 
 

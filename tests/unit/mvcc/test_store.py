@@ -3,6 +3,7 @@ from operator import attrgetter
 import pytest
 
 from miniet.mvcc import Event, EventType, Store
+from tests.support.invariants import check_invariants
 from tests.support.lease_stub import LeaseStub
 from tests.support.stores import (
     compact,
@@ -68,7 +69,7 @@ def test_lessors_keys_are_deleted_in_one_revision() -> None:
     for key in (b"b", b"a", b"c"):
         put(store, key, lease=7)
     store.delete_keys([b"a", b"b", b"nope"])
-    store._check()
+    check_invariants(store)
     assert store.current_revision == 5
     assert read(store, 5, 5) == ["-a@5", "-b@5"]
     store.delete_keys([b"nope"])
@@ -83,7 +84,7 @@ def test_reset_store_is_an_empty_one_and_keeps_its_totals() -> None:
     empty = new_store().backend
     store.batch_tx, store.backend = empty.batch_tx, empty
     store.reset()
-    store._check()
+    check_invariants(store)
     counts = store.statistics()
     assert (counts.current_revision, counts.compact_revision) == (1, -1)
     assert (counts.key_count, counts.index_key_count, counts.key_bytes) == (0, 0, 0)

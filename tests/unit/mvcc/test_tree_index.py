@@ -3,6 +3,7 @@ import pytest
 from miniet.errors import InvariantError
 from miniet.mvcc import TreeIndex
 from miniet.mvcc.revision import revision_key
+from tests.support.invariants import check_invariants
 
 KEYS = [b"a", b"b", b"b\x00", b"c", b"\xff\xff"]
 
@@ -14,7 +15,7 @@ def index() -> TreeIndex:
     for position, key in enumerate(KEYS):
         index.put(key, position + 2, 0)
     index.tombstone(b"c", 7, 0)
-    index._check()
+    check_invariants(index)
     return index
 
 
@@ -70,7 +71,7 @@ def test_only_the_first_restore_sets_create_revision_and_version() -> None:
     index = TreeIndex()
     index.restore(b"key", 5, 1, created_main=3, version=2)
     index.restore(b"key", 7, 0, created_main=3, version=3)
-    index._check()
+    check_invariants(index)
     assert index.get(b"key", 6) == (5, 1, 3, 2)
     assert index.get(b"key", 7) == (7, 0, 3, 3)
 
@@ -83,20 +84,20 @@ def test_put_returns_its_create_revision_and_version() -> None:
     index.tombstone(b"k", 4, 0)
     entry = index.put(b"k", 5, 0)
     assert (entry.created_main, entry.version) == (5, 1)
-    index._check()
+    check_invariants(index)
 
 
 def test_deleting_an_unknown_key_is_a_bug(index: TreeIndex) -> None:
     with pytest.raises(InvariantError):
         index.tombstone(b"nope", 9, 0)
-    index._check()
+    check_invariants(index)
 
 
 def test_counts_follow_each_change() -> None:
     index = TreeIndex()
 
     def counts() -> tuple[int, int, int, int, int]:
-        index._check()
+        check_invariants(index)
         return (
             len(index),
             index.live_count,
@@ -122,7 +123,7 @@ def test_counts_follow_each_change() -> None:
 
 
 def cut(index: TreeIndex) -> tuple[int, int]:
-    index._check()
+    check_invariants(index)
     return index.cut_revision_count, index.compacted_revision_count
 
 
@@ -159,10 +160,10 @@ def test_deleted_key_stays_until_compaction_passes_its_deletion(
     index: TreeIndex,
 ) -> None:
     index.compact(6, set())
-    index._check()
+    check_invariants(index)
     assert index.entry(b"c") is not None
     index.compact(7, set())
-    index._check()
+    check_invariants(index)
     assert index.entry(b"c") is None
 
 
@@ -176,7 +177,7 @@ def test_compaction_in_steps_equals_compaction_in_one_call(
     while position is not None:
         position = index.compact(7, keep, position, limit)
         steps += 1
-        index._check()
+        check_invariants(index)
     assert steps == (-(-len(KEYS) // limit) if limit else 1)
     assert keep == {revision_key(main, 0) for main in (2, 3, 4, 6)}
     assert alive(index, b"\x00", b"\x00", 7) == [key for key in KEYS if key != b"c"]
@@ -200,7 +201,7 @@ def test_writes_between_compaction_steps_are_not_touched(index: TreeIndex) -> No
     index.put(b"c", 8, 3)
     assert position is not None
     assert index.compact(7, keep, position, 99) is None
-    index._check()
+    check_invariants(index)
     assert index.get(b"a", 7) == (2, 0, 2, 1)
     assert index.get(b"a", 8) == (8, 0, 2, 2)
     assert index.get(b"c", 8) == (8, 3, 8, 1)

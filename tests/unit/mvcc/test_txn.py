@@ -16,6 +16,7 @@ from miniet.mvcc import (
 )
 from miniet.mvcc.revision import revision_key
 from miniet.schema import KEY_BUCKET
+from tests.support.invariants import check_invariants
 from tests.support.lease_stub import LeaseStub, NoSuchLeaseError
 from tests.support.memory_backend import MemoryBackend
 from tests.support.stores import (
@@ -51,7 +52,7 @@ def test_changes_of_a_transaction_share_main_and_count_sub(store: Store) -> None
         assert txn.put(b"a", b"1") == 4
         assert txn.delete_range(b"b", b"\x00") == (2, 4)
         assert txn.put(b"d", b"1") == 4
-    store._check()
+    check_invariants(store)
     assert stored_revisions(store) == ["2", "3", "4", "4.1t", "4.2t", "4.3"]
     assert store.current_revision == 4
 
@@ -202,7 +203,7 @@ def test_key_and_value_may_be_views(store: Store) -> None:
         txn.put(memoryview(buffer)[:3], memoryview(buffer)[4:])
         txn.put(memoryview(bytes(buffer))[:3], b"")
     buffer[:] = b"#########"
-    store._check()
+    check_invariants(store)
     assert pairs(store) == {b"key": b""}
     assert pairs(store, RangeQuery(b"key", revision=2)) == {b"key": b""}
     assert [event.key for event in txn.changes] == [b"key", b"key"]
@@ -251,7 +252,7 @@ def test_unknown_lease_refuses_the_put_and_changes_nothing(store: Store) -> None
     put(store, b"a", b"old", 7)
     with pytest.raises(NoSuchLeaseError), store.write() as txn:
         txn.put(b"a", b"new", 99)
-    store._check()
+    check_invariants(store)
     assert store.current_revision == 2
     assert pairs(store) == {b"a": b"old"}
     assert lessor_of(store).lease_of(b"a") == 7
@@ -281,14 +282,14 @@ def test_ended_transaction_rejects_further_calls(store: Store) -> None:
         txn.delete_range(b"a")
     with pytest.raises(InvariantError):
         txn.end()
-    store._check()
+    check_invariants(store)
     assert store.current_revision == 2
 
 
 def test_exception_before_a_change_leaves_the_store_as_it_was(store: Store) -> None:
     with pytest.raises(ZeroDivisionError), store.write() as txn:
         txn.put(b"a", b"%d" % (1 // 0))
-    store._check()
+    check_invariants(store)
     assert put(store, b"a") == 2
 
 
@@ -330,7 +331,7 @@ def test_failed_page_write_poisons_the_store_until_it_is_reopened(
     assert store.is_poisoned
     assert isinstance(store.backend, MemoryBackend)
     healed = new_store(store.backend.crashed())
-    healed._check()
+    check_invariants(healed)
     assert pairs(healed) == {b"a": b"old"}
     assert put(healed, b"a", b"new") == 3
 

@@ -17,6 +17,7 @@ from miniet.raft import (
     Snapshot,
     decode_conf_change,
 )
+from tests.support.invariants import check_invariants
 
 
 class RecordingLogger:
@@ -69,8 +70,8 @@ class Member:
         self.check()
 
     def check(self) -> None:
-        self.storage._check()
-        self.node._check()
+        check_invariants(self.storage)
+        check_invariants(self.node)
 
     def persist(self, ready: Ready) -> None:
         """Do steps 1 and 2 of a Ready."""

@@ -9,6 +9,7 @@ from miniet.raft.errors import RaftInvariantError
 from miniet.raft.log import RaftLog
 from miniet.raft.log_slice import EntryId, LogSlice
 from miniet.raft.sizes import encoded_bytes
+from tests.support.invariants import check_invariants
 from tests.unit.raft.member import RecordingLogger
 
 
@@ -22,7 +23,7 @@ def _log(stable: list[int], unstable: list[int]) -> RaftLog:
     storage.append(entries[: len(stable)])
     log = RaftLog(storage, RecordingLogger())
     log.append(entries[len(stable) :])
-    log._check()
+    check_invariants(log)
     return log
 
 
@@ -134,7 +135,7 @@ def test_unapplied_entries_compacted_away_are_an_error() -> None:
     with pytest.raises(RaftInvariantError, match="unapplied entries"):
         log.next_committed_entries(allow_unstable=True)
     with pytest.raises(RaftInvariantError):
-        log._check()
+        check_invariants(log)
     with pytest.raises(CompactedError):
         list(log.scan(1, 3, 10))
 

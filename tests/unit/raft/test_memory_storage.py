@@ -20,6 +20,7 @@ from miniet.raft import (
     SnapshotOutOfDateError,
     UnavailableError,
 )
+from tests.support.invariants import check_invariants
 
 
 def _filled(count: int, size: int = 10) -> MemoryStorage:
@@ -55,7 +56,7 @@ def test_statistics_follow_append_overwrite_and_compact() -> None:
     statistics = storage.statistics()
     assert (statistics.entry_count, statistics.entry_payload_bytes) == (2, 11)
     assert (statistics.first_index, statistics.last_index) == (5, 6)
-    storage._check()
+    check_invariants(storage)
 
 
 def test_statistics_count_snapshot_data() -> None:
@@ -90,7 +91,7 @@ def test_apply_snapshot_drops_all_entries() -> None:
     storage.apply_snapshot(Snapshot(9, 3, ConfState((1,))))
     assert (storage.first_index(), storage.last_index()) == (10, 9)
     assert storage.statistics().entry_payload_bytes == 0
-    storage._check()
+    check_invariants(storage)
 
 
 def test_entries_returns_a_copy_of_the_list() -> None:
@@ -194,7 +195,7 @@ class AgainstModel(RuleBasedStateMachine):
 
     @invariant()
     def agrees(self) -> None:
-        self.storage._check()
+        check_invariants(self.storage)
         assert self.storage.first_index() == self.offset + 1
         assert self.storage.last_index() == self.last
         assert self.storage.term(self.offset) == self.offset_term

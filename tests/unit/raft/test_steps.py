@@ -15,6 +15,7 @@ from miniet.raft import (
 from miniet.raft.raft import TRANSITIONS, Raft
 from miniet.raft.steps import LEADER_STEPS, STEPS, step
 from tests.conformance.raft.network import make_raft, sent
+from tests.support.invariants import check_invariants
 
 ROLES = tuple(StateType)
 
@@ -87,7 +88,7 @@ def test_every_change_of_role_follows_the_table(
     if (role, following) in TRANSITIONS:
         change()
         assert raft.state is following
-        raft._check()
+        check_invariants(raft)
     else:
         names = rf"\[{role.name} -> {following.name}\]".lower().replace("_", "-")
         with pytest.raises(RaftInvariantError, match=names):

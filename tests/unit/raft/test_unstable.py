@@ -10,6 +10,7 @@ from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, 
 from miniet.raft import Entry, RaftInvariantError, Snapshot
 from miniet.raft.log_slice import EntryId
 from miniet.raft.unstable import Unstable
+from tests.support.invariants import check_invariants
 from tests.unit.raft.member import RecordingLogger
 
 
@@ -82,7 +83,7 @@ def test_snapshot_is_dropped_when_it_is_stable() -> None:
     unstable.stable_snapshot_to(7)
     assert unstable.snapshot is None
     assert not unstable.snapshot_in_progress
-    unstable._check()
+    check_invariants(unstable)
 
 
 class AgainstModel(RuleBasedStateMachine):
@@ -144,7 +145,7 @@ class AgainstModel(RuleBasedStateMachine):
 
     @invariant()
     def agrees(self) -> None:
-        self.unstable._check()
+        check_invariants(self.unstable)
         assert self.unstable.entries == list(self.entries.values())
         assert self.unstable.offset == self.offset
         for index, entry in self.entries.items():

@@ -4,6 +4,7 @@ from miniet.errors import InvariantError
 from miniet.mvcc import Event, EventType, KeyValue
 from miniet.mvcc.kv import encode_deleted
 from miniet.watch.event_batch import EventBatch, WatchEvent
+from tests.support.invariants import check_invariants
 
 
 def put(key: bytes, revision: int, created: int = 2, value: bytes = b"v") -> Event:
@@ -52,7 +53,7 @@ def test_batch_never_cuts_a_revision_and_notes_the_first_left_out() -> None:
             batch.add(WatchEvent(put(b"a", revision)))
         else:
             left_out.append(revision)
-        batch._check()
+        check_invariants(batch)
     assert [event.mod_revision for event in batch.events] == [2, 2, 5, 5, 5]
     assert left_out == [9, 9, 11]
     assert (batch.more_revision, batch.revision_count) == (9, 2)
@@ -63,4 +64,4 @@ def test_check_sees_a_wrong_sum() -> None:
     batch.add(WatchEvent(put(b"a", 2)))
     batch.byte_count += 1
     with pytest.raises(InvariantError):
-        batch._check()
+        check_invariants(batch)

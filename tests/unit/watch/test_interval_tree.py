@@ -6,13 +6,14 @@ from hypothesis import strategies as st
 
 from miniet.errors import InvariantError
 from miniet.watch.interval_tree import IntervalTree
+from tests.support.invariants import check_invariants
 
 
 def tree_of(*ranges: tuple[bytes, bytes | None]) -> IntervalTree[str]:
     tree: IntervalTree[str] = IntervalTree(Random(1))
     for begin, end in ranges:
         tree.insert(begin, end, f"{begin!r}-{end!r}")
-    tree._check()
+    check_invariants(tree)
     return tree
 
 
@@ -45,7 +46,7 @@ def test_ranges_of_one_begin_are_kept_apart_by_their_ends() -> None:
         (b"a", None),
     ]
     tree.remove(b"a", None)
-    tree._check()
+    check_invariants(tree)
     assert tree.get(b"a", None) is None
     assert tree.get(b"a", b"c") == "b'a'-b'c'"
 
@@ -58,7 +59,7 @@ def test_remove_refuses_a_range_that_is_not_there() -> None:
 def test_replace_changes_the_value_of_exactly_one_range() -> None:
     tree = tree_of((b"a", b"c"), (b"a", None), (b"a", b"b"))
     tree.replace(b"a", b"c", "new")
-    tree._check()
+    check_invariants(tree)
     assert [value for _, _, value in tree] == ["b'a'-b'b'", "new", "b'a'-None"]
     with pytest.raises(InvariantError):
         tree.replace(b"a", b"d", "new")
@@ -95,7 +96,7 @@ def test_finds_what_a_plain_list_finds(
         else:
             tree.insert(begin, end, (begin, end))
             model.add((begin, end))
-        tree._check()
+        check_invariants(tree)
         assert len(tree) == len(model)
     for key in (b"", b"a", b"ab", b"b", b"bd", b"cc", b"d", b"dd", b"e"):
         expected = {r for r in model if r[0] <= key and (r[1] is None or key < r[1])}

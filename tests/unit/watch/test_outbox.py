@@ -5,6 +5,8 @@ from miniet.mvcc import Event, EventType
 from miniet.watch import STREAM_WATCH_ID, EventBatch, WatchEvent, WatchResponse
 from miniet.watch.outbox import Outbox, QueuedEvents
 from miniet.watch.undelivered import Undelivered
+from tests.support.invariants import check_invariants
+from tests.support.invariants.watch import check_undelivered
 
 
 class Made:
@@ -49,9 +51,11 @@ def test_all_kinds_of_responses_keep_their_order(made: Made) -> None:
     assert list(outbox) == [created, queued, tick, canceled]
     for room_count in (0, 1, 2, 2):
         outbox.remove(1)
-        outbox._check()
+        check_invariants(outbox)
         assert outbox.room_count == room_count
-    made.account._check(control_count=0, response_count=0, pending=[], kept=[])
+    check_undelivered(
+        made.account, control_count=0, response_count=0, pending=[], kept=[]
+    )
 
 
 def test_on_output_is_called_when_the_queue_stops_being_empty(made: Made) -> None:
@@ -91,9 +95,9 @@ def test_progress_response_waits_while_a_watcher_is_behind(made: Made) -> None:
     assert len(outbox) == 0
     outbox.behind_count = 0
     with pytest.raises(InvariantError):
-        outbox._check()
+        check_invariants(outbox)
     outbox.answer_progress(7)
-    outbox._check()
+    check_invariants(outbox)
     assert list(outbox) == [WatchResponse(STREAM_WATCH_ID, 7)]
 
 
@@ -103,15 +107,17 @@ def test_shared_events_are_held_once_and_pending_for_each(made: Made) -> None:
     for watch_id in range(2):
         outbox.put(events(watch_id, batch))
     account.enter_victims(batch)
-    account._check(
-        control_count=0, response_count=2, pending=[batch, batch], kept=[batch]
+    check_undelivered(
+        account, control_count=0, response_count=2, pending=[batch, batch], kept=[batch]
     )
     assert account.pending_event_bytes == 2 * batch.byte_count
     assert account.victim_event_bytes == batch.byte_count
     assert account.held_event_bytes == batch.byte_count
     outbox.remove(1)
     account.leave_victims(batch)
-    account._check(control_count=0, response_count=1, pending=[batch], kept=[])
+    check_undelivered(
+        account, control_count=0, response_count=1, pending=[batch], kept=[]
+    )
     assert (account.held_event_count, account.events_total) == (2, 2)
 
 
@@ -124,7 +130,9 @@ def test_clear_drops_everything_and_counts_nothing_as_sent(made: Made) -> None:
     outbox.clear()
     outbox.behind_count = 0
     outbox.answer_progress(3)
-    outbox._check()
-    made.account._check(control_count=0, response_count=0, pending=[], kept=[])
+    check_invariants(outbox)
+    check_undelivered(
+        made.account, control_count=0, response_count=0, pending=[], kept=[]
+    )
     assert len(outbox) == 0
     assert made.account.events_total == 0

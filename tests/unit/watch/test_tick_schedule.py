@@ -2,6 +2,7 @@ from miniet.watch import WatchStream
 from miniet.watch.outbox import Outbox
 from miniet.watch.tick_schedule import TickSchedule
 from miniet.watch.undelivered import Undelivered
+from tests.support.invariants import check_invariants
 from tests.support.stores import ETCD_3_4
 from tests.support.watch_rig import Rig
 
@@ -19,12 +20,12 @@ def test_ticks_come_when_due_oldest_stream_first() -> None:
     slow, first, second = a_stream(20), a_stream(10), a_stream(10)
     for stream in (slow, first, second):
         schedule.add(stream, 100)
-    schedule._check()
+    check_invariants(schedule)
     assert list(schedule.take_due(109.9)) == []
     assert list(schedule.take_due(110)) == [first, second]
     assert list(schedule.take_due(110)) == []
     assert list(schedule.take_due(120)) == [slow, first, second]
-    schedule._check()
+    check_invariants(schedule)
 
 
 def test_missed_ticks_are_not_made_up_for() -> None:
@@ -41,6 +42,6 @@ def test_a_removed_stream_leaves_nothing() -> None:
     stream = a_stream(10)
     schedule.add(stream, 0)
     schedule.remove(stream)
-    schedule._check()
+    check_invariants(schedule)
     assert len(schedule) == 0
     assert list(schedule.take_due(1000)) == []

@@ -9,6 +9,7 @@ from miniet.testing.model import in_range
 from miniet.watch import WatchCreate, Watcher, WatcherGroup
 from miniet.watch.outbox import Outbox
 from miniet.watch.undelivered import Undelivered
+from tests.support.invariants import check_invariants
 
 OUTBOX = Outbox(Undelivered(), lambda: None, responses_max=1, controls_max=1)
 
@@ -21,7 +22,7 @@ def a_group(*watchers: Watcher) -> WatcherGroup:
     group = WatcherGroup(Random(1))
     for watcher in watchers:
         group.add(watcher)
-    group._check()
+    check_invariants(group)
     return group
 
 
@@ -42,10 +43,10 @@ def test_watchers_of_one_range_share_a_place() -> None:
     first, second = a_watcher(b"a", b"c"), a_watcher(b"a", b"c")
     group = a_group(first, second)
     group.remove(first)
-    group._check()
+    check_invariants(group)
     assert list(group.watchers_of(b"b")) == [second]
     group.remove(second)
-    group._check()
+    check_invariants(group)
     assert len(group) == 0
     assert repr(group) == "WatcherGroup(0 watchers, 0 keys, 0 ranges)"
 
@@ -89,5 +90,5 @@ def test_finds_what_a_plain_list_finds(
             assert sorted(map(id, group.watchers_of(key))) == sorted(map(id, expected))
         group.remove(watcher)
         watchers.remove(watcher)
-        group._check()
+        check_invariants(group)
         assert sorted(map(id, group)) == sorted(map(id, watchers))
