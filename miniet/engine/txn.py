@@ -39,6 +39,7 @@ from miniet.mvcc import (
     Store,
     WriteTxn,
 )
+from miniet.mvcc.key_index import CREATE_REVISION, MOD_REVISION, VERSION
 from miniet.releases import Release
 from miniet.steps import Steps, cost, drain, finish
 
@@ -181,9 +182,9 @@ _OPERATORS: Final[dict[int, Callable[[Any, Any], bool]]] = {
 
 # Compare targets whose values are in the index, with their positions in a `Found`.
 _PLACES: Final[dict[int, int]] = {
-    CompareTarget.MOD: 0,
-    CompareTarget.CREATE: 2,
-    CompareTarget.VERSION: 3,
+    CompareTarget.MOD: MOD_REVISION,
+    CompareTarget.CREATE: CREATE_REVISION,
+    CompareTarget.VERSION: VERSION,
 }
 
 

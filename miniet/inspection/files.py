@@ -22,7 +22,7 @@ from miniet.inspection.running_log import RunningLog, read_running_log
 from miniet.inspection.selection import Selection
 from miniet.keys import key_text
 from miniet.memory.capture import Capture
-from miniet.mvcc.key_index import REVISION_BYTES
+from miniet.mvcc.packed import REVISION_BYTES
 from miniet.mvcc.revision import parse_revision_key
 from miniet.protowire import fields
 from miniet.raft import Entry

@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 
 from miniet.inspection.model import Holder, Structure
 from miniet.inspection.raft_log import LogScan
-from miniet.mvcc.key_index import REVISION_BYTES
+from miniet.mvcc.packed import REVISION_BYTES
 from miniet.units import counted
 
 

@@ -19,7 +19,7 @@ from miniet.inspection.model import KeyHistory, Lease, Record
 from miniet.inspection.selection import Selection
 from miniet.keys import key_text
 from miniet.lease import Lessor
-from miniet.mvcc.key_index import NEWEST, REVISION_BYTES, KeyIndex
+from miniet.mvcc import KeyIndex, packed
 from miniet.mvcc.revision import TOMBSTONE_MARK
 from miniet.schema import KEY_BUCKET
 from miniet.steps import Steps, step_items
@@ -81,11 +81,9 @@ class StoreScan:
             if has_attached:
                 self._count_attached(batch, held.attached)
             # Copy the revisions now: the index may change at the first yield.
-            current = [
-                bytes(each.revisions[NEWEST:]) for each in batch if each.revisions
-            ]
+            current = [_current_key(each) for each in batch if each.revisions]
             history = chain.from_iterable(
-                [_old(each) for each in batch if _has_old(each)]
+                [_old(each) for each in batch if each.has_history]
             )
             self._take(live, current)
             yield len(batch)
@@ -129,7 +127,7 @@ class StoreScan:
             if not pair.key:  # just compacted, or the mark of a bumped revision
                 continue
             entry = index.entry(pair.key)
-            is_live = entry is not None and entry.revisions[NEWEST:] == backend_key
+            is_live = entry is not None and _current_key(entry) == backend_key
             records.append(
                 pair.record(backend_key, is_live=is_live, is_committed=is_committed)
             )
@@ -165,23 +163,25 @@ def _size(backend: Backend, extents: Extents, backend_key: bytes) -> int:
     return len(backend.batch_tx.peek(KEY_BUCKET, backend_key) or b"")
 
 
-def _has_old(entry: KeyIndex) -> bool:
-    return len(entry.revisions) != REVISION_BYTES or entry.closed is not None
+def _current_key(entry: KeyIndex) -> bytes:
+    return bytes(entry.revisions[packed.LAST_KEY])
 
 
 def _old(entry: KeyIndex) -> Iterator[bytes]:
     """Return the backend keys of all revisions but the current value, newest first."""
     closed = [each.revisions for each in entry.closed or ()]
-    return _backend_keys(bytes(entry.revisions[:NEWEST]), closed)
+    keys = _backend_keys(bytes(entry.revisions), closed)
+    return islice(keys, 1, None) if entry.revisions else keys
 
 
 def _backend_keys(
-    newest: bytes | bytearray, closed: list[bytes | bytearray]
+    newest: packed.Revisions, closed: list[packed.Revisions]
 ) -> Iterator[bytes]:
-    for revisions in (newest, *reversed(closed)):
-        mark = b"" if revisions is newest else TOMBSTONE_MARK
-        for end in range(len(revisions), 0, NEWEST):
-            yield bytes(revisions[end + NEWEST : end]) + mark
+    yield from packed.keys_backwards(newest)
+    for revisions in reversed(closed):
+        mark = TOMBSTONE_MARK
+        for key in packed.keys_backwards(revisions):
+            yield key + mark
             mark = b""
 
 

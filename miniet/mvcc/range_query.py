@@ -1,21 +1,29 @@
 """`RangeQuery` and `RangeResult`, and `RangeReader`, which executes a query.
 
-The index has all data for matching, counting, filtering and sorting, except for sorting
-by value. So only the pairs of the answer are read from the backend. (etcd reads and
-decodes all matching pairs first; the answers are the same.)
+A range first finds revisions in the index, and then reads their values from the
+backend. The index has all data for matching, counting, filtering and sorting, except
+for sorting by value, so only the values in the response are read. (etcd reads and
+decodes all matching pairs first; the responses are the same.)
 
 Source: etcd v3.4.9 etcdserver/apply.go (Range), mvcc/kvstore_txn.go (rangeKeys).
 """
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from enum import IntEnum
 from operator import itemgetter
-from typing import Final, cast
+from typing import Final, TypeVar
 
 from miniet.mvcc.bulk import BarePairs
-from miniet.mvcc.key_index import Found, KeyIndex, Match, Revisions
+from miniet.mvcc.key_index import (
+    CREATE_REVISION,
+    MOD_REVISION,
+    VERSION,
+    Found,
+    KeyIndex,
+)
 from miniet.mvcc.kv import decode_key_value, encode_key_value
+from miniet.mvcc.packed import BackendKey
 from miniet.mvcc.ports import ReadTx
 from miniet.mvcc.records import read_pairs
 from miniet.mvcc.tree_index import TreeIndex
@@ -124,19 +132,21 @@ class RangeResult:
 
 _ALL: Final = 2**62
 
-_NUMBERS: Final[dict[SortTarget, int]] = {
-    SortTarget.MOD: 0,
-    SortTarget.CREATE: 2,
-    SortTarget.VERSION: 3,
+_FIELDS: Final[dict[SortTarget, int]] = {
+    SortTarget.MOD: MOD_REVISION,
+    SortTarget.CREATE: CREATE_REVISION,
+    SortTarget.VERSION: VERSION,
 }
 """Sort targets whose values are in the index, with their positions in a `Found`."""
+
+T = TypeVar("T")
 
 _Row = tuple[int | bytes, KeyIndex]
 """The value to sort by, and the key that has it."""
 
 
 class RangeReader:
-    """Executes one query: selects keys in the index, then reads their pairs.
+    """Executes one query: finds revisions in the index, then reads their pairs.
 
     Args:
         at: main revision to read at; it must not be compacted between steps.
@@ -170,80 +180,68 @@ class RangeReader:
         Cost: O(log keys + pairs in the result) in key order; sorting by another field
             visits all keys in the range.
         """
-        query, needed = self._query, _needed(self._query)
-        if query.count_only:
+        kvs: Sequence[bytes | memoryview]
+        if self._query.count_only:
+            kvs, more = [], False
             count = yield from self._count_steps()
-            return RangeResult([], count, False, current_revision)
-        if query.sort_target == SortTarget.KEY:
-            selected = yield from self._select_by_key(needed)
-            count = len(selected)
+        elif self._is_in_index:
+            kvs, count, more = yield from self._find_steps(self._bare_pairs, counts)
         else:
-            selected, count = yield from self._select_sorted(needed)
+            keys, count, more = yield from self._find_steps(self._backend_keys, counts)
+            kvs = yield from self._read_steps(keys)
+        return RangeResult(kvs, count, more, current_revision)
+
+    # Finding revisions
+
+    def _backend_keys(self, entries: list[KeyIndex]) -> list[BackendKey]:
+        """Return the revision, as a backend key, of each entry that exists."""
+        return self._index.backend_keys(entries, self._at)
+
+    def _bare_pairs(self, entries: list[KeyIndex]) -> list[bytes]:
+        """Return the encoded pair, without value and lease, of each that exists."""
+        at, pairs = self._at, []
+        for entry in entries:
+            if found := entry.get(at):
+                mod, _, create, version = found
+                pairs.append(encode_key_value(entry.key, create, mod, version, b"", 0))
+        return pairs
+
+    def _find_steps(
+        self, look_up: Callable[[list[KeyIndex]], list[T]], counts: bool
+    ) -> Steps[tuple[list[T], int, bool]]:
+        """Filter, sort and limit the keys of the range.
+
+        Args:
+            look_up: returns one item for each entry that exists at the revision.
+        Returns:
+            The items of the selected keys, and the result's `count` and `more`.
+        """
+        query, needed = self._query, _needed(self._query)
+        if query.sort_target == SortTarget.KEY:
+            selected: list[T] = []
+            for entries in self._index.scan(
+                query.key, query.range_end, needed, reverse=query.is_descending
+            ):
+                selected += look_up(self._filter(entries))
+                yield len(entries)
+                if len(selected) >= needed:
+                    break
+            count = min(len(selected), needed)
+        else:
+            selected = []
+            ordered, count = yield from self._sort_steps(needed)
+            for rows in drain(ordered):
+                selected += look_up([entry for _, entry in rows])
+                yield len(rows)
         more = 0 < query.limit < count
         if more:
             del selected[query.limit :]
         if counts and (query.has_filter or count == needed):
             count = yield from self._count_steps()
-        kvs = yield from self._read_steps(selected)
-        return RangeResult(kvs, count, more, current_revision)
+        return selected, count, more
 
     def _count_steps(self) -> Steps[int]:
         return self._index.count_steps(self._query.key, self._query.range_end, self._at)
-
-    def _select_by_key(self, needed: int) -> Steps[list[Revisions]]:
-        """Select the first `needed` keys that pass the filters; see `_locate`."""
-        query = self._query
-        selected: list[Revisions] = []
-        for entries in self._index.scan(
-            query.key, query.range_end, needed, reverse=query.is_descending
-        ):
-            selected += self._locate(self._filter(entries))
-            yield len(entries)
-            if len(selected) >= needed:
-                del selected[needed:]
-                break
-        return selected
-
-    def _select_sorted(self, needed: int) -> Steps[tuple[list[Revisions], int]]:
-        """Sort the first `needed` keys that pass the filters.
-
-        Pairs that compare equal stay in key order; etcd does not define their order.
-
-        Returns:
-            (the keys within the limit, see `_locate`; number of keys sorted)
-        """
-        query, at, count = self._query, self._at, 0
-        limit = query.limit if query.limit > 0 else None
-        sorter: Sorter[_Row] = Sorter(
-            itemgetter(0), reverse=query.is_descending, limit=limit
-        )
-        place = _NUMBERS.get(query.sort_target, 0)
-        for entries in self._index.scan(query.key, query.range_end, needed):
-            rows: list[_Row] = []
-            for entry in self._filter(entries):
-                found: tuple[int, ...] | None = entry.get(at)
-                if found is not None:
-                    rows.append((found[place], entry))
-            rows = rows[: needed - count]
-            count += len(rows)
-            if query.sort_target == SortTarget.VALUE:
-                rows = yield from self._with_values([row[1] for row in rows])
-            sorter.add(rows)
-            yield len(entries)
-            if count == needed:
-                break
-        selected: list[Revisions] = []
-        ordered = yield from sorter.merge_steps()
-        for batch in drain(ordered):
-            selected += self._locate([row[1] for row in batch])
-            yield len(batch)
-        return selected, count
-
-    def _with_values(self, entries: list[KeyIndex]) -> Steps[list[_Row]]:
-        values: list[bytes] = []
-        keys = self._index.backend_keys(entries, self._at)
-        yield from self._take_steps(keys, lambda views: values.extend(_values(views)))
-        return list(zip(values, entries, strict=True))
 
     def _filter(self, entries: list[KeyIndex]) -> list[KeyIndex]:
         query, at = self._query, self._at
@@ -251,39 +249,64 @@ class RangeReader:
             return entries
         return [entry for entry in entries if _passes(query, entry.get(at))]
 
-    def _locate(self, entries: list[KeyIndex]) -> Sequence[Revisions]:
-        """Return the backend keys of the entries that exist at the revision.
+    def _sort_steps(self, needed: int) -> Steps[tuple[list[_Row], int]]:
+        """Sort the first `needed` keys that pass the filters.
 
-        For a query that is served from the index, return the finished pairs instead.
+        Pairs that compare equal stay in key order; etcd does not define their order.
+
+        Returns:
+            The rows within the limit, and the number of keys sorted.
         """
-        at = self._at
-        if not self._is_in_index:
-            return self._index.backend_keys(entries, at)
-        return encode_matches(
-            [(found, each.key) for each in entries if (found := each.get(at))]
+        query, at, count = self._query, self._at, 0
+        limit = query.limit if query.limit > 0 else None
+        sorter: Sorter[_Row] = Sorter(
+            itemgetter(0), reverse=query.is_descending, limit=limit
         )
+        field = _FIELDS.get(query.sort_target, MOD_REVISION)
+        for entries in self._index.scan(query.key, query.range_end, needed):
+            rows: list[_Row] = []
+            for entry in self._filter(entries):
+                found: tuple[int, ...] | None = entry.get(at)
+                if found is not None:
+                    rows.append((found[field], entry))
+            rows = rows[: needed - count]
+            count += len(rows)
+            if query.sort_target == SortTarget.VALUE:
+                rows = yield from self._with_values([entry for _, entry in rows])
+            sorter.add(rows)
+            yield len(entries)
+            if count == needed:
+                break
+        ordered = yield from sorter.merge_steps()
+        return ordered, count
+
+    # Reading values
 
     def _read_steps(
-        self, selected: list[Revisions]
+        self, keys: list[BackendKey]
     ) -> Steps[Sequence[bytes | memoryview]]:
-        """Return the pairs of the selected keys: as views, if one step reads all."""
-        if self._is_in_index:
-            return cast("list[bytes]", selected)
+        """Return the pairs under these backend keys; views, if one step reads all."""
         if self._query.keys_only:
             bare = BarePairs()
-            yield from self._take_steps(selected, bare.add)
+            yield from self._take_steps(keys, bare.add)
             return bare if len(bare) > step_items() else bare[:]
-        views = read_pairs(self._tx, selected[: step_items()], step_bytes())
-        if len(views) == len(selected):
+        views = read_pairs(self._tx, keys[: step_items()], step_bytes())
+        if len(views) == len(keys):
             return views
         pairs = _copies(views)
-        del selected[: len(pairs)]
+        del keys[: len(pairs)]
         yield step_items()
-        yield from self._take_steps(selected, lambda more: pairs.extend(_copies(more)))
+        yield from self._take_steps(keys, lambda more: pairs.extend(_copies(more)))
         return pairs
 
+    def _with_values(self, entries: list[KeyIndex]) -> Steps[list[_Row]]:
+        values: list[bytes] = []
+        keys = self._backend_keys(entries)
+        yield from self._take_steps(keys, lambda views: values.extend(_values(views)))
+        return list(zip(values, entries, strict=True))
+
     def _take_steps(
-        self, keys: list[Revisions], take: Callable[[list[memoryview]], None]
+        self, keys: list[BackendKey], take: Callable[[list[memoryview]], None]
     ) -> Steps[None]:
         """Read stored pairs in batches, which `take` must copy; this empties `keys`."""
         for batch in drain(keys):
@@ -304,14 +327,6 @@ def _needed(query: RangeQuery) -> int:
     return _ALL
 
 
-def encode_matches(matches: Iterable[Match]) -> list[bytes]:
-    """Encode pairs as the index knows them: without value and lease."""
-    return [
-        encode_key_value(key, created, main, version, b"", 0)
-        for (main, _, created, version), key in matches
-    ]
-
-
 def _passes(query: RangeQuery, found: Found | None) -> bool:
     if found is None:
         return False
@@ -329,4 +344,5 @@ def _copies(pairs: list[memoryview]) -> list[bytes]:
 
 
 def _values(pairs: list[memoryview]) -> list[bytes]:
-    return [decode_key_value(pair.tobytes())[4] for pair in pairs]
+    decoded = map(decode_key_value, map(memoryview.tobytes, pairs))
+    return [value for _, _, _, _, value, _ in decoded]

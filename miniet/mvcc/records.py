@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Sequence
 
 from miniet.errors import InvariantError
-from miniet.mvcc.key_index import Revisions
+from miniet.mvcc.packed import BackendKey
 from miniet.mvcc.ports import ReadTx
 from miniet.mvcc.revision import parse_revision_key
 from miniet.schema import KEY_BUCKET
@@ -31,7 +31,7 @@ def scan_records(
 
 
 def read_pairs(
-    tx: ReadTx, keys: Sequence[Revisions], bytes_max: int = 0
+    tx: ReadTx, keys: Sequence[BackendKey], bytes_max: int = 0
 ) -> list[memoryview]:
     """Read the key-value pairs stored under these keys; see `ReadTx.get_all`."""
     try:

@@ -3,37 +3,23 @@
 The map is a dict to find one key, and a `SortedList` of the keys for ranges. etcd uses
 a B-tree of degree 32.
 
-Counting a range does not visit its keys. Bisection gives the number of all keys in the
-range and of the deleted ones; two `KeyLog`s correct the difference for earlier
-revisions.
-
 Source: etcd v3.4.9 mvcc/index.go.
 """
 
 from collections.abc import Iterable, Iterator
 from itertools import islice, repeat
-from typing import Final
 
 from sortedcontainers import SortedList
 
 from miniet.errors import InvariantError
 from miniet.keys import key_text
 from miniet.mvcc.bulk import Columns
-from miniet.mvcc.key_index import (
-    NEWEST,
-    REVISION_BYTES,
-    Found,
-    KeyIndex,
-    Match,
-    Revisions,
-)
-from miniet.mvcc.key_log import KeyLog
+from miniet.mvcc.counting import RangeCounter, count_between
+from miniet.mvcc.key_index import Found, KeyIndex
+from miniet.mvcc.packed import LAST_KEY, BackendKey
 from miniet.mvcc.revision import TOMBSTONE_MARK, revision_key
 from miniet.steps import Steps, finish, step_items
 from miniet.units import listed
-
-_LOGGED_PER_ITEM: Final = 16
-"""Checking this many elements of a `KeyLog` takes as long as visiting one key."""
 
 
 class TreeIndex:
@@ -56,42 +42,23 @@ class TreeIndex:
         before the first.
     """
 
-    __slots__ = (
-        "_creations",
-        "_cut_so_far",
-        "_deleted_keys",
-        "_deletions",
-        "_entries",
-        "_keys",
-        "_unsorted",
-        "compacted_revision_count",
-        "cut_revision_count",
-        "generation_count",
-        "keeps_deletes",
-        "key_bytes",
-        "live_count",
-        "newest_main",
-        "revision_count",
-    )
-
     def __init__(self, *, keeps_deletes: bool = False) -> None:
         self.keeps_deletes = keeps_deletes
+        # The map.
         self._entries: dict[bytes, KeyIndex] = {}
-        # All keys of `_entries`, and those of them that are deleted now.
         self._keys: SortedList[bytes] = SortedList()
-        self._deleted_keys: SortedList[bytes] = SortedList()
+        # Shortcuts, for counting a range and for startup.
+        self._counter = RangeCounter(self._keys, self._entries)
         self._unsorted: list[bytes] | None = None  # new keys of a bulk load
-        self._creations = KeyLog(self._entries)
-        self._deletions = KeyLog(self._entries)
+        self.newest_main = 0
+        # Statistics.
         self.live_count = 0
         self.generation_count = 0
         self.revision_count = 0
         self.key_bytes = 0
-        self.newest_main = 0
         self.cut_revision_count = 0
         self.compacted_revision_count = 0
-        # Like `cut_revision_count`, but for the running compaction.
-        self._cut_so_far = 0
+        self._cut_so_far = 0  # by the running compaction
 
     def __len__(self) -> int:
         return len(self._entries)
@@ -103,9 +70,16 @@ class TreeIndex:
             f" {listed(keys, len(self._entries)) or 'empty'}>"
         )
 
+    # One key
+
     def entry(self, key: bytes) -> KeyIndex | None:
         """Return the history of `key`, or None if the key is not in the index."""
         return self._entries.get(key)
+
+    def get(self, key: bytes, at: int) -> Found | None:
+        """Find `key` at main revision `at`; None if it did not exist then."""
+        entry = self._entries.get(key)
+        return None if entry is None else entry.get(at)
 
     def put(self, key: bytes, main: int, sub: int) -> KeyIndex:
         """Record a put; `key` is copied only if it is new.
@@ -121,89 +95,15 @@ class TreeIndex:
             entry = self._insert(bytes(memoryview(key)), main, sub, main, 1)
         else:
             entry.put(main, sub)
-            if entry.version == 1:
+            if entry.version == 1:  # the key was deleted
                 self.live_count += 1
-                self._deleted_keys.remove(key)
-                self._creations.add(entry.key, main)
+                self._counter.recreated(entry.key, main)
             self.revision_count += 1
             self.newest_main = main
         return entry
 
-    def restore(
-        self,
-        key: bytes,
-        main: int,
-        sub: int,
-        *,
-        created_main: int,
-        version: int,
-    ) -> None:
-        """Record a put that was read from the backend at start-up.
-
-        Args:
-            created_main, version: as stored with the put; used if the key is new here,
-                because its older revisions are compacted.
-        """
-        if key in self._entries:
-            self.put(key, main, sub)
-        else:
-            self._insert(key, main, sub, created_main, version)
-
-    def restore_all(self, puts: Columns, subs: list[int]) -> None:
-        """Run `restore` for consecutive puts, with the sub revision of each."""
-        entries, unsorted, mains = self._entries, self._unsorted, puts.mod_revisions
-        rows = zip(
-            puts.keys, mains, subs, puts.create_revisions, puts.versions, strict=True
-        )
-        new_keys: list[bytes] = []
-        for key, main, sub, created, version in rows:
-            if unsorted is None or key in entries:
-                self.restore(key, main, sub, created_main=created, version=version)
-            else:
-                entries[key] = KeyIndex(key, main, sub, created, version)
-                new_keys.append(key)
-        if unsorted is not None:
-            unsorted += new_keys
-        self._count_new(len(new_keys), sum(map(len, new_keys)), mains[-1])
-
-    def begin_bulk_load(self) -> None:
-        """Stop sorting new keys; ranges do not work until `end_bulk_load`."""
-        self._unsorted = []
-
-    def end_bulk_load(self) -> None:
-        """Sort all new keys in one call, which cannot be interrupted."""
-        self._keys.update(self._unsorted or ())
-        self._unsorted = None
-        self._creations.forget(self.newest_main)
-        self._deletions.forget(self.newest_main)
-
-    def _insert(
-        self,
-        key: bytes,
-        main: int,
-        sub: int,
-        created_main: int,
-        version: int,
-    ) -> KeyIndex:
-        entry = KeyIndex(key, main, sub, created_main, version)
-        self._entries[key] = entry
-        if self._unsorted is None:
-            self._keys.add(key)
-            self._creations.add(key, main)
-        else:
-            self._unsorted.append(key)
-        self._count_new(1, len(key), main)
-        return entry
-
-    def _count_new(self, count: int, key_bytes: int, main: int) -> None:
-        self.key_bytes += key_bytes
-        self.live_count += count
-        self.generation_count += count
-        self.revision_count += count
-        self.newest_main = main
-
     def tombstone(self, key: bytes, main: int, sub: int) -> KeyIndex:
-        """Record the deletion of a live key.
+        """Record the deletion of a live key; it stays in the map until a compaction.
 
         Raises:
             InvariantError: the key is not in the index, or is deleted already.
@@ -214,44 +114,24 @@ class TreeIndex:
                 f"cannot delete an unknown key at revision {main}.{sub}"
             )
         entry.tombstone(main, sub)
-        self.newest_main = main
-        self._note_deleted(entry.key, main)
+        self._count_deleted([entry.key], main)
         self.revision_count += 1
         return entry
 
-    def tombstone_all(
-        self, entries: list[KeyIndex], main: int, sub: int
-    ) -> list[bytes]:
-        """Delete live keys, numbered from `sub`; return the backend key of each."""
-        backend_keys = [
-            entry.tombstone(main, number) + TOMBSTONE_MARK
-            for number, entry in enumerate(entries, sub)
-        ]
-        keys = [entry.key for entry in entries]
-        self._deleted_keys.update(keys)
-        self._deletions.add_all(keys, main)
-        self.newest_main = main
-        self.live_count -= len(keys)
-        self.generation_count += len(keys)
-        self.revision_count += len(keys)
-        return backend_keys
+    def _insert(
+        self, key: bytes, main: int, sub: int, created_main: int, version: int
+    ) -> KeyIndex:
+        entry = KeyIndex(key, main, sub, created_main, version)
+        self._entries[key] = entry
+        if self._unsorted is None:
+            self._keys.add(key)
+            self._counter.created(key, main)
+        else:
+            self._unsorted.append(key)
+        self._count_new(1, len(key), main)
+        return entry
 
-    def restore_tombstone(self, key: bytes, main: int, sub: int) -> None:
-        """Record a deletion whose puts are compacted; it was read at start-up."""
-        entry = self._insert(key, main, sub, main, 1)
-        entry.close()
-        self._note_deleted(key, main)
-
-    def _note_deleted(self, key: bytes, main: int) -> None:
-        self._deleted_keys.add(key)
-        self._deletions.add(key, main)
-        self.live_count -= 1
-        self.generation_count += 1
-
-    def get(self, key: bytes, at: int) -> Found | None:
-        """Find `key` at main revision `at`; None if it did not exist then."""
-        entry = self._entries.get(key)
-        return None if entry is None else entry.get(at)
+    # Ranges
 
     def walk(self, key: bytes, range_end: bytes) -> Iterator[KeyIndex]:
         """Iterate over the histories of the keys in a range, in key order.
@@ -265,6 +145,10 @@ class TreeIndex:
             return iter(() if entry is None else (entry,))
         keys = self._between(key, _end_of(key, range_end))
         return map(self._entries.__getitem__, keys)
+
+    def entries(self) -> Iterator[KeyIndex]:
+        """Iterate over all entries in key order; do not change the index meanwhile."""
+        return self.walk(b"", b"\x00")
 
     def scan(
         self, key: bytes, range_end: bytes, expected: int = 0, *, reverse: bool = False
@@ -299,33 +183,6 @@ class TreeIndex:
         )
         return keys
 
-    def key_count_in(self, key: bytes, range_end: bytes) -> int:
-        """Count the keys that `walk` would yield, live or deleted. Cost: O(log n)."""
-        return _count_between(self._keys, key, _end_of(key, range_end))
-
-    def count_steps(self, key: bytes, range_end: bytes, at: int) -> Steps[int]:
-        """Count the keys in a range that existed at main revision `at`.
-
-        Cost: O(log keys + keys created or deleted after `at`). The range is scanned
-            instead if that is cheaper, or if the logs no longer reach back to `at`.
-        """
-        end = _end_of(key, range_end)
-        size = _count_between(self._keys, key, end)
-        created, deleted = self._creations, self._deletions
-        is_logged = at >= max(created.complete_after, deleted.complete_after)
-        logged = created.length_after(at) + deleted.length_after(at)
-        if is_logged and logged <= size * _LOGGED_PER_ITEM:
-            count = size - _count_between(self._deleted_keys, key, end)
-            count -= created.count_after(at, key, end)
-            count += deleted.count_after(at, key, end)
-            yield 1 + logged // _LOGGED_PER_ITEM
-            return count
-        count = 0
-        for entries in self.scan(key, range_end):
-            count += len(self.backend_keys(entries, at))
-            yield len(entries)
-        return count
-
     def alive(self, key: bytes, range_end: bytes, at: int) -> Iterator[Found]:
         """Find the keys in a range that existed at main revision `at`, in key order.
 
@@ -333,7 +190,9 @@ class TreeIndex:
         """
         return filter(None, map(KeyIndex.get, self.walk(key, range_end), repeat(at)))
 
-    def matches(self, key: bytes, range_end: bytes, at: int) -> Iterator[Match]:
+    def matches(
+        self, key: bytes, range_end: bytes, at: int
+    ) -> Iterator[tuple[Found, bytes]]:
         """Find the same keys as `alive`, and return them, too."""
         for entry in self.walk(key, range_end):
             found = entry.get(at)
@@ -342,7 +201,7 @@ class TreeIndex:
 
     def revision_keys(
         self, key: bytes, range_end: bytes, at: int, count_max: int
-    ) -> tuple[list[Revisions], int]:
+    ) -> tuple[list[BackendKey], int]:
         """Find the same keys as `alive`, but return the backend keys of their puts.
 
         Args:
@@ -353,42 +212,37 @@ class TreeIndex:
         keys = self.backend_keys(self.walk(key, range_end), at)
         return keys[:count_max], len(keys)
 
-    def backend_keys(self, entries: Iterable[KeyIndex], at: int) -> list[Revisions]:
-        """Return the backend key of each entry that existed at main revision `at`.
+    def backend_keys(self, entries: Iterable[KeyIndex], at: int) -> list[BackendKey]:
+        """Return the backend key of the put that a read at `at` sees in each entry.
 
-        Cost: a third of `KeyIndex.get`, for keys that have not changed after `at`.
+        Entries that did not exist then are left out. Most keys have not changed since
+        `at`. Their last revision is the result, at a third of the cost of `get`.
         """
-        after = revision_key(max(at + 1, 0), 0)
-        has_newer = at < self.newest_main
-        keys: list[Revisions] = []
+        too_new = revision_key(max(at + 1, 0), 0)
+        is_current = at >= self.newest_main
+        keys: list[BackendKey] = []
         for entry in entries:
-            newest = entry.revisions
-            size = len(newest)
-            if size != REVISION_BYTES:  # most keys have only one revision
-                newest = newest[NEWEST:]
-            if not size or (has_newer and newest >= after):
-                found = entry.get(at)
-                if found is None:
-                    continue
-                newest = revision_key(found[0], found[1])
-            keys.append(newest)
+            last_key = entry.revisions[LAST_KEY]
+            if last_key and (is_current or last_key < too_new):
+                keys.append(last_key)
+            elif found := entry.get(at):
+                main, sub, _, _ = found
+                keys.append(revision_key(main, sub))
         return keys
 
-    def keep(self, at: int) -> set[bytes]:
-        """Return the backend keys up to `at` that a compaction at `at` would keep.
+    def tombstone_all(
+        self, entries: list[KeyIndex], main: int, sub: int
+    ) -> list[bytes]:
+        """Delete live keys, numbered from `sub`; return the backend key of each."""
+        backend_keys = [
+            entry.tombstone(main, number) + TOMBSTONE_MARK
+            for number, entry in enumerate(entries, sub)
+        ]
+        self._count_deleted([entry.key for entry in entries], main)
+        self.revision_count += len(entries)
+        return backend_keys
 
-        Memory: about 100 bytes per key, while the caller holds it. Cost: O(keys).
-        """
-        return finish(self.keep_steps(at))
-
-    def keep_steps(self, at: int) -> Steps[set[bytes]]:
-        """Run `keep` in steps."""
-        keep: set[bytes] = set()
-        for entries in self.scan(b"", b"\x00"):
-            keys = self.backend_keys(entries, at)
-            keep.update([key if type(key) is bytes else bytes(key) for key in keys])
-            yield len(entries)
-        return keep
+    # Compaction
 
     def compact(
         self, at: int, keep: set[bytes], start: bytes = b"", limit: int = 0
@@ -406,35 +260,129 @@ class TreeIndex:
         resume = keys.pop() if limit and len(keys) > limit else None
         if not start:
             self._cut_so_far = 0
-            self._creations.forget(at)
-            self._deletions.forget(at)
-        for key in keys:
-            entry = self._entries[key]
-            generations, revisions = entry.compact(at, keep, self.keeps_deletes)
-            if revisions:
-                self.generation_count -= generations
-                self.revision_count -= revisions
-                if entry.is_empty:
-                    del self._entries[key]
-                    self._keys.remove(key)
-                    self._deleted_keys.remove(key)
-                    self.generation_count -= 1
-                    self.key_bytes -= len(key)
-                else:
-                    self._cut_so_far += revisions
+            self._counter.forget(at)
+        without_history = []
+        for entry in map(self._entries.__getitem__, keys):
+            if entry.has_history:
+                self._compact_entry(entry, at, keep)
+            else:
+                without_history.append(entry)
+        keep.update(map(bytes, self.backend_keys(without_history, at)))
         if resume is None:
             self.cut_revision_count = self._cut_so_far
             self.compacted_revision_count = self.revision_count
         return resume
 
-    def entries(self) -> Iterator[KeyIndex]:
-        """Iterate over all entries in key order; do not change the index meanwhile."""
-        return self.walk(b"", b"\x00")
+    def _compact_entry(self, entry: KeyIndex, at: int, keep: set[bytes]) -> None:
+        generations, revisions = entry.compact(at, keep, self.keeps_deletes)
+        self.generation_count -= generations
+        self.revision_count -= revisions
+        if entry.is_empty:
+            del self._entries[entry.key]
+            self._keys.remove(entry.key)
+            self._counter.removed(entry.key)
+            self.generation_count -= 1
+            self.key_bytes -= len(entry.key)
+        else:
+            self._cut_so_far += revisions
+
+    def keep(self, at: int) -> set[bytes]:
+        """Return the backend keys up to `at` that a compaction at `at` would keep.
+
+        Memory: about 100 bytes per key, while the caller holds it. Cost: O(keys).
+        """
+        return finish(self.keep_steps(at))
+
+    def keep_steps(self, at: int) -> Steps[set[bytes]]:
+        """Run `keep` in steps."""
+        keep: set[bytes] = set()
+        for entries in self.scan(b"", b"\x00"):
+            keep.update(map(bytes, self.backend_keys(entries, at)))
+            yield len(entries)
+        return keep
+
+    # Counts
+
+    def key_count_in(self, key: bytes, range_end: bytes) -> int:
+        """Count the keys that `walk` would yield, live or deleted. Cost: O(log n)."""
+        return count_between(self._keys, key, _end_of(key, range_end))
+
+    def count_steps(self, key: bytes, range_end: bytes, at: int) -> Steps[int]:
+        """Count the keys in a range that existed at main revision `at`."""
+        known = yield from self._counter.count_steps(key, _end_of(key, range_end), at)
+        if known is not None:
+            return known
+        count = 0
+        for entries in self.scan(key, range_end):
+            count += len(self.backend_keys(entries, at))
+            yield len(entries)
+        return count
+
+    def _count_new(self, count: int, key_bytes: int, main: int) -> None:
+        self.key_bytes += key_bytes
+        self.live_count += count
+        self.generation_count += count
+        self.revision_count += count
+        self.newest_main = main
+
+    def _count_deleted(self, keys: list[bytes], main: int) -> None:
+        self._counter.deleted(keys, main)
+        self.live_count -= len(keys)
+        self.generation_count += len(keys)
+        self.newest_main = main
+
+    # Startup
+
+    def restore(
+        self, key: bytes, main: int, sub: int, *, created_main: int, version: int
+    ) -> None:
+        """Record a put that was read from the backend at start-up.
+
+        Args:
+            created_main, version: as stored with the put; used if the key is new here,
+                because its older revisions are compacted.
+        """
+        if key in self._entries:
+            self.put(key, main, sub)
+        else:
+            self._insert(key, main, sub, created_main, version)
+
+    def restore_all(self, puts: Columns, subs: list[int]) -> None:
+        """Run `restore` for consecutive puts, with the sub revision of each."""
+        entries, unsorted, mains = self._entries, self._unsorted, puts.mod_revisions
+        rows = zip(
+            puts.keys, mains, subs, puts.create_revisions, puts.versions, strict=True
+        )
+        new_keys: list[bytes] = []
+        for key, main, sub, created, version in rows:
+            if unsorted is None or key in entries:
+                self.restore(key, main, sub, created_main=created, version=version)
+            else:
+                entries[key] = KeyIndex(key, main, sub, created, version)
+                new_keys.append(key)
+        if unsorted is not None:
+            unsorted += new_keys
+        self._count_new(len(new_keys), sum(map(len, new_keys)), mains[-1])
+
+    def restore_tombstone(self, key: bytes, main: int, sub: int) -> None:
+        """Record a deletion whose puts are compacted; it was read at start-up."""
+        self._insert(key, main, sub, main, 1).close()
+        self._count_deleted([key], main)
+
+    def begin_bulk_load(self) -> None:
+        """Stop sorting new keys; ranges do not work until `end_bulk_load`."""
+        self._unsorted = []
+
+    def end_bulk_load(self) -> None:
+        """Sort all new keys in one call, which cannot be interrupted."""
+        self._keys.update(self._unsorted or ())
+        self._unsorted = None
+        self._counter.forget(self.newest_main)
 
     def free_steps(self) -> Steps[None]:
         """Free the entries of an index that is no longer used."""
         self._keys.clear()
-        self._deleted_keys.clear()
+        self._counter = RangeCounter(self._keys, self._entries)
         while self._entries:
             count = min(len(self._entries), step_items())
             for _ in range(count):
@@ -447,9 +395,3 @@ def _end_of(key: bytes, range_end: bytes) -> bytes | None:
     if not range_end:
         return key + b"\x00"
     return None if range_end == b"\x00" else max(key, range_end)
-
-
-def _count_between(keys: "SortedList[bytes]", start: bytes, end: bytes | None) -> int:
-    first: int = keys.bisect_left(start)
-    last: int = len(keys) if end is None else keys.bisect_left(end)
-    return last - first

@@ -62,7 +62,8 @@ class ReadTxn:
         found = store.index.get(query.key, self._begin_range(query.revision, current))
         if found is None:
             return RangeResult([], 0, False, current)
-        kvs = read_pairs(store.batch_tx, [revision_key(found[0], found[1])])
+        main, sub, _, _ = found
+        kvs = read_pairs(store.batch_tx, [revision_key(main, sub)])
         return RangeResult(kvs, 1, False, current)
 
     def range_steps(self, query: RangeQuery, counts: bool = True) -> Steps[RangeResult]:

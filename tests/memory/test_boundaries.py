@@ -312,7 +312,7 @@ def test_a_waiting_event_has_one_number_of_mvcc_and_no_more(
     numbers_bytes = found.bytes_by_component[Component.MVCC] - sum(
         line.bytes
         for line in found.lines[Component.MVCC]
-        if line.file.endswith("key_index.py")
+        if line.file.endswith("packed.py")
     )
     assert 3_000 <= numbers_bytes <= 3_500
 

@@ -1,4 +1,4 @@
-"""State machines that compare `Store` with the model; `test_compaction.py` runs them.
+"""State machines that compare `Store` with the model; `compaction/` runs them.
 
 Hypothesis interleaves writes, reads, leases, watchers, open reads, overlapping
 compactions, single compaction steps and crashes. Steps hold only a few items, so that
@@ -298,12 +298,11 @@ class StoreMachine(RuleBasedStateMachine):
         return not is_blocked
 
     def index_contents(self):
-        """Return each key's revision count, and how its generations are stored."""
+        """Return each key's revision count, type of packing, and closed generations."""
         return {
             each.key: (
                 each.revision_count,
                 type(each.revisions),
-                type(each._closed),
                 len(each.closed or ()),
             )
             for each in self.store.index.entries()
@@ -314,13 +313,15 @@ class StoreMachine(RuleBasedStateMachine):
         changed = [key for key in before if after.get(key) != before[key]]
         assert len(changed) <= 2 * self.step_items
         for key in changed:
-            count, newest, closed, closed_count = before[key]
+            count, newest, closed_count = before[key]
             reach(f"newest generation in {newest.__name__}")
-            reach(f"closed generations in {closed.__name__}")
+            reach("no closed generation", closed_count == 0)
+            reach("one closed generation", closed_count == 1)
+            reach("several closed generations", closed_count > 1)
             reach("key removed", key not in after)
             if key in after:
                 reach("only a tombstone left", self.is_lone_tombstone(key))
-                closed_left = after[key][3]
+                closed_left = after[key][2]
                 reach("several generations removed", closed_count - closed_left > 1)
                 reach("several closed generations left", closed_left > 1)
                 self.cut_count += count - after[key][0]
@@ -332,7 +333,8 @@ class StoreMachine(RuleBasedStateMachine):
         assert counts.index_cut_revision_count == self.cut_count
         assert counts.index_compacted_revision_count == left.index_revision_count
         self.cut_count = 0
-        for log in (self.store.index._creations, self.store.index._deletions):
+        counter = self.store.index._counter
+        for log in (counter._creations, counter._deletions):
             assert log.length_after(0) == log.length_after(revision)
 
     def is_lone_tombstone(self, key):
@@ -359,9 +361,9 @@ class StoreMachine(RuleBasedStateMachine):
         assert self.store.current_revision == self.model.revision
         assert self.store.compact_revision == self.model.compact_revision
         assert self.store.statistics().compaction_count == len(self.unfinished)
-        index = self.store.index
+        counter = self.store.index._counter
         logged_after = max(
-            index._creations.complete_after, index._deletions.complete_after
+            counter._creations.complete_after, counter._deletions.complete_after
         )
         for view, model in [(self.store.read(), self.model), *self.open_reads]:
             oldest, newest = max(model.compact_revision, 1), model.revision

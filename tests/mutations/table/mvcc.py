@@ -11,6 +11,7 @@ _key_index = partial(
     file="miniet/mvcc/key_index.py",
     tests=(_UNIT + "test_key_index.py", _UNIT + "test_compaction.py"),
 )
+_packed = partial(_key_index, file="miniet/mvcc/packed.py")
 _tree_index = partial(
     Mutation,
     file="miniet/mvcc/tree_index.py",
@@ -62,38 +63,38 @@ MUTATIONS = (
     _key_index(
         name="mvcc/compact-spares-tombstone",
         breaks="a deletion at the compaction revision itself stays",
-        old="(ended := _unpack_from(closed[0].revisions, NEWEST)[0]) <= at",
-        new="(ended := _unpack_from(closed[0].revisions, NEWEST)[0]) < at",
+        old="each.deleted_main > at",
+        new="each.deleted_main >= at",
     ),
     _key_index(
         name="mvcc/compact-takes-what-is-read",
         breaks="the revision that a read at the point needs is dropped",
-        old="count = _count_up_to(revisions, at) - 1",
-        new="count = min(_count_up_to(revisions, at), len(revisions) // 16 - 1)",
+        old="drop_first(revisions, count - 1)",
+        new="drop_first(revisions, min(count, packed.count(revisions) - 1))",
     ),
-    _key_index(
+    _packed(
         name="mvcc/compact-boundary-put",
         breaks="a put at the compaction revision itself is not kept",
-        old="if revisions and _unpack_from(revisions)[0] <= at:",
-        new="if revisions and _unpack_from(revisions)[0] < at:",
+        old="read(revisions)[0] > at:",
+        new="read(revisions)[0] >= at:",
     ),
     _key_index(
         name="mvcc/compact-forgets-keep",
         breaks="a surviving revision is not named, so its record is deleted",
-        old="                keep.add(bytes(oldest))\n",
-        new="                pass\n",
+        old="        self.keep(at, keep)\n",
+        new="",
     ),
     _key_index(
         name="mvcc/version-forgets-compacted",
         breaks="compaction makes the version of a key smaller",
-        old="return self.version - len(self.revisions) // REVISION_BYTES",
+        old="return self.version - packed.count(self.revisions)",
         new="return 0",
     ),
     _key_index(
         name="mvcc/version-over-lives",
         breaks="the version goes on counting after a deletion",
-        old="        self.created_main = self.version = 0\n",
-        new="        self.created_main = 0\n",
+        old="= 0, 0, packed.EMPTY",
+        new="= 0, self.version, packed.EMPTY",
     ),
     _key_index(
         name="mvcc/generation-not-created",
@@ -104,32 +105,32 @@ MUTATIONS = (
     _key_index(
         name="mvcc/generation-not-closed",
         breaks="a second deletion forgets the life before",
-        old="self._closed = self.closed or []",
-        new="self._closed = []",
+        old="self.closed.append(self._newest())",
+        new="self.closed = [self._newest()]",
     ),
     _key_index(
         name="mvcc/get-at-deletion",
         breaks="a key is still seen at the revision of its deletion",
-        old="if is_closed and _unpack_from(revisions, NEWEST)[0] <= at:",
-        new="if is_closed and _unpack_from(revisions, NEWEST)[0] < at:",
+        old="if at < generation.deleted_main",
+        new="if at <= generation.deleted_main",
     ),
-    _key_index(
+    _packed(
         name="mvcc/get-older",
         breaks="a read in the past misses the change of its own revision",
-        old="bisect_left(offsets, (at + 1,), key=",
-        new="bisect_left(offsets, (at,), key=",
+        old="bisect_right(offsets, at, key=",
+        new="bisect_right(offsets, at - 1, key=",
     ),
-    _key_index(
+    _packed(
         name="mvcc/long-history-copied",
         breaks="a put copies the history of its key, however long it is",
-        old="            if isinstance(revisions, bytes):\n",
-        new="            if False:\n",
+        old="revisions = bytearray(revisions)",
+        new="pass",
     ),
     _tree_index(
         name="mvcc/lone-tombstone-stays",
         breaks="a key of which nothing is left stays in the tree",
-        old="                if entry.is_empty:\n",
-        new="                if entry.is_empty and entry.created_main:\n",
+        old="        if entry.is_empty:\n",
+        new="        if entry.is_empty and entry.created_main:\n",
     ),
     _tree_index(
         name="mvcc/range-end-inclusive",
@@ -152,7 +153,7 @@ MUTATIONS = (
     _tree_index(
         name="mvcc/count-key-bytes",
         breaks="the bytes of keys that left are still counted",
-        old="                    self.key_bytes -= len(key)\n",
+        old="            self.key_bytes -= len(entry.key)\n",
         new="",
     ),
     _tree_index(
@@ -164,7 +165,8 @@ MUTATIONS = (
     _tree_index(
         name="mvcc/count-ignores-creations",
         breaks="a count at an earlier revision includes keys created later",
-        old="            count -= created.count_after(at, key, end)\n",
+        file="miniet/mvcc/counting.py",
+        old="        count -= created.count_after(at, start, end)\n",
         new="",
         tests=("tests/property/test_steps.py",),
     ),
@@ -309,8 +311,8 @@ MUTATIONS = (
         name="mvcc/range-sees-the-newest",
         file="miniet/mvcc/tree_index.py",
         breaks="a range of an older revision gets the newest put of a key",
-        old="            if not size or (has_newer and newest >= after):",
-        new="            if not size:",
+        old="if last_key and (is_current or last_key < too_new):",
+        new="if last_key:",
         tests=(_UNIT + "test_range_query.py",),
     ),
     _range(

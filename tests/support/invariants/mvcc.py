@@ -1,7 +1,8 @@
 """Invariants of the keyIndex and the store."""
 
-from miniet.mvcc.key_index import COPIED_BYTES_MAX, KeyIndex
+from miniet.mvcc.key_index import KeyIndex
 from miniet.mvcc.kv import KeyValue, encode_tombstone
+from miniet.mvcc.packed import COPIED_BYTES_MAX
 from miniet.mvcc.restore import read_marks
 from miniet.mvcc.revision import parse_revision_key, revision_key
 from miniet.mvcc.store import Store
@@ -93,7 +94,7 @@ def _check_tree_index(index: TreeIndex) -> None:
     entries = list(index._entries.items())
     assert list(index._keys) == sorted(index._entries)
     deleted = [key for key, entry in entries if not entry.revisions]
-    assert list(index._deleted_keys) == sorted(deleted)
+    assert list(index._counter._deleted_keys) == sorted(deleted)
     for key, entry in entries:
         assert entry.key == key
         check_invariants(entry)

@@ -2,7 +2,7 @@ import pytest
 
 from miniet.errors import InvariantError
 from miniet.mvcc import KeyIndex
-from miniet.mvcc.key_index import COPIED_BYTES_MAX
+from miniet.mvcc.packed import COPIED_BYTES_MAX
 from miniet.mvcc.revision import parse_revision_key
 from tests.support.invariants import check_invariants
 

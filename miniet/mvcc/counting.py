@@ -1,0 +1,88 @@
+"""`RangeCounter`: counts the live keys of a range without visiting them.
+
+Every page of a paginated list reports how many keys the whole range has. Visiting them
+for each page would make the list quadratic.
+"""
+
+from collections.abc import Sized
+from typing import Final
+
+from sortedcontainers import SortedList
+
+from miniet.mvcc.key_log import KeyLog
+from miniet.steps import Steps
+
+_LOGGED_PER_ITEM: Final = 16
+"""Checking this many elements of a `KeyLog` takes as long as visiting one key."""
+
+
+class RangeCounter:
+    """Follows the creations and deletions in an index.
+
+    Bisection gives the number of all keys in a range, and of the deleted ones. For an
+    earlier revision, two logs correct the difference.
+
+    Args:
+        keys: all keys of the index, live or deleted; the index updates the list.
+        index: its size limits that of the logs.
+    """
+
+    __slots__ = ("_creations", "_deleted_keys", "_deletions", "_keys")
+
+    def __init__(self, keys: "SortedList[bytes]", index: Sized) -> None:
+        self._keys = keys
+        self._deleted_keys: SortedList[bytes] = SortedList()
+        self._creations = KeyLog(index)
+        self._deletions = KeyLog(index)
+
+    def created(self, key: bytes, main: int) -> None:
+        """Note a new key."""
+        self._creations.add(key, main)
+
+    def deleted(self, keys: list[bytes], main: int) -> None:
+        """Note the deletion of live keys."""
+        self._deleted_keys.update(keys)
+        self._deletions.add_all(keys, main)
+
+    def recreated(self, key: bytes, main: int) -> None:
+        """Note that a deleted key was put again."""
+        self._deleted_keys.remove(key)
+        self._creations.add(key, main)
+
+    def removed(self, key: bytes) -> None:
+        """Note that a compaction has removed a deleted key."""
+        self._deleted_keys.remove(key)
+
+    def forget(self, main: int) -> None:
+        """Stop supporting counts before this main revision."""
+        self._creations.forget(main)
+        self._deletions.forget(main)
+
+    def count_steps(
+        self, start: bytes, end: bytes | None, at: int
+    ) -> Steps[int | None]:
+        """Count the keys in [start, end) that existed at main revision `at`.
+
+        Returns:
+            None if the logs do not reach back to `at`, or if a scan is cheaper.
+        Cost: O(log keys + keys created or deleted after `at`).
+        """
+        created, deleted = self._creations, self._deletions
+        if at < max(created.complete_after, deleted.complete_after):
+            return None
+        count = count_between(self._keys, start, end)
+        logged = created.length_after(at) + deleted.length_after(at)
+        if logged > count * _LOGGED_PER_ITEM:
+            return None
+        count -= count_between(self._deleted_keys, start, end)
+        count -= created.count_after(at, start, end)
+        count += deleted.count_after(at, start, end)
+        yield 1 + logged // _LOGGED_PER_ITEM
+        return count
+
+
+def count_between(keys: "SortedList[bytes]", start: bytes, end: bytes | None) -> int:
+    """Count the keys in [start, end); an `end` of None is unbounded."""
+    first: int = keys.bisect_left(start)
+    last: int = len(keys) if end is None else keys.bisect_left(end)
+    return last - first

@@ -1,0 +1,105 @@
+"""A list of revisions, packed into one byte string; only this module knows the layout.
+
+Each revision takes 17 bytes, close to the 16 of etcd's; as a tuple in a list it would
+take 98. The bytes are the revision's backend key (see `revision`), so a range can use
+them without encoding.
+"""
+
+import struct
+from bisect import bisect_right
+from collections.abc import Iterator
+from typing import Final, TypeAlias
+
+from miniet.errors import InvariantError
+from miniet.mvcc.revision import revision_key
+
+Revisions: TypeAlias = bytes | bytearray
+"""Revisions in ascending order. Like a list, it is false if it is empty."""
+
+BackendKey: TypeAlias = bytes | bytearray
+"""One revision, sliced out of `Revisions`."""
+
+EMPTY: Final = b""
+
+_FORMAT: Final = struct.Struct(">QxQ")  # of `revision_key`
+REVISION_BYTES: Final = _FORMAT.size
+
+# Ranges need the last revision of every key. A function for that would cost them 10%.
+read: Final = _FORMAT.unpack_from
+LAST: Final = -REVISION_BYTES
+"""`read(revisions, LAST)` returns the last revision as (main, sub)."""
+LAST_KEY: Final = slice(LAST, None)
+"""`revisions[LAST_KEY]` is the last revision's backend key; empty if there is none."""
+
+COPIED_BYTES_MAX: Final = 512
+"""Up to this size (30 revisions), revisions are `bytes`, which each put copies: they
+take 24 bytes less than a `bytearray` and reserve no space. Longer histories are a
+`bytearray`, which grows in place and reserves an eighth, so that puts stay fast."""
+
+
+def append(revisions: Revisions, main: int, sub: int) -> Revisions:
+    """Return the revisions with one more; a long list is changed in place.
+
+    Raises:
+        InvariantError: the new revision is not above the last one.
+    """
+    new = revision_key(main, sub)
+    if revisions[LAST_KEY] >= new:
+        raise _not_newer(revisions, main, sub)
+    if len(revisions) >= COPIED_BYTES_MAX and isinstance(revisions, bytes):
+        revisions = bytearray(revisions)
+    revisions += new
+    return revisions
+
+
+def require_newer(revisions: Revisions, main: int, sub: int) -> None:
+    """Raise `InvariantError` unless (main, sub) is above the last revision."""
+    if read(revisions, LAST) >= (main, sub):
+        raise _not_newer(revisions, main, sub)
+
+
+def _not_newer(revisions: Revisions, main: int, sub: int) -> InvariantError:
+    last_main, last_sub = read(revisions, LAST)
+    return InvariantError(
+        f"revision {main}.{sub} is not newer than the key's latest revision, "
+        f"{last_main}.{last_sub}"
+    )
+
+
+def count(revisions: Revisions) -> int:
+    """Return the number of revisions."""
+    return len(revisions) // REVISION_BYTES
+
+
+def count_up_to(revisions: Revisions, at: int) -> int:
+    """Return the number of revisions with main <= at. Cost: O(log n)."""
+    if not revisions or read(revisions)[0] > at:
+        return 0
+    offsets = range(0, len(revisions), REVISION_BYTES)
+    if read(revisions, LAST)[0] <= at:  # the usual case needs no search
+        return len(offsets)
+    return bisect_right(offsets, at, key=lambda each: read(revisions, each)[0])
+
+
+def item(revisions: Revisions, position: int) -> tuple[int, int]:
+    """Return the revision at a position as (main, sub)."""
+    return read(revisions, position * REVISION_BYTES)
+
+
+def unpack(revisions: Revisions) -> list[tuple[int, int]]:
+    """Return all revisions as (main, sub)."""
+    return list(_FORMAT.iter_unpack(revisions))
+
+
+def drop_first(revisions: Revisions, number: int) -> Revisions:
+    """Return the revisions without the first `number`."""
+    if not number:
+        return revisions
+    # Make new `bytes`: a shortened `bytearray` would keep its memory.
+    return bytes(revisions[number * REVISION_BYTES :])
+
+
+def keys_backwards(revisions: Revisions) -> Iterator[bytes]:
+    """Yield the backend key of each revision, the last one first."""
+    for end in range(len(revisions), 0, -REVISION_BYTES):
+        yield bytes(revisions[end - REVISION_BYTES : end])
