@@ -1,4 +1,4 @@
-"""Mutations that `tests/property/test_compaction.py` must catch without other tests.
+"""Mutations that `tests/property/compaction` must catch without other tests.
 
 They are five bugs that etcd has had, a few that no generic mutation produces, and every
 generic mutation of the functions that a compaction runs.
@@ -11,7 +11,12 @@ from functools import partial
 from tests.mutations.generic import find_all, mutation_at
 from tests.mutations.mutation import ROOT, Mutation
 
-_TESTS = ("tests/property/test_compaction.py",)
+_FOLDER = "tests/property/compaction"
+_FIRST = ("basics", "retained", "engine", "retention", "histories", "interleaving")
+"""The files that notice most mutations, the quick ones first."""
+_FILES = [f"test_{name}.py" for name in _FIRST]
+_FILES += sorted({path.name for path in (ROOT / _FOLDER).glob("test_*.py")} - {*_FILES})
+_TESTS = tuple(f"{_FOLDER}/{file}" for file in _FILES)
 _bug = partial(Mutation, tests=_TESTS)
 
 ETCD_BUGS = (
@@ -26,7 +31,7 @@ ETCD_BUGS = (
         name="mvcc/etcd-18089",
         breaks="a watcher misses a deletion at the compaction revision",
         file="miniet/mvcc/key_index.py",
-        old="keep.add(bytes(oldest) + TOMBSTONE_MARK)",
+        old="keep.add(tombstone_key(*tombstone))",
         new="pass",
     ),
     _bug(
@@ -47,7 +52,7 @@ ETCD_BUGS = (
         name="mvcc/etcd-22376",
         breaks="a key that one txn deleted and put again loses its value",
         file="miniet/mvcc/key_index.py",
-        old=" and not self._is_put_again(closed, at)",
+        old=" and not self.get(at)",
         new="",
     ),
     _bug(
@@ -75,8 +80,8 @@ ETCD_BUGS = (
         name="mvcc/long-history",
         breaks="a key with more than 31 revisions loses its current value",
         file="miniet/mvcc/key_index.py",
-        old="count = _count_up_to(revisions, at) - 1",
-        new="count = _count_up_to(revisions, at) - isinstance(revisions, bytes)",
+        old="drop_first(revisions, count - 1)",
+        new="drop_first(revisions, count - isinstance(revisions, bytes))",
     ),
     _bug(
         name="engine/watchers-miss-the-database",
@@ -127,15 +132,19 @@ FUNCTIONS = {
     "mvcc/compaction.py": (
         "write_mark __init__ is_index_done step_index step_records _hashed"
     ),
+    "mvcc/counting.py": "removed forget",
     "mvcc/hash.py": "steps _kept",
-    "mvcc/key_index.py": "_count_up_to closed is_empty compact _is_put_again",
+    "mvcc/key_index.py": (
+        "compact keep _tombstone_at is_empty has_history _without_overwritten"
+    ),
     "mvcc/key_log.py": "forget",
+    "mvcc/packed.py": "count_up_to drop_first",
     "mvcc/restore.py": "read_marks _read_mark",
     "mvcc/store.py": (
         "compact compaction_pending is_compacting_index _is_pinned step_compaction "
         "_known_hash _hash_job_steps _load_steps"
     ),
-    "mvcc/tree_index.py": "compact restore_tombstone",
+    "mvcc/tree_index.py": "compact _compact_entry restore_tombstone",
     "engine/apply.py": "_compact",
     "engine/compactions.py": "answer_when_done stop step step_automatic",
     "engine/compactor.py": "__init__ record reset step succeeded",
@@ -155,8 +164,11 @@ HARMLESS = {
     "_hashed: for key, record in zip(keys, records, strict=False)": (
         "the lengths are equal"
     ),
-    "_count_up_to: if (_unpack_from(revisions, NEWEST)[0] < at):": (
+    "count_up_to: if (read(revisions, LAST)[0] < at):": (
         "it skips a shortcut, and the bisection finds the same count"
+    ),
+    "has_history: return bool(self.closed) or (packed.count(self.revisions) >= 1)": (
+        "it skips a shortcut, and `KeyIndex.compact` keeps the same revision"
     ),
     "forget: if (main >= self.complete_after):": "it forgets the same elements again",
     "step_compaction: def step_compaction("

@@ -20,7 +20,7 @@ PACKAGES = ("raft", "mvcc", "lease", "watch", "wal", "backend", "engine")
 
 # Tests beyond the package's own unit tests.
 _FURTHER_TESTS = {
-    "mvcc": ("tests/property/test_compaction.py",),
+    "mvcc": ("tests/property/compaction",),
     "watch": ("tests/property/test_watch_delivery.py",),
     "raft": ("tests/conformance/raft",),
 }

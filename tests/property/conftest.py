@@ -8,6 +8,7 @@ from hypothesis.reporting import with_reporter
 
 pytest.register_assert_rewrite(
     "tests.property.cluster_target",
+    "tests.property.compaction.cases",
     "tests.property.engine_stream",
     "tests.property.engine_target",
     "tests.property.server_views",
@@ -31,7 +32,7 @@ def pytest_pyfunc_call(pyfuncitem: pytest.Function):
     from tests.property.reports import SHRINKING_S, TRACE, Counterexample, traced_report
 
     TRACE.reports.clear()
-    is_ours = pyfuncitem.path.name == "test_compaction.py"
+    is_ours = pyfuncitem.path.parent.name == "compaction"
     if not is_ours or pyfuncitem.config.getoption("fulltrace"):
         return (yield)
     TRACE.entries.clear()

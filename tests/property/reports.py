@@ -1,4 +1,4 @@
-"""Failures of `test_compaction.py`, in the form of `miniet check compaction`.
+"""Failures of the tests in `compaction/`, in the form of `miniet check compaction`.
 
 A test that plays a history calls `require`. A test that drives a `Store` notes what it
 does in `TRACE`; `conftest.py` prints the trace of Hypothesis's smallest example.

@@ -1,4 +1,4 @@
-"""How a failure of `test_compaction.py` reads."""
+"""How a failure of a test in `compaction/` reads."""
 
 import pytest
 
@@ -7,7 +7,7 @@ pytest_plugins = ["pytester"]
 WITH_A_BUG = """
 import pytest
 from miniet.mvcc.store import Store
-from tests.property.test_compaction import {name}
+from tests.property.compaction.{module} import {name}
 
 @pytest.fixture(autouse=True)
 def compacts_too_little(monkeypatch):
@@ -19,16 +19,17 @@ def compacts_too_little(monkeypatch):
 
 @pytest.mark.extended
 @pytest.mark.parametrize(
-    "name",
+    ("module", "name"),
     [
-        "test_engine_keeps_every_property",
-        "test_retained_records_and_counts_are_those_of_the_model",
-        "test_any_interleaving_matches_the_model",
+        ("test_histories", "test_engine_keeps_every_property"),
+        ("test_retained", "test_retained_records_and_counts_are_those_of_the_model"),
+        ("test_interleaving", "test_any_interleaving_matches_the_model"),
     ],
 )
-def test_failure_is_a_counterexample_of_at_most_40_lines(pytester, name):
+def test_failure_is_a_counterexample_of_at_most_40_lines(pytester, module, name):
     pytester.makeconftest("from tests.property.conftest import pytest_pyfunc_call")
-    pytester.makepyfile(test_compaction=WITH_A_BUG.format(name=name))
+    source = WITH_A_BUG.format(module=module, name=name)
+    pytester.makepyfile(**{"compaction/test_bug": source})
     [failure] = pytester.inline_run("-x", "-p", "no:cacheprovider").getfailures()
     lines = failure.longreprtext.splitlines()
     assert len(lines) <= 40

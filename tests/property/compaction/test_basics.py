@@ -1,0 +1,109 @@
+"""The plain properties of compaction, on a `Store`.
+
+Hypothesis draws a `case`: some transactions, and a revision to compact at.
+`case.compacting()` writes them, requests the compaction, and returns a `run` with
+
+    run.store       the real `Store`
+    run.model       a dictionary of every change ever made, which forgets nothing
+    run.revision    the revision of the compaction
+
+A compaction works in steps. A loop over `run.steps()` checks the store before the first
+step and after each; `run.finished()` runs them all. `@effort` sets the number of cases,
+and `@example` adds a boundary case to the drawn ones.
+"""
+
+import pytest
+from hypothesis import example, given
+from hypothesis import strategies as st
+
+from miniet.mvcc import CompactedError, FutureRevisionError
+from tests.property.compaction import cases
+from tests.property.compaction.cases import CASES
+from tests.property.machines import effort
+from tests.support.invariants import check_invariants
+from tests.support.retained import retained_by_key, retained_names
+from tests.support.stores import everything, stored_revisions
+from tests.support.strategies import CHANGES
+
+
+@effort(40)
+@given(CASES)
+@example(cases.LONG_HISTORY)
+@example(cases.DELETES_AND_PUTS_AGAIN)
+@example(cases.THEN_DELETES_AGAIN)
+@example(cases.THEN_LIVES_AGAIN)
+def test_reads_at_or_above_the_compact_revision_never_change(case):
+    run = case.compacting()
+    for _ in run.steps():
+        for revision in range(max(run.revision, 1), run.model.revision + 1):
+            assert run.read_store(revision) == run.read_model(revision)
+
+
+@effort(25)
+@given(CASES)
+def test_reads_below_the_compact_revision_fail_as_soon_as_it_is_accepted(case):
+    run = case.compacting()
+    for _ in run.steps():
+        for below in range(1, run.revision):
+            with pytest.raises(CompactedError) as refused:
+                run.store.read().range(everything(below))
+            assert refused.value.compact_revision == run.revision
+
+
+@effort(50)
+@given(CASES)
+@example(cases.ENDS_IN_A_DELETION)
+def test_generations_shrink_exactly_by_the_rule(case):
+    """A key keeps every later change, and the put that a read at the revision sees.
+
+    In etcd 3.6 (`keeps_deletes`), it also keeps a deletion at exactly that revision.
+    """
+    run = case.compacting().finished()
+    retained = retained_by_key(run.model, run.revision, run.store.keeps_deletes)
+    expected = {}
+    for key, changes in retained.items():
+        generations = expected[key] = [[]]
+        for change in changes:
+            generations[-1].append((change.revision, change.sub))
+            if change.is_deletion:
+                generations.append([])
+    assert expected == {
+        entry.key: [generation.pairs() for generation in entry.generations()]
+        for entry in run.store.index.entries()
+    }
+
+
+@effort(25)
+@given(CASES)
+def test_compacted_and_future_revisions_are_rejected_without_effect(case):
+    run = case.compacting().finished()
+    before = run.contents()
+    with pytest.raises(CompactedError):
+        run.store.compact(run.revision)
+    with pytest.raises(FutureRevisionError):
+        run.store.compact(run.model.revision + 1)
+    assert not run.store.step_compaction()
+    assert run.contents() == before
+
+
+@effort(30)
+@given(CASES, st.lists(CHANGES, min_size=1, max_size=4))
+def test_writes_between_the_steps_are_kept(case, writes):
+    run = case.compacting()
+    for _, changes in zip(run.steps(), writes, strict=False):
+        run.write(changes)
+        check_invariants(run.store)
+    run.finished().check_reads()
+    retained = retained_names(run.model, run.revision, run.store.keeps_deletes)
+    assert stored_revisions(run.store) == retained
+
+
+@effort(30)
+@given(CASES)
+@example(cases.ENDS_IN_A_DELETION)
+@example(cases.DELETES_AND_PUTS_AGAIN)
+def test_compaction_resumes_after_a_crash_at_any_step_with_the_same_result(case):
+    expected = case.compacting().finished().contents()
+    for restarted in case.compacting().crashes():
+        assert restarted.finished().contents() == expected
+    restarted.check_reads()

@@ -1,0 +1,141 @@
+"""Compaction on several members, some of which fall behind."""
+
+import asyncio
+import json
+from functools import partial
+from types import SimpleNamespace
+from unittest.mock import AsyncMock, patch
+
+from hypothesis import example, given
+from hypothesis import strategies as st
+
+from miniet.pb import rpc_pb2
+from miniet.server.member import data_checks
+from miniet.server.member.data_checks import DataChecks
+from miniet.server.member.peer_answers import PeerAnswers
+from miniet.testing import histories
+from miniet.testing.api import (
+    Defragment,
+    OpenWatcher,
+    Put,
+)
+from miniet.testing.model import Model
+from tests.property import server_views as views
+from tests.property.cluster_target import ClusterTarget
+from tests.property.compaction.audit import audit
+from tests.property.compaction.rigs import (
+    eventually,
+    has_compacted,
+)
+from tests.property.engine_target import ALL, SETUPS
+from tests.property.machines import effort
+from tests.property.reports import TRACE, require
+from tests.support.engine_cluster import member
+from tests.support.engine_rig import EngineRig
+from tests.support.server_cluster import ServerCluster
+from tests.support.stores import (
+    ETCD_3_6,
+)
+
+
+@effort(30, shrink=False)
+@given(
+    histories(min_steps=12, watchers=True),
+    SETUPS,
+    st.sampled_from(["follower", "follower", "learner"]),
+    st.lists(st.sampled_from([12, 5, 2, 30]), min_size=2, max_size=4),
+    st.sampled_from([1, 1, ALL]),
+)
+def test_member_that_falls_behind_keeps_every_property(
+    history, setup, role, spans, log_entries
+):
+    """Its watchers stay open, also when the leader sends it the database."""
+    # Watchers from the start, and from the future: the generator's may come too late.
+    first = [OpenWatcher(-1, b"a", b"\0"), OpenWatcher(-2, b"b", b"\0", 9, True)]
+    cluster = role, spans, log_entries
+    history = [*first, *history, Defragment(), *audit(history), Defragment()]
+    require(
+        history,
+        lambda history: ClusterTarget(setup, *cluster).violations(history),
+        (setup, *cluster),
+    )
+
+
+def test_servers_agree_after_one_was_sent_a_database_that_is_being_compacted(tmp_path):
+    TRACE.begin("two peers, one of which misses a compaction and is sent the database")
+    settings = {
+        "election_timeout_ms": 1000,
+        "snapshot_count": 5,
+        "snapshot_catchup_entries": 2,
+        "compaction_batch_limit": 1,
+        "compact_hash_check_enabled": True,
+        "compact_hash_check_time_s": 0.05,
+    }
+    with ServerCluster(tmp_path, **settings) as cluster:
+        absent, follower = cluster.followers()
+        client, model = cluster.clients[follower], Model()
+
+        def write_and_compact(count, *, physical):
+            for number in range(count):
+                model.put(put := Put(b"a%d" % (number % 3)))
+                client.put(put.key)
+            model.compact(model.revision - 1)
+            client.compact(model.compact_revision, physical=physical)
+
+        write_and_compact(4, physical=True)
+        assert has_compacted(cluster.servers[follower])
+        cluster.stop(absent)
+        write_and_compact(60, physical=False)
+        cluster.start([absent])
+        for name, server in cluster.servers.items():
+            views.check_reads(server, model)
+            assert eventually(partial(has_compacted, server))
+            assert not cluster.clients[name].call("Alarm").alarms
+
+
+@effort(25)
+@given(
+    st.lists(
+        st.tuples(st.integers(0, 2), st.sampled_from([ALL, 0, 1])),
+        min_size=3,
+        max_size=3,
+    ),
+    st.booleans(),
+)
+@example([(2, ALL)] * 3, True)
+@example([(1, ALL), (2, ALL), (2, ALL)], False)
+def test_corruption_checks_accuse_only_a_corrupt_member(progress, is_corrupt):
+    """Each member has applied some of two compactions, and run some of their steps."""
+    TRACE.begin(f"two peers; compactions and steps: {progress}; corrupt: {is_corrupt}")
+    drivers, accused = {}, []
+    for number, (count, steps) in enumerate(sorted(progress, reverse=True), 1):
+        rig = EngineRig(release=ETCD_3_6, member=member(number)).started()
+        for key in b"abab":
+            rig.put(bytes([key]), b"wrong" if is_corrupt and number == 3 else b"right")
+        for revision in (3, 5)[:count]:
+            rig.compact(revision)
+        for _ in range(steps):
+            rig.engine.step_compaction()
+        rig.put(b"c")
+        drivers[number] = SimpleNamespace(
+            engine=rig.engine,
+            hash_kv=AsyncMock(side_effect=rig.engine.store.hash_by_revision),
+            read_point=AsyncMock(),
+            propose=AsyncMock(side_effect=lambda kind, body: accused.append(body)),
+        )
+
+    async def fetch(member_id, method, path, body):
+        peer = SimpleNamespace(
+            _driver=drivers[member_id], _engine=drivers[member_id].engine
+        )
+        return await PeerAnswers.hash_kv(peer, json.loads(body)["revision"])
+
+    checks = DataChecks(drivers[1], SimpleNamespace(fetch=fetch), lambda: [2, 3])
+    is_comparable = set(progress) in ({(1, ALL)}, {(2, ALL)})
+    with patch.object(data_checks, "sleep", AsyncMock()):
+        for check in (checks.of_now, checks.of_compactions):
+            accused.clear()
+            asyncio.run(check())
+            ids = {rpc_pb2.AlarmRequest.FromString(each).memberID for each in accused}
+            assert ids <= ({3, data_checks.WHOLE_CLUSTER} if is_corrupt else set())
+            assert ids == {3} or not (is_corrupt and is_comparable)

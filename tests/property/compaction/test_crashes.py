@@ -1,0 +1,52 @@
+"""A crash during a compaction; `test_basics.py` checks that it resumes."""
+
+from dataclasses import replace
+
+import pytest
+from hypothesis import example, given
+from hypothesis import strategies as st
+
+from miniet.testing import histories
+from miniet.testing.api import Compact, DeleteRange, Put, Restart, Watch
+from miniet.testing.shrinking import without
+from tests.property.compaction.audit import audit, model_after
+from tests.property.compaction.cases import CASES, ENDS_IN_A_DELETION, LONG_HISTORY
+from tests.property.compaction.rigs import on_engine
+from tests.property.engine_target import SETUPS
+from tests.property.machines import effort
+from tests.property.reports import require
+from tests.support.stores import ETCD_3_4, stored_revisions
+
+
+@pytest.mark.parametrize(("options", "left"), [({}, 32), ({"commit": False}, 33)])
+def test_deleted_batch_stays_deleted_after_a_crash_if_committed(options, left):
+    run = LONG_HISTORY.compacting()
+    run.store.step_compaction()  # the index
+    run.store.step_compaction(1, **options)
+    assert len(stored_revisions(run.crashed().store)) == left
+
+
+@effort(30)
+@given(CASES)
+@example(replace(ENDS_IN_A_DELETION, release=ETCD_3_4))
+def test_revision_never_decreases_after_a_crash(case):
+    """etcd issue 17780: the compaction had deleted the newest record, a tombstone."""
+    for restarted in case.compacting().crashes():
+        assert restarted.store.current_revision == restarted.model.revision
+
+
+@effort(60, shrink=False)
+@given(
+    histories(min_steps=4, restarts=False),
+    st.sampled_from([DeleteRange(b"a"), Put(b"a", b"2")]),
+    st.sampled_from([0, 0, 1, 2]),
+    SETUPS,
+)
+def test_engine_keeps_every_property_after_a_kill_during_a_compaction(
+    history, last, back, setup
+):
+    """etcd issue 15919: the resumed compaction stored the hash of what was left."""
+    history = [*without(history, (Watch,)), Put(b"a", b"1"), last]
+    history += [Compact(model_after(history).revision - back), Restart(kill=True)]
+    history += audit(history)
+    require(history, on_engine(setup), setup)

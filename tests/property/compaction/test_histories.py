@@ -1,0 +1,123 @@
+"""The histories of `miniet check compaction`, on an engine and on a server."""
+
+from contextlib import nullcontext
+from functools import partial
+from unittest.mock import patch
+
+from hypothesis import given
+from hypothesis import strategies as st
+
+import miniet
+from miniet.directories import TemporaryDirectory
+from miniet.pb import rpc_pb2
+from miniet.releases import release_of
+from miniet.testing import histories, remote
+from miniet.testing.api import Compact, DeleteRange, Done, Grant, HashKV, Put, Restart
+from miniet.testing.properties import UndecidedError, play
+from miniet.testing.remote import EmbeddedHost, Remote
+from tests.property import server_views as views
+from tests.property.compaction.audit import audit, model_after
+from tests.property.compaction.rigs import (
+    PATIENCE_S,
+    eventually,
+    has_compacted,
+    on_engine,
+)
+from tests.property.engine_target import KINDS, SETUPS
+from tests.property.machines import effort
+from tests.property.reports import TRACE, require
+from tests.support.retained import retained_names
+
+
+@effort(120, shrink=False)
+@given(histories(min_steps=8, watchers=True), SETUPS)
+def test_engine_keeps_every_property(history, setup):
+    require(history + audit(history), on_engine(setup), setup)
+
+
+class Settled(Remote):
+    """Also checks that the server finishes its compactions by itself."""
+
+    def __init__(self, server):
+        super().__init__(EmbeddedHost(server))
+        self.server = server
+
+    def send(self, request):
+        try:
+            outcome = super().send(request)
+        except UndecidedError as error:
+            return str(error)
+        is_physical = isinstance(request, Compact) and request.physical
+        if is_physical and isinstance(outcome, Done) and self.is_compacting():
+            return "it responded before the compaction was finished"
+        waits = isinstance(request, Restart) or request == HashKV()
+        if waits and not eventually(lambda: not self.is_compacting()):
+            return "the compaction does not finish"
+        return outcome
+
+    def is_compacting(self):
+        return self.server.statistics().store.compaction_count > 0
+
+
+@effort(12, shrink=False)
+@given(histories(min_steps=20, watchers=True), st.sampled_from(["3.6", "3.5", "3.7"]))
+def test_server_keeps_every_property(history, release):
+    settings = {"emulate": release, "compaction_batch_limit": 2}
+
+    def violations(history):
+        with (
+            patch.object(remote, "TIMEOUT_S", PATIENCE_S),
+            TemporaryDirectory(1 << 28) as directory,
+            miniet.Server(
+                directory, compaction_sleep_interval_s=0.001, **settings
+            ) as s,
+        ):
+            found = next(play(history, Settled(s), release=release_of(release)), None)
+        return iter([found] if found else [])
+
+    require([*history, *audit(history), HashKV()], violations, settings)
+
+
+@effort(6, shrink=False)
+@given(histories(min_steps=10, restarts=False), st.integers(0, 3))
+def test_every_view_of_a_server_agrees_with_the_model(tmp_path_factory, history, back):
+    """Also in a snapshot that was taken during the last compaction."""
+    history = [request for request in history if type(request) in KINDS]
+    history += [Grant(9), Put(b"a", b"1", 9), Put(b"b"), Put(b"b"), DeleteRange(b"b")]
+    model, path = model_after(history), tmp_path_factory.mktemp("views") / "snapshot"
+    settings = {"compaction_batch_limit": 1, "compaction_sleep_interval_s": 0.002}
+    with miniet.Server(emulate="3.7", clock="frozen", **settings) as etcd:
+        TRACE.begin("a server around it")
+        for request in history:
+            TRACE.write([request], None)
+            Remote(EmbeddedHost(etcd)).send(request)
+        whole_hash = partial(
+            etcd.client().call,
+            "Maintenance/Hash",
+            rpc_pb2.HashRequest(),
+            rpc_pb2.HashResponse,
+        )
+        before = whole_hash().hash
+        model.compact(model.revision - back)
+        TRACE.compact(model.compact_revision)
+        views.post(etcd, "kv/compaction", {"revision": model.compact_revision})
+        copy = views.restored(etcd, path)
+        etcd.client().defragment()
+        left = retained_names(model, model.compact_revision, True)
+        for server in (etcd, copy):
+            with nullcontext() if server is etcd else copy:
+                views.check_read_methods(server, model)
+                assert eventually(partial(has_compacted, server))
+                views.check_reads(server, model)
+                views.check_gateway(server, model)
+                assert server.statistics().store.index_revision_count == len(left)
+        views.check_reports(etcd, model, len(model.changes()) - len(left))
+        assert whole_hash().hash != before
+        TRACE.note("Restart, and let the leases expire.")
+        etcd.restart()
+        views.check_read_methods(etcd, model)
+        etcd.advance(4000)
+        unleased = [p for p in model.pairs(model.revision) if not p.lease]
+        assert etcd.dump(b"") == {pair.key: pair.value for pair in unleased}
+        etcd.reset()
+        assert etcd.statistics().store.compact_revision == -1

@@ -1,0 +1,92 @@
+"""`REACH` lists all that a compaction concerns, and the tests that reach each."""
+
+import asyncio
+import re
+from itertools import chain
+from pathlib import Path
+
+import miniet
+from miniet.releases import NEWEST_RELEASE
+
+ENGINE = "engine_keeps_every_property"
+MEMBER = "member_that_falls_behind_keeps_every_property"
+SERVER = "server_keeps_every_property"
+VIEWS = "every_view_of_a_server_agrees_with_the_model"
+SERVERS = "servers_agree_after_one_was_sent_a_database_that_is_being_compacted"
+LONG_READS = "long_read_is_whole_or_rejected_if_a_compaction_overtakes_it"
+CALLERS = "only_root_compacts_and_authentication_survives_it"
+WAITERS = "waiting_contender_wins_or_gets_an_error_after_a_compaction"
+RESUMES = "compaction_resumes_after_a_crash_at_any_step_with_the_same_result"
+INTERLEAVED = "any_interleaving_matches_the_model"
+REACH = {
+    # Each RPC that reads revisions, or requests, refuses or follows a compaction.
+    "KV/Range": [ENGINE, SERVER, VIEWS, LONG_READS],
+    "KV/RangeStream": [VIEWS, "range_stream_never_mixes_revisions"],
+    "KV/Put": [ENGINE, SERVER],
+    "KV/DeleteRange": [ENGINE, SERVER],
+    "KV/Txn": [ENGINE, SERVER, LONG_READS],
+    "KV/Compact": [ENGINE, SERVER, MEMBER, CALLERS],
+    "Watch/Watch": [ENGINE, SERVER, MEMBER, LONG_READS],
+    "Lease/LeaseGrant": [ENGINE, SERVER],
+    "Lease/LeaseRevoke": [ENGINE, SERVER],
+    "Lease/LeaseTimeToLive": [VIEWS],
+    "Lease/LeaseLeases": [VIEWS],
+    "Maintenance/Alarm": ["only_the_corrupt_alarm_stops_a_compaction"],
+    "Maintenance/Status": [VIEWS, "defragmentation_shrinks_only_the_file"],
+    "Maintenance/Defragment": [SERVER, VIEWS, INTERLEAVED],
+    "Maintenance/Hash": [VIEWS],
+    "Maintenance/HashKV": [ENGINE, SERVER, MEMBER, VIEWS, LONG_READS],
+    "Maintenance/Snapshot": [VIEWS],
+    "Memory/Capture": [VIEWS],
+    "Memory/Inspect": [VIEWS],
+    "Lock/Lock": [WAITERS],
+    "Election/Campaign": [WAITERS],
+    "Election/Observe": ["observer_follows_the_leader_across_compactions"],
+    # Each kind of stored state.
+    "keyIndex": [ENGINE, "generations_shrink_exactly_by_the_rule"],
+    "key logs, for counts": [ENGINE, INTERLEAVED],
+    "records in the backend": [ENGINE, RESUMES],
+    "compaction marks": [RESUMES, "compaction_marks_have_the_format_of_etcd"],
+    "remembered hashes": [ENGINE, "hashes_of_the_last_ten_compactions_are_kept"],
+    "leases and their keys": [ENGINE, MEMBER, VIEWS],
+    "users and roles": [CALLERS],
+    "members and alarms": [ENGINE, "only_the_corrupt_alarm_stops_a_compaction"],
+    "WAL and raft snapshots": [ENGINE, SERVER],
+    "snapshot files": [VIEWS],
+    "synced, unsynced and victim watchers": [ENGINE, MEMBER, SERVER],
+    "open reads": [LONG_READS, "only_a_read_from_before_the_compaction_delays_it"],
+    # Each role of a member.
+    "only member": [ENGINE, SERVER],
+    "leader": [MEMBER, SERVERS],
+    "new leader": ["periodic_compaction_keeps_exactly_its_period"],
+    "follower": [MEMBER, SERVERS],
+    "learner": [MEMBER],
+    "member that is sent the database": [MEMBER, SERVERS],
+    "member that restarts": [ENGINE, MEMBER, SERVER],
+    "member that stops": ["physical_compaction_responds_even_if_it_never_finishes"],
+    # Each kind of caller.
+    "root, other users and anonymous clients": [CALLERS],
+    "JSON gateway": [VIEWS],
+    "metrics": [VIEWS],
+    "automatic compaction": [CALLERS, "server_compacts_by_its_flags"],
+    "lease expiry": [VIEWS],
+    "corruption checks": [SERVERS, "corruption_checks_accuse_only_a_corrupt_member"],
+    "a test's controls": [CALLERS, VIEWS],
+}
+UNCONCERNED = re.compile(
+    r"(Auth|Cluster|Health)/|Lease/LeaseKeepAlive|Maintenance/(MoveLeader|Downgrade)"
+    r"|Memory/SetTracing|Lock/Unlock|Election/(Proclaim|Leader|Resign)"
+)
+"""RPCs that name no revision, or only call those above at the current one."""
+
+
+def test_reach_names_every_rpc_and_only_tests_that_exist():
+    async def methods():
+        async with miniet.AsyncServer(emulate=NEWEST_RELEASE) as server:
+            return {path.rpartition(".")[2] for path in server._calls}
+
+    concerned = {each for each in asyncio.run(methods()) if not UNCONCERNED.match(each)}
+    assert concerned == {name for name in REACH if "/" in name}
+    source = "".join(map(Path.read_text, Path(__file__).parent.glob("test_*.py")))
+    tests = re.findall(r"^def test_(\w+)", source, re.MULTILINE)
+    assert set(chain(*REACH.values())) <= set(tests)
