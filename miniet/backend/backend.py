@@ -1,4 +1,7 @@
-"""`Backend`: one LMDB file, and the transaction that is always open on it."""
+"""`Backend`: opens, commits and replaces the file, and handles its failures.
+
+`mapped_file` shows how the file stores a value; read that first.
+"""
 
 import os
 from collections.abc import Callable
@@ -31,6 +34,7 @@ from miniet.backend.files import (
     write_trouble,
 )
 from miniet.backend.hash import hash_buckets
+from miniet.backend.mapped_file import map_file
 from miniet.backend.pages import META_PAGE_COUNT, check_pages, read_meta
 from miniet.backend.read_tx import ReadTx
 from miniet.backend.statistics import BackendStatistics
@@ -191,21 +195,10 @@ class Backend:
     def _open_environment(self) -> None:
         assert self._fd is not None
         reserve_reader_table(self._path)
+        file_bytes = os.fstat(self._fd).st_size
+        map_bytes = map_size_bytes(self._quota_bytes, file_bytes, self._map_spare_bytes)
         try:
-            env = self._env = lmdb.open(
-                os.fsencode(self._path),
-                subdir=False,
-                map_size=map_size_bytes(
-                    self._quota_bytes,
-                    os.fstat(self._fd).st_size,
-                    self._map_spare_bytes,
-                ),
-                max_dbs=len(BUCKETS),
-                mode=0o600,
-                sync=self._durable,
-                metasync=self._durable,
-                lib_version=0,
-            )
+            env = self._env = map_file(self._path, map_bytes, sync=self._durable)
             self._databases = self._open_buckets(env)
             self._begin()
             self._measure()

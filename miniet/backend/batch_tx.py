@@ -2,11 +2,12 @@
 
 from collections.abc import Callable, Mapping
 from itertools import chain
-from typing import Any, Final
+from typing import Final
 
 import lmdb
 
 from miniet.backend.errors import KeySizeError
+from miniet.backend.mapped_file import Buckets
 from miniet.backend.read_tx import ErrorHandler, Reader
 from miniet.errors import InvariantError, MinietError
 from miniet.schema import KEY_BYTES_MAX
@@ -28,7 +29,7 @@ class BatchTx(Reader):
     one: its pairs are kept here until then. Every other call waits.
     """
 
-    __slots__ = ("_delete", "_kept", "_writers", "operation_count", "put_bytes")
+    __slots__ = ("_kept", "operation_count", "put_bytes")
 
     def __init__(self, on_error: ErrorHandler) -> None:
         super().__init__(on_error)
@@ -45,12 +46,7 @@ class BatchTx(Reader):
         databases: Mapping[bytes, lmdb._Database],
     ) -> None:
         """Continue with a new transaction; write the pairs kept for it."""
-        self._bind(txn, databases)
-        self._delete: Callable[..., bool] = txn.delete
-        # One cursor kept per bucket makes a put a third faster.
-        self._writers: Mapping[bytes, Callable[..., bool]] = {
-            bucket: txn.cursor(database).put for bucket, database in databases.items()
-        }
+        self._buckets = Buckets(txn, databases)
         self.operation_count = 0
         self.put_bytes = 0
         kept, self._kept = self._kept, None
@@ -59,9 +55,7 @@ class BatchTx(Reader):
 
     def refuse(self, make_error: Callable[[], MinietError]) -> None:
         """Let every call raise an error until the next `begin`."""
-        refusal = self._refuse(make_error)
-        self._writers = refusal
-        self._delete = refusal
+        self._refuse(make_error)
         self._kept = None
         self.operation_count = 0
         self.put_bytes = 0
@@ -71,11 +65,7 @@ class BatchTx(Reader):
 
         `append` only waits if too much would have to be kept.
         """
-        self._databases = _Late(resume, lambda: self._databases)
-        self._getters = _Late(resume, lambda: self._getters)
-        self._writers = _Late(resume, lambda: self._writers)
-        self._cursor = _Late(resume, lambda: self._cursor)
-        self._delete = _Late(resume, lambda: self._delete)
+        self._buckets, self._on_missing = None, resume
         self._kept = []
         self.operation_count = 0
         self.put_bytes = 0
@@ -86,8 +76,9 @@ class BatchTx(Reader):
         Raises:
             KeySizeError: the key is empty or too long; nothing was written.
         """
+        buckets = self._buckets or self._wait()
         try:
-            self._writers[bucket](key, value)
+            buckets.put(bucket, key, value)
         except lmdb.Error as error:
             raise self._write_error(error, bucket, key) from error
         self.operation_count += 1
@@ -105,8 +96,9 @@ class BatchTx(Reader):
         if self._kept is not None and self.put_bytes < _KEPT_BYTES_MAX:
             self._kept.append((bucket, key, value))
         else:
+            buckets = self._buckets or self._wait()
             try:
-                if not self._writers[bucket](key, value, True, True, True):
+                if not buckets.append(bucket, key, value):
                     raise InvariantError(
                         f"key {bytes(key)!r} was appended to bucket {bucket!r} out of "
                         "order"
@@ -126,9 +118,9 @@ class BatchTx(Reader):
             for key, value in pairs:
                 self.append(bucket, key, value)
             return
+        buckets = self._buckets or self._wait()
         try:
-            cursor = self._cursor(self._databases[bucket])
-            _, added = cursor.putmulti(pairs, append=True)
+            _, added = buckets.cursor(bucket).putmulti(pairs, append=True)
         except lmdb.Error as error:
             raise self._on_error(error) from error
         self.operation_count += added
@@ -141,8 +133,9 @@ class BatchTx(Reader):
 
     def delete(self, bucket: bytes, key: bytes) -> None:
         """Remove one pair; do nothing if the key does not exist."""
+        buckets = self._buckets or self._wait()
         try:
-            self._delete(key, b"", self._databases[bucket])
+            buckets.delete(bucket, key)
         except lmdb.BadValsizeError:
             pass  # The bucket cannot hold a key of this length.
         except lmdb.Error as error:
@@ -153,20 +146,3 @@ class BatchTx(Reader):
         if isinstance(error, lmdb.BadValsizeError):
             return KeySizeError(bucket, len(key), KEY_BYTES_MAX)
         return self._on_error(error)
-
-
-class _Late(dict[bytes, Any]):
-    """Stands for a dict or a method that exists again after `resume`."""
-
-    def __init__(self, resume: Callable[[], None], current: Callable[[], Any]) -> None:
-        super().__init__()
-        self._resume = resume
-        self._current = current
-
-    def __missing__(self, bucket: bytes) -> Any:
-        self._resume()
-        return self._current()[bucket]
-
-    def __call__(self, *args: Any) -> Any:
-        self._resume()
-        return self._current()(*args)

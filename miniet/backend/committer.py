@@ -6,6 +6,7 @@ from typing import Any, Final
 
 import lmdb
 
+from miniet.backend.mapped_file import begin, commit
 from miniet.clock import monotonic
 
 _EARLY_BYTES: Final = 8 << 20
@@ -47,7 +48,7 @@ class Committer:
 
     def begin(self, env: lmdb.Environment) -> "lmdb.Transaction[memoryview]":
         """Begin a write transaction."""
-        txn: lmdb.Transaction[memoryview] = self._executor.submit(_begin, env).result()
+        txn: lmdb.Transaction[memoryview] = self._executor.submit(begin, env).result()
         return txn
 
     def start(self, txn: "lmdb.Transaction[memoryview]", env: lmdb.Environment) -> None:
@@ -92,13 +93,9 @@ class _Inline(Executor):
         return done
 
 
-def _begin(env: lmdb.Environment) -> "lmdb.Transaction[memoryview]":
-    return env.begin(write=True, buffers=True)
-
-
 def _commit(
     txn: "lmdb.Transaction[memoryview]", env: lmdb.Environment
 ) -> "tuple[float, lmdb.Transaction[memoryview]]":
     started_s = monotonic()
-    txn.commit()
-    return monotonic() - started_s, _begin(env)
+    following = commit(txn, env)
+    return monotonic() - started_s, following

@@ -3,11 +3,11 @@
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from itertools import islice
 from types import TracebackType
-from typing import NoReturn
 
 import lmdb
 
 from miniet.backend.errors import BackendClosedError
+from miniet.backend.mapped_file import Buckets
 from miniet.errors import MinietError
 
 ErrorHandler = Callable[[lmdb.Error], MinietError]
@@ -22,39 +22,35 @@ class Reader:
     later reads other data or ends the process. Copy the bytes that you keep.
     """
 
-    __slots__ = ("_cursor", "_databases", "_getters", "_on_error", "read_bytes")
+    __slots__ = ("_buckets", "_on_error", "_on_missing", "read_bytes")
 
     def __init__(self, on_error: ErrorHandler) -> None:
         self._on_error = on_error
         self.read_bytes = 0
         """Total length of the returned values."""
+        self._buckets: Buckets | None = None
+        # Called while there is no transaction: it waits for the next one, or raises.
+        self._on_missing: Callable[[], None] = lambda: None
 
-    def _bind(
-        self,
-        txn: "lmdb.Transaction[memoryview]",
-        databases: Mapping[bytes, lmdb._Database],
-    ) -> None:
-        # Keep bound methods: looking them up takes a tenth of the time of a call.
-        self._databases = databases
-        self._cursor: Callable[..., lmdb.Cursor[memoryview]] = txn.cursor
-        # A cursor looks on its last page first, so one cursor is kept per bucket: it
-        # reads a key in 0.18 us, the transaction's own `get` takes 0.24 to 0.27 us.
-        self._getters: Mapping[
-            bytes, Callable[[bytes | bytearray], memoryview | None]
-        ] = {bucket: txn.cursor(database).get for bucket, database in databases.items()}
+    def _wait(self) -> Buckets:
+        """Return the buckets of the next transaction, or raise why there is none."""
+        self._on_missing()
+        assert self._buckets is not None
+        return self._buckets
 
-    def _refuse(self, make_error: Callable[[], MinietError]) -> "_AlwaysRaises":
-        """Let every call raise an error, and release the transaction."""
-        # Replace the methods instead of checking a flag, which would slow each call.
-        refusal = _AlwaysRaises(make_error)
-        self._databases = self._getters = refusal
-        self._cursor = refusal
-        return refusal
+    def _refuse(self, make_error: Callable[[], MinietError]) -> None:
+        """Release the transaction, and let every call raise an error."""
+
+        def fail() -> None:
+            raise make_error()
+
+        self._buckets, self._on_missing = None, fail
 
     def get(self, bucket: bytes, key: bytes) -> memoryview | None:
         """Return the value of `key`; None if it is missing or longer than allowed."""
+        buckets = self._buckets or self._wait()
         try:
-            value = self._getters[bucket](key)
+            value = buckets.get(bucket, key)
         except lmdb.BadValsizeError:
             return None
         except lmdb.Error as error:
@@ -74,10 +70,11 @@ class Reader:
         Raises:
             KeyError: names the first missing key.
         """
+        buckets = self._buckets or self._wait()
         values: list[memoryview] = []
         read_bytes = 0
         try:
-            for value in map(self._getters[bucket], keys):
+            for value in buckets.get_each(bucket, keys):
                 if value is None:
                     raise KeyError(keys[len(values)])
                 values.append(value)
@@ -159,8 +156,9 @@ class Reader:
 
     def last_keys(self, bucket: bytes, limit: int) -> list[bytes]:
         """Return the last keys, the very last one first, without reading the values."""
+        buckets = self._buckets or self._wait()
         try:
-            keys = self._cursor(self._databases[bucket]).iterprev(values=False)
+            keys = buckets.cursor(bucket).iterprev(values=False)
             return [key.tobytes() for key in islice(keys, limit)]
         except lmdb.Error as error:
             raise self._on_error(error) from error
@@ -176,24 +174,10 @@ class Reader:
         self, bucket: bytes, start: bytes
     ) -> "lmdb.Cursor[memoryview] | None":
         """Return a cursor at the first key from `start` on; None without such a key."""
-        cursor = self._cursor(self._databases[bucket])
+        cursor = (self._buckets or self._wait()).cursor(bucket)
         return (
             cursor if (cursor.set_range(start) if start else cursor.first()) else None
         )
-
-
-class _AlwaysRaises(dict[bytes, NoReturn]):
-    """Replaces a dict or a method after its transaction ended: each use raises."""
-
-    def __init__(self, make_error: Callable[[], MinietError]) -> None:
-        super().__init__()
-        self._make_error = make_error
-
-    def __missing__(self, bucket: bytes) -> NoReturn:
-        raise self._make_error()
-
-    def __call__(self, *args: object) -> NoReturn:
-        raise self._make_error()
 
 
 class ReadTx(Reader):
@@ -213,7 +197,7 @@ class ReadTx(Reader):
         on_close: Callable[["ReadTx"], None],
     ) -> None:
         super().__init__(on_error)
-        self._bind(txn, databases)
+        self._buckets = Buckets(txn, databases)
         self._txn: lmdb.Transaction[memoryview] | None = txn
         self._on_close = on_close
 

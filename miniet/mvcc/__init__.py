@@ -30,7 +30,8 @@ Long operations
 Memory
     A 16-byte key takes about 264 bytes: the key, a `KeyIndex`, its packed revisions,
     and slots in a dict and a sorted list. Each further revision takes 17 bytes, or 18
-    from the 31st on. A deleted key stays in memory until its tombstone is compacted.
+    from the 31st on. A deleted key stays in memory until its tombstone is compacted;
+    each closed generation takes about 130 bytes.
     The logs for counting take up to 8 bytes per key, and 2 MiB at most.
     During a compaction or hash, the keep set takes about 100 bytes per key.
 

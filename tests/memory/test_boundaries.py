@@ -257,6 +257,7 @@ def test_pages_of_the_backend_are_in_the_map_and_not_traced(
     assert member.backend.statistics().uncommitted_bytes > 32 * MIB
     assert found.total_bytes < 100_000
     member.backend.commit()
+    assert read_process(mapped_path=path).mapped_bytes < before.mapped_bytes + 8 * MIB
     for number in range(32):
         assert batch_tx.get(b"key", b"%d" % number) == value
     after = read_process(mapped_path=path)

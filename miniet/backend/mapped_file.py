@@ -1,0 +1,113 @@
+"""The backend's storage: a file of pages, mapped into memory, and its transactions.
+
+The file holds one B+ tree per *bucket*. The bucket `key` maps each revision to the
+key-value pair that was written then. LMDB maintains the trees; etcd uses bbolt.
+
+    After        The value is                             It counts in RSS
+    put          in a changed page, on LMDB's own heap    yes
+    commit       in the file, and the OS's page cache     no
+    get          still there, and its pages are mapped    yes, once its bytes are used
+    delete       in free pages, after the next commit     as before
+
+A mapped page that the process has used is *resident*. It counts in RSS until the kernel
+needs the memory or the file is unmapped; tracemalloc never sees it. Compaction deletes
+records, and later commits reuse their pages. The file never shrinks: defragmentation
+replaces it with a copy that has no free pages.
+
+`BatchTx` collects the writes of many requests in one transaction, and `Backend` commits
+it every 100 ms. Until then, the WAL protects them from a crash.
+"""
+
+import os
+from collections.abc import Iterable, Iterator, Mapping
+from pathlib import Path
+
+import lmdb
+
+from miniet.schema import BUCKETS
+
+
+def map_file(path: Path, map_bytes: int, *, sync: bool) -> lmdb.Environment:
+    """Map the file with `mmap`. That reserves addresses, but takes no memory yet.
+
+    Args:
+        map_bytes: size of the map; the file can grow up to it.
+        sync: whether a commit waits for the disk.
+    """
+    return lmdb.open(
+        os.fsencode(path),
+        subdir=False,
+        map_size=map_bytes,
+        max_dbs=len(BUCKETS),
+        mode=0o600,
+        sync=sync,
+        metasync=sync,
+        lib_version=0,
+    )
+
+
+def begin(env: lmdb.Environment) -> "lmdb.Transaction[memoryview]":
+    """Begin the write transaction of a mapped file; there is only one at a time."""
+    return env.begin(write=True, buffers=True)
+
+
+def commit(
+    txn: "lmdb.Transaction[memoryview]", env: lmdb.Environment
+) -> "lmdb.Transaction[memoryview]":
+    """Write the changed pages to the file; return the next write transaction.
+
+    They are written with system calls, not through the map, and only over free pages.
+    A last write then switches to the new trees, so a crash leaves the old or the new.
+    """
+    txn.commit()
+    return begin(env)
+
+
+class Buckets:
+    """The buckets as one transaction sees them: a commit, plus its own writes.
+
+    Args:
+        databases: LMDB's handle of each bucket.
+    """
+
+    __slots__ = ("_databases", "_readers", "_txn", "_writers")
+
+    def __init__(
+        self,
+        txn: "lmdb.Transaction[memoryview]",
+        databases: Mapping[bytes, lmdb._Database],
+    ) -> None:
+        self._txn = txn
+        self._databases = databases
+        # A cursor looks on its last page first, so keeping one per bucket makes a get a
+        # quarter faster, and a put a third.
+        self._readers = {bucket: self.cursor(bucket) for bucket in databases}
+        self._writers = {bucket: self.cursor(bucket) for bucket in databases}
+
+    def put(self, bucket: bytes, key: bytes, value: bytes) -> None:
+        """Copy the key's page to the heap, if it is not there yet, and change it."""
+        self._writers[bucket].put(key, value)
+
+    def append(self, bucket: bytes, key: bytes, value: bytes) -> bool:
+        """Put a key after all others, as each new revision is; False if it is not."""
+        is_added: bool = self._writers[bucket].put(key, value, append=True)
+        return is_added
+
+    def get(self, bucket: bytes, key: bytes) -> memoryview | None:
+        """Return a view of the value in its page, not a copy; None if it is missing."""
+        value: memoryview | None = self._readers[bucket].get(key)
+        return value
+
+    def get_each(
+        self, bucket: bytes, keys: Iterable[bytes | bytearray]
+    ) -> Iterator[memoryview | None]:
+        """Run `get` for each key."""
+        return map(self._readers[bucket].get, keys)
+
+    def delete(self, bucket: bytes, key: bytes) -> None:
+        """Remove a key, if it exists. Pages that only it needed become free."""
+        self._txn.delete(key, db=self._databases[bucket])
+
+    def cursor(self, bucket: bytes) -> "lmdb.Cursor[memoryview]":
+        """Return a new cursor, which walks through a bucket in key order."""
+        return self._txn.cursor(self._databases[bucket])
