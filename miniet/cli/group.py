@@ -26,6 +26,14 @@ COMMANDS = {
 
 The text is kept here so that `miniet --help` imports no command."""
 
+_GROUPS = {
+    "Main commands": ("explore", "serve", "doctor"),
+    "Look inside": ("inspect", "memory", "lab"),
+    "Test": ("check", "cluster"),
+    "Diagnose and plan": ("keys", "record", "view", "observe", "predict"),
+}
+"""The sections of `miniet --help`."""
+
 
 class _Commands(click.Group):
     """A group that imports a command when it is used."""
@@ -51,8 +59,10 @@ class _Commands(click.Group):
         self, ctx: click.Context, formatter: click.HelpFormatter
     ) -> None:
         """List the commands without importing them."""
-        with formatter.section("Commands"):
-            formatter.write_dl(list(COMMANDS.items()))
+        width = max(map(len, COMMANDS))
+        for title, names in _GROUPS.items():
+            with formatter.section(title):
+                formatter.write_dl([(n.ljust(width), COMMANDS[n]) for n in names])
 
 
 @click.group(cls=_Commands, context_settings={"help_option_names": ["-h", "--help"]})

@@ -81,6 +81,12 @@ def test_help_of_the_group_names_every_command() -> None:
     assert max(map(len, result.output.splitlines())) <= 80
 
 
+def test_help_lists_the_three_main_commands_first() -> None:
+    names = re.findall(r"^  ([a-z]+)  ", invoke("--help").output, re.MULTILINE)
+    assert names[:3] == ["explore", "serve", "doctor"]
+    assert sorted(names) == sorted(COMMANDS)
+
+
 def test_serve_help_lists_the_current_flag_name_first() -> None:
     words = invoke("serve", "--help").output.split()
     name = "snapshot-catchup-entries"
