@@ -16,6 +16,7 @@ from miniet.memory.compare import Growth, compare, line_growth
 from miniet.memory.components import Component
 from miniet.memory.peak import PeakFinder
 from miniet.memory.traced import Traced
+from miniet.server.member.tracing import LATE_IMPORTS
 from miniet.server.node import Node
 from miniet.server.rpc.workers import in_thread
 from miniet.units import KIB, signed_size
@@ -36,12 +37,13 @@ _COUNTS = {
     },
     Component.SERVER: {"connection_count": ("connection", "connections")},
 }
-_LATE_IMPORTS = (
-    "miniet.embedded.budget",
-    "miniet.server.cluster",
-    "miniet.server.member.inspector",
-    "miniet.server.web",
-)
+_BACKEND_ROWS = {
+    "backend size": "the file, not on the heap",
+    "backend size in use": "its pages that hold data",
+    "mapped backend": "its resident pages, part of RSS",
+}
+"""The rows below the heap. Diffs of captures have the same names for these sizes."""
+_LATE_IMPORTS = (*LATE_IMPORTS, "miniet.embedded.budget")
 """Modules that a server imports on first use. They are no part of a block's growth."""
 _CLIENT_IMPORTS = ("miniet.client.etcd", "grpc._channel")
 """The same for the built-in client; grpcio imports the second for its first channel."""
@@ -56,9 +58,13 @@ _ESTIMATE_NOTE = (
 class MemoryTrace:
     """How the server's memory changed during a block, and how high it rose.
 
-    `print(trace)` shows a table, and `trace["raft"]` is one component's growth in
-    bytes. Allocations of the calling code and its client are left out. All sizes are
-    relative to the start of the block.
+    `print(trace)` shows a table, and `trace["raft log"]` is one row's growth in bytes.
+    Allocations of the calling code and its client are left out. All sizes are relative
+    to the start of the block.
+
+    `trace["backend"]` counts only the backend's Python objects. Its pages are not on
+    the heap: "backend size" is the file, "backend size in use" the part that holds
+    data, and "mapped backend" the part that is resident.
 
     Attributes:
         before, after: the captures at both ends of the block.
@@ -113,7 +119,7 @@ class MemoryTrace:
         from miniet.report.html.memory import diff_page
         from miniet.report.html.writer import write_page
 
-        page = diff_page(self.before, self._after(), self._peak_lines())
+        page = diff_page(self.before, self._after(), self._peak_lines(), self._rows())
         Path(path).write_text(write_page(page), "utf-8")
 
     def __getitem__(self, name: str) -> int:
@@ -122,8 +128,14 @@ class MemoryTrace:
         for component in Component:
             if name in (component, component.label):
                 return self.by_component.get(component, 0)
-        labels = ", ".join(repr(component.label) for component in Component)
-        raise KeyError(f"unknown component {name!r}; use one of {labels}")
+        if name in _BACKEND_ROWS:
+            growth = self._backend_growth()[name]
+            if growth is None:
+                raise KeyError(f"{name!r} is unavailable on this operating system")
+            return growth
+        labels = [*(component.label for component in Component), *_BACKEND_ROWS]
+        known = ", ".join(map(repr, labels))
+        raise KeyError(f"unknown component {name!r}; use one of {known}")
 
     def __repr__(self) -> str:
         if self.after is None:
@@ -167,14 +179,32 @@ class MemoryTrace:
         name, total, top, note = row("Python heap", ordered)
         if estimated and abs(self.total_bytes) < _UNCERTAIN_BYTES:
             total, note = "near 0", "too small to estimate its sign"
-        database = signed_size(self._count_growth("backend_size_bytes"))
+        notes = {c: self._contents(c) for c in shown}
+        notes[Component.BACKEND] = "only Python objects; its pages are below"
+        pages = {
+            name: "unavailable" if growth is None else signed_size(growth)
+            for name, growth in self._backend_growth().items()
+        }
         return [
             ("Component", "Growth", "At peak", "Contents"),
-            *(row(c.label, [c], self._contents(c)) for c in shown),
+            *(row(c.label, [c], notes[c]) for c in shown),
             *([row("smaller parts", others)] if others else []),
             (name, total, top, note),
-            ("mapped backend", database, "", "the file, not on the heap"),
+            *((name, pages[name], "", note) for name, note in _BACKEND_ROWS.items()),
         ]
+
+    def _backend_growth(self) -> dict[str, int | None]:
+        """Return the growth of each of `_BACKEND_ROWS`; None if it is unavailable."""
+        before, after = (
+            capture.process.mapped_bytes if capture.process else None
+            for capture in (self.before, self._after())
+        )
+        sizes = (
+            self._count_growth("backend_size_bytes"),
+            self._count_growth("backend_in_use_bytes"),
+            None if before is None or after is None else after - before,
+        )
+        return dict(zip(_BACKEND_ROWS, sizes, strict=True))
 
     def _after(self) -> Capture:
         if self.after is None:

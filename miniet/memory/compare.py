@@ -159,7 +159,7 @@ def _with_untraced_frees(
     if has_dropped_items(component, a.counts, b.counts):
         is_significant = freed > abs(measured) // 50
     elif has_replaced_items(component, a.counts, b.counts):
-        is_significant = freed > measured // 2
+        is_significant = freed > measured // 6
     else:  # items may have been replaced, but a small gap is the estimate's error
         is_significant = freed > measured // 2 + _NOISE_BYTES
     if freed > 0 and is_significant:

@@ -3,7 +3,7 @@
 tracemalloc ignores the release of a block that is older than the trace. Without an
 estimate, a compaction would seem to make the index grow.
 
-The sizes are those of 64-bit CPython. `tests/memory/test_trace_accuracy.py` compares
+The sizes are those of 64-bit CPython. `tests/memory/test_estimates.py` compares
 them with tracemalloc.
 """
 
@@ -17,8 +17,9 @@ from miniet.memory.counts import Counts
 _ITEM_BYTES: Mapping[Component, Mapping[str, int]] = {
     Component.RAFT: {"raft_entry_count": 137, "raft_payload_bytes": 1},
     Component.MVCC: {
-        "index_key_count": 170,
-        "index_generation_count": 5,
+        # A key with one generation takes 175 bytes, and each closed generation 140.
+        "index_key_count": 175 - 140,
+        "index_generation_count": 140,
         "index_key_bytes": 1,
         "index_revision_count": 17,
     },
@@ -30,10 +31,11 @@ _ITEM_BYTES: Mapping[Component, Mapping[str, int]] = {
         "attached_key_bytes": 1,
     },
     Component.WATCH: {
-        "stream_count": 1000,
-        "watcher_count": 250,
+        "stream_count": 500,
+        "watcher_count": 215,
+        "range_watcher_count": 120,
         "watcher_key_bytes": 1,
-        "held_event_count": 300,
+        "held_event_count": 340,
         "held_event_bytes": 1,
     },
     Component.SERVER: {
@@ -75,7 +77,7 @@ def has_dropped_items(component: Component, before: Counts, after: Counts) -> bo
 def has_replaced_items(component: Component, before: Counts, after: Counts) -> bool:
     """Return whether the counts prove that a component has rebuilt existing items.
 
-    Deleting a key closes its generation, which the index then stores in a new object.
+    Deleting a key replaces its packed revisions with a longer copy.
     """
     return (
         component is Component.MVCC

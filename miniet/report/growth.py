@@ -19,7 +19,7 @@ lines are summed up."""
 
 def growth_sheets(before: Capture, after: Capture, growth: Growth) -> Iterator[Sheet]:
     """Yield tables of what has changed; a table is empty if nothing has."""
-    yield _components(growth)
+    yield _components(growth, after)
     for component in growth.components:
         yield _lines(component)
     yield _changes("Counts that changed", growth.counts)
@@ -56,11 +56,14 @@ def _lines(growth: ComponentGrowth) -> Sheet:
         (f"{line.file}:{line.line}", signed_size(line.bytes), _signed(line.blocks))
         for line in shown
     ]
-    if shown and others:
+    if others and (shown or growth.is_estimated):
         rest = sum(line.bytes for line in others)
         blocks = sum(line.blocks for line in others)
         name = counted(len(others), "other line")
         rows.append((name, signed_size(rest), _signed(blocks)))
+    if growth.is_estimated:
+        freed = f"about {signed_size(-growth.untraced_freed_bytes)}"
+        rows.append(("older than the trace, estimated", freed, "-"))
     return Sheet(
         title=f"Growth by source line: {growth.component.label}",
         columns=(
@@ -100,29 +103,35 @@ def _label(name: str) -> str:
     return field_label(name)
 
 
-def _components(growth: Growth) -> Sheet:
-    rows = [
-        (
-            found.component.label,
-            size(found.before_bytes),
-            size(found.after_bytes),
-            ("about " if found.is_estimated else "") + signed_size(found.growth_bytes),
-        )
-        for found in growth.components
-    ]
-    if growth.other_growth_bytes:
-        other = signed_size(growth.other_growth_bytes)
-        rows.append(("other", "-", "-", other))
-    return Sheet(
+def _components(growth: Growth, after: Capture) -> Sheet:
+    rows = [_component(found) for found in growth.components]
+    if after.traced and (grown := growth.other_growth_bytes):
+        other = after.traced.other_bytes - after.traced.measurement_bytes
+        rows.append(("other", size(other - grown), size(other), signed_size(grown), ""))
+    sheet = Sheet(
         title="Python memory by component (tracemalloc)",
         columns=(
             Column(name="component", is_text=True),
             Column(name="before"),
             Column(name="after"),
             Column(name="growth"),
+            Column(name="note", is_text=True),
         ),
         rows=rows,
     )
+    has_notes = any(found.is_estimated for found in growth.components)
+    return sheet if has_notes else sheet.with_columns(range(len(sheet.columns) - 1))
+
+
+def _component(found: ComponentGrowth) -> Sequence[str]:
+    growth, note = signed_size(found.growth_bytes), ""
+    if found.is_estimated:
+        growth = f"about {growth}"
+        note = (
+            f"also freed about {size(found.untraced_freed_bytes)} older than the trace"
+        )
+    before, after = size(found.before_bytes), size(found.after_bytes)
+    return found.component.label, before, after, growth, note
 
 
 def _signed(count: int) -> str:

@@ -261,14 +261,14 @@ def test_estimated_frees_are_labelled_and_close_to_the_measurement(workload):
     assert estimated[component] == pytest.approx(measured[component], rel=0.25)
 
 
-def test_deleting_a_few_old_keys_costs_only_their_tombstones():
+def test_deleting_a_few_old_keys_costs_only_their_closed_generations():
     with miniet.Server() as etcd:
         client = etcd.client()
         put_keys(client, 200)
         with etcd.trace_memory() as trace:
             client.delete("/pods/", prefix=True)
     assert Component.MVCC in trace.estimated
-    assert 0 < trace["key index"] < 200 * 30
+    assert 200 * 120 < trace["key index"] < 200 * 180
 
 
 def test_small_estimated_total_is_printed_without_a_sign():

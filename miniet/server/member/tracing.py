@@ -5,6 +5,7 @@
 
 import os
 from collections.abc import Mapping
+from importlib import import_module
 from threading import Lock
 from tracemalloc import is_tracing
 
@@ -14,6 +15,14 @@ from miniet.memory.process import ProcessMemory, read_process
 from miniet.terminal import get_logger
 
 logger = get_logger(__name__)
+
+LATE_IMPORTS = (
+    "miniet.server.cluster",
+    "miniet.server.member.inspector",
+    "miniet.server.web",
+)
+"""Modules that a server imports on first use. Imported under tracing, they would count
+as its growth, and make each snapshot ten times as slow."""
 
 _switching = Lock()
 _users: "set[TracingSwitch]" = set()
@@ -47,7 +56,7 @@ class TracingSwitch:
         held_bytes: Mapping[Component, int] | None = None,
         holder: object = None,
     ) -> None:
-        """Switch on or off. May take 200 ms.
+        """Switch on or off. May take a second.
 
         Args:
             frame_count: frames kept per block; 0: `tracing.FRAME_COUNT`.
@@ -69,6 +78,8 @@ class TracingSwitch:
                 return
             if not is_tracing():
                 _stop()  # the program may have stopped tracemalloc by itself
+                for module in LATE_IMPORTS:
+                    import_module(module)
                 baseline = read_memory(path)
                 tracing.start(frame_count or tracing.FRAME_COUNT)
                 self.baseline, self.untraced_bytes = baseline, held_bytes or {}

@@ -1,0 +1,93 @@
+"""A trace shows each size under one name, and its rows add up."""
+
+import re
+import subprocess
+import sys
+from dataclasses import replace
+
+import pytest
+
+import miniet
+from miniet.memory.compare import compare
+from miniet.report.growth import growth_sheets
+from miniet.units import KIB, MIB, signed_size
+
+pytestmark = pytest.mark.traced
+
+BACKEND_ROWS = ("backend size", "backend size in use", "mapped backend")
+
+
+@pytest.fixture(scope="module")
+def trace():
+    """A compaction of 10 MB and of 1,000 keys, all older than the trace."""
+    with miniet.Server() as etcd:
+        client = etcd.client()
+        etcd.load({f"/small/{n}": "" for n in range(1000)})
+        client.delete("/small/", prefix=True)
+        for _ in range(10):
+            revision = client.put("key", bytes(MIB))
+        with etcd.trace_memory() as trace:
+            client.compact(revision)
+    return trace
+
+
+def test_compaction_frees_pages_but_not_the_file_and_makes_it_resident(trace):
+    assert trace["backend size in use"] == pytest.approx(-9 * MIB, rel=0.05)
+    assert 0 <= trace["backend size"] < MIB
+    assert trace["mapped backend"] > 9 * MIB  # it hashes the values
+    assert abs(trace["backend"]) < 32 * KIB
+
+
+@pytest.mark.parametrize("name", BACKEND_ROWS)
+def test_backend_row_has_one_value_in_print_in_html_and_by_index(trace, name, tmp_path):
+    value = signed_size(trace[name])
+    assert re.search(rf"(?m)^{name} +{re.escape(value)} ", str(trace))
+    trace.save_report(path := tmp_path / "trace.html")
+    for html in (trace._repr_html_(), path.read_text()):
+        rows = re.findall(rf">{name}</t[dh]>(.*?)</tr>", html, re.DOTALL)
+        assert rows
+        assert all(f">{value}<" in row for row in rows)
+
+
+def test_unknown_resident_size_is_not_shown_as_zero(trace, monkeypatch):
+    monkeypatch.setattr(trace, "after", replace(trace.after, process=None))
+    assert re.search(r"mapped backend +unavailable", str(trace))
+    with pytest.raises(KeyError, match="unavailable"):
+        trace["mapped backend"]
+
+
+def number(cell):
+    """Return the last size in a cell in bytes, and how much rounding may hide."""
+    digits, unit = re.findall(r"([+-]?[\d.,]+) ([KM]i)?B", cell)[-1]
+    factor = {"": 1, "Ki": KIB, "Mi": MIB}[unit]
+    return float(digits.replace(",", "")) * factor, factor / 20
+
+
+def assert_adds_up(total, parts):
+    sizes, errors = zip(*map(number, [total, *parts]), strict=True)
+    assert sum(sizes[1:]) == pytest.approx(sizes[0], abs=sum(errors))
+
+
+def test_rows_of_the_diff_add_up_with_their_estimated_frees(trace):
+    growth = compare(trace.before, trace.after)
+    summary, *sheets = growth_sheets(trace.before, trace.after, growth)
+    lines = {sheet.title.partition(": ")[2]: sheet.rows for sheet in sheets}
+    assert any("older than the trace" in row[-1] for row in summary.rows)
+    for name, before, after, grown, note in summary.rows:
+        assert_adds_up(after, [before, grown, *filter(None, [note])])
+        if lines.get(name):
+            assert_adds_up(grown, [row[1] for row in lines[name]])
+
+
+@pytest.mark.extended
+def test_early_tracing_leaves_the_servers_late_imports_out_of_the_snapshots():
+    program = """
+import miniet
+with miniet.Server() as etcd:
+    etcd.client().put("key")
+    etcd.set_tracing(True)
+    with etcd.trace_memory() as trace:
+        pass
+print(len(trace.snapshots[0].traces))
+"""
+    assert int(subprocess.check_output([sys.executable, "-c", program])) < 4000
