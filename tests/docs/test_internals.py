@@ -42,6 +42,15 @@ def test_session(capsys):
         session["etcd"].stop()
 
 
+def test_readme_states_the_length_of_the_five_files():
+    readme = (ROOT / "README.md").read_text("utf-8")
+    files = re.findall(r"\]\((miniet/\S+\.py)\) \|$", readme, re.MULTILINE)
+    stated = re.search(r"five files, about ([\d,]+) lines", readme)[1]
+    count = sum((ROOT / file).read_text("utf-8").count("\n") for file in files)
+    assert len(files) == 5
+    assert count == pytest.approx(int(stated.replace(",", "")), rel=0.1)
+
+
 @pytest.mark.etcd
 @pytest.mark.skipif(find_binary("etcdctl", "3.6") is None, reason="no etcdctl 3.6")
 def test_case_study():

@@ -52,8 +52,11 @@ ETCD_BUGS = (
         name="mvcc/etcd-22376",
         breaks="a key that one txn deleted and put again loses its value",
         file="miniet/mvcc/key_index.py",
-        old=" and not self.get(at)",
-        new="",
+        old="        tombstone = self._tombstone_at(at) if",
+        new="        ends = [each.deleted_main for each in self.closed or ()]\n"
+        "        if keeps_deletes and at in ends and self.get(at):\n"
+        "            keep = set()\n"
+        "        tombstone = self._tombstone_at(at) if",
     ),
     _bug(
         name="engine/physical-responds-early",

@@ -53,6 +53,8 @@ def test_reads_below_the_compact_revision_fail_as_soon_as_it_is_accepted(case):
 @effort(50)
 @given(CASES)
 @example(cases.ENDS_IN_A_DELETION)
+@example(cases.DELETES_AND_PUTS_AGAIN)
+@example(cases.THEN_DELETES_AGAIN)
 def test_generations_shrink_exactly_by_the_rule(case):
     """A key keeps every later change, and the put that a read at the revision sees.
 
