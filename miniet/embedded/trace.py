@@ -236,6 +236,12 @@ class MemoryTrace:
         )
 
 
+async def import_ahead(has_clients: bool) -> None:
+    """Import what a traced block may need; best before tracing is switched on."""
+    modules = _LATE_IMPORTS + (_CLIENT_IMPORTS if has_clients else ())
+    await in_thread(lambda: [*map(import_module, modules)])
+
+
 @asynccontextmanager
 async def trace_memory(
     server: Node, settle: Callable[[], Awaitable[None]], has_clients: bool = True
@@ -246,8 +252,7 @@ async def trace_memory(
         settle: waits until the server is idle and has committed.
         has_clients: whether `client()` creates its clients in this process.
     """
-    modules = _LATE_IMPORTS + (_CLIENT_IMPORTS if has_clients else ())
-    await in_thread(lambda: [*map(import_module, modules)])
+    await import_ahead(has_clients)
 
     async def read() -> Capture:
         await settle()

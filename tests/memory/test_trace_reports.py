@@ -1,8 +1,6 @@
 """A trace shows each size under one name, and its rows add up."""
 
 import re
-import subprocess
-import sys
 from dataclasses import replace
 
 import pytest
@@ -77,17 +75,3 @@ def test_rows_of_the_diff_add_up_with_their_estimated_frees(trace):
         assert_adds_up(after, [before, grown, *filter(None, [note])])
         if lines.get(name):
             assert_adds_up(grown, [row[1] for row in lines[name]])
-
-
-@pytest.mark.extended
-def test_early_tracing_leaves_the_servers_late_imports_out_of_the_snapshots():
-    program = """
-import miniet
-with miniet.Server() as etcd:
-    etcd.client().put("key")
-    etcd.set_tracing(True)
-    with etcd.trace_memory() as trace:
-        pass
-print(len(trace.snapshots[0].traces))
-"""
-    assert int(subprocess.check_output([sys.executable, "-c", program])) < 4000

@@ -22,7 +22,7 @@ LATE_IMPORTS = (
     "miniet.server.web",
 )
 """Modules that a server imports on first use. Imported under tracing, they would count
-as its growth, and make each snapshot ten times as slow."""
+as its growth, and slow down each snapshot."""
 
 _switching = Lock()
 _users: "set[TracingSwitch]" = set()
