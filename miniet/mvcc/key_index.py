@@ -239,6 +239,7 @@ class Generation:
     @property
     def deleted_main(self) -> int:
         """Main revision of the tombstone; only for a closed generation."""
+        main: int
         main, _ = packed.read(self.revisions, packed.LAST)
         return main
 

@@ -42,6 +42,22 @@ class TreeIndex:
         before the first.
     """
 
+    __slots__ = (
+        "_counter",
+        "_cut_so_far",
+        "_entries",
+        "_keys",
+        "_unsorted",
+        "compacted_revision_count",
+        "cut_revision_count",
+        "generation_count",
+        "keeps_deletes",
+        "key_bytes",
+        "live_count",
+        "newest_main",
+        "revision_count",
+    )
+
     def __init__(self, *, keeps_deletes: bool = False) -> None:
         self.keeps_deletes = keeps_deletes
         # The map.

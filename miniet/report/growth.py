@@ -59,7 +59,7 @@ def _lines(growth: ComponentGrowth) -> Sheet:
     if others and (shown or growth.is_estimated):
         rest = sum(line.bytes for line in others)
         blocks = sum(line.blocks for line in others)
-        name = counted(len(others), "other line")
+        name = counted(len(others), "other line" if shown else "line")
         rows.append((name, signed_size(rest), _signed(blocks)))
     if growth.is_estimated:
         freed = f"about {signed_size(-growth.untraced_freed_bytes)}"
