@@ -170,6 +170,9 @@ HARMLESS = {
     "count_up_to: if (read(revisions, LAST)[0] < at):": (
         "it skips a shortcut, and the bisection finds the same count"
     ),
+    "count_up_to: return 1": (
+        "a compaction then drops nothing either, and earlier reads are rejected"
+    ),
     "has_history: return bool(self.closed) or (packed.count(self.revisions) >= 1)": (
         "it skips a shortcut, and `KeyIndex.compact` keeps the same revision"
     ),
