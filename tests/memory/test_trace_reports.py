@@ -1,6 +1,8 @@
 """A trace shows each size under one name, and its rows add up."""
 
 import re
+import subprocess
+import sys
 from dataclasses import replace
 
 import pytest
@@ -75,3 +77,17 @@ def test_rows_of_the_diff_add_up_with_their_estimated_frees(trace):
         assert_adds_up(after, [before, grown, *filter(None, [note])])
         if lines.get(name):
             assert_adds_up(grown, [row[1] for row in lines[name]])
+
+
+@pytest.mark.extended
+def test_early_tracing_leaves_miniets_own_imports_out_of_the_snapshots():
+    program = """
+import miniet
+with miniet.Server() as etcd:
+    etcd.set_tracing(True)
+    etcd.client().put("key")
+    with etcd.trace_memory() as trace:
+        pass
+print(len(trace.snapshots[0].traces))
+"""
+    assert int(subprocess.check_output([sys.executable, "-c", program])) < 3000
