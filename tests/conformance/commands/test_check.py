@@ -292,9 +292,10 @@ def test_saved_histories_are_read_back(tmp_path):
     assert [history for history, _ in read_counterexamples(path)] == saved
 
 
-def test_result_of_0_4_0_replays(embedded):
+@pytest.mark.parametrize("release", ["9f36e5d", "1e716739"])
+def test_result_of_a_release_replays(embedded, release):
     embedded(emulate="3.4")
-    saved = Path(__file__).parents[2] / "compatibility/releases/9f36e5d/check.json"
+    saved = Path(__file__).parents[2] / f"compatibility/releases/{release}/check.json"
     [before] = json.loads(saved.read_text())["counterexamples"]
     [found] = json.loads(check("--replay", saved, "--json").stdout)["counterexamples"]
     assert found == before | {"accepted": False, "failed_replays": 10}
