@@ -16,7 +16,7 @@
 #
 #   make oracle   the API tests on every etcd, then 10 minutes of random commands
 #   make mutants  mutation testing of the core
-#   make compaction-mutants   check that test_compaction.py alone catches planted bugs
+#   make compaction-mutants   check that the compaction properties catch planted bugs
 #   make soak     check for leaks and lost events under 20 minutes of mixed load
 #   make simulate 10 minutes of deterministic simulation with injected faults
 #   make watches  watch delivery under 30 generated loads, compared with etcd 3.6
