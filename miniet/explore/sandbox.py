@@ -34,8 +34,12 @@ QUOTA_BYTES = 64 * MIB
 
 _HOLDS: Final = ("wal", "apply", "commit")
 _POLL_S = 0.004
-_SETTLE_S_MAX = 1.0
-_CATCH_UP_S_MAX = 20.0
+_QUIET_S_MAX = 1.0
+"""Short, because another client may never stop."""
+_EFFECT_S_MAX = 20.0
+"""For a commit or a replication, which always comes, but late on a busy machine."""
+_ELECTION_TIMEOUT_MS = 4_000
+"""If a busy machine stalls the leader, an election would change a lesson's roles."""
 
 
 class Sandbox:
@@ -169,12 +173,13 @@ class Sandbox:
             viewer.note_restart()
 
     def _new_cluster(self, size: int) -> Cluster:
+        patience = {"election_timeout_ms": _ELECTION_TIMEOUT_MS} if size > 1 else {}
         return Cluster(
             size,
             clock="frozen",
             has_gates=size > 1,
             backend_batch_interval_s=0.02,
-            **self._settings,
+            **(self._settings | patience),
         )
 
     def _hand_leadership_to(self, member: Member) -> None:
@@ -281,10 +286,10 @@ class Sandbox:
     # ---- reading
 
     def settle(self) -> None:
-        """Wait briefly for an action's replication, commits and watch events."""
+        """Wait for an action's replication, commits and watch events."""
         if len(self.processes) > 1:
             with suppress(MinietError):  # without a quorum, nothing is replicated
-                wait_until(self._is_replicated, _CATCH_UP_S_MAX)
+                wait_until(self._is_replicated, _EFFECT_S_MAX)
         before = None
 
         def is_quiet() -> bool:
@@ -295,7 +300,9 @@ class Sandbox:
             return earlier == before and (bool(self._holds) or not is_open)
 
         with suppress(MinietError):  # a member is waiting for a quorum to start
-            wait_until(is_quiet, _SETTLE_S_MAX)
+            wait_until(is_quiet, _QUIET_S_MAX)
+            for member in () if self._holds else self.running():
+                _wait_for_commit(member)
 
     def _is_replicated(self) -> bool:
         """Whether the followers have applied all entries, and the leader knows it."""
@@ -312,6 +319,16 @@ class Sandbox:
         """Return tracemalloc's measurement; None if the server is not traced now."""
         with self._stop_lock:
             return self.server.capture().traced if self.server.is_running else None
+
+
+def _wait_for_commit(member: Server | Member) -> None:
+    """Wait for the backend's open transaction, but not for later ones."""
+    before = member.statistics().backend
+    if before.uncommitted_operation_count:
+        wait_until(
+            lambda: member.statistics().backend.commit_count > before.commit_count,
+            _EFFECT_S_MAX,
+        )
 
 
 def wait_until(is_done: Callable[[], bool], timeout_s: float) -> None:

@@ -2,14 +2,12 @@
 
 import re
 import subprocess
-from functools import partial
 from pathlib import Path
 from random import Random
 
 import pytest
 
 from miniet.client import EtcdClient
-from miniet.cluster.cluster import Cluster
 from miniet.explore.server import ExploreServer
 from miniet.pb import rpc_pb2
 from tests.browser.explorer_page import DESKTOP, PHONE, ExplorerPage
@@ -281,13 +279,10 @@ def test_range_lesson_shows_a_response_for_each_client(explorer):
     check_views(explorer)
 
 
-def test_followers_lesson_shows_the_price_of_a_short_log(explorer, monkeypatch):
+def test_followers_lesson_shows_the_price_of_a_short_log(explorer):
     def standing():
         return explorer.members(".standing > span")[2]
 
-    # An election would change the roles and the entries, if the machine stalls.
-    patient = partial(Cluster, election_timeout_ms=4000)
-    monkeypatch.setattr("miniet.explore.sandbox.Cluster", patient)
     explorer.play("Followers")
     explorer.next()
     roles = [role.split(",")[0] for role in explorer.members(".role")]

@@ -223,7 +223,6 @@ def untraced_explorer(release):
     with (
         TemporaryDirectory() as directory,
         patch.object(sandbox, "is_compiled", lambda: True),  # tracing is slow
-        patch.object(sandbox, "_SETTLE_S_MAX", 20),  # the machine may be overloaded
     ):
         own = Sandbox(Path(directory, "data"), release)
         own.start()

@@ -224,13 +224,20 @@ def test_watcher_lesson_waits_for_a_slow_client(explorer, monkeypatch):
         return key_text(key)
 
     monkeypatch.setattr(readers, "key_text", slow_key_text)
-    monkeypatch.setattr(sandbox, "_SETTLE_S_MAX", 0.05)
+    monkeypatch.setattr(sandbox, "_QUIET_S_MAX", 0.05)
     explorer.act({"action": "lesson", "lesson": "watchers"})
     states = [explorer.act({"action": "next"}) for _ in range(7)]
     received = [state["watch_clients"][0]["event_count"] for state in states]
     assert received == [2, 3, 3, 3, 3, 13, 169]
     (victim,) = states[3]["inspection"]["watchers"]["watchers"]
     assert (victim["queued_count"], victim["event_count"]) == (128, 129)
+
+
+def test_action_waits_for_a_commit_that_is_later_than_the_quiet(explorer, monkeypatch):
+    monkeypatch.setattr(sandbox, "_QUIET_S_MAX", 0)
+    for _ in range(5):
+        records = explorer.act(PUT)["inspection"]["backend"]["records"]
+        assert all(each["is_committed"] for each in records)
 
 
 def stored(state):
