@@ -65,7 +65,7 @@ class GoModel:
         """
         self._profile = profile
         self._peer_count = peer_count
-        self._snapshot_count = snapshot_count or profile.release.snapshot_count
+        self._rule = profile.release.truncation(snapshot_count or None)
         keeps = profile.go.keeps_freed_pages
         if madvdontneed is not None:
             keeps = madvdontneed == 0
@@ -154,13 +154,11 @@ class GoModel:
         heap = self._heap.step(
             live,
             dropped=(
-                Band(0, 0, 0)
-                if is_restarted
-                else dropped(counts, before, self._snapshot_count)
+                Band(0, 0, 0) if is_restarted else dropped(counts, before, self._rule)
             ),
             burst=burst(counts, before, self._profile, is_restarted=is_restarted),
             churn=work,
-            settled_bytes=settled_bytes(counts, before, self._profile, work),
+            settled_bytes=settled_bytes(counts, before, self._rule, work),
             stacks=stacks(counts, self._profile),
             idle_s=idle_s,
         )

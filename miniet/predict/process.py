@@ -6,11 +6,14 @@ burst      memory that was live only for a moment: range responses while they ar
            large transactions, a defragmentation
 """
 
+from dataclasses import replace
+
 from miniet.memory.counts import Counts
 from miniet.predict import calibration as fitted
 from miniet.predict.live_heap import around, is_catching_up
 from miniet.predict.prediction import Band
 from miniet.predict.profiles import Profile
+from miniet.releases import LogPosition, Truncation
 
 NOTHING = Band(0, 0, 0)
 
@@ -43,28 +46,31 @@ def churn(counts: Counts, before: Counts, *, is_restarted: bool) -> Band:
     return Band(round(likely / 2), round(likely), round(2 * likely))
 
 
-def dropped(counts: Counts, before: Counts, snapshot_count: int) -> Band:
+def dropped(counts: Counts, before: Counts, rule: Truncation) -> Band:
     """Estimate the memory that was live during the load and is free now.
 
     This is the memory of entries that were cut from the log, and memory that was only
     needed to make new watchers.
-
-    Args:
-        snapshot_count: most entries between two cuts of the log.
     """
     watchers = max(0, counts.watcher_count - before.watcher_count)
     total = watchers * fitted.NEW_WATCHER_BYTES
     count = counts.raft_entry_count
     if before.raft_first_index < counts.raft_first_index and count:
         mean = counts.raft_payload_bytes / count
-        kept = counts.raft_snapshot_index - counts.raft_first_index
+        # The counts show how many catch-up entries the last truncation has kept.
+        kept = max(0, count - _since_truncation(counts, rule))
+        longest = replace(rule, catchup_entries=kept).longest
         new = counts.raft_last_index - before.raft_last_index
-        most = before.raft_payload_bytes + min(new, snapshot_count + kept) * mean
+        added = min(new, max(0, longest - before.raft_entry_count))
+        most = max(
+            before.raft_payload_bytes + added * mean,
+            min(before.raft_entry_count + new, longest) * mean,
+        )
         total += max(0, round(most) - counts.raft_payload_bytes)
     return Band(0, total, round(1.2 * total))
 
 
-def settled_bytes(counts: Counts, before: Counts, profile: Profile, work: Band) -> int:
+def settled_bytes(counts: Counts, before: Counts, rule: Truncation, work: Band) -> int:
     """Estimate how much of `work` was allocated after the log's old entries were cut.
 
     Most releases cut the log at a snapshot, so all old entries go at once. A release
@@ -74,10 +80,10 @@ def settled_bytes(counts: Counts, before: Counts, profile: Profile, work: Band) 
     new = counts.raft_last_index - before.raft_last_index
     if new <= 0 or counts.raft_first_index <= before.raft_first_index:
         return work.likely
-    if profile.release.memory_snapshot_count:
+    if rule.memory_snapshot_count:
         after = counts.raft_first_index - before.raft_last_index
     else:
-        after = counts.raft_last_index - counts.raft_snapshot_index
+        after = _since_truncation(counts, rule)
     return round(work.likely * min(1.0, max(0, after) / new))
 
 
@@ -136,6 +142,15 @@ def heap_in_use(live: Band, heap: Band) -> Band:
         max(quiet, round((quiet + heap.likely) / 2)),
         max(round(high * live.high) + fitted.SPAN_BYTES, heap.high),
     )
+
+
+def _since_truncation(counts: Counts, rule: Truncation) -> int:
+    """Return the entries since the last snapshot. Counts show only those on disk."""
+    on_disk, last = counts.raft_snapshot_index, counts.raft_last_index
+    if not rule.memory_snapshot_count:
+        return last - on_disk
+    now = rule.advance(LogPosition(on_disk, on_disk, on_disk), last)
+    return last - now.snapshot_index
 
 
 def _ranges(counts: Counts, before: Counts, profile: Profile) -> Band:

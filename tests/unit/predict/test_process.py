@@ -77,8 +77,8 @@ def test_log_was_longer_before_it_was_cut() -> None:
         raft_snapshot_index=100_001,
     )
     longest = 100 * MIB + round(5 * MIB / 5_000)
-    assert dropped(after, before, 100_000).likely == longest - 5 * MIB
-    assert dropped(after, after, 100_000) == NOTHING
+    assert dropped(after, before, PROFILE.release.truncation()).likely == longest - 5 * MIB
+    assert dropped(after, after, PROFILE.release.truncation()) == NOTHING
 
 
 def test_start_allocates_what_the_log_holds() -> None:
