@@ -16,6 +16,8 @@ class SlowClient(EtcdClient):
     This reproduces a client that is busy, or behind a slow network.
     """
 
+    _last_range: Any = None
+
     def send_range(self, request: rpc_pb2.RangeRequest) -> Callable[[], Any]:
         """Send a range request; return a function that reads the RangeResponse."""
         # gRPC reads a unary response immediately, but a stream only on demand.
@@ -24,7 +26,12 @@ class SlowClient(EtcdClient):
             request_serializer=rpc_pb2.RangeRequest.SerializeToString,
             response_deserializer=rpc_pb2.RangeResponse.FromString,
         )(request, metadata=self._metadata)
+        self._last_range = responses
         return lambda: self._answer("KV/Range", lambda: next(responses))
+
+    def wait_for_range(self) -> None:
+        """Wait until the server has built its response to the last `send_range`."""
+        self._last_range.initial_metadata()
 
     def _open(self) -> grpc.Channel:
         return open_channel(self.endpoint, self.credentials, has_fixed_window=True)

@@ -196,6 +196,8 @@ def _slow_range(sandbox: Sandbox, fields: Fields) -> str:
     sandbox.client.range(request.key, revision=request.revision, count_only=True)
     for _ in range(clients):
         sandbox.ranges.append(RangeReader(sandbox.leader.endpoint, request))
+    for reader in sandbox.ranges[-clients:]:
+        reader.wait()
     return f"range {label} by {counted(clients, 'slow client')}"
 
 

@@ -78,6 +78,10 @@ class RangeReader:
         # Return only after the server has received the request.
         self._client.range(request.key, count_only=True)
 
+    def wait(self) -> None:
+        """Return once the server holds the response."""
+        self._client.wait_for_range()
+
     def finish(self) -> int:
         """Read the response, disconnect, and return the response's size."""
         with self._client:

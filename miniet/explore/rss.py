@@ -146,10 +146,14 @@ class RssModel:
         simulation.pause()
 
     def _read(self, counts: Counts, new: dict[str, int], held: dict[str, int]) -> None:
-        """Replay ranges, of at most the largest size so far, or a watcher's history."""
+        """Replay ranges, of at most the largest size so far, or a watcher's history.
+
+        Ranges whose responses are still unread were built at the same time.
+        """
         total, count = new["read_bytes"], 1
         if new["ranges"]:
-            count = ceil(total / max(1, counts.range_response_bytes_max))
+            unread = held["server"] - self._held.get("server", 0)
+            count = ceil(total / max(1, counts.range_response_bytes_max, unread))
             count = min(count, new["ranges"], _READS_MAX)
         for number in range(1, count + 1):
             self._simulation.read(total / count, counts.backend_in_use_bytes)

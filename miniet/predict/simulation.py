@@ -16,7 +16,9 @@ from math import ceil
 from miniet.predict import calibration as fitted
 from miniet.predict.bolt_file import BoltFile
 from miniet.predict.collector import Collector
+from miniet.predict.go_sizes import size_class
 from miniet.predict.live_heap import empty_heap
+from miniet.predict.planned_member import REQUEST_BYTES
 from miniet.predict.profiles import Profile
 from miniet.releases import LogPosition, Truncation
 from miniet.units import KIB, MIB
@@ -61,7 +63,9 @@ class Sample:
 class Simulation:
     """One member, from its first startup on. Call its methods as the requests come."""
 
-    def __init__(self, profile: Profile, rule: Truncation, peer_count: int = 0) -> None:
+    def __init__(
+        self, profile: Profile, rule: Truncation, peer_count: int = 0, gogc: int = 100
+    ) -> None:
         self.samples: deque[Sample] = deque(maxlen=SAMPLES_MAX)
         """The last turning points, oldest first."""
         self.file = BoltFile(profile.release.file_step_bytes)
@@ -70,6 +74,7 @@ class Simulation:
         self.is_log_held = False
         """A leader does not truncate its log soon after it has sent a snapshot."""
         self._profile, self._rule, self._peer_count = profile, rule, peer_count
+        self._gogc = gogc
         self._log: deque[tuple[int, float]] = deque()  # index and size
         self._allocated = self._wal_bytes = self._idle_s = 0.0
         self._start()
@@ -82,8 +87,9 @@ class Simulation:
         if self.is_leader:  # it also holds a message for each follower
             copies, held = fitted.PUT_COPIES, held + self._peer_count
         index = self.position.applied_index + 1
-        self._log.append((index, size))
-        self._live["raft_log"] += size
+        entry = size_class(size + REQUEST_BYTES, self._profile.go)
+        self._log.append((index, entry))
+        self._live["raft_log"] += entry
         self._wal_bytes += size
         if size:
             # The buffers keep the values of earlier batches until they are overwritten.
@@ -111,7 +117,7 @@ class Simulation:
     def read(self, size: float, stored: float) -> None:
         """Decode `size` of the `stored` values, and encode them into one response.
 
-        This is a range, or the history for a watcher that catches up.
+        This is a range, several simultaneous ranges, or a slow watcher's history.
         """
         self.file.read(size / stored)
         self._allocate(size, held=size)
@@ -161,12 +167,18 @@ class Simulation:
         self._allocate(stored)
 
     def idle(self, seconds: float) -> None:
-        """Let time pass. Go collects every two minutes, even without allocations."""
+        """Let time pass. Go collects every two minutes, even without allocations.
+
+        The first of these collections returns little: gRPC's pooled buffers survive
+        it, and the scavenger spares the pages that the last cycle has used.
+        """
         due, left_s = divmod(self._idle_s + seconds, fitted.FORCED_COLLECTION_S)
+        forced_count = self._forced_count + int(due)
         for _ in range(min(2, int(due))):  # further ones would find nothing
             self._collect()
-        self._idle_s = left_s
-        self._heap.scavenge(share=1)
+        self._idle_s, self._forced_count = left_s, forced_count
+        if forced_count != 1:
+            self._heap.scavenge(share=1)
 
     def hold(self, sizes: Mapping[str, float]) -> None:
         """Set some `LIVE_PARTS`, such as the events that wait for slow watchers."""
@@ -203,9 +215,10 @@ class Simulation:
         return min(self._heap.size, sum(self._live.values()) + self._in_flight)
 
     def _start(self) -> None:
-        self._heap = Collector()
+        self._heap = Collector(self._gogc)
         self._live = dict.fromkeys((*LIVE_PARTS, "idle"), 0.0)
         self._in_flight = self._batch_s = self._idle_s = 0.0
+        self._forced_count = 0  # collections in a row that no allocation has caused
         self._batch: list[float] = []
         self._slots: dict[int, float] = {}
         for _ in range(ceil(min(self._wal_bytes, fitted.SEGMENT_BYTES) / MIB)):
@@ -227,7 +240,7 @@ class Simulation:
     def _collect(self) -> None:
         self.sample(is_collection=True)
         self._heap.collect(self._live_bytes)
-        self._idle_s = 0.0
+        self._idle_s, self._forced_count = 0.0, 0
         self.sample()
 
     def _commit(self) -> None:

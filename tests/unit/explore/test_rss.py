@@ -76,6 +76,19 @@ def test_compaction_and_a_second_range_do_not_lower_rss(explorer):
     assert second["rss"]["likely"] >= first["rss"]["likely"] - MIB
 
 
+@pytest.mark.extended
+def test_simultaneous_ranges_need_more_than_consecutive_ones(explorer):
+    """After the slow ranges, etcd 3.6.14 had 164 to 176 MiB in six runs."""
+    sizes = []
+    for action, times in (("range", 4), ("slow-range", 1)):
+        act(explorer, "reset")
+        act(explorer, "put", key="p", prefix="on", size="256KiB", count=60)
+        for _ in range(times):
+            state = act(explorer, action, key="", prefix="on", count=4 // times)
+        sizes.append(state["rss"]["likely"] / MIB)
+    assert sizes[0] + 30 < sizes[1] == pytest.approx(172, rel=0.15)
+
+
 def test_graph_is_continuous_and_ends_at_each_rows_rss(explorer):
     shown = [explorer.act(each)["rss"]["parts"] for each in history_of(10).actions]
     rows = explorer.state()["history"]

@@ -1,13 +1,15 @@
 """The simulation keeps the rules of Go's collector and of bbolt's file."""
 
+from dataclasses import replace
 from itertools import pairwise
 from random import Random
 
 import pytest
 
-from miniet.predict import profile_of
+from miniet.predict import GoModel, Workload, profile_of
 from miniet.predict.bolt_file import BoltFile
 from miniet.predict.collector import Collector
+from miniet.predict.planned_member import BOOT_ENTRIES
 from miniet.predict.simulation import Simulation
 from miniet.units import KIB, MIB
 
@@ -34,11 +36,20 @@ def test_collection_doubles_the_goal_and_keeps_the_pages():
     heap.collect(50 * MIB)
     heap.allocate(40 * MIB)
     assert (heap.goal, heap.is_due) == (100 * MIB, False)
-    heap.allocate(5 * MIB)
+    heap.allocate(6 * MIB)
     assert heap.is_due
     resident = heap.resident
     heap.collect(50 * MIB)
     assert heap.resident == pytest.approx(resident, rel=0.01)
+
+
+@pytest.mark.parametrize("gogc", [50, 100, 400])
+def test_large_heap_is_collected_at_its_goal(gogc):
+    heap = Collector(gogc)
+    heap.collect(500 * MIB)
+    while not heap.is_due:
+        heap.allocate(MIB)
+    assert heap.size == pytest.approx((500 + 5 * gogc) * MIB, rel=0.01)
 
 
 @pytest.mark.parametrize("puts", range(1, 40, 3))
@@ -62,9 +73,10 @@ def test_range_takes_twice_its_size_and_only_a_rest_returns_that():
     before = rss(simulation)
     simulation.read(100 * MIB, 100 * MIB)
     assert rss(simulation) - before == pytest.approx(200 * MIB, rel=0.15)
-    simulation.idle(100)
-    assert rss(simulation) > before + 100 * MIB
-    simulation.idle(200)
+    for _ in range(4):  # past the first forced collection
+        simulation.idle(50)
+        assert rss(simulation) > before + 100 * MIB
+    simulation.idle(50)
     assert rss(simulation) < before + 5 * MIB
 
 
@@ -115,3 +127,66 @@ def test_no_part_is_negative_and_samples_are_in_order(seed):
         simulation.sample()
         assert all(min(each.parts.values()) >= 0 for each in simulation.samples)
     assert all(a.allocated <= b.allocated for a, b in pairwise(simulation.samples))
+
+
+def one_client_load(seed):
+    """Half of them end within ten puts of a raft snapshot on disk."""
+    random = Random(seed)
+    snapshot_count = random.choice((500, 2_000, 5_000))
+    puts = round(10 ** random.uniform(2, 4))
+    if seed % 2:
+        puts = snapshot_count + random.randint(-10, 10)
+    return Workload(
+        puts=puts,
+        value_size=round(2 ** random.uniform(8, 20)),
+        snapshot_count=snapshot_count,
+        catch_up=random.choice((100, 1_000, 5_000)),
+        compact=True,
+        defragment=True,
+    )
+
+
+def predicted(load, profile):
+    model = GoModel(profile, snapshot_count=load.snapshot_count)
+    return [model.step(stage.counts) for stage in load.stages(profile)]
+
+
+def simulated(load, profile):
+    rule = profile.release.truncation(load.snapshot_count or None, load.catch_up)
+    simulation = Simulation(profile, rule)
+    for size in [0] * BOOT_ENTRIES + [load.value_size] * load.puts:
+        simulation.write(size)
+    simulation.compact(load.value_size)
+    simulation.defragment(load.value_size, 1)
+    return simulation
+
+
+@pytest.mark.parametrize("release", ["3.5", "3.6"])
+@pytest.mark.parametrize("seed", range(20))
+def test_prediction_agrees_with_the_simulation_for_one_client(release, seed):
+    load, profile = one_client_load(seed), profile_of(release)
+    _, loaded, *_, last = predicted(load, profile)
+    # A prediction allows for the full write buffers that only many clients cause.
+    buffers = 2 * loaded.components["backend"].likely
+    simulation = simulated(load, profile)
+    # It also does not know how far the last cycle of the collector has come.
+    found, goal = rss(simulation), simulation.sample().goal
+    assert found / 1.25 <= last.resident.likely <= 1.25 * max(found, goal) + buffers
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_snapshot_on_disk_does_not_change_the_prediction_for_etcd_3_6(seed):
+    load, profile = one_client_load(seed), profile_of("3.6")
+    sizes = [
+        predicted(replace(load, snapshot_count=count), profile)[-1].resident.likely
+        for count in (100, load.puts, load.puts + 10, 100_000)
+    ]
+    # The last truncation may be up to 100 entries earlier or later.
+    assert max(sizes) <= 1.05 * min(sizes) + 200 * load.value_size
+
+
+def test_demo_and_first_lesson_agree():
+    load = Workload(puts=1_000, value_size=MIB, compact=True, defragment=True)
+    profile = profile_of("3.6")
+    demo = predicted(load, profile)[-1].resident.likely
+    assert rss(simulated(load, profile)) == pytest.approx(demo, rel=0.1)
