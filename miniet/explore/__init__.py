@@ -13,6 +13,8 @@ sandbox    the members, their clients and a paused put
 readers    clients that the user can stall: watchers and ranges
 members    inspects one member after each change
 rss        replays its requests in `miniet.predict.simulation`
+projection simulates a larger load, whose settings the reader can change
+projector  the process in which that runs
 
 The page only draws these values; `report/html/assets/write_path.js` draws an
 `Inspection`. No action takes an address or a path, so actions reach only the sandbox.

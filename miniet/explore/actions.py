@@ -259,7 +259,7 @@ def _member(sandbox: Sandbox, fields: Fields, *states: str) -> Member:
     members = {each.name: each for each in sandbox.processes}
     if not members:
         raise ActionError("this server is no process; select Followers or Crash")
-    member = members[fields.member(members)]
+    member = members[fields.choice("member", members)]
     state = member.state if member.is_running else "down"
     if state not in states:
         raise ActionError(f"{member.name} is {state}")

@@ -49,6 +49,7 @@ class Explorer:
         Besides those of `actions`, there are:
 
             lesson   begin one on a new server, and run it up to `step`
+            open     show a `step` of a `lesson`; begin it only if that has not run
             reset    begin the same lesson again
             next     run or show the next step
             back     show the previous step
@@ -61,6 +62,7 @@ class Explorer:
         fields = Fields(request)
         own = {
             "lesson": self._choose_lesson,
+            "open": self._open,
             "reset": lambda _: self._begin_lesson(0),
             "next": self._next,
             "back": self._back,
@@ -89,10 +91,7 @@ class Explorer:
     # ---- lessons
 
     def _choose_lesson(self, fields: Fields) -> None:
-        name = fields.text("lesson")
-        if name not in LESSONS:
-            raise ActionError(f"unknown lesson {name!r:.40}; use {', '.join(LESSONS)}")
-        position = fields.integer("step", len(LESSONS[name].steps), default=0)
+        name, position = _place(fields)
         earlier, self._lesson_name = self._lesson_name, name
         try:
             self._begin_lesson(position)
@@ -101,6 +100,13 @@ class Explorer:
                 self._lesson_name = earlier
                 self._begin_lesson(0)
             raise
+
+    def _open(self, fields: Fields) -> None:
+        name, position = _place(fields)
+        if name == self._lesson_name and position < len(self._steps):
+            self._view(self._steps[position])
+        else:
+            self._choose_lesson(fields)
 
     def _begin_lesson(self, position: int) -> None:
         self.sandbox.reset(self._lesson.process_count)
@@ -181,7 +187,7 @@ class Explorer:
         self._view(moment)
 
     def _select(self, fields: Fields) -> None:
-        self._member = fields.member(self._shown.scene.members)
+        self._member = fields.choice("member", self._shown.scene.members)
 
     def _view(self, moment: Moment) -> None:
         self._earlier = None if moment is self._history[-1] else moment
@@ -226,6 +232,12 @@ class Explorer:
                 )
             ],
         }
+
+
+def _place(fields: Fields) -> tuple[str, int]:
+    """Return the name of a lesson, and how many of its steps are done."""
+    name = fields.choice("lesson", LESSONS)
+    return name, fields.integer("step", len(LESSONS[name].steps), default=0)
 
 
 @contextmanager

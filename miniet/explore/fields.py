@@ -14,6 +14,7 @@ _SECONDS_MAX = 86_400
 _NAMES = (
     "action", "key", "prefix", "size", "count", "limit", "revision", "seconds",
     "watcher", "lesson", "step", "row", "member",
+    "value_bytes", "puts", "catch_up", "retention_s", "gogc", "limit_bytes",
 )  # fmt: skip
 _ESCAPE = re.compile(rb"\\(?:(\\)|x([0-9a-fA-F]{2}))?")
 
@@ -68,12 +69,12 @@ class Fields:
             raise ActionError("seconds must be a whole number")
         return int(seconds)
 
-    def member(self, names: Collection[str]) -> str:
-        """Return the name of a member."""
-        name = self.text("member")
-        if name not in names:
-            raise ActionError(f"unknown member {name!r:.40}; use {', '.join(names)}")
-        return name
+    def choice(self, name: str, choices: Collection[str]) -> str:
+        """Return a field that must be one of `choices`."""
+        text = self.text(name)
+        if text not in choices:
+            raise ActionError(f"unknown {name} {text!r:.40}; use {', '.join(choices)}")
+        return text
 
     def integer(self, name: str, highest: int, *, default: int) -> int:
         """Return a whole number from 1 to `highest`, or `default` if it is empty."""

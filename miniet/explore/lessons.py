@@ -6,15 +6,12 @@ checks the figures and statements about etcd on real etcds.
 """
 
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from typing import Any
 
 from miniet.explore.moments import Scene
-from miniet.explore.rss import project
+from miniet.explore.projection import Settings, project
 from miniet.explore.sandbox import CATCHUP_ENTRIES, SNAPSHOT_COUNT
-from miniet.predict import Workload, profile_of
-from miniet.releases import DEFAULT_RELEASE
-from miniet.units import MIB
 
 _READERS = (("watch", "stall", "resume", "close"), ("slow-range", "read"))
 """The actions on each kind of client that only reads."""
@@ -30,8 +27,8 @@ class Step:
     text: str
     """What the drawing shows after the actions; a blank line separates paragraphs."""
     focus: str
-    """The box that the text is about, the `table`, or the `graph` of `workload` or its
-    `heap`."""
+    """The box that the text is about, the `table`, the `controls`, or the `graph` of
+    `settings` or its `heap`."""
     boxes: str = ""
     """The boxes to show from this step on, if they change; see `Lesson.boxes`."""
     revision: int | None = None
@@ -40,7 +37,7 @@ class Step:
     """A member to select."""
     is_reached: Callable[[Scene], bool] | None = None
     """Whether the effects that the text describes have arrived."""
-    workload: Workload | None = None
+    settings: Settings | None = None
     """A load that is too large to run. Its RSS is drawn in place of the diagram."""
     table: tuple[tuple[str, ...], ...] = ()
     """A heading and rows to show in place of the diagram."""
@@ -49,15 +46,8 @@ class Step:
         """Return what the page needs, as JSON values."""
         names = ("button", "heading", "text", "focus", "boxes", "revision", "table")
         described = {name: getattr(self, name) for name in names}
-        if load := self.workload:
-            profile, flags = profile_of(DEFAULT_RELEASE), "default flags"
-            if load.snapshot_count:
-                flags = (
-                    f"--snapshot-count={load.snapshot_count} "
-                    f"--{profile.release.catch_up_flag}={load.catch_up}"
-                )
-            title = f"RSS of etcd {DEFAULT_RELEASE} with {flags}"
-            described["projection"] = project(load, profile) | {"title": title}
+        if self.settings:
+            described["projection"] = project(self.settings)
         return described
 
 
@@ -70,7 +60,7 @@ class Lesson:
     text: str
     boxes: str
     """The boxes to show first, separated by spaces: fields of an `Inspection`, such as
-    `raft_log` and `disk`, and `server` and `rss`."""
+    `raft_log` and `disk`, and `server`, `rss` and the members' `files`."""
     steps: tuple[Step, ...]
     process_count: int = 0
     """Members that run as processes; 0 for one server on a thread."""
@@ -107,8 +97,7 @@ def _do(action: str, **fields: object) -> dict[str, str]:
     return {"action": action} | {name: str(value) for name, value in fields.items()}
 
 
-_CASE = Workload(puts=1_000, key_size=3, value_size=MIB, compact=True, defragment=True)
-_FIXED = replace(_CASE, snapshot_count=500, catch_up=100)
+_CASE, _FIXED = Settings(), Settings(snapshot_count=500, catch_up=100)
 """The two runs of `make demo`."""
 
 _RAFT_LOG = Lesson(
@@ -145,12 +134,18 @@ _RAFT_LOG = Lesson(
             "Why is the memory still there?",
             "The file shrank to 1 MiB, but **the raft log still holds all four "
             "values**. It keeps recent entries so that a lagging follower can catch "
-            "up, and neither compaction nor defragmentation touches it.\n\nThe graph "
-            "simulates etcd's **RSS**, its memory in `top`, over these steps. The "
-            "puts raised it by far more than 4 MiB, mostly with temporary copies, and "
-            "it has hardly fallen since.",
+            "up, and neither compaction nor defragmentation touches it.",
             "raft_log",
-            "raft_log backend rss",
+        ),
+        Step(
+            "Look at RSS",
+            (),
+            "What top would show",
+            "The graph simulates etcd's **RSS**, its memory in `top`, over these "
+            "steps. The puts raised it by far more than 4 MiB, mostly with temporary "
+            "copies, and it has hardly fallen since.",
+            "rss",
+            "raft_log rss",
         ),
         Step(
             "Put 8 tiny values",
@@ -167,14 +162,14 @@ _RAFT_LOG = Lesson(
         Step(
             "Scale up to 1,000 puts",
             (),
-            "1 GiB of log, 1.8 GiB of RSS",
+            "1 GiB of log, 2.0 GiB of RSS",
             "With etcd's default flags, the raft log keeps all 1,000 values. They are "
             "**live heap**: memory that is still in use.\n\nThe top layer is the "
             "backend's file. Compaction reads all its pages into memory, and "
             "defragmentation replaces it with a small one. **Neither frees heap.**"
             "\n\nSo what are the two grey layers?",
             "graph",
-            workload=_CASE,
+            settings=_CASE,
         ),
         Step(
             "Look at the heap",
@@ -187,7 +182,7 @@ _RAFT_LOG = Lesson(
             "So RSS follows the goal: 1 GiB of live heap, and almost as much garbage "
             "and freed heap.",
             "heap",
-            workload=_CASE,
+            settings=_CASE,
         ),
         Step(
             "Apply the fix",
@@ -200,7 +195,17 @@ _RAFT_LOG = Lesson(
             "\n\nWhat still grows is the mapped backend, until the "
             "defragmentation. The lesson Followers shows the price of a short log.",
             "graph",
-            workload=_FIXED,
+            settings=_FIXED,
+        ),
+        Step(
+            "Try your own settings",
+            (),
+            "Which setting shrinks which layer?",
+            "Catch-up entries bound the raft log, `GOGC` the garbage, and "
+            "auto-compaction the backend.\n\nNow set a limit of 2 GiB, and raise "
+            "`GOGC`. **Go does not see that limit** unless you also set `GOMEMLIMIT`, "
+            "so garbage alone can cause an OOM kill.",
+            "controls",
         ),
     ),
 )
@@ -250,6 +255,20 @@ _INDEX = Lesson(
             "The first generation of `foo` is gone, with its three backend records. "
             "`bar` keeps revision 3, which is old but still its current value.\n\n"
             "Without compaction, the keyIndex grows with every write and every delete.",
+            "index",
+        ),
+        Step(
+            "Put foo 5 times, and wait a day",
+            (
+                _do("put", key="foo", size="64KiB", count=5),
+                _do("advance", seconds=86_400),
+            ),
+            "Who compacts? By default, nobody",
+            "A day later, all six revisions of `foo` are still there. **By default, "
+            "etcd never compacts by itself**, so the backend grows until its quota of "
+            "2 GiB stops all puts.\n\n`--auto-compaction-retention=1h` keeps only "
+            "the last hour or two. In Kubernetes, the API server compacts every five "
+            "minutes. Neither shrinks the file: that takes a defragmentation.",
             "index",
         ),
     ),
@@ -446,21 +465,24 @@ _WATCHERS = Lesson(
             (_do("resume", count=10),),
             "Reading a little loads everything",
             "The queue had room, so the server read the backlog into the heap: "
-            "**18 MiB instead of 2**.\n\netcd decodes the whole backlog at once, and "
+            "**18 MiB instead of 2**. Here it fits into freed heap."
+            "\n\netcd decodes the whole backlog at once, and "
             "queues up to 1,000 revisions per response, **whatever their size**. With "
             "values of 1 MiB, each response is 1 GiB. So one slow watcher, or one "
             "that starts at an old revision, can cause an OOM kill.",
             "watchers",
+            "watchers rss",
             is_reached=lambda scene: _has_read(13)(scene) and _has_queued_all(scene),
         ),
         Step(
             "Resume the client",
             (_do("resume"),),
             "The watcher has caught up",
-            "All 169 events have arrived, and the heap is free again.\n\nCompaction "
+            "All 169 events have arrived, and the watcher holds nothing. Its backlog "
+            "is now garbage, so **RSS stays high**.\n\nCompaction "
             "bounds the backlog: had those revisions been compacted, the server would "
             "have cancelled the watcher instead of reading them.",
-            "watchers",
+            "rss",
             is_reached=_has_read(169),
         ),
     ),
@@ -507,14 +529,15 @@ _RANGE = Lesson(
             "a collection they are **freed heap**, which Go returns to the OS only "
             "gradually.",
             "rss",
-            "server backend rss",
+            "server rss",
         ),
         Step(
             "Advance the clock by 5 min",
             (_do("advance", seconds=300),),
             "Go returns the memory in minutes",
-            "An idle Go program collects its garbage every two minutes, and then "
-            "returns the freed pages to the OS.\n\nThe mapped backend is not Go's to "
+            "An idle Go program collects its garbage every two minutes, and returns "
+            "most of the freed pages to the OS after the second collection."
+            "\n\nThe mapped backend is not Go's to "
             "return. The range has read those pages, and the kernel decides when to "
             "reclaim them.",
             "rss",
@@ -606,11 +629,11 @@ _FOLLOWERS = Lesson(
             (_do("compact"),),
             "Every member compacts",
             "A compaction is an entry in the raft log, so all three members apply it. "
-            "Each now has free pages in **its own file**.\n\nThe sizes from `endpoint "
-            "status` are simulated for etcd, and can be off by a MiB or two. They are "
-            "above this server's, because etcd leaves more copied pages behind.",
+            "Each now has free pages in **its own file**.\n\nEach bar is the DB SIZE "
+            "that `etcdctl endpoint status` would report, simulated to within a MiB or "
+            "two. Only the filled part is in use.",
             "members",
-            "backend disk",
+            "files",
             member="infra2",
         ),
         Step(
@@ -631,8 +654,12 @@ _FOLLOWERS = Lesson(
 _KILL, _START = _do("kill", member="infra1"), _do("start", member="infra1")
 _SUMMARY = (
     ("Part", "What it holds", "What frees it"),
-    ("Raft log", "Recent writes, with their values", "More writes, which truncate it"),
-    ("keyIndex", "Every key, and its revision numbers", "Compaction"),
+    (
+        "Raft log",
+        "Recent writes, with their values",
+        "Lower --snapshot-catchup-entries and --snapshot-count",
+    ),
+    ("keyIndex", "Every key, and its revision numbers", "Compaction, off by default"),
     ("Backend", "The value of every revision", "Compaction, then defragmentation"),
     ("Leases", "Every lease, and its keys", "Expiry or revocation"),
     ("Watchers", "Events that are not yet read", "The client reading or disconnecting"),
@@ -744,10 +771,10 @@ _CRASH = Lesson(
             "The restart **read the raft log from the WAL**, with every entry since "
             "the last raft snapshot: by default up to 10,000, and 100,000 before etcd "
             "3.6. **That heap can get an OOM-killed member killed again** as it starts."
-            "\n\nOnly garbage and buffers are gone. RSS also has the whole mapped "
-            "file, 16 MiB, but the kernel can reclaim that, so it causes no OOM kill.",
-            "raft_log",
-            "raft_log leases rss",
+            "\n\nReading the WAL also left new garbage. RSS has the whole mapped "
+            "file too, 16 MiB, but the kernel can reclaim that.",
+            "rss",
+            "raft_log rss",
         ),
         Step(
             "Advance the clock by 30 s",

@@ -115,6 +115,7 @@ class MemberViewer:
             listed, reported = rss.db_bytes
             reported = max(reported, backend.in_use_bytes + backend.free_bytes)
             files |= {"db_bytes": max(listed, reported), "reported_bytes": reported}
+        files["in_use_bytes"] = backend.in_use_bytes
         return MemberView(
             "running",
             replace(

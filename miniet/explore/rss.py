@@ -9,13 +9,11 @@ from typing import Any, Final, Self
 
 from miniet.inspection import Inspection
 from miniet.memory.counts import Counts
-from miniet.predict import Profile, Workload
+from miniet.predict import Profile
 from miniet.predict.live_heap import requests
-from miniet.predict.planned_member import BOOT_ENTRIES
 from miniet.predict.simulation import Sample, Simulation
 from miniet.releases import LogPosition, Truncation
 from miniet.server.rpc.statistics import ServerStatistics
-from miniet.units import counted, size
 
 _SPREAD: Final = 1.25
 """RSS is within this factor of the simulation's in more than nine readings of ten."""
@@ -48,30 +46,35 @@ class Rss:
 
     def describe(self) -> dict[str, Any]:
         """Return the present as JSON values."""
-        return {
-            "low": round(self.likely / _SPREAD),
-            "likely": self.likely,
-            "high": round(self.likely * _SPREAD),
-            "parts": self.samples[-1].parts,
-            "mapped_range": self.mapped_range,
-        }
+        return rss_range(self.samples[-1].parts) | {"mapped_range": self.mapped_range}
 
     def points(self, since: int) -> list[dict[str, Any]]:
-        """Return the graph from a sample on, as JSON values; `x` runs from 0 to 1."""
-        samples = [each for each in self.samples if each.number >= since]
-        samples *= 2 if len(samples) == 1 else 1
-        first, last = samples[0].allocated, samples[-1].allocated
-        return [
-            {
-                "x": round((each.allocated - first) / (last - first), 3)
-                if last > first
-                else number / (len(samples) - 1),
-                "parts": each.parts,
-                "goal": each.goal,
-                "is_collection": each.is_collection,
-            }
-            for number, each in enumerate(samples)
-        ]
+        """Return the graph from a sample on."""
+        return graph_points([each for each in self.samples if each.number >= since])
+
+
+def rss_range(parts: dict[str, int]) -> dict[str, Any]:
+    """Return RSS with its range and its parts, as JSON values."""
+    likely = sum(parts.values())
+    low, high = round(likely / _SPREAD), round(likely * _SPREAD)
+    return {"low": low, "likely": likely, "high": high, "parts": parts}
+
+
+def graph_points(samples: list[Sample]) -> list[dict[str, Any]]:
+    """Return samples as JSON values; `x` runs from 0 to 1."""
+    samples = samples * 2 if len(samples) == 1 else samples
+    first, last = samples[0].allocated, samples[-1].allocated
+    return [
+        {
+            "x": round((each.allocated - first) / (last - first), 4)
+            if last > first
+            else number / (len(samples) - 1),
+            "parts": each.parts,
+            "goal": each.goal,
+            "is_collection": each.is_collection,
+        }
+        for number, each in enumerate(samples)
+    ]
 
 
 class RssModel:
@@ -171,31 +174,6 @@ class RssModel:
     def _move_to(self, index: int, counts: Counts) -> None:
         snapshot = counts.raft_snapshot_index
         self._simulation.position = LogPosition(index, snapshot, snapshot)
-
-
-def project(load: Workload, profile: Profile) -> dict[str, Any]:
-    """Simulate puts to one key, a compaction and a defragmentation, for the page."""
-    rule = profile.release.truncation(load.snapshot_count or None, load.catch_up)
-    simulation = Simulation(profile, rule)
-    for value_size in [0] * BOOT_ENTRIES + [load.value_size] * load.puts:
-        simulation.write(value_size)
-    moments = [Rss.of(simulation)]
-    simulation.compact(load.value_size)
-    moments.append(Rss.of(simulation))
-    simulation.defragment(load.value_size, 1)
-    moments.append(Rss.of(simulation))
-    puts = f"{counted(load.puts, 'put')} of {size(load.value_size)} to one key"
-    rows = {puts: 4, "compact": 1, "defragment": 1}  # with their shares of the width
-    starts = [0, *(each.samples[-1].number for each in moments)]
-    return {
-        "rss": moments[-1].describe(),
-        "history": [
-            {"text": text, "share": share, "points": rss.points(since)}
-            for (text, share), rss, since in zip(
-                rows.items(), moments, starts, strict=False
-            )
-        ],
-    }
 
 
 def _totals(statistics: ServerStatistics) -> dict[str, int]:

@@ -4,18 +4,22 @@ import json
 from collections.abc import Callable
 from http import HTTPStatus
 from string import Template
+from typing import Any
 
 from miniet.compiled import INTERPRETED_VARIABLE, is_compiled
 from miniet.errors import MinietError
 from miniet.explore.explorer import Explorer
-from miniet.explore.fields import ActionError
+from miniet.explore.fields import ActionError, Fields
 from miniet.explore.lessons import LESSONS
+from miniet.explore.projection import Settings, project
+from miniet.explore.projector import Projector
 from miniet.report.html import bundle, write_path
 from miniet.report.palette import COLOURS
 from miniet.version import MINIET_VERSION
 from miniet.view.local import LocalHandler, LocalServer
 
 BODY_BYTES_MAX = 4096
+_SCRIPTS = ("graph.js", "rss.js", "controls.js", "disk.js", "members.js", "explore.js")
 _PARTS = {
     "buffers": "buffers",
     "garbage": "garbage",
@@ -26,7 +30,7 @@ _PARTS = {
 
 
 class ExploreServer(LocalServer):
-    """Responds to `GET` for the page, `state` and `traced`, and to `POST action`.
+    """Serves `GET` of the page, `state` and `traced`; `POST` to `action` and `graph`.
 
     Args:
         port: 0 for any free one.
@@ -38,6 +42,11 @@ class ExploreServer(LocalServer):
         super().__init__(_Handler, port)
         self.explorer = explorer
         self.page = _write_page(explorer.sandbox.endpoints)
+        self.projector = Projector()
+
+    def __exit__(self, *exception: object) -> None:
+        super().__exit__(*exception)
+        self.projector.close()
 
 
 class _Handler(LocalHandler):
@@ -53,16 +62,24 @@ class _Handler(LocalHandler):
             self.send_page(self.server.page)
 
     def do_POST(self) -> None:
-        if self.admit(("action",)):
+        route = self.admit(("action", "graph"))
+        if route == "action":
             self._respond(lambda: self.server.explorer.act(self._read_action()))
+        elif route == "graph":
+            self._respond(self._graph, encode=str)
 
-    def _respond(self, compute: Callable[[], object]) -> None:
+    def _respond(
+        self, compute: Callable[[], object], encode: Callable[[Any], str] = json.dumps
+    ) -> None:
         try:
             result = compute()
         except MinietError as error:
             self.send_json({"error": str(error)}, HTTPStatus.BAD_REQUEST)
         else:
-            self.send_json(result)
+            self._send(HTTPStatus.OK, "application/json", encode(result))
+
+    def _graph(self) -> str:
+        return self.server.projector.project(Settings.of(Fields(self._read_action())))
 
     def _read_action(self) -> object:
         length = self.headers.get("Content-Length", "")
@@ -87,10 +104,7 @@ def _write_page(endpoint: str) -> str:
     scripts = [
         bundle.read_asset("common.js"),
         write_path.script(),
-        *(
-            bundle.read_asset(name, "miniet.explore")
-            for name in ("graph.js", "rss.js", "disk.js", "members.js", "explore.js")
-        ),
+        *(bundle.read_asset(name, "miniet.explore") for name in _SCRIPTS),
     ]
     styles = [
         bundle.read_asset("report.css"),
@@ -104,6 +118,8 @@ def _write_page(endpoint: str) -> str:
     ]
     data = {
         "lessons": {name: lesson.describe() for name, lesson in LESSONS.items()},
+        "controls": Settings().describe_controls(),
+        "projection": project(Settings()),
         "isTraced": not is_compiled(),
     }
     return Template(bundle.read_asset("explore.html", "miniet.explore")).substitute(

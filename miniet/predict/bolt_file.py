@@ -65,9 +65,9 @@ class BoltFile:
         """Read a share of all records."""
         self._touch(min(1, share) * max(0, self.size - self.resident))
 
-    def compact(self, in_use: float) -> None:
-        """Read every record, and free the pages of the old ones."""
-        self.read(1)
+    def compact(self, in_use: float, read_share: float = 1) -> None:
+        """Read the records up to a revision, and free the pages of the old ones."""
+        self.read(read_share)
         self._free = max(self._free, self.size - in_use)
         while self.leaf > in_use:
             self._leaf.popleft()

@@ -40,8 +40,9 @@ PIECES = 4
 """Most allocations are many objects, so a collection can fall in the middle of one."""
 SAMPLES_MAX = 600
 
-LIVE_PARTS = ("raft_log", "index", "buffers", "leases", "watchers", "server")
-"""`buffers` are the backend's; `server` is requests and responses in flight."""
+LIVE_PARTS = ("raft_log", "index", "buffers", "leases", "watchers", "server", "fixed")
+"""`buffers` are the backend's; `server` is requests and responses in flight; `fixed` is
+the heap of an empty etcd."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,12 +53,17 @@ class Sample:
     allocated: float
     """All allocations so far, which serve as a clock."""
     parts: dict[str, int]
-    """`LIVE_PARTS`, `garbage`, `freed` heap, the mapped `backend`, and `idle`: what an
-    empty etcd takes. Their sum is RSS."""
+    """`LIVE_PARTS`, `garbage`, `freed` heap, the mapped `backend`, and `idle`: the
+    program and Go's runtime. Their sum is RSS."""
     goal: int
     """Go's goal for the heap, plus the program, which is drawn below the heap."""
     is_collection: bool
     """Whether a collection begins."""
+
+
+def write_seconds(size: float, peer_count: int = 0) -> float:
+    """Return how long a client waits for a put of `size`."""
+    return ROUND_TRIP_S * (2 if peer_count else 1) + size / fitted.WRITE_BYTES_PER_S
 
 
 class Simulation:
@@ -100,8 +106,7 @@ class Simulation:
         self._in_flight = held * size
         self._allocate(fitted.CALL_BYTES + (copies + watcher_count) * size)
 
-        self._batch_s += ROUND_TRIP_S * (2 if self._peer_count else 1)
-        self._batch_s += size / fitted.WRITE_BYTES_PER_S
+        self._batch_s += write_seconds(size, self._peer_count)
         if index >= self._rule.next_snapshot(self.position):
             self._snapshot(index)
         elif self._batch_s >= fitted.BATCH_S:
@@ -124,11 +129,15 @@ class Simulation:
         self._allocate(size, held=size, pieces=1)
         self._in_flight = 0
 
-    def compact(self, stored: float) -> None:
-        """Delete all but `stored` bytes from the backend. This frees no heap."""
+    def compact(self, stored: float, read_share: float = 1) -> None:
+        """Delete all but `stored` bytes from the backend. This frees no heap.
+
+        Args:
+            read_share: of the records, those up to the compaction's revision.
+        """
         self._commit()
         self._empty_buffers()
-        self.file.compact(stored)
+        self.file.compact(stored, read_share)
 
     def defragment(self, stored: float, record_count: int) -> None:
         """Copy the records to a new file, in batches whose pages are on the heap.
@@ -169,8 +178,8 @@ class Simulation:
     def idle(self, seconds: float) -> None:
         """Let time pass. Go collects every two minutes, even without allocations.
 
-        The first of these collections returns little: gRPC's pooled buffers survive
-        it, and the scavenger spares the pages that the last cycle has used.
+        After the first of these it returns little, because the scavenger spares pages
+        that were busy in the last cycle.
         """
         due, left_s = divmod(self._idle_s + seconds, fitted.FORCED_COLLECTION_S)
         forced_count = self._forced_count + int(due)
@@ -196,7 +205,7 @@ class Simulation:
             "garbage": heap.size - self._live_bytes,
             "freed": heap.resident - heap.size,
             "backend": self.file.resident,
-            "idle": live["idle"] + outside,
+            "idle": outside,
         }
         sample = Sample(
             self.samples[-1].number + 1 if self.samples else 0,
@@ -216,7 +225,7 @@ class Simulation:
 
     def _start(self) -> None:
         self._heap = Collector(self._gogc)
-        self._live = dict.fromkeys((*LIVE_PARTS, "idle"), 0.0)
+        self._live = dict.fromkeys(LIVE_PARTS, 0.0)
         self._in_flight = self._batch_s = self._idle_s = 0.0
         self._forced_count = 0  # collections in a row that no allocation has caused
         self._batch: list[float] = []
@@ -225,7 +234,7 @@ class Simulation:
             self._allocate(WAL_COPIES * MIB)
         empty = empty_heap(self._profile, self._peer_count)
         for _ in range(PIECES):
-            self._live["idle"] += empty / PIECES
+            self._live["fixed"] += empty / PIECES
             self._allocate((empty + STARTUP_BYTES) / PIECES)
 
     def _allocate(self, size: float, *, held: float = 0, pieces: int = PIECES) -> None:

@@ -47,7 +47,8 @@ MAY_IMPORT: dict[str, set[str]] = {
     "inspection": LEAVES | COMPONENTS | {"datadir", "memory", "predict"},
     "explore": LEAVES
     | {"client", "cluster", "embedded", "inspection", "memory", "pb", "predict"}
-    | {"report", "server.errors", "server.rpc.statistics", "view.local"},
+    | {"engine.compactor", "report", "server.errors", "server.rpc.statistics"}
+    | {"view.local"},
     "testing": LEAVES | {"client", "cluster", "directories", "embedded", "pb"},
     "view": LEAVES | {"doctor", "evidence", "inspection", "report"},
     "client": LEAVES | {"inspection.model", "pb"},

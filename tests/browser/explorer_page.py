@@ -52,6 +52,12 @@ class ExplorerPage:
         stage = self.page.locator("#stage")
         self.click(stage.get_by_role("button", name=button, exact=True))
 
+    def slide(self, label, *keys):
+        """Move a slider of the large graph with the keyboard."""
+        for key in keys:
+            self.page.get_by_role("slider", name=label).press(key)
+        self.page.locator("#controls[aria-busy=false]").wait_for()
+
     def act(self, name, fields):
         """Send an action as a button would, without filling in the form."""
         action = {"action": name} | {key: str(value) for key, value in fields.items()}

@@ -1,6 +1,6 @@
 """Take pictures of `miniet explore`.
 
-python -m tests.browser.screenshots       # docs/explorer.png
+python -m tests.browser.screenshots       # the pictures in docs/
 python -m tests.browser.screenshots DIR   # every lesson step: light, dark and phone
 
 The page uses the font Inter if it is installed (Debian: fonts-inter).
@@ -19,7 +19,9 @@ from tests.browser.conftest import OFFLINE_FLAGS
 from tests.browser.explorer_page import DESKTOP, PHONE, ExplorerPage
 from tests.support.view import viewing
 
-PICTURE = Path(__file__).parents[2] / "docs" / "explorer.png"
+DOCS = Path(__file__).parents[2] / "docs"
+PICTURES = {"explorer.png": 3, "rss-graph.png": len(LESSONS["raft-log"].steps)}
+"""Steps of the first lesson."""
 SCREENS = {
     "light": (DESKTOP, "light"),
     "dark": (DESKTOP, "dark"),
@@ -27,13 +29,14 @@ SCREENS = {
 }
 
 
-def take_picture(browser, url):
+def take_pictures(browser, url):
     page = browser.new_page(viewport=DESKTOP, device_scale_factor=1.5)
     explorer = ExplorerPage(page, url)
-    explorer.next(3)
-    page.mouse.move(0, 0)
-    image = Image.open(BytesIO(page.screenshot())).convert("RGB")
-    image.quantize(256, Image.Quantize.MAXCOVERAGE).save(PICTURE, optimize=True)
+    for name, step in PICTURES.items():
+        explorer.next(step - page.locator("#progress .done").count())
+        page.mouse.move(0, 0)
+        image = Image.open(BytesIO(page.screenshot())).convert("RGB")
+        image.quantize(256, Image.Quantize.MAXCOVERAGE).save(DOCS / name, optimize=True)
 
 
 def take_lessons(browser, url, directory):
@@ -56,7 +59,7 @@ def main():
         if len(sys.argv) > 1:
             take_lessons(browser, url, Path(sys.argv[1]))
         else:
-            take_picture(browser, url)
+            take_pictures(browser, url)
 
 
 if __name__ == "__main__":

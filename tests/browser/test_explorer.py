@@ -102,7 +102,7 @@ def test_raft_log_lesson_shows_why_the_memory_is_still_there(command_url, page):
     assert logged_puts(explorer) == 4
     expect(explorer.find("raft_log", ".figures")).to_contain_text("traced 4.")
     before = explorer.rss()["total"]
-    explorer.next()
+    explorer.next(2)
     assert (logged_puts(explorer), explorer.mebibytes("raft_log")) == (0, 0)
     assert explorer.texts("raft_log", ".delta") == ["\N{MINUS SIGN}4.0 MiB"]
     assert explorer.texts("raft_log", ".entry:has(.ghost) + .entry .position") == [
@@ -126,12 +126,82 @@ def test_raft_log_lesson_shows_why_the_memory_is_still_there(command_url, page):
     explorer.next()
     assert 0.75 < (rss["garbage"] + rss["freed heap"]) / rss["Live heap"] < 1
     explorer.next()
-    expect(graph).to_contain_text("--snapshot-catchup-entries=100")
+    expect(page.locator("#settings")).to_contain_text("--snapshot-catchup-entries=100")
     assert explorer.rss()["total"] < rss["total"] / 3
     assert axis.all_text_contents() == labels
     assert log.bounding_box()["height"] < height / 3
+    explorer.next()
+    expect(page.get_by_role("slider")).to_have_count(6)
     expect(explorer.page.locator("#next")).to_have_text("Next lesson: keyIndex")
     check_views(explorer)
+
+
+def test_sliders_change_the_graph_from_free_play(explorer):
+    page = explorer.page
+    graph, command = page.locator("#projection"), page.locator("#settings pre")
+    explorer.play("keyIndex")
+    page.get_by_role("button", name="Try settings").click()
+    expect(graph).to_contain_text("Simulated")
+    expect(graph.locator(".peak")).to_have_text("peak 3.1 GiB")
+    axis = graph.locator(".grid").all_text_contents()
+    explorer.slide("Memory limit", "Home", *["ArrowRight"] * 5)
+    expect(graph.locator(".ceiling")).to_have_text("limit 2 GiB")
+    expect(graph.get_by_role("status")).to_contain_text("Not killed")
+    explorer.slide("GOGC", "ArrowRight")
+    expect(graph.get_by_role("status")).to_contain_text("OOM-killed near put")
+    dot, line = (graph.locator(each).bounding_box() for each in (".kill", ".ceiling"))
+    assert dot["y"] + dot["height"] / 2 == pytest.approx(line["y"], abs=3)
+    assert explorer.rss()["mapped backend"] == 0
+    explorer.slide("Catch-up entries", "Home")
+    explorer.slide("Auto-compaction", "End")
+    expect(graph.locator(".kill")).to_have_count(0)
+    assert graph.locator(".grid").all_text_contents() == axis
+    assert command.text_content().splitlines()[0] == (
+        "GOGC=150 etcd --snapshot-catchup-entries=100 --auto-compaction-retention=1s"
+    )
+    assert explorer.fits_height()
+    page.set_viewport_size(PHONE)
+    assert explorer.fits_width()
+    page.get_by_role("button", name="Try settings").click()
+    expect(page.locator("#diagram")).to_be_visible()
+
+
+@pytest.mark.parametrize(("lesson", "step"), [("raft-log", 4), ("range", 4)])
+def test_graph_takes_the_stage_when_rss_is_the_subject(explorer, lesson, step):
+    explorer.act("open", {"lesson": lesson, "step": step})
+    plot = explorer.page.locator(".focus .plot").bounding_box()
+    assert (plot["width"] > 800, plot["height"] > 200) == (True, True)
+    assert explorer.rss()["Live heap"] >= explorer.rss()["empty server"] > 4
+
+
+def test_each_step_has_a_url_and_the_browser_goes_back(explorer, url):
+    page = explorer.page
+
+    def check(place, title):
+        expect(page.locator("h1")).to_contain_text(title)
+        expect(page).to_have_url(f"{url}#{place}")
+        page.locator("body[aria-busy=false]").wait_for()
+
+    explorer.begin("Raft log")
+    explorer.begin("keyIndex")
+    explorer.next(2)
+    check("index/2", "A delete adds a tombstone")
+    explorer.toggle_free_play()
+    explorer.press("Compact")
+    page.reload()
+    check("experiment", "Your own experiment")
+    page.go_back()
+    check("index/2", "A delete adds a tombstone")
+    page.go_forward()
+    check("experiment", "Your own experiment")
+    for _ in range(4):
+        page.go_back()
+    check("raft-log", "Why does compaction not free")
+    page.go_forward()
+    check("index", "What is a generation?")
+    page.goto("about:blank")
+    page.goto(f"{url}#backend/2")
+    check("backend/2", "First, the entry is unstable")
 
 
 def test_index_lesson_shows_generations(explorer):
@@ -154,6 +224,8 @@ def test_index_lesson_shows_generations(explorer):
     assert generations("foo") + generations("bar") == ["generation 6", "generation 3"]
     assert explorer.texts("backend", f"{RECORDS} .subject") == ["3 bar", "6 foo"]
     assert explorer.texts("backend", ".ghost .number") == ["2", "4", "5"]
+    explorer.next()
+    assert generations("foo") == ["generation 6 7 8 9 10 11"]
     check_views(explorer)
 
 
@@ -233,12 +305,14 @@ def test_watcher_lesson_shows_where_events_wait(explorer):
     explorer.next()
     expect(client).to_contain_text("13 received")
     assert explorer.mebibytes("watchers") == 18
-    assert explorer.rss()["watchers"] == pytest.approx(18, abs=1.5)
+    loaded = explorer.rss()
+    assert loaded["watchers"] == pytest.approx(18, abs=1.5)
     explorer.next()
     expect(client).to_contain_text("169 received")
     expect(state).to_have_text("synced")
     expect(queue).to_have_count(0)
     assert explorer.rss()["watchers"] < 0.1
+    assert explorer.rss()["total"] > 0.9 * loaded["total"]
     check_views(explorer)
 
 

@@ -3,6 +3,7 @@
 
 const POLL_MS = 300;
 const DISCONNECTED = "miniet explore has stopped. Run it again, and open the URL that it prints.";
+const EXPERIMENT = "#experiment";
 const HEAP_PARTS = ["raft_log", "index", "leases", "watchers", "server"];
 const ALARMS = {
   NOSPACE: "the backend reached its quota, and puts are rejected until you run etcdctl alarm disarm",
@@ -18,6 +19,8 @@ let lastRequest = Promise.resolve();
 let actionCount = 0;
 /** Whether the user has asked for all actions, boxes and figures. */
 let isFreePlay = false;
+/** Whether free play shows the large graph and its sliders in place of the diagram. */
+let isTuning = false;
 
 // ---- requests
 
@@ -36,12 +39,16 @@ function showProblem(message) {
 
 function act(action) {
   actionCount += 1;
+  isTuning = false;
   document.body.ariaBusy = true;
   lastRequest = lastRequest.then(async () => {
     const result = await call("action", action);
     showProblem(result.error ?? "");
     if (!result.error) show(result);
     actionCount -= 1;
+    // Several presses of the browser's Back must not rewrite the entries that they pass.
+    if (action.action !== "open" && action.row !== "") showUrl("pushState");
+    else if (!actionCount) showUrl("replaceState");
     document.body.ariaBusy = actionCount > 0;
   });
 }
@@ -50,6 +57,21 @@ async function poll() {
   const result = await call("state");
   if (result.error) showProblem(result.error);
   else if (JSON.stringify(result) !== JSON.stringify(state)) show(result);
+  if (!actionCount) showUrl("replaceState");
+}
+
+// ---- a URL for each step, such as #raft-log/3
+
+function showUrl(method) {
+  if (!state) return;
+  const hash = state.position === null ? EXPERIMENT : `#${state.lesson}${state.position ? `/${state.position}` : ""}`;
+  if (hash !== location.hash) history[method](null, "", hash);
+}
+
+function followUrl() {
+  if (!location.hash) return;
+  const [lesson, step = ""] = location.hash.slice(1).split("/");
+  act(location.hash === EXPERIMENT ? { action: "show", row: "" } : { action: "open", lesson, step });
 }
 
 const pause = () => new Promise((resolve) => setTimeout(resolve, POLL_MS));
@@ -110,13 +132,14 @@ function show(next) {
   document.body.classList.toggle("guided", isGuided());
   Object.assign(byId("everything"), { ariaPressed: !isGuided(), disabled: state.position === null });
   showDiagram(isChange && state.position !== null ? (step?.revision ?? null) : undefined);
-  drawRss(byId("rss"), byId("projection"), state, lesson().steps);
-  showSummary(step?.table ?? []);
-  const isSummary = isGuided() && step?.focus === "table";
+  const projection = showGraph(step, isGuided() && has("rss"));
+  showSummary((!projection && step?.table) || []);
+  const isReplaced = Boolean(projection) || (isGuided() && step?.focus === "table");
   byId("rss").hidden = !has("rss");
-  byId("diagram").hidden = byId("past").hidden = Boolean(step?.projection) || isSummary;
-  drawMembers(byId("members"), state, step, has("disk"));
-  byId("members").hidden ||= isSummary;
+  byId("past").hidden = isReplaced;
+  byId("diagram").hidden = isReplaced || (isGuided() && has("files"));
+  drawMembers(byId("members"), state, step, isGuided() && has("files"));
+  byId("members").hidden ||= isReplaced;
   showNotes();
   showHistory();
   if (!isChange) return;
@@ -127,6 +150,23 @@ function show(next) {
   byId("connect").querySelector("pre").textContent = `etcdctl --endpoints=${state.endpoints} put hello world`;
   if (isOtherMember) scrollHistory();
   else showFocus();
+}
+
+/** Draw RSS, and return the projection that has taken the diagram's place, if any. */
+function showGraph(step, isSubject) {
+  const hasControls = (isTuning && !isGuided()) || step?.focus === "controls";
+  // A lesson's own projections have one scale, so that they can be compared.
+  const highest = highestOf(lesson().steps.flatMap((each) => each.projection?.history ?? []));
+  const projection = hasControls ? tunedProjection() : step?.projection && { ...step.projection, highest };
+  const isLarge = Boolean(projection) || isSubject;
+  drawRss(byId("rss"), byId("projection"), state, { projection, isLarge, focus: step?.focus });
+  document.body.classList.toggle("projected", Boolean(projection));
+  byId("tune").ariaPressed = hasControls;
+  byId("controls").hidden = !hasControls;
+  byId("settings").hidden = !projection;
+  const unbroken = (text, index) => (index % 2 ? element("span", {}, text) : new Text(text));
+  patchChildren(byId("settings").querySelector("pre"), projection?.command.split(/(--\S+)/).map(unbroken) ?? []);
+  return projection;
 }
 
 function showSummary([heading, ...rows]) {
@@ -147,11 +187,11 @@ function scrollHistory() {
 
 function showFocus() {
   scrollHistory();
-  if (state.position === null) return;
-  const focus = document.querySelector(".focus");
+  if (state.position === null && !isTuning) return;
+  const focus = [...document.querySelectorAll(".focus")].find((each) => each.offsetParent);
   // On a wide screen, RSS stays in view while the rest scrolls.
   if (!focus || focus === byId("rss")) scrollTo(0, 0);
-  focus?.scrollIntoView({ block: "nearest" });
+  for (const each of [byId("projection"), focus]) each?.scrollIntoView({ block: "nearest" });
 }
 
 function showNotes() {
@@ -328,6 +368,12 @@ byId("everything").onclick = () => {
   scrollHistory();
 };
 
+byId("tune").onclick = () => {
+  isTuning = !isTuning;
+  show(state);
+  showFocus();
+};
+
 // ---- the form
 
 const fieldsOf = (button) => button?.dataset.fields.split(" ") ?? [];
@@ -362,5 +408,8 @@ document.addEventListener("click", ({ target }) => {
   if (button.name === "action") act(JSON.parse(button.value));
 });
 
+history.scrollRestoration = "manual";
+addEventListener("hashchange", followUrl);
+followUrl();
 follow();
 if (report.isTraced) followTracing();

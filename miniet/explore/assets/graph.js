@@ -3,7 +3,8 @@
 
 /** The parts of RSS from the bottom up: label, explanation, and whether it is live heap. */
 const RSS_PARTS = {
-  idle: ["idle process", "all that an empty etcd takes"],
+  idle: ["program", "etcd’s code and Go’s runtime"],
+  fixed: ["empty server", "what etcd holds without data", true],
   raft_log: ["raft log", "recent entries, with their values", true],
   index: ["keyIndex", "keys and revision numbers", true],
   leases: ["leases", "leases and their keys", true],
@@ -18,7 +19,7 @@ const RSS_PARTS = {
 /** The simulation is no more exact than this. */
 function rssSize(bytes) {
   const mib = bytes / 2 ** 20;
-  return mib >= 1024 ? `${(mib / 1024).toFixed(1)} GiB` : `${mib.toFixed(mib < 9.95 ? 1 : 0)} MiB`;
+  return mib >= 1024 ? `${(mib / 1024).toFixed(1)} GiB` : `${mib.toFixed(mib >= 0.05 && mib < 9.95 ? 1 : 0)} MiB`;
 }
 
 const rssOf = (point) => Object.values(point.parts).reduce((sum, bytes) => sum + bytes);
@@ -29,8 +30,11 @@ const highestOf = (rows) =>
  * Return the graph of `rows`, each with a `text` and the `points` of one action.
  *
  * Options:
- *   highest  the bytes that the axis must reach
- *   shown    the number of the row to mark; without it, rows and layers are labelled, and nothing is selectable
+ *   highest   the bytes that the axis must reach
+ *   shown     the number of the row to mark; without it, nothing is selectable, and the peak is labelled
+ *   isLarge   whether to label the rows and the layers
+ *   limit     the bytes of a memory limit
+ *   isKilled  whether the points end because of that limit
  */
 const rssGraph = (() => {
   const UNITS_MIN = 8;
@@ -52,7 +56,7 @@ const rssGraph = (() => {
   }
 
   /** Give each row its `left` and `width` in percent. A busy action gets more room. */
-  function layOut(rows, isFull) {
+  function layOut(rows, isFull, isKilled) {
     const units = rows.map((row) => row.share ?? Math.min(4, 1 + row.points.length / 8));
     const total = Math.max(
       isFull ? 0 : UNITS_MIN,
@@ -66,7 +70,9 @@ const rssGraph = (() => {
         ...point,
         x: left + point.x * width * (1 - LEVEL_UNITS / units[index]),
       }));
-      return { ...row, left, width, points: points.concat(points.slice(-1).map((last) => ({ ...last, x: right }))) };
+      const isEnd = isKilled && !rows[index + 1]?.points.length;
+      const level = isEnd ? [] : points.slice(-1).map((last) => ({ ...last, x: right, is_collection: false }));
+      return { ...row, left, width, points: points.concat(level) };
     });
   }
 
@@ -97,14 +103,12 @@ const rssGraph = (() => {
     ];
   }
 
+  const axisSize = (bytes) => (bytes < 2 ** 30 ? `${bytes / 2 ** 20} MiB` : `${bytes / 2 ** 30} GiB`);
+
   function grid(highest, height) {
     const step = 2 ** Math.ceil(Math.log2(highest / (GRID_LINES_MAX + 1)));
     return Array.from({ length: Math.floor(highest / step) + 1 }, (_, index) => {
-      const label = index
-        ? size(index * step)
-            .replace(".0", "")
-            .replace(/(\d{4}) MiB/, (_, mib) => `${mib / 1024} GiB`)
-        : "0";
+      const label = index ? axisSize(index * step) : "0";
       return placed(element("div", { className: "grid" }, element("span", {}, label)), {
         bottom: height(index * step),
       });
@@ -123,20 +127,46 @@ const rssGraph = (() => {
     });
   }
 
-  function column({ row, text, left, width, points }, shown) {
+  /** A dot on a point, with its text on the side that has room. */
+  function marker(point, className, text, height) {
+    const label = element("span", { className: point.x > 50 ? "before" : "" }, text);
+    return placed(element("div", { className: `marker ${className}` }, label), {
+      left: point.x,
+      bottom: height(rssOf(point)),
+    });
+  }
+
+  /** The limit, and the peak or the kill. */
+  function annotations(points, { limit, isKilled }, height) {
+    const peak = points.reduce((most, point) => (rssOf(point) > rssOf(most) ? point : most));
+    const line = element("div", { className: "ceiling" }, element("span", {}, `limit ${axisSize(limit ?? 0)}`));
+    return [
+      ...(limit ? [placed(line, { bottom: height(limit) })] : []),
+      isKilled
+        ? marker(points.at(-1), "kill", "OOM-killed", height)
+        : marker(peak, "peak", `peak ${rssSize(rssOf(peak))}`, height),
+    ];
+  }
+
+  function column({ row, text, left, width, points }, shown, isLarge) {
     const box = { left, width };
-    if (shown === undefined) return placed(element("div", { className: "column" }, element("span", {}, text)), box);
+    const label = isLarge ? element("span", {}, text) : "";
+    if (shown === undefined) return placed(element("div", { className: "column" }, label), box);
     const title = `${text}: ${points.length ? rssSize(rssOf(points.at(-1))) : "not serving"}`;
     const value = JSON.stringify({ action: "show", row: `${row}` });
     const className = row === shown ? "column shown" : "column";
     // The history's table has the same buttons for the keyboard.
-    return placed(element("button", { type: "button", name: "action", value, title, className, tabIndex: -1 }), box);
+    const properties = { type: "button", name: "action", value, title, className, tabIndex: -1 };
+    return placed(element("button", properties, label), box);
   }
 
-  return (rows, { highest = highestOf(rows), shown }) => {
-    const height = (bytes) => (94 * bytes) / highest;
-    const columns = layOut(rows, shown === undefined);
+  return (rows, { highest = highestOf(rows), shown, isLarge, ...limit }) => {
+    const height = (bytes) => ((shown === undefined ? 88 : 94) * bytes) / highest;
+    const columns = layOut(rows, isLarge, limit.isKilled);
     const runs = runsOf(columns);
+    // Layers are named where they are level, or beside the kill.
+    const level = shown === undefined ? columns.at(-1).points[0] : columns.find(({ row }) => row === shown)?.points.at(-1);
+    const labelled = limit.isKilled ? runs.flat().at(-1) : level;
     const marks = runs.flat().filter((point) => point.is_collection);
     const plot = element(
       "div",
@@ -148,8 +178,9 @@ const rssGraph = (() => {
         ...runs.flatMap((run) => stack(run, height)),
       ),
       ...marks.map(({ x }) => placed(element("i", { className: "collection" }), { left: x })),
-      ...columns.map((each) => column(each, shown)),
-      ...(shown === undefined ? layerLabels(columns.at(-1).points[0], height) : []),
+      ...columns.map((each) => column(each, shown, isLarge)),
+      ...(isLarge && labelled ? layerLabels(labelled, height) : []),
+      ...(shown === undefined ? annotations(runs.flat(), limit, height) : []),
     );
     const key = (className, label) => element("span", {}, element("i", { className }), label);
     const keys = element(

@@ -1,7 +1,7 @@
 // Draws the members of a cluster: their logs side by side, roles and positions.
 "use strict";
 
-/** Draw the state's members. It needs `actionButton` of explore.js. */
+/** Draw the state's members. It needs `actionButton` and `isGuided` of explore.js. */
 const drawMembers = (() => {
   const COLUMNS_MAX = 30;
   const LARGE_BYTES = 64 * 1024;
@@ -62,7 +62,16 @@ const drawMembers = (() => {
     ];
   }
 
-  function row(state, member, indexes, hasDisk) {
+  /** A bar as long as the member's backend, of which the part in use is filled. */
+  function file({ etcd_files: { reported_bytes: bytes, in_use_bytes: used } }, members) {
+    const bar = div("file", span("", `${size(used)} in use`));
+    bar.dataset.part = "backend";
+    bar.style.setProperty("--share", `${(100 * used) / bytes}%`);
+    bar.style.width = `${(100 * bytes) / Math.max(...members.map((each) => each.etcd_files.reported_bytes))}%`;
+    return div("", element("strong", { className: "db" }, `DB SIZE ≈ ${size(bytes)}`), bar);
+  }
+
+  function row(state, member, indexes, hasFiles) {
     const { name, raft_log: log } = member;
     const isSelected = name === state.member;
     const hasPeers = state.members.length > 1;
@@ -79,7 +88,7 @@ const drawMembers = (() => {
       : element("strong", {}, name);
     const identity = div("identity", label, role);
     const db =
-      hasDisk && hasPeers && log.role
+      hasPeers && log.role && !isGuided()
         ? element("strong", { className: "db" }, `endpoint status ≈ ${size(member.etcd_files.reported_bytes)}`)
         : "";
     const controls = div(
@@ -89,6 +98,7 @@ const drawMembers = (() => {
       db,
     );
     if (!hasPeers) return div("member alone", identity, controls);
+    if (hasFiles) return div("member files", identity, file(member, state.members));
     const isDown = !log.role;
     const node = div(
       "member",
@@ -101,7 +111,7 @@ const drawMembers = (() => {
     return node;
   }
 
-  return (container, state, step, hasDisk) => {
+  return (container, state, step, hasFiles) => {
     container.hidden = !state.has_processes;
     container.classList.toggle("focus", step?.focus === "members");
     const logs = state.members.map((member) => member.raft_log);
@@ -110,7 +120,7 @@ const drawMembers = (() => {
     const indexes = Array.from({ length: last - first + 1 }, (_, position) => first + position);
     patchChildren(
       container,
-      state.has_processes ? state.members.map((member) => row(state, member, indexes, hasDisk)) : [],
+      state.has_processes ? state.members.map((member) => row(state, member, indexes, hasFiles)) : [],
     );
   };
 })();

@@ -1,7 +1,7 @@
 // Draws the simulated RSS of etcd: its size now, its parts, and the graph that led there.
 "use strict";
 
-/** Draw the RSS of the state's member, or the projection of the lesson's `step`. */
+/** Draw the RSS of the state's member, or a `projection`. If `isLarge`, the graph goes into `large`. */
 const drawRss = (() => {
   const LISTED_BYTES_MIN = 200 * 1024;
   /** A part is visible in the graph from this share of its height on. */
@@ -32,26 +32,26 @@ const drawRss = (() => {
     return div("", div("part group", span("", title), span("", rssSize(total))), ...entries);
   }
 
-  /** All projections of a lesson have one scale, so that they can be compared. */
-  function drawProjection(container, { title, history }, steps) {
-    const highest = highestOf(steps.flatMap((step) => step.projection?.history ?? []));
+  function drawLarge(container, { title, history, outcome = "" }, options) {
     patchChildren(container, [
-      element("h3", {}, ...title.split(/(--\S+)/).map((text, index) => (index % 2 ? span("", text) : text))),
-      rssGraph(history, { highest }),
+      element("header", {}, element("h3", {}, title), element("span", { role: "status" }, outcome)),
+      rssGraph(history, { ...options, isLarge: true }),
       div("keys", ...PARTS.filter((part) => part === "idle" || isVisible(part, history)).map((part) => entry(part))),
     ]);
   }
 
-  return (container, large, state, steps) => {
-    const { projection, focus } = steps[state.position - 1] ?? {};
+  return (container, large, state, { projection, isLarge, focus }) => {
     const { rss, history } = projection ?? state;
-    large.hidden = !projection;
-    large.classList.toggle("focus", Boolean(projection));
+    large.hidden = !isLarge;
+    large.classList.toggle("focus", Boolean(projection) || (isLarge && focus === "rss"));
     large.classList.toggle("heap", focus === "heap");
-    container.classList.toggle("focus", focus === "rss");
-    if (projection) drawProjection(large, projection, steps);
+    container.classList.toggle("focus", !isLarge && focus === "rss");
+    if (projection) {
+      const { highest, limit_bytes: limit, is_killed: isKilled } = projection;
+      drawLarge(large, projection, { highest, limit, isKilled });
+    } else if (isLarge) drawLarge(large, { title: "Simulated RSS of etcd", history }, { shown: state.row });
     const title = element("h3", {}, "etcd’s RSS");
-    const graph = projection ? div("") : rssGraph(history, { shown: state.row });
+    const graph = isLarge ? div("") : rssGraph(history, { shown: state.row });
     if (!rss) return patchChildren(container, [element("header", {}, title, span("group", "not serving")), graph]);
     const change = projection ? 0 : rss.likely - (state.previous?.rss_bytes ?? rss.likely);
     const delta =

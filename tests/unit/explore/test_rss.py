@@ -99,8 +99,8 @@ def test_graph_is_continuous_and_ends_at_each_rows_rss(explorer):
 
 
 def test_first_lesson_ends_with_the_demos_load_and_fix():
-    load = LESSONS["raft-log"].steps[-1].workload
-    assert (load.puts, load.value_size, load.snapshot_count, load.catch_up) == (
+    load = LESSONS["raft-log"].steps[-2].settings
+    assert (load.puts, load.value_bytes, load.snapshot_count, load.catch_up) == (
         case_study.PUTS,
         case_study.VALUE_BYTES,
         case_study.SNAPSHOT_COUNT,

@@ -12,6 +12,7 @@ from click.testing import CliRunner
 from miniet.cli.group import main
 from miniet.explore import readers, sandbox
 from miniet.explore.lessons import LESSONS
+from miniet.explore.projection import CONTROLS
 from miniet.explore.server import ExploreServer
 from miniet.keys import key_text
 from miniet.pb import rpc_pb2
@@ -57,6 +58,7 @@ def position(server):
         ({"headers": {"Origin": "null"}}, 403),
         ({"headers": {"Host": "other.invalid", "Origin": "http://other.invalid"}}, 403),
         ({"path": "/action"}, 404),
+        ({"path": "{root}/graph", "headers": {"Origin": "null"}}, 403),
         ({"path": "{root}/state"}, 404),
         ({"method": "GET"}, 404),
         ({"method": "OPTIONS"}, 501),
@@ -98,7 +100,8 @@ def test_only_the_page_itself_can_act(server, request_, status):
         ({"action": "defragment", "member": "x"}, "select Followers or Crash"),
         ({"action": "select", "member": "x"}, "unknown member 'x'; use default"),
         ({"action": "show", "row": "9999"}, "row '9999' is out of range"),
-        ({"action": "lesson", "lesson": "index", "step": "5"}, "use 1 to 4"),
+        ({"action": "lesson", "lesson": "index", "step": "6"}, "use 1 to 5"),
+        ({"action": "open", "lesson": "index", "step": "x"}, "use 1 to 5"),
         (PUT | {"action": "watch", "revision": "9999"}, "is out of range"),
         ({"action": "read"}, "there is no unread range"),
         ({"action": "slow-range", "key": "k", "count": "5"}, "use 1 to 4"),
@@ -111,6 +114,22 @@ def test_invalid_action_is_explained_and_changes_nothing(server, body, message):
     assert status == 400
     assert message in json.loads(response)["error"]
     assert position(server) == before
+
+
+@pytest.mark.parametrize(
+    ("change", "message"),
+    [
+        ({"puts": "1,000,000"}, "unknown puts '1,000,000'; use 100, 200"),
+        ({"gogc": "off"}, "unknown gogc 'off'; use 25, 50"),
+        ({"limit_bytes": ""}, "unknown limit_bytes ''; use 64 MiB"),
+        ({"puts": 100}, "puts must be a string"),
+    ],
+)
+def test_graph_takes_only_the_values_of_its_sliders(server, change, message):
+    lowest = {name: next(iter(each.values)) for name, each in CONTROLS.items()}
+    status, response = send(server, lowest | change, path="{root}/graph")
+    assert status == 400
+    assert message in json.loads(response)["error"]
 
 
 @pytest.mark.parametrize("length", ["-1", "x", "9" * 30, str(2**40)])

@@ -77,7 +77,9 @@ def test_log_was_longer_before_it_was_cut() -> None:
         raft_snapshot_index=100_001,
     )
     longest = 100 * MIB + round(5 * MIB / 5_000)
-    assert dropped(after, before, PROFILE.release.truncation()).likely == longest - 5 * MIB
+    assert (
+        dropped(after, before, PROFILE.release.truncation()).likely == longest - 5 * MIB
+    )
     assert dropped(after, after, PROFILE.release.truncation()) == NOTHING
 
 

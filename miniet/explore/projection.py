@@ -1,0 +1,254 @@
+"""The large graph: etcd's RSS under a load that is too large to run.
+
+One client overwrites one key, and then compacts and defragments, as in `make demo`.
+"""
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+from functools import lru_cache
+from itertools import pairwise
+from math import ceil
+from typing import Any, Final, Self
+
+from miniet.clock import ManualClock
+from miniet.engine.compactor import PeriodicCompactor
+from miniet.explore.fields import Fields
+from miniet.explore.rss import graph_points, rss_range
+from miniet.predict import profile_of
+from miniet.predict.planned_member import BOOT_ENTRIES
+from miniet.predict.simulation import Sample, Simulation, write_seconds
+from miniet.releases import CATCHUP_ENTRIES, DEFAULT_RELEASE, QUOTA_BYTES
+from miniet.units import KIB, MIB, counted, duration, number, rough_size
+
+_GIB: Final = 1024 * MIB
+_SLICES: Final = 150
+"""A graph has a few points in each of these, however many collections there are."""
+_QUOTA_SHARE: Final = 1.25
+"""Room for a file that grows more than the simulated one."""
+
+
+@dataclass(frozen=True, slots=True)
+class Control:
+    """A slider for one field of `Settings`."""
+
+    label: str
+    values: Mapping[str, int]
+    """By the text that the page shows and sends."""
+
+
+def _size(count: int) -> str:
+    """Return a power of two exactly."""
+    unit, name = max(each for each in _UNITS if each[0] <= count)
+    return f"{count // unit} {name}"
+
+
+def _counts(*counts: int) -> dict[str, int]:
+    return {number(each): each for each in counts}
+
+
+def _sizes(lowest: int, count: int) -> dict[str, int]:
+    return {_size(lowest << power): lowest << power for power in range(count)}
+
+
+_UNITS: Final = ((KIB, "KiB"), (MIB, "MiB"), (_GIB, "GiB"))
+CONTROLS: Final = {
+    "value_bytes": Control("Value size", _sizes(KIB, 11)),
+    "puts": Control("Puts", _counts(100, 200, 500, 1_000, 2_000, 5_000, 10_000)),
+    "catch_up": Control("Catch-up entries", _counts(100, 200, 500, 1000, 2000, 5000)),
+    "retention_s": Control(
+        "Auto-compaction", {"off": 0} | {f"{s} s": s for s in (30, 10, 5, 2, 1)}
+    ),
+    "gogc": Control("GOGC", _counts(25, 50, 75, 100, 150, 200, 400)),
+    "limit_bytes": Control("Memory limit", _sizes(64 * MIB, 9) | {"none": 0}),
+}
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Settings:
+    """A load, and the member that gets it. The defaults are those of `make demo`."""
+
+    value_bytes: int = MIB
+    puts: int = 1_000
+    catch_up: int = CATCHUP_ENTRIES
+    retention_s: int = 0
+    """Of the periodic compaction; 0 for none."""
+    gogc: int = 100
+    limit_bytes: int = 0
+    """Of the container; 0 for none."""
+    snapshot_count: int | None = None
+
+    @classmethod
+    def of(cls, fields: Fields) -> Self:
+        """Read the controls.
+
+        Raises:
+            ActionError: a value is not one of its control's.
+        """
+        return cls(
+            **{
+                name: control.values[fields.choice(name, control.values)]
+                for name, control in CONTROLS.items()
+            }
+        )
+
+    def describe_controls(self) -> dict[str, dict[str, Any]]:
+        """Return the controls with these settings, as JSON values."""
+        return {
+            name: {
+                "label": control.label,
+                "values": list(control.values),
+                "position": list(control.values.values()).index(getattr(self, name)),
+            }
+            for name, control in CONTROLS.items()
+        }
+
+
+@lru_cache(maxsize=32)
+def project(settings: Settings, release: str = DEFAULT_RELEASE) -> dict[str, Any]:
+    """Simulate the load, and return its graph and flags as JSON values."""
+    profile, size = profile_of(release), settings.value_bytes
+    rule = profile.release.truncation(settings.snapshot_count, settings.catch_up)
+    simulation = Simulation(profile, rule, gogc=settings.gogc)
+    for _ in range(BOOT_ENTRIES):
+        simulation.write(0)
+    simulation.samples.clear()
+    stages = [_thinned(list(_put(simulation, settings)))]
+    quota = ceil(_QUOTA_SHARE * simulation.file.size / _GIB) * _GIB
+    simulation.compact(size)
+    stages.append([stages[-1][-1], *_new_samples(simulation)])
+    simulation.defragment(size, 1)
+    stages.append([stages[-1][-1], *_new_samples(simulation)])
+
+    rows = [graph_points(samples) for samples in stages]
+    is_killed = bool(settings.limit_bytes) and _confine(rows, settings.limit_bytes)
+    end = next(row for row in reversed(rows) if row)[-1]
+    pace = write_seconds(size)
+    puts = f"{counted(settings.puts, 'put')} of {_size(size)}"
+    shares = {f"{puts} in {duration(settings.puts * pace)}": 4}  # of the width
+    shares |= {"compact": 1, "defragment": 1}
+    return {
+        "title": f"Simulated RSS of etcd {release}, with one key",
+        "rss": rss_range(end["parts"]),
+        "history": [
+            {"text": text, "share": share, "points": points}
+            for (text, share), points in zip(shares.items(), rows, strict=True)
+        ],
+        "limit_bytes": settings.limit_bytes,
+        "is_killed": is_killed,
+        "outcome": _outcome(settings, rows, is_killed=is_killed),
+        "command": _command(settings, profile.release.catch_up_flag, quota),
+    }
+
+
+def _put(simulation: Simulation, settings: Settings) -> Iterator[Sample]:
+    """Send the puts, with etcd's periodic compaction between them."""
+    size, clock = settings.value_bytes, ManualClock()
+    compactor = PeriodicCompactor(clock, settings.retention_s)
+    compacted = 0
+    yield from _new_samples(simulation)
+    for done in range(1, settings.puts + 1):
+        simulation.write(size)
+        if settings.retention_s:
+            clock.advance(write_seconds(size))
+            if due := compactor.step(done, is_leader=True):
+                share = (due - compacted) / (done - compacted)
+                simulation.compact((done - due + 1) * size, read_share=share)
+                compactor.succeeded(compacted := due)
+        if done % ceil(settings.puts / _SLICES) == 0 or done == settings.puts:
+            yield from _new_samples(simulation)
+
+
+def _new_samples(simulation: Simulation) -> list[Sample]:
+    """Take the turning points since the last call, and the present."""
+    simulation.sample()
+    samples = list(simulation.samples)
+    simulation.samples.clear()
+    return samples
+
+
+def _thinned(samples: list[Sample]) -> list[Sample]:
+    """Keep the ends, and each slice's peak of RSS and extremes of garbage."""
+    length = len(samples) // _SLICES
+    if length < 4:
+        return samples
+    kept = [samples[0], samples[-1]]
+    for start in range(0, len(samples), length):
+        part = samples[start : start + length]
+        by_garbage = sorted(part, key=lambda each: each.parts["garbage"])
+        peak = max(part, key=lambda each: sum(each.parts.values()))
+        kept += [by_garbage[0], by_garbage[-1], peak]
+    identities = set(map(id, kept))
+    return [each for each in samples if id(each) in identities]
+
+
+def _confine(rows: list[list[dict[str, Any]]], limit: int) -> bool:
+    """Change the points as the kernel would, and return whether it kills the member.
+
+    It reclaims mapped pages first, and kills only if the rest exceeds the limit.
+    """
+    is_killed = False
+    for points in rows:
+        if is_killed:
+            points.clear()
+        for count, (before, after) in enumerate(pairwise(points), 1):
+            low, high = _unreclaimable(before), _unreclaimable(after)
+            if high > limit:
+                points[count:] = [_between(before, after, (limit - low) / (high - low))]
+                is_killed = True
+                break
+        for point in points:
+            room = max(0, limit - _unreclaimable(point))
+            mapped = min(point["parts"]["backend"], room)
+            point["parts"] = point["parts"] | {"backend": mapped}
+    return is_killed
+
+
+def _unreclaimable(point: dict[str, Any]) -> int:
+    return int(sum(point["parts"].values()) - point["parts"]["backend"])
+
+
+def _between(
+    before: dict[str, Any], after: dict[str, Any], share: float
+) -> dict[str, Any]:
+    parts = {
+        name: int(size + share * (after["parts"][name] - size))
+        for name, size in before["parts"].items()
+    }
+    x = before["x"] + share * (after["x"] - before["x"])
+    return before | {"x": x, "parts": parts, "is_collection": False}
+
+
+def _outcome(
+    settings: Settings, rows: list[list[dict[str, Any]]], *, is_killed: bool
+) -> str:
+    """Say what the limit does."""
+    puts, *later = rows
+    if is_killed:
+        put = int(float(f"{puts[-1]['x'] * settings.puts:.2g}"))
+        when = "after the puts" if any(later) else f"near put {number(max(1, put))}"
+        return f"OOM-killed {when}: no mapped pages are left to reclaim."
+    points = [point for row in rows for point in row]
+    needed = rough_size(max(map(_unreclaimable, points)))
+    if any(sum(each["parts"].values()) == settings.limit_bytes for each in points):
+        return (
+            f"Not killed: the kernel reclaims mapped pages. The rest peaks at {needed}."
+        )
+    return f"The peak is {needed} without the mapped pages, which can be reclaimed."
+
+
+def _command(settings: Settings, catch_up_flag: str, quota: int) -> str:
+    """Return the command line, with comments for what must not be copied as it is."""
+    words = [f"GOGC={settings.gogc}", "etcd"]
+    if settings.snapshot_count:
+        words.append(f"--snapshot-count={settings.snapshot_count}")
+    if catch_up_flag:
+        words.append(f"--{catch_up_flag}={settings.catch_up}")
+    notes = []
+    if settings.retention_s:
+        words.append(f"--auto-compaction-retention={settings.retention_s}s")
+        notes.append("Seconds of history suit only this short load; 1h is usual.")
+    if quota > QUOTA_BYTES:
+        words.append(f"--quota-backend-bytes={quota}")
+    if settings.limit_bytes:
+        notes.append(f"Container limit: {_size(settings.limit_bytes)}.")
+    return " ".join(words) + (f"\n# {' '.join(notes)}" if notes else "")

@@ -1,0 +1,105 @@
+"""The large graph, for any position of its sliders."""
+
+import json
+import shlex
+from dataclasses import replace
+from itertools import pairwise
+from random import Random
+
+import pytest
+
+from miniet.errors import MinietError
+from miniet.explore.projection import CONTROLS, Settings, project
+from miniet.explore.projector import Projector
+from miniet.units import KIB, MIB
+
+
+def points_of(settings):
+    return [each for row in project(settings)["history"] for each in row["points"]]
+
+
+def highest(settings, part):
+    return max(each["parts"][part] for each in points_of(settings))
+
+
+def rss(point):
+    return sum(point["parts"].values())
+
+
+def drawn(seed):
+    random = Random(seed)
+    return Settings(
+        **{name: random.choice([*CONTROLS[name].values.values()]) for name in CONTROLS}
+    )
+
+
+@pytest.mark.parametrize("seed", range(12))
+def test_graph_is_complete_and_only_unreclaimable_memory_kills(seed):
+    settings = drawn(seed)
+    free = replace(settings, limit_bytes=0)
+    for row in project(free)["history"]:
+        xs = [each["x"] for each in row["points"]]
+        assert (xs[0], xs[-1]) == (0, 1)
+        assert all(a <= b for a, b in pairwise(xs))
+        assert len(xs) <= 700
+    assert points_of(free)[0]["parts"]["raft_log"] < KIB
+    points, limit = points_of(settings), settings.limit_bytes or float("inf")
+    assert all(min(each["parts"].values()) >= 0 for each in points)
+    assert max(map(rss, points)) <= limit
+    needed = max(rss(each) - each["parts"]["backend"] for each in points_of(free))
+    assert project(settings)["is_killed"] == (needed > limit)
+
+
+def test_killed_member_ends_at_the_limit_without_mapped_pages():
+    graph = project(Settings(limit_bytes=512 * MIB))
+    puts, *later = (row["points"] for row in graph["history"])
+    assert later == [[], []]
+    assert rss(puts[-1]) == pytest.approx(512 * MIB, abs=KIB)
+    assert puts[-1]["parts"]["backend"] < KIB
+    assert graph["outcome"].startswith("OOM-killed near put 2")
+
+
+def test_kernel_reclaims_mapped_pages_at_the_limit():
+    settings = Settings(catch_up=100, limit_bytes=1024 * MIB)
+    assert max(map(rss, points_of(settings))) == settings.limit_bytes
+    assert project(settings)["outcome"].startswith("Not killed")
+
+
+def test_each_setting_shrinks_its_own_layer():
+    default = Settings()
+    for part, changed in {
+        "raft_log": Settings(catch_up=100),
+        "garbage": Settings(gogc=25),
+        "backend": Settings(retention_s=1),
+    }.items():
+        assert highest(changed, part) < highest(default, part) / 3
+    assert highest(Settings(retention_s=1), "raft_log") == highest(default, "raft_log")
+
+
+def test_retention_longer_than_the_load_changes_nothing():
+    assert points_of(Settings(retention_s=30)) == points_of(Settings())
+
+
+def test_command_has_the_flags_and_the_quota_that_the_load_needs():
+    def words(**settings):
+        return shlex.split(project(Settings(**settings))["command"], comments=True)
+
+    assert words(puts=2_000, gogc=50, catch_up=100, limit_bytes=64 * MIB) == [
+        "GOGC=50",
+        "etcd",
+        "--snapshot-catchup-entries=100",
+        f"--quota-backend-bytes={3 * 1024 * MIB}",
+    ]
+    assert words(puts=2_000, retention_s=2)[3:] == ["--auto-compaction-retention=2s"]
+
+
+@pytest.mark.extended
+def test_child_process_returns_the_same_graph_until_it_ends():
+    projector = Projector()
+    try:
+        assert json.loads(projector.project(drawn(1))) == project(drawn(1))
+        projector._process.kill()
+        with pytest.raises(MinietError, match="the simulation has stopped"):
+            projector.project(drawn(1))
+    finally:
+        projector.close()
