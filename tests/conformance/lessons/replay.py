@@ -25,6 +25,7 @@ from miniet.inspection.files import inspect_files
 from miniet.inspection.selection import Selection
 from miniet.memory.process import read_process
 from miniet.pb.rpc_pb2 import HashRequest, HashResponse
+from miniet.predict.calibration import GIVEN_BACK_S
 from miniet.units import MIB
 from tests.support.go_heap import EXACT_PROFILE, live_heap, sampling_error
 from tests.support.served import wait_until
@@ -93,7 +94,7 @@ class EtcdSandbox(Sandbox):
             if left_s <= seconds:
                 self.client.revoke(lease)
         if seconds >= self._rests_from_s:
-            time.sleep(seconds)
+            time.sleep(min(seconds, GIVEN_BACK_S))  # later, nothing changes
 
     def revive(self, member):
         super().revive(member)

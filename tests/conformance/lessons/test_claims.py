@@ -18,6 +18,7 @@ observed from outside, and rest on the source of etcd v3.6.14:
 - Go collects at least every two minutes: `forcegcperiod`, runtime/proc.go.
 - A defragmentation blocks reads and writes: `defrag` takes both locks, backend.go.
 - Leases are checkpointed every 5 minutes: `defaultLeaseCheckpointInterval`, lessor.go.
+- Kubernetes compacts every five minutes: kube-apiserver's `--etcd-compaction-interval`.
 - The kernel reclaims clean file pages before an OOM kill: Linux, mm/vmscan.c.
 """
 
@@ -35,7 +36,7 @@ from miniet.client.slow import SlowClient
 from miniet.explore import actions
 from miniet.explore.fields import Fields
 from miniet.explore.lessons import LESSONS
-from miniet.explore.rss import project
+from miniet.explore.projection import project
 from miniet.inspection.files import inspect_files
 from miniet.inspection.selection import Selection
 from miniet.memory.process import read_process
@@ -45,7 +46,6 @@ from miniet.pb.rpc_pb2 import (
     HashRequest,
     HashResponse,
 )
-from miniet.predict import profile_of
 from miniet.releases import CURRENT, DEFAULT_RELEASE, release_of
 from miniet.units import KIB, MIB
 from tests.conformance.lessons.playing import GC_TRACE, measure
@@ -241,6 +241,25 @@ def test_compaction_is_replicated_and_defragmentation_is_not(release):
         assert is_small == [False, True, False]
 
 
+def test_only_a_retention_makes_etcd_compact_and_the_file_stays(release):
+    with (
+        running(release) as default,
+        running(release, "--auto-compaction-retention=1s") as periodic,
+    ):
+        put(default.client, b"foo", 64 * KIB, 6)
+        put(periodic.client, b"foo", MIB, 1)
+        put(periodic.client, b"foo", 1, 1)
+        wait_until(
+            lambda: files(periodic.leader).compact_revision == 3, "the compaction"
+        )
+        assert periodic.client.status().dbSize > MIB
+        assert default.client.get("foo", revision=2) == bytes(64 * KIB)
+        usage = subprocess.run(
+            [find_binary("etcd", release), "--help"], capture_output=True, text=True
+        )
+        assert "--auto-compaction-retention '0'" in usage.stdout + usage.stderr
+
+
 def test_version_starts_again_and_old_revisions_stay_readable(release):
     with running(release) as etcds:
         client = etcds.client
@@ -371,18 +390,20 @@ def test_leader_does_not_truncate_after_it_has_sent_a_snapshot(release):
 
 @pytest.mark.slow
 @pytest.mark.timeout(900)
-@pytest.mark.parametrize("step", LESSONS["raft-log"].steps[-2:], ids=["default", "fix"])
+@pytest.mark.parametrize(
+    "step", LESSONS["raft-log"].steps[-3:-1], ids=["default", "fix"]
+)
 @pytest.mark.parametrize("version", CURRENT)
 def test_graph_of_1000_puts_is_that_of_etcd(version, step):
-    load, flags = step.workload, []
+    load, flags = step.settings, []
     if load.snapshot_count:
         name = release_of(version).catch_up_flag or pytest.skip("no flag for the fix")
         flags = [f"--snapshot-count={load.snapshot_count}", f"--{name}={load.catch_up}"]
-    graph = project(load, profile_of(version))
+    graph = project(load, version)
     ends = [row["points"][-1]["parts"] for row in graph["history"]]
     with running(version, *flags, environment=GC_TRACE, is_default=True) as etcds:
         member, client = etcds.leader, etcds.client
-        put(client, b"foo", load.value_size, load.puts)
+        put(client, b"foo", load.value_bytes, load.puts)
         readings = [measure(member)]
         client.compact(client.status().header.revision)
         readings.append(measure(member))

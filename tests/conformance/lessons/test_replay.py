@@ -5,6 +5,7 @@ really rest where a lesson moves the clock by minutes.
 """
 
 import sys
+from statistics import median
 
 import pytest
 
@@ -47,6 +48,10 @@ def test_etcd_has_what_the_page_shows(release, name, rests):
     for reading in readings:
         for figure in reading.figures():
             sys.stdout.write(f"\n{release} {name} {reading.step} {figure}")
+    sizes = (f for each in readings for f in each.figures() if f.name == "RSS")
+    error = median(abs(each.shown / each.measured - 1) for each in sizes)
+    sys.stdout.write(f"\n{release} {name}: median error of RSS {error:.1%}")
+    assert error <= 0.25
     for reading in readings:
         place = f"step {reading.step}, {reading.member}"
         assert [each for each in reading.figures() if not each.is_right] == [], place
