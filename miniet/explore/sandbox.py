@@ -326,7 +326,7 @@ def _wait_for_commit(member: Server | Member) -> None:
     before = member.statistics().backend
     if before.uncommitted_operation_count:
         wait_until(
-            lambda: member.statistics().backend.commit_count > before.commit_count,
+            lambda: member.statistics().backend.commit_count != before.commit_count,
             _EFFECT_S_MAX,
         )
 

@@ -56,8 +56,10 @@ function act(action) {
 async function poll() {
   const result = await call("state");
   if (result.error) showProblem(result.error);
-  else if (JSON.stringify(result) !== JSON.stringify(state)) show(result);
-  if (!actionCount) showUrl("replaceState");
+  else if (JSON.stringify(result) !== JSON.stringify(state)) {
+    show(result);
+    if (!actionCount) showUrl("replaceState");
+  }
 }
 
 // ---- a URL for each step, such as #raft-log/3
@@ -68,10 +70,10 @@ function showUrl(method) {
   if (hash !== location.hash) history[method](null, "", hash);
 }
 
-function followUrl() {
-  if (!location.hash) return;
-  const [lesson, step = ""] = location.hash.slice(1).split("/");
-  act(location.hash === EXPERIMENT ? { action: "show", row: "" } : { action: "open", lesson, step });
+function followUrl({ hash }) {
+  if (!hash) return;
+  const [lesson, step = ""] = hash.slice(1).split("/");
+  act(hash === EXPERIMENT ? { action: "show", row: "" } : { action: "open", lesson, step });
 }
 
 const pause = () => new Promise((resolve) => setTimeout(resolve, POLL_MS));
@@ -124,12 +126,14 @@ function actionButton(label, action) {
 }
 
 function show(next) {
-  const isChange = ["row", "change_count", "member"].some((name) => next[name] !== state?.[name]);
+  const isSwitch = document.body.classList.contains("tuning") !== isTuning;
+  const isChange = isSwitch || ["row", "change_count", "member"].some((name) => next[name] !== state?.[name]);
   const isOtherMember = next.row === state?.row;
   if (next !== state) [state, traced] = [next, {}];
   const step = lessonStep();
   const has = (part) => shownParts()?.includes(part) ?? true;
   document.body.classList.toggle("guided", isGuided());
+  document.body.classList.toggle("tuning", isTuning);
   Object.assign(byId("everything"), { ariaPressed: !isGuided(), disabled: state.position === null });
   showDiagram(isChange && state.position !== null ? (step?.revision ?? null) : undefined);
   const projection = showGraph(step, isGuided() && has("rss"));
@@ -154,7 +158,7 @@ function show(next) {
 
 /** Draw RSS, and return the projection that has taken the diagram's place, if any. */
 function showGraph(step, isSubject) {
-  const hasControls = (isTuning && !isGuided()) || step?.focus === "controls";
+  const hasControls = isTuning || step?.focus === "controls";
   // A lesson's own projections have one scale, so that they can be compared.
   const highest = highestOf(lesson().steps.flatMap((each) => each.projection?.history ?? []));
   const projection = hasControls ? tunedProjection() : step?.projection && { ...step.projection, highest };
@@ -318,6 +322,10 @@ function lessonCard() {
   const begin = (name) => ({ action: "lesson", lesson: name });
   const names = Object.keys(report.lessons);
   const { question, text, steps, title } = lesson();
+  if (isTuning) {
+    const card = report.lessons[names[0]].steps.find((step) => step.focus === "controls");
+    return { ...card, button: "Show the server again", action: { action: "select", member: state.member } };
+  }
   if (state.position === null) {
     const help =
       "Point at an action to see which fields it uses. **Step** moves one put through the write path." +
@@ -350,7 +358,7 @@ function showLesson() {
   byId("explanation").scrollTop = 0;
   // A double click must not skip a step.
   Object.assign(byId("next"), { textContent: button, onclick: () => actionCount || act(action) });
-  Object.assign(byId("back"), { hidden: !state.position, onclick: () => actionCount || act({ action: "back" }) });
+  Object.assign(byId("back"), { hidden: !state.position || isTuning, onclick: () => actionCount || act({ action: "back" }) });
   const choices = Object.entries(report.lessons).map(([name, { title }], index) => ({
     label: `${index + 1}. ${title}`,
     isPressed: name === state.lesson && state.position !== null,
@@ -363,7 +371,7 @@ function showLesson() {
 }
 
 byId("everything").onclick = () => {
-  isFreePlay = !isFreePlay;
+  [isFreePlay, isTuning] = [!isFreePlay, false];
   show(state);
   scrollHistory();
 };
@@ -409,7 +417,7 @@ document.addEventListener("click", ({ target }) => {
 });
 
 history.scrollRestoration = "manual";
-addEventListener("hashchange", followUrl);
-followUrl();
+addEventListener("hashchange", ({ newURL }) => followUrl(new URL(newURL)));
+followUrl(location);
 follow();
 if (report.isTraced) followTracing();
