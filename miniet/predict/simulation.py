@@ -227,7 +227,7 @@ class Simulation:
         self._heap = Collector(self._gogc)
         self._live = dict.fromkeys(LIVE_PARTS, 0.0)
         self._in_flight = self._batch_s = self._idle_s = 0.0
-        self._forced_count = 0  # collections in a row that no allocation has caused
+        self._forced_count: int = 0  # collections in a row without an allocation
         self._batch: list[float] = []
         self._slots: dict[int, float] = {}
         for _ in range(ceil(min(self._wal_bytes, fitted.SEGMENT_BYTES) / MIB)):
