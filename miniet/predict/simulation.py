@@ -81,6 +81,7 @@ class Simulation:
         """A leader does not truncate its log soon after it has sent a snapshot."""
         self._profile, self._rule, self._peer_count = profile, rule, peer_count
         self._gogc = gogc
+        self._forced_count = 0  # collections in a row without an allocation
         self._log: deque[tuple[int, float]] = deque()  # index and size
         self._allocated = self._wal_bytes = self._idle_s = 0.0
         self._start()
@@ -227,7 +228,7 @@ class Simulation:
         self._heap = Collector(self._gogc)
         self._live = dict.fromkeys(LIVE_PARTS, 0.0)
         self._in_flight = self._batch_s = self._idle_s = 0.0
-        self._forced_count: int = 0  # collections in a row without an allocation
+        self._forced_count = 0
         self._batch: list[float] = []
         self._slots: dict[int, float] = {}
         for _ in range(ceil(min(self._wal_bytes, fitted.SEGMENT_BYTES) / MIB)):
