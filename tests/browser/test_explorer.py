@@ -143,7 +143,6 @@ def test_sliders_change_the_graph_from_free_play(explorer):
     page.get_by_role("button", name="Try settings").click()
     expect(graph).to_contain_text("Simulated")
     expect(graph.locator(".peak")).to_have_text("peak 3.1 GiB")
-    axis = graph.locator(".grid").all_text_contents()
     explorer.slide("Memory limit", "Home", *["ArrowRight"] * 5)
     expect(graph.locator(".ceiling")).to_have_text("limit 2 GiB")
     expect(graph.get_by_role("status")).to_contain_text("Not killed")
@@ -152,6 +151,7 @@ def test_sliders_change_the_graph_from_free_play(explorer):
     dot, line = (graph.locator(each).bounding_box() for each in (".kill", ".ceiling"))
     assert dot["y"] + dot["height"] / 2 == pytest.approx(line["y"], abs=3)
     assert explorer.rss()["mapped backend"] == 0
+    axis = graph.locator(".grid").all_text_contents()
     explorer.slide("Catch-up entries", "Home")
     explorer.slide("Auto-compaction", "End")
     expect(graph.locator(".kill")).to_have_count(0)
@@ -171,6 +171,7 @@ def test_graph_takes_the_stage_when_rss_is_the_subject(explorer, lesson, step):
     explorer.act("open", {"lesson": lesson, "step": step})
     plot = explorer.page.locator(".focus .plot").bounding_box()
     assert (plot["width"] > 800, plot["height"] > 200) == (True, True)
+    explorer.toggle_free_play()
     assert explorer.rss()["Live heap"] >= explorer.rss()["empty server"] > 4
 
 
