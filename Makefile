@@ -105,7 +105,7 @@ test-compiled: $(COMPILED)
 	@cp -Rp tests benchmarks docs protos \
 		Makefile README.md pyproject.toml setup.py $(COMPILED_TREE)
 	@cd $(COMPILED_TREE) && ln -s ../lib/python*/site-packages/miniet . && \
-		../bin/$(PYTEST) --compiled -m '$(QUICK) and not (traced or patching)' \
+		../bin/$(PYTEST) --compiled -m 'not (slow or etcd or traced or patching)' \
 			$(COMPILED_SUITES) $(PYTEST_ARGS)
 
 lint: $(INSTALLED)

@@ -38,7 +38,10 @@ EXTENDED_SUITES = (
     "tests/embedded/test_fork.py",
     "tests/embedded/test_lab_",
     "tests/monitoring/",
+    "tests/property/test_member_power.py",
+    "tests/property/test_wal_power.py",
     "tests/soak/",
+    "tests/unit/backend/test_model.py",
 )
 """All their tests have the marker `extended`."""
 

@@ -3,9 +3,12 @@
 import json
 from pathlib import Path
 
+import pytest
+
 from tests.compatibility import outputs
 
 
+@pytest.mark.extended
 def test_routes_metrics_and_json_keys_remain():
     current, lost = outputs.describe(), set()
     for release in Path(__file__).with_name("releases").iterdir():

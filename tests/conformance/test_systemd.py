@@ -8,6 +8,7 @@ import pytest
 from tests.support.served import Served
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("kind", ["file", "abstract"])
 def test_unit_of_type_notify_hears_when_clients_may_come(
     kind: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch

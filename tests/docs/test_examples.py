@@ -93,6 +93,7 @@ def test_scripts_pass_a_strict_type_check(tmp_path):
     assert "Success" in run(line, ROOT)
 
 
+@pytest.mark.extended
 def test_demo_scales_down_on_a_small_machine(monkeypatch):
     assert "-m miniet.cli.demo" in (ROOT / "Makefile").read_text()
     monkeypatch.setattr(machine, "available_memory_bytes", lambda: 450 << 20)

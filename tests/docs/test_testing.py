@@ -21,6 +21,7 @@ def run_recipes(pytester, *options):
     return result, "".join(recipes).count("def test_")
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     "process", ["false", pytest.param("true", marks=pytest.mark.extended)]
 )
@@ -39,6 +40,7 @@ def repeat():
 """
 
 
+@pytest.mark.extended
 def test_lock_recipe_catches_a_watch_from_the_present(pytester):
     pytester.makeconftest("""
         import aetcd

@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+import pytest
 from click.testing import CliRunner
 
 from miniet.cli.group import main
@@ -51,6 +52,7 @@ def read_until(process: "subprocess.Popen[str]", pattern: str) -> list[str]:
     raise AssertionError(f"no line matches {pattern}:\n{''.join(seen)}")
 
 
+@pytest.mark.extended
 def test_it_tells_each_event_in_a_line_and_ends_all_by_ctrl_c(tmp_path: Path) -> None:
     with running(tmp_path / "data", "--snapshot-count", "100") as process:
         assert process.stdin is not None

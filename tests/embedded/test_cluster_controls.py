@@ -46,6 +46,7 @@ def check_security_and_failover(cluster):
         old.client("app", "wrong").get("a")
 
 
+@pytest.mark.extended
 def test_users_and_tls_survive_a_failover_and_a_reset(cluster):
     check_security_and_failover(cluster)
 
@@ -100,6 +101,7 @@ def test_blocks_outlast_a_pause_or_a_crash(cluster):
     assert [call.code for call in calls] == ["OK"]
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("control", ["recording", "holding_calls"])
 def test_wait_times_out_if_the_member_is_paused_meanwhile(
     cluster, monkeypatch, control

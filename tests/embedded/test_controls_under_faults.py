@@ -75,6 +75,7 @@ def refused_controls(etcd, path):
     return refused
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("stage", "refused"),
     [("wal", WRITING), ("apply", WRITING | {"save"}), ("commit", set())],
@@ -87,6 +88,7 @@ def test_controls_work_or_are_refused_under_a_hold(etcd, tmp_path, stage, refuse
     assert etcd.dump("new") == {"new": "1"}
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("fault", FAULTS)
 def test_controls_work_under_a_fault(etcd, tmp_path, fault):
     with getattr(etcd, fault)(*FAULTS[fault]):

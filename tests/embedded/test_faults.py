@@ -189,6 +189,7 @@ def test_own_client_reconnects_immediately(frozen):
     assert client.put("a") == 3
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("fault", FAULTS, ids=str)
 def test_faults_nest_and_are_always_undone(frozen, fault):
     def inject():

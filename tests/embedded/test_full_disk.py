@@ -6,6 +6,8 @@ import sys
 from contextlib import suppress
 from pathlib import Path
 
+import pytest
+
 import miniet
 from tests.support.api_client import ApiClient
 
@@ -39,6 +41,7 @@ with etcd, ApiClient(etcd.endpoint) as client:
 """
 
 
+@pytest.mark.extended
 def test_member_on_a_full_disk_stops_and_keeps_what_it_acknowledged(
     tmp_path: Path,
 ) -> None:

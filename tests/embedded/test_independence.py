@@ -24,6 +24,7 @@ def run(code):
     return done.stdout.splitlines()
 
 
+@pytest.mark.extended
 def test_no_global_state_changes():
     assert run("""
 import gc, logging, os, random, resource, signal, socket, sys
@@ -56,6 +57,7 @@ def test_mocked_asyncio_sleep_is_not_called(etcd_factory):
     sleep.assert_not_called()
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("years", [-10, 10])
 @pytest.mark.parametrize("travel", [freezegun.freeze_time, time_machine.travel])
 def test_another_date_moves_no_lease_and_no_timeout(etcd, travel, years):

@@ -162,6 +162,7 @@ def test_events_of_a_client_that_does_not_read_wait_in_the_queue(frozen):
     assert holders(found)[-1] == ("watchers", f"{watcher.event_count} waiting events")
 
 
+@pytest.mark.extended
 def test_size_in_etcd_includes_the_backlog_that_etcd_would_read_at_once(frozen):
     """Measured on 3.6.14 with 900 values of 128 KiB: from 20 to 116 MiB."""
 
@@ -229,6 +230,7 @@ def test_remote_inspection_needs_root_and_a_valid_limit():
             etcd.client("").inspect()
 
 
+@pytest.mark.extended
 @pytest.mark.traced
 def test_estimated_sizes_agree_with_tracemalloc():
     with miniet.Server(clock="frozen", memory_trace=True) as etcd:
@@ -353,6 +355,7 @@ def test_rejected_put_does_not_hide_an_error_of_the_block(frozen):
         pass
 
 
+@pytest.mark.extended
 def test_hold_on_a_follower_in_another_process():
     with miniet.Cluster(3) as cluster:
         leader = cluster.leader

@@ -88,6 +88,7 @@ def test_cluster_with_a_data_dir_is_never_replaced(tmp_path):
             cluster.reset()
 
 
+@pytest.mark.extended
 def test_reset_during_a_snapshot_download(frozen):
     frozen.load({str(n): bytes(1 << 20) for n in range(20)})
     parts = frozen.client().snapshot()

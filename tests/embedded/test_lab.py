@@ -241,6 +241,7 @@ def test_scale_that_is_none_is_refused(scale: float) -> None:
         run(Question(), MINIET, scale)
 
 
+@pytest.mark.extended
 def test_flag_that_is_refused_leaves_the_other_variants() -> None:
     result = run(
         Question(Setup("bad", ("--no-such-flag",)), Setup("plain")), MINIET, 1.0

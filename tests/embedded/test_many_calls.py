@@ -4,6 +4,7 @@ import asyncio
 
 import grpc
 import grpc.aio
+import pytest
 
 import miniet
 from miniet.pb import rpc_pb2
@@ -34,6 +35,7 @@ async def codes_of_puts(endpoint: str) -> list[grpc.StatusCode]:
         return list(await asyncio.gather(*[call.code() for call in calls]))
 
 
+@pytest.mark.extended
 def test_none_of_many_calls_at_once_is_cancelled() -> None:
     with miniet.Server() as etcd:
         codes = asyncio.run(codes_of_puts(etcd.endpoint))

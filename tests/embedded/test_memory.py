@@ -129,6 +129,7 @@ def test_process_is_told_apart_from_the_mapped_file(
     assert process.mapped_bytes > 20 * 256 * KIB
 
 
+@pytest.mark.extended
 def test_baseline_is_the_memory_before_the_first_request(apart: ApiClient) -> None:
     first = miniet.Capture.from_json(capture(apart))
     for _ in range(20):
@@ -140,6 +141,7 @@ def test_baseline_is_the_memory_before_the_first_request(apart: ApiClient) -> No
     assert taken.process.resident_bytes - 15 * MIB > taken.baseline.resident_bytes > MIB
 
 
+@pytest.mark.extended
 def test_what_a_cut_of_the_log_has_freed_is_gone_at_once(tmp_path: Path) -> None:
     flags = ("--emulate=3.5", "--snapshot-count=60", "--snapshot-catchup-entries=5")
     with (
@@ -159,6 +161,7 @@ def test_what_a_cut_of_the_log_has_freed_is_gone_at_once(tmp_path: Path) -> None
             assert after_bytes - before_bytes < 30 * MIB
 
 
+@pytest.mark.extended
 def test_replayed_raft_log_is_not_part_of_the_baseline(tmp_path: Path) -> None:
     with miniet.Server(tmp_path / "data") as etcd:
         for _ in range(40):
@@ -184,6 +187,7 @@ def test_release_and_its_defaults_are_told() -> None:
     assert (taken.profile, taken.flags["snapshot-count"]) == ("3.5", "100000")
 
 
+@pytest.mark.extended
 def test_peak_begins_anew_when_asked(apart: ApiClient) -> None:
     for _ in range(40):
         revision = apart.put(b"k", bytes(MIB))
@@ -239,6 +243,7 @@ def test_traced_bytes_are_booked_to_the_component_that_keeps_them(
     assert etcd.capture().traced is None
 
 
+@pytest.mark.extended
 @pytest.mark.traced
 def test_switching_on_or_off_twice_changes_nothing(
     etcd: miniet.Server, client: ApiClient
@@ -301,6 +306,7 @@ def test_failed_start_switches_tracing_off(tmp_path: Path) -> None:
 # ---- under load, and at the end
 
 
+@pytest.mark.extended
 @pytest.mark.traced
 def test_requests_go_on_while_blocks_are_booked(tmp_path: Path) -> None:
     flags = "--memory-trace", "--unsafe-no-fsync"  # one sync can outlast the capture
@@ -320,6 +326,7 @@ def test_requests_go_on_while_blocks_are_booked(tmp_path: Path) -> None:
         assert "memory tracing enabled" in server.log
 
 
+@pytest.mark.extended
 @pytest.mark.traced
 def test_captures_asked_for_at_once_are_all_answered(
     etcd: miniet.Server, client: ApiClient
@@ -393,6 +400,7 @@ def test_reset_begins_the_counts_anew_and_keeps_tracing() -> None:
 # ---- gauges
 
 
+@pytest.mark.extended
 @pytest.mark.traced
 def test_metrics_show_memory_by_component(
     etcd: miniet.Server, client: ApiClient

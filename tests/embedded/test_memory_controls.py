@@ -13,6 +13,7 @@ from miniet.memory.compare import compare
 pytest_plugins = ["pytester"]
 
 
+@pytest.mark.extended
 def test_trace_attributes_growth_to_the_server_only(frozen):
     client = frozen.client()
     with frozen.trace_memory() as trace:
@@ -57,6 +58,7 @@ def test_interrupted_budget_does_not_pass(etcd_factory):
         etcd.stop()
 
 
+@pytest.mark.extended
 def test_marker(pytester):
     pytester.makepyfile(
         """
@@ -99,6 +101,7 @@ def test_marker(pytester):
     )
 
 
+@pytest.mark.extended
 @pytest.mark.traced
 def test_other_growth_of_a_trace_agrees_with_its_snapshots(frozen):
     with frozen.trace_memory() as trace:

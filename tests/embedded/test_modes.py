@@ -550,6 +550,7 @@ def server(_running):
     return server
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     "run",
     [pytest.param(each, marks=getattr(each, "pytestmark", ())) for each in CHECKS],
@@ -633,6 +634,7 @@ def test_table_covers_every_control():
     assert {name for names in CHECKS.values() for name in names} == controls
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("mode", [*MINIET, REAL])
 def test_second_endpoint_with_tls_and_users(mode):
     secure = {"tls": True, "client_cert_auth": True, "users": {"app": "secret"}}

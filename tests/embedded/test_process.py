@@ -29,6 +29,7 @@ def pid_of(etcd):
     return etcd._link()._process.pid
 
 
+@pytest.mark.extended
 def test_restart_keeps_ports_data_and_clients(tmp_path):
     metrics = "http://127.0.0.1:0"
     users = {"app": "secret"}
@@ -155,6 +156,7 @@ def test_killed_server_is_reported_and_starts_again(etcd):
     assert (etcd.endpoint, etcd.client().put("a")) == (endpoint, 2)
 
 
+@pytest.mark.extended
 def test_child_ends_with_a_killed_parent_and_the_next_run_removes_its_data(tmp_path):
     program = """
 import os, signal, sys, miniet

@@ -78,6 +78,7 @@ def project(pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch) -> Path:
     return pytester.path
 
 
+@pytest.mark.extended
 def test_fixtures_are_there_without_any_setting(
     project: Path, pytester: pytest.Pytester
 ) -> None:
@@ -135,6 +136,7 @@ def test_server_stops_when_a_test_is_interrupted(
     assert not Path((pytester.path / "made").read_text()).exists()
 
 
+@pytest.mark.extended
 def test_public_names_are_those_that_can_be_imported() -> None:
     code = """
 import miniet
@@ -159,6 +161,7 @@ except AttributeError as error:
     assert done.stdout == "module 'miniet' has no attribute 'nothing'\n"
 
 
+@pytest.mark.extended
 def test_failed_test_shows_the_end_of_each_log(pytester):
     pytester.makepyfile("""
         def test_fails(etcd_cluster_factory):

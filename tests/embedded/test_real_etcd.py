@@ -157,6 +157,7 @@ def test_missing_binary_is_a_usage_error(pytester):
     result.stderr.fnmatch_lines(["*/nonexistent/etcd is not executable*"])
 
 
+@pytest.mark.extended
 def test_own_server_does_not_pass_for_the_real_etcd(pytester):
     pytester.makepyfile("""
         import pytest

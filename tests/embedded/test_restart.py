@@ -6,6 +6,7 @@ import miniet
 from miniet.client import ClientError
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("is_on_disk", [False, True])
 def test_data_history_leases_and_port_survive(process, tmp_path, is_on_disk):
     with miniet.Server(tmp_path if is_on_disk else None, process=process) as etcd:

@@ -69,6 +69,7 @@ def config(port: int = 0, **settings: object) -> miniet.Config:
 # ---- starting and stopping
 
 
+@pytest.mark.extended
 def test_server_can_be_started_and_stopped_many_times(temporary: Path) -> None:
     etcd = miniet.Server()
     for _ in range(20):
@@ -93,6 +94,7 @@ def test_start_of_a_running_server_is_refused_and_does_no_harm() -> None:
             client.put(b"k")
 
 
+@pytest.mark.extended
 def test_start_imports_nothing_of_the_status_pages() -> None:
     code = """
 import sys, miniet
@@ -432,6 +434,7 @@ def test_nothing_is_left_open_after_a_stop() -> None:
     assert descriptors() <= before
 
 
+@pytest.mark.extended
 @pytest.mark.skipif(sys.platform != "linux", reason="relies on Linux's choice of ports")
 @pytest.mark.parametrize("process", [False, True])
 def test_port_of_a_stopped_server_is_not_given_to_others(process: bool) -> None:
@@ -447,6 +450,7 @@ def test_port_of_a_stopped_server_is_not_given_to_others(process: bool) -> None:
         assert (etcd.host, etcd.port) == address
 
 
+@pytest.mark.extended
 def test_server_never_stopped_is_stopped_with_the_process(tmp_path: Path) -> None:
     code = """
 import os, sys

@@ -55,6 +55,7 @@ def stopped_pair(tmp_path_factory):
     return directory
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("name", "release", "reason"),
     [("learner", "3.6", "is a learner"), ("voter", "3.4", "cannot be downgraded")],

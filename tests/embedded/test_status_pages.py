@@ -257,6 +257,7 @@ def test_page_is_in_the_text_format_of_prometheus(etcd: Etcd) -> None:
     assert int(answer.headers["Content-Length"]) == len(answer.body)
 
 
+@pytest.mark.extended
 def test_metrics_move_by_exactly_what_was_done(etcd: Etcd) -> None:
     before = etcd.metrics()
     watch = etcd.client.watch(key=b"k")

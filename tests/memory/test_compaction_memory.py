@@ -57,6 +57,7 @@ def traced_bytes() -> int:
     return tracemalloc.get_traced_memory()[0]
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(("deleted_share", "back"), [(0.0, 0), (0.1, 100), (0.5, 0)])
 def test_compaction_frees_what_its_counts_promise(
     deleted_share: float, back: int

@@ -51,6 +51,7 @@ def test_key_of_16_bytes_costs_270_at_the_most() -> None:
     assert (traced_bytes() - before) / KEYS <= KEY_BYTES_MAX
 
 
+@pytest.mark.extended
 @pytest.mark.usefixtures("traced")
 def test_each_further_revision_costs_24_at_the_most() -> None:
     index = TreeIndex()

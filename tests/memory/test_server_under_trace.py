@@ -61,6 +61,7 @@ def run(code: str, **variables: str) -> "subprocess.CompletedProcess[str]":
     )
 
 
+@pytest.mark.extended
 @pytest.mark.skipif(not hasattr(os, "fork"), reason="needs a fork")
 @pytest.mark.skipif(not Path("/proc/self/task").exists(), reason="needs Linux's /proc")
 def test_child_has_no_thread_of_grpcio_and_nothing_is_said() -> None:
@@ -68,6 +69,7 @@ def test_child_has_no_thread_of_grpcio_and_nothing_is_said() -> None:
     assert (ended.returncode, ended.stdout, ended.stderr) == (0, "1 thread", "")
 
 
+@pytest.mark.extended
 def test_traces_are_read_while_grpcio_has_fork_support() -> None:
     ended = run(_CAPTURE)
     assert (ended.returncode, ended.stderr) == (0, "")

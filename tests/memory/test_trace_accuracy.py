@@ -148,6 +148,7 @@ def test_growth_and_peak_match_plain_tracemalloc(workload, tmp_path):
         assert 0 <= trace.peak_bytes <= peak_bytes < -growth_bytes / 4
 
 
+@pytest.mark.extended
 def test_peak_leaves_out_the_callers_memory():
     with miniet.Server() as etcd:
         etcd.load({f"/large/{n}": bytes(MIB) for n in range(10)})
@@ -284,6 +285,7 @@ def test_small_estimated_total_is_printed_without_a_sign():
     assert "Python heap near 0" in " ".join(str(trace).split())
 
 
+@pytest.mark.extended
 def test_growth_of_a_loaded_server_is_not_estimated():
     with miniet.Server() as etcd:
         etcd.load({f"/old/{n}": "v" for n in range(2000)})
@@ -308,6 +310,7 @@ def test_snapshots_work_with_the_standard_library(tmp_path):
     assert len(loaded.statistics("traceback")[0].traceback) == after.traceback_limit
 
 
+@pytest.mark.extended
 def test_table_snapshots_and_report_agree_in_a_new_process(tmp_path):
     """Also when miniet first needs the client, the gateway and the inspector."""
     program = """
@@ -349,6 +352,7 @@ def test_trace_does_not_count_what_a_collection_would_free():
     assert totals[0] == pytest.approx(totals[1], rel=0.1)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("is_shared", [False, True], ids=["two servers", "one server"])
 def test_trace_outlives_the_one_that_started_tracing(is_shared):
     with miniet.Server() as etcd, ExitStack() as first:

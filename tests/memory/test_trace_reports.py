@@ -31,6 +31,7 @@ def trace():
     return trace
 
 
+@pytest.mark.extended
 def test_compaction_frees_pages_but_not_the_file_and_makes_it_resident(trace):
     assert trace["backend size in use"] == pytest.approx(-9 * MIB, rel=0.05)
     assert 0 <= trace["backend size"] < MIB

@@ -48,6 +48,7 @@ def test_equal_seeds_draw_equal_mutations() -> None:
         assert mutation.mutated(text) != text
 
 
+@pytest.mark.extended
 def test_compaction_mutants_still_apply_to_the_source() -> None:
     mutations = compaction.mutations()  # KeyError if a listed function is gone
     for mutation in compaction.ETCD_BUGS:

@@ -25,6 +25,7 @@ def paste(text, shell="sh", **options):
     )
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("shell", list(filter(shutil.which, ["sh", "bash", "zsh"])))
 @settings(max_examples=60, deadline=None, derandomize=True)
 @given(endpoint=WORD.filter(bool), path=WORD, words=st.lists(WORD, max_size=8))

@@ -9,6 +9,7 @@ from contextlib import suppress
 from functools import cache
 from typing import Any
 
+import pytest
 from google.protobuf.descriptor import FieldDescriptor
 from google.protobuf.message import Message
 from hypothesis import given
@@ -114,6 +115,7 @@ def _member() -> EngineRig:
     return rig
 
 
+@pytest.mark.extended
 @effort(150)
 @given(st.lists(_write(), min_size=1, max_size=4))
 def test_no_write_stops_the_member(
@@ -130,6 +132,7 @@ def test_no_write_stops_the_member(
     assert again.state() == state
 
 
+@pytest.mark.extended
 @effort(400)
 @given(_messages(rpc_pb2.RangeRequest))
 def test_no_range_fails(message: rpc_pb2.RangeRequest) -> None:
@@ -140,6 +143,7 @@ def test_no_range_fails(message: rpc_pb2.RangeRequest) -> None:
         rig.engine.store.read().range(query)
 
 
+@pytest.mark.extended
 @effort(150)
 @given(_messages(rpc_pb2.TxnRequest))
 def test_no_reading_txn_fails(message: rpc_pb2.TxnRequest) -> None:

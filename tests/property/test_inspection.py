@@ -189,6 +189,7 @@ def check_counts(found, counts):
     assert found.leases.heap_count == counts.lease.heap_element_count
 
 
+@pytest.mark.extended
 @settings(max_examples=30, deadline=None, derandomize=True)
 @given(
     committed=st.lists(COMMAND, min_size=5, max_size=20),

@@ -192,6 +192,7 @@ TestMember = MemberMachine.TestCase
 TestMember.settings = effort(12, 10)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("seed", range(3))
 def test_member_starts_after_a_power_loss_at_any_call_of_its_first_start(seed):
     for calls_left in count():

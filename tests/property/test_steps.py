@@ -173,6 +173,7 @@ class Schedule:
         yield 0
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     "seed",
     [*range(12), *(pytest.param(n, marks=pytest.mark.slow) for n in range(12, 300))],

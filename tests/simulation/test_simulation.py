@@ -21,6 +21,7 @@ def outcomes() -> list[Outcome]:
     return [run_seed(seed) for seed in SEEDS]
 
 
+@pytest.mark.extended
 def test_no_fault_shows_in_what_clients_see(outcomes: list[Outcome]) -> None:
     assert [str(outcome) for outcome in outcomes if outcome.bugs] == []
 
@@ -37,6 +38,7 @@ def test_seeds_reach_every_kind_of_fault_and_end(outcomes: list[Outcome]) -> Non
     assert sum(outcome.operations for outcome in outcomes) > 2000
 
 
+@pytest.mark.extended
 def test_seed_does_the_same_each_time_and_in_every_process(
     outcomes: list[Outcome],
 ) -> None:

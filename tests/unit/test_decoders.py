@@ -56,6 +56,7 @@ DECODERS: dict[str, tuple[Callable[[bytes], Any], Any]] = {
 }
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(("decode", "kind"), DECODERS.values(), ids=DECODERS)
 @MANY
 @given(seed=SEEDS)

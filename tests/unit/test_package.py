@@ -4,6 +4,7 @@ import sys
 import pytest
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("name", ["client.EtcdClient", "evidence.collect"])
 def test_subpackage_is_imported_on_first_use(name):
     package = name.partition(".")[0]

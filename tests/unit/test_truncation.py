@@ -28,6 +28,7 @@ FLAGS = pytest.mark.parametrize(
 )
 
 
+@pytest.mark.extended
 @FLAGS
 def test_every_user_of_the_rule_agrees_with_the_engine(
     version, snapshot_count, catchup_entries

@@ -82,6 +82,7 @@ def test_watch_from_a_negative_revision_is_cancelled(
     assert (notice.canceled, notice.compact_revision) == (True, -1)
 
 
+@pytest.mark.extended
 def test_progress_is_answered_after_the_events_before_it(server: Target) -> None:
     for _ in range(12):
         server.call("Txn", success=[put(b"%d" % i) for i in range(100)])

@@ -178,6 +178,7 @@ def test_renewal_stream_ends_with_the_clients_side(server: Target) -> None:
         stream.receive()
 
 
+@pytest.mark.extended
 def test_expired_lease_takes_its_keys_in_order_and_in_one_revision(
     server: Target,
 ) -> None:
@@ -194,6 +195,7 @@ def test_expired_lease_takes_its_keys_in_order_and_in_one_revision(
     watch.cancel()
 
 
+@pytest.mark.extended
 def test_renewed_lease_outlives_its_first_term(server: Target) -> None:
     for lease_id in (1, 2):
         server.call("LeaseGrant", ID=lease_id, TTL=3)

@@ -148,6 +148,7 @@ def test_many_watchers_of_a_stream_each_hear(server: Target) -> None:
     assert heard == Counter({i: 1 if i < 100 else 2 for i in range(200)})
 
 
+@pytest.mark.extended
 def test_history_comes_in_batches_of_1000_revisions(server: Target) -> None:
     # One txn is one revision, however many events it has.
     server.call("Txn", success=[put(b"%d" % i) for i in range(100)])

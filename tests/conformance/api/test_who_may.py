@@ -29,6 +29,7 @@ def check(release: str, text: str) -> None:
     assert text == record[release]
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("release", RELEASES)
 def test_miniet_lets_users_do_what_etcd_does(release: str) -> None:
     with Server(config=CONFIG, emulate=release) as server:

@@ -89,6 +89,7 @@ def test_name_that_the_certificate_lacks_is_no_matter_of_the_authority(
     assert said.endswith("connect with a name in the certificate")
 
 
+@pytest.mark.extended
 def test_commands_take_the_variables_of_etcdctl(
     endpoint: str, files: Files, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -109,6 +109,7 @@ def embedded(monkeypatch, etcd_factory):
 # ---- results
 
 
+@pytest.mark.extended
 def test_search_goes_on_after_a_violation_and_saves_it_for_replay(histories, embedded):
     embedded(emulate="3.4")
     histories += [without_races(random_history(Random(n), 30)) for n in range(6)]
@@ -123,6 +124,7 @@ def test_search_goes_on_after_a_violation_and_saves_it_for_replay(histories, emb
     assert statuses(check("--replay", saved, "--json"))["watches"] == "violated"
 
 
+@pytest.mark.extended
 def test_accepted_bug_is_listed_once_and_does_not_fail(histories, embedded):
     embedded(emulate="3.4")
     through_open_watcher = [
@@ -226,6 +228,7 @@ def test_request_past_a_limit_is_an_error_in_the_file(embedded, tmp_path):
     assert "cannot replay history 2: the server rejects Txn" in result.stderr
 
 
+@pytest.mark.extended
 def test_replay_on_a_process_that_is_killed_and_restarted(tmp_path):
     history = [*LOST_EVENT, Restart(kill=True), Restart(), Range(b"a"), HashKV()]
     result = check(
@@ -236,6 +239,7 @@ def test_replay_on_a_process_that_is_killed_and_restarted(tmp_path):
     assert "restarts" in statuses(result)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("method", "code", "name", "status", "exit_code"),
     [
@@ -292,13 +296,18 @@ def test_saved_histories_are_read_back(tmp_path):
     assert [history for history, _ in read_counterexamples(path)] == saved
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("release", ["9f36e5d", "1e716739"])
 def test_result_of_a_release_replays(embedded, release):
     embedded(emulate="3.4")
     saved = Path(__file__).parents[2] / f"compatibility/releases/{release}/check.json"
     [before] = json.loads(saved.read_text())["counterexamples"]
     [found] = json.loads(check("--replay", saved, "--json").stdout)["counterexamples"]
-    assert found == before | {"accepted": False, "failed_replays": 10}
+    assert found == before | {
+        "accepted": False,
+        "confirmed": True,
+        "failed_replays": 10,
+    }
 
 
 def test_watchers_that_could_exhaust_the_memory_are_refused(tmp_path):
@@ -364,6 +373,7 @@ def test_bad_replay_file_is_refused(tmp_path, text, problem):
     assert problem in result.stderr
 
 
+@pytest.mark.extended
 def test_reading_without_a_watcher_checks_no_delivery(tmp_path):
     (path := tmp_path / "saved.json").write_text(with_request({"type": "ReadEvents"}))
     result = check("--replay", path, "--json", "--histories=1")
@@ -430,6 +440,7 @@ def test_server_that_starts_with_data_is_not_written_to(etcd_factory, tmp_path):
     assert (etcd.dump(), etcd.client().status().header.revision) == ({"a": "mine"}, 2)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("number", "code"), [(signal.SIGINT, 2), (signal.SIGTERM, 143)]
 )

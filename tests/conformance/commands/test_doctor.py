@@ -31,6 +31,7 @@ def etcd(tmp_path: Path) -> Iterator[RealEtcd]:
         yield etcd
 
 
+@pytest.mark.extended
 def test_fresh_miniet_is_well(served: Served) -> None:
     result = doctor(served.endpoint)
     assert result.exit_code == 0

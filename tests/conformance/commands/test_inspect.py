@@ -94,6 +94,7 @@ def test_etcd_files_show_what_miniet_shows(release, tmp_path):
     assert fingerprint(tmp_path) == before
 
 
+@pytest.mark.extended
 def test_miniet_directory_shows_what_the_server_showed(tmp_path):
     with miniet.Server(tmp_path) as etcd:
         write(etcd.client())

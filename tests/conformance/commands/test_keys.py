@@ -107,6 +107,7 @@ def _counts(answer: Mapping[str, Any], *, without: str = "") -> dict[str, Any]:
     }
 
 
+@pytest.mark.extended
 def test_hot_key_among_small_ones_is_named(own_server: Target) -> None:
     hot = "/registry/leases/ns1/hot\x1b[2J"
     with EtcdClient(own_server.endpoint) as client:
@@ -120,6 +121,7 @@ def test_hot_key_among_small_ones_is_named(own_server: Target) -> None:
     assert "\x1b" not in page
 
 
+@pytest.mark.extended
 def test_backend_directory_and_snapshot_agree(server: Target, tmp_path: Path) -> None:
     snapshot = tmp_path / "backup.db"
     with EtcdClient(server.endpoint) as client:
@@ -168,6 +170,7 @@ def _read(
     return tally, reader.read()
 
 
+@pytest.mark.extended
 def test_keys_are_of_one_revision_whatever_is_written(own_server: Target) -> None:
     with EtcdClient(own_server.endpoint) as client:
         count = client.range(b"/", b"0", count_only=True).count
@@ -182,6 +185,7 @@ def test_keys_are_of_one_revision_whatever_is_written(own_server: Target) -> Non
     assert tally.root.total().key_count == reading.key_count == count
 
 
+@pytest.mark.extended
 def test_reading_survives_compactions(own_server: Target) -> None:
     with EtcdClient(own_server.endpoint) as client:
         count = client.range(b"/", b"0", count_only=True).count
@@ -215,6 +219,7 @@ def test_damaged_backend_is_counted_as_far_as_it_can_be_read(tmp_path: Path) -> 
     assert answer["notes"][-1].startswith("Keys are counted from ")
 
 
+@pytest.mark.extended
 def test_reading_survives_a_restart(tmp_path: Path) -> None:
     with (
         ForkedServed(tmp_path / "data", "--unsafe-no-fsync") as served,

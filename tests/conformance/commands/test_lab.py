@@ -26,6 +26,7 @@ def servers_in(folder: Path) -> list[int]:
     return found
 
 
+@pytest.mark.extended
 @pytest.mark.skipif(not Path("/proc/self").exists(), reason="looks into /proc")
 @pytest.mark.parametrize(
     "number",

@@ -74,6 +74,7 @@ def test_tracing_is_switched_on_and_off_again(served: Served) -> None:
     assert "Tracing is off" in page
 
 
+@pytest.mark.extended
 @pytest.mark.traced
 def test_capture_saves_a_standard_snapshot(served: Served, tmp_path: Path) -> None:
     def take(name: str) -> tracemalloc.Snapshot:
@@ -99,6 +100,7 @@ def test_snapshot_needs_tracing(served: Served, tmp_path: Path) -> None:
     assert not any(file.exists() for file in files)
 
 
+@pytest.mark.extended
 @pytest.mark.traced
 def test_growth_is_told_by_component_and_line(served: Served, tmp_path: Path) -> None:
     a, b = str(tmp_path / "a.json"), str(tmp_path / "b.json")

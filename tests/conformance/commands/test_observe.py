@@ -333,6 +333,7 @@ def test_an_invalid_peer_url_is_rejected(etcd, url):
     assert (seen.exit_code, "is not a URL" in seen.stderr) == (2, True)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("key", [b"k3s/apiaddresses", b"rke2/etcd/learnerProgress"])
 def test_a_cluster_that_promotes_learners_needs_force(tmp_path, key):
     with (
@@ -355,6 +356,7 @@ def test_credentials_never_fall_back_to_a_weaker_transport():
     assert [*Observer("a:1", user)._fallbacks(members)] == urls[:2]
 
 
+@pytest.mark.extended
 def test_a_promoted_observer_keeps_the_quorum_never_leads_and_leaves(tmp_path):
     with (
         ServerCluster(tmp_path, 1, **STEADY) as cluster,

@@ -123,6 +123,7 @@ def test_endless_calls_end_as_unavailable(member):
             assert json.load(response)["code"] == UNAVAILABLE
 
 
+@pytest.mark.extended
 def test_backups_finish(member):
     with ExitStack() as stack:
         fill(stack.enter_context(ApiClient(member.endpoint)))

@@ -6,6 +6,7 @@ from functools import partial
 from types import SimpleNamespace
 from unittest.mock import AsyncMock, patch
 
+import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
@@ -38,6 +39,7 @@ from tests.support.stores import (
 )
 
 
+@pytest.mark.extended
 @effort(30, shrink=False)
 @given(
     histories(min_steps=12, watchers=True),
@@ -61,6 +63,7 @@ def test_member_that_falls_behind_keeps_every_property(
     )
 
 
+@pytest.mark.extended
 def test_servers_agree_after_one_was_sent_a_database_that_is_being_compacted(tmp_path):
     TRACE.begin("two peers, one of which misses a compaction and is sent the database")
     settings = {
@@ -93,6 +96,7 @@ def test_servers_agree_after_one_was_sent_a_database_that_is_being_compacted(tmp
             assert not cluster.clients[name].call("Alarm").alarms
 
 
+@pytest.mark.extended
 @effort(25)
 @given(
     st.lists(

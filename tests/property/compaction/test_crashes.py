@@ -35,6 +35,7 @@ def test_revision_never_decreases_after_a_crash(case):
         assert restarted.store.current_revision == restarted.model.revision
 
 
+@pytest.mark.extended
 @effort(60, shrink=False)
 @given(
     histories(min_steps=4, restarts=False),

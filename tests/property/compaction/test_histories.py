@@ -4,6 +4,7 @@ from contextlib import nullcontext
 from functools import partial
 from unittest.mock import patch
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -59,6 +60,7 @@ class Settled(Remote):
         return self.server.statistics().store.compaction_count > 0
 
 
+@pytest.mark.extended
 @effort(12, shrink=False)
 @given(histories(min_steps=20, watchers=True), st.sampled_from(["3.6", "3.5", "3.7"]))
 def test_server_keeps_every_property(history, release):
@@ -78,6 +80,7 @@ def test_server_keeps_every_property(history, release):
     require([*history, *audit(history), HashKV()], violations, settings)
 
 
+@pytest.mark.extended
 @effort(6, shrink=False)
 @given(histories(min_steps=10, restarts=False), st.integers(0, 3))
 def test_every_view_of_a_server_agrees_with_the_model(tmp_path_factory, history, back):

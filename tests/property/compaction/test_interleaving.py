@@ -33,6 +33,7 @@ SITUATIONS = {
 }
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("machine", "examples", "further_situations"),
     [

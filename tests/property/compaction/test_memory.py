@@ -3,6 +3,7 @@
 from dataclasses import replace
 from itertools import chain
 
+import pytest
 from hypothesis import given
 
 from miniet.testing.api import Put, Txn
@@ -30,6 +31,7 @@ def serve(etcd, history):
     return client, model
 
 
+@pytest.mark.extended
 @effort(15)
 @given(history=HISTORIES, burst=BURSTS)
 def test_compaction_shrinks_the_index_but_never_the_raft_log_or_the_file(
@@ -49,6 +51,7 @@ def test_compaction_shrinks_the_index_but_never_the_raft_log_or_the_file(
     assert after.backend_size_bytes >= before.backend_size_bytes
 
 
+@pytest.mark.extended
 @effort(15)
 @given(history=HISTORIES, burst=BURSTS)
 def test_defragmentation_shrinks_only_the_file(etcd_server, history, burst):

@@ -55,6 +55,7 @@ def automatic_compactions(make_compactor, tick_s, puts, ticks, leads_from, is_re
         clock.advance(tick_s)
 
 
+@pytest.mark.extended
 @effort(20)
 @given(
     st.sampled_from([100, 3600, 9000]),

@@ -17,6 +17,7 @@ def outcomes() -> list[Outcome]:
     return [run_seed(seed, ClusterRun) for seed in SEEDS]
 
 
+@pytest.mark.extended
 def test_no_fault_of_a_cluster_shows_in_what_clients_see(
     outcomes: list[Outcome],
 ) -> None:

@@ -24,6 +24,7 @@ FOUND_BY = {
 """A seed that finds it, and what the run reports."""
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("mistake", PLANTED)
 def test_liveness_mode_finds_that(mistake):
     seed, bug = FOUND_BY[mistake]

@@ -406,6 +406,7 @@ def test_second_backend_on_the_file_is_refused(
     assert contents(open_backend().batch_tx) == {b"k": b"v"}
 
 
+@pytest.mark.extended
 def test_second_process_is_refused_also_after_defragment(
     backend: Backend, path: Path
 ) -> None:

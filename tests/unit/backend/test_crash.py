@@ -62,6 +62,7 @@ def run_and_kill(path: Path, action: str, lines: int) -> int:
     return last
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("action", ["commit", "defragment"])
 @pytest.mark.parametrize("lines", [0, 1, 2, 7, 30, 61])
 def test_killed_writer_leaves_a_whole_commit(

@@ -121,6 +121,7 @@ def no_nodes(page: bytes) -> bytes:
     return page[:12] + b"\xff\xff" + page[14:]
 
 
+@pytest.mark.extended
 def test_spoilt_page_in_use_is_refused(file: Path) -> None:
     good = file.read_bytes()
     needed = reachable_pages(file)
@@ -137,6 +138,7 @@ def test_spoilt_page_in_use_is_refused(file: Path) -> None:
         assert error.path == str(file)
 
 
+@pytest.mark.extended
 def test_random_damage_never_ends_in_anything_but_a_refusal(file: Path) -> None:
     good = file.read_bytes()
     source = random.Random(1)

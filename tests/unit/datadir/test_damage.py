@@ -66,6 +66,7 @@ def test_file_without_its_root_is_read_from_loose_pages(backend_file: Path) -> N
     assert capture.counts.current_revision == whole.current_revision
 
 
+@pytest.mark.extended
 def test_each_lost_page_costs_only_what_is_below_it(backend_file: Path) -> None:
     whole = read(backend_file).counts
     good = backend_file.read_bytes()
@@ -88,6 +89,7 @@ def test_each_lost_page_costs_only_what_is_below_it(backend_file: Path) -> None:
     assert sum(count > whole.index_revision_count // 2 for count in kept) > 3
 
 
+@pytest.mark.extended
 def test_any_damage_gets_an_answer_or_is_refused(backend_file: Path) -> None:
     good = backend_file.read_bytes()
     source = random.Random(7)
@@ -105,6 +107,7 @@ def test_any_damage_gets_an_answer_or_is_refused(backend_file: Path) -> None:
     assert answers > 20
 
 
+@pytest.mark.extended
 def test_damaged_log_is_counted_up_to_there(make_member: Callable[..., Path]) -> None:
     data_dir = make_member()
     whole = read(data_dir).counts

@@ -100,6 +100,7 @@ def in_cgroup(evidence, ledger):
     return replace(evidence, process=ProcessFacts(pid=1, cgroup=cgroup))
 
 
+@pytest.mark.extended
 @settings(max_examples=80)
 @given(scrapes, logs, profiles)
 @example(scraped(live=300, puts=9, wal=280 * MIB), {}, {})  # 31 MiB per entry
@@ -141,6 +142,7 @@ def test_no_estimate_replaces_a_profile_that_fits_the_heap(scrape, sizes):
         assert entry.method is not Method.MEASURED
 
 
+@pytest.mark.extended
 @settings(max_examples=20)
 @given(scrape=scrapes | leaks, log=logs)
 @pytest.mark.parametrize("source", ["log", "flags", "profile", "cgroup"])

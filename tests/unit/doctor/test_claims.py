@@ -179,6 +179,7 @@ GO = st.fixed_dictionaries(
 )
 
 
+@pytest.mark.extended
 @settings(max_examples=150)
 @given(scrapes | leaks, GO, MIBS, MIBS, st.booleans())
 @example(scraped(), {}, 512, 508, False)

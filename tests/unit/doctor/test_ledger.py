@@ -25,6 +25,7 @@ COUNTS = dict.fromkeys(METRICS, st.sampled_from([0, 1, 300, 10**5, 10**8]))
 ETCD = "go.etcd.io/etcd/server/v3/"
 
 
+@pytest.mark.extended
 @settings(max_examples=150)
 @given(
     st.sampled_from(["3.3.10", "3.4.3", "3.5.14", "3.6.4", "3.7.1"]),
@@ -45,6 +46,7 @@ def test_any_scrape_adds_up_and_gets_a_limit_above_its_peak(version, values):
     assert json.loads(json.dumps(diagnosis.to_json()))["ledger"]["entries"]
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("path", sorted(SCRAPES.glob("*k8s*")), ids=lambda p: p.stem)
 def test_healthy_kubernetes_scrape_has_no_finding(path):
     assert not miniet.diagnose(path).findings

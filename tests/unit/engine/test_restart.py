@@ -256,6 +256,7 @@ def state(rig: EngineRig) -> dict[str, object]:
     return rig.state() | {"hash": rig.engine.store.read().range(query).kvs}
 
 
+@pytest.mark.extended
 @settings(deadline=None)
 @given(st.lists(st.tuples(MESSAGES, EVENTS), max_size=25))
 def test_restarts_at_any_point_change_nothing(

@@ -172,6 +172,7 @@ def test_snapshot_in_memory_is_not_there_after_a_restart() -> None:
     assert again.engine.statistics().raft.storage.first_index > 200
 
 
+@pytest.mark.extended
 def test_snapshot_for_the_disk_takes_the_place_of_one_in_memory() -> None:
     rig = EngineRig(snapshot_count=150, memory_snapshot_count=100).started()
     put_until(rig, 320)

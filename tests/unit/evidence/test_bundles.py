@@ -58,6 +58,7 @@ def test_findings_are_on_the_right_members(name, count, expected):
         assert [n for n in sorted(found) if kind in [f[0] for f in found[n]]] == members
 
 
+@pytest.mark.extended
 @settings(max_examples=40, deadline=None)
 @given(st.sampled_from(sorted(BUNDLES)), st.sampled_from(bundles.FORMS), st.data())
 def test_unrelated_files_copies_and_repacking_change_no_finding(name, form, data):
@@ -139,6 +140,7 @@ def test_file_past_a_limit_is_skipped_with_that_limit(form, monkeypatch):
     assert "heap: the file is larger than 1 MiB" in heap
 
 
+@pytest.mark.extended
 def test_log_bomb_is_rejected_long_before_its_end(tmp_path, monkeypatch):
     monkeypatch.setattr(streams, "FREE_TEXT_BYTES", 1 << 20)
     (tmp_path / "log").write_bytes(gzip.compress(texts.line("x").encode() * 400_000))
@@ -146,6 +148,7 @@ def test_log_bomb_is_rejected_long_before_its_end(tmp_path, monkeypatch):
         collect(tmp_path / "log")
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("form", ["gzip", "zip", "tar.gz"])
 def test_text_just_past_the_ratio_is_rejected_early(form, tmp_path, monkeypatch):
     text = texts.line("x", padding="y" * 9000).encode() * 8000

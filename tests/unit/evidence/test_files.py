@@ -338,6 +338,7 @@ def test_plausible_last_value_needs_no_newline(line):
     assert evidence.metric(name) == float(value)
 
 
+@pytest.mark.extended
 def test_stdin_is_read_without_unix_modules():
     code = (
         "import subprocess, sys; sys.modules['fcntl'] = sys.modules['resource'] = None;"
@@ -349,6 +350,7 @@ def test_stdin_is_read_without_unix_modules():
     assert json.loads(output)["counts"]["key_count"] == 1200
 
 
+@pytest.mark.extended
 @pytest.mark.skipif(not SAMPLES.exists(), reason="needs ../shared/samples")
 def test_public_samples():
     for path in SAMPLES.glob("metrics/*"):

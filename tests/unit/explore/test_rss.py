@@ -39,12 +39,14 @@ def check_one_answer(explorer, state):
     assert {box: state["rss"]["parts"][box] for box in sizes} == sizes
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("seed", [2, 9, 17])
 def test_page_inspection_and_prediction_agree(explorer, seed):
     for action in history_of(seed).actions:
         check_one_answer(explorer, explorer.act(action))
 
 
+@pytest.mark.extended
 def test_they_agree_on_the_backlog_that_only_etcd_would_read(explorer):
     act(explorer, "lesson", lesson="watchers", step=5)
     act(explorer, "put", key="job/c", size="64KiB", count=200)
@@ -68,6 +70,7 @@ def test_simulated_size_expires_with_a_write_that_the_page_has_not_seen(explorer
     assert server.capture().past.simulated_mapped_bytes is None
 
 
+@pytest.mark.extended
 def test_compaction_and_a_second_range_do_not_lower_rss(explorer):
     for _ in range(2):
         before = act(explorer, "put", key="pod/", prefix="on", size="1MiB", count=16)
@@ -89,6 +92,7 @@ def test_simultaneous_ranges_need_more_than_consecutive_ones(explorer):
     assert sizes[0] + 30 < sizes[1] == pytest.approx(172, rel=0.15)
 
 
+@pytest.mark.extended
 def test_graph_is_continuous_and_ends_at_each_rows_rss(explorer):
     shown = [explorer.act(each)["rss"]["parts"] for each in history_of(10).actions]
     rows = explorer.state()["history"]

@@ -237,6 +237,7 @@ def test_port_stays_reserved_while_the_server_is_stopped():
             reserve_port(port).close()
 
 
+@pytest.mark.extended
 def test_watcher_lesson_waits_for_a_slow_client(explorer, monkeypatch):
     def slow_key_text(key):
         time.sleep(0.003)
@@ -283,6 +284,7 @@ def test_next_from_an_earlier_step_discards_the_users_writes(explorer):
     assert (state["position"], state["inspection"]["compact_revision"]) == (2, 5)
 
 
+@pytest.mark.extended
 def test_parts_add_up_to_rss_and_agree_with_the_boxes(explorer):
     explorer.act({"action": "lesson", "lesson": "range"})
     for _ in LESSONS["range"].steps:

@@ -1,5 +1,7 @@
 """Structures print their contents in a bounded line, whatever their size."""
 
+import pytest
+
 import miniet
 from miniet.clock import ManualClock
 from miniet.lease import Lessor
@@ -38,6 +40,7 @@ def test_lessor_lists_leases_by_expiry():
     )
 
 
+@pytest.mark.extended
 def test_capture_and_diagnosis_print_a_summary():
     with miniet.Server() as etcd:
         etcd.load({"a": "1", "b": "2"})

@@ -58,6 +58,7 @@ def restored(backend, step_items):
     return entries, store.statistics()
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("seed", range(5))
 def test_restore_in_batches_builds_the_same_index(seed):
     random, store = Random(seed), new_store(None, LeaseStub(1, 2))

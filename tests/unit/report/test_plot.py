@@ -16,6 +16,7 @@ from tests.unit.report.records import MIB, START_S, capture, real_run, run, trac
 PNG = b"\x89PNG\r\n\x1a\n"
 
 
+@pytest.mark.extended
 def test_plots_are_files_as_wide_as_a_page_shows(tmp_path: Path) -> None:
     paths = plot.save(run(), tmp_path)
     assert [path.name for path in paths] == [
@@ -129,6 +130,7 @@ def test_growth_is_what_python_pays_where_both_ends_were_traced() -> None:
     assert list(grown.values()) == [300 * MIB]
 
 
+@pytest.mark.extended
 def test_stages_at_one_moment_are_drawn_all_the_same(tmp_path: Path) -> None:
     variant = run().variants[0]
     stages = [

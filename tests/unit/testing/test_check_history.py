@@ -143,6 +143,7 @@ def test_histories_write_only_under_their_prefix(history):
     assert all(key.startswith(b"/app/") for key in model.histories)
 
 
+@pytest.mark.extended
 @settings(max_examples=50)
 @given(histories(min_steps=20, double_writes=False))
 def test_histories_can_leave_out_double_writes(history):

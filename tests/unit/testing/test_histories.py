@@ -132,6 +132,7 @@ def test_model_checks_a_txn_as_its_release_does(release, in_order, kept_value):
     assert model.apply(Txn(success=(replace(leased, ignore_value=True),))) is kept_value
 
 
+@pytest.mark.extended
 def test_missing_hypothesis_names_the_extra():
     code = "import sys; sys.modules['hypothesis'] = None; import miniet.cli.check\n"
     code += "from miniet.testing import histories"
@@ -188,6 +189,7 @@ def test_property_is_exercised_only_where_a_compaction_matters(history, expected
     assert {each.label for each in exercised} == expected
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("server", "violated", "length"),
     [

@@ -51,6 +51,7 @@ def test_reader_yields_every_record_with_its_place(tmp_path: Path) -> None:
     assert found[4] == (RecordType.ENTRY, encode_entry(entries(2, 1)[0]), 0)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("term", [1, 2, 7])
 def test_bit_flip_anywhere_in_the_records_is_refused(tmp_path: Path, term: int) -> None:
     # The last record is a state; with term 1 or 2 it could pass for an entry.

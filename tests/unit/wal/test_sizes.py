@@ -9,6 +9,7 @@ from miniet.wal.sizes import entry_sizes
 from tests.unit.wal.logs import entries, last_segment, write_log
 
 
+@pytest.mark.extended
 def test_sizes_are_those_of_the_data_over_all_segments(tmp_path: Path) -> None:
     log = tmp_path / "wal"
     batches = [entries(n, 1, size=n * 10) for n in range(1, 200)]

@@ -64,6 +64,7 @@ def messages(draw: st.DrawFn) -> Message:
     return filled(draw(st.sampled_from(TYPES)), draw)
 
 
+@pytest.mark.extended
 @given(messages())
 def test_message_is_written_as_by_protobuf_and_read_back(message: Message) -> None:
     text = to_json(message)

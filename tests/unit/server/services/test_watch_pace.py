@@ -70,6 +70,7 @@ def run(scenario):
     asyncio.run(asyncio.wait_for(main(), 100))
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("streams", "watchers", "txn_size", "value_bytes", "writes", "prev_kv"),
     [
@@ -147,6 +148,7 @@ def test_one_iteration_sends_a_bounded_number_of_responses():
     run(scenario)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("starts", [[2], [60, 2, 30, 90]])
 def test_resumed_watchers_overtake_heavy_txns(starts):
     async def keep_writing(server):
