@@ -5,17 +5,19 @@ key-value pair that was written then. LMDB maintains the trees; etcd uses bbolt.
 
     After        The value is                             It counts in RSS
     put          in a changed page, on LMDB's own heap    yes
-    commit       in the file, and the OS's page cache     no
+    commit       in the file, and the OS's page cache     not until its page is mapped
     get          still there, and its pages are mapped    yes, once its bytes are used
-    delete       in free pages, after the next commit     as before
+    delete       in free pages, after the next commit     resident pages stay resident
 
 A mapped page that the process has used is *resident*. It counts in RSS until the kernel
-needs the memory or the file is unmapped; tracemalloc never sees it. Compaction deletes
-records, and later commits reuse their pages. The file never shrinks: defragmentation
-replaces it with a copy that has no free pages.
+needs the memory or the file is unmapped; tracemalloc never sees it. A put reads the
+pages that lead to its key, so writes make a part of the file resident, too.
 
-`BatchTx` collects the writes of many requests in one transaction, and `Backend` commits
-it every 100 ms. Until then, the WAL protects them from a crash.
+Compaction deletes records, and later commits reuse their pages. The file never shrinks:
+defragmentation replaces it with a copy that has no free pages.
+
+`batch_tx.py` collects the writes of many requests in one transaction, and `backend.py`
+commits it every 100 ms. Until then, the write-ahead log protects them from a crash.
 """
 
 import os
@@ -57,7 +59,7 @@ def commit(
     """Write the changed pages to the file; return the next write transaction.
 
     They are written with system calls, not through the map, and only over free pages.
-    A last write then switches to the new trees, so a crash leaves the old or the new.
+    A last write then switches to the new trees, so a crash never leaves half a commit.
     """
     txn.commit()
     return begin(env)
@@ -89,7 +91,7 @@ class Buckets:
         self._writers[bucket].put(key, value)
 
     def append(self, bucket: bytes, key: bytes, value: bytes) -> bool:
-        """Put a key after all others, as each new revision is; False if it is not."""
+        """Put a key that sorts last, as a new revision does; else return False."""
         is_added: bool = self._writers[bucket].put(key, value, append=True)
         return is_added
 

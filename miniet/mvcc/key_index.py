@@ -17,10 +17,10 @@ Compaction drops what no read at its revision or later can see:
     compact(8)    [10 12]           no read at 8 or later sees the first generation
     compact(12)   [12]
 
-Since etcd 3.4.34 and 3.5.16, a tombstone at exactly the compaction revision stays until
-the next compaction, so that a watch from there sees the deletion (`keeps_deletes`):
+There is one exception since etcd 3.4.34 and 3.5.16 (`keeps_deletes`). A tombstone at
+exactly the compaction revision stays, so that a watch from there sees the deletion:
 
-    compact(8)    [8t] [10 12]
+    compact(8)    [8t] [10 12]      the next compaction drops the tombstone
 
 Source: etcd v3.4.9 mvcc/key_index.go. Left out: `since`, which the server never calls.
 """
@@ -49,9 +49,8 @@ class KeyIndex:
     key: the index's own copy of the key; events share it.
     closed: the generations that end in a tombstone, oldest first; None if there is
         none.
-    created_main, version, revisions: the newest generation; see `Generation` below. It
-        is empty while the key is deleted. Most keys have no other generation, so
-        holding its fields here saves an object of 56 bytes per key.
+    created_main, version, revisions: the fields of the newest `Generation`, stored
+        inline to save 56 bytes per key. It is empty while the key is deleted.
 
     Invariant: revisions ascend within and across generations.
     """
@@ -61,7 +60,7 @@ class KeyIndex:
     def __init__(
         self, key: bytes, main: int, sub: int, created_main: int, version: int
     ) -> None:
-        """Create the history with its first put, or at startup the oldest stored."""
+        """Start with one put: the key's first or, at startup, the oldest stored."""
         self.key = key
         self.closed: list[Generation] | None = None
         self.created_main = created_main
@@ -125,12 +124,12 @@ class KeyIndex:
         """Drop the revisions that no read at main revision `at` or later can see.
 
         Args:
-            keep: receives the backend key of the revision up to `at` that stays, if
-                any. The compaction later deletes the other records up to `at`.
+            keep: an output. It gets the one record at or before `at`, if any, that the
+                compaction must not delete from the backend.
             keeps_deletes: a tombstone at exactly `at` stays.
         Returns:
             How many generations and how many revisions were dropped.
-        Memory: freed immediately; in Go, the array keeps its size.
+        Memory: freed immediately; etcd's slice of revisions keeps its capacity.
         """
         generations, revisions = self.generation_count, self.revision_count
         tombstone = self._tombstone_at(at) if keeps_deletes else None
@@ -160,9 +159,9 @@ class KeyIndex:
             keep.add(revision_key(main, sub))
 
     def _tombstone_at(self, at: int) -> tuple[int, int] | None:
-        """Return the tombstone, if transaction `at` deleted the key and left it so.
+        """Return the tombstone, if transaction `at` deleted the key.
 
-        A txn may also delete a key and put it again. (etcd 3.6 then loses the put when
+        Return None if that txn also put the key again. (etcd 3.6 loses such a put when
         it compacts at that revision.)
         """
         for generation in reversed(self.closed or ()):

@@ -57,8 +57,8 @@ class RangeQuery:
         `key` on. If `range_end` is not above `key`, the range is empty.
     limit: most pairs in the answer; 0 or less: no limit.
     revision: main revision to read at; 0 or less: the current one.
-    sort_order, sort_target: with order NONE and a target other than KEY, only the first
-        limit + 1 keys are sorted, ascending.
+    sort_order, sort_target: order NONE sorts ascending. As in etcd, if it has a limit
+        and no filter, it sorts only the first limit + 1 keys.
     serializable: used by the caller; the store ignores it.
     keys_only: return the pairs without their values.
     count_only: return only the count; limit and filters have no effect.
@@ -175,8 +175,10 @@ class RangeReader:
         )
 
     def steps(self, current_revision: int, counts: bool) -> Steps[RangeResult]:
-        """Return the result of the query; without `counts`, its count may be too low.
+        """Return the result of the query.
 
+        Args:
+            counts: count all keys of the range, even if the limit ends the scan early.
         Cost: O(log keys + pairs in the result) in key order; sorting by another field
             visits all keys in the range.
         """
@@ -236,7 +238,8 @@ class RangeReader:
         more = 0 < query.limit < count
         if more:
             del selected[query.limit :]
-        if counts and (query.has_filter or count == needed):
+        has_skipped_keys = query.has_filter or count == needed
+        if counts and has_skipped_keys:
             count = yield from self._count_steps()
         return selected, count, more
 
@@ -295,7 +298,7 @@ class RangeReader:
             return views
         pairs = _copies(views)
         del keys[: len(pairs)]
-        yield step_items()
+        yield step_items()  # this step is full
         yield from self._take_steps(keys, lambda more: pairs.extend(_copies(more)))
         return pairs
 
@@ -320,7 +323,8 @@ class RangeReader:
 def _needed(query: RangeQuery) -> int:
     """Return after how many matching keys the scan can stop."""
     is_by_key = query.sort_target == SortTarget.KEY
-    if query.limit > 0 and (is_by_key or not (query.sort_order or query.has_filter)):
+    can_stop_early = is_by_key or not (query.sort_order or query.has_filter)
+    if query.limit > 0 and can_stop_early:
         # etcd reads one pair above the limit to find out whether there are more. With
         # order NONE and a sort target, that pair takes part in the sorting.
         return min(query.limit + 1, _ALL)

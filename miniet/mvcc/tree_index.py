@@ -26,7 +26,7 @@ class TreeIndex:
     """All keys that exist, and deleted keys that are not yet compacted.
 
     Memory: for each key its bytes, a `KeyIndex`, its packed revisions, and a slot in
-    dict and list; 17 bytes for each change after the first.
+    dict and list; 17 bytes for each further change, and a `Generation` per deletion.
 
     Args:
         keeps_deletes: a compaction keeps deletions at its own revision.
@@ -36,8 +36,8 @@ class TreeIndex:
     revision_count: revisions in all generations.
     key_bytes: sum of the lengths of all keys in the index.
     newest_main: main revision of the last change; 0 before the first.
-    cut_revision_count: revisions that the last finished compaction took from keys that
-        stayed in the index; revisions of removed keys do not count.
+    cut_revision_count: revisions that the last finished compaction dropped from keys
+        that are still in the index.
     compacted_revision_count: revisions that were in the index after that compaction, 0
         before the first.
     """
@@ -111,7 +111,7 @@ class TreeIndex:
             entry = self._insert(bytes(memoryview(key)), main, sub, main, 1)
         else:
             entry.put(main, sub)
-            if entry.version == 1:  # the key was deleted
+            if entry.version == 1:  # this put creates a deleted key again
                 self.live_count += 1
                 self._counter.recreated(entry.key, main)
             self.revision_count += 1
@@ -209,7 +209,7 @@ class TreeIndex:
     def matches(
         self, key: bytes, range_end: bytes, at: int
     ) -> Iterator[tuple[Found, bytes]]:
-        """Find the same keys as `alive`, and return them, too."""
+        """Yield what `alive` does, each with its key."""
         for entry in self.walk(key, range_end):
             found = entry.get(at)
             if found is not None:
@@ -231,8 +231,8 @@ class TreeIndex:
     def backend_keys(self, entries: Iterable[KeyIndex], at: int) -> list[BackendKey]:
         """Return the backend key of the put that a read at `at` sees in each entry.
 
-        Entries that did not exist then are left out. Most keys have not changed since
-        `at`. Their last revision is the result, at a third of the cost of `get`.
+        Entries that did not exist then are left out. For a key that is unchanged since
+        `at`, this takes its last revision directly, at a third of the cost of `get`.
         """
         too_new = revision_key(max(at + 1, 0), 0)
         is_current = at >= self.newest_main
@@ -303,7 +303,7 @@ class TreeIndex:
             self._cut_so_far += revisions
 
     def keep(self, at: int) -> set[bytes]:
-        """Return the backend keys up to `at` that a compaction at `at` would keep.
+        """Return the backend keys of all puts that a read at `at` sees.
 
         Memory: about 100 bytes per key, while the caller holds it. Cost: O(keys).
         """

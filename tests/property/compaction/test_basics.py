@@ -4,12 +4,15 @@ Hypothesis draws a `case`: some transactions, and a revision to compact at.
 `case.compacting()` writes them, requests the compaction, and returns a `run` with
 
     run.store       the real `Store`
-    run.model       a dictionary of every change ever made, which forgets nothing
+    run.model       a simple reference store, which forgets nothing
     run.revision    the revision of the compaction
 
 A compaction works in steps. A loop over `run.steps()` checks the store before the first
-step and after each; `run.finished()` runs them all. `@effort` sets the number of cases,
-and `@example` adds a boundary case to the drawn ones.
+step and after each; `run.finished()` runs them all. `run.crashes()` yields a restarted
+run for a crash after each step. `run.contents()` returns the index and the backend, and
+`run.check_reads()` compares the store's reads with the model's.
+
+`@effort` sets the number of cases; `@example` adds a boundary case to the drawn ones.
 """
 
 import pytest
@@ -58,7 +61,7 @@ def test_reads_below_the_compact_revision_fail_as_soon_as_it_is_accepted(case):
 def test_generations_shrink_exactly_by_the_rule(case):
     """A key keeps every later change, and the put that a read at the revision sees.
 
-    In etcd 3.6 (`keeps_deletes`), it also keeps a deletion at exactly that revision.
+    With `keeps_deletes`, it also keeps a deletion at exactly that revision.
     """
     run = case.compacting().finished()
     retained = retained_by_key(run.model, run.revision, run.store.keeps_deletes)
@@ -92,6 +95,7 @@ def test_compacted_and_future_revisions_are_rejected_without_effect(case):
 @given(CASES, st.lists(CHANGES, min_size=1, max_size=4))
 def test_writes_between_the_steps_are_kept(case, writes):
     run = case.compacting()
+    # One write after each step, until the steps or the writes run out.
     for _, changes in zip(run.steps(), writes, strict=False):
         run.write(changes)
         check_invariants(run.store)
@@ -108,4 +112,4 @@ def test_compaction_resumes_after_a_crash_at_any_step_with_the_same_result(case)
     expected = case.compacting().finished().contents()
     for restarted in case.compacting().crashes():
         assert restarted.finished().contents() == expected
-    restarted.check_reads()
+    restarted.check_reads()  # once is enough: all runs have the same contents
