@@ -128,6 +128,8 @@ class MemoryTrace:
         for component in Component:
             if name in (component, component.label):
                 return self.by_component.get(component, 0)
+        if name == "Python heap":
+            return self.total_bytes
         if name in _BACKEND_ROWS:
             growth = self._backend_growth()[name]
             if growth is None:
@@ -178,7 +180,7 @@ class MemoryTrace:
         others = [c for c in ordered if c not in shown and weight(c)]
         name, total, top, note = row("Python heap", ordered)
         if estimated and abs(self.total_bytes) < _UNCERTAIN_BYTES:
-            total, note = "near 0", "too small to estimate its sign"
+            total, note = "near 0", f"the rows' sum, {total}, is too small to estimate"
         notes = {c: self._contents(c) for c in shown}
         notes[Component.BACKEND] = "only Python objects; its pages are below"
         pages = {

@@ -107,7 +107,8 @@ def _components(growth: Growth, after: Capture) -> Sheet:
     rows = [_component(found) for found in growth.components]
     if after.traced and (grown := growth.other_growth_bytes):
         other = after.traced.other_bytes - after.traced.measurement_bytes
-        rows.append(("other", size(other - grown), size(other), signed_size(grown), ""))
+        name = "other (no component)"
+        rows.append((name, size(other - grown), size(other), signed_size(grown), ""))
     sheet = Sheet(
         title="Python memory by component (tracemalloc)",
         columns=(

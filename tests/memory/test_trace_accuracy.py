@@ -21,7 +21,7 @@ from miniet.client import EtcdClient
 from miniet.client.watch import watcher_of
 from miniet.evidence import read_capture, set_tracing
 from miniet.memory.components import Component
-from miniet.units import KIB, MIB
+from miniet.units import KIB, MIB, signed_size
 from tests.support.nursery import ForkedServed
 from tests.support.served import wait_until
 
@@ -283,6 +283,7 @@ def test_small_estimated_total_is_printed_without_a_sign():
                 client.revoke(lease)
     assert trace[Component.LEASE] < 0
     assert "Python heap near 0" in " ".join(str(trace).split())
+    assert f"sum, ~ {signed_size(trace['Python heap'])}," in str(trace)
 
 
 @pytest.mark.extended
@@ -316,6 +317,7 @@ def test_table_snapshots_and_report_agree_in_a_new_process(tmp_path):
     program = """
 import sys, urllib.request
 import miniet
+from miniet.units import signed_size
 from miniet.memory import stacks
 
 with miniet.Server() as etcd, etcd.trace_memory() as trace:
