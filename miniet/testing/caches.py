@@ -117,7 +117,8 @@ class _Check:
 
     def _send(self, write: Request) -> None:
         self._remote.send(write)
-        self._steps.append(f"{write!r:.200}  # revision {self._revision()}")
+        note = "; only to advance the revision" * (write == Put(UNUSED_KEY))
+        self._steps.append(f"{write!r:.200}  # revision {self._revision()}{note}")
 
     def _revision(self) -> int:
         return self._server.statistics().store.current_revision
@@ -144,7 +145,12 @@ class _Check:
             for key in sorted({*cached, *stored} - {UNUSED_KEY})
             if cached.get(key) != stored.get(key)
         ]
-        return faults + ["the client is not watching"] * (not is_watched(self._server))
+        if not is_watched(self._server):
+            faults.append(
+                "the client is not watching: it has no watcher, or each new one starts "
+                "at a compacted revision"
+            )
+        return faults
 
 
 def _text(value: bytes | None) -> str:
