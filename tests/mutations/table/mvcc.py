@@ -318,14 +318,14 @@ MUTATIONS = (
     _range(
         name="mvcc/range-count",
         breaks="the count stops at the limit",
-        old="(query.has_filter or count == needed)",
+        old="query.has_filter or count == needed",
         new="query.has_filter",
         tests=(_UNIT + "test_range_query.py",),
     ),
     _range(
         name="mvcc/range-count-of-filter",
         breaks="the count leaves out what a filter does",
-        old="(query.has_filter or count == needed)",
+        old="query.has_filter or count == needed",
         new="count == needed",
     ),
     _records(
