@@ -274,6 +274,7 @@ import miniet
 from miniet import directories
 # No file may grow, or be written beyond its first bytes.
 signal.signal(signal.SIGXFSZ, signal.SIG_IGN)
+sys.dont_write_bytecode = True  # a truncated .pyc would break every later import
 resource.setrlimit(resource.RLIMIT_FSIZE, (100, 100))
 try:
     miniet.Server(sys.argv[1]).start()
