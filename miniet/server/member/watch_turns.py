@@ -19,7 +19,8 @@ from miniet.watch import WatchStream
 _STEPS_PER_ITERATION: Final = 2
 # About as many streams with little to send fit into one iteration.
 _WAKE_COUNT_MAX: Final = 256
-# A step of applying waits for the streams for at most this many iterations in a row.
+# Writes wait for at most this many iterations until the streams are no longer behind.
+# A limit for each step of applying would still slow down a long write several times.
 _DEFERRALS_MAX: Final = 3
 
 
@@ -43,11 +44,8 @@ class WatchTurns:
 
     def defers_write(self) -> bool:
         """Return whether the next step of applying must wait for one more iteration."""
-        if self._deferral_count < _DEFERRALS_MAX and self.is_behind:
-            self._deferral_count += 1
-            return True
-        self._deferral_count = 0
-        return False
+        self._deferral_count = self._deferral_count + 1 if self.is_behind else 0
+        return 0 < self._deferral_count <= _DEFERRALS_MAX
 
     def admit(self, stream: WatchStream, wake: Callable[[], None]) -> bool:
         """Return whether a stream may send now; if not, call `wake` when it may."""
@@ -78,6 +76,8 @@ class WatchTurns:
     def _reset(self) -> None:
         self._is_reset_due = False
         self._spent_items, self._sending = 0, None
+        if self._deferral_count and not self.is_behind:
+            self._deferral_count = 0
         if self._deferred:
             for wake in islice(self._deferred.values(), _WAKE_COUNT_MAX):
                 wake()

@@ -9,7 +9,6 @@ from miniet.engine import Engine
 from miniet.server.member import watch_turns
 from miniet.server.member.driver import Driver
 from miniet.server.member.received import ReceivedDatabases
-from miniet.server.member.watch_turns import WatchTurns
 from miniet.watch import watchable_store
 from tests.simulation.planted import planted
 
@@ -49,12 +48,6 @@ def snapshot_install_waits_for_a_backup():
         await original(self, index)
 
     with patch.object(ReceivedDatabases, "install", install):
-        yield
-
-
-@under_load
-def writes_do_not_wait_for_streams_that_have_room():
-    with patch.object(WatchTurns, "is_behind", False):
         yield
 
 

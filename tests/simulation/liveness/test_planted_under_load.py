@@ -11,10 +11,6 @@ LATE = " did not finish within 10 s"
 FOUND_BY = {
     "compaction starts only when the turns pause": (0, f"a compaction{LATE}"),
     "snapshot install waits for a backup": (1, f"the catch-up of a member{LATE}"),
-    "writes do not wait for streams that have room": (
-        2,
-        "a client that keeps up got merged responses",
-    ),
     "writes wait for streams without a limit": (0, f"a bystander's puts{LATE}"),
     "writes are as fast as the catch up": (
         15,

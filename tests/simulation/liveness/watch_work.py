@@ -31,9 +31,9 @@ async def _receive(stream):
 
 async def burst(connection, random):
     """A client that always has room gets one response per revision; return the bugs."""
-    # Writes wait only briefly, so each revision's responses must take few steps.
+    # Writes wait only briefly, so no response may take more than a step.
     watcher_count, txn_size, write_count = random.choice(
-        ((3, 4, 60), (50, 1, 20), (150, 1, 6), (2, 6, 100))
+        ((3, 2, 60), (50, 1, 20), (150, 1, 6), (150, 2, 3))
     )
     stream = await connection.open(_WATCH, _ALWAYS_READING)
     create = rpc_pb2.WatchCreateRequest(key=b"burst/", range_end=b"burst0")

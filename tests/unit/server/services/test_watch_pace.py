@@ -8,6 +8,7 @@ from miniet import AsyncServer
 from miniet.pb import rpc_pb2
 from miniet.server.transport.wire_protocol import ClientProtocol
 from tests.support import http2
+from tests.support.small_steps import small_steps
 from tests.unit.server.services.test_turns import call
 
 WINDOW = 2**31 - 1
@@ -77,6 +78,7 @@ def run(scenario):
         (1, 1, 1, 100_000, 300, False),
         (1, 3, 1, 3_000, 300, True),
         (1, 63, 1, 10_000, 20, False),
+        (1, 100, 1, 100_000, 20, False),  # only because the writes wait
         (2, 300, 1, 100, 10, False),
         (1, 40, 1100, 0, 5, False),
         (300, 1, 1, 100, 200, False),
@@ -129,6 +131,33 @@ def test_put_does_not_wait_until_a_stream_has_sent_a_large_delete(key_count):
             before = sent.sent
             await call(server, "KV/Put", rpc_pb2.PutRequest(key=b"unwatched"))
             assert sent.sent - before <= 16
+        assert server._driver.watch_turns.is_behind
+
+    run(scenario)
+
+
+def test_long_write_waits_only_once_for_a_stream_that_stays_behind():
+    async def iterations_of_a_long_write(server):
+        puts = [{"request_put": {"key": b"other%d" % n}} for n in range(100)]
+        with small_steps(5):
+            writing = asyncio.ensure_future(
+                call(server, "KV/Txn", rpc_pb2.TxnRequest(success=puts))
+            )
+            await until(lambda: server._driver.engine.is_applying)
+            count = 0
+            while server._driver.engine.is_applying:
+                count += 1
+                await asyncio.sleep(0)
+            await writing
+        return count
+
+    async def scenario(server, protocols):
+        sent = server._calls["/etcdserverpb.Watch/Watch"]._counters
+        protocols.append(connect(server, 300, range_end=b"l", prev_kv=True))
+        await until(lambda: sent.sent == 300)
+        before = await iterations_of_a_long_write(server)
+        await write(server, 1000)
+        assert await iterations_of_a_long_write(server) < 1.5 * before
         assert server._driver.watch_turns.is_behind
 
     run(scenario)
