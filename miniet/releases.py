@@ -339,7 +339,8 @@ class Release:
     alarm_texts_end_in_blank: bool = True
     """Each alarm in the errors of Status ends in a blank."""
     health_has_reason: bool = False
-    """`/health` says why the member is not healthy."""
+    """`/health` says why the member is not healthy, and its read may take as long as
+    any request, not just a second."""
     has_probes: bool = False
     """There are `/livez` and `/readyz`."""
     names_sockets_freely: bool = False

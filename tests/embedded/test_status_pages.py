@@ -16,6 +16,7 @@ from prometheus_client.parser import text_string_to_metric_families
 
 import miniet
 from miniet.pb import rpc_pb2
+from miniet.server.http import health
 from miniet.server.rpc.recorders import Durations, Histogram
 from tests.support.api_client import ApiClient
 
@@ -149,6 +150,15 @@ def test_health_leaves_out_the_alarms_that_are_excluded(etcd: Etcd) -> None:
         "serializable=true": 503,
     }.items():
         assert etcd.ask(f"/health?{query}").status == status, query
+
+
+@pytest.mark.parametrize(("release", "status"), [("3.4", 503), ("3.6", 200)])
+def test_only_old_releases_give_a_health_check_less_time_than_a_request(
+    release, status, monkeypatch
+):
+    monkeypatch.setattr(health, "_OLD_READ_TIMEOUT_S", 0)
+    with miniet.Server(emulate=release) as server:
+        assert ask(server.client_urls[0], "/health").status == status
 
 
 def test_version_is_that_of_etcd(etcd: Etcd) -> None:

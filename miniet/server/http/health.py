@@ -21,7 +21,7 @@ from miniet.server.http.messages import Request, Response, Route, Routes, error_
 from miniet.server.member.driver import Driver
 from miniet.server.rpc.rpc_errors import text_of
 
-_READ_TIMEOUT_S = 1.0
+_OLD_READ_TIMEOUT_S = 1.0
 
 Check = Callable[[], Awaitable[str]]
 """Looks at one thing; returns what is wrong, or an empty text."""
@@ -87,8 +87,11 @@ class HealthPages:
             return ""
         if not self._engine.leader_id:
             return "RAFT NO LEADER"
+        timeout_s = self._engine.config.request_timeout_s
+        if not self._release.health_has_reason:
+            timeout_s = _OLD_READ_TIMEOUT_S
         try:
-            await asyncio.wait_for(self._driver.read_point(), _READ_TIMEOUT_S)
+            await asyncio.wait_for(self._driver.read_point(), timeout_s)
         except TimeoutError:
             return "RANGE ERROR:etcdserver: request timed out"
         except RequestError as error:
