@@ -8,6 +8,8 @@ import sys
 import urllib.request
 from pathlib import Path
 
+import pytest
+
 from miniet.cluster.ports import free_ports
 from tests.support.served import wait_until
 from tests.support.tls_files import Files
@@ -20,6 +22,7 @@ MESSAGES = (
 """What scripts wait for, in etcd's order."""
 
 
+@pytest.mark.extended
 def test_control_plane_of_kubeadm_starts(tmp_path: Path) -> None:
     files = Files(tmp_path / "pki")
     port, metrics_port = free_ports(2)

@@ -136,6 +136,7 @@ def test_tracing_a_running_server(tmp_path):
             assert_shows(printed, command.output)
 
 
+@pytest.mark.extended
 def test_prediction(tmp_path):
     (command,) = session("docs/sizing.md")
     assert_shows(run(shlex.split(command.line), tmp_path), command.output)

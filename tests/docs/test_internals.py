@@ -28,6 +28,7 @@ def steady(text):
     return re.sub("(?m)" + "|".join(VARYING), "", text)
 
 
+@pytest.mark.extended
 def test_session(capsys):
     def wait_for_commit():
         inspect = session["etcd"].inspect

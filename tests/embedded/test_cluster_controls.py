@@ -124,6 +124,7 @@ def test_wait_times_out_if_the_member_is_paused_meanwhile(
         calls.wait(timeout_s=0.2)
 
 
+@pytest.mark.extended
 def test_reset_removes_a_leaked_fault(cluster):
     member = follower_of(cluster)
     leaked = member.black_hole()
@@ -132,6 +133,7 @@ def test_reset_removes_a_leaked_fault(cluster):
     assert member.client().get("a") is None
 
 
+@pytest.mark.extended
 def test_members_can_be_inspected(cluster):
     cluster.load({"a": "1"})
     for member in cluster.members:

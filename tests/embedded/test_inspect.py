@@ -57,6 +57,7 @@ def test_compaction_and_defragmentation_leave_the_copies_in_the_raft_log(frozen)
     assert [each.revision for each in found.raft_log.entries] == [2, 3, 4, 5]
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(("release", "count"), [("3.4", 30), ("3.6", 10_000)])
 def test_log_drops_a_key_after_the_predicted_number_of_writes(release, count):
     settings = {"snapshot_count": count, "snapshot_catchup_entries": 45}

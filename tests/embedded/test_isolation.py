@@ -65,6 +65,7 @@ def check_reset(server, endpoint, change):
 CHANGES = [add_root, enable_auth, raise_alarm, add_voter, move_member, downgrade]
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("change", CHANGES)
 def test_server_reset(etcd_factory, change):
     etcd = etcd_factory(bcrypt_cost=4)
@@ -80,6 +81,7 @@ def test_cluster_reset():
             check_reset(cluster, cluster.endpoints[0], change)
 
 
+@pytest.mark.extended
 def test_cluster_with_a_data_dir_is_never_replaced(tmp_path):
     with miniet.Cluster(1, tmp_path) as cluster:
         with ApiClient(cluster.endpoints[0]) as client:
@@ -113,6 +115,7 @@ def test_1000_shuffled_tests_leave_nothing_behind(tmp_path, process):
     assert not [*tmp_path.glob("miniet-*")]
 
 
+@pytest.mark.extended
 def test_an_unclosed_client_does_not_pass_its_backoff_on(etcd):
     def status(channel):
         return channel.unary_unary("/etcdserverpb.Maintenance/Status")(b"", timeout=10)

@@ -228,6 +228,7 @@ def kill_under_load(folder: Path) -> None:
         client.put(b"key")
 
 
+@pytest.mark.extended
 def test_server_that_ends_under_the_load_is_told_by_what_it_said(
     tmp_path: Path,
 ) -> None:

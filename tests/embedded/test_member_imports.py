@@ -4,10 +4,13 @@ import os
 import subprocess
 import sys
 
+import pytest
+
 import miniet
 from miniet.cluster.cluster import MINIET
 
 
+@pytest.mark.extended
 def test_member_ignores_modules_in_the_working_directory(tmp_path, monkeypatch):
     for name in ("secrets", "queue", "miniet"):
         (tmp_path / f"{name}.py").write_text(f"raise SystemExit('ran {name}.py')")

@@ -110,6 +110,7 @@ def test_capture_holds_counts_process_and_flags(
     assert (taken.traced, taken.go, taken.unseen) == (None, None, ())
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("data", ["data", None])
 def test_process_is_told_apart_from_the_mapped_file(
     tmp_path: Path, data: str | None
@@ -172,6 +173,7 @@ def test_replayed_raft_log_is_not_part_of_the_baseline(tmp_path: Path) -> None:
     assert sizes[Part.RAFT_LOG] == pytest.approx(40 * MIB, rel=0.1)
 
 
+@pytest.mark.extended
 @pytest.mark.traced
 def test_replayed_raft_log_is_attributed_to_the_raft_log(tmp_path: Path) -> None:
     with miniet.Server(tmp_path) as etcd:
@@ -200,6 +202,7 @@ def test_peak_begins_anew_when_asked(apart: ApiClient) -> None:
     assert capture(apart)["process"]["peak_resident_bytes"] < before_bytes - 20 * MIB
 
 
+@pytest.mark.extended
 @pytest.mark.traced
 def test_capture_over_grpc_is_the_page_of_debug_memory(
     etcd: miniet.Server, client: ApiClient
@@ -227,6 +230,7 @@ def test_capture_over_grpc_is_the_page_of_debug_memory(
 # ---- tracing
 
 
+@pytest.mark.extended
 @pytest.mark.traced
 def test_traced_bytes_are_booked_to_the_component_that_keeps_them(
     etcd: miniet.Server, client: ApiClient
@@ -270,6 +274,7 @@ def test_too_many_frames_are_refused(client: ApiClient, frame_count: int) -> Non
     assert not tracing.is_tracing()
 
 
+@pytest.mark.extended
 @pytest.mark.traced
 def test_server_may_trace_from_its_start(tmp_path: Path) -> None:
     with (
@@ -285,6 +290,7 @@ def test_server_may_trace_from_its_start(tmp_path: Path) -> None:
     assert taken.traced.bytes_by_component[Component.SERVER] > 50 * KIB
 
 
+@pytest.mark.extended
 @pytest.mark.traced
 def test_server_leaves_on_what_another_one_switched_on() -> None:
     with miniet.Server() as first:

@@ -164,6 +164,7 @@ def test_clients_come_through_a_file(tmp_path: Path) -> None:
     assert not path.exists()
 
 
+@pytest.mark.extended
 def test_libraries_of_pages_are_imported_when_they_are_asked_for() -> None:
     code = """
 import sys, urllib.request

@@ -56,6 +56,7 @@ def test_errors_keep_their_type_and_attributes(tmp_path):
     assert not etcd.is_running
 
 
+@pytest.mark.extended
 def test_arguments_need_not_be_picklable(etcd, tmp_path, monkeypatch):
     class Key(str):
         pass
@@ -122,6 +123,7 @@ def test_reply_that_is_handled_late_closes_no_new_connection(etcd, monkeypatch):
         assert next(events).value == b"1"
 
 
+@pytest.mark.extended
 def test_recording_is_read_while_another_thread_stops_the_server(etcd, monkeypatch):
     process, counts = etcd._link()._process, []
     end = process.end
@@ -137,6 +139,7 @@ def test_recording_is_read_while_another_thread_stops_the_server(etcd, monkeypat
     assert counts == [1]
 
 
+@pytest.mark.extended
 @pytest.mark.traced
 def test_tracing_stays_in_the_child(etcd):
     with etcd.trace_memory() as trace:

@@ -86,6 +86,7 @@ def test_fixtures_are_there_without_any_setting(
     pytester.runpytest_subprocess("-W", "error").assert_outcomes(passed=8)
 
 
+@pytest.mark.extended
 def test_fixtures_are_listed_with_what_they_are_for(
     project: Path, pytester: pytest.Pytester
 ) -> None:

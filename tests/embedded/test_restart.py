@@ -33,6 +33,7 @@ def test_data_history_leases_and_port_survive(process, tmp_path, is_on_disk):
         assert client.get("hot") is None
 
 
+@pytest.mark.extended
 def test_reset_empties_a_restarted_server_and_may_precede_a_restart(frozen):
     frozen.load({"a": "1"})
     frozen.restart()

@@ -119,6 +119,7 @@ def test_recorded_call_stays_current_after_its_block(frozen):
     assert calls == [kept]
 
 
+@pytest.mark.extended
 def test_stop_ends_the_recorded_calls(process):
     with miniet.Server(process=process) as etcd, etcd.recording("Watch") as calls:
         etcd.client().watch("a")

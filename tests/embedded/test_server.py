@@ -265,6 +265,7 @@ def test_second_server_on_one_data_directory_is_refused(tmp_path: Path) -> None:
         client.put(b"k")
 
 
+@pytest.mark.extended
 def test_log_that_cannot_be_written_fails_the_start(tmp_path: Path) -> None:
     with miniet.Server(tmp_path):
         pass

@@ -85,6 +85,7 @@ def test_mutual_tls(etcd_factory):
         client.put("a")
 
 
+@pytest.mark.extended
 def test_client_transactions(frozen):
     client = frozen.client()
     assert client.txn(compare={"a": None}, success={"a": "", "é": "ü"}).succeeded
@@ -108,6 +109,7 @@ def test_watch_reports_compaction_and_timeout(frozen):
         next(client.watch("a"))
 
 
+@pytest.mark.extended
 def test_client_survives_close_and_restart(frozen):
     with frozen.client() as client:
         client.put("a")

@@ -231,6 +231,7 @@ def test_query_is_not_part_of_the_path(etcd: Etcd) -> None:
     assert etcd.ask("/health?serializable=true").status == 200
 
 
+@pytest.mark.extended
 def test_one_connection_carries_many_questions(etcd: Etcd) -> None:
     connection = http.client.HTTPConnection(*etcd.address, timeout=10)
     for _ in range(3):
@@ -329,6 +330,7 @@ def test_every_duration_is_measured(tmp_path: Path) -> None:
     assert silent == []
 
 
+@pytest.mark.extended
 def test_sizes_agree_with_what_status_says(etcd: Etcd) -> None:
     etcd.client.put(b"k", bytes(100_000))
     etcd.client.call("Defragment")

@@ -12,6 +12,7 @@ from miniet.client import ClientError
 from miniet.pb import rpc_pb2
 
 
+@pytest.mark.extended
 def test_frozen_lease_expires_exactly_at_its_ttl(frozen):
     client = frozen.client()
     lease = client.lease(60)
@@ -25,6 +26,7 @@ def test_frozen_lease_expires_exactly_at_its_ttl(frozen):
     assert (client.get("a"), client.ttl(lease)) == (None, -1)
 
 
+@pytest.mark.extended
 def test_advance_is_not_limited_by_the_revoke_rate(etcd_factory, tmp_path):
     etcd = etcd_factory(tmp_path)
     etcd.client().grant_all(600, range(1, 701))

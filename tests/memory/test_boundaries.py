@@ -193,6 +193,7 @@ def test_growth_is_booked_to_the_component_that_keeps_it(
     assert share(found, component) >= SHARE_MIN, found.bytes_by_component
 
 
+@pytest.mark.extended
 def test_raft_log_is_booked_to_raft(tmp_path: Path) -> None:
     with driven_member(tmp_path / "data") as member:
         messages = puts(1_000, value_bytes=1_000)
@@ -200,6 +201,7 @@ def test_raft_log_is_booked_to_raft(tmp_path: Path) -> None:
     assert share(found, Component.RAFT) >= SHARE_MIN, found.bytes_by_component
 
 
+@pytest.mark.extended
 def test_raft_log_read_at_a_start_is_booked_to_raft(tmp_path: Path) -> None:
     with driven_member(tmp_path / "data") as member:
         propose(member, RequestKind.PUT, puts(1_000, value_bytes=1_000))
@@ -284,6 +286,7 @@ SHARED_LOADS: dict[str, Load] = {
 SHARED = {shared.what: shared for shared in attribution.SHARED}
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("what", SHARED_LOADS)
 def test_shared_payload_is_booked_to_its_maker(member: DrivenMember, what: str) -> None:
     found = growth(SHARED_LOADS[what](member))

@@ -59,6 +59,7 @@ def put_many(member: DrivenMember, count: int) -> None:
         )
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     "puts",
     [

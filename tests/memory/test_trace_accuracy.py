@@ -262,6 +262,7 @@ def test_estimated_frees_are_labelled_and_close_to_the_measurement(workload):
     assert estimated[component] == pytest.approx(measured[component], rel=0.25)
 
 
+@pytest.mark.extended
 def test_deleting_a_few_old_keys_costs_only_their_closed_generations():
     with miniet.Server() as etcd:
         client = etcd.client()
@@ -272,6 +273,7 @@ def test_deleting_a_few_old_keys_costs_only_their_closed_generations():
     assert 200 * 120 < trace["key index"] < 200 * 180
 
 
+@pytest.mark.extended
 def test_small_estimated_total_is_printed_without_a_sign():
     with miniet.Server() as etcd:
         client = etcd.client()
@@ -298,6 +300,7 @@ def test_growth_of_a_loaded_server_is_not_estimated():
 # ---- standard snapshots
 
 
+@pytest.mark.extended
 def test_snapshots_work_with_the_standard_library(tmp_path):
     with miniet.Server() as etcd, etcd.trace_memory() as trace:
         etcd.load({f"/app/{n}": bytes(100_000) for n in range(20)})
@@ -367,6 +370,7 @@ def test_trace_outlives_the_one_that_started_tracing(is_shared):
     assert trace["raft log"] == pytest.approx(500_000, rel=0.02)
 
 
+@pytest.mark.extended
 def test_notebook_shows_the_printed_table():
     with miniet.Server() as etcd, etcd.trace_memory() as trace:
         assert trace._repr_html_() is None

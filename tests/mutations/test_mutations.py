@@ -39,6 +39,7 @@ def test_every_package_of_the_core_is_broken_somehow() -> None:
     assert packages >= core
 
 
+@pytest.mark.extended
 def test_equal_seeds_draw_equal_mutations() -> None:
     drawn = draw(20, seed=1)
     assert drawn == draw(20, seed=1)

@@ -6,6 +6,7 @@ client checks order, headers, ids and progress notices of each response as it co
 here is what must hold when all is quiet, and under load.
 """
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
@@ -184,6 +185,7 @@ TestWatchDelivery.settings = effort(45, 50)
 RANGES = st.sampled_from([(b"a", b""), (b"b", b""), (b"a", b"c"), (b"a", b"\x00")])
 
 
+@pytest.mark.extended
 @effort(25)
 @given(
     watched=st.lists(st.tuples(RANGES, st.booleans()), min_size=1, max_size=5),

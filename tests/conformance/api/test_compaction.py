@@ -42,6 +42,7 @@ def test_compaction_goes_forward_only(server: Target) -> None:
     server.call("Compact", revision=5)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("physical", [False, True])
 def test_compaction_at_the_present_leaves_the_present(
     durable_server: Target, physical: bool

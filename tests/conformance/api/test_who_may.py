@@ -65,6 +65,7 @@ def test_calls_that_not_all_releases_have_ask_for_users_as_they_do(
             assert client.refusal("AuthStatus").code == code
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("emulate", "callers"),
     [

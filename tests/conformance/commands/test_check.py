@@ -161,6 +161,7 @@ def slow_machine(monkeypatch, embedded):
     monkeypatch.setattr(search, "EXERCISES_MIN", 2)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("arguments", "played", "status", "exit_code"),
     [
@@ -262,6 +263,7 @@ def test_failing_method(
     assert found["reads"] == found["writes"] == found["availability"] == "held"
 
 
+@pytest.mark.extended
 def test_watch_that_stays_silent_is_inconclusive(embedded, monkeypatch, tmp_path):
     embedded()
     history = [PUT, Watch(b"a")]
@@ -428,6 +430,7 @@ def test_missing_program_is_an_error(tmp_path):
     assert "No such file" in result.stderr
 
 
+@pytest.mark.extended
 def test_server_that_starts_with_data_is_not_written_to(etcd_factory, tmp_path):
     etcd = etcd_factory(tmp_path / "data")
     etcd.load({"a": "mine"})

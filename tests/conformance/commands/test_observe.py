@@ -266,6 +266,7 @@ def test_members_that_use_tls_want_a_certificate(tmp_path: Path) -> None:
         assert len(client.members()) == 1
 
 
+@pytest.mark.extended
 def test_it_leaves_three_miniets_when_the_asked_one_is_gone(tmp_path: Path) -> None:
     with ServerCluster(tmp_path, **STEADY) as cluster:
         asked, other = cluster.followers()

@@ -80,6 +80,7 @@ def is_whole(blobs):
     return hashlib.sha256(b"".join(blobs[:-1])).digest() == blobs[-1]
 
 
+@pytest.mark.extended
 def test_endless_calls_end_as_unavailable(member):
     gateway = Gateway(member.endpoint)
     with ExitStack() as stack:
@@ -141,6 +142,7 @@ def test_backups_finish(member):
         stopping.result()
 
 
+@pytest.mark.extended
 def test_stalled_backup_ends_as_unavailable_after_the_grace_period():
     with ExitStack() as stack:
         etcd = stack.enter_context(miniet.Server())

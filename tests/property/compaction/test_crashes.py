@@ -26,6 +26,7 @@ def test_deleted_batch_stays_deleted_after_a_crash_if_committed(options, left):
     assert len(stored_revisions(run.crashed().store)) == left
 
 
+@pytest.mark.extended
 @effort(30)
 @given(CASES)
 @example(replace(ENDS_IN_A_DELETION, release=ETCD_3_4))

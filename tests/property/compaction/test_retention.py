@@ -141,6 +141,7 @@ def test_server_compacts_as_soon_as_its_clock_completes_a_period(etcd_factory):
         assert etcd.statistics().store.compact_revision == compacted
 
 
+@pytest.mark.extended
 def test_server_compacts_without_being_asked(etcd_factory):
     etcd = etcd_factory(
         auto_compaction_mode="periodic", auto_compaction_retention="1ms"

@@ -32,6 +32,7 @@ def test_watcher_from_the_compact_revision_gets_its_deletions(case):
         check_watch_from_the_compact_revision(run)
 
 
+@pytest.mark.extended
 @effort(25)
 @given(CASES)
 @example(ENDS_IN_A_DELETION)

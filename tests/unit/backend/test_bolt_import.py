@@ -66,6 +66,7 @@ def read(path: Path) -> Contents:
     return {bucket: pairs for bucket, pairs in found.items() if pairs}
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     "contents", [{}, SMALL, LARGE], ids=["empty", "small", "large"]
 )

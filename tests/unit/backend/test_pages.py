@@ -65,6 +65,7 @@ def test_healthy_file_passes(file: Path) -> None:
     assert damage_of(file) is None
 
 
+@pytest.mark.extended
 def test_truncation_at_any_page_is_refused_or_harmless(file: Path) -> None:
     good = file.read_bytes()
     refused = 0

@@ -101,12 +101,14 @@ def test_tally_has_every_key_once(data_dir: Path) -> None:
     assert by_prefix[b""] == PrefixCounts()
 
 
+@pytest.mark.extended
 def test_reading_changes_nothing(data_dir: Path) -> None:
     before = fingerprint(data_dir)
     read(data_dir)
     assert fingerprint(data_dir) == before
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("part", ["", "member", "member/snap", "member/snap/db"])
 def test_parts_of_a_directory_stand_for_all_of_it(data_dir: Path, part: str) -> None:
     whole, named = read(data_dir), read(data_dir / part)

@@ -127,6 +127,7 @@ def test_no_claim_exceeds_a_physical_bound(scrape, log, sizes):
     assert not (sizes and "Take a heap profile" in text)
 
 
+@pytest.mark.extended
 @settings(max_examples=40)
 @given(scrapes, profiles)
 def test_no_estimate_replaces_a_profile_that_fits_the_heap(scrape, sizes):

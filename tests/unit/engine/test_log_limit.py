@@ -21,6 +21,7 @@ def log_bytes(rig):
     return rig.engine.raft_storage.statistics().entry_payload_bytes
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("line", ["3.4", "3.6"])
 def test_log_keeps_what_fits_and_a_restart_loads_less(line):
     release, random = release_of(line), Random(1)

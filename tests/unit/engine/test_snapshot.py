@@ -162,6 +162,7 @@ def test_a_log_of_3_4_keeps_everything_until_the_disk_has_a_snapshot() -> None:
     assert (storage.first_index, storage.snapshot_index) == (1, 0)
 
 
+@pytest.mark.extended
 def test_snapshot_in_memory_is_not_there_after_a_restart() -> None:
     rig = EngineRig(**LIKE_3_6, catchup_entries=5).started()
     put_until(rig, 250)

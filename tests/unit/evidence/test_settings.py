@@ -312,6 +312,7 @@ PAST_A_LIMIT = {
 }
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("limit", PAST_A_LIMIT)
 def test_settings_past_a_limit_are_rejected(members, limit):
     with pytest.raises(EvidenceError, match=f"more than .*{limit}"):

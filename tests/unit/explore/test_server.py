@@ -276,6 +276,7 @@ def test_back_and_next_show_stored_steps_without_running_them(explorer):
     assert [each["is_earlier"] for each in forward] == [True, False]
 
 
+@pytest.mark.extended
 def test_next_from_an_earlier_step_discards_the_users_writes(explorer):
     explorer.act({"action": "next"})
     row = explorer.act(PUT)["history"][-2]["row"]

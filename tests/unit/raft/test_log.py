@@ -32,6 +32,7 @@ def test_slice_cut_in_the_stable_part_leaves_no_gap() -> None:
     assert [entry.index for entry in log.slice(1, 4, 50)] == [1]
 
 
+@pytest.mark.extended
 @settings(max_examples=200, deadline=None)
 @given(
     st.lists(st.integers(0, 40), max_size=6),

@@ -66,6 +66,7 @@ def _texts(run):
     ]
 
 
+@pytest.mark.extended
 def test_deprecated_figures_and_split_still_work():
     loaded = real_run().variants[0].stages[1].capture
     with pytest.deprecated_call():

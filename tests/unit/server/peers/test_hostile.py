@@ -106,6 +106,7 @@ def test_each_nonsense_costs_its_own_connection(tmp_path: Path) -> None:
     asyncio.run(main())
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     "answer",
     [

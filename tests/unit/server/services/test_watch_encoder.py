@@ -2,6 +2,7 @@
 
 import asyncio
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -47,6 +48,7 @@ def takes(streams):
     return asyncio.run(main())
 
 
+@pytest.mark.extended
 @settings(max_examples=60)
 @given(
     st.lists(st.lists(options, min_size=1, max_size=3), min_size=2, max_size=3),

@@ -118,6 +118,7 @@ def test_client_without_room_delays_no_write():
     run(scenario)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("key_count", [1000, 1200], ids=["one step", "several"])
 def test_put_does_not_wait_until_a_stream_has_sent_a_large_delete(key_count):
     async def scenario(server, protocols):
