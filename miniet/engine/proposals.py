@@ -173,6 +173,8 @@ class Proposals:
             DataError: the entry has no request that miniet knows.
         """
         own = self._decoded.pop(entry.index, None)
+        if not self._decoded:
+            self._decoded.clear()  # frees the table; see `Waiters.take`
         if own is not None and own[0] == entry.term:  # not that of another leader
             return own[1]
         try:

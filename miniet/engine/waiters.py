@@ -62,6 +62,8 @@ class Waiters:
         answer = answers.pop(request_id, ignore)
         while deadlines and deadlines[0][1] not in answers:
             deadlines.popleft()
+        if not answers:
+            answers.clear()  # frees the table, which has the size of the last burst
         return answer
 
     def expire(self, now_s: float, applying_id: int | None = None) -> int:
