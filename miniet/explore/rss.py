@@ -153,14 +153,17 @@ class RssModel:
 
         Ranges whose responses are still unread were built at the same time.
         """
-        total, count = new["read_bytes"], 1
+        total, count, rounds = new["read_bytes"], 1, 1
         if new["ranges"]:
-            unread = held["server"] - self._held.get("server", 0)
-            count = ceil(total / max(1, counts.range_response_bytes_max, unread))
+            count = ceil(total / max(1, counts.range_response_bytes_max))
             count = min(count, new["ranges"], _READS_MAX)
-        for number in range(1, count + 1):
-            self._simulation.read(total / count, counts.backend_in_use_bytes)
-            self._approach(held, number / count)
+            unread = held["server"] - self._held.get("server", 0)
+            rounds = min(count, ceil(total / max(1, unread)))
+        together = round(count / rounds)
+        for number in range(1, rounds + 1):
+            size = total / rounds / together
+            self._simulation.read(size, counts.backend_in_use_bytes, together)
+            self._approach(held, number / rounds)
 
     def _approach(self, held: dict[str, int], share: float) -> None:
         """Let the structures change evenly over the requests."""

@@ -120,14 +120,18 @@ class Simulation:
         self._commit()
         self._batch_s = fitted.BATCH_S / 2
 
-    def read(self, size: float, stored: float) -> None:
-        """Decode `size` of the `stored` values, and encode them into one response.
+    def read(self, size: float, stored: float, count: int = 1) -> None:
+        """Decode `size` of the `stored` values, and encode them into a response.
 
-        This is a range, several simultaneous ranges, or a slow watcher's history.
+        This is a range, or the history for a watcher that catches up. With a `count`,
+        that many decode at the same time, and each drops its values once it has
+        encoded them.
         """
-        self.file.read(size / stored)
-        self._allocate(size, held=size)
-        self._allocate(size, held=size, pieces=1)
+        self.file.read(count * size / stored)
+        self._allocate(count * size, held=count * size)
+        for _ in range(count):
+            self._allocate(size, held=size, pieces=1)
+            self._in_flight -= size
         self._in_flight = 0
 
     def compact(self, stored: float, read_share: float = 1) -> None:
