@@ -18,7 +18,7 @@ from tests.conformance.lessons.playing import on_etcd, on_page, without_page_out
 from tests.conformance.lessons.scores import Score
 from tests.support.binaries import find_binary
 
-FIRST_SEED = 2_000
+FIRST_SEED = 3_000
 SEED_COUNT, RUN_COUNT = 36, 3
 OTHER_SEED_COUNT, OTHER_RUN_COUNT = 12, 2
 
