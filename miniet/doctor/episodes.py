@@ -1,6 +1,6 @@
 """Find the rises of a process's memory, and whether the last ended in an OOM kill."""
 
-from bisect import bisect_left
+from bisect import bisect_left, bisect_right
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from enum import Enum, auto
@@ -33,6 +33,10 @@ _SURVIVED_RATIO = 1.1
 """A level that the process survived before is no reason to suspect a kill."""
 _REACHABLE_SHARE = 0.25
 """From below this share of its limit, a process is seldom killed within one step."""
+_LATE_SHARE = 0.25
+"""Memory is still rising if this last part of a rise's time has half its mean slope."""
+_REACH_STEPS = 3
+"""A limit is within reach if this many steps like the last one would pass it."""
 _EARLIER_QUANTILE, _BUSY_QUANTILE = 0.95, 0.8
 """A peak must exceed this share of the earlier samples and, if it recurs, of all."""
 _LOGGED_SHARE = 0.25
@@ -87,6 +91,14 @@ class Episode:
         return min(used[self.peak :]) < _TOP_SHARE * used[self.peak]
 
     @property
+    def is_rising(self) -> bool:
+        """Whether memory was still rising at the peak, and not resting there."""
+        times, used = self.run.times, self.run.used
+        late = bisect_right(times, times[self.peak] - _LATE_SHARE * self.duration_s) - 1
+        least = _LATE_SHARE * max(self.rise_bytes, RISE_BYTES_MIN) / 2
+        return used[self.peak] - used[late] >= least
+
+    @property
     def is_healthy(self) -> bool:
         """Whether this is only a raft log of normal size filling up."""
         full = self.cause.full_log_bytes if self.cause else 0
@@ -95,7 +107,11 @@ class Episode:
 
 @dataclass(frozen=True, slots=True)
 class Kill:
-    """An OOM kill between two times, and the rise before it."""
+    """An OOM kill between two times, and the rise before it.
+
+    It is certain with a record of it, and likely if memory rose towards a known limit.
+    Otherwise it is possible, and a planned restart looks the same.
+    """
 
     episode: Episode
     after_s: float
@@ -147,11 +163,11 @@ def kill_of(run: Run, following: Run | None, end_s: float) -> Kill | None:
     has_risen = trends.is_rise(run.used[episode.start], run.used[last])
     if not (is_sudden and has_risen) and (growing := _growth(run, end_s)):
         episode, has_risen, is_sudden = growing, True, False
-    is_suspect = has_risen and not episode.is_healthy
+    is_suspect = has_risen and episode.is_rising and not episode.is_healthy
+    is_rising = episode.is_rising
     if episode.is_healthy:  # the raft log is not to blame
         episode = _episode(run, last, last, end_s)
-    log = run.log_between(last_s - _LOG_SLACK_S, end_s + _LOG_SLACK_S)
-    logged = {event.kind: event.time_s for event in (log.events if log else ())}
+    logged = logged_end(run, end_s)
     if at_s := logged.get("oom"):
         return Kill(
             episode, at_s, at_s, Confidence.CERTAIN, "The log reports the kill."
@@ -165,16 +181,23 @@ def kill_of(run: Run, following: Run | None, end_s: float) -> Kill | None:
     is_full = is_near_limit(episode.at_peak)
     if "stop" in logged or not (is_full or is_suspect):
         return None
-    is_likely = is_full or (following and is_sudden)
+    reach = run.used[last] + _REACH_STEPS * (
+        run.used[last] - run.used[max(0, last - 1)]
+    )
+    is_likely = is_rising and (is_full or (limit and reach >= limit))
     return Kill(
         episode,
         last_s,
         end_s,
         Confidence.LIKELY if is_likely else Confidence.POSSIBLE,
-        f"The member {'restarted' if following else 'stopped responding'} "
-        f"{'near its memory limit' if is_full else 'at its highest memory usage'}. "
-        "Only the kernel log or the pod status can confirm an OOM kill.",
+        "No source records an OOM kill, or a clean shutdown.",
     )
+
+
+def logged_end(run: Run, end_s: float) -> dict[str, float | None]:
+    """Return the times of the log's events between a run's last sample and `end_s`."""
+    log = run.log_between(run.times[-1] - _LOG_SLACK_S, end_s + _LOG_SLACK_S)
+    return {event.kind: event.time_s for event in (log.events if log else ())}
 
 
 def _proof(run: Run, following: Run) -> str:

@@ -111,6 +111,12 @@ class Finding:
     """What qualifies `at_stake_bytes`, such as `if all keys are deleted`."""
 
     @property
+    def title_confidence(self) -> Confidence:
+        """How sure the title is. A merely possible OOM kill is titled as a restart."""
+        is_restart = (self.kind, self.confidence) == ("oom-kill", Confidence.POSSIBLE)
+        return Confidence.CERTAIN if is_restart else self.confidence
+
+    @property
     def command(self) -> str:
         """The commands and settings of all steps, one per line."""
         return "\n".join(s.text for s in self.steps if s.how is not How.BY_HAND)

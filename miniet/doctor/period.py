@@ -15,6 +15,7 @@ from miniet.doctor.episodes import (
     episodes_of,
     is_near_limit,
     kill_of,
+    logged_end,
 )
 from miniet.doctor.finding import Confidence
 from miniet.doctor.ledger import Ledger
@@ -41,7 +42,10 @@ _COUNTED_EVENTS = {
     "etcd_disk_backend_defrag_duration_seconds_count": EventKind.DEFRAGMENTATION,
     _SNAPSHOTS: EventKind.RAFT_SNAPSHOT,
 }
-_ADD_LOG = ", or pass it and etcd's log to `miniet doctor`"
+ASK_WHY = (
+    "To learn why, look for a clean shutdown in etcd's log, and for an OOM kill in the "
+    "kernel log (`journalctl -k`) or the pod's status. `miniet doctor` reads all three."
+)
 _NEEDED = {
     "process_start_time_seconds": "restart times",
     "go_memstats_next_gc_bytes": "the live heap",
@@ -175,15 +179,22 @@ class Period:
         ]
         if missing:
             yield f"The time series lacks {', '.join(missing)}."
-        killed = {kill.episode.run for kill in self.kills}
-        others = [_restart_s(a, b) for a, b in pairwise(self.runs) if a not in killed]
-        has_log = self.present.evidence.log is not None
-        if others:
+        killed, unexplained = {kill.episode.run for kill in self.kills}, []
+        for run, following in pairwise(self.runs):
+            at_s = _restart_s(run, following)
+            old, new = (series.identity_of(r.samples[0]) for r in (run, following))
+            if old.member_id and new.member_id and old.member_id != new.member_id:
+                yield (
+                    f"Member {old.member_id:x} was replaced by {new.member_id:x} at "
+                    f"{utc(at_s)}."
+                )
+            elif run not in killed and "stop" not in logged_end(run, at_s):
+                unexplained.append(at_s)
+        if unexplained:
             yield (
-                f"No cause is visible for {counted(len(others), 'restart')}"
-                f"{', the last' if others[1:] else ''} at {utc(others[-1])}. An OOM "
-                "kill can happen between two samples: if a restart was not planned, "
-                f"check the kernel log{'' if has_log else _ADD_LOG}."
+                f"No cause is visible for {counted(len(unexplained), 'restart')}"
+                f"{', the last' if unexplained[1:] else ''} at {utc(unexplained[-1])}. "
+                + ASK_WHY
             )
 
     def timeline(self) -> Timeline:

@@ -13,12 +13,12 @@ from miniet.doctor import process_findings as process
 from miniet.doctor import storage_findings as storage
 from miniet.doctor.case import Case, NotKnownError
 from miniet.doctor.container_findings import RAISE_LIMIT
-from miniet.doctor.episodes import Episode, Shape
+from miniet.doctor.episodes import Episode, Kill, Shape, is_near_limit
 from miniet.doctor.finding import Confidence, Finding, Severity, by_hand, run
 from miniet.doctor.operation_findings import operation_finding
 from miniet.doctor.operations import OPERATIONS
 from miniet.doctor.parts import Part
-from miniet.doctor.period import Period
+from miniet.doctor.period import ASK_WHY, Period
 from miniet.doctor.raft_findings import raft_log
 from miniet.doctor.thresholds import (
     EXTRAPOLATION_MAX,
@@ -66,7 +66,7 @@ def over_time(period: Period, present: Sequence[Finding]) -> list[Finding]:
     found = [_rise(period, episodes, present) for episodes in by_kind.values()]
     found += [*_kill(period), *_down(period), *_quota(period)]
     replaced = {finding.kind for finding in found}
-    if period.kills:
+    if any(kill.confidence is not Confidence.POSSIBLE for kill in period.kills):
         replaced.add("memory-limit")
     log_bytes = period.present.ledger.size(Part.RAFT_LOG)
     if period.has_healthy_log and log_bytes <= HEALTHY_LOG_BYTES:
@@ -96,7 +96,11 @@ def _kill(period: Period) -> Iterator[Finding]:
     # In a crash loop, the first kill usually shows the cause best.
     kill = min(
         period.kills,
-        key=lambda each: (not each.episode.cause, [*Confidence].index(each.confidence)),
+        key=lambda each: (
+            each.confidence is Confidence.POSSIBLE,
+            not each.episode.cause,
+            [*Confidence].index(each.confidence),
+        ),
     )
     ledger = kill.episode.at_peak.ledger
     limit = (
@@ -105,36 +109,45 @@ def _kill(period: Period) -> Iterator[Finding]:
     rss = size(ledger.total_bytes)
     evidence = [kill.evidence, f"RSS was {rss} in the last sample{limit}."]
     if (unsure_s := kill.before_s - kill.after_s) >= 1:
+        evidence.append(f"The time shown may be up to {duration(unsure_s)} early.")
+    is_open = kill.confidence is Confidence.POSSIBLE
+    alike = [
+        k for k in period.kills if (k.confidence is Confidence.POSSIBLE) == is_open
+    ]
+    if len(alike) > 1:
         evidence.append(
-            f"The kill may have happened up to {duration(unsure_s)} after the time "
-            "shown."
+            f"This happened at least {len(alike)} times, most recently at "
+            f"{utc(alike[-1].after_s)}."
         )
-    if len(period.kills) > 1:
-        evidence.append(
-            f"This happened at least {len(period.kills)} times, most recently at "
-            f"{utc(period.kills[-1].after_s)}."
-        )
-    steps = [RAISE_LIMIT]
+    steps = [by_hand(ASK_WHY)] * (kill.confidence is not Confidence.CERTAIN)
+    steps += [RAISE_LIMIT] * (not is_open or is_near_limit(kill.episode.at_peak))
+    steps += [by_hand(_more_evidence(period))] * (not (is_open or kill.episode.cause))
     yield Finding(
         kind="oom-kill",
         severity=Severity.SOON,
-        title=f"The member was OOM-killed at {utc(kill.after_s)} "
-        f"{_because(kill.episode)}",
+        title=_kill_title(period, kill),
         evidence=evidence,
-        steps=steps
-        if kill.episode.cause
-        else [*steps, by_hand(_more_evidence(period))],
-        price="Memory was still rising at the kill, so this load may need more than "
-        "the limit that this report advises.",
+        steps=steps,
+        price="Memory was still rising in the last sample, so this load may need more "
+        "than the limit that this report advises." * kill.episode.is_rising,
         confidence=kill.confidence,
         resident_bytes=ledger.total_bytes,
     )
 
 
+def _kill_title(period: Period, kill: Kill) -> str:
+    """Name an OOM kill only with evidence; otherwise, say what the samples show."""
+    episode, time = kill.episode, utc(kill.after_s)
+    if kill.confidence is not Confidence.POSSIBLE:
+        return f"The member was OOM-killed at {time} {_because(episode)}"
+    event = "stopped responding" if episode.run is period.runs[-1] else "restarted"
+    if is_near_limit(episode.at_peak):
+        return f"The member {event} at {time}, near its memory limit"
+    return f"The member {event} at {time}, while memory was rising {_because(episode)}"
+
+
 def _down(period: Period) -> Iterator[Finding]:
-    if period.down_s and all(
-        k.episode.run is not period.runs[-1] for k in period.kills
-    ):
+    if period.down_s:
         yield Finding(
             kind="no-response",
             severity=Severity.SOON,

@@ -134,8 +134,8 @@ def not_checked(diagnosis: Diagnosis) -> str:
 
 def numbered_title(number: int, finding: Finding) -> str:
     """Return the heading of a finding."""
-    is_certain = finding.confidence is Confidence.CERTAIN
-    return f"{number}. {finding.title}" + f" ({finding.confidence})" * (not is_certain)
+    doubt = finding.title_confidence
+    return f"{number}. {finding.title}" + f" ({doubt})" * (doubt != Confidence.CERTAIN)
 
 
 def verdict(
@@ -143,7 +143,7 @@ def verdict(
 ) -> str:
     """Return the result in one sentence. `prediction` is ignored."""
     if findings := folded(findings):
-        return _VERDICTS[findings[0].confidence].format(findings[0].title)
+        return _VERDICTS[findings[0].title_confidence].format(findings[0].title)
     scope = "" if capture.source is Source.SERVER else " in the stored data"
     return f"No findings{scope}."
 

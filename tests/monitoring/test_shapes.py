@@ -12,6 +12,7 @@ from miniet.evidence import series
 from miniet.evidence.merge import merge
 from miniet.evidence.metrics import STARTED
 from miniet.evidence.model import History, LogDigest, LogEvent, RequestGroup
+from miniet.report.doctor_page import verdict
 from miniet.units import MIB, size, utc
 from tests.support.member_series import (
     HOUR,
@@ -80,10 +81,66 @@ def test_spike_is_dated_attributed_and_covered_by_the_limit():
 
 @pytest.mark.parametrize("dropped", ["", STARTED, "go_memstats_heap_idle_bytes"])
 def test_restart_at_the_top_of_a_spike_is_a_likely_kill(dropped):
-    found = diagnose(list_burst(AT, STEP), keep=dropped.__ne__)
+    found = diagnose(list_burst(AT, STEP), keep=dropped.__ne__, limit=2048)
     assert kinds(found)[:2] == ["oom-kill", "large-ranges"]
     assert found.findings[0].confidence == "likely"
-    assert utc(START_S + AT) in found.findings[0].title
+    assert f"was OOM-killed at {utc(START_S + AT)}" in found.findings[0].title
+
+
+@pytest.mark.parametrize("limit", [0, 4500])
+def test_restart_without_a_limit_in_reach_is_called_a_restart(limit):
+    found = diagnose(list_burst(AT, STEP), limit=limit)
+    first = found.findings[0]
+    assert (first.kind, first.confidence) == ("oom-kill", "possible")
+    assert verdict(None, found.findings) == (
+        f"The member restarted at {utc(START_S + AT)}, while memory was rising because "
+        "of large range requests."
+    )
+    [step] = first.steps
+    assert "kernel log" in step.text
+
+
+def plateau(now):
+    """Memory rises for three steps, rests for six, and then the member restarts."""
+    steps = min(3, (now - AT) // STEP + 9) if now <= AT else 0
+    return Load(
+        value_bytes=10,
+        watchers=300 + 600_000 * max(0, steps),
+        restarts=now == AT + STEP,
+    )
+
+
+def test_restart_on_a_plateau_is_no_kill():
+    found = diagnose(plateau)
+    assert "oom-kill" not in kinds(found)
+    assert any("No cause is visible for 1 restart" in note for note in found.notes)
+
+
+@pytest.mark.parametrize("kind", ["", "oom"])
+def test_plateau_near_the_limit_is_not_said_to_rise(kind):
+    log = LogDigest(events=[LogEvent(kind=kind, time_s=START_S + AT + 5)])
+    first = diagnose(plateau, limit=1900, log=log).findings[0]
+    assert ("was OOM-killed" if kind else "near its memory limit") in first.title
+    assert "rising" not in first.title + first.price
+
+
+def test_logged_shutdown_explains_a_restart():
+    log = LogDigest(events=[LogEvent(kind="stop", time_s=START_S + AT + 5)])
+    assert not any("No cause" in note for note in diagnose(plateau, log=log).notes)
+
+
+def test_member_that_stays_silent_after_a_rise_is_reported_as_down():
+    found = diagnose(list_burst(AT, STEP), AT, down_s=START_S + AT + STEP)
+    assert kinds(found)[:2] == ["oom-kill", "no-response"]
+    assert found.findings[0].title.startswith("The member stopped responding at")
+
+
+def test_new_member_id_is_a_replacement():
+    old, new = (list(simulate(AT + HOUR, STEP, plateau, number)) for number in (1, 2))
+    samples = old[: AT // STEP + 1] + new[AT // STEP + 1 :]
+    found = miniet.diagnose(merge([series.series_part("x", samples, History())]))
+    assert any(note.startswith("Member 1 was replaced by 2") for note in found.notes)
+    assert not any("No cause" in note for note in found.notes)
 
 
 def test_clean_shutdown_or_distant_limit_rules_out_a_kill():

@@ -258,6 +258,8 @@ class Recorder:
         """Handle what happened between samples; return whether the process is new."""
         old, new = (series.identity_of(each).member_id for each in (last, sample))
         if old and new and old != new:
+            if self.sample_count and not self._is_down:  # it was replaced just now
+                self._file.append(time.time())
             raise EvidenceError(
                 f"{self._probe.endpoint.address} is member {new:x}, but the recording "
                 f"is of {old:x}; record each member's own URL into its own file"
