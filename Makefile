@@ -25,6 +25,7 @@
 #   make advice   follow the doctor's advice on miniet and etcd, and check the result
 #   make incidents   score the doctor on 40 generated incidents on real etcds (root)
 #   make incidents-over-time   OOM kills, seen by Prometheus and miniet record (root)
+#   make failures    what doctor and view report when a member stops or hangs
 #   make cluster  10 minutes of miniets and real etcds in one cluster, under faults
 #   make large    no election with 500,000 keys; 1 GiB of puts with a 64 MiB log limit
 #   make crash    200 kills under load, and bit flips in the file headers
@@ -72,7 +73,7 @@ COMPILED_SUITES := \
 # Options for a target, as in `make oracle ARGS="--seconds 60"`; try ARGS=--help.
 ARGS ?=
 
-.PHONY: docs demo test test-all translate test-compiled compiler lint bench bench-large wheel large protos clean oracle mutants compaction-mutants soak simulate watches hostile advice incidents incidents-over-time crash lessons cluster installs embedded clients
+.PHONY: docs demo test test-all translate test-compiled compiler lint bench bench-large wheel large protos clean oracle mutants compaction-mutants soak simulate watches hostile advice incidents incidents-over-time failures crash lessons cluster installs embedded clients
 
 demo: $(RUNNABLE)
 	@$(BIN)/python -m miniet.cli.demo $(ARGS)
@@ -173,6 +174,12 @@ incidents-over-time: $(INSTALLED)
 	@tests/conformance/api/install_etcd
 	@tests/support/install_tools
 	@$(BIN)/python -m benchmarks.incidents.over_time $(ARGS)
+
+failures: $(INSTALLED)
+	@tests/conformance/api/install_etcd
+	@tests/support/install_tools
+	@$(BIN)/python -m pytest -m slow tests/monitoring/test_failing_member.py \
+		tests/conformance/commands/test_view_failures.py $(ARGS)
 
 cluster: $(INSTALLED)
 	@tests/conformance/api/install_etcd

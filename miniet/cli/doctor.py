@@ -105,7 +105,7 @@ def command(
     \b
     Exit status: 0  no findings
                  1  findings
-                 2  a source could not be read
+                 2  a source could not be read; with --cluster, also a voting member
     """
     members = read_members(
         sources,
@@ -124,7 +124,15 @@ def command(
         click.echo(text.write(_page(reports, is_brief=not verbose)), nl=False)
     if html_path:
         save_report(diagnosis_page(reports), html_path)
-    raise SystemExit(1 if any(report.diagnosis.findings for report in reports) else 0)
+    if any(report.diagnosis.findings for report in reports):
+        raise SystemExit(1)
+    raise SystemExit(2 if cluster and _lacks_voters(members) else 0)
+
+
+def _lacks_voters(members: list[Evidence]) -> bool:
+    healths = (member.capture.health for member in members if member.endpoint)
+    voters = {each.member_id for health in healths if health for each in health.voters}
+    return not voters <= {member.identity.member_id for member in members}
 
 
 def _report(

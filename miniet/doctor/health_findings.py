@@ -97,8 +97,7 @@ def no_leader(case: Case) -> Finding | None:
     if case.health.has_leader is not False:
         return None
     voters = case.health.voters
-    silent = [member for member in voters if member.applied_index is None]
-    missing = [member for member in silent if not member.is_connected]
+    missing = _silent(voters)
     evidence = [
         (
             "The cluster has lost quorum, or this member is partitioned from the other "
@@ -125,25 +124,49 @@ def no_leader(case: Case) -> Finding | None:
 
 
 def members_away(case: Case) -> Finding | None:
-    """Find members that neither this host nor the examined member can reach."""
-    if case.health.has_leader is False:
+    """Find members that did not respond: each is down, or its state is unknown.
+
+    A peer connection proves nothing, because it outlives a process that hangs.
+    """
+    health = case.health
+    if health.has_leader is False:
         return None
-    members = [member for member in case.health.members if not member.is_observer]
-    down = _down(members)
-    if not down:
+    if not health.members and case.facts.has_peers:
+        raise NotKnownError("the member list")
+    silent = _silent([member for member in health.members if not member.is_observer])
+    down = [member for member in silent if member.is_connected is False]
+    unknown = [member for member in _silent(health.voters) if member not in down]
+    quorum = len(health.voters) // 2 + 1
+    spare = sum(member not in silent for member in health.voters) - quorum
+    if spare < 0 and unknown and not down:
+        # A leader needs a quorum, so this host cannot reach members that are running.
+        raise NotKnownError(f"the status of {_list(unknown)}")
+    if not (down or unknown):
         return None
-    voters = case.health.voters
-    spare = sum(member not in down for member in voters) - (len(voters) // 2 + 1)
-    tolerance = f"The cluster tolerates {counted(spare, 'more member failure')}."
+    title = f"{_list(down)} {'are' if down[1:] else 'is'} down or cut off"
+    evidence = [
+        f"Neither this host nor the examined member can reach {_list(down)}."
+    ] * bool(down)
+    if unknown:
+        title = title if down else f"{_list(unknown)} did not respond"
+        evidence.append(
+            f"The state of {_list(unknown)} is unknown: a member that hangs looks the "
+            "same as one that this host cannot reach."
+        )
+    if spare > 0:
+        evidence.append(
+            f"The cluster tolerates {counted(spare, 'more member failure')}."
+        )
+    else:
+        evidence.append(
+            f"One more member failure {'may lose' if unknown else 'loses'} quorum."
+        )
     return Finding(
         kind="members-away",
         severity=Severity.SOON,
-        title=f"{counted(len(down), 'member is', 'members are')} down or cut off",
-        evidence=(
-            f"Neither this host nor the examined member can reach {_list(down)}.",
-            tolerance if spare > 0 else "One more member failure loses quorum.",
-        ),
-        steps=[step for member in down for step in _recover(case, member)],
+        title=f"Member{'s' * (len(down or unknown) > 1)} {title}",
+        evidence=evidence,
+        steps=[step for member in down + unknown for step in _recover(case, member)],
         price="After a long outage, the leader sends a member its whole backend.",
     )
 
@@ -328,12 +351,8 @@ def _names(case: Case, alarms: Sequence[Alarm]) -> str:
     )
 
 
-def _down(members: Sequence[Member]) -> list[Member]:
-    """Return the members that are down. Unreachable from here does not prove that."""
-    silent = [member for member in members if member.applied_index is None]
-    if unknown := [member for member in silent if member.is_connected is None]:
-        raise NotKnownError(f"the status of {_list(unknown)}")
-    return [member for member in silent if not member.is_connected]
+def _silent(members: Sequence[Member]) -> list[Member]:
+    return [member for member in members if member.applied_index is None]
 
 
 def _recover(case: Case, member: Member) -> list[Step]:
@@ -349,7 +368,12 @@ def _recover(case: Case, member: Member) -> list[Step]:
 
 def _start(member: Member) -> Step:
     where = f" ({member.endpoint})" if member.endpoint else ""
-    return by_hand(f"Start {member.label}{where}, or restore its network.")
+    if member.is_connected is False:
+        return by_hand(f"Start {member.label}{where}, or restore its network.")
+    return by_hand(
+        f"On the host of {member.label}{where}, check whether etcd responds. Restart "
+        "it only if it does not."
+    )
 
 
 def _list(members: Iterable[Member]) -> str:

@@ -157,8 +157,8 @@ def _add_peers(parts: list[Evidence], options: Options) -> list[str]:
             url = member.verified_endpoint
             if not url:
                 notes.append(
-                    f"Member {member.label} is not reachable from this host. To "
-                    "include the member, pass its endpoint."
+                    f"Member {member.label} was not read at its client URLs. If it is "
+                    "running, pass its endpoint to include it."
                 )
                 continue
             credentials = options.credentials.for_advertised(url, given)

@@ -24,8 +24,10 @@ from miniet.units import MIB, counted, size
 _OUTLIER_RATIO = 1.5
 _OUTLIER_BYTES = 64 * MIB
 """The page explains a difference in RSS that reaches both this ratio and size."""
-
-
+_OF_CLUSTER = (
+    "no-space", "corrupt", "members-away", "member-behind", "abandoned-observer"
+)  # fmt: skip
+"""Findings about the cluster, and not about the member that reports them."""
 _SOURCES_SHOWN = 3
 
 
@@ -109,7 +111,10 @@ def cluster_verdict(
     if len(members) == 1:
         return text
     if groups:
-        return f"On {member.name}: {text}"
+        if groups[0][0][1].kind not in _OF_CLUSTER:
+            return f"On {member.name}: {text}"
+        is_one = len(clusters_of(members)) == 1
+        return text if is_one else f"In the cluster of {member.name}: {text}"
     return text.replace(". ", f". {member.name} uses the most memory. ", 1)
 
 
@@ -148,10 +153,11 @@ def group_findings(members: Sequence[MemberReport]) -> list[FindingGroup]:
 
 def found_on(group: FindingGroup) -> Paragraph:
     """Name the members that have a finding."""
-    member, _ = group[0]
+    member, finding = group[0]
+    verb = "Reported by" if finding.kind in _OF_CLUSTER else "Found on"
     names = ", ".join(sorted(each.name for each, _ in group))
     details = f" The details below are from {member.name}." if len(group) > 1 else ""
-    return Paragraph(f"Found on {names}.{details}")
+    return Paragraph(f"{verb} {names}.{details}")
 
 
 def differences(members: Sequence[MemberReport]) -> Iterator[str]:

@@ -122,12 +122,6 @@ def test_unverified_client_url_is_never_a_target():
     assert "all members are healthy" in found[2].precondition
 
 
-def test_member_of_unknown_state_is_not_reported_as_down():
-    diagnosis = diagnose(capture(IDLE, health=health(*members(7, None, 7))))
-    assert not diagnosis.findings
-    assert "the status of m2" in [missing for _, missing in diagnosis.not_judged]
-
-
 ONLINE = (
     'etcdctl --endpoints="${EXAMINED_ENDPOINT:?}" --discovery-srv= '
     "defrag --command-timeout=8m"
