@@ -9,13 +9,13 @@ _SET_ASIDE = (
     "Stop the member and rename its data directory. Do not delete the directory."
 )
 _REJOIN = (
-    "If a majority of the cluster is healthy, save a snapshot from a healthy member, "
-    "then remove this member and add it again. Do not restore a backup on one member "
-    "of a running cluster."
+    "If `etcdctl get any-key` succeeds on another member, the cluster has a quorum: "
+    "save a snapshot from that member, then remove this member and add it again. Do "
+    "not restore a backup on one member of a running cluster."
 )
 _RESTORE = (
-    "If no healthy majority exists, restore the latest backup with `etcdutl snapshot "
-    "restore`. Writes made after that backup are lost."
+    "If no majority of the members can run, restore the latest backup with `etcdutl "
+    "snapshot restore`. Writes made after that backup are lost."
 )
 
 

@@ -5,7 +5,8 @@
   `localhost:2379` may be another cluster.
 - A backup precedes every step that discards data.
 - Members are defragmented and restarted one at a time, the leader last, and each must
-  serve again before the next one stops.
+  serve a read again before the next one stops. No step waits for a health check,
+  because those fail while an alarm is active.
 - No member is defragmented while a snapshot stream is open.
 - A remedy starts or restarts each member at most once.
 """
@@ -22,6 +23,8 @@ from miniet.memory.capture import Source
 from miniet.memory.health import Member
 from miniet.units import MIB, counted
 
+ALL_SERVE = "`etcdctl get any-key` succeeds on every member"
+"""What to wait for: this read needs a quorum, and works under any alarm."""
 _SLOW_DISK_BYTES_PER_S = 2 * MIB
 _TIMEOUT_MINUTES_MIN = 5
 _AUTO_COMPACTION = {
@@ -290,8 +293,8 @@ def defragment_online(case: Case) -> list[Step]:
     else:
         steps = [run(case.ctl(*words), side_effect=effect)]
         check += (
-            " When all members are healthy, run this command with each member's "
-            f"endpoint, one at a time, {_leader_last(case)}."
+            " Run this command with each member's endpoint, one at a time, "
+            f"{_leader_last(case)}. Each time, first wait until {ALL_SERVE}."
         )
     return [replace(steps[0], precondition=check), *steps[1:]]
 
@@ -334,10 +337,16 @@ def timeout_flag(case: Case) -> str:
 def _restart_order(case: Case) -> str:
     if _is_alone(case) or (case.evidence.metrics and not case.facts.has_peers):
         return ""
-    return (
+    order = (
         f"Restart one member at a time, {_leader_last(case)}. Before each restart, "
-        "wait until all members are up."
+        f"wait until {ALL_SERVE}."
     )
+    if case.capture.health and case.capture.health.alarms:
+        order += (
+            " While an alarm is active, `endpoint health` and /health fail, so do not "
+            "rely on a probe or rolling update that uses them."
+        )
+    return order
 
 
 def _leader_last(case: Case) -> str:

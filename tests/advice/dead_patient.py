@@ -36,7 +36,7 @@ class DeadPatient(Patient):
 
     def follow(self, step: Mapping[str, str]) -> None:
         """Do what a step says; what is done by hand is to start or to restore."""
-        if step["text"].startswith("If no healthy majority"):
+        if step["text"].startswith("If no majority"):
             shutil.rmtree(self.data_dir)
             self.run(f"etcdctl snapshot restore {self._backup} {self._identity()}")
         elif step["text"].startswith("Start") or step["how"] == "start-with":

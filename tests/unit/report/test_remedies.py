@@ -119,7 +119,7 @@ def test_unverified_client_url_is_never_a_target():
     counts = replace(HISTORY, backend_size_bytes=2 * GIB)
     *found, _ = advice("no-space", members(7, None, 7), NOSPACE, counts=counts)
     assert {step.arguments[1] for step in found} == {"--endpoints=db:2379"}
-    assert "all members are healthy" in found[2].precondition
+    assert "`etcdctl get any-key` succeeds on every member" in found[2].precondition
 
 
 def test_member_of_unknown_state_is_not_reported_as_down():
