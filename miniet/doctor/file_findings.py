@@ -2,6 +2,7 @@
 
 from miniet.doctor.case import Case
 from miniet.doctor.finding import Finding, Severity, Step, by_hand
+from miniet.doctor.space import largest_live_prefixes
 from miniet.memory.capture import Source
 from miniet.memory.files import Damage
 
@@ -41,21 +42,24 @@ def saved_alarm(case: Case) -> Finding | None:
     if not kinds or case.files.damages:
         return None
     if "CORRUPT" in kinds:
-        alarm, rejected = "CORRUPT", "reads and writes"
+        alarm, prefixes = "CORRUPT", ""
         advice = "The data may be corrupt. Prefer a backup from before the alarm."
     else:
-        alarm, rejected = "NOSPACE", "writes"
+        alarm, prefixes = "NOSPACE", largest_live_prefixes(case)
         advice = (
             "After a restore, run `miniet doctor` on the new cluster to get the "
             "commands that clear the alarm."
         )
+        if prefixes:
+            advice += " Before you raise its quota, check these keys for a leak."
     return Finding(
         kind="saved-alarm",
         severity=Severity.SOON,
         title=f"The snapshot contains a {alarm} alarm",
         evidence=(
-            f"A cluster restored from this snapshot rejects {rejected} until the "
-            "alarm is cleared.",
+            "A cluster restored from this snapshot rejects writes until the alarm is "
+            "cleared.",
+            *filter(None, [prefixes]),
         ),
         steps=[by_hand(advice)],
         price="",

@@ -7,24 +7,26 @@ from functools import cached_property
 
 from miniet.doctor import remedies
 from miniet.doctor.case import Case
-from miniet.doctor.finding import Step, run
+from miniet.doctor.finding import Step, by_hand, run
 from miniet.doctor.parts import rough_part
 from miniet.doctor.pending_pages import pending_bytes
 from miniet.doctor.remedies import Change
 from miniet.doctor.thresholds import (
+    NAMES_SHOWN,
     QUOTA_SHARE,
     ROOMY_SHARE,
     WASTE_BYTES_MIN,
     WASTE_SHARE,
 )
 from miniet.memory.health import Backend
+from miniet.memory.prefix_table import PrefixRow
 from miniet.releases import QUOTA_BYTES
-from miniet.units import size
+from miniet.units import counted, rough_size, size
 
 _QUOTA_BYTES_MAX = 8 << 30
 """The largest quota that etcd's documentation recommends."""
 _MINOR_SHARE = 0.1
-"""Less history than this share of the backend is not worth discarding."""
+"""A smaller share of the data is not worth discarding, or naming."""
 
 
 class Filler(Enum):
@@ -104,6 +106,11 @@ class Space:
 
     def describe(self) -> list[str]:
         """Return sentences on the backend's size, its quota and what fills it."""
+        may_be_live = self.filler in (Filler.LIVE_KEYS, Filler.UNKNOWN)
+        prefixes = largest_live_prefixes(self.case) if may_be_live else ""
+        return [*self._sizes(), *filter(None, [prefixes])]
+
+    def _sizes(self) -> list[str]:
         backend, case = self.fullest, self.case
         whole = backend.size_bytes
         if not self.knows_quota:
@@ -141,16 +148,19 @@ class Space:
         if self.filler not in (Filler.NOTHING, Filler.LIVE_KEYS):
             shrink += remedies.defragment_online(case)
         if remedies.is_stopped(case):
-            start = remedies.start_with(case, self._quota_at_start(), retention)
-            return [*start, *shrink, *clear]
+            quota = self._quota_at_start()
+            leak = _check_for_leak(case) if quota else []
+            start = remedies.start_with(case, quota, retention)
+            return [*leak, *start, *shrink, *clear]
         if self.filler is Filler.LIVE_KEYS:
-            return [*remedies.apply(case, self._larger_quota(), retention), *clear]
+            changes = remedies.apply(case, self._larger_quota(), retention)
+            return [*_check_for_leak(case), *changes, *clear]
         if self.filler is not Filler.UNKNOWN:
             return [*shrink, *clear, *remedies.apply(case, retention)]
-        status = _show_sizes(case)
         most = _as_db_size(ROOMY_SHARE * self.fullest.quota_bytes)
         quota = self._larger_quota(f"Only if DB SIZE is still above {most}")
-        steps = [*shrink, status, *remedies.apply(case, quota, retention), *clear]
+        changes = remedies.apply(case, quota, retention)
+        steps = [*shrink, *_check_size(case, most), *changes, *clear]
         if retention and retention.settings:
             otherwise = f"Skip this if you raised the quota. {retention.text}"
             steps += remedies.apply(case, replace(retention, text=otherwise))
@@ -217,14 +227,15 @@ class Space:
             quota *= 2
         if largest < QUOTA_SHARE * _QUOTA_BYTES_MAX:
             quota = min(quota, _QUOTA_BYTES_MAX)
-        quota = max(quota, *(each.quota_bytes for each in self.backends.values()))
+        quotas = [each.quota_bytes for each in self.backends.values()]
+        quota = max(quota, *quotas)
         sentences = (
             f"{condition}, raise the quota." if condition else "Raise the quota.",
             "A larger backend needs more memory.",
             "etcd recommends at most 8 GiB, so also delete what you can."
             * (quota > _QUOTA_BYTES_MAX),
             "Do not lower the quota of any member."
-            * (not (self.has_all_members and self.knows_quota)),
+            * (min(quotas) < 0 or not (self.has_all_members and self.knows_quota)),
         )
         return Change(" ".join(filter(None, sentences)), {"quota-backend-bytes": quota})
 
@@ -232,19 +243,66 @@ class Space:
 def steps_without_sizes(case: Case, clear: Sequence[Step]) -> list[Step]:
     """Make room in a backend whose size no source shows, and `clear` the alarm."""
     retention = remedies.regular_compaction(case)
-    restart = ", and restart the members one at a time"
+    setting, kind = "--quota-backend-bytes", "flags"
+    if case.evidence.configuration.config_file:
+        setting, kind = "quota-backend-bytes in the config file", "keys"
+    restart = f". {remedies.restart(case)[0].text}"
     if retention and retention.settings:
-        restart = " when you set the flags below"
+        restart = f" when you set the {kind} below."
+    most = f"{ROOMY_SHARE:.0%} of your quota"
     quota = Change(
-        f"Only if DB SIZE is still above {ROOMY_SHARE:.0%} of your quota (by default "
-        f"{_as_db_size(QUOTA_BYTES)}), double --quota-backend-bytes{restart}."
+        f"Only if DB SIZE is still above {most} (by default "
+        f"{_as_db_size(QUOTA_BYTES)}), double {setting}{restart}"
     )
     changes = remedies.apply(case, quota, retention)
-    return [*remedies.make_room(case), _show_sizes(case), *changes, *clear]
+    return [*remedies.make_room(case), *_check_size(case, most), *changes, *clear]
 
 
-def _show_sizes(case: Case) -> Step:
-    return run(case.ctl("endpoint", "status", "--write-out=table"))
+def largest_live_prefixes(case: Case) -> str:
+    """Name the prefixes with the most live data; empty if it is unknown or minor."""
+    keys = case.evidence.keys
+    if keys is None or not keys.live_bytes:
+        return ""
+    least = _MINOR_SHARE * case.facts.counts.backend_in_use_bytes
+    if keys.is_complete and case.facts.read_live_bytes < least:
+        return ""
+    names: list[str] = []
+    for row in sorted(keys.prefixes.rows, key=_live_bytes, reverse=True)[:NAMES_SHOWN]:
+        live = _live_bytes(row)
+        if not names or live >= _MINOR_SHARE * keys.live_bytes:
+            held = size(live) if keys.is_exact else f"about {rough_size(live)}"
+            count = counted(row.counts.key_count, "key")
+            names.append(f"{row.prefix} ({count}, {held})")
+    scope = "" if keys.is_complete else " that were scanned"
+    return f"Largest prefixes of the live keys{scope}: {', '.join(names)}."
+
+
+def _live_bytes(row: PrefixRow) -> int:
+    return row.counts.key_bytes + row.counts.value_bytes
+
+
+def _check_size(case: Case, most: str) -> list[Step]:
+    """Show whether compaction has made room; if it has not, live keys are the cause."""
+    status = run(case.ctl("endpoint", "status", "--write-out=table"))
+    first, *others = _check_for_leak(case)
+    when = f"If DB SIZE is still above {most}, live keys fill the backend."
+    first = replace(first, precondition=f"{when} {first.precondition}".strip())
+    return [status, first, *others]
+
+
+def _check_for_leak(case: Case) -> list[Step]:
+    """Ask about the live keys. Only their owner knows which ones can be deleted."""
+    start = "start the member, " if remedies.is_stopped(case) else ""
+    question = by_hand(
+        "Are the live keys a leak? Then a larger quota would fill up too. Instead, "
+        f"{start}stop the client that creates them, delete them through the "
+        "application that owns them, and run `miniet doctor` again for the steps that "
+        "free their space. Otherwise, continue."
+    )
+    if start or (case.facts.has_key_sizes and largest_live_prefixes(case)):
+        return [question]
+    listing = case.ctl.miniet("keys")
+    return [run(listing, precondition="List the largest prefixes:"), question]
 
 
 def _as_db_size(size_bytes: float) -> str:

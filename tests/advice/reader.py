@@ -28,7 +28,7 @@ class Reader:
         self._patient = patient
         self._view = view
         self._folder = folder
-        self._printed = ""
+        self._printed = self._printed_sizes = ""
         self._examined: list[RealEtcd] = []
         self._flags: dict[RealEtcd, list[str]] = defaultdict(list)
         """Flags that were set, and wait for the member's next start."""
@@ -71,6 +71,8 @@ class Reader:
                 for member in self._targets(step, etcd):
                     prefix = f"export EXAMINED_ENDPOINT={member.client_url}"
                     self._printed = self._patient.run(f"{prefix}\n{step.text}")
+                if "endpoint status" in step.text:
+                    self._printed_sizes = self._printed
             elif step.text.startswith("Start "):
                 self._apply(step.text, etcd)
             else:
@@ -80,7 +82,7 @@ class Reader:
     def _configure(self, step: Step, etcd: RealEtcd) -> None:
         """Set a step's flags, and start or restart the members that it names."""
         text, members = step.precondition, _restart_order(self._patient.etcds)
-        if "Only if DB SIZE" in text and _bytes(self._printed) <= _bytes(text):
+        if "Only if DB SIZE" in text and _bytes(self._printed_sizes) <= _bytes(text):
             return
         if "Skip this if you raised the quota" in text and self._has_raised_quota:
             return
@@ -111,6 +113,8 @@ class Reader:
             assert step.text.endswith("alarm disarm")
         if "with each member's endpoint" in text:
             return members
+        if "If DB SIZE is still above" in text:
+            return [etcd] * (_bytes(self._printed_sizes) > _bytes(text))
         if "If the list shows NOSPACE and no other alarm" in text:
             kinds = set(re.findall(r"alarm:(\w+)", self._printed))
             return [etcd] * (kinds == {"NOSPACE"})

@@ -63,7 +63,7 @@ def test_full_database_advice_checks_and_clears_the_alarm(tmp_path, logs, kind):
 
 def test_log_without_sizes_gets_a_size_check_before_the_only_restart(tmp_path):
     steps = findings(tmp_path, text(1, "raised", "NOSPACE"))["no-space"].steps
-    *_, status, quota, restart, _, disarm = steps
+    *_, status, _keys, _leak, quota, restart, _, disarm = steps
     assert status.text.endswith("endpoint status --write-out=table")
     assert "double --quota-backend-bytes when you set the flags" in quota.text
     assert [step for step in steps if step.how == "start-with"] == [restart]

@@ -100,7 +100,13 @@ class Row:
 CTL = "etcdctl --endpoints=db:2379 --discovery-srv="
 BACKUP = f"{CTL} snapshot save etcd-backup-STAMP.db"
 COMPACT = f"{BACKUP}\n{CTL} compact --physical 1001"
-SHRINK = f"{CTL} defrag\n{CTL} endpoint status --write-out=table"
+SHRINK = (
+    f"{CTL} defrag\n{CTL} endpoint status --write-out=table\nminiet keys db:2379\n"
+    "Are the live keys a leak? Then a larger quota would fill up too. Instead, stop "
+    "the client that creates them, delete them through the application that owns "
+    "them, and run `miniet doctor` again for the steps that free their space. "
+    "Otherwise, continue."
+)
 AT_QUOTA = {"quota-backend-bytes": str(1000 * MIB)}
 AUTOMATIC = "--auto-compaction-mode=periodic --auto-compaction-retention=1h"
 ONE = Member(member_id=1, name="one", applied_index=20_000)
