@@ -183,6 +183,8 @@ def auth_tokens(case: Case) -> Finding | None:
     if usage is None:
         return None
     ttl_s, logins = go_integer(facts.setting("auth-token-ttl")), facts.login_count
+    if ttl_s == 0:
+        ttl_s = TOKEN_TTL_S
     steps = [by_hand("Make the client log in once and reuse its token, or use JWT.")]
     if ttl_s is None or ttl_s > TOKEN_TTL_S:
         steps += change_settings(case, {"auth-token-ttl": TOKEN_TTL_S})

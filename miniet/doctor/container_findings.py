@@ -89,7 +89,8 @@ def startup_limit_bytes(case: Case) -> int:
 def _startup_heap(case: Case) -> float:
     """Return the heap of a startup, with the garbage from decoding its files."""
     live, facts = highest_bytes(case), case.facts
-    return max(live, min(facts.heap_factor * live, facts.go_limit_bytes or inf))
+    go_limit = inf if facts.go_limit_bytes is None else facts.go_limit_bytes
+    return max(live, min(facts.heap_factor * live, go_limit))
 
 
 def _cannot_start(case: Case, limit: int, used: int) -> Finding:
@@ -158,6 +159,8 @@ def pinned_files(case: Case) -> Finding | None:
     if facts.tmpfs_bytes:
         kind, title = "tmpfs", f"The data files on tmpfs take {size(held)} of memory"
         advice = "Move the data directory to a disk, or include its files in the limit."
+        if facts.has_unlimited_wal_on_tmpfs:
+            advice = "Move the data directory to a disk, or set max-wals above 0."
     else:
         kind, title = (
             "locked-pages",

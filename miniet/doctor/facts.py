@@ -23,7 +23,12 @@ from miniet.evidence.traffic import FROM_WAL, Traffic
 from miniet.memory.counts import Counts
 from miniet.memory.go_numbers import go_integer
 from miniet.predict import profile_of
-from miniet.predict.calibration import BATCH_OPERATIONS, HEAP_MIN_BYTES, READ_COPIES
+from miniet.predict.calibration import (
+    BATCH_OPERATIONS,
+    HEAP_MIN_BYTES,
+    READ_COPIES,
+    SEGMENT_BYTES,
+)
 from miniet.predict.go_model import parse_go_limit, parse_gogc
 from miniet.predict.raft_log import CATCH_UP, LogLength, Replication
 from miniet.releases import CATCHUP_ENTRIES, MAX_REQUEST_BYTES, release_of
@@ -156,9 +161,9 @@ class Facts(Traffic):
     @cached_property
     def gogc(self) -> int | None:
         """GOGC; None if it is off. If unknown, the least that Go's statistics allow."""
-        go = self.capture.go
-        if self.setting("GOGC") or go is None:
-            return parse_gogc(self.setting("GOGC"))
+        go, stated = self.capture.go, self.setting("GOGC")
+        if stated or go is None:
+            return 0 if go_integer(stated) == 0 else parse_gogc(stated)
         collections = self.sample.get(_COLLECTIONS)
         peak = go.heap_in_use_bytes + go.heap_idle_bytes
         if go.next_gc_bytes >= _OFF or (collections == 0 and peak > NOISE_BYTES):
@@ -174,14 +179,15 @@ class Facts(Traffic):
 
     @cached_property
     def go_limit_bytes(self) -> int | None:
-        """GOMEMLIMIT; None if it is off, unknown, or ignored by this Go."""
+        """GOMEMLIMIT, which may be 0; None if off, unknown, or ignored by this Go."""
         limit = parse_go_limit(self.setting("GOMEMLIMIT"))
-        return limit if limit and self.profile.go.has_memory_limit else None
+        return limit if self.profile.go.has_memory_limit else None
 
     @property
     def heap_factor(self) -> float:
         """How far Go lets the heap grow between collections, per live byte."""
-        return 1.0 if self.is_miniet else 1 + (self.gogc or 100) / 100
+        gogc = 100 if self.gogc is None else self.gogc
+        return 1.0 if self.is_miniet else 1 + gogc / 100
 
     @property
     def cost_factor(self) -> float:
@@ -198,7 +204,8 @@ class Facts(Traffic):
         go, limit = self.capture.go, self.go_limit_bytes
         if go is None or self.gogc is None:
             return 0
-        if limit and LIMIT_SHARE * limit < go.next_gc_bytes + go.stack_in_use_bytes:
+        goal = go.next_gc_bytes + go.stack_in_use_bytes
+        if limit is not None and LIMIT_SHARE * limit < goal:
             return go.heap_alloc_bytes if self.gogc <= 100 else 0
         return max(0, go.live_bytes(self.gogc))
 
@@ -258,6 +265,12 @@ class Facts(Traffic):
         """The member's files on a file system in memory."""
         process = self.evidence.process
         return (process and process.tmpfs_bytes) or 0
+
+    @property
+    def has_unlimited_wal_on_tmpfs(self) -> bool:
+        """Whether the WAL is in memory, and etcd never deletes a file of it."""
+        has_wal = self.tmpfs_bytes - self.counts.backend_size_bytes > SEGMENT_BYTES // 2
+        return has_wal and go_integer(self.setting("max-wals")) == 0
 
     @property
     def lockable_bytes(self) -> int:
@@ -360,6 +373,7 @@ class Facts(Traffic):
         """The largest request that the member accepts, which bounds a raft entry.
 
         The default is an assumption, so larger writes that were measured outrank it.
+        With 0 etcd rejects every write, so its data was written under another limit.
         """
         if stated := go_integer(self.setting("max-request-bytes")):
             return stated

@@ -31,7 +31,7 @@ def garbage(case: Case) -> Finding | None:
     is_stated = bool(facts.setting("GOGC"))
     if gogc is None:
         setting = "GOGC=off"
-        until = "the heap reaches GOMEMLIMIT" if facts.go_limit_bytes else ""
+        until = "" if facts.go_limit_bytes is None else "the heap reaches GOMEMLIMIT"
         effect = f"Go collects only when {until}." if until else "Go never collects."
     else:
         setting = f"GOGC={gogc}" if is_stated else f"A GOGC of at least {gogc}"
@@ -58,6 +58,15 @@ def frequent_collections(case: Case) -> Finding | None:
     if go is None:
         return None
     limit, live = facts.go_limit_bytes, facts.profiled.total()
+    if limit == 0:
+        return Finding(
+            kind="gomemlimit",
+            severity=Severity.SOON,
+            title="GOMEMLIMIT=0 makes Go collect garbage almost continuously",
+            evidence=("Go reads 0 as a limit of zero bytes. Only `off` means none.",),
+            steps=change_settings(case, {"GOMEMLIMIT": "off"}),
+            price="RSS grows, so under a memory limit set the advised GOMEMLIMIT.",
+        )
     if limit and (go.next_gc_bytes > _GOAL_SHARE * limit or live > LIMIT_SHARE * limit):
         return Finding(
             kind="gomemlimit",

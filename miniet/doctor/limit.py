@@ -63,6 +63,10 @@ _LIMIT_SUFFICES = by_hand(
 )
 _MAX_WALS = 5
 """The default of --max-wals."""
+_UNLIMITED_WAL = (
+    "the WAL on tmpfs, which grows without bound because max-wals is 0; set it to "
+    f"{_MAX_WALS}, or move the WAL to a disk"
+)
 _OPEN_WALS = 2
 """The file that etcd writes, and the one that it has preallocated."""
 _PURGE_INTERVAL_S = 30
@@ -251,6 +255,8 @@ def advise(period: Period, findings: Sequence[Finding], listing_clients: int) ->
         if facts.was_oom_killed and not (killed_bytes(case) or period.kills):
             missing = "the size at the OOM kill; pass --memory-limit or the kernel log"
             return Advice(findings, withheld=missing)
+        if facts.has_unlimited_wal_on_tmpfs:
+            return Advice(findings, withheld=_UNLIMITED_WAL)
     logs = [each.cause.full_log_bytes for each in period.episodes if each.cause]
     full_log, least = max(logs, default=0), _least_bytes(period, findings)
     sizings = [

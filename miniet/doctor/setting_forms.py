@@ -173,7 +173,8 @@ def _step(configuration: Configuration, form: Form | None, settings: Settings) -
             for name, value in settings.items()
         )
         file = _config_file(configuration)
-        return Step(How.START_WITH, text, place=f"Set these keys in {file}:")
+        verb = "etcd ignores its flags, so set" if configuration.ignored else "Set"
+        return Step(How.START_WITH, text, place=f"{verb} these keys in {file}:")
     where = f" in {configuration.manifest}" if configuration.manifest else ""
     if form is Form.VARIABLE:
         if configuration.manifest.endswith(".service"):

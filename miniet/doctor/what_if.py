@@ -294,6 +294,8 @@ class _Projection:
         elif grows_forever and 0 < quota - stored < _WEEK_S * growth:
             left = duration((quota - stored) / growth)
             yield f"If nothing compacts it, the backend reaches its quota in {left}."
+        if facts.has_unlimited_wal_on_tmpfs:
+            yield "No limit is enough: with max-wals=0, the WAL on tmpfs only grows."
         if stored < facts.counts.backend_size_bytes / 2:
             yield "The backend shrinks only when it is defragmented."
         if scenario.value_bytes > MAX_REQUEST_BYTES:
@@ -302,7 +304,7 @@ class _Projection:
     def _garbage_bytes(self, live: int) -> int:
         garbage = live * self.garbage_share
         go_limit = self.facts.go_limit_bytes
-        if go_limit and self.profile.go.has_memory_limit:
+        if go_limit is not None and self.profile.go.has_memory_limit:
             garbage = min(garbage, max(0, go_limit - live))
         return round(garbage)
 

@@ -181,7 +181,7 @@ def _status(metrics: Metrics, row: MemberStatus) -> Any:
         dbSizeInUse=value(
             row.db_in_use_bytes, "etcd_mvcc_db_total_size_in_use_in_bytes"
         ),
-        dbSizeQuota=value(row.quota_bytes),
+        dbSizeQuota=-1 if (row.quota_bytes or 0) < 0 else value(row.quota_bytes),
         raftIndex=value(
             row.raft_index or applied, "etcd_server_proposals_committed_total"
         ),

@@ -75,6 +75,8 @@ class Settings:
     """Whether all sources could be read, so that a missing flag has its default."""
     forms: Mapping[str, Form] = field(default_factory=dict, compare=False)
     config_file: str = field(default="", compare=False)
+    ignored: Mapping[str, Form] = field(default_factory=dict, compare=False)
+    """Those of `KEPT` that were given beside `config_file`."""
     embedded_in: str = ""
     """The name of the program, if it is not etcd itself."""
 
@@ -100,10 +102,11 @@ class Settings:
         }
         flags = dict(_from_command_line(words))
         forms = dict.fromkeys(values, Form.VARIABLE) | dict.fromkeys(flags, Form.FLAG)
-        values |= flags
-        if path := values.get("config-file"):
-            return replace(cls.of_file(read_file(path)), config_file=path)
-        return cls(values, variables is not None, forms)
+        if path := flags.get("config-file") or values.get("config-file"):
+            ignored = {name: form for name, form in forms.items() if name in KEPT}
+            in_file = cls.of_file(read_file(path))
+            return replace(in_file, config_file=path, ignored=ignored)
+        return cls(values | flags, variables is not None, forms)
 
     @classmethod
     def of_file(cls, text: str | None) -> Self:
@@ -161,6 +164,7 @@ class Settings:
             is_complete=self.is_whole,
             form=Form.CONFIG_FILE if self.config_file else usual,
             config_file=self.config_file,
+            ignored=self.ignored,
         )
 
     def urls(self, *names: str) -> list[str]:
@@ -238,6 +242,7 @@ def is_valid(name: str, value: str) -> bool:
 def effective(name: str, value: str) -> str:
     """Normalize a flag's value, so that two spellings compare equal."""
     if name == "auto-compaction-retention":  # 1 and 1h are logged as 1h0m0s
+        value = _plain(value, "0") or ""
         return re.sub(r"(?<=[hm])(0m)?0s$|ns$", "", value).removesuffix("h")
     return _plain(value, _DEFAULTS.get(name, "")) or ""
 
@@ -253,7 +258,9 @@ def _plain(text: str, default: str) -> str | None:
         if number == 0:
             return default
         text = text if not text.isdecimal() else f"{int(text) / 1e6:g}ms"
-    if default.isdecimal() and default != "0":
+    if default == "0":  # a duration: 0h and 0m0s disable it, too
+        return default if re.fullmatch("0[0.hms]*", text) else text or None
+    if default.isdecimal():
         number = go_integer(text)
         return None if number is None else str(number or default)
     return text or None

@@ -4,9 +4,10 @@ from collections.abc import Sequence
 from dataclasses import fields, replace
 from typing import Any, TypeVar
 
+from miniet.commands import flag_variable
 from miniet.evidence.deployment import of_process
 from miniet.evidence.derived import with_capture
-from miniet.evidence.etcd_flags import TUNING, effective
+from miniet.evidence.etcd_flags import GO_VARIABLES, TUNING, effective
 from miniet.evidence.logfiles.events import joined
 from miniet.evidence.metrics import STARTED, MetricSample
 from miniet.evidence.model import (
@@ -44,6 +45,9 @@ def merge(parts: Sequence[Evidence]) -> Evidence:
     """Merge parts; of two that show the same thing, the later one wins."""
     ranked = sorted(parts, key=_rank, reverse=True)[::-1]  # ties: last first
     notes = [note for part in parts for note in part.notes]
+    if path := _config_file_in_use(ranked):
+        ranked = list(map(_without_flags, ranked))
+        notes += _ignored_notes(path, ranked)
     keys = [part.keys for part in ranked if part.keys]
     evidence = replace(
         _overlay(ranked),
@@ -163,6 +167,53 @@ def _log(parts: Sequence[Evidence], notes: list[str]) -> LogDigest | None:
     times += [part.metric(_COLLECTED) for part in parts]
     latest_s = max(filter(None, times), default=None)
     return joined([part.log for part in parts if part.log], latest_s, notes)
+
+
+def _config_file_in_use(ranked: Sequence[Evidence]) -> str:
+    """Return the file that etcd is started with. One that was passed may be unused."""
+    for part in ranked:
+        path = part.configuration.config_file
+        if path and path not in (origin.name for origin in part.origins):
+            return path
+        if (part.process or part.log) and part.configuration.is_complete:
+            break
+    return ""
+
+
+def _without_flags(part: Evidence) -> Evidence:
+    """Drop what a config file makes etcd ignore, although another source names it."""
+    given = part.configuration
+    ignored = {
+        name: setting.form
+        for name, setting in given.settings.items()
+        if setting.form in (Form.FLAG, Form.VARIABLE) and name not in GO_VARIABLES
+    }
+    if not ignored:
+        return part
+    configuration = replace(
+        given,
+        settings={n: each for n, each in given.settings.items() if n not in ignored},
+        ignored=ignored,
+        is_complete=False,
+    )
+    # A server reports its quota itself.
+    wrong = {n.removeprefix("experimental-") for n in ignored} - {"quota-backend-bytes"}
+    flags = {n: value for n, value in part.capture.flags.items() if n not in wrong}
+    capture = replace(part.capture, flags=flags)
+    return replace(part, configuration=configuration, capture=capture)
+
+
+def _ignored_notes(path: str, parts: Sequence[Evidence]) -> list[str]:
+    names = {
+        f"--{name}" if form is Form.FLAG else flag_variable("ETCD", name)
+        for part in parts
+        for name, form in part.configuration.ignored.items()
+    }
+    note = (
+        f"With the config file {path}, etcd ignores its other flags and ETCD_* "
+        f"variables. These have no effect: {', '.join(sorted(names))}."
+    )
+    return [note] if names else []
 
 
 def _configuration(ranked: Sequence[Evidence], notes: list[str]) -> Configuration:

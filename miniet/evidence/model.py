@@ -219,6 +219,8 @@ class Configuration:
     form: Form | None = None
     """The form that a new setting should take."""
     config_file: str = ""
+    ignored: Mapping[str, Form] = field(default_factory=dict)
+    """Flags and `ETCD_*` variables that have no effect beside `config_file`."""
     manifest: str = ""
     """Path of the pod manifest, Compose file or systemd unit that was read."""
     memory_limit_bytes: int | None = None

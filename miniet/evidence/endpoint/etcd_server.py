@@ -20,6 +20,7 @@ from miniet.evidence.etcd_flags import (
 )
 from miniet.evidence.metrics import Metrics
 from miniet.evidence.node.etcd_process import EtcdProcess, find_process
+from miniet.memory.go_numbers import go_integer
 from miniet.releases import Release, release_of
 
 
@@ -90,7 +91,7 @@ class EtcdServer(EtcdView):
         metrics = scrape(pages)
         started_s = metrics.seconds("process_start_time_seconds")
         process = None if remote else find_process(client.endpoint, started_s, pid)
-        settings = _settings(process, pages)
+        settings = _settings(process, pages, metrics)
         if started_s is None:
             urls = settings.urls("listen-client-http-urls", "listen-metrics-urls")
             pages.look_also_at(urls)
@@ -123,7 +124,7 @@ def scrape(pages: Pages) -> Metrics:
     return Metrics(replace(Metrics(text).sample, time_s=time_s))
 
 
-def _settings(process: EtcdProcess | None, pages: Pages) -> Settings:
+def _settings(process: EtcdProcess | None, pages: Pages, metrics: Metrics) -> Settings:
     """Read the server's flags from its process, or its command line from a page."""
     if process is not None:
         return process.settings()
@@ -132,4 +133,9 @@ def _settings(process: EtcdProcess | None, pages: Pages) -> Settings:
     except (ValueError, KeyError, TypeError):
         path, words = "", []
     settings = Settings.read(words, None, lambda _: None)
+    given = go_integer(settings.values.get("quota-backend-bytes", ""))
+    if given and metrics.get("etcd_server_quota_backend_bytes") not in (None, given):
+        # Only a config file overrides a flag, and the page does not show variables.
+        variables = {"ETCD_CONFIG_FILE": "$ETCD_CONFIG_FILE"}
+        settings = Settings.read(words, variables, lambda _: None)
     return settings.of_program(PurePosixPath(path).name)

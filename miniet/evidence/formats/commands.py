@@ -255,7 +255,8 @@ def _script(
         commands = [(words + flags, own)]
     for words, own in commands:
         settings = read_flags(words, own)
-        if settings.values.keys() & needed or (settings.config_file and needed is KEPT):
+        given = {*settings.values, *settings.ignored}
+        if given & needed or (settings.config_file and needed is KEPT):
             yield settings_part(name, settings, own)
 
 

@@ -20,6 +20,8 @@ from miniet.evidence.model import (
 from miniet.evidence.text import mappings
 
 _SIZE = re.compile(r"([\d.]+) ?([kKMGT]?)(i?)B")
+_NO_QUOTA = "18 EB"
+"""etcdctl prints a negative quota, which disables it, as an unsigned number."""
 _SIMPLE = re.compile(r"\S+, [0-9a-f]{1,16}, 3\.\d+\.\S+, ")
 _FIELD = re.compile(r'^ *"(\w+)" : "?([^"\n]*)', re.MULTILINE)
 _HEAD = ("ENDPOINT", "ID", "VERSION")
@@ -147,7 +149,7 @@ def _row(cells: Mapping[str, str]) -> MemberStatus:
         version=cells.get("VERSION", ""),
         db_size_bytes=size("DB SIZE"),
         db_in_use_bytes=size("IN USE"),
-        quota_bytes=size("QUOTA"),
+        quota_bytes=-1 if cells.get("QUOTA") == _NO_QUOTA else size("QUOTA"),
         raft_index=int(cells.get("RAFT INDEX", 0)) or None,
         applied_index=int(cells.get("RAFT APPLIED INDEX", 0)) or None,
         is_leader=cells.get("IS LEADER", "").lower() == "true",

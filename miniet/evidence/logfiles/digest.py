@@ -116,6 +116,7 @@ TEXT_STARTUP = re.compile(
     r"|(?P<flag>name|data dir|snapshot count|advertise client URLs) = (?P<value>\S+)"
 )
 _TEXT_VARIABLE = re.compile(r"recognized and used environment variable (\w+)=(\S*)")
+_TEXT_CONFIG_FILE = re.compile(r'Loading server configuration from "([^"]+)"')
 MESSAGES = (
     *(message.replace("(", r"\(").replace(")", r"\)") for message in _EVENTS),
     "request stats", "apply request took too long", "alarm raised", "alarm disarmed",
@@ -332,6 +333,8 @@ class _Stream:
             if found := _DECIMAL_SIZE.fullmatch(str(get("snapshot-size"))):
                 unit = 1000 ** " kMG".index(found[2] or " ")
                 self._event("v2_store_loaded", round(float(found[1]) * unit))
+        elif message.startswith("loaded server configuration"):
+            self._variable("ETCD_CONFIG_FILE", str(get("path", "")))
         elif message == "Running: ":
             self._words = [str(word) for word in get("args", ())]
         elif message == "starting an etcd server":
@@ -366,6 +369,8 @@ class _Stream:
                 self._report({found["flag"].lower().replace(" ", "-"): found["value"]})
         elif found := _TEXT_VARIABLE.match(message):
             self._variable(found[1], found[2])
+        elif found := _TEXT_CONFIG_FILE.match(message):
+            self._variable("ETCD_CONFIG_FILE", found[1])
 
     def _alarm_symptom(self, error: str, health: str) -> None:
         if error in REJECTIONS:
