@@ -1,6 +1,7 @@
 """`miniet view`: serve the doctor's report live, with what-if predictions."""
 
 import time
+from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
 from typing import Any
@@ -17,13 +18,17 @@ from miniet.cli.reading import (
     wal_dir_option,
 )
 from miniet.cli.types import Duration, Size
+from miniet.client import ClientError, Credentials
+from miniet.client.endpoint import split_endpoints
 from miniet.doctor.api import diagnose
-from miniet.evidence import collect_members
+from miniet.evidence import Evidence, collect_members
 from miniet.evidence.sources import is_path
+from miniet.report.cluster_page import MemberReport
 from miniet.report.html.diagnosis import diagnosis_page
 from miniet.report.html.writer import chart_warning
 from miniet.units import MIB
-from miniet.view.monitor import Monitor
+from miniet.view.monitor import Monitor, Reading
+from miniet.view.roster import Target
 from miniet.view.server import ViewServer
 
 _POLL_S = 5
@@ -55,6 +60,7 @@ _POLL_S = 5
 def command(
     sources: tuple[str, ...],
     *,
+    cluster: bool,
     port: int,
     interval_s: float,
     opens: bool,
@@ -74,23 +80,65 @@ def command(
             "the interval is out of range; use 1s to 1h.", param_hint="--interval"
         )
     is_live = all(isinstance(each, str) and not is_path(each) for each in sources)
-    monitor = Monitor(
-        read_members(sources, interval_s=0 if is_live else 1, **options),
-        lambda keys: collect_members(*sources, keys=keys, interval_s=0, **options),
-        partial(diagnose, credentials=options["credentials"]),
+    members = read_members(
+        sources, cluster=cluster, interval_s=0 if is_live else 1, **options
     )
-    refresh_s = min(interval_s, _POLL_S) if is_live else 0
+    credentials = options["credentials"]
+    judge = partial(diagnose, credentials=credentials)
+    if is_live:
+        monitor = Monitor(
+            members,
+            partial(_read_again, **options),
+            judge,
+            named=_urls(sources, credentials),
+            follows_cluster=cluster,
+            interval_s=interval_s,
+        )
+    else:
+        reading = Reading([MemberReport(each, judge(each)) for each in members])
     try:
-        server = ViewServer(lambda: monitor.latest, port=port, refresh_s=refresh_s)
+        server = ViewServer(
+            lambda: monitor.latest if is_live else reading,
+            port=port,
+            refresh_s=min(interval_s, _POLL_S) if is_live else 0,
+        )
     except OSError as error:
         cannot_listen(port, error)
-    if warning := chart_warning(
-        diagnosis_page(monitor.latest.members), is_live=is_live
-    ):
+    page = diagnosis_page(server.latest().members)
+    if warning := chart_warning(page, is_live=is_live):
         click.echo(warning, err=True)
     with suppress(KeyboardInterrupt), server:
         announce(server.url, opens=opens)
+        if is_live:
+            monitor.follow()
         while True:
             time.sleep(interval_s)
-            if is_live:
-                monitor.refresh()
+
+
+def _urls(sources: Sequence[str], credentials: Credentials) -> list[str]:
+    """Return each valid endpoint once, as the evidence spells it."""
+    urls = []
+    for text in (each for source in sources for each in split_endpoints(source)):
+        with suppress(ClientError):
+            bare = text.rstrip("/").removesuffix("/metrics")
+            urls.append(credentials.endpoint(bare).url)
+    return list(dict.fromkeys(urls))
+
+
+def _read_again(
+    target: Target,
+    keys: bool,
+    *,
+    credentials: Credentials,
+    pid: int | None,
+    **options: Any,
+) -> Evidence:
+    if target.advertised_by:
+        given = credentials.endpoint(target.advertised_by)
+        credentials, pid = credentials.for_advertised(target.urls[0], given), None
+    options |= {"credentials": credentials, "keys": keys, "interval_s": 0}
+    endpoints = ",".join(target.urls)
+    if pid:
+        with suppress(ClientError):  # after a restart, the member is another process
+            return collect_members(endpoints, pid=pid, **options)[0]
+    return collect_members(endpoints, **options)[0]

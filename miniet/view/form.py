@@ -167,6 +167,10 @@ def _advice(case: Case, scenario: Scenario, outcome: Outcome) -> Iterator[Block]
             "(the vertical line)."
         )
     yield Paragraph(" ".join([*text, *outcome.notes]))
+    if scenario == present_scenario(case):
+        # The diagnosis has the limit for this case, and knows more than the form.
+        yield Paragraph("Change a value to see the memory limit of that scenario.")
+        return
     yield Paragraph(" ".join(_limit_advice(case, scenario, outcome)))
     if reasons := list(_reasons_for_lower_limit(outcome)):
         yield Paragraph(" ".join(["The limit is below the predicted peak.", *reasons]))
@@ -184,7 +188,8 @@ def _limit_advice(case: Case, scenario: Scenario, outcome: Outcome) -> Iterator[
             f"{size(seen)}, which exceeds the limit for this scenario. Apply the "
             "advice below only after you fix the cause of that usage."
         )
-    yield limit_verdict(outcome.limit, listing_clients=scenario.list_count)
+    verdict = limit_verdict(outcome.limit, listing_clients=scenario.list_count)
+    yield f"In this scenario only, {verdict[0].lower()}{verdict[1:]}"
     yield from missing_terms(outcome.limit)
 
 

@@ -1,28 +1,25 @@
-"""`Monitor`: read members repeatedly, and keep their recent history."""
+"""`Monitor`: read each member at its own pace, and know how old each reading is."""
 
+import threading
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
+from typing import NoReturn
 
 from miniet.doctor.diagnosis import Diagnosis
-from miniet.doctor.facts import Facts
 from miniet.errors import MinietError
-from miniet.evidence import Evidence, series
+from miniet.evidence import Evidence
+from miniet.evidence.deployment import with_cluster_context
 from miniet.evidence.endpoint.live import INTERRUPTED
-from miniet.evidence.metrics import MetricSample, series_name, split_series
-from miniet.evidence.model import History
 from miniet.report.cluster_page import MemberReport
+from miniet.report.html.diagnosis import StaleReport
+from miniet.report.html.page import Age
+from miniet.view.history import MemberHistory
+from miniet.view.roster import Roster, Seat, Target
 
-POINTS_MAX = 360
-_RESCAN_S = 600
-_EARLY_RESCAN_S = 60
-_DRIFT_SHARE = 0.2
-"""A key scan no longer describes a database whose size has changed by this much."""
-_OUTDATED_SCAN = (
-    "The largest prefixes are hidden because the backend size has changed by more "
-    f"than {_DRIFT_SHARE:.0%} since the last key scan. They return with the next scan, "
-    "in about a minute."
-)
+GRACE_S = 10
+"""A member is stale once its next reading has taken this long."""
+_NO_URL = "it has not responded at a client URL that is safe to use from this host"
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,117 +27,166 @@ class Reading:
     """The last known state of every member."""
 
     members: Sequence[MemberReport]
-    problem: str = ""
-    """Why some of it is out of date."""
+    ages: Sequence[Age] = ()
+    """Of `members` in order, then of those that were never read; empty for files."""
 
 
 class Monitor:
-    """Keeps `latest` up to date. Any thread may read it while one calls `refresh`.
+    """Keeps the latest reading of each member. Any thread may call it.
 
     Args:
         members: the first evidence, with a key scan.
-        collect: reads the members again; its argument is whether to scan their keys.
+        collect: reads a target again; its second argument is whether to scan keys.
+        named: the URLs that the user gave, whether they have responded or not.
+        interval_s: the pause between two readings of a member.
     """
 
     def __init__(
         self,
         members: Sequence[Evidence],
-        collect: Callable[[bool], Sequence[Evidence]],
+        collect: Callable[[Target, bool], Evidence],
         diagnose: Callable[[Evidence], Diagnosis],
         clock: Callable[[], float] = time.monotonic,
+        *,
+        named: Sequence[str],
+        follows_cluster: bool,
+        interval_s: float,
     ) -> None:
         self._collect, self._diagnose, self._clock = collect, diagnose, clock
-        self._members = {_key(e): MemberReport(e, diagnose(e)) for e in members}
-        self._scans = {_key(each): each for each in members}
-        self._scanned_s = clock()
-        self._has_drifted = False
-        self.latest = Reading(list(self._members.values()))
+        self._interval_s = interval_s
+        self._lock, self._scanning = threading.Lock(), threading.Lock()
+        self._histories: dict[Seat, MemberHistory] = {}
+        self._due_s: dict[Seat, float] = {}
+        own = [_named_target(each, named) for each in members]
+        silent = (url for url in named if not any(url in each.urls for each in own))
+        self._roster = Roster(
+            [*(each for each in own if each.urls), *(Target((url,)) for url in silent)],
+            follows_cluster=follows_cluster,
+        )
+        now_s = clock()
+        for evidence, target in zip(members, own, strict=True):
+            if not target.urls:
+                urls = (evidence.endpoint,)
+                found = (each for each in self.targets() if each.urls == urls)
+                target = next(found, Target(urls))
+            self._add(evidence, target, now_s, is_scan=True)
 
-    def refresh(self) -> None:
-        """Read again. A member that does not respond keeps its last diagnosis."""
-        wait_s = _EARLY_RESCAN_S if self._has_drifted else _RESCAN_S
-        scans = self._clock() - self._scanned_s >= wait_s
+    @property
+    def latest(self) -> Reading:
+        """The members and the ages of their readings, as of now."""
+        with self._lock:
+            reports = self._reports()
+            seats = sorted(self._roster.seats, key=lambda seat: seat not in reports)
+            return Reading([*self._shown(reports)], [self._age(seat) for seat in seats])
+
+    def targets(self) -> list[Target]:
+        """Return what is to be read at present."""
+        with self._lock:
+            return self._roster.targets()
+
+    def follow(self) -> NoReturn:
+        """Give each target a thread, so that a frozen member delays no other."""
+
+        def repeat(target: Target) -> None:
+            while target in self.targets():
+                try:
+                    self.refresh(target)
+                except RuntimeError:  # no new threads may start after Ctrl-C
+                    if threading.main_thread().is_alive():
+                        raise
+                time.sleep(self._interval_s)
+
+        time.sleep(self._interval_s)
+        threads: dict[Target, threading.Thread] = {}
+        while True:
+            threads = {key: each for key, each in threads.items() if each.is_alive()}
+            for target in set(self.targets()) - threads.keys():
+                thread = threading.Thread(target=repeat, args=[target], daemon=True)
+                threads[target] = thread
+                thread.start()
+            time.sleep(1)
+
+    def refresh(self, target: Target) -> None:
+        """Read one target. A member that does not respond keeps its last diagnosis."""
+        with self._lock:
+            read_s = self._clock()
+            is_due = any(
+                self._is_current(seat) and self._histories[seat].needs_scan(read_s)
+                for seat in self._roster.expected_at(target)
+            )
+        # A scan loads its member, so the members take turns.
+        scans = is_due and self._scanning.acquire(blocking=False)
         try:
-            members = self._collect(scans)
+            evidence = self._collect(target, scans)
+            if INTERRUPTED in evidence.notes:
+                raise MinietError("it stopped responding while it was read")
         except (MinietError, OSError) as error:
-            problem = f"Showing the last reading, and retrying: {error}"
-            self.latest = replace(self.latest, problem=problem)
+            with self._lock:
+                self._roster.fail(target, str(error))
+        else:
+            with self._lock:
+                self._add(evidence, target, read_s, is_scan=scans)
+        finally:
+            if scans:
+                self._scanning.release()
+
+    def _add(
+        self, evidence: Evidence, target: Target, read_s: float, *, is_scan: bool
+    ) -> None:
+        if (seat := self._roster.place(evidence, target, read_s)) is None:
             return
-        found = {_key(each): each for each in members if INTERRUPTED not in each.notes}
-        if scans:
-            self._scans |= found
-            self._scanned_s, self._has_drifted = self._clock(), False
-        for key, evidence in found.items():
-            self._members[key] = self._continued(self._with_scan(evidence))
-        away = ", ".join(m.name for key, m in self._members.items() if key not in found)
-        problem = f"No response from {away}; showing the last reading." if away else ""
-        self.latest = Reading(list(self._members.values()), problem)
+        if seat.listed:  # a partial reading has no name
+            identity = replace(evidence.identity, name=seat.name)
+            evidence = replace(evidence, identity=identity)
+        others = [report.evidence for report in self._reports().values()]
+        history = self._histories.get(seat) or MemberHistory(self._diagnose)
+        history.add(with_cluster_context(evidence, others), read_s, is_scan=is_scan)
+        self._histories[seat] = history
+        self._due_s[seat] = self._clock() + self._interval_s
+        self._roster.drop_departed([*filter(self._is_current, self._roster.seats)])
+        for departed in self._histories.keys() - set(self._roster.seats):
+            del self._histories[departed], self._due_s[departed]
 
-    def _with_scan(self, evidence: Evidence) -> Evidence:
-        """Reuse the last scan of keys and WAL, which costs too much to repeat."""
-        scan = self._scans.get(_key(evidence), evidence)
-        then, now = scan.capture.counts, evidence.capture.counts
-        if scan.wal:
-            # The log's total size is current; only the sizes by key and age lag.
-            evidence = replace(evidence, wal=scan.wal)
-            appended = now.raft_last_index - then.raft_last_index
-            self._has_drifted |= appended > _DRIFT_SHARE * scan.wal.entry_count
-        old, new = then.backend_in_use_bytes, now.backend_in_use_bytes
-        if abs(new - old) <= _DRIFT_SHARE * old:
-            return replace(evidence, keys=scan.keys)
-        self._has_drifted = True
-        return evidence.with_notes(_OUTDATED_SCAN) if scan.keys else evidence
+    def _is_current(self, seat: Seat) -> bool:
+        is_timely = seat in self._due_s and self._clock() < self._due_s[seat] + GRACE_S
+        return is_timely and not seat.error
 
-    def _continued(self, evidence: Evidence) -> MemberReport:
-        """Diagnose new evidence together with the member's history."""
-        before = self._members.get(_key(evidence))
-        if before is None or before.diagnosis.time_s >= evidence.capture.time_s:
-            return before or MemberReport(evidence, self._diagnose(evidence))
-        if evidence.metrics:
-            samples = list(before.evidence.metrics)
-            if samples:
-                samples[-1] = _reduced(_with_state(before.evidence))
-            samples.append(_with_state(evidence))
-            del samples[:-POINTS_MAX]
-            history = History(gaps=series.gaps_in(samples))
-            evidence = replace(evidence, metrics=samples, history=history)
-        diagnosis = self._diagnose(evidence)
-        # Earlier ledgers had heap profiles, so they beat those derived from metrics.
-        points = [*before.diagnosis.timeline.points, diagnosis.timeline.points[-1]]
-        timeline = replace(diagnosis.timeline, points=points[-POINTS_MAX:])
-        return MemberReport(evidence, replace(diagnosis, timeline=timeline))
+    def _reports(self) -> dict[Seat, MemberReport]:
+        return {
+            seat: report
+            for seat in self._roster.seats
+            if seat in self._histories and (report := self._histories[seat].report)
+        }
 
+    def _shown(self, reports: dict[Seat, MemberReport]) -> Iterator[MemberReport]:
+        """Mark the stale members, and a leader that a later reading has deposed."""
+        leaders = {
+            seat.cluster_id: seat
+            for seat in sorted(reports, key=lambda seat: seat.read_s)
+            if reports[seat].role == "leader" and self._is_current(seat)
+        }
+        for seat, report in reports.items():
+            evidence, status = report.evidence, report.evidence.status
+            if not self._is_current(seat):
+                yield StaleReport(evidence, report.diagnosis)
+            elif status and leaders.get(seat.cluster_id, seat) is not seat:
+                status = replace(status, is_leader=False)
+                yield replace(report, evidence=replace(evidence, status=status))
+            else:
+                yield report
 
-def _with_state(evidence: Evidence) -> MetricSample:
-    """Return the latest sample with alarms and limit, which etcd does not export.
-
-    Its time and RSS become those of the ledger. A local process is read a moment after
-    the scrape, and findings and chart must not show two values for one reading.
-    """
-    sample, capture = evidence.metrics[-1], evidence.capture
-    values, health = dict(sample.series), capture.health
-    if capture.process:
-        values[series.RESIDENT] = capture.process.resident_bytes
-    for alarm in health.alarms if health else ():
-        labels = {"alarm": f"memberID:{alarm.member_id} alarm:{alarm.kind}"}
-        values[series_name(series.ALARM, labels)] = 1
-    if limit := Facts(evidence).limit_bytes:
-        values[series.LIMIT] = limit
-    return replace(sample, series=values, time_s=capture.time_s)
+    def _age(self, seat: Seat) -> Age:
+        has_url = seat.source or seat.advertised
+        return Age(
+            key=seat.key,
+            name=seat.name,
+            age_s=self._clock() - seat.read_s if seat in self._histories else None,
+            is_stale=not self._is_current(seat),
+            reason=seat.error or ("" if has_url else _NO_URL),
+        )
 
 
-def _reduced(sample: MetricSample) -> MetricSample:
-    """Keep only the series that the timeline reads."""
-    values: dict[str, float] = {}
-    for key, value in sample.series.items():
-        if key.startswith((series.ALARM, series.LIMIT)):
-            values[key] = value
-        elif name := series.kept_name(*split_series(key)):
-            values[name] = values.get(name, 0.0) + value
-    return replace(sample, series=values)
-
-
-def _key(evidence: Evidence) -> int | str:
-    identity = evidence.identity
-    sources = " ".join(origin.name for origin in evidence.origins)
-    return identity.member_id or identity.instance or identity.name or sources
+def _named_target(evidence: Evidence, named: Sequence[str]) -> Target:
+    """Return the named URLs of a member, such as its client URL and metrics port."""
+    origins = {origin.name.removesuffix("/metrics") for origin in evidence.origins}
+    return Target(tuple(url for url in named if url in origins))

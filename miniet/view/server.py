@@ -1,6 +1,7 @@
 """`ViewServer`: serves the report to a browser on this machine."""
 
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Any
 from urllib.parse import parse_qsl
 
@@ -38,27 +39,35 @@ class _Handler(LocalHandler):
     def do_GET(self) -> None:
         route = self.admit(("", "update", "what-if"))
         reading = self.server.latest()
+        query = self.path.partition("?")[2]
         if route == "what-if":
-            self.send_json(_what_if(reading, self.path.partition("?")[2]))
+            self.send_json(_what_if(reading, query))
         elif route == "update":
-            update = page_update(diagnosis_page(reading.members))
-            self.send_json(update | {"problem": reading.problem})
+            update = page_update(diagnosis_page(reading.members, reading.ages))
+            # One response, so that the report and the form show the same reading.
+            self.send_json(update | {"whatIf": query and _what_if(reading, query)})
         elif route == "":
-            page = diagnosis_page(reading.members)
+            page = diagnosis_page(reading.members, reading.ages)
             refresh_s = self.server.refresh_s
             self.send_page(write_page(page, is_served=True, refresh_s=refresh_s))
 
 
 def _what_if(reading: Reading, query: str) -> dict[str, Any]:
-    """Return the prediction, or the message that the form shows instead."""
+    """Return the prediction, or a message with the member's present values."""
     if len(query) > _QUERY_LENGTH_MAX:
         return {"error": "No prediction: a value is too long."}
     fields = dict(parse_qsl(query))
     members = {str(index): member for index, member in enumerate(reading.members)}
+    members |= zip((age.key for age in reading.ages), reading.members, strict=False)
     member = members.get(fields.pop("member", "0"))
     if member is None:
         return {"error": "No prediction: unknown member; reload the page."}
+    result: dict[str, Any] = {"time": member.diagnosis.timeline.points[-1].time_s}
     try:
-        return submit(member.evidence, fields)
+        return result | submit(member.evidence, fields)
     except ValueError as error:
-        return {"error": f"No prediction: {error}."}
+        result["error"] = f"No prediction: {error}."
+    with suppress(ValueError):
+        present = submit(member.evidence, {"release": fields.get("release", "")})
+        result |= {name: present[name] for name in ("controls", "measured")}
+    return result

@@ -6,7 +6,7 @@ from typing import Any
 from miniet.doctor.ledger import Ledger
 from miniet.doctor.timeline import EventKind
 from miniet.memory.records import to_json
-from miniet.report.html.page import Track
+from miniet.report.html.page import Age, Track
 from miniet.report.series import growth_above
 from miniet.terminal import escape
 
@@ -30,6 +30,17 @@ def _growth_json(idle: Ledger, ledger: Ledger) -> dict[str, Any]:
     grown = growth_above(idle, ledger)
     entries = [replace(ledger.entry(part), size_bytes=grown[part]) for part in grown]
     return ledger_json(Ledger(entries=entries))
+
+
+def age_json(age: Age) -> dict[str, Any]:
+    """Return the age of a member's reading."""
+    return {
+        "key": age.key,
+        "name": escape(age.name),
+        "seconds": age.age_s,
+        "isStale": age.is_stale,
+        "reason": escape(age.reason),
+    }
 
 
 def track_json(track: Track) -> dict[str, Any]:

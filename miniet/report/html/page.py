@@ -45,6 +45,20 @@ class Track:
     """Indexes of the points that are peaks between two readings."""
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Age:
+    """How old a member's reading is, on a live page."""
+
+    key: str
+    """Identifies the member while others come and go."""
+    name: str
+    age_s: float | None
+    """None if the member was never read."""
+    is_stale: bool
+    reason: str = ""
+    """Why there is no current reading, if that is known."""
+
+
 @dataclass(frozen=True, slots=True)
 class Fold:
     """A section that is closed until the reader opens it."""
@@ -70,6 +84,10 @@ class Page:
     status: Badge | None = None
     about: Sequence[str] = ()
     """The product, the source and the time."""
+    problem: str = ""
+    """Which members of a live page have no current reading."""
+    ages: Sequence[Age] = ()
+    """Of the tracks in order, then of the members that were never read."""
     summary: Sequence[Block] = ()
     charts: Sequence[Chart] = ()
     tracks: Sequence[Track] = ()

@@ -12,11 +12,12 @@ from miniet.report.html.bundle import (
     script_elements,
     script_json,
 )
-from miniet.report.html.chart_data import track_json
+from miniet.report.html.chart_data import age_json, track_json
 from miniet.report.html.flame import flame_json
 from miniet.report.html.lesson import lines_json, write_charts
 from miniet.report.html.page import Badge, Card, Fold, Page
 from miniet.report.palette import COLOURS
+from miniet.terminal import escape_lines
 from miniet.version import MINIET_VERSION
 
 _NO_PLOTLY = (
@@ -49,7 +50,7 @@ def write_page(page: Page, *, is_served: bool = False, refresh_s: float = 0) -> 
             {"id": part, "label": part.label, "colour": colour, "isLive": part.is_live}
             for part, colour in COLOURS.items()
         ],
-        "tracks": [track_json(track) for track in page.tracks],
+        **_readings(page),
         "flames": [flame_json(flame) for flame in page.flames],
         "lines": lines_json(page.charts),
         "firstTrack": page.first_track,
@@ -73,12 +74,20 @@ def write_page(page: Page, *, is_served: bool = False, refresh_s: float = 0) -> 
 
 def page_update(page: Page) -> dict[str, Any]:
     """Return the parts of a served page that change from one reading to the next."""
-    return {"regions": _regions(page), "tracks": [*map(track_json, page.tracks)]}
+    return {"regions": _regions(page), **_readings(page)}
 
 
 def chart_warning(page: Page, *, is_live: bool = False) -> str:
     """Return how to install Plotly if the page needs and lacks it, else ""."""
     return _NO_PLOTLY if _has_chart(page, is_live) and not _plotly() else ""
+
+
+def _readings(page: Page) -> dict[str, Any]:
+    return {
+        "tracks": [*map(track_json, page.tracks)],
+        "ages": [*map(age_json, page.ages)],
+        "problem": escape_lines(page.problem),
+    }
 
 
 def _has_chart(page: Page, is_live: bool) -> bool:

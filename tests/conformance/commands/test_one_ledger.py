@@ -13,7 +13,7 @@ from miniet.client import EtcdClient
 from miniet.evidence import collect
 from miniet.evidence.traffic import ALLOCATION_FACTOR
 from miniet.view.form import submit
-from miniet.view.monitor import Monitor
+from miniet.view.history import MemberHistory
 from tests.support.binaries import find_binary
 from tests.support.real_etcd import RealEtcd
 
@@ -54,7 +54,9 @@ def test_commands_show_the_same_parts(saved, kind):
     doctor = sizes(json.loads(run("doctor", saved / kind, "--json"))["ledger"])
     memory = json.loads(run("memory", saved / kind, "--json"))
     evidence = collect(saved / kind)
-    [viewed] = Monitor([evidence], lambda _: [], miniet.diagnose).latest.members
+    history = MemberHistory(miniet.diagnose)
+    history.add(evidence, 0, is_scan=True)
+    viewed = history.report
     what_if = submit(evidence, {})["measured"]["parts"]
     assert doctor["raft-log"] > 50_000_000
     assert sizes(memory["ledger"]) == doctor

@@ -48,24 +48,31 @@ def test_interrupted_reading_never_replaces_the_last_one(tmp_path, monkeypatch):
     with etcd, EtcdClient(etcd.client_url) as client:
         client.put_all((b"/%d" % n, bytes(999 * n)) for n in range(40))
 
-        def collect(keys):
-            return collect_members(etcd.client_url, keys=keys, interval_s=0)
+        def collect(target, keys):
+            return collect_members(etcd.client_url, keys=keys, interval_s=0)[0]
 
-        monitor = Monitor(collect(True), collect, miniet.diagnose)
+        monitor = Monitor(
+            [collect(None, True)],
+            collect,
+            miniet.diagnose,
+            named=[etcd.client_url],
+            follows_cluster=False,
+            interval_s=10,
+        )
         (last,) = monitor.latest.members
         outage = Outage(monkeypatch)
         for answered in count():
             outage.requests_left = answered
-            monitor.refresh()
+            monitor.refresh(*monitor.targets())
             (member,) = monitor.latest.members
             if outage.requests_left >= 0:
                 break
-            assert member is last, answered
-            assert "last reading" in monitor.latest.problem
+            assert member.diagnosis is last.diagnosis, answered
+            assert monitor.latest.ages[0].is_stale
 
     assert answered > 3
-    assert member is not last
-    assert monitor.latest.problem == ""
+    assert member.diagnosis is not last.diagnosis
+    assert not monitor.latest.ages[0].is_stale
     # Only a member that is known to have no followers may keep so few.
     advice = submit(member.evidence, {"catch_up_count": "10"})["advice"]
     assert "--snapshot-catchup-entries=10" in advice

@@ -57,10 +57,18 @@ def test_unexplained_memory_stays_in_the_prediction():
 
 
 def test_limit_below_the_observed_peak_has_a_warning():
-    assert "Do not lower" in advice(scraped(freed=2000))
-    assert "Do not lower" not in advice(scraped())
+    assert "Do not lower" in advice(scraped(freed=2000), list_count="1")
+    assert "Do not lower" not in advice(scraped(), list_count="1")
     samples = [*scraped(rss=2000).metrics, *scraped().metrics]
-    assert "already used 2000.0 MiB" in advice(replace(scraped(), metrics=samples))
+    text = advice(replace(scraped(), metrics=samples), list_count="1")
+    assert "already used 2000.0 MiB" in text
+
+
+def test_only_a_changed_scenario_has_a_limit_of_its_own():
+    for unchanged in ({}, {"list_count": "0"}, {"release": "3.6.14"}):
+        assert "container memory limit" not in advice(scraped(), **unchanged)
+    text = advice(scraped(), list_count="1")
+    assert "In this scenario only, the member needs a container memory limit" in text
 
 
 def test_only_changed_settings_are_advised():
@@ -113,7 +121,7 @@ def test_bad_values_are_rejected(name, text, message):
 
 
 def test_warning_precedes_a_limit_below_the_observed_peak():
-    text = advice(scraped(freed=2000))
+    text = advice(scraped(freed=2000), list_count="1")
     assert text.index("Do not lower") < text.index("container memory limit")
 
 
@@ -133,7 +141,7 @@ def test_limit_below_the_peak_names_the_reclaimable_file_and_the_quota():
     text = advice(scraped(), **load)
     assert "of backend, which the kernel reclaims" in text
     assert "needs a higher --quota-backend-bytes" in text
-    assert "below the predicted peak" not in advice(scraped())
+    assert "below the predicted peak" not in advice(scraped(), list_count="1")
 
 
 def test_quota_forecast_is_only_for_a_history_that_nothing_compacts():

@@ -2,59 +2,19 @@
 
 from dataclasses import replace
 
-import miniet
-from miniet.client import ClientError
 from miniet.doctor.case import Case
 from miniet.doctor.timeline import EventKind
 from miniet.doctor.what_if import present_scenario
-from miniet.evidence.model import Identity, KeyFacts, WalFacts
+from miniet.evidence.model import WalFacts
 from miniet.memory.health import Alarm, Health
 from miniet.units import MIB
-from miniet.view import monitor
+from miniet.view import history
 from tests.unit.doctor.members import scraped
-from tests.unit.report.records import prefix_table
-
-KEYS = KeyFacts(
-    live_bytes=MIB,
-    history_bytes=0,
-    is_exact=True,
-    is_complete=True,
-    prefixes=prefix_table(),
-)
-
-
-class Watched:
-    """Members whose scrapes and clock the test sets."""
-
-    def __init__(self, **members):
-        self.members, self.now_s, self.scans = members, 1000, []
-        self.monitor = monitor.Monitor(
-            self.collect(True), self.collect, miniet.diagnose, lambda: self.now_s
-        )
-
-    def collect(self, keys):
-        if not self.members:
-            raise ClientError("connection refused")
-        self.scans += [self.now_s] * keys
-        return [
-            replace(
-                each,
-                identity=Identity(name=name),
-                capture=replace(each.capture, time_s=self.now_s),
-                metrics=[replace(m, time_s=self.now_s) for m in each.metrics],
-                keys=KEYS if keys else None,
-            )
-            for name, each in self.members.items()
-        ]
-
-    def read(self, after_s=10, **members):
-        self.members, self.now_s = members, self.now_s + after_s
-        self.monitor.refresh()
-        return self.monitor.latest
+from tests.unit.view.watched import KEYS, Watched
 
 
 def test_history_is_bounded(monkeypatch):
-    monkeypatch.setattr(monitor, "POINTS_MAX", 3)
+    monkeypatch.setattr(history, "POINTS_MAX", 3)
     watched = Watched(a=scraped())
     for rss in range(50, 55):
         (member,) = watched.read(a=scraped(rss=rss)).members
@@ -67,18 +27,19 @@ def test_outage_keeps_the_last_reading_and_shows_as_gap_and_restart():
     watched = Watched(a=scraped(), b=scraped())
     for _ in range(3):
         watched.read(a=scraped(), b=scraped())
-    assert "No response from a" in watched.read(b=scraped()).problem
-    assert "connection refused" in watched.read().problem
+    watched.read(b=scraped())
+    assert "No response from a;" in watched.page.problem
+    assert [age.reason for age in watched.read().ages] == ["connection refused"] * 2
     reading = watched.read(b=scraped(), a=scraped(puts=10))
-    assert (reading.problem, [m.name for m in reading.members]) == ("", ["a", "b"])
+    assert (watched.page.problem, [m.name for m in reading.members]) == ("", ["a", "b"])
     events = reading.members[0].diagnosis.timeline.events
     assert {event.kind for event in events} == {EventKind.GAP, EventKind.RESTART}
 
 
 def test_member_that_misses_a_key_scan_keeps_its_last_one():
-    watched = Watched(a=scraped(), b=scraped())
+    watched = Watched(600, a=scraped(), b=scraped())
     watched.read(after_s=600, b=scraped())
-    assert watched.scans == [1000, 1600]
+    assert watched.scans == [1000, 1000, 1600]
     a, _ = watched.read(a=scraped(), b=scraped()).members
     assert a.evidence.keys == KEYS
 
@@ -96,7 +57,7 @@ def test_lasting_alarm_is_one_event():
 
 
 def test_key_scans_are_rare_and_outdated_ones_are_dropped():
-    watched = Watched(a=scraped(db=2))
+    watched = Watched(60, a=scraped(db=2))
     assert watched.read(a=scraped(db=2)).members[0].evidence.keys is KEYS
     (member,) = watched.read(a=scraped(db=9)).members
     assert member.evidence.keys is None
@@ -104,6 +65,20 @@ def test_key_scans_are_rare_and_outdated_ones_are_dropped():
     for _ in range(11):
         watched.read(60, a=scraped(db=9))
     assert watched.scans == [1000, 1080, 1680]
+
+
+def test_key_scan_of_a_store_that_was_set_up_again_is_repeated():
+    watched = Watched(a=scraped(puts=1000))
+    assert watched.read(a=scraped(puts=5)).members[0].evidence.keys is None
+    assert watched.read(a=scraped(puts=5)).members[0].evidence.keys is KEYS
+    assert watched.scans == [1000, 1020]
+
+
+def test_reading_after_the_clock_was_set_back_is_shown():
+    watched = Watched(a=scraped(rss=50))
+    watched.wall_offset_s = -3600
+    (member,) = watched.read(a=scraped(rss=60)).members
+    assert member.diagnosis.ledger.resident_bytes == 60 * MIB
 
 
 def test_text_and_chart_show_the_same_rss_of_a_local_process():

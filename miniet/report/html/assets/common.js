@@ -28,6 +28,22 @@ function timeLabel(track, seconds) {
   return track.isRelative ? `${seconds.toFixed(1)} s` : utc(seconds).slice(0, 19);
 }
 
+/** Give `node` the children of `model` by changing only what differs, so that focus,
+ * scroll positions and selected text survive. */
+function patch(node, model) {
+  const wanted = [...model.childNodes];
+  [...node.childNodes].slice(wanted.length).forEach((child) => child.remove());
+  wanted.forEach((child, index) => {
+    const present = node.childNodes[index];
+    if (!present) node.append(child);
+    else if (present.cloneNode().isEqualNode(child.cloneNode())) patch(present, child);
+    else present.replaceWith(child);
+  });
+}
+
+/** Show HTML that the server has escaped. */
+const showHtml = (node, innerHTML) => patch(node, element("div", { innerHTML }));
+
 /** Fill a group of buttons. Existing buttons are reused, so that focus survives. */
 function showChoices(group, choices) {
   choices.forEach(({ label, isPressed, choose }, index) => {

@@ -60,8 +60,9 @@ function fillTable(table, columns, rows) {
 }
 
 function showTotals(track, point) {
-  const when = track.points.length > 1 ? ` at ${timeLabel(track, point.time)}` : "";
-  const totals = [[totalLabel(point) + when, size(point.total)]];
+  const latest = report.refreshSeconds ? track.points.at(-1) : point;
+  const when = (shown) => (track.points.length > 1 ? ` at ${timeLabel(track, shown.time)}` : "");
+  const totals = [[totalLabel(point) + when(point), size(point.total)]];
   if (point.growth) {
     totals.push(["Above the idle server, drawn below", size(point.growth.total)]);
     totals.push(["Peak above the idle server", size(peakOf(track.points).growth.total)]);
@@ -71,8 +72,11 @@ function showTotals(track, point) {
   }
   if (point.limit) {
     const used = point.isResident ? `, ${Math.round((100 * point.total) / point.limit)}% used` : "";
-    totals.push([`Memory limit${used}`, size(point.limit)]);
+    totals.push([`Memory limit${point === latest ? "" : " then"}${used}`, size(point.limit)]);
   }
+  // A selected moment must not hide the present from the reader of a live page.
+  if (point !== latest) totals.push([`Latest ${totalLabel(latest)}${when(latest)}`, size(latest.total)]);
+  if (latest.limit !== point.limit) totals.push(["Latest memory limit", latest.limit ? size(latest.limit) : "none"]);
   byId("totals").replaceChildren(
     ...totals.map(([label, value]) => element("div", {}, element("small", {}, label), element("strong", {}, value))),
   );

@@ -1,11 +1,24 @@
 // The what-if form of `miniet view`. The server computes every prediction.
 "use strict";
 
-const DISCONNECTED = "miniet view is not responding. Start it again and open its new URL.";
+const DISCONNECTED =
+  "miniet view is not responding; showing the last reading. Start it again and open its new URL.";
+const TIMEOUT_MS = 10000;
 
 // Only changed values are sent; the server fills in the others.
 const changes = new Map();
 let latestRequest = 0;
+
+/** Return the server's response; null if there is none in time. */
+const ask = (path) =>
+  fetch(path, { signal: AbortSignal.timeout(TIMEOUT_MS) })
+    .then((response) => response.json())
+    .catch(() => null);
+
+function scenarioQuery() {
+  const member = report.ages[selection.track]?.key ?? selection.track;
+  return String(new URLSearchParams([["member", member], ...changes]));
+}
 
 function change(name, text) {
   if (text.trim()) changes.set(name, text);
@@ -15,34 +28,42 @@ function change(name, text) {
 
 function createControl({ name, label, hint, stops, isChoice }) {
   const field = isChoice
-    ? element("select", { id: name }, ...stops.map((stop) => new Option(stop)))
+    ? element("select", { id: name })
     : element("input", { id: name, type: "text", placeholder: "not set", spellcheck: false });
-  field.onchange = () => change(name, field.value);
+  field.onchange = () => change(name, (field.submitted = field.value));
   const slider = element("input", { type: "range", max: stops.length - 1, ariaLabel: label, hidden: isChoice });
-  slider.oninput = () => change(name, (field.value = stops[slider.value]));
+  slider.oninput = () => change(name, (field.value = field.submitted = stops[slider.value]));
   const title = element("label", { htmlFor: name }, label);
   return element("div", { className: "control" }, title, field, slider, element("small", {}, hint));
 }
 
 function showControl(control) {
-  const { name, text, position, isFixed } = control;
+  const { name, text, stops, position, isFixed, isChoice } = control;
   if (!byId(name)) byId("controls").append(createControl(control));
   const field = byId(name);
-  // Leave a field alone while the user types in it.
-  if (isFixed || field !== document.activeElement || !field.value) field.value = text;
+  if (isChoice) patch(field, element("select", {}, ...stops.map((stop) => new Option(stop))));
+  // Leave a field alone only while it holds text that the user has not submitted.
+  const hasFocus = field === document.activeElement;
+  if (isFixed || !hasFocus || field.value === field.submitted) {
+    const isReplaced = hasFocus && field.value !== text && field.selectionEnd > field.selectionStart;
+    field.value = field.submitted = text;
+    if (isReplaced) field.select();
+  }
   field.disabled = isFixed;
   field.parentNode.classList.toggle("changed", changes.has(name) && !isFixed);
   Object.assign(field.nextSibling, { value: position, ariaValueText: text || "not set", disabled: isFixed });
 }
 
-function showComparison(measured, predicted) {
+const NO_LEDGER = { parts: {}, total: 0 };
+
+function showComparison(measured = NO_LEDGER, predicted = NO_LEDGER) {
   const scale = Math.max(measured.total, predicted.total, measured.limit ?? 0);
   const labelled = (id, label, ledger) => [
-    element("p", {}, label, element("strong", { id }, size(ledger.total))),
+    element("p", {}, label, element("strong", { id }, ledger.total ? size(ledger.total) : "–")),
     ledgerBar(ledger, scale),
   ];
   byId("comparison").replaceChildren(
-    ...labelled("measured", measured.isResident ? "Measured RSS" : "Live heap at startup", measured),
+    ...labelled("measured", measured.isResident === false ? "Live heap at startup" : "Measured RSS", measured),
     ...labelled("predicted", "Predicted peak RSS", predicted),
   );
   const rows = visibleParts([measured, predicted]).map((part) => {
@@ -57,21 +78,23 @@ function showComparison(measured, predicted) {
   fillTable(byId("changes"), [["Component", "text"], ["Now"], ["Predicted"]], rows);
 }
 
+function showPrediction({ error, advice, controls, measured, predicted }) {
+  byId("what-if").hidden = false;
+  patch(byId("rejected"), element("p", {}, ...(error ? [error] : [])));
+  showHtml(byId("advice"), advice ?? "");
+  if (controls) byId("scenario").hidden = false;
+  // After an error, the changed fields keep what the user typed.
+  controls?.filter(({ name }) => !error || !changes.has(name)).forEach(showControl);
+  if (!byId("scenario").hidden) showComparison(measured, predicted);
+}
+
 async function predict() {
   const request = ++latestRequest;
-  const query = new URLSearchParams([["member", selection.track], ...changes]);
-  const result = await fetch(`what-if?${query}`)
-    .then((response) => response.json())
-    .catch(() => ({ error: DISCONNECTED }));
+  const result = (await ask(`what-if?${scenarioQuery()}`)) ?? { error: DISCONNECTED };
   if (request !== latestRequest) return;
-  byId("what-if").hidden = false;
-  byId("what-if").classList.toggle("stale", "error" in result);
-  byId("rejected").textContent = result.error ?? "";
-  byId("advice").innerHTML = result.advice ?? ""; // escaped by the server
-  if (result.error) return;
-  byId("scenario").hidden = false;
-  result.controls.forEach(showControl);
-  showComparison(result.measured, result.predicted);
+  showPrediction(result);
+  const isNewer = result.time && result.time !== selectedTrack().points.at(-1).time;
+  if (isNewer) document.dispatchEvent(new Event("newreading"));
 }
 
 function resetScenario() {
