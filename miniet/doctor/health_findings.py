@@ -76,7 +76,8 @@ def corrupt(case: Case) -> Finding | None:
     elif minority:
         evidence.append(f"The data of {_list(minority)} differs from the majority's.")
         steps = remedies.replace_members(case, minority, majority[0])
-        steps += remedies.disarm(case, "When all members are up:", through=majority[0])
+        when = f"When {remedies.ALL_SERVE}:"
+        steps += remedies.disarm(case, when, through=majority[0])
         price = "The leader sends its whole backend to each replaced member."
     else:
         evidence.append("All members now hold the same keys and values.")
