@@ -212,3 +212,27 @@ def test_view_follows_an_etcd_and_predicts(page, tmp_path):
             page.get_by_role("button", name="Reset").click()
             expect(page.locator("#snapshot_count")).to_have_value("10,000")
             expect(page.locator("#rejected")).to_be_hidden()
+
+
+@pytest.mark.etcd
+def test_live_page_keeps_updating_under_the_readers_hands(page, tmp_path):
+    def assert_updates():
+        latest = page.locator("#totals small").first
+        expect(latest).not_to_have_text(latest.text_content())
+        expect(page.locator("#problem")).to_be_hidden()
+
+    etcd = RealEtcd(tmp_path / "data", binary=find_binary("etcd", "3.6"))
+    with etcd, viewing(etcd.client_url, "--interval=1") as url:
+        page.goto(url)
+        expect(page.locator("#chart")).to_be_visible()
+        plot = page.locator("#chart .nsewdrag").first.bounding_box()
+        page.mouse.dblclick(plot["x"] + 10, plot["y"] + 50)
+        page.focus("#value_bytes")
+        page.evaluate("getSelection().selectAllChildren(document.body)")
+        assert_updates()
+        assert_updates()
+        page.get_by_role("button", name="Pause updates").click()
+        expect(page.locator("#problem")).to_contain_text("paused")
+        expect(page.locator("#ages")).to_contain_text("stale")
+        page.get_by_role("button", name="Resume updates").click()
+        assert_updates()

@@ -170,4 +170,7 @@ function showTimeline(track, point, select) {
   });
   chart.removeAllListeners("plotly_click");
   chart.on("plotly_click", ({ points }) => select(track.points[points[0].pointIndex]));
+  // A double click zooms out. Its clicks, of which one follows, must not pin a past moment.
+  chart.removeAllListeners("plotly_doubleclick");
+  if (report.refreshSeconds) chart.on("plotly_doubleclick", () => setTimeout(select, 0, track.points.at(-1)));
 }
