@@ -33,8 +33,9 @@ _SURVIVED_RATIO = 1.1
 """A level that the process survived before is no reason to suspect a kill."""
 _REACHABLE_SHARE = 0.25
 """From below this share of its limit, a process is seldom killed within one step."""
-_LATE_SHARE = 0.25
-"""Memory is still rising if this last part of a rise's time has half its mean slope."""
+_LATE_STEPS, _LATE_SHARES = 5, (0.1, 0.25)
+"""The end of a rise is this many steps, but within these shares of its time. Go's heap
+rests between two collections, so a single step says little."""
 _REACH_STEPS = 3
 """A limit is within reach if this many steps like the last one would pass it."""
 _EARLIER_QUANTILE, _BUSY_QUANTILE = 0.95, 0.8
@@ -92,11 +93,13 @@ class Episode:
 
     @property
     def is_rising(self) -> bool:
-        """Whether memory was still rising at the peak, and not resting there."""
+        """Whether the end of the rise has at least half of its mean slope."""
         times, used = self.run.times, self.run.used
-        late = bisect_right(times, times[self.peak] - _LATE_SHARE * self.duration_s) - 1
-        least = _LATE_SHARE * max(self.rise_bytes, RISE_BYTES_MIN) / 2
-        return used[self.peak] - used[late] >= least
+        least, most = _LATE_SHARES
+        share = min(max(least, _LATE_STEPS / max(1, self.peak - self.start)), most)
+        late = bisect_right(times, times[self.peak] - share * self.duration_s) - 1
+        rise = max(self.rise_bytes, RISE_BYTES_MIN)
+        return used[self.peak] - used[late] >= share * rise / 2
 
     @property
     def is_healthy(self) -> bool:
