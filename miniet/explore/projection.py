@@ -230,10 +230,8 @@ def _outcome(
     points = [point for row in rows for point in row]
     needed = rough_size(max(map(_unreclaimable, points)))
     if any(sum(each["parts"].values()) == settings.limit_bytes for each in points):
-        return (
-            f"Not killed: the kernel reclaims mapped pages. The rest peaks at {needed}."
-        )
-    return f"The peak is {needed} without the mapped pages, which can be reclaimed."
+        return "Not killed: the kernel reclaims mapped pages, and the rest fits."
+    return f"Without the mapped pages, which can be reclaimed, it needs {needed}."
 
 
 def _command(settings: Settings, catch_up_flag: str, quota: int) -> str:
