@@ -169,7 +169,9 @@ def _advice(case: Case, scenario: Scenario, outcome: Outcome) -> Iterator[Block]
     yield Paragraph(" ".join([*text, *outcome.notes]))
     if scenario == present_scenario(case):
         # The diagnosis has the limit for this case, and knows more than the form.
-        yield Paragraph("Change a value to see the memory limit of that scenario.")
+        yield Paragraph(
+            "Move a slider, or enter a value, to see that scenario's limit."
+        )
         return
     yield Paragraph(" ".join(_limit_advice(case, scenario, outcome)))
     if reasons := list(_reasons_for_lower_limit(outcome)):
@@ -190,6 +192,7 @@ def _limit_advice(case: Case, scenario: Scenario, outcome: Outcome) -> Iterator[
         )
     verdict = limit_verdict(outcome.limit, listing_clients=scenario.list_count)
     yield f"In this scenario only, {verdict[0].lower()}{verdict[1:]}"
+    yield "That includes the full raft log, whichever value you changed."
     yield from missing_terms(outcome.limit)
 
 

@@ -76,7 +76,10 @@ if (report.refreshSeconds) {
   byId("pause").hidden = false;
   byId("pause").onclick = () => setPaused(!live.isPaused);
   // The form must not show a later reading than the report around it.
-  document.addEventListener("newreading", () => setPaused(false));
+  document.addEventListener("newreading", () => {
+    if (live.isPaused && !changes.size) byId("what-if").hidden = true;
+    else setPaused(false);
+  });
   document.addEventListener("trackchange", showAges);
   // Browsers slow down the timers of a hidden tab.
   document.addEventListener("visibilitychange", () => live.isPaused || refresh());
