@@ -54,9 +54,10 @@ _MEMBER = (Source.SERVER, Source.DIRECTORY)
 RULES = (
     Rule("damage", files.damage, _DEAD),
     Rule("alarms", files.saved_alarm, (Source.SNAPSHOT,)),
+    # No alarm can be cleared without a leader.
+    Rule("the leader", health.no_leader, _RUNNING),
     Rule("alarms", health.no_space, _MEMBER),
     Rule("alarms", health.corrupt, _MEMBER),
-    Rule("the leader", health.no_leader, _RUNNING),
     Rule("the other members", health.members_away, _RUNNING),
     Rule("the other members", health.member_behind, _RUNNING),
     Rule("the other members", health.abandoned_observer, _RUNNING),

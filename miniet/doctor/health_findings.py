@@ -135,7 +135,7 @@ def members_away(case: Case) -> Finding | None:
     if not health.members and case.facts.has_peers:
         raise NotKnownError("the member list")
     silent = _silent([member for member in health.members if not member.is_observer])
-    down = [member for member in silent if member.is_connected is False]
+    down = [member for member in silent if member.is_down]
     unknown = [member for member in _silent(health.voters) if member not in down]
     quorum = len(health.voters) // 2 + 1
     spare = sum(member not in silent for member in health.voters) - quorum
@@ -369,7 +369,12 @@ def _recover(case: Case, member: Member) -> list[Step]:
 
 def _start(member: Member) -> Step:
     where = f" ({member.endpoint})" if member.endpoint else ""
-    if member.is_connected is False:
+    if not member.name:
+        return by_hand(
+            f"Start {member.label} ({', '.join(member.peer_urls)}), which was added "
+            "but never started, with the settings that `member add` printed."
+        )
+    if member.is_down:
         return by_hand(f"Start {member.label}{where}, or restore its network.")
     return by_hand(
         f"On the host of {member.label}{where}, check whether etcd responds. Restart "

@@ -341,6 +341,8 @@ def _restart_order(case: Case) -> str:
         f"Restart one member at a time, {_leader_last(case)}. Before each restart, "
         f"wait until {ALL_SERVE}."
     )
+    if down := ", ".join(m.label for m in _voters(case) if m.is_down):
+        order = f"Start {down} first, or a restart could lose quorum. {order}"
     if case.capture.health and case.capture.health.alarms:
         order += (
             " While an alarm is active, `endpoint health` and /health fail, so do not "

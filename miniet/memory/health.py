@@ -69,6 +69,11 @@ class Member:
         return self.is_learner and self.name.startswith(OBSERVER_NAME)
 
     @property
+    def is_down(self) -> bool:
+        """Whether neither this host nor the examined member can reach it."""
+        return self.applied_index is None and self.is_connected is False
+
+    @property
     def label(self) -> str:
         """The name, or the ID in hexadecimal if the member has not started."""
         return self.name or f"{self.member_id:x}"

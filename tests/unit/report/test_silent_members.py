@@ -8,10 +8,10 @@ from click.testing import CliRunner
 from miniet.cli import doctor
 from miniet.doctor.diagnosis import diagnose
 from miniet.evidence.model import Evidence, Identity
-from miniet.memory.health import Member
+from miniet.memory.health import Alarm, Member
 from miniet.report import text
 from miniet.report.cluster_page import MemberReport, cluster_page
-from tests.unit.report.ill_members import IDLE, capture, health
+from tests.unit.report.ill_members import HISTORY, IDLE, capture, health
 
 STATES = {
     "up": {"applied_index": 9},
@@ -78,3 +78,21 @@ def test_headline_names_the_member_that_is_down_and_no_other():
     page = text.write(cluster_page([MemberReport(e, diagnose(e)) for e in members]))
     assert page.split("\n\n")[1] == "Member m3 is down or cut off."
     assert "Reported by m1, m2." in page
+
+
+def full(states, **changes):
+    found = evidence(states).capture.health
+    found = replace(found, alarms=[Alarm(kind="NOSPACE", member_id=1)], **changes)
+    return diagnose(capture(HISTORY, health=found), endpoint="m1:2379").findings
+
+
+def test_rolling_restart_begins_with_the_member_that_is_down():
+    steps = (step for finding in full("up up down") for step in finding.steps)
+    orders = [s.side_effect for s in steps if "Restart one member" in s.side_effect]
+    assert orders
+    assert all(each.startswith("Start m3 first") for each in orders)
+
+
+def test_lost_quorum_ranks_above_an_alarm():
+    first, second, *_ = full("up down down", has_leader=False)
+    assert (first.kind, second.kind) == ("no-leader", "no-space")
