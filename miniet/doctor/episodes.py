@@ -112,8 +112,8 @@ class Episode:
 class Kill:
     """An OOM kill between two times, and the rise before it.
 
-    It is certain with a record of it, and likely if memory rose towards a known limit.
-    Otherwise it is possible, and a planned restart looks the same.
+    It is certain with a record of it, and likely if the member restarted while memory
+    rose towards a known limit. Otherwise a planned restart or a hang looks the same.
     """
 
     episode: Episode
@@ -187,7 +187,8 @@ def kill_of(run: Run, following: Run | None, end_s: float) -> Kill | None:
     reach = run.used[last] + _REACH_STEPS * (
         run.used[last] - run.used[max(0, last - 1)]
     )
-    is_likely = is_rising and (is_full or (limit and reach >= limit))
+    # Without a restart, it may only hang: a process can thrash at its limit.
+    is_likely = following and is_rising and (is_full or (limit and reach >= limit))
     return Kill(
         episode,
         last_s,

@@ -141,9 +141,10 @@ def _kill_title(period: Period, kill: Kill) -> str:
     if kill.confidence is not Confidence.POSSIBLE:
         return f"The member was OOM-killed at {time} {_because(episode)}"
     event = "stopped responding" if episode.run is period.runs[-1] else "restarted"
+    state = "while memory was rising"
     if is_near_limit(episode.at_peak):
-        return f"The member {event} at {time}, near its memory limit"
-    return f"The member {event} at {time}, while memory was rising {_because(episode)}"
+        state = "near its memory limit"
+    return f"The member {event} at {time}, {state} {_because(episode)}"
 
 
 def _down(period: Period) -> Iterator[Finding]:

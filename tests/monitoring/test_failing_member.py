@@ -19,8 +19,8 @@ pytestmark = [pytest.mark.etcd, pytest.mark.slow, pytest.mark.timeout(600)]
 REFUSED, SILENT = "cannot reach", "The member has not responded since"
 DOWN, UNKNOWN = "Member victim is down or cut off", "Member victim did not respond"
 RESTART, KILLED = "No cause is visible for 1 restart", "was OOM-killed"
-RISING, REPLACED = "while memory was rising because of large range", "was replaced by"
-CLAIMS = {REFUSED, SILENT, DOWN, UNKNOWN, RESTART, KILLED, RISING, REPLACED}
+LISTS, REPLACED = "because of large range requests.", "was replaced by"
+CLAIMS = {REFUSED, SILENT, DOWN, UNKNOWN, RESTART, KILLED, LISTS, REPLACED}
 
 SOURCES = "victim", "survivor", "cluster", "recording", "Prometheus"
 TABLE = {
@@ -30,9 +30,9 @@ TABLE = {
     "stop start": ((), (), (), {RESTART}, {RESTART}),
     "kill start": ((), (), (), {RESTART}, {RESTART}),
     "replace": ((), (), (), {SILENT}, {REPLACED}),
-    # Only the recorder sees the limit, and only a running member has a cgroup to read.
-    "exhaust": ({REFUSED}, {DOWN}, {DOWN}, {SILENT, KILLED}, {SILENT, RISING}),
-    "exhaust start": ({KILLED}, (), {KILLED}, {KILLED}, {RISING}),
+    # Only a running member has a cgroup to read, and Prometheus has no limit here.
+    "exhaust": ({REFUSED}, {DOWN}, {DOWN}, {SILENT, LISTS}, {SILENT, LISTS}),
+    "exhaust start": ({KILLED}, (), {KILLED}, {KILLED, LISTS}, {LISTS}),
 }
 
 

@@ -129,8 +129,9 @@ def test_logged_shutdown_explains_a_restart():
     assert not any("No cause" in note for note in diagnose(plateau, log=log).notes)
 
 
-def test_member_that_stays_silent_after_a_rise_is_reported_as_down():
-    found = diagnose(list_burst(AT, STEP), AT, down_s=START_S + AT + STEP)
+@pytest.mark.parametrize("limit", [0, 1500])
+def test_member_that_stays_silent_after_a_rise_may_only_hang(limit):
+    found = diagnose(list_burst(AT, STEP), AT, limit=limit, down_s=START_S + AT + STEP)
     assert kinds(found)[:2] == ["oom-kill", "no-response"]
     assert found.findings[0].title.startswith("The member stopped responding at")
 
