@@ -36,6 +36,8 @@ _REACHABLE_SHARE = 0.25
 _LATE_STEPS, _LATE_SHARES = 5, (0.1, 0.25)
 """The end of a rise is this many steps, but within these shares of its time. Go's heap
 rests between two collections, so a single step says little."""
+_REST_STEPS = 6
+"""A process whose memory has rested for this many steps has survived its rise."""
 _REACH_STEPS = 3
 """A limit is within reach if this many steps like the last one would pass it."""
 _EARLIER_QUANTILE, _BUSY_QUANTILE = 0.95, 0.8
@@ -166,8 +168,9 @@ def kill_of(run: Run, following: Run | None, end_s: float) -> Kill | None:
     has_risen = trends.is_rise(run.used[episode.start], run.used[last])
     if not (is_sudden and has_risen) and (growing := _growth(run, end_s)):
         episode, has_risen, is_sudden = growing, True, False
-    is_suspect = has_risen and episode.is_rising and not episode.is_healthy
     is_rising = episode.is_rising
+    has_rested = run.used[max(0, last - _REST_STEPS)] > _NEAR_SHARE * run.used[last]
+    is_suspect = has_risen and (is_rising or not has_rested) and not episode.is_healthy
     if episode.is_healthy:  # the raft log is not to blame
         episode = _episode(run, last, last, end_s)
     logged = logged_end(run, end_s)

@@ -66,7 +66,10 @@ def over_time(period: Period, present: Sequence[Finding]) -> list[Finding]:
     found = [_rise(period, episodes, present) for episodes in by_kind.values()]
     found += [*_kill(period), *_down(period), *_quota(period)]
     replaced = {finding.kind for finding in found}
-    if any(kill.confidence is not Confidence.POSSIBLE for kill in period.kills):
+    if any(
+        kill.confidence is not Confidence.POSSIBLE or _is_last(period, kill)
+        for kill in period.kills
+    ):
         replaced.add("memory-limit")
     log_bytes = period.present.ledger.size(Part.RAFT_LOG)
     if period.has_healthy_log and log_bytes <= HEALTHY_LOG_BYTES:
@@ -110,6 +113,8 @@ def _kill(period: Period) -> Iterator[Finding]:
     evidence = [kill.evidence, f"RSS was {rss} in the last sample{limit}."]
     if (unsure_s := kill.before_s - kill.after_s) >= 1:
         evidence.append(f"The time shown may be up to {duration(unsure_s)} early.")
+    if _is_last(period, period.kills[-1]):
+        evidence.append(f"{_silence(period)}.")
     is_open = kill.confidence is Confidence.POSSIBLE
     alike = [
         k for k in period.kills if (k.confidence is Confidence.POSSIBLE) == is_open
@@ -140,20 +145,27 @@ def _kill_title(period: Period, kill: Kill) -> str:
     episode, time = kill.episode, utc(kill.after_s)
     if kill.confidence is not Confidence.POSSIBLE:
         return f"The member was OOM-killed at {time} {_because(episode)}"
-    event = "stopped responding" if episode.run is period.runs[-1] else "restarted"
-    state = "while memory was rising"
+    event = "stopped responding" if _is_last(period, kill) else "restarted"
+    state = "while memory was rising" if episode.is_rising else "just after memory rose"
     if is_near_limit(episode.at_peak):
         state = "near its memory limit"
     return f"The member {event} at {time}, {state} {_because(episode)}"
 
 
+def _is_last(period: Period, kill: Kill) -> bool:
+    return kill.episode.run is period.runs[-1]
+
+
+def _silence(period: Period) -> str:
+    return f"The member has not responded since {utc(period.runs[-1].times[-1])}"
+
+
 def _down(period: Period) -> Iterator[Finding]:
-    if period.down_s:
+    if period.down_s and not any(_is_last(period, kill) for kill in period.kills):
         yield Finding(
             kind="no-response",
             severity=Severity.SOON,
-            title=f"The member has not responded since "
-            f"{utc(period.runs[-1].times[-1])}",
+            title=_silence(period),
             evidence=("This report describes the last sample before that.",),
             steps=[
                 by_hand("Unless it was stopped on purpose, check its log and host.")

@@ -110,6 +110,16 @@ def plateau(now):
     )
 
 
+def test_restart_just_after_a_rise_is_reported_but_not_as_rising():
+    def load(now):
+        hidden = 900 * MIB * (AT - 2 * STEP <= now <= AT)
+        return Load(value_bytes=10, hidden_bytes=hidden, restarts=now == AT + STEP)
+
+    first = diagnose(load).findings[0]
+    assert "restarted at" in first.title
+    assert "rising" not in first.title + first.price
+
+
 def test_restart_on_a_plateau_is_no_kill():
     found = diagnose(plateau)
     assert "oom-kill" not in kinds(found)
@@ -132,8 +142,9 @@ def test_logged_shutdown_explains_a_restart():
 @pytest.mark.parametrize("limit", [0, 1500])
 def test_member_that_stays_silent_after_a_rise_may_only_hang(limit):
     found = diagnose(list_burst(AT, STEP), AT, limit=limit, down_s=START_S + AT + STEP)
-    assert kinds(found)[:2] == ["oom-kill", "no-response"]
+    assert kinds(found)[:2] == ["oom-kill", "large-ranges"]
     assert found.findings[0].title.startswith("The member stopped responding at")
+    assert "has not responded since" in found.findings[0].evidence[-1]
 
 
 def test_new_member_id_is_a_replacement():
