@@ -1,11 +1,10 @@
 """`Roster`: which members `view` shows, and where it reads them."""
 
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Iterable
 from dataclasses import dataclass, field
 from itertools import count
 
 from miniet.evidence import Evidence
-from miniet.memory.health import Member
 
 _NUMBERS = count(1)
 
@@ -32,8 +31,8 @@ class Seat:
     """Where the member last responded."""
     advertised: Target | None = None
     """Where another reading last verified the member's ID."""
-    listed: Sequence[Member] = ()
-    """The cluster's members, as of this member's last reading."""
+    listed: Collection[int] = ()
+    """The IDs of the cluster's members, as of this member's last reading."""
     read_s: float = 0.0
     """When that reading began."""
     error: str = ""
@@ -87,7 +86,8 @@ class Roster:
         seat.source, seat.read_s, seat.error = target, read_s, ""
         if seat.listed and not health:  # its metrics alone do not show that it serves
             seat.error = "only its metrics respond"
-        seat.listed = health.members if health and health.members else seat.listed
+        if health and health.members:
+            seat.listed = {member.member_id for member in health.members}
         if target in self._named:
             self._named[target] = seat
         # A load balancer leads to several members of one cluster in turn.
@@ -95,7 +95,7 @@ class Roster:
             if other is not seat and not _lists(seat, other):
                 other.error = f"another server responds at {target.urls[0]}"
         if self._follows_cluster:
-            self._add_listed(seat, evidence.endpoint)
+            self._add_listed(seat, evidence)
         return seat
 
     def drop_departed(self, current: Collection[Seat]) -> None:
@@ -118,8 +118,9 @@ class Roster:
         successors = (self._named.get(each.source) for each in cluster if each.source)
         return any(each in current for each in successors)
 
-    def _add_listed(self, seat: Seat, endpoint: str) -> None:
-        for member in seat.listed:
+    def _add_listed(self, seat: Seat, evidence: Evidence) -> None:
+        health = evidence.capture.health
+        for member in health.members if health else ():
             if member.is_observer and not member.verified_endpoint:
                 continue
             peer = self._find(member.member_id, seat.cluster_id)
@@ -127,7 +128,7 @@ class Roster:
             peer.name, peer.cluster_id = member.label, seat.cluster_id
             url = member.verified_endpoint
             if url and (peer.advertised is None or peer.advertised.urls != (url,)):
-                peer.advertised = Target((url,), endpoint)
+                peer.advertised = Target((url,), evidence.endpoint)
 
     def _new_seat(self, member_id: int | str, url: str) -> Seat:
         """Add a member, in place of its URL if that was named and has been silent."""
@@ -151,5 +152,4 @@ def _are_peers(one: Seat, other: Seat) -> bool:
 
 
 def _lists(seat: Seat, other: Seat) -> bool:
-    ids = {member.member_id for member in seat.listed}
-    return _are_peers(seat, other) and other.member_id in ids
+    return _are_peers(seat, other) and other.member_id in seat.listed
