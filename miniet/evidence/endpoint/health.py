@@ -13,7 +13,7 @@ from miniet.evidence.metrics import Metrics, MetricSample
 from miniet.memory.health import Alarm, Backend, DataHash, Health, Member
 from miniet.pb import rpc_pb2
 
-MEMBER_TIMEOUT_S = 1.0
+MEMBER_TIMEOUT_S = 3.0
 """Timeout for another member's status. All members are queried concurrently."""
 _LOGIN_TIMEOUT_S = 5.0
 """The same with a password, which costs the member a bcrypt hash and a raft entry."""
