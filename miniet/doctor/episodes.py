@@ -197,7 +197,7 @@ def kill_of(run: Run, following: Run | None, end_s: float) -> Kill | None:
         last_s,
         end_s,
         Confidence.LIKELY if is_likely else Confidence.POSSIBLE,
-        "No source records an OOM kill, or a clean shutdown.",
+        "No source records an OOM kill or a clean shutdown at that time.",
     )
 
 

@@ -1,6 +1,7 @@
 """`Period`: what a member's samples show over time, and its `Timeline`."""
 
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from functools import cached_property
 from itertools import pairwise
 
@@ -69,6 +70,8 @@ class Period:
             episodes = list(episodes_of(run))
             end_s = _restart_s(run, following) if following else self.down_s
             if end_s and (kill := kill_of(run, following, end_s)):
+                if following is runs[-1]:
+                    kill = _with_pod_status(kill, present)
                 self.kills.append(kill)
                 start = kill.episode.start
                 episodes = [e for e in episodes if e.peak <= start or e.has_receded]
@@ -303,6 +306,15 @@ class Period:
         if any(episode.shape is Shape.SAWTOOTH for episode in self.episodes):
             text += "; the sawtooth comes from raft log truncation"
         return f"{text}."
+
+
+def _with_pod_status(kill: Kill, present: Case) -> Kill:
+    """Apply the reason of the last termination, whose time is not known."""
+    is_recorded = present.evidence.configuration.was_oom_killed
+    if not is_recorded or kill.confidence is Confidence.CERTAIN:
+        return kill
+    evidence = "The container's status gives OOMKilled as its last termination."
+    return replace(kill, confidence=Confidence.LIKELY, evidence=evidence)
 
 
 def _full_log_bytes(case: Case) -> int:

@@ -100,6 +100,15 @@ def test_restart_without_a_limit_in_reach_is_called_a_restart(limit):
     assert "kernel log" in step.text
 
 
+def test_pod_status_explains_the_last_restart():
+    samples = list(simulate(END, STEP, list_burst(AT, STEP)))
+    part = series.series_part("x", samples, History())
+    killed = replace(part.configuration, was_oom_killed=True)
+    found = miniet.diagnose(merge([replace(part, configuration=killed)]))
+    assert kinds(found)[:2] == ["oom-kill", "large-ranges"]
+    assert "was OOM-killed" in found.findings[0].title
+
+
 def plateau(now):
     """Memory rises for three steps, rests for six, and then the member restarts."""
     steps = min(3, (now - AT) // STEP + 9) if now <= AT else 0
