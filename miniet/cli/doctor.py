@@ -105,7 +105,7 @@ def command(
     \b
     Exit status: 0  no findings
                  1  findings
-                 2  a source could not be read; with --cluster, also a voting member
+                 2  a source, or with --cluster a voter, could not be read
     """
     members = read_members(
         sources,
