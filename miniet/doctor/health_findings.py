@@ -139,10 +139,11 @@ def members_away(case: Case) -> Finding | None:
     unknown = [member for member in _silent(health.voters) if member not in down]
     quorum = len(health.voters) // 2 + 1
     spare = sum(member not in silent for member in health.voters) - quorum
-    if spare < 0 and unknown and not down:
-        # A leader needs a quorum, so this host cannot reach members that are running.
+    # A leader needs a quorum. Without one here, this host cannot reach running members.
+    suspects = down if spare < 0 else down + unknown
+    if unknown and not suspects:
         raise NotKnownError(f"the status of {_list(unknown)}")
-    if not (down or unknown):
+    if not suspects:
         return None
     title = f"{_list(down)} {'are' if down[1:] else 'is'} down or cut off"
     evidence = [
@@ -167,7 +168,7 @@ def members_away(case: Case) -> Finding | None:
         severity=Severity.SOON,
         title=f"Member{'s' * (len(down or unknown) > 1)} {title}",
         evidence=evidence,
-        steps=[step for member in down + unknown for step in _recover(case, member)],
+        steps=[step for member in suspects for step in _recover(case, member)],
         price="After a long outage, the leader sends a member its whole backend.",
     )
 
