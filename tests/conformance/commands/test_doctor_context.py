@@ -56,8 +56,9 @@ def test_relative_config_file_of_a_process_is_resolved(tmp_path, monkeypatch):
         setting_steps(each.configuration, {"snapshot-count": 100})[0].place
         for each in (local, remote, collect("etcd.yaml"))
     ]
+    instead = "etcd ignores its flags, so set these keys in"
     assert places == [
-        f"Set these keys in {tmp_path}/etcd.yaml:",
-        "Set these keys in etcd.yaml (relative to etcd's working directory):",
+        f"{instead} {tmp_path}/etcd.yaml:",
+        f"{instead} etcd.yaml (relative to etcd's working directory):",
         "Set these keys in etcd.yaml:",
     ]
