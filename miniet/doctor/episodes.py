@@ -190,7 +190,7 @@ def kill_of(run: Run, following: Run | None, end_s: float) -> Kill | None:
     reach = run.used[last] + _REACH_STEPS * (
         run.used[last] - run.used[max(0, last - 1)]
     )
-    # Without a restart, it may only hang: a process can thrash at its limit.
+    # A member that never restarted may still be alive, thrashing at its memory limit.
     is_likely = following and is_rising and (is_full or (limit and reach >= limit))
     return Kill(
         episode,

@@ -259,7 +259,10 @@ def steps_without_sizes(case: Case, clear: Sequence[Step]) -> list[Step]:
 
 
 def largest_live_prefixes(case: Case) -> str:
-    """Name the prefixes with the most live data; empty if it is unknown or minor."""
+    """Return a sentence on the prefixes that hold the most live data.
+
+    It is empty without a key scan, or if live keys are a small part of the backend.
+    """
     keys = case.evidence.keys
     if keys is None or not keys.live_bytes:
         return ""

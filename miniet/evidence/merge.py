@@ -170,7 +170,10 @@ def _log(parts: Sequence[Evidence], notes: list[str]) -> LogDigest | None:
 
 
 def _config_file_in_use(ranked: Sequence[Evidence]) -> str:
-    """Return the file that etcd is started with. One that was passed may be unused."""
+    """Return the path in etcd's --config-file; empty if no source shows that option.
+
+    A config file that the user passed as a source does not prove that etcd reads it.
+    """
     for part in ranked:
         path = part.configuration.config_file
         if path and path not in (origin.name for origin in part.origins):

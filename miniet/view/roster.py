@@ -36,7 +36,7 @@ class Seat:
     read_s: float = 0.0
     """When that reading began."""
     error: str = ""
-    """Why the last attempt failed."""
+    """The error of the last attempt to read the member; empty if it succeeded."""
 
 
 class Roster:
@@ -109,7 +109,7 @@ class Roster:
     def _has_left(self, seat: Seat, current: Collection[Seat]) -> bool:
         cluster = [seat, *(each for each in self.seats if _are_peers(seat, each))]
         if peers := [each for each in cluster if each in current]:
-            # An earlier list may predate the member.
+            # A member list that was read before this member joined proves nothing.
             later = [
                 each for each in peers if each.listed and each.read_s > seat.read_s
             ]

@@ -53,7 +53,7 @@ class _Handler(LocalHandler):
 
 
 def _what_if(reading: Reading, query: str) -> dict[str, Any]:
-    """Return the prediction, or a message with the member's present values."""
+    """Return the prediction, or an error with the form's current measured values."""
     if len(query) > _QUERY_LENGTH_MAX:
         return {"error": "No prediction: a value is too long."}
     fields = dict(parse_qsl(query))

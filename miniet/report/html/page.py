@@ -50,7 +50,7 @@ class Age:
     """How old a member's reading is, on a live page."""
 
     key: str
-    """Identifies the member while others come and go."""
+    """A stable ID for the browser, because positions change with the membership."""
     name: str
     age_s: float | None
     """None if the member was never read."""
