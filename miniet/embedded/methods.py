@@ -30,7 +30,9 @@ _Interval = tuple[bytes, bytes]
 
 
 def name_of(path: str) -> str:
-    """Return the method of a gRPC path, such as `Put`."""
+    """Return the method of a gRPC path, such as `Put`; no two served ones are equal."""
+    if path == "/grpc.health.v1.Health/Watch":
+        return "Health/Watch"
     return path.rpartition("/")[2]
 
 

@@ -1,15 +1,18 @@
 """Faults select calls by method and key; recordings list every call."""
 
+import asyncio
 import ssl
 import urllib.error
 import urllib.request
-from contextlib import closing, suppress
+from contextlib import AsyncExitStack, closing, suppress
 from http.client import HTTPSConnection
 
+import grpc
 import pytest
 
 import miniet
 from miniet.client import ClientError, EtcdClient
+from miniet.embedded.methods import name_of
 from miniet.pb import rpc_pb2, v3election_pb2, v3lock_pb2
 from tests.support.served import wait_until
 
@@ -30,6 +33,13 @@ CALLS = {
     "watch": lambda client: client.watch(key="/b").cancel(),
     "watch other": lambda client: client.watch(key="/c").cancel(),
     "lease": lambda client: client.lease(ttl=5),
+}
+# These two methods would not respond to an empty request.
+REQUESTS = {
+    "Watch/Watch": rpc_pb2.WatchRequest(
+        create_request={"key": b"/b"}
+    ).SerializeToString(),
+    "Election/Campaign": v3election_pb2.CampaignRequest(lease=1).SerializeToString(),
 }
 ON_KEY = {"put", "get", "range around", "delete", "compare", "nested", "watch"}
 
@@ -57,6 +67,42 @@ def test_failing_selects_calls(frozen, selection, expected):
     with frozen.failing(**selection) as failure:
         assert failed_calls(frozen.client()) == expected
     assert failure.count == len(expected)
+
+
+@pytest.mark.parametrize(
+    "control", ["recording", "failing", "holding_calls", "losing_responses", "slow"]
+)
+def test_control_leaves_every_other_served_method_alone(control):
+    def call_all(channel, paths):
+        """Return the status of each method's first response to an empty request."""
+        codes = {}
+        for path in paths:
+            request = REQUESTS.get(path.partition(".")[2], b"")
+            call = channel.stream_stream(path)(iter([request]), timeout=20)
+            try:
+                next(call, None)
+                codes[path] = "OK"
+            except grpc.RpcError as error:
+                codes[path] = error.code().name
+            call.cancel()
+        return codes
+
+    async def run(selected):
+        async with miniet.AsyncServer() as etcd, AsyncExitStack() as blocks:
+            names = {path: name_of(path) for path in etcd._calls}
+            assert len({*names.values()}) == len(names)
+            # Observe does not respond until an election has a leader.
+            others = {*names.values()} - {"Put", "Observe"}
+            if selected:
+                arguments = (600, selected) if control == "slow" else (selected,)
+                await blocks.enter_async_context(getattr(etcd, control)(*arguments))
+            with grpc.insecure_channel(etcd.endpoint) as channel:
+                paths = [path for path in names if names[path] in others]
+                return await asyncio.to_thread(call_all, channel, paths)
+
+    expected = asyncio.run(run(None))
+    assert expected["/grpc.health.v1.Health/Watch"] == "OK"
+    assert asyncio.run(run("Put")) == expected
 
 
 def test_losing_responses_counts_only_selected_calls(frozen):
