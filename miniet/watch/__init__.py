@@ -46,7 +46,8 @@ in the stream's map of ids. Per stream: a `WatchStream`, an `Outbox`, a place in
 tick schedule. Per undelivered event: one `WatchEvent` with the encoded bytes, shared by
 all watchers that wait for it. Per queued response: a tuple; per batch, 8 bytes for each
 event. Events are encoded here, so that tracemalloc attributes waiting events to this
-package; `Undelivered` counts them.
+package; `Undelivered` counts them. While events wait for several watchers with
+`prev_kv`, up to 4 MiB of their previous values are cached in `PreviousPairs`.
 
 Differences from etcd
 - An event is encoded when the first watcher wants it; only the encoded bytes are kept.

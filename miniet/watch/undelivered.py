@@ -5,6 +5,7 @@ from typing import Final
 
 from miniet.steps import Steps, Work, drain, step_items
 from miniet.watch.event_batch import EventBatch, WatchEvent
+from miniet.watch.previous_pairs import PreviousPairs
 
 _EVENTS_PER_ITEM: Final = 16
 """Counting this many events is one item of a step."""
@@ -35,6 +36,7 @@ class Undelivered:
         "held_event_count",
         "pending_event_bytes",
         "pending_event_count",
+        "previous_pairs",
         "response_count",
         "victim_event_bytes",
         "victim_event_count",
@@ -53,6 +55,8 @@ class Undelivered:
         self.events_total = 0
         self.defers = False
         self.backlog: deque[Work[None]] = deque()
+        # Emptied when the last event leaves.
+        self.previous_pairs = PreviousPairs()
 
     def enter_queue(self, batch: EventBatch | None) -> None:
         """Count a response that was put into an outbox; None: it has no events."""
@@ -79,6 +83,8 @@ class Undelivered:
         self.pending_event_bytes -= event_bytes
         if sent:
             self.events_total += event_count
+        if self.previous_pairs.byte_count:
+            self._drop_unneeded_pairs()
 
     def enter_victims(self, batch: EventBatch) -> None:
         """Count a batch that a watcher keeps because its outbox was full."""
@@ -95,11 +101,16 @@ class Undelivered:
         batch.holder_count -= 1
         if not batch.holder_count:
             self._release(batch)
+        self._drop_unneeded_pairs()
 
     def step_backlog(self) -> None:
         """Run one step of the oldest postponed update, if there is one."""
         if self.backlog and self.backlog[0].step():
             self.backlog.popleft()
+
+    def _drop_unneeded_pairs(self) -> None:
+        if not (self.pending_event_count or self.victim_event_count):
+            self.previous_pairs.clear()
 
     def _hold(self, batch: EventBatch) -> None:
         if self.defers or exceeds_step(len(batch.events)):

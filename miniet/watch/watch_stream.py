@@ -39,7 +39,7 @@ class StreamHost(Protocol):
         """Remove watchers in any state, with the batches that victims keep."""
         ...
 
-    def previous_pair(self, event: WatchEvent) -> bytes | None:
+    def previous_pair(self, event: WatchEvent, is_shared: bool = False) -> bytes | None:
         """Return the encoded pair before the event; None if it does not exist."""
         ...
 
@@ -247,7 +247,8 @@ class WatchStream:
                 yield len(some)
                 continue
             for event in some:
-                pair = self._host.previous_pair(event)
+                is_shared = batch.holder_count > 0 or event.holder_count > 0
+                pair = self._host.previous_pair(event, is_shared)
                 events.append(event.encoded_with(pair) if pair else event.encoded)
                 yield cost(2, len(events[-1]))
         return events

@@ -418,20 +418,31 @@ class WatchableStore:
             watcher.min_revision = max(watcher.min_revision, self._told_revision + 1)
             self._move(watcher, WatcherChange.STORE_REPLACED)
         self._told_revision = 0
+        self._undelivered.previous_pairs.clear()
 
     # For streams, when they send
 
-    def previous_pair(self, event: WatchEvent) -> bytes | None:
-        """Return the pair before the event; None if there was none, or if compacted."""
+    def previous_pair(self, event: WatchEvent, is_shared: bool = False) -> bytes | None:
+        """Return the pair before the event; None if there was none, or if compacted.
+
+        Args:
+            is_shared: the event still waits for other watchers, so cache the result.
+        """
         if event.create_revision == event.mod_revision or event.mod_revision < 2:
             return None
-        query = RangeQuery(key=event.key, revision=event.mod_revision - 1)
+        key, revision = event.key, event.mod_revision - 1
+        cache, store = self._undelivered.previous_pairs, self._store
+        if revision >= store.compact_revision and (pair := cache.get(key, revision)):
+            return pair
         try:
-            pairs = self._store.read().range(query).kvs
+            pairs = store.read().range(RangeQuery(key=key, revision=revision)).kvs
         except (CompactedError, FutureRevisionError):
             # FutureRevisionError: the store was emptied for a leader's snapshot.
             return None
-        return bytes(pairs[0]) if pairs else None
+        pair = bytes(pairs[0]) if pairs else None
+        if pair and is_shared:
+            cache.add(key, revision, pair)
+        return pair
 
     # Places of watchers
 

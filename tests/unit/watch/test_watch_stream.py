@@ -8,6 +8,7 @@ from miniet.watch import (
     EventBatch,
     WatchEvent,
     WatchStreamClosedError,
+    previous_pairs,
 )
 from tests.support.watch_rig import Client, Rig
 
@@ -251,6 +252,46 @@ def test_previous_pair_is_left_out_when_it_is_compacted(
     client.read()
     # The pair before revision 4 is that of 3, which is the oldest one left.
     assert [change.previous for change in client.changes(0)] == [None, None, b"1"]
+
+
+def previous_watchers(rig, count):
+    clients = [rig.client() for _ in range(count)]
+    for client in clients:
+        client.create(b"a", prev_kv=True)
+        client.read()
+    return clients
+
+
+def test_watchers_share_the_read_of_a_previous_value(rig):
+    clients = previous_watchers(rig, 5)
+    rig.put_many(b"a", 4)
+    before = rig.store.statistics().range_total
+    for client in clients:
+        client.read()
+        assert [c.previous for c in client.changes(0)] == [None, b"0", b"1", b"2"]
+    # The cache is emptied when the last response leaves, just before that one's read.
+    assert rig.store.statistics().range_total - before == 3 + 1
+    assert rig.watch._undelivered.previous_pairs.byte_count == 0
+
+
+def test_compaction_hides_a_shared_previous_value(rig):
+    early, late = previous_watchers(rig, 2)
+    rig.put_many(b"a", 3)
+    early.read()
+    rig.compact(3)
+    late.read()
+    assert [change.previous for change in early.changes(0)] == [None, b"0", b"1"]
+    assert [change.previous for change in late.changes(0)] == [None, None, b"1"]
+
+
+def test_shared_previous_values_are_bounded(rig):
+    reader, _ = previous_watchers(rig, 2)
+    sizes = []
+    for _ in range(12):
+        rig.put(b"a", bytes(1_000_000))
+        reader.read()
+        sizes.append(rig.watch._undelivered.previous_pairs.byte_count)
+    assert 3_000_000 < max(sizes) <= previous_pairs.BYTES_MAX
 
 
 def test_a_transaction_comes_as_one_response_in_its_order(
