@@ -25,6 +25,7 @@ exactly the compaction revision stays, so that a watch from there sees the delet
 Source: etcd v3.4.9 mvcc/key_index.go. Left out: `since`, which the server never calls.
 """
 
+from bisect import bisect_right
 from dataclasses import dataclass
 from typing import Final, TypeAlias
 
@@ -105,7 +106,7 @@ class KeyIndex:
     def get(self, at: int) -> Found | None:
         """Find the put that a read at main revision `at` sees; None if there is none.
 
-        Cost: O(1) for the current value, else O(generations + log revisions).
+        Cost: O(1) for the current value, else O(log generations + log revisions).
         """
         if self.revisions:
             main, sub = packed.read(self.revisions, packed.LAST)
@@ -113,10 +114,14 @@ class KeyIndex:
                 return main, sub, self.created_main, self.version
             if self.created_main <= at:
                 return self._newest().get(at)
-        for generation in reversed(self.closed or ()):
-            if generation.created_main <= at:
-                return generation.get(at) if at < generation.deleted_main else None
-        return None
+        if not self.closed:
+            return None
+        # Only the last generation that was created by then can have been live.
+        count = bisect_right(self.closed, at, key=lambda each: each.created_main)
+        if not count:
+            return None
+        generation = self.closed[count - 1]
+        return generation.get(at) if at < generation.deleted_main else None
 
     def compact(
         self, at: int, keep: set[bytes], keeps_deletes: bool = False

@@ -196,6 +196,18 @@ def test_deleting_a_deleted_key_is_a_bug() -> None:
     assert show(entry) == WHOLE
 
 
+def test_get_finds_each_of_many_generations():
+    entry = KeyIndex(b"lock", 2, 0, created_main=2, version=1)
+    entry.tombstone(4, 0)
+    for created in range(6, 400, 4):
+        entry.put(created, 0)
+        entry.tombstone(created + 2, 0)
+    for at in range(405):
+        created = at - (at - 2) % 4
+        is_live = 2 <= at < 400 and at - created < 2
+        assert entry.get(at) == ((created, 0, created, 1) if is_live else None)
+
+
 def long_example(last_main: int) -> KeyIndex:
     """Put 2.0, 3.0, ..."""
     entry = KeyIndex(b"k", 2, 0, created_main=2, version=1)
