@@ -107,6 +107,11 @@ class Member(Controls):
         return f"<Member {self.name} {self.endpoint} {self.state}>"
 
     @property
+    def url(self) -> str:
+        """The URL for clients: `endpoint` with its scheme."""
+        return self._url
+
+    @property
     def host(self) -> str:
         """The host of `endpoint`."""
         return self.endpoint.rpartition(":")[0]

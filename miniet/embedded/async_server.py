@@ -84,6 +84,12 @@ class AsyncServer(Node):
         self._recorder = Recorder()
         self._generation = 0  # rises with each startup and reset
 
+    @property
+    def url(self) -> str:
+        """The first client URL, such as `http://127.0.0.1:40123`."""
+        self._check_running()
+        return self.client_urls[0]
+
     def client(
         self, user: str | None = None, password: str | None = None
     ) -> "EtcdClient":

@@ -125,6 +125,11 @@ class Server(Controls):
         return self._listeners().endpoint
 
     @property
+    def url(self) -> str:
+        """The first client URL, such as `http://127.0.0.1:40123`."""
+        return self._client_url()
+
+    @property
     def port(self) -> int:
         """The port of the first client URL."""
         return self._listeners().port

@@ -227,6 +227,16 @@ class Engine:
         self._renewals.stop()
         self._compactions.stop()
 
+    def free(self) -> None:
+        """Drop the raft log, the keyIndex and the leases of a stopped engine.
+
+        The components refer to each other, so they would otherwise stay in memory until
+        a full garbage collection.
+        """
+        self._raft_storage.clear()
+        self.store.clear()
+        self.lessor.reset()
+
     # ---- state
 
     @property

@@ -109,6 +109,10 @@ class Store(KeySpace):
         The caller must empty the backend and the lessor.
         """
         self._refuse_inside_write()
+        self.clear()
+
+    def clear(self) -> None:
+        """Like `reset`, but even during a write: for a member that has stopped."""
         self._clear()
         self.finished_compact_revision = -1
         self._compactions: deque[CompactionJob] = deque()

@@ -214,6 +214,11 @@ class MemoryStorage:
         self._entries = [Entry(snapshot.term, snapshot.index)]
         self._payload_bytes = 0
 
+    def clear(self) -> None:
+        """Drop all entries and the snapshot, when the member has stopped."""
+        self._snapshot = Snapshot()
+        self.apply_snapshot(self._snapshot)
+
     def statistics(self) -> StorageStatistics:
         """Return the counts and sizes of what the storage keeps. Cost: O(1)."""
         return StorageStatistics(

@@ -16,6 +16,8 @@ import pytest
 
 import miniet
 from miniet import directories
+from miniet.client.slow import SlowClient
+from miniet.memory import tracing
 from miniet.raft import MemoryStorage
 from miniet.releases import release_of
 from miniet.server.transport.listening import listen
@@ -416,6 +418,62 @@ def test_stopped_server_lets_go_of_what_it_held() -> None:
         assert len(storages() - before) == 1
     assert storages() == before
     assert etcd.client_urls == ()
+
+
+@pytest.mark.traced
+@pytest.mark.extended
+@pytest.mark.parametrize("is_restarted", [False, True])
+def test_stop_frees_the_structures_without_a_garbage_collection(is_restarted):
+    tracing.start()
+    gc.disable()
+    try:
+        with miniet.Server() as etcd:
+            client = etcd.client()
+            etcd.load({f"/keys/{n:0300}": "v" for n in range(1000)})
+            lease = client.lease(ttl=600)
+            for n in range(100):
+                client.put(b"%03000d" % n, lease=lease)
+            if is_restarted:
+                etcd.restart()
+            with SlowClient(etcd.endpoint) as slow, slow.watch("big"):
+                for _ in range(40):
+                    etcd.client().put("big", bytes(100_000))
+                running = tracing.read_traced().bytes_by_component
+                etcd.stop()
+        stopped = tracing.read_traced().bytes_by_component
+    finally:
+        gc.enable()
+        tracing.stop()
+    assert all(running[name] > 300_000 for name in ("raft", "mvcc", "lease", "watch"))
+    assert max(stopped[name] for name in running if name != "server") < 100_000, stopped
+
+
+def test_stop_after_a_failed_write_still_frees_the_store():
+    async def run():
+        async with miniet.AsyncServer() as etcd:
+            await etcd.load({"key": "value"})
+            store = etcd._member.engine.store
+            store.is_poisoned = True
+        return len(store.index)
+
+    assert asyncio.run(run()) == 0
+
+
+@pytest.mark.parametrize(("tls", "scheme"), [(False, "http"), (True, "https")])
+def test_url_is_the_endpoint_with_its_scheme(tls, scheme):
+    async def run():
+        async with miniet.AsyncServer(tls=tls) as etcd:
+            assert etcd.url == f"{scheme}://{etcd.endpoint}"
+
+    asyncio.run(run())
+    with miniet.Server(tls=tls) as etcd:
+        assert etcd.url == f"{scheme}://{etcd.endpoint}"
+
+
+@pytest.mark.parametrize(("guess", "name"), [("version", "emulate"), ("user", "users")])
+def test_guessed_argument_suggests_the_real_one(guess, name):
+    with pytest.raises(miniet.ConfigError, match=f"did you mean {name}"):
+        miniet.Server(**{guess: "3.5"})
 
 
 def test_nothing_is_left_open_after_a_stop() -> None:

@@ -110,9 +110,10 @@ class BuiltMember:
                 self.discard()
 
     def discard(self) -> None:
-        """Delete the data of a closed memory-only member, unless another has it now."""
+        """Free a closed member's memory, and any temporary files that it still owns."""
         if self.temporary_directory is not None:
             self.temporary_directory.cleanup()
+        self.engine.free()
 
 
 def build_member(

@@ -13,6 +13,8 @@ from miniet.server.settings.flag import DURATION
 DataDir = str | os.PathLike[str]
 
 _DEFAULTS = {spec.name: spec.default for spec in fields(Config)}
+# Likely guesses for arguments that no similar spelling would find.
+_MEANT = {"version": "emulate", "user": "users"}
 
 
 def with_settings(config: Config, settings: Mapping[str, Any]) -> Config:
@@ -24,7 +26,8 @@ def with_settings(config: Config, settings: Mapping[str, Any]) -> Config:
     known = [spec.name for spec in fields(config)]
     for name in settings:
         if name not in known:
-            similar = get_close_matches(name, known, 1)
+            meant = _MEANT.get(name)
+            similar = [meant] if meant else get_close_matches(name, known, 1)
             hint = f"did you mean {similar[0]}?" if similar else "see miniet.Config"
             raise ConfigError(f"unknown setting {name!r}; {hint}")
     return replace(config, **settings) if settings else config
