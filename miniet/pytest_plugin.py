@@ -7,8 +7,11 @@ The ini options `etcd_emulate`, `etcd_process` and `etcd_binary` select what bac
 fixtures, as in `pytest -o etcd_emulate=3.5`.
 
 pytest imports this module on every run, so the server is imported only when a test
-first needs it.
+first needs it. For the same reason, the hooks must work on a pytest that is too old for
+the fixtures.
 """
+
+from __future__ import annotations
 
 import os
 import shutil
@@ -21,9 +24,11 @@ import pytest
 
 import miniet
 
-_MEASURE: "pytest.StashKey[Callable[[miniet.Server], None]]" = pytest.StashKey()
-_BINARY: "pytest.StashKey[str]" = pytest.StashKey()
-_CREATED: "pytest.StashKey[list[miniet.Server | miniet.Cluster]]" = pytest.StashKey()
+_HAS_STASH = hasattr(pytest, "StashKey")  # since pytest 7.0
+_new_key: Callable[[], Any] = pytest.StashKey if _HAS_STASH else object
+_MEASURE: pytest.StashKey[Callable[[miniet.Server], None]] = _new_key()
+_BINARY: pytest.StashKey[str] = _new_key()
+_CREATED: pytest.StashKey[list[miniet.Server | miniet.Cluster]] = _new_key()
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -49,16 +54,31 @@ def pytest_configure(config: pytest.Config) -> None:
             raise pytest.UsageError(
                 f"etcd_binary: {binary} is not executable; pass the path of an etcd"
             )
-        config.stash[_BINARY] = os.path.abspath(path)  # tests change the directory
+        if _HAS_STASH:
+            config.stash[_BINARY] = os.path.abspath(path)  # tests change the directory
+
+
+def _binary(config: pytest.Config) -> str | None:
+    """Return the real etcd that backs the fixtures, if any."""
+    return config.stash.get(_BINARY, None) if _HAS_STASH else None
+
+
+def _check_pytest() -> None:
+    if not _HAS_STASH:
+        pytest.fail(
+            "miniet's fixtures and etcd_memory need pytest 7.0 or later, not "
+            f"{pytest.__version__}: pip install --upgrade pytest",
+            pytrace=False,
+        )
 
 
 def pytest_report_header(config: pytest.Config) -> list[str]:
-    binary = config.stash.get(_BINARY, None)
+    binary = _binary(config)
     return [f"etcd fixtures: {binary}"] if binary else []
 
 
 @pytest.fixture(scope="session")
-def etcd_server(pytestconfig: pytest.Config) -> "Iterator[miniet.Server]":
+def etcd_server(pytestconfig: pytest.Config) -> Iterator[miniet.Server]:
     """The session's memory-only server, as the previous test left it."""
     with _new_server(pytestconfig) as server:
         yield server
@@ -66,10 +86,10 @@ def etcd_server(pytestconfig: pytest.Config) -> "Iterator[miniet.Server]":
 
 @pytest.fixture
 def etcd(
-    etcd_server: "miniet.Server", pytestconfig: pytest.Config
-) -> "Iterator[miniet.Server]":
+    etcd_server: miniet.Server, pytestconfig: pytest.Config
+) -> Iterator[miniet.Server]:
     """A running etcd server, reset before this test."""
-    if _BINARY in pytestconfig.stash:
+    if _binary(pytestconfig):
         from miniet.cluster.real_etcd import RealEtcd
 
         if not isinstance(etcd_server, RealEtcd):
@@ -90,16 +110,17 @@ def etcd(
 @pytest.fixture
 def etcd_factory(
     request: pytest.FixtureRequest,
-) -> "Iterator[Callable[..., miniet.Server]]":
+) -> Iterator[Callable[..., miniet.Server]]:
     """Starts servers for this test; takes the arguments of `miniet.Server`.
 
     For example: `etcd_factory(tls=True, users={"app": "secret"}, emulate="3.5")`.
     """
+    _check_pytest()
     created = request.node.stash.setdefault(_CREATED, [])
     with ExitStack() as servers:
         servers.callback(created.clear)  # pytest keeps the stash for the whole session
 
-        def start(*arguments: Any, **settings: Any) -> "miniet.Server":
+        def start(*arguments: Any, **settings: Any) -> miniet.Server:
             server = _new_server(request.config, *arguments, **settings)
             servers.enter_context(server)
             created.append(server)
@@ -111,13 +132,13 @@ def etcd_factory(
 
 
 @pytest.fixture(scope="session")
-def _etcd_cluster(pytestconfig: pytest.Config) -> "Iterator[miniet.Cluster]":
+def _etcd_cluster(pytestconfig: pytest.Config) -> Iterator[miniet.Cluster]:
     with _new_cluster(pytestconfig) as cluster:
         yield cluster
 
 
 @pytest.fixture
-def etcd_cluster(_etcd_cluster: "miniet.Cluster") -> "miniet.Cluster":
+def etcd_cluster(_etcd_cluster: miniet.Cluster) -> miniet.Cluster:
     """A healthy three-member cluster, reset before this test."""
     _etcd_cluster.reset()
     return _etcd_cluster
@@ -126,16 +147,17 @@ def etcd_cluster(_etcd_cluster: "miniet.Cluster") -> "miniet.Cluster":
 @pytest.fixture
 def etcd_cluster_factory(
     request: pytest.FixtureRequest,
-) -> "Iterator[Callable[..., miniet.Cluster]]":
+) -> Iterator[Callable[..., miniet.Cluster]]:
     """Starts clusters for this test; takes the arguments of `miniet.Cluster`.
 
     For example: `etcd_cluster_factory(5, tls=True, users={"app": "secret"})`.
     """
+    _check_pytest()
     created = request.node.stash.setdefault(_CREATED, [])
     with ExitStack() as clusters:
         clusters.callback(created.clear)
 
-        def start(*arguments: Any, **settings: Any) -> "miniet.Cluster":
+        def start(*arguments: Any, **settings: Any) -> miniet.Cluster:
             cluster = _new_cluster(request.config, *arguments, **settings)
             created.append(clusters.enter_context(cluster))
             return cluster
@@ -144,18 +166,21 @@ def etcd_cluster_factory(
 
 
 def pytest_runtest_setup(item: pytest.Item) -> None:
-    if _BINARY in item.config.stash and item.get_closest_marker("etcd_memory"):
+    if not item.get_closest_marker("etcd_memory"):
+        return
+    _check_pytest()
+    if _binary(item.config):
         pytest.skip("a real etcd has no etcd_memory budget; only miniet does")
 
 
 @pytest.hookimpl(hookwrapper=True)
 def pytest_runtest_makereport(
-    item: pytest.Item, call: "pytest.CallInfo[None]"
+    item: pytest.Item, call: pytest.CallInfo[None]
 ) -> Generator[None, Any, None]:
     """Skip a test that needs miniet but has a real etcd; add logs to a failure."""
     report = (yield).get_result()
     error = call.excinfo and call.excinfo.value
-    if _BINARY in item.config.stash and error and (reason := _unsupported(error)):
+    if _binary(item.config) and error and (reason := _unsupported(error)):
         path, line, _ = item.reportinfo()
         report.outcome = "skipped"
         report.longrepr = os.fspath(path), (line or 0) + 1, f"Skipped: {reason}"
@@ -168,7 +193,8 @@ def pytest_runtest_makereport(
 def _fixture_values(item: pytest.Item) -> list[object]:
     """Return the values of a test's fixtures, and what its factories have started."""
     fixtures = getattr(item, "funcargs", None) or {}
-    return [*fixtures.values(), *item.stash.get(_CREATED, ())]
+    created = item.stash.get(_CREATED, ()) if _HAS_STASH else ()
+    return [*fixtures.values(), *created]
 
 
 def _unsupported(error: BaseException) -> str:
@@ -201,7 +227,7 @@ def pytest_runtest_call(item: pytest.Item) -> Generator[None, Any, None]:
         return
     budgets, measured, problem = ExitStack(), set(), None
 
-    def measure(server: "miniet.Server") -> None:
+    def measure(server: miniet.Server) -> None:
         if server not in measured:
             measured.add(server)
             budgets.enter_context(server.memory_budget(*marker.args, **marker.kwargs))
@@ -223,13 +249,16 @@ def pytest_runtest_call(item: pytest.Item) -> Generator[None, Any, None]:
         problem = "the test has no server; use the etcd or etcd_factory fixture"
     if problem and outcome.excinfo is None:
         failure = pytest.fail.Exception(f"etcd_memory: {problem}", pytrace=False)
+        if not hasattr(outcome, "force_exception"):  # before pluggy 1.1
+            raise failure
         outcome.force_exception(failure)
 
 
 def _new_server(
     options: pytest.Config, /, *arguments: Any, **settings: Any
-) -> "miniet.Server":
-    binary = options.stash.get(_BINARY, None)
+) -> miniet.Server:
+    _check_pytest()
+    binary = _binary(options)
     if options.getini("etcd_process"):
         settings.setdefault("process", True)
     if "config" not in settings:
@@ -246,9 +275,10 @@ def _new_server(
 
 def _new_cluster(
     options: pytest.Config, /, *arguments: Any, **settings: Any
-) -> "miniet.Cluster":
+) -> miniet.Cluster:
+    _check_pytest()
     if "command" not in settings:
-        if binary := options.stash.get(_BINARY, None):
+        if binary := _binary(options):
             from miniet.cluster.real_etcd import real_cluster
 
             return real_cluster(binary, *arguments, **settings)
@@ -256,7 +286,7 @@ def _new_cluster(
     return miniet.Cluster(*arguments, **settings)
 
 
-def _is_tracing(server: "miniet.Server") -> bool:
+def _is_tracing(server: miniet.Server) -> bool:
     if server.is_running:
         return bool(server._link().call("is_tracing"))
     return False

@@ -182,3 +182,33 @@ def test_failed_test_shows_the_end_of_each_log(pytester):
     result.stdout.fnmatch_lines(["*of infra1 (127.0.0.1:*, stopped) -*", "*2Jlast"])
     assert "too old" not in output
     assert "\x1b[2J" not in output
+
+
+@pytest.mark.extended
+def test_pytest_6_runs_other_tests_and_refuses_the_fixtures(project, pytester):
+    pytester.makepyfile(
+        pytest_6="""
+        import pytest
+
+        for name in ("CallInfo", "Config", "Parser", "StashKey"):
+            delattr(pytest, name)
+        """,
+        test_mine="""
+        import pytest
+
+        def test_unrelated(): pass
+        def test_server(etcd): pass
+        def test_factory(etcd_factory): pass
+        def test_cluster(etcd_cluster): pass
+        def test_cluster_factory(etcd_cluster_factory): pass
+
+        @pytest.mark.etcd_memory("1 MiB")
+        def test_marker(): pass
+        """,
+    )
+    pytester.makeini("[pytest]\naddopts = -p pytest_6 -p miniet.pytest_plugin")
+    with pytest.MonkeyPatch.context() as patch:  # other plugins need those names
+        patch.setenv("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1")
+        result = pytester.runpytest_subprocess("-rN")
+    result.assert_outcomes(passed=1, errors=5)
+    assert result.stdout.str().count("need pytest 7.0 or later") == 5
