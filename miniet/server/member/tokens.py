@@ -80,7 +80,10 @@ class JwtTokens:
             raise ConfigError("auth: missing key data")
         if self._method.startswith("HS"):
             return private, private
-        prepare = self._jwt.get_algorithm_by_name(self._method).prepare_key
+        try:
+            prepare = self._jwt.get_algorithm_by_name(self._method).prepare_key
+        except NotImplementedError as error:
+            raise _missing(f"cryptography for sign-method={self._method}") from error
         try:
             sign_key = prepare(private) if private else None
             own_public = sign_key.public_key() if sign_key is not None else None
@@ -136,10 +139,14 @@ def _import_jwt() -> ModuleType:
     try:
         import jwt
     except ImportError as error:
-        raise ConfigError(
-            "--auth-token=jwt needs PyJWT: pip install 'pyjwt[crypto]'"
-        ) from error
+        raise _missing("PyJWT") from error
+    if not hasattr(jwt, "get_algorithm_by_name"):  # too old, or another `jwt` package
+        raise _missing("a recent PyJWT")
     return jwt
+
+
+def _missing(package: str) -> ConfigError:
+    return ConfigError(f"--auth-token=jwt needs {package}: pip install 'miniet[jwt]'")
 
 
 def _read(path: str | os.PathLike[str] | None) -> bytes:
