@@ -614,12 +614,15 @@ class Driver:
                 continue  # a turn has set the event during the last compaction
             begun_s = monotonic()
             await self.wait_idle()
+            was_in_index = self.engine.store.is_compacting_index
             while self._compact_batch():
-                if self.engine.store.is_compacting_index:
+                # As in etcd, a pause follows a batch of deletions; none precedes it.
+                if was_in_index or self.engine.store.is_compacting_index:
                     await self._wait_turn()
                 else:
                     await sleep(self._compaction_pause_s)
                 await self.wait_idle()
+                was_in_index = self.engine.store.is_compacting_index
             total_ms = (monotonic() - begun_s) * 1000
             self._durations.compaction_total_ms.observe(total_ms)
             self._durations.compacted_unix_s = time()
