@@ -138,7 +138,8 @@ protos: $(INSTALLED)
 
 oracle: $(INSTALLED)
 	@tests/conformance/api/install_etcd
-	@$(BIN)/$(PYTEST) -m slow tests/conformance/api tests/conformance/commands/test_check.py
+	@$(BIN)/$(PYTEST) -m slow tests/conformance/api tests/conformance/commands/test_check.py \
+		tests/conformance/test_extreme_settings.py
 	@$(BIN)/python -m tests.conformance.api.lockstep --seconds 600 $(ARGS)
 
 mutants: $(INSTALLED)

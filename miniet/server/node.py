@@ -333,14 +333,15 @@ class Node:
 
     def _wire_server(self, tls: Tls | None) -> WireServer:
         config = self.config
+        interval_s, timeout_s = config.keepalive_s
         return WireServer(
             self._call_metrics,
             tls=tls,
             receive_bytes_max=config.receive_bytes_max,
             max_concurrent_streams=config.max_concurrent_streams,
-            keepalive_min_time_s=config.grpc_keepalive_min_time_s,
-            keepalive_interval_s=config.grpc_keepalive_interval_s,
-            keepalive_timeout_s=config.grpc_keepalive_timeout_s,
+            keepalive_min_time_s=config.ping_interval_min_s,
+            keepalive_interval_s=interval_s,
+            keepalive_timeout_s=timeout_s,
         )
 
     async def _start_member(self, joined: "Joined | None", *, is_new: bool) -> None:

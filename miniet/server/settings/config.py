@@ -26,6 +26,13 @@ ELECTION_TIMEOUT_MS_MAX = 50_000
 REQUEST_OVERHEAD_BYTES_MAX = 512 * 1024
 """How many bytes a gRPC message may have beyond the largest request."""
 
+_REQUEST_BYTES_MIN = 16
+"""No write is smaller, because each has a header with its ID."""
+
+_GRPC_KEEPALIVE_S = (7200.0, 20.0)
+_GRPC_PING_INTERVAL_MIN_S = 300.0
+"""grpc-go's defaults, which apply in etcd if a keepalive flag is not positive."""
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Config(Settings):
@@ -60,11 +67,25 @@ class Config(Settings):
                 raise ConfigError(f"{spec.name}: {error}") from None
             if value == 0 and spec.name in _ZERO_IS_DEFAULT:
                 object.__setattr__(self, spec.name, spec.default)
+        self._resolve_intervals()
         self._resolve_deprecated()
         feature_gates(self.feature_gates, self.release)
         self._check_urls()
         self._check_times()
+        self._check_limits()
         self._check_combinations()
+
+    def _resolve_intervals(self) -> None:
+        """Replace intervals that are too short for a timer."""
+        progress_s = self.watch_progress_notify_interval_s
+        if progress_s <= 0:
+            progress_s = Settings().watch_progress_notify_interval_s
+        for name, seconds in (
+            ("watch_progress_notify_interval_s", max(progress_s, 0.1)),  # as in etcd
+            ("backend_batch_interval_s", max(self.backend_batch_interval_s, 0.001)),
+            ("compaction_sleep_interval_s", max(self.compaction_sleep_interval_s, 0.0)),
+        ):
+            object.__setattr__(self, name, seconds)
 
     def _resolve_deprecated(self) -> None:
         """Apply `profile`; mark it and `transport` so that copies do not warn again."""
@@ -165,6 +186,26 @@ class Config(Settings):
                 f"--election-timeout[{election_ms}ms] is too long, and should be set "
                 f"less than {ELECTION_TIMEOUT_MS_MAX}ms"
             )
+        if (seconds := self.compact_hash_check_time_s) <= 0:
+            flag = self._spelled("compact-hash-check-time")
+            raise ConfigError(f"{flag} must be >0 (set to {seconds:g}s)")
+        if (seconds := self.corrupt_check_time_s) < 0:
+            flag = self._spelled("corrupt-check-time")
+            raise ConfigError(f"{flag} must be >=0 (set to {seconds:g}s)")
+
+    def _check_limits(self) -> None:
+        if (limit := self.compaction_batch_limit) < 0:
+            flag = self._spelled("compaction-batch-limit")
+            raise ConfigError(f"{flag} must be >=0 (set to {limit})")
+        if self.max_request_bytes < _REQUEST_BYTES_MIN:
+            raise ConfigError(
+                f"--max-request-bytes={self.max_request_bytes} is too small for any "
+                "write; raise it, or remove it to use the default"
+            )
+
+    def _spelled(self, name: str) -> str:
+        """Return a flag as the emulated release spells it."""
+        return f"--{name}" if self.release.has_flag(name) else f"--experimental-{name}"
 
     def _check_combinations(self) -> None:
         if self.logger == "capnslog" and self.release.logs_json:
@@ -178,7 +219,8 @@ class Config(Settings):
             parse_retention(mode, retention)
         except ValueError as error:
             raise ConfigError(
-                f"error parsing CompactionRetention: time: {error}"
+                f"error parsing CompactionRetention: time: {error} "
+                "(--auto-compaction-retention)"
             ) from None
         if self.enable_lease_checkpoint_persist and not self.enable_lease_checkpoint:
             raise ConfigError(
@@ -191,10 +233,6 @@ class Config(Settings):
                 f"largest request, --max-request-bytes={self.max_request_bytes}; raise "
                 "it, or set it to 0 for no limit"
             )
-        if not self.compact_hash_check_time_s:
-            name = "compact-hash-check-time"
-            prefix = "" if self.release.has_flag(name) else "experimental-"
-            raise ConfigError(f"--{prefix}{name} must be >0 (set to 0s)")
 
     def check_initial_cluster(self) -> None:
         """Check the initial cluster of a new member; a member with data ignores it.
@@ -370,6 +408,18 @@ class Config(Settings):
     def receive_bytes_max(self) -> int:
         """Largest gRPC message accepted from a client."""
         return self.max_request_bytes + REQUEST_OVERHEAD_BYTES_MAX
+
+    @property
+    def keepalive_s(self) -> tuple[float, float]:
+        """The effective keepalive interval and timeout; both must be positive."""
+        given = self.grpc_keepalive_interval_s, self.grpc_keepalive_timeout_s
+        return given if min(given) > 0 else _GRPC_KEEPALIVE_S
+
+    @property
+    def ping_interval_min_s(self) -> float:
+        """The effective `grpc_keepalive_min_time_s`."""
+        given = self.grpc_keepalive_min_time_s
+        return given if given > 0 else _GRPC_PING_INTERVAL_MIN_S
 
     @property
     def quota_bytes(self) -> int | None:

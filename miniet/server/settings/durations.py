@@ -57,13 +57,13 @@ def parse_retention(mode: str, text: str) -> int:
 
     A plain number means hours in mode `periodic`, revisions in mode `revision`. Any
     other text is a duration. In mode `revision`, the number of its nanoseconds is the
-    number of revisions: this rule is odd, but it is etcd's.
+    number of revisions: this rule is odd, but it is etcd's. As in etcd, a negative
+    duration keeps no history in mode `periodic`, and all of it in mode `revision`.
 
     Returns:
         Nanoseconds in mode `periodic`, revisions in mode `revision`; 0 = off.
     Raises:
-        ValueError: the text is neither a number nor a duration, or is negative. (etcd
-            accepts a negative duration, and then compacts without a pause.)
+        ValueError: the text is neither a number nor a duration.
     Source: etcd v3.4.9 embed/etcd.go, parseCompactionRetention.
     """
     if re.fullmatch(r"\+?[0-9]+", text):
@@ -73,5 +73,5 @@ def parse_retention(mode: str, text: str) -> int:
         return number if mode == "revision" else number * 3600 * NS_PER_S
     length = parse_duration_ns(text) if text else 0
     if length < 0:
-        raise ValueError(f'negative duration "{text}"')
+        return 1 if mode == "periodic" else 0
     return length

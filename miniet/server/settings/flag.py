@@ -101,7 +101,7 @@ def _check_seconds(value: object) -> None:
     is_number = isinstance(value, int | float) and not isinstance(value, bool)
     _refuse_unless(is_number, "a number of seconds", value)
     assert isinstance(value, int | float)
-    _refuse_unless(0 <= value < 2**63 / NS_PER_S, "0 to 292 years in seconds", value)
+    _refuse_unless(abs(value) <= 2**63 / NS_PER_S, "up to 292 years in seconds", value)
 
 
 def _check_urls(value: object) -> None:
@@ -131,12 +131,9 @@ def _parse_bool(text: str) -> bool:
 
 def _parse_seconds(text: str) -> float:
     try:
-        length_ns = parse_duration_ns(text)
+        return parse_duration_ns(text) / NS_PER_S
     except ValueError:
         raise ValueError("parse error") from None
-    if length_ns < 0:
-        raise ValueError("negative duration")
-    return length_ns / NS_PER_S
 
 
 def _integer(metavar: str, lowest: int, highest: int) -> Kind:

@@ -146,19 +146,19 @@ class Settings:
         "grpc-keepalive-min-time",
         DURATION,
         "5s",
-        "Minimum interval allowed between a client's pings; 0 = no limit.",
+        "Minimum interval allowed between a client's pings; 0 = 5m.",
     )
     grpc_keepalive_interval_s: float = _member(
         "grpc-keepalive-interval",
         DURATION,
         "2h",
-        "Idle time after which the server pings a client; 0 = never.",
+        "Idle time after which the server pings a client; 0 = 2h, with a 20s timeout.",
     )
     grpc_keepalive_timeout_s: float = _member(
         "grpc-keepalive-timeout",
         DURATION,
         "20s",
-        "Close the connection if a ping gets no response in this time; 0 = never.",
+        "Time to wait for a ping's response; 0 = 20s, with a 2h interval.",
     )
 
     feature_gates: str = _member(
@@ -429,13 +429,13 @@ class Settings:
         "experimental-compaction-sleep-interval compaction-sleep-interval",
         DURATION,
         "10ms",
-        "Pause between compaction batches.",
+        "Pause between compaction batches; 0 = none.",
     )
     watch_progress_notify_interval_s: float = _experimental(
         "experimental-watch-progress-notify-interval watch-progress-notify-interval",
         DURATION,
         "10m",
-        "Interval of progress notifications for idle watchers that request them.",
+        "Interval of watch progress notifications, at least 100ms; 0 = default.",
     )
     warning_apply_duration_s: float = _experimental(
         "experimental-warning-apply-duration warning-apply-duration",

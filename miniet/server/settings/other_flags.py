@@ -1,8 +1,9 @@
 """etcd flags that have no `Config` field.
 
-Flags that only tune the v2 API or bbolt accept any value. Profiling and per-package log
-flags cause a warning. A flag for any other missing feature is accepted while it is off
-and rejected when on: silently ignoring `--memory-mlock` would mislead the operator.
+Flags that only tune the v2 API or bbolt accept any value. Flags for profiling, log
+details and defragmentation at startup cause a warning. A flag for any other missing
+feature is accepted while it is off and rejected when on: silently ignoring
+`--memory-mlock` would mislead the operator.
 """
 
 from dataclasses import dataclass
@@ -27,7 +28,7 @@ class OtherFlag:
 
     nothing: the value that asks for nothing; None: every value does.
     reason: why miniet does not support other values.
-    is_diagnostic: the flag affects only logs or profiles, so a warning is enough.
+    is_diagnostic: clients do not depend on the flag, so a warning is enough.
     """
 
     kind: Kind
@@ -63,8 +64,9 @@ def _refused(names: str, kind: Kind, nothing: object, reason: str) -> None:
     OTHER_FLAGS.update(dict.fromkeys(names.split(), flag))
 
 
-def _warned(name: str, kind: Kind, nothing: object, reason: str) -> None:
-    OTHER_FLAGS[name] = OtherFlag(kind, nothing, reason, is_diagnostic=True)
+def _warned(names: str, kind: Kind, nothing: object, reason: str) -> None:
+    flag = OtherFlag(kind, nothing, reason, is_diagnostic=True)
+    OTHER_FLAGS.update(dict.fromkeys(names.split(), flag))
 
 
 # ---- about other members
@@ -149,7 +151,7 @@ _refused(
     False,
     "the database cannot be locked in memory; remove this setting",
 )
-_refused(
+_warned(
     "bootstrap-defrag-threshold-megabytes "
     "experimental-bootstrap-defrag-threshold-megabytes",
     UINT,
@@ -195,7 +197,7 @@ _unused(
     INT,
     "distributed-tracing-sampling-rate experimental-distributed-tracing-sampling-rate",
 )
-_refused(
+_warned(
     "warning-unary-request-duration experimental-warning-unary-request-duration",
     DURATION,
     0.3,

@@ -133,6 +133,45 @@ def test_zero_means_the_default(field_name: str) -> None:
 
 
 @pytest.mark.parametrize(
+    ("field_name", "given", "used"),
+    [
+        ("watch_progress_notify_interval_s", 0, 600),
+        ("watch_progress_notify_interval_s", -1, 600),
+        ("watch_progress_notify_interval_s", 1e-9, 0.1),
+        ("watch_progress_notify_interval_s", 5, 5),
+        ("backend_batch_interval_s", -1, 0.001),
+        ("backend_batch_interval_s", 1e-9, 0.001),
+        ("compaction_sleep_interval_s", -1, 0),
+        ("compaction_sleep_interval_s", 0, 0),
+    ],
+)
+def test_interval_is_fit_for_a_timer(field_name, given, used):
+    assert getattr(Config(**{field_name: given}), field_name) == used
+
+
+@pytest.mark.parametrize(
+    ("given", "used"),
+    [
+        ((1, 2), (1, 2)),
+        ((0, 2), (7200, 20)),
+        ((1, 0), (7200, 20)),
+        ((-1, 2), (7200, 20)),
+    ],
+)
+def test_keepalive_needs_both_settings(given, used):
+    interval_s, timeout_s = given
+    config = Config(
+        grpc_keepalive_interval_s=interval_s, grpc_keepalive_timeout_s=timeout_s
+    )
+    assert config.keepalive_s == used
+
+
+@pytest.mark.parametrize(("given", "used"), [(1, 1), (0, 300), (-1, 300)])
+def test_ping_interval_falls_back_to_that_of_grpc(given, used):
+    assert Config(grpc_keepalive_min_time_s=given).ping_interval_min_s == used
+
+
+@pytest.mark.parametrize(
     ("release", "snapshot_count", "memory_snapshot_count"),
     [("3.4", 100_000, 0), ("3.5", 100_000, 0), ("3.6", 10_000, 100)],
 )
@@ -232,7 +271,8 @@ REFUSALS: list[tuple[dict[str, Any], str]] = [
     ({"auto_compaction_mode": ""}, 'unknown auto-compaction-mode ""'),
     (
         {"auto_compaction_retention": "foo"},
-        'error parsing CompactionRetention: time: invalid duration "foo"',
+        'error parsing CompactionRetention: time: invalid duration "foo" '
+        "(--auto-compaction-retention)",
     ),
     (
         {"enable_lease_checkpoint_persist": True},
@@ -339,7 +379,7 @@ def test_setting_that_cannot_be_is_refused(settings: dict[str, Any], text: str) 
         ("snapshot_count", 1.5),
         ("max_concurrent_streams", 2**32),
         ("quota_backend_bytes", 2**63),
-        ("backend_batch_interval_s", -0.1),
+        ("backend_batch_interval_s", float("-inf")),
         ("backend_batch_interval_s", float("nan")),
         ("backend_batch_interval_s", float("inf")),
         ("backend_batch_interval_s", "100ms"),
@@ -393,6 +433,7 @@ def test_switch_refuses_what_go_refuses(text: str) -> None:
         ("snapshot_count", "1_000", 1000),
         ("quota_backend_bytes", "-1", -1),
         ("grpc_keepalive_interval_s", "1h30m", 5400.0),
+        ("grpc_keepalive_interval_s", "-5s", -5.0),
         ("listen_metrics_urls", "", ()),
         ("listen_metrics_urls", "http://b:1,http://a:1", ("http://a:1", "http://b:1")),
     ],
@@ -410,7 +451,6 @@ def test_text_is_read(field_name: str, text: str, value: object) -> None:
         ("max_concurrent_streams", "4294967296", "value out of range"),
         ("quota_backend_bytes", "-9223372036854775809", "value out of range"),
         ("grpc_keepalive_interval_s", "5", "parse error"),
-        ("grpc_keepalive_interval_s", "-5s", "negative duration"),
         ("initial_cluster_state", "foo", "invalid value"),
     ],
 )

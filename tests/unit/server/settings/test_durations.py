@@ -90,6 +90,8 @@ def test_any_text_is_read_or_refused(text: str) -> None:
         ("revision", "0", 0),
         ("revision", "1000", 1000),
         ("revision", "1us", 1000),
+        ("revision", "-1h", 0),
+        ("periodic", "-1h", 1),
     ],
 )
 def test_retention_counts_what_its_mode_says(
@@ -98,7 +100,7 @@ def test_retention_counts_what_its_mode_says(
     assert parse_retention(mode, text) == retention
 
 
-@pytest.mark.parametrize("text", ["foo", "-1", "-1h", "-1ns", "1.5"])
+@pytest.mark.parametrize("text", ["foo", "-1", "1.5"])
 @pytest.mark.parametrize("mode", ["periodic", "revision"])
 def test_what_is_no_retention_is_refused(mode: str, text: str) -> None:
     with pytest.raises(ValueError, match="duration"):
