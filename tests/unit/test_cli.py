@@ -216,6 +216,7 @@ def test_refusal_is_that_of_the_etcd_here(
     ours = invoke("serve", *words)
     assert ours.exit_code == theirs.returncode
     text = ours.stderr.removeprefix("miniet: ").partition(". See 'miniet")[0]
+    text = text.removesuffix(" (--auto-compaction-retention)")  # etcd names no flag
     # 3.5 logs the same texts inside JSON.
     assert text in (theirs.stdout + theirs.stderr).replace('\\"', '"')
 
