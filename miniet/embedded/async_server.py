@@ -308,14 +308,14 @@ class AsyncServer(Node):
     async def set_tracing(self, on: bool) -> None:
         """Turn tracemalloc on or off; see `Server.set_tracing`."""
         if on:
-            from miniet.embedded.trace import import_ahead
+            from miniet.embedded.trace_block import import_ahead
 
             await import_ahead(self._clients.are_local)
         await super().set_tracing(on)
 
     def trace_memory(self) -> "AbstractAsyncContextManager[MemoryTrace]":
         """Trace the server's allocations in a block; see `Server.trace_memory`."""
-        from miniet.embedded.trace import trace_memory
+        from miniet.embedded.trace_block import trace_memory
 
         return trace_memory(self, self._commit, self._clients.are_local)
 

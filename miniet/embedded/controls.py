@@ -325,8 +325,9 @@ class Controls(ABC):
 
     # ---- memory
 
-    def trace_memory(self) -> "AbstractContextManager[MemoryTrace]":
-        """Trace the server's allocations in a block, and their peak.
+    @contextmanager
+    def trace_memory(self) -> "Iterator[MemoryTrace]":
+        """Trace how the server's memory rises and falls during a block.
 
             with etcd.trace_memory() as trace:
                 ...
@@ -337,9 +338,19 @@ class Controls(ABC):
         Raises:
             RequestError: miniet is compiled, so tracemalloc cannot attribute memory.
         """
-        return self._measuring("trace_memory")
+        with self._measuring("trace_memory") as (link, block):
+            trace = link.value_of(block)
+            # The server's own copy of the trace does the measuring.
+            trace._remote_mark = partial(
+                link.call, "call_block", block, "_mark_when_idle"
+            )
+            try:
+                yield trace
+            finally:
+                trace._remote_mark = None
 
-    def memory_budget(self, limit: str | int) -> AbstractContextManager[None]:
+    @contextmanager
+    def memory_budget(self, limit: str | int) -> Iterator[None]:
         """Assert that a block's writes would grow a real etcd by at most `limit`.
 
         Args:
@@ -348,13 +359,14 @@ class Controls(ABC):
             AssertionError: the estimated growth exceeds `limit`. The message lists
                 the growth by component and key prefix.
         """
-        return self._measuring("memory_budget", limit)
+        with self._measuring("memory_budget", limit):
+            yield
 
     @contextmanager
-    def _measuring(self, name: str, *arguments: Any) -> Iterator[Any]:
+    def _measuring(self, name: str, *arguments: Any) -> Iterator[tuple[Link, int]]:
         link = self._link()
-        with link.within(name, *arguments) as value:
-            yield value
+        with link.block(name, *arguments) as block:
+            yield link, block
             if not link.is_open:
                 raise NotRunningError(
                     "the server stopped while its memory was measured"

@@ -1,31 +1,32 @@
-"""`MemoryTrace`: a tracemalloc diff of a block of code, by server component."""
+"""`MemoryTrace`: a server's memory during a block of code, by component."""
 
-import gc
 import os
 import tracemalloc
-from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import asynccontextmanager
+from base64 import b64encode
+from collections import Counter
+from collections.abc import Awaitable, Callable
+from dataclasses import replace
 from functools import cached_property
 from html import escape
-from importlib import import_module
 from pathlib import Path
+from typing import TYPE_CHECKING, Any
 
+from miniet.embedded import trace_table
+from miniet.embedded.trace_table import Row
 from miniet.memory import stacks
 from miniet.memory.capture import Capture
 from miniet.memory.compare import Growth, compare, line_growth
 from miniet.memory.components import Component
-from miniet.memory.peak import PeakFinder
+from miniet.memory.samples import BACKEND_ROWS, HEAP, Samples
 from miniet.memory.traced import Traced
-from miniet.server.member.tracing import LATE_IMPORTS
-from miniet.server.node import Node
-from miniet.server.rpc.workers import in_thread
-from miniet.units import KIB, signed_size
+from miniet.memory.turns import Turn
+from miniet.units import KIB, signed_size, size
 
-_Row = tuple[str, str, str, str]
-_SIDES = ("left", "right", "right", "left")
+if TYPE_CHECKING:
+    from miniet.report.html.page import Page
 
 _COUNTS = {
-    Component.RAFT: {"raft_entry_count": ("entry", "entries")},
+    Component.RAFT: {"raft_last_index": ("entry", "entries")},
     Component.MVCC: {
         "index_key_count": ("key", "keys"),
         "index_revision_count": ("revision", "revisions"),
@@ -37,30 +38,23 @@ _COUNTS = {
     },
     Component.SERVER: {"connection_count": ("connection", "connections")},
 }
-_BACKEND_ROWS = {
-    "backend size": "the file, not on the heap",
-    "backend size in use": "its pages that hold data",
-    "mapped backend": "its resident pages, part of RSS",
-}
-"""The rows below the heap. Diffs of captures have the same names for these sizes."""
-_LATE_IMPORTS = (*LATE_IMPORTS, "miniet.embedded.budget")
-"""Modules that a server imports on first use. They are no part of a block's growth."""
-_CLIENT_IMPORTS = ("miniet.client.etcd", "grpc._channel")
-"""The same for the built-in client; grpcio imports the second for its first channel."""
 _UNCERTAIN_BYTES = 32 * KIB
 """Older objects that the server replaces can look like this much growth."""
+_NOTICED_BYTES = 256 * KIB
+"""A component of this size gets a row, however large the others are."""
+_LEGEND_LINES_MAX = 35
 _ESTIMATE_NOTE = (
-    "~ Estimated from the counts: tracemalloc cannot see frees of memory allocated\n"
-    "  before tracing began. To measure them, call set_tracing(True) before writing."
+    "tracemalloc cannot see frees of memory that is older than the tracing. To measure "
+    "them, call set_tracing(True) before writing."
 )
 
 
 class MemoryTrace:
-    """How the server's memory changed during a block, and how high it rose.
+    """How the server's memory rose and fell during a block, and why.
 
     `print(trace)` shows a table, and `trace["raft log"]` is one row's growth in bytes.
-    Allocations of the calling code and its client are left out. All sizes are relative
-    to the start of the block.
+    Allocations of the calling code and its client are left out. Except in `timeline`,
+    sizes are relative to the start of the block.
 
     `trace["backend"]` counts only the backend's Python objects. Its pages are not on
     the heap: "backend size" is the file, "backend size in use" the part that holds
@@ -74,6 +68,13 @@ class MemoryTrace:
         self.before = before
         self.after: Capture | None = None
         self._highest: stacks.Lines = {}
+        self._samples = Samples()
+        self._turns: dict[str, Turn] = {}
+        self._etcd_notes: list[str] = []
+        # Set while the block runs.
+        self._mark: Callable[[str], None] | None = None
+        self._remote_mark: Callable[[str], None] | None = None
+        self._settle: Callable[[], Awaitable[None]] | None = None
 
     @property
     def by_component(self) -> dict[Component, int]:
@@ -114,13 +115,36 @@ class MemoryTrace:
         )
         return before, after
 
+    @property
+    def timeline(self) -> dict[str, list[Any]]:
+        """The sizes over time, as columns for pandas or matplotlib.
+
+        The columns are `time_s`, each row of the table, `is_measured` and `mark`. Sizes
+        are in bytes, and include what the server held before the block. Where
+        `is_measured` is false, the counts fill in between two measurements.
+        """
+        self._after()
+        return self._samples.columns()
+
+    def mark(self, label: str) -> None:
+        """Measure the server now, and name this point of the timeline.
+
+        Call it inside the block, after a stage. Do not `await` it.
+        """
+        if not isinstance(label, str) or not label.strip():
+            raise ValueError(f"a mark needs a text as its label, not {label!r}")
+        if (mark := self._remote_mark or self._mark) is None:
+            raise RuntimeError("this trace has ended; call mark() inside its block")
+        mark(label)
+
     def save_report(self, path: str | os.PathLike[str]) -> None:
-        """Write an HTML report with flame graphs of the growth, frees and peak."""
-        from miniet.report.html.memory import diff_page
+        """Write an HTML report with the timeline and flame graphs."""
         from miniet.report.html.writer import write_page
 
-        page = diff_page(self.before, self._after(), self._peak_lines(), self._rows())
-        Path(path).write_text(write_page(page), "utf-8")
+        Path(path).write_text(write_page(self._page()), "utf-8")
+
+    def __getstate__(self) -> dict[str, Any]:
+        return vars(self) | dict.fromkeys(("_mark", "_remote_mark", "_settle"))
 
     def __getitem__(self, name: str) -> int:
         if name == "key index":  # the label of earlier releases
@@ -128,75 +152,127 @@ class MemoryTrace:
         for component in Component:
             if name in (component, component.label):
                 return self.by_component.get(component, 0)
-        if name == "Python heap":
+        if name == HEAP:
             return self.total_bytes
-        if name in _BACKEND_ROWS:
+        if name in BACKEND_ROWS:
             growth = self._backend_growth()[name]
             if growth is None:
                 raise KeyError(f"{name!r} is unavailable on this operating system")
             return growth
-        labels = [*(component.label for component in Component), *_BACKEND_ROWS]
+        labels = [*(component.label for component in Component), *BACKEND_ROWS]
         known = ", ".join(map(repr, labels))
         raise KeyError(f"unknown component {name!r}; use one of {known}")
 
     def __repr__(self) -> str:
         if self.after is None:
             return "<MemoryTrace, incomplete>"
-        lines = [
-            f"{name:<22}{growth:>12}{peak:>15}  {note}".rstrip()
-            for name, growth, peak, note in self._rows()
-        ]
-        return "\n".join([*lines, _ESTIMATE_NOTE] if self.estimated else lines)
+        table = self._table(is_ascii=trace_table.needs_ascii())
+        return trace_table.write(table, [*self._legend(), *self._notes()])
 
     def _repr_html_(self) -> str | None:
         if self.after is None:
             return None
-        rows = [
-            "".join(
-                f'<{tag} style="text-align:{side}">{escape(cell)}</{tag}>'
-                for cell, side in zip(row, _SIDES, strict=True)
+        from miniet.report import plot
+
+        text = f"<pre>{escape(repr(self))}</pre>"
+        try:
+            png = b64encode(plot.trace_png(self._samples)).decode()
+        except plot.PlotsMissingError as error:
+            return f"{text}<p>{escape(str(error))}</p>"
+        about = "Memory by component over time"
+        return (
+            f'<img alt="{about}" width="800" src="data:image/png;base64,{png}">{text}'
+        )
+
+    def _page(self) -> "Page":
+        from miniet.report.html.memory import diff_page
+        from miniet.report.html.trace import with_timeline
+
+        diff = diff_page(self.before, self._after(), self._peak_lines())
+        table, notes = self._table(), self._notes()
+        return with_timeline(diff, self._samples, self._turns, table, notes)
+
+    async def _mark_when_idle(self, label: str) -> None:
+        """Serve the `mark` of a blocking `Server`, which can wait for the server."""
+        if (mark := self._mark) and self._settle:
+            await self._settle()
+            mark(label)
+
+    def _table(self, *, is_ascii: bool = False) -> list[tuple[str, str, str, str]]:
+        grown, estimated, samples = self.by_component, self.estimated, self._samples
+
+        def series(group: list[Component]) -> list[int]:
+            columns = (samples.series(component.label) for component in group)
+            return [*map(sum, zip(*columns, strict=True))]
+
+        def rise(sizes: list[int]) -> int:
+            return max(sizes) - sizes[0] if sizes else 0
+
+        def row(name: str, group: list[Component]) -> Row:
+            about, sizes = "~ " if estimated & {*group} else "", series(group)
+            growth = signed_size(sum(grown.get(c, 0) for c in group))
+            return Row(name, about + growth, about + signed_size(rise(sizes)), sizes)
+
+        weight = {c: max(abs(grown.get(c, 0)), rise(series([c]))) for c in Component}
+        noise_bytes = max(KIB, min(sum(weight.values()) // 100, _NOTICED_BYTES))
+        ordered = sorted(Component, key=weight.__getitem__, reverse=True)
+        turned = sum((-turn.changes for turn in self._turns.values()), Counter[str]())
+        shown = [
+            c
+            for c in ordered
+            if self._contents(c) or weight[c] >= noise_bytes or turned[c.label] >= KIB
+        ]
+        others = [c for c in ordered if c not in shown and weight[c]]
+        rows = [row(component.label, [component]) for component in shown]
+        rows += [row("smaller parts", others)] if others else []
+        rows.append(row(HEAP, ordered))
+        if self._is_near_zero:
+            rows[-1] = replace(rows[-1], growth="near 0")
+        for name, growth in self._backend_growth().items():
+            if growth is None:
+                rows.append(Row(name, "unavailable", ""))
+            else:
+                sizes = samples.series(name)
+                rows.append(
+                    Row(name, signed_size(growth), signed_size(rise(sizes)), sizes)
+                )
+        return trace_table.cells(rows, samples, self._turns, is_ascii=is_ascii)
+
+    @property
+    def _is_near_zero(self) -> bool:
+        return bool(self.estimated) and abs(self.total_bytes) < _UNCERTAIN_BYTES
+
+    def _legend(self) -> list[str]:
+        lines = [f"{t.symbol}: {t.describe(label)}" for label, t in self._turns.items()]
+        more_count = len(lines) - _LEGEND_LINES_MAX
+        if more_count > 0:
+            lines[-more_count:] = [f"{more_count:,} more marks are in trace.timeline."]
+        return lines
+
+    def _notes(self) -> list[str]:
+        notes, points = [], self._samples.all
+        if contents := ", ".join(filter(None, map(self._contents, Component))):
+            notes.append(f"Contents: {contents}.")
+        notes += self._etcd_notes
+        if (count := sum(point.is_measured for point in points)) < len(points):
+            notes.append(
+                f"tracemalloc measured {count} of {len(points)} points; the server's "
+                "counts fill in the rest."
             )
-            for position, row in enumerate(self._rows())
-            for tag in ["td" if position else "th"]
+        notes += [
+            f"~ {each.component.label}: measured "
+            f"{signed_size(each.after_bytes - each.before_bytes)}, less about "
+            f"{size(each.untraced_freed_bytes)} of older memory that it freed."
+            for each in self._growth().components
+            if each.is_estimated
         ]
-        note = f"<p>{escape(_ESTIMATE_NOTE)}</p>" if self.estimated else ""
-        return f"<table><tr>{'</tr><tr>'.join(rows)}</tr></table>{note}"
-
-    def _rows(self) -> list[_Row]:
-        grown, peak = self.by_component, self.peak_by_component
-        estimated = self.estimated
-
-        def weight(component: Component) -> int:
-            return max(abs(grown.get(component, 0)), abs(peak.get(component, 0)))
-
-        def row(name: str, group: list[Component], note: str = "") -> _Row:
-            about, at_most = ("~ ", "<= ") if estimated & {*group} else ("", "")
-            growth, top = (sum(by.get(c, 0) for c in group) for by in (grown, peak))
-            return name, about + signed_size(growth), at_most + signed_size(top), note
-
-        noise_bytes = max(KIB, sum(map(weight, Component)) // 100)
-        ordered = sorted(Component, key=weight, reverse=True)
-        shown = [c for c in ordered if self._contents(c) or weight(c) >= noise_bytes]
-        others = [c for c in ordered if c not in shown and weight(c)]
-        name, total, top, note = row("Python heap", ordered)
-        if estimated and abs(self.total_bytes) < _UNCERTAIN_BYTES:
-            total, note = "near 0", f"the rows' sum, {total}, is too small to estimate"
-        notes = {c: self._contents(c) for c in shown}
-        notes[Component.BACKEND] = "only Python objects; its pages are below"
-        pages = {
-            name: "unavailable" if growth is None else signed_size(growth)
-            for name, growth in self._backend_growth().items()
-        }
-        return [
-            ("Component", "Growth", "At peak", "Contents"),
-            *(row(c.label, [c], notes[c]) for c in shown),
-            *([row("smaller parts", others)] if others else []),
-            (name, total, top, note),
-            *((name, pages[name], "", note) for name, note in _BACKEND_ROWS.items()),
-        ]
+        if self._is_near_zero:
+            total = signed_size(self.total_bytes)
+            notes.append(f"~ The rows' sum, {total}, is too small to estimate.")
+        return [*notes, _ESTIMATE_NOTE] if self.estimated else notes
 
     def _backend_growth(self) -> dict[str, int | None]:
-        """Return the growth of each of `_BACKEND_ROWS`; None if it is unavailable."""
+        """Return the growth of each of `BACKEND_ROWS`; None if it is unavailable."""
         before, after = (
             capture.process.mapped_bytes if capture.process else None
             for capture in (self.before, self._after())
@@ -206,7 +282,7 @@ class MemoryTrace:
             self._count_growth("backend_in_use_bytes"),
             None if before is None or after is None else after - before,
         )
-        return dict(zip(_BACKEND_ROWS, sizes, strict=True))
+        return dict(zip(BACKEND_ROWS, sizes, strict=True))
 
     def _after(self) -> Capture:
         if self.after is None:
@@ -231,57 +307,15 @@ class MemoryTrace:
         return int(getattr(after, count) - getattr(before, count))
 
     def _contents(self, component: Component) -> str:
-        return ", ".join(
+        changes = [
             f"{growth:+,} {one if abs(growth) == 1 else many}"
             for count, (one, many) in _COUNTS.get(component, {}).items()
             if (growth := self._count_growth(count))
-        )
-
-
-async def import_ahead(has_clients: bool) -> None:
-    """Import what a traced block may need; best before tracing is switched on."""
-    modules = _LATE_IMPORTS + (_CLIENT_IMPORTS if has_clients else ())
-    await in_thread(lambda: [*map(import_module, modules)])
-
-
-@asynccontextmanager
-async def trace_memory(
-    server: Node, settle: Callable[[], Awaitable[None]], has_clients: bool = True
-) -> AsyncIterator[MemoryTrace]:
-    """Trace a block. Run this in the server's process; the trace can be pickled.
-
-    Args:
-        settle: waits until the server is idle and has committed.
-        has_clients: whether `client()` creates its clients in this process.
-    """
-    await import_ahead(has_clients)
-
-    async def read() -> Capture:
-        await settle()
-        # Garbage and the interpreter's free lists are traced, but nobody holds them.
-        gc.collect()
-        return await server.capture(with_snapshot=True)
-
-    await settle()
-    reader, holder = server._memory_reader(), object()
-    await reader.set_tracing(True, holder=holder)
-    try:
-        trace = MemoryTrace(await read())
-        with PeakFinder() as peak:
-            yield trace
-            after = await read()
-        if (
-            after.traced is None
-            or after.traced.since_s != _traced(trace.before).since_s
-        ):
-            raise RuntimeError(
-                "tracing was turned off inside trace_memory(), or the server has "
-                "restarted; end the block before that"
-            )
-        trace.after, trace._highest = after, stacks.with_source(peak.lines())
-    finally:
-        if server.is_running and server._memory_reader() is reader:
-            await reader.set_tracing(False, holder=holder)
+        ]
+        truncated = self._count_growth("raft_first_index")
+        if changes and component is Component.RAFT and truncated > 0:
+            changes[0] += f" ({truncated:,} truncated)"
+        return ", ".join(changes)
 
 
 def _traced(capture: Capture) -> Traced:

@@ -53,9 +53,13 @@ _PACKAGES = {component.value: component for component in Component} | {
     "peer": Component.SERVER,  # connections to other members
 }
 _FOLDERS = {
-    f"{ROOT.joinpath('miniet', package)}{sep}": component
-    for package, component in _PACKAGES.items()
-    for sep in ("/", "\\")
+    # The values that a range has read belong to the request, not to the keyIndex.
+    str(ROOT.joinpath("miniet", "mvcc", "range_query.py")): Component.SERVER,
+    **{
+        f"{ROOT.joinpath('miniet', package)}{sep}": component
+        for package, component in _PACKAGES.items()
+        for sep in ("/", "\\")
+    },
 }
 
 

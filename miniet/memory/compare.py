@@ -1,11 +1,13 @@
 """`compare`: find what has grown between two captures, and on which source line."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, fields, replace
 
 from miniet.memory.capture import Capture
 from miniet.memory.components import Component
+from miniet.memory.counts import Counts
 from miniet.memory.estimate import (
+    allocated_bytes_max,
     estimated_bytes,
     has_dropped_items,
     has_replaced_items,
@@ -43,6 +45,9 @@ class ComponentGrowth:
     largest change in bytes comes first."""
     untraced_freed_bytes: int = 0
     """Freed memory that was older than the trace, estimated from the counts."""
+    untraced_bytes: int = 0
+    """Memory at the first capture that was older than the trace, estimated from the
+    counts. `before_bytes` and `after_bytes` do not include it."""
 
     @property
     def growth_bytes(self) -> int:
@@ -93,8 +98,19 @@ def compare(a: Capture, b: Capture) -> Growth:
             "tracing began after the first capture, so only later growth is shown"
         )
     components, other_growth_bytes = _traced_growth(before, b.traced)
-    if before is not None:
-        components = [_with_untraced_frees(each, a, b) for each in components]
+    if before is not None and b.traced is not None:
+        older = untraced_bytes(a)
+        freed = untraced_frees(a, b.counts, b.traced.bytes_by_component)
+    else:
+        older, freed = estimated_bytes(a.counts), dict.fromkeys(Component, 0)
+    components = [
+        replace(
+            each,
+            untraced_freed_bytes=freed[each.component],
+            untraced_bytes=older[each.component],
+        )
+        for each in components
+    ]
     components = [each for each in components if each.lines or each.is_estimated]
     components.sort(key=lambda each: -abs(each.growth_bytes))
     if estimated := [each.component.label for each in components if each.is_estimated]:
@@ -140,31 +156,55 @@ def _traced_growth(
     return found, b.other_bytes - b.measurement_bytes - before
 
 
-def _with_untraced_frees(
-    growth: ComponentGrowth, a: Capture, b: Capture
-) -> ComponentGrowth:
-    """Add the frees that the counts show and tracemalloc could not see."""
+def untraced_bytes(capture: Capture) -> dict[Component, int]:
+    """Estimate what each component of a traced capture holds from before the trace.
+
+    That is at most what the trace lacks, and at most what existed when it began.
+    """
+    traced = capture.traced
+    assert traced is not None
+    sizes = {}
+    for component, held in estimated_bytes(capture.counts).items():
+        older = held - traced.bytes_by_component.get(component, 0)
+        if traced.untraced_bytes is not None:
+            older = min(older, traced.untraced_bytes.get(component, 0))
+        sizes[component] = max(older, 0)
+    return sizes
+
+
+def untraced_frees(
+    a: Capture, counts: Counts, traced: Mapping[Component, int]
+) -> dict[Component, int]:
+    """Estimate the frees since `a` that tracemalloc could not see.
+
+    They are the gap between the measured growth and that of the counts. A leak makes
+    the same gap, so a component cannot have freed more than it had, and no estimate
+    cancels growth beyond what the requests in between can have allocated.
+
+    Args:
+        counts, traced: the counts and the traced bytes now.
+    """
     assert a.traced is not None
-    component, measured = growth.component, growth.growth_bytes
-    held = estimated_bytes(a.counts)[component]
-    expected = estimated_bytes(b.counts)[component] - held
-    # Items that are older than the trace: at most those that the trace lacks, and at
-    # most those that existed when it began.
-    untraced = held - growth.before_bytes
-    if a.traced.untraced_bytes is not None:
-        untraced = min(untraced, a.traced.untraced_bytes.get(component, 0))
-    freed = measured - expected
-    if 2 * untraced <= held:  # the measurement covers most items
-        freed = min(freed, untraced)
-    if has_dropped_items(component, a.counts, b.counts):
-        is_significant = freed > abs(measured) // 50
-    elif has_replaced_items(component, a.counts, b.counts):
-        is_significant = freed > measured // 6
-    else:  # items may have been replaced, but a small gap is the estimate's error
-        is_significant = freed > measured // 2 + _NOISE_BYTES
-    if freed > 0 and is_significant:
-        return replace(growth, untraced_freed_bytes=freed)
-    return growth
+    before, after = estimated_bytes(a.counts), estimated_bytes(counts)
+    frees = dict.fromkeys(Component, 0)
+    for component, older in untraced_bytes(a).items():
+        if not older:
+            continue
+        measured = traced.get(component, 0) - a.traced.bytes_by_component.get(
+            component, 0
+        )
+        expected = after[component] - before[component]
+        explained = min(measured, allocated_bytes_max(component, a.counts, counts))
+        freed = min(explained - expected, older)
+        if has_dropped_items(component, a.counts, counts):
+            is_significant = freed > abs(measured) // 50
+        elif has_replaced_items(component, a.counts, counts):
+            is_significant = freed > measured // 6
+        else:  # items may have been replaced, but a small gap is the estimate's error
+            is_significant = freed > measured // 2 + _NOISE_BYTES
+        if freed > KIB and is_significant:
+            frees[component] = freed
+    return frees
 
 
 def _lines(traced: Traced | None, component: Component) -> Iterable[Line]:

@@ -12,6 +12,10 @@ from collections.abc import Mapping
 from miniet.memory.components import Component
 from miniet.memory.counts import Counts
 
+_REVISION_BYTES = 17
+_ITEM_BYTES_MAX = 400
+"""No entry, key, lease or event takes more than this, besides its payload."""
+
 # Bytes per item, by field of `Counts`. Slots in hash tables are mostly left out,
 # because the tables do not shrink when items are removed.
 _ITEM_BYTES: Mapping[Component, Mapping[str, int]] = {
@@ -21,7 +25,7 @@ _ITEM_BYTES: Mapping[Component, Mapping[str, int]] = {
         "index_key_count": 175 - 140,
         "index_generation_count": 140,
         "index_key_bytes": 1,
-        "index_revision_count": 17,
+        "index_revision_count": _REVISION_BYTES,
     },
     Component.LEASE: {
         "lease_count": 90,
@@ -45,6 +49,8 @@ _ITEM_BYTES: Mapping[Component, Mapping[str, int]] = {
     },
 }
 
+_EMPTY = dict.fromkeys(Component, 0)
+
 # Counts that rise when a component drops items, even if it gains more than it drops.
 _REMOVAL_MARKS = {
     Component.RAFT: "raft_first_index",
@@ -54,13 +60,48 @@ _REMOVAL_MARKS = {
 
 def estimated_bytes(counts: Counts) -> dict[Component, int]:
     """Return the Python memory of the items that each component holds."""
-    return {
-        component: sum(
-            size * getattr(counts, name)
-            for name, size in _ITEM_BYTES.get(component, {}).items()
-        )
-        for component in Component
-    }
+    sizes = _EMPTY.copy()
+    for component, items in _ITEM_BYTES.items():
+        for name, size in items.items():
+            sizes[component] += size * getattr(counts, name)
+    return sizes
+
+
+def allocated_bytes_max(component: Component, before: Counts, after: Counts) -> int:
+    """Return the most that the requests between two counts can have added and kept.
+
+    It includes items that replace dropped ones. More growth than this is a leak.
+    """
+    added: int = sum(
+        size * max(getattr(after, name) - getattr(before, name), 0)
+        for name, size in _ITEM_BYTES.get(component, {}).items()
+    )
+    entries = max(after.raft_last_index - before.raft_last_index, 0)
+    puts = max(after.put_total - before.put_total, 0)
+    put_bytes = max(after.put_bytes_total - before.put_bytes_total, 0)
+    key_bytes = after.index_key_bytes // max(after.index_key_count, 1)
+    match component:
+        case Component.RAFT:
+            return added + _ITEM_BYTES_MAX * (entries + puts) + put_bytes
+        case Component.MVCC:
+            # Each put, delete or compaction of a key replaces its packed revisions.
+            deletes = max(before.key_count + puts - after.key_count, 0)
+            written = before.index_revision_count + puts + deletes
+            changes = puts + deletes + max(written - after.index_revision_count, 0)
+            packed_bytes = _REVISION_BYTES * after.index_revision_count
+            return added + changes * (_ITEM_BYTES_MAX + key_bytes) + packed_bytes
+        case Component.LEASE:
+            return (
+                added + _ITEM_BYTES_MAX * entries + puts * (_ITEM_BYTES_MAX + key_bytes)
+            )
+        case Component.WATCH:
+            events = min(puts + entries, after.held_event_count)
+            return (
+                added
+                + _ITEM_BYTES_MAX * events
+                + min(put_bytes, after.held_event_bytes)
+            )
+    return added
 
 
 def has_dropped_items(component: Component, before: Counts, after: Counts) -> bool:

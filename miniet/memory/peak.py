@@ -8,13 +8,15 @@ all blocks there if the process has grown enough for a new peak.
 
 import time
 import tracemalloc
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from threading import Lock
 from types import TracebackType
 from typing import Self
 
 from miniet import steps
+from miniet.clock import monotonic
 from miniet.memory.attribution import owner_of
+from miniet.memory.components import Component
 from miniet.memory.stacks import Lines, Stack, attribute, current_traces, sizes_by_stack
 
 # A sample takes about a microsecond per block, so a peak must exceed the last one by a
@@ -33,11 +35,19 @@ class PeakFinder:
     """Watches the checkpoints of all servers in the process during a `with` block.
 
     Tracing must be on. Servers pause while the finder takes a sample.
+
+    Args:
+        on_sample: gets each component's bytes from every sample at a checkpoint.
     """
 
-    def __init__(self) -> None:
+    def __init__(
+        self, on_sample: Callable[[Mapping[Component, int]], None] = lambda _: None
+    ) -> None:
+        self._on_sample = on_sample
+        self.paused_s = 0.0
+        """The time that samples have taken."""
         self._sampling = Lock()  # servers on several threads reach checkpoints
-        self._is_owned: dict[Stack, bool] = {}
+        self._owners: dict[Stack, Component | None] = {}
         self._peak: Mapping[Stack, list[int]] = {}
         # Bytes of the components: at the start, and at the peak.
         self._start_bytes = self._peak_bytes = 0
@@ -64,6 +74,11 @@ class PeakFinder:
         """Return what each line of each component held at the peak."""
         return attribute(self._peak)[0]
 
+    def measure(self) -> dict[Component, int]:
+        """Take a sample now, and return each component's traced bytes."""
+        with self._sampling:
+            return self._sample()
+
     def _check(self) -> None:
         traced_bytes = tracemalloc.get_traced_memory()[0]
         if traced_bytes < self._low_bytes:
@@ -75,7 +90,7 @@ class PeakFinder:
             return
         try:
             if traced_bytes >= self._record_bytes:
-                self._sample()
+                self._on_sample(self._sample())
             else:
                 self._recheck()
         finally:
@@ -85,14 +100,16 @@ class PeakFinder:
         allowed_s = _RECHECK_S + _RECHECK_SHARE * (time.process_time() - self._began_s)
         if self._recheck_s < allowed_s:
             began_s = time.thread_time()
-            self._sample()
+            self._on_sample(self._sample())
             self._recheck_s += time.thread_time() - began_s
 
-    def _sample(self, *, is_first: bool = False) -> None:
+    def _sample(self, *, is_first: bool = False) -> dict[Component, int]:
+        began_s = monotonic()
         traces = current_traces()
         block_count, sizes = len(traces), sizes_by_stack(traces)
         del traces
-        held_bytes = self._held_bytes(sizes)
+        held = self._by_component(sizes)
+        held_bytes = sum(held.values())
         if is_first:
             self._start_bytes = held_bytes
         if held_bytes >= self._peak_bytes:
@@ -106,9 +123,15 @@ class PeakFinder:
         self._low_bytes = tracemalloc.get_traced_memory()[0]
         self._rise_bytes = self._peak_bytes - held_bytes + margin_bytes
         self._record_bytes = max(self._record_bytes, self._low_bytes + margin_bytes)
+        self.paused_s += monotonic() - began_s
+        return held
 
-    def _held_bytes(self, sizes: Mapping[Stack, list[int]]) -> int:
-        is_owned = self._is_owned
-        for stack in sizes.keys() - is_owned.keys():
-            is_owned[stack] = owner_of(stack) is not None
-        return sum(sum(blocks) for stack, blocks in sizes.items() if is_owned[stack])
+    def _by_component(self, sizes: Mapping[Stack, list[int]]) -> dict[Component, int]:
+        owners, held = self._owners, dict.fromkeys(Component, 0)
+        for stack in sizes.keys() - owners.keys():
+            owner = owner_of(stack)
+            owners[stack] = owner[0] if owner else None
+        for stack, blocks in sizes.items():
+            if component := owners[stack]:
+                held[component] += sum(blocks)
+        return held

@@ -1,16 +1,30 @@
 """`KeySpace`: the part of the store that transactions read and change."""
 
 from collections.abc import Callable, Iterable
+from typing import Protocol
 
 from miniet.errors import InvariantError
 from miniet.mvcc.errors import StorePoisonedError
 from miniet.mvcc.kv import Event
 from miniet.mvcc.ports import Backend, LeaseAttacher
+from miniet.mvcc.range_query import RangeQuery
 from miniet.mvcc.tree_index import TreeIndex
 from miniet.releases import Release
 from miniet.steps import Steps
 
 PrepareChanges = Callable[[int, Iterable[Event]], Steps[Callable[[], None]]]
+
+
+class ReadObserver(Protocol):
+    """Is called before the reads of many records; it must change no state."""
+
+    def on_range(self, query: RangeQuery, at: int) -> None:
+        """A client's range is about to be read at main revision `at`."""
+        ...
+
+    def on_history(self, first: int, last: int) -> None:
+        """The changes of these main revisions are about to be read for watchers."""
+        ...
 
 
 class KeySpace:
@@ -42,6 +56,7 @@ class KeySpace:
         self.lessor = lessor
         self.on_changes: Callable[[int, list[Event]], None] | None = None
         self.prepare_changes: PrepareChanges | None = None
+        self.read_observers: list[ReadObserver] = []
         self.is_loading = False
         # The compact revision that each open `PinnedTxn` saw, oldest first.
         self._pins: list[int] = []

@@ -250,7 +250,7 @@ class RangeReader:
         query, at = self._query, self._at
         if not query.has_filter:
             return entries
-        return [entry for entry in entries if _passes(query, entry.get(at))]
+        return [entry for entry in entries if passes_filters(query, entry.get(at))]
 
     def _sort_steps(self, needed: int) -> Steps[tuple[list[_Row], int]]:
         """Sort the first `needed` keys that pass the filters.
@@ -331,7 +331,8 @@ def _needed(query: RangeQuery) -> int:
     return _ALL
 
 
-def _passes(query: RangeQuery, found: Found | None) -> bool:
+def passes_filters(query: RangeQuery, found: Found | None) -> bool:
+    """Return whether a key exists, and is within the query's revision bounds."""
     if found is None:
         return False
     mod, _, create, _ = found

@@ -31,7 +31,7 @@ from miniet.mvcc.revision import parse_revision_key, revision_key
 from miniet.mvcc.txn import PinnedTxn, ReadTxn, WriteTxn
 from miniet.releases import BASE_RELEASE, Release
 from miniet.schema import FINISHED_COMPACT_KEY, SCHEDULED_COMPACT_KEY
-from miniet.steps import Steps, drain, finish
+from miniet.steps import Steps, checkpoint, drain, finish
 
 _HASHES_KEPT: Final = 10
 """Compactions whose hashes etcd keeps."""
@@ -168,6 +168,8 @@ class Store(KeySpace):
         The oldest change comes first. Changes below the compact revision may be
         missing. Writes may happen while iterating.
         """
+        for observer in self.read_observers:
+            observer.on_history(from_revision, to_revision)
         start = revision_key(max(from_revision, 0), 0)
         end = revision_key(max(to_revision + 1, 0), 0)
         for records, _ in scan_records(self.batch_tx, start, end):
@@ -233,6 +235,7 @@ class Store(KeySpace):
             return True
         if not job.is_index_done:
             job.step_index(self.index)
+            checkpoint()
             return True
         deleted_before = job.deleted_count
         is_full = job.step_records(self.batch_tx, batch_limit)

@@ -132,6 +132,10 @@ def _component(found: ComponentGrowth) -> Sequence[str]:
             f"also freed about {size(found.untraced_freed_bytes)} older than the trace"
         )
     before, after = size(found.before_bytes), size(found.after_bytes)
+    if found.untraced_bytes > found.before_bytes // 50 + KIB:
+        before_bytes = found.before_bytes + found.untraced_bytes
+        before = f"about {size(before_bytes)}"
+        after = f"about {size(before_bytes + found.growth_bytes)}"
     return found.component.label, before, after, growth, note
 
 

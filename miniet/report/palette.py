@@ -1,6 +1,7 @@
 """The colour of each part of the ledger, in the HTML report and in PNG plots."""
 
 from miniet.doctor.parts import Part
+from miniet.memory.components import Component
 
 COLOURS = {
     Part.RAFT_LOG: "#D55E00",
@@ -30,3 +31,22 @@ COLOURS = {
 }
 """In stacking order. The seven most common live parts have the colour-blind-safe
 palette of Okabe and Ito; overhead has muted tones that differ in lightness."""
+
+PART_OF = {
+    Component.RAFT: Part.RAFT_LOG,
+    Component.MVCC: Part.INDEX,
+    Component.BACKEND: Part.MAPPED_FILE,
+    Component.LEASE: Part.LEASES,
+    Component.WATCH: Part.WATCHERS,
+    Component.WAL: Part.BUFFERS,
+    Component.ENGINE: Part.V2_STORE,
+    Component.SERVER: Part.CONNECTIONS,
+}
+"""Each component borrows the colour of a part of the ledger."""
+
+LINE_STYLES = {
+    "backend size": ("#5C6675", "solid"),
+    "backend size in use": ("#882255", "dash"),
+    "mapped backend": (COLOURS[Part.MAPPED_FILE], "area"),
+}
+"""How a trace draws the backend's three sizes."""

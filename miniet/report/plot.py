@@ -1,4 +1,4 @@
-"""PNG plots of a run: its answer, RSS over time, predicted and measured memory, growth.
+"""PNG plots: a lab run's answer, RSS, prediction and growth, and a trace's timeline.
 
 matplotlib is an optional extra and is imported when a plot is made.
 """
@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterator, Sequence
+from io import BytesIO
 from pathlib import Path
 from textwrap import fill
 from typing import TYPE_CHECKING, Any
@@ -15,17 +16,18 @@ from miniet.deprecated import keep_old_names
 from miniet.doctor.parts import Part
 from miniet.errors import MinietError
 from miniet.memory.components import Component
+from miniet.memory.samples import HEAP, Samples
 from miniet.predict.prediction import Band
 from miniet.report.labels import stage_label
-from miniet.report.palette import COLOURS
+from miniet.report.palette import COLOURS, LINE_STYLES, PART_OF
 from miniet.report.run import BYTES, Chart, Run, Variant
 from miniet.report.series import (
-    Moment,
     component_growth,
     growth_above,
     moments,
     series_colours,
 )
+from miniet.terminal import escape
 from miniet.units import KIB, MIB, size
 
 if TYPE_CHECKING:
@@ -38,6 +40,8 @@ _WIDTH_IN = 8.0
 _DPI = 150  # 1,200 pixels: sharp where a page shows it at 800
 _VISIBLE = 0.005
 """Smallest part to draw and to name in the legend, as a share of the largest total."""
+_MARKS_MAX = 16
+"""The most marks of a trace that get a name."""
 _SHARED_RATIO = 10
 """Panels share an axis unless one peak is this many times another."""
 _CHARACTER = 0.0098
@@ -94,6 +98,59 @@ def drawings(run: Run) -> Iterator[tuple[str, Canvas]]:
             yield "prediction", _prediction(predicted)
         if grown:
             yield "growth", _growth(grown)
+
+
+def trace_png(samples: Samples) -> bytes:
+    """Draw a trace's stacked heap above its backend, with the marks.
+
+    Raises:
+        PlotsMissingError: matplotlib is not installed.
+    """
+    try:
+        from matplotlib import rc_context
+    except ImportError as error:
+        raise PlotsMissingError from error
+    times = [sample.time_s for sample in samples.all]
+    visible = _VISIBLE * max(samples.series(HEAP))
+    shown = [c for c in Component if max(samples.series(c.label)) > visible]
+    with rc_context(_STYLE):
+        canvas, (heap, backend) = _panels([2.3, 1.2], sharex=True)
+        heap.stackplot(
+            times,
+            *([n / MIB for n in samples.series(c.label)] for c in shown or Component),
+            labels=[component.label for component in shown],
+            colors=[COLOURS[PART_OF[c]] for c in shown or Component],
+            linewidth=0,
+        )
+        for row, (colour, style) in LINE_STYLES.items():
+            sizes = [n / MIB for n in samples.series(row)]
+            if style != "area":
+                line = "--" if style == "dash" else "-"
+                backend.plot(times, sizes, line, color=colour, label=row)
+            elif any(sizes):
+                backend.fill_between(times, sizes, color=colour, label=row, linewidth=0)
+        heap.set(ylabel="Python heap, MiB", xlim=(0, times[-1]), ylim=(0, None))
+        backend.set(ylabel="Backend, MiB", xlabel="time, s", ylim=(0, None))
+        marks: dict[str, list[float]] = {}
+        for sample in samples.all:
+            for label in sample.marks:
+                marks.setdefault(label, []).append(sample.time_s)
+        named = [*marks.items()][:_MARKS_MAX]
+        _mark_stages(heap, [(found[0], escape(label)) for label, found in named])
+        repeated = [time_s for _, found in named for time_s in found[1:]]
+        heap.vlines(
+            repeated,
+            0.96,
+            1,
+            "black",
+            transform=heap.get_xaxis_transform(),
+            linewidth=0.7,
+        )
+        canvas.legend(loc="outside lower center", ncols=4)
+        canvas.savefig(
+            png := BytesIO(), dpi=_DPI, facecolor="white", metadata={"Software": None}
+        )
+    return png.getvalue()
 
 
 def _lesson(charts: Sequence[Chart]) -> Canvas:
@@ -188,7 +245,7 @@ def _resident(variants: Sequence[Variant]) -> Canvas:
             linewidth=0,
         )
         panel.set_xlim(times[0], times[-1] or 1)
-        levels = _mark_stages(panel, [point for point in points if point.stage])
+        levels = _mark_stages(panel, [(p.time_s, p.stage) for p in points if p.stage])
         panel.set_title(variant.name, pad=6 + 11 * levels)
         panel.set_ylabel("RSS above\nidle, MiB")
         panel.yaxis.set_major_formatter(_thousands)
@@ -205,7 +262,7 @@ def _growth_over_time(variant: Variant) -> list[dict[Part, int]]:
     return [growth_above(ledgers[0], ledger) for ledger in ledgers]
 
 
-def _mark_stages(panel: Axes, points: Sequence[Moment]) -> int:
+def _mark_stages(panel: Axes, stages: Sequence[tuple[float, str]]) -> int:
     """Mark the end of each stage; names that would overlap go on a higher line.
 
     Returns:
@@ -213,23 +270,24 @@ def _mark_stages(panel: Axes, points: Sequence[Moment]) -> int:
     """
     begin, end = panel.get_xlim()
     taken: list[float] = []
-    for point in points:
-        place = (point.time_s - begin) / (end - begin)
-        width = _CHARACTER * len(point.stage)
+    for time_s, name in stages:
+        place = (time_s - begin) / (end - begin)
+        width = _CHARACTER * len(name)
         is_left = place + width > 1
         left = place - width if is_left else place
         level = next((n for n, to in enumerate(taken) if to < left), len(taken))
         taken[level : level + 1] = [left + width]
-        line = panel.axvline(point.time_s, color="black", linewidth=0.7, linestyle=":")
+        line = panel.axvline(time_s, color="black", linewidth=0.7, linestyle=":")
         line.set_clip_on(False)
         panel.annotate(
-            point.stage,
+            name,
             (place, 1),
             xycoords="axes fraction",
             xytext=(-2 if is_left else 2, 3 + 11 * level),
             textcoords="offset points",
             ha="right" if is_left else "left",
             fontsize=8.5,
+            parse_math=False,
         )
     return len(taken)
 

@@ -7,6 +7,7 @@ from miniet.doctor.ledger import Ledger
 from miniet.doctor.timeline import EventKind
 from miniet.memory.records import to_json
 from miniet.report.html.page import Age, Track
+from miniet.report.palette import LINE_STYLES
 from miniet.report.series import growth_above
 from miniet.terminal import escape
 
@@ -49,8 +50,17 @@ def track_json(track: Track) -> dict[str, Any]:
     return {
         "name": escape(track.name),
         "summary": timeline.summary,
-        "isRelative": bool(track.milestones),
-        "opensAtPeak": any(event.kind in _INCIDENTS for event in timeline.events),
+        "isRelative": bool(track.milestones or track.lines),
+        "opensAtPeak": bool(track.lines)
+        or any(event.kind in _INCIDENTS for event in timeline.events),
+        "lines": [
+            {"name": name, "sizes": sizes, "style": LINE_STYLES[name]}
+            for name, sizes in track.lines.items()
+        ],
+        "marks": [
+            {"glyph": mark.symbol, "text": escape(mark.text), "points": mark.points}
+            for mark in track.marks
+        ],
         "points": [
             {
                 "time": point.time_s,

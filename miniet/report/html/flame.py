@@ -11,21 +11,10 @@ from miniet.doctor.parts import Part
 from miniet.memory.compare import Growth
 from miniet.memory.components import Component
 from miniet.memory.traced import Line
-from miniet.report.palette import COLOURS
+from miniet.report.palette import COLOURS, PART_OF
 from miniet.units import counted, size
 
 _WIDTH_CHARACTERS = 160
-_PARTS = {
-    Component.RAFT: Part.RAFT_LOG,
-    Component.MVCC: Part.INDEX,
-    Component.BACKEND: Part.MAPPED_FILE,
-    Component.LEASE: Part.LEASES,
-    Component.WATCH: Part.WATCHERS,
-    Component.WAL: Part.BUFFERS,
-    Component.ENGINE: Part.V2_STORE,
-    Component.SERVER: Part.CONNECTIONS,
-}
-"""Each component borrows the colour of a part of the ledger."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,8 +52,8 @@ def growth_flames(growth: Growth) -> tuple[Flame, Flame]:
         for component, lines in changes.items()
     }
     unseen = {each.component: each.untraced_freed_bytes for each in growth.components}
-    freed = replace(grown("Freed", negated), estimated_bytes=unseen)
-    return grown("Allocated", changes), freed
+    freed = replace(grown("Net decrease", negated), estimated_bytes=unseen)
+    return grown("Net growth", changes), freed
 
 
 def flame_json(flame: Flame) -> dict[str, Any]:
@@ -73,7 +62,7 @@ def flame_json(flame: Flame) -> dict[str, Any]:
     bars = [_Bar("all", "", total, "all components", colour=COLOURS[Part.FREED_HEAP])]
     for component in Component:
         if flame.size_of(component):
-            colour = COLOURS[_PARTS[component]]
+            colour = COLOURS[PART_OF[component]]
             bars += (replace(bar, colour=colour) for bar in _bars(flame, component))
     return {
         "title": f"{flame.title}: {size(total)}",

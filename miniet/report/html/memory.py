@@ -1,7 +1,6 @@
 """Build the pages of a capture and of a diff, with their flame graphs."""
 
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import replace
 
 from miniet.doctor.ledger import Ledger
 from miniet.memory.capture import Capture
@@ -13,7 +12,6 @@ from miniet.report.document import Document
 from miniet.report.html.flame import Flame, grown, growth_flames
 from miniet.report.html.page import Page
 from miniet.report.pages import capture_page, growth_page
-from miniet.report.sheet import Column, Sheet
 
 
 def memory_page(
@@ -30,31 +28,16 @@ def diff_page(
     before: Capture,
     after: Capture,
     peak: Mapping[Component, Sequence[Line]] | None = None,
-    table: Sequence[Sequence[str]] = (),
 ) -> Page:
     """Return the report of two captures; it opens on the largest change.
 
     Args:
         peak: the growth of each line at the highest moment between the captures.
-        table: the header and the rows of a trace, as it prints them.
     """
     flames = [*growth_flames(compare(before, after))]
     flames.append(grown("Allocated at peak", peak or {}))
     flames.sort(key=lambda flame: -flame.total_bytes)
-    page = _page(growth_page(before, after), flames)
-    if not table:
-        return page
-    header, *rows = table
-    columns = [
-        Column(name=name, is_text=name in (header[0], header[-1])) for name in header
-    ]
-    note = (
-        "~ marks an estimate from the counts."
-        if any("~" in row[1] for row in rows)
-        else ""
-    )
-    sheet = Sheet(title="Trace", columns=columns, rows=rows, note=note)
-    return replace(page, details=[sheet, *page.details])
+    return _page(growth_page(before, after), flames)
 
 
 def _page(document: Document, flames: Iterable[Flame]) -> Page:

@@ -5,6 +5,7 @@ from dataclasses import dataclass, field
 from typing import Literal
 
 from miniet.doctor.ledger import Ledger
+from miniet.doctor.parts import Part
 from miniet.doctor.timeline import Timeline
 from miniet.inspection.model import Inspection
 from miniet.predict import Band
@@ -32,6 +33,16 @@ class Milestone:
 
 
 @dataclass(frozen=True, slots=True)
+class Mark:
+    """Something that happened in a trace, once or repeatedly."""
+
+    symbol: str
+    text: str
+    points: Sequence[int]
+    """Indexes of the timeline's points."""
+
+
+@dataclass(frozen=True, slots=True)
 class Track:
     """The memory of one member, or of one variant of a lab run."""
 
@@ -43,6 +54,9 @@ class Track:
     """The idle server. With it, the page draws only the growth above it."""
     peaks: Collection[int] = ()
     """Indexes of the points that are peaks between two readings."""
+    lines: Mapping[str, Sequence[int]] = field(default_factory=dict)
+    """A trace's sizes that are not part of the stack, with a value for each point."""
+    marks: Sequence[Mark] = ()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -98,3 +112,5 @@ class Page:
     findings: Sequence[Card] = ()
     folds: Sequence[Fold] = ()
     details: Sequence[Block] = ()
+    part_labels: Mapping[Part, str] = field(default_factory=dict)
+    """Other names for parts of the ledger."""

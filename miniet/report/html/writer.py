@@ -47,7 +47,12 @@ def write_page(page: Page, *, is_served: bool = False, refresh_s: float = 0) -> 
         scripts.append(plotly)  # last, so that the ledger appears without delay
     data = {
         "parts": [
-            {"id": part, "label": part.label, "colour": colour, "isLive": part.is_live}
+            {
+                "id": part,
+                "label": page.part_labels.get(part, part.label),
+                "colour": colour,
+                "isLive": part.is_live,
+            }
             for part, colour in COLOURS.items()
         ],
         **_readings(page),

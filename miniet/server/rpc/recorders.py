@@ -19,6 +19,7 @@ from miniet.engine.auth_calls import AuthRequest
 from miniet.engine.requests import Request
 from miniet.server.rpc.rpc_errors import Code
 from miniet.server.rpc.statistics import RequestStatistics
+from miniet.steps import checkpoint
 
 LARGE_RESPONSE_BYTES: Final = 64 * 1024
 """Responses of this size or more are counted until their call ends."""
@@ -326,6 +327,7 @@ class CallMetrics:
         self.response_in_flight_bytes = held_bytes
         if held_bytes > self.response_in_flight_bytes_max:
             self.response_in_flight_bytes_max = held_bytes
+        checkpoint()
 
     def let_go(self, response_bytes: int) -> None:
         """Stop counting a large response: the client has received it, or has left."""

@@ -25,7 +25,7 @@ function size(bytes) {
 const utc = (seconds) => new Date(seconds * 1000).toISOString().slice(0, 23).replace("T", " ");
 
 function timeLabel(track, seconds) {
-  return track.isRelative ? `${seconds.toFixed(1)} s` : utc(seconds).slice(0, 19);
+  return track.isRelative ? `${seconds.toFixed(track.lines.length ? 2 : 1)} s` : utc(seconds).slice(0, 19);
 }
 
 /** Give `node` the children of `model` by changing only what differs, so that focus,

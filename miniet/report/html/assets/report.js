@@ -31,7 +31,7 @@ function selectTrack(index) {
 }
 
 /** Return the buttons below the chart. Each steps through its points in turn. */
-function jumps({ points, events, isRelative }, selected) {
+function jumps({ points, events, marks, isRelative }, selected) {
   const stages = points.filter(({ milestone }) => milestone);
   const targets = stages.map((point, index) => [`${index + 1}: ${point.milestone.name}`, [point]]);
   for (const [kind, { glyph, label }] of Object.entries(EVENTS)) {
@@ -39,6 +39,7 @@ function jumps({ points, events, isRelative }, selected) {
     const count = found.length > 1 ? ` ×${found.length}` : "";
     if (found.length) targets.push([`${glyph} ${label}${count}`, found]);
   }
+  for (const mark of marks) targets.push([`${mark.glyph}: ${mark.text}`, mark.points.map((place) => points[place])]);
   targets.push(["Peak", [peakOf(points)]]);
   if (!isRelative) targets.push(["Latest", [points.at(-1)]]);
   return targets.map(([label, found]) => ({
@@ -55,6 +56,10 @@ function describeMoment(track, point) {
   if (point.milestone?.predicted) {
     const { low, likely, high } = point.milestone.predicted;
     return `Predicted RSS of etcd at this stage: ${size(likely)} (${size(low)} to ${size(high)}).`;
+  }
+  if (track.lines.length) {
+    const place = track.points.indexOf(point);
+    return track.lines.map(({ name, sizes }) => `${name} ${size(sizes[place])}`).join(" · ");
   }
   return track.events
     .filter((event) => event.point === point)
@@ -86,6 +91,7 @@ function showReport() {
   showChoices(byId("tracks"), tabs.length > 1 ? tabs : []);
   for (const event of track.events) event.point ??= nearest(track.points, event.time);
   byId("memory").hidden = !peakOf(track.points).total;
+  byId("memory").classList.toggle("trace", track.lines.length > 0);
   byId("timeline").hidden = byId("memory").hidden || track.points.length < 2;
   const pieces = track.summary.split(/(\d{4}-\d\d-\d\d)/); // every second one is a date
   byId("shape").replaceChildren(...pieces.map((text, index) => (index % 2 ? element("time", {}, text) : text)));

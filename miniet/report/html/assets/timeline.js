@@ -15,6 +15,8 @@ const EVENTS = {
 const LIMIT_RATIO_MAX = 3;
 // The width that a time label needs, including the space to the next.
 const TICK_PIXELS = 100;
+// The share of a trace's chart that lies below its marks.
+const TRACE_TOP = 0.86;
 
 const themed = (name) => getComputedStyle(document.body).getPropertyValue(`--${name}`);
 const xOf = (track, seconds) => (track.isRelative ? seconds : utc(seconds));
@@ -83,6 +85,41 @@ function limitTrace(track, unit, peak) {
   };
 }
 
+/** Return the backend's sizes in a trace, for a panel below the stack. */
+function lineTraces(track, unit) {
+  return [...track.lines].reverse().map(({ name, sizes, style: [colour, dash] }) => ({
+    x: track.points.map(({ time }) => time),
+    y: sizes.map((bytes) => bytes / unit),
+    text: sizes.map(size),
+    name,
+    yaxis: "y3",
+    mode: "lines",
+    showlegend: true,
+    line: dash === "area" ? { color: colour, width: 0 } : { color: colour, width: 2, dash },
+    ...(dash === "area" && { fill: "tozeroy", fillcolor: colour }),
+    hovertemplate: `${name}: %{text}<extra></extra>`,
+  }));
+}
+
+/** Return the unit and the suffix of an axis that reaches `bytes`. */
+function unitOf(bytes, isTrace) {
+  if (isTrace && bytes < 2 ** 21) return [2 ** 10, " KiB"];
+  return bytes >= 2 ** 32 ? [2 ** 30, " GiB"] : [2 ** 20, " MiB"];
+}
+
+/** Give each mark of a trace a free row, rare marks first; leave out crowded repetitions. */
+function traceMarks({ marks, points }, distance) {
+  const placed = [];
+  for (const { glyph, points: places } of [...marks].sort((a, b) => a.points.length - b.points.length)) {
+    for (const { time } of places.map((place) => points[place])) {
+      const near = placed.filter((mark) => Math.abs(mark.time - time) < distance);
+      const row = [0, 1, 2, 3].find((each) => near.every((mark) => mark.row !== each));
+      if (row !== undefined && near.every((mark) => mark.glyph !== glyph)) placed.push({ time, glyph, row });
+    }
+  }
+  return placed;
+}
+
 /** Return the marks above the chart, in three rows so that related events stay apart. */
 function markTrace(track) {
   const stages = track.points.filter(({ milestone }) => milestone);
@@ -92,6 +129,7 @@ function markTrace(track) {
   const marks = [
     ...track.events.map(({ kind, time }) => ({ time, ...EVENTS[kind] })),
     ...stages.map(({ time }, index) => ({ time, glyph: `${index + 1}`, row: rowOf(index) })),
+    ...traceMarks(track, crowded / 1.5),
   ];
   return {
     x: marks.map(({ time }) => xOf(track, time)),
@@ -107,7 +145,8 @@ function markTrace(track) {
 
 function cursor(track, point) {
   const x = xOf(track, point.time);
-  return { type: "line", x0: x, x1: x, yref: "y domain", y0: 0, y1: 1, line: { color: themed("ink"), width: 1.5 } };
+  const height = track.lines.length ? { yref: "paper", y1: TRACE_TOP } : { yref: "y domain", y1: 1 };
+  return { type: "line", x0: x, x1: x, y0: 0, ...height, line: { color: themed("ink"), width: 1.5 } };
 }
 
 function moveCursor(track, point) {
@@ -119,13 +158,14 @@ function showTimeline(track, point, select) {
   if (!window.Plotly) return;
   const chart = byId("chart");
   const peak = drawn(peakOf(track.points)).total;
-  const [unit, ticksuffix] = peak >= 2 ** 32 ? [2 ** 30, " GiB"] : [2 ** 20, " MiB"];
+  const isTrace = track.lines.length > 0;
+  const [unit, ticksuffix] = unitOf(peak, isTrace);
   const marks = markTrace(track);
   const range = [track.points[0], track.points.at(-1)].map(({ time }) => xOf(track, time));
   const nticks = Math.min(6, Math.max(2, Math.floor(chart.clientWidth / TICK_PIXELS)));
   const layout = {
     height: 272,
-    margin: { l: 0, r: 8, t: 4, b: 0 },
+    margin: { l: isTrace ? 72 : 0, r: 8, t: 4, b: 0 },
     paper_bgcolor: themed("card"),
     plot_bgcolor: themed("card"),
     font: { family: getComputedStyle(chart).fontFamily, size: 11, color: themed("quiet") },
@@ -162,6 +202,23 @@ function showTimeline(track, point, select) {
   };
   const traces = [...areaTraces(track, unit), totalTrace(track, unit), limitTrace(track, unit, peak)];
   if (marks.x.length) traces.push(marks);
+  if (isTrace) {
+    const [lineUnit, suffix] = unitOf(Math.max(...track.lines.flatMap(({ sizes }) => sizes)), true);
+    const { yaxis } = layout;
+    for (const trace of traces) trace.showlegend = false;
+    traces.push(...lineTraces(track, lineUnit));
+    layout.yaxis = { ...yaxis, domain: [0.36, TRACE_TOP], title: { text: "Python heap", standoff: 8 } };
+    Object.assign(layout.yaxis2, { domain: [TRACE_TOP, 1], range: [-0.5, 3.5] });
+    layout.yaxis3 = {
+      ...yaxis,
+      domain: [0, 0.3],
+      nticks: 4,
+      ticksuffix: suffix,
+      title: { text: "Backend", standoff: 8 },
+    };
+    layout.xaxis.anchor = "y3";
+    Object.assign(layout, { height: 460, showlegend: true, legend: { orientation: "h", y: -0.08 } });
+  }
   Plotly.react(chart, traces, layout, {
     displayModeBar: false,
     responsive: true,

@@ -1,0 +1,98 @@
+"""The text of a trace: each row's shape over time, and the marks below the shapes."""
+
+import sys
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from textwrap import wrap
+
+from miniet.memory.samples import Sample, Samples
+from miniet.memory.turns import Turn
+from miniet.terminal import escape
+
+_WIDTH, _SHAPE_WIDTH = 80, 30
+_BARS, _ASCII_BARS = "▁▂▃▄▅▆▇█", "_.:-=+*#"
+
+
+@dataclass(frozen=True, slots=True)
+class Row:
+    """One line of the table."""
+
+    name: str
+    growth: str
+    maximum: str
+    sizes: Sequence[int] = ()
+    """Its size in each sample."""
+
+
+def cells(
+    rows: Sequence[Row], samples: Samples, turns: Mapping[str, Turn], *, is_ascii: bool
+) -> list[tuple[str, str, str, str]]:
+    """Return the header, the rows, and the marks as a last row."""
+    points = samples.all
+    bars = _ASCII_BARS if is_ascii else _BARS
+    table = [
+        ("Component", "Growth", "Maximum", f"Size over {points[-1].time_s:.2f} s"),
+        *((r.name, r.growth, r.maximum, _shape(points, r.sizes, bars)) for r in rows),
+    ]
+    return [*table, ("marks", "", "", _marks(points, turns))] if turns else table
+
+
+def write(table: Sequence[Sequence[str]], notes: Sequence[str]) -> str:
+    """Return the table and the notes below it, within 80 columns."""
+    lines = [f"{name:<21}{a:>13}{b:>14}  {shape}" for name, a, b, shape in table]
+    for note in notes:
+        lines += wrap(escape(note), _WIDTH, subsequent_indent="  ")
+    return "\n".join(line.rstrip() for line in lines)
+
+
+def needs_ascii() -> bool:
+    """Return whether printing the bars would fail."""
+    try:
+        _BARS.encode(getattr(sys.stdout, "encoding", None) or "utf-8")
+    except (UnicodeError, LookupError):
+        return True
+    return False
+
+
+def _places(points: Sequence[Sample]) -> Iterator[int]:
+    """Yield the column of each sample; the last column shows only the end."""
+    end_s = points[-1].time_s or 1.0
+    for point in points[:-1]:
+        yield min(int((_SHAPE_WIDTH - 1) * point.time_s / end_s), _SHAPE_WIDTH - 2)
+    yield _SHAPE_WIDTH - 1
+
+
+def _shape(points: Sequence[Sample], sizes: Sequence[int], bars: str) -> str:
+    """Draw each column's largest move, on a scale from 0 to the row's maximum."""
+    if not sizes:
+        return ""
+    columns: list[list[int]] = [[] for _ in range(_SHAPE_WIDTH)]
+    for place, size_bytes in zip(_places(points), sizes, strict=True):
+        columns[place].append(size_bytes)
+    shape, latest, top = "", sizes[0], max(sizes)
+    for column in columns:
+        low, high = min(column, default=latest), max(column, default=latest)
+        shown = high if high == top or high - latest >= latest - low else low
+        shape += bars[round((len(bars) - 1) * shown / (top or 1))]
+        latest = column[-1] if column else latest
+    return shape
+
+
+def _marks(points: Sequence[Sample], turns: Mapping[str, Turn]) -> str:
+    """Put each mark's symbol in its column or a free one nearby, rare marks first."""
+    wanted: dict[str, list[int]] = {label: [] for label in turns}
+    for place, point in zip(_places(points), points, strict=True):
+        for label in point.marks:
+            if place not in wanted[label]:
+                wanted[label].append(place)
+    line, shown = [" "] * _SHAPE_WIDTH, Counter[str]()
+    for label in sorted(wanted, key=lambda label: len(wanted[label])):
+        for place in wanted[label]:
+            # Only a mark that would otherwise be missing may move.
+            shifts = (0,) if shown[label] else (0, 1, -1, 2, -2)
+            near = (place + n for n in shifts if 0 <= place + n < _SHAPE_WIDTH)
+            if (free := next((n for n in near if line[n] == " "), None)) is not None:
+                line[free] = turns[label].symbol
+                shown[label] += 1
+    return "".join(line)

@@ -1,0 +1,143 @@
+"""`Turns`: name the events that turn a memory curve, and add up what each freed."""
+
+from collections import Counter
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import Any
+
+from miniet.memory.components import Component
+from miniet.memory.samples import FILE, IN_USE
+from miniet.units import KIB, MIB, signed_size, size
+
+TRUNCATION = "log truncation"
+COMPACTION = "compaction"
+DEFRAGMENTATION = "defragmentation"
+EXPIRY = "lease expiry"
+REVOCATION = "lease revocation"
+BEHIND = "watcher falls behind"
+CAUGHT_UP = "watcher catches up"
+CLOSE = "watcher closes"
+RESPONSE = "large response"
+
+_SYMBOLS = "123456789abcdefghijklmnopqrstuvwxyz*"
+_LARGE_BYTES = MIB
+_BEHIND_BYTES = 512 * KIB
+
+
+@dataclass(slots=True)
+class Turn:
+    """All occurrences of one mark."""
+
+    symbol: str
+    """The character that stands for it in charts."""
+    count: int = 0
+    changes: Counter[str] = field(default_factory=Counter)
+    """The change in bytes that it caused, by row; negative for freed memory."""
+    size_bytes_max: int = 0
+    """The most bytes of responses that were in flight, or of events that waited."""
+
+    def describe(self, label: str) -> str:
+        """Return the label, the count and what the mark did."""
+        effects = [
+            f"{row} {signed_size(change)}"
+            for row, change in self.changes.items()
+            if change <= -KIB
+        ]
+        if self.size_bytes_max:
+            effects.append(f"up to {size(self.size_bytes_max)}")
+        count = f" x{self.count:,}" if self.count > 1 else ""
+        return f"{label}{count} ({', '.join(effects)})" if effects else label + count
+
+
+class Turns:
+    """Compares each `ServerStatistics` of a trace with the one before.
+
+    by_label: the marks so far, in the order of their first occurrence.
+    """
+
+    def __init__(self, statistics: Any) -> None:
+        self.by_label: dict[str, Turn] = {}
+        self._last = statistics
+        self._is_behind = False
+        self._delivered_bytes = 0  # of the backlog of a watcher that is still behind
+
+    def add(self, label: str, count: int = 1) -> None:
+        """Count occurrences of a mark."""
+        symbol = _SYMBOLS[min(len(self.by_label), len(_SYMBOLS) - 1)]
+        self.by_label.setdefault(label, Turn(symbol)).count += count
+
+    def step(self, now: Any, changes: Mapping[str, int]) -> Counter[str]:
+        """Return the marks since the last step, given each row's change in bytes."""
+        last, self._last = self._last, now
+        expired = now.lease.expired_total - last.lease.expired_total
+        revoked = now.lease.revoked_total - last.lease.revoked_total
+        response_bytes = now.requests.response_in_flight_bytes
+        # The first truncation often drops only the entry of the member's startup.
+        first_index = max(last.raft.storage.first_index, 2)
+        counts = {
+            TRUNCATION: now.raft.storage.first_index > first_index,
+            COMPACTION: now.store.compact_revision > last.store.compact_revision,
+            DEFRAGMENTATION: now.backend.defragment_count
+            - last.backend.defragment_count,
+            EXPIRY: expired,
+            REVOCATION: revoked - expired,
+            CLOSE: last.watch.watcher_count - now.watch.watcher_count,
+            RESPONSE: response_bytes - last.requests.response_in_flight_bytes
+            >= _LARGE_BYTES,
+        }
+        marks = Counter({label: int(n) for label, n in counts.items() if n > 0})
+        for label in self._step_backlog(now.watch, CLOSE in marks):
+            marks[label] = 1
+        for label, count in marks.items():
+            self.add(label, count)
+        is_compacting = last.store.compaction_count or COMPACTION in marks
+        if marks or is_compacting or self._is_behind or changes[IN_USE] < 0:
+            self._attribute(marks, changes, bool(is_compacting))
+        self._note_size(RESPONSE, response_bytes)
+        self._note_size(BEHIND, now.watch.held_event_bytes)
+        return marks
+
+    def _step_backlog(self, watch: Any, has_closed: bool) -> list[str]:
+        if not self._is_behind:
+            # A single large event is no backlog.
+            is_large = watch.held_event_bytes >= _BEHIND_BYTES
+            if watch.victim_count or (is_large and watch.held_event_count > 1):
+                self._is_behind = True
+                return [BEHIND]
+        elif not watch.victim_count and watch.held_event_bytes < _BEHIND_BYTES // 8:
+            self._is_behind = False
+            return [] if has_closed else [CAUGHT_UP]
+        return []
+
+    def _attribute(
+        self, marks: Counter[str], changes: Mapping[str, int], is_compacting: bool
+    ) -> None:
+        def credit(label: str, row: str, change_bytes: int | None = None) -> None:
+            if turn := self.by_label.get(label):
+                turn.changes[row] += (
+                    changes[row] if change_bytes is None else change_bytes
+                )
+
+        watchers = Component.WATCH.label
+        for label, row in (
+            (TRUNCATION, Component.RAFT.label),
+            (DEFRAGMENTATION, FILE),
+            (EXPIRY if EXPIRY in marks else REVOCATION, Component.LEASE.label),
+            (CLOSE, watchers),
+        ):
+            if label in marks:
+                credit(label, row)
+        if is_compacting:
+            credit(COMPACTION, Component.MVCC.label)
+        if changes[IN_USE] < 0:  # at the commit, which can follow the compaction's end
+            credit(COMPACTION, IN_USE)
+        if CLOSE not in marks and (self._is_behind or CAUGHT_UP in marks):
+            self._delivered_bytes += min(changes[watchers], 0)
+        if not self._is_behind:
+            if CAUGHT_UP in marks:
+                credit(CAUGHT_UP, watchers, self._delivered_bytes)
+            self._delivered_bytes = 0
+
+    def _note_size(self, label: str, size_bytes: int) -> None:
+        if turn := self.by_label.get(label):
+            turn.size_bytes_max = max(turn.size_bytes_max, size_bytes)

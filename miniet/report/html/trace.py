@@ -1,0 +1,63 @@
+"""Build the report of a trace: its timeline, above the flame graphs of its diff."""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+
+from miniet.doctor.ledger import Ledger
+from miniet.doctor.parts import Entry, Method
+from miniet.doctor.timeline import Point, Timeline
+from miniet.memory.components import Component
+from miniet.memory.samples import BACKEND_ROWS, Sample, Samples
+from miniet.memory.turns import Turn
+from miniet.report.html.page import Mark, Page, Track
+from miniet.report.palette import PART_OF
+from miniet.report.sheet import Column, Sheet
+
+
+def with_timeline(
+    diff: Page,
+    samples: Samples,
+    turns: Mapping[str, Turn],
+    table: Sequence[Sequence[str]],
+    notes: Sequence[str],
+) -> Page:
+    """Add a trace's chart and table to the page of its diff.
+
+    Args:
+        table: the header and the rows, as the trace prints them.
+        notes: the lines below the table, without those of the marks.
+    """
+    points = [Point(each.time_s, _ledger(each)) for each in samples.all]
+    track = Track(
+        "Python heap",
+        Timeline(points=points, summary=" ".join(notes)),
+        lines={r: samples.series(r) for r in BACKEND_ROWS if r in samples.all[0].sizes},
+        marks=[
+            Mark(
+                turn.symbol,
+                turn.describe(label),
+                [n for n, each in enumerate(samples.all) if label in each.marks],
+            )
+            for label, turn in turns.items()
+        ],
+    )
+    header, *rows = (row[:-1] for row in table if row[1])  # the chart has the shapes
+    columns = [Column(name=name, is_text=name == header[0]) for name in header]
+    sheet = Sheet(title="Trace", columns=columns, rows=rows)
+    return replace(
+        diff,
+        headline=f"Memory trace of {samples.all[-1].time_s:,.1f} s",
+        tracks=[track],
+        part_labels={part: component.label for component, part in PART_OF.items()},
+        details=[sheet, *diff.details],
+    )
+
+
+def _ledger(sample: Sample) -> Ledger:
+    how = (
+        (Method.MEASURED, "tracemalloc")
+        if sample.is_measured
+        else (Method.COUNTED, "between measurements")
+    )
+    entries = (Entry(PART_OF[c], sample.sizes[c.label], *how) for c in Component)
+    return Ledger(entries=sorted(entries, key=lambda entry: -entry.size_bytes))
