@@ -1,10 +1,21 @@
-"""`make demo`: the case study, once as it is and once with the fix."""
+"""`miniet demo`: the traced case study, its fix, and a trace of each structure."""
+
+import os
+import shutil
+import sys
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from textwrap import indent
 
 import click
 
+from miniet.cli.html_report import html_option, save_report
 from miniet.cli.lab import progress_line
 from miniet.cli.reading import give_up
 from miniet.cli.signals import exit_on_signals
+from miniet.commands import quote
+from miniet.compiled import INTERPRETED_VARIABLE, is_compiled
+from miniet.demo import five_structures
 from miniet.errors import MinietError
 from miniet.lab import LabError, Options
 from miniet.lab.runner import Lab
@@ -24,20 +35,48 @@ _PUTTING = "overwriting one key of 1 MiB"
     metavar="FACTOR",
     help="Workload multiplier. [default: 1, or less on a small machine]",
 )
-def main(scale: float | None) -> None:
-    """Show why etcd uses 2 GB for one key. See also `miniet lab run case-study`."""
+@html_option
+def command(scale: float | None, html_path: Path | None) -> None:
+    """Measure why etcd uses 2 GB for one key, and what frees it.
+
+    Overwrites one key of 1 MiB under tracemalloc, with default flags and with the fix.
+    Then grows and frees each of the five structures; --html draws that over time.
+    """
+    if is_compiled():  # compiled code cannot be traced; the servers inherit this
+        os.environ[INTERPRETED_VARIABLE] = "1"
     try:
-        with exit_on_signals(), progress_line(is_brief=True) as progress:
+        with (
+            exit_on_signals(),
+            progress_line(is_brief=True) as progress,
+            ThreadPoolExecutor(1) as pool,
+        ):
             lab = Lab(Options(scale=scale or _largest_scale(), progress=progress))
+            tracing = pool.submit(five_structures.measure)
+            default = Setup("Default flags", is_traced=True)
             fixed = Setup("With the fix", case_study.fix_flags(lab))
             with lab.running:
-                for subject in lab.subjects([Setup("Default flags"), fixed]):
+                for subject in lab.subjects([default, fixed]):
                     case_study.run_workload(lab, subject, text=_PUTTING)
+            progress.begin("Tracing the five structures", None)
+            trace = tracing.result()
     except (MinietError, OSError) as error:
         give_up(error)
     click.echo(err=True)
     click.echo(text.write(case_study.summary(lab.variants)))
-    click.echo("Next, watch it happen: .venv/bin/miniet explore --open")
+    click.echo("Each structure in miniet, measured (the backend by its file size)")
+    click.echo(indent(five_structures.table(trace.timeline), "  "))
+    click.echo(f"\nNext, watch it happen: {_program()} explore --open")
+    if html_path:
+        save_report(trace._page(), html_path)
+
+
+def _program() -> str:
+    """Return how the user's shell can run this installation."""
+    script = Path(sys.executable).with_name("miniet")
+    if not script.exists() or shutil.which("miniet") == str(script):
+        return "miniet"
+    is_below = script.parent.parent.is_relative_to(Path.cwd())
+    return quote(str(script.relative_to(Path.cwd()) if is_below else script))
 
 
 def _largest_scale() -> float:
@@ -61,5 +100,7 @@ def _fits(scale: float) -> bool:
     return True
 
 
+main = command  # its name in earlier releases
+
 if __name__ == "__main__":
-    main(prog_name="make demo")
+    command(prog_name="make demo")

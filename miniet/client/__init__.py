@@ -9,6 +9,7 @@ Memory: one connection per client, and the response of the current call.
 from miniet.client.credentials import NO_CREDENTIALS, Credentials
 from miniet.client.errors import ClientError, CompactedError
 from miniet.client.etcd import EtcdClient
+from miniet.client.slow import SlowClient
 from miniet.client.watch import WatchStream, watcher_of
 from miniet.deprecated import keep_old_names
 
@@ -18,6 +19,7 @@ __all__ = [
     "CompactedError",
     "Credentials",
     "EtcdClient",
+    "SlowClient",
     "WatchStream",
     "read_capture",
     "set_tracing",

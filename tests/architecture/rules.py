@@ -21,7 +21,7 @@ LEAVES = {
 }  # fmt: skip
 CORE = {"raft", "mvcc", "lease", "watch", "auth", "peer"}
 COMPONENTS = CORE | {"wal", "backend", "engine"}
-COMMANDS = {"__init__", "__main__", "cli", "pytest_plugin"}
+COMMANDS = {"__init__", "__main__", "cli", "demo", "pytest_plugin"}
 
 # What a package may import of miniet besides itself. A dotted name allows one
 # module. A package that is not here may import nothing.
@@ -78,6 +78,7 @@ MAY_IMPORT: dict[str, set[str]] = {
     | COMPONENTS
     | {
         "report.html",
+        "report.plot",
         "client",
         "datadir",
         "directories",

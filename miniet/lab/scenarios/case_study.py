@@ -24,12 +24,13 @@ from miniet.lab.runner import Findings, Lab
 from miniet.lab.subject import Subject
 from miniet.lab.target import BYTE_LIMIT_FLAG, CATCH_UP_FLAG, Setup
 from miniet.memory.capture import Capture
+from miniet.memory.components import Component
 from miniet.memory.counts import Counts
 from miniet.predict import GoModel, profile_of
 from miniet.predict.profiles import Profile
 from miniet.predict.raft_log import LogLength
 from miniet.releases import CATCHUP_ENTRIES, release_of
-from miniet.report.document import Bar, BarChart, Document, Paragraph
+from miniet.report.document import Bar, BarChart, Document, Facts, Paragraph
 from miniet.report.labels import stage_label
 from miniet.report.run import Chart, Series, Stage, Table, Variant
 from miniet.units import MIB, counted, duration, number, percent, rough_size, size
@@ -217,7 +218,8 @@ def summary(variants: Sequence[Variant]) -> Document:
     return Document(
         f"What uses the memory after {counted(puts, 'put')} of 1 MiB to one key?",
         [
-            Paragraph(_cause(first) + _rss(stage_of(first, "defragmented"))),
+            Paragraph(_cause(first)),
+            *filter(None, [_evidence(stage_of(first, "defragmented"))]),
             BarChart(title, bars, is_comparison=True),
             Paragraph(_remedy(compared)),
         ],
@@ -234,15 +236,22 @@ def _cause(variant: Variant) -> str:
     )
 
 
-def _rss(stage: Stage) -> str:
-    capture = stage.capture
-    if capture.go is not None and capture.process is not None:
-        rss = f"RSS is {size(capture.process.resident_bytes)}"
-    elif stage.prediction is not None:
-        rss = f"predicted RSS is about {rough_size(stage.prediction.resident.likely)}"
-    else:
-        return ""
-    return f" Including Go garbage and freed heap, etcd's {rss}."
+def _evidence(stage: Stage) -> Facts | None:
+    """List what was measured at a stage, and beside it the prediction for etcd."""
+    capture, rows = stage.capture, []
+    if capture.traced and (lines := capture.traced.lines.get(Component.RAFT)):
+        traced, line = capture.traced.bytes_by_component[Component.RAFT], lines[0]
+        rows.append(("tracemalloc", f"{size(traced)} in the raft log"))
+        rows.append(("allocated at", f"{line.file}:{line.line}, {line.source}"))
+    if capture.process is not None:
+        name = "etcd" if capture.go else "miniet"
+        resident = size(capture.process.resident_bytes)
+        rows.append((f"{name}'s RSS", f"{resident}, measured"))
+    if capture.go is None and stage.prediction is not None:
+        about = f"about {rough_size(stage.prediction.resident.likely)}"
+        text = f"{about} with Go's garbage, predicted for {stage.prediction.profile}"
+        rows.append(("etcd's RSS", text))
+    return Facts(rows) if rows else None
 
 
 def _members(variants: Sequence[Variant]) -> Iterator[str]:
