@@ -222,7 +222,9 @@ def _check_advice(seeds: Sequence[int], options: argparse.Namespace) -> bool:
     survived = Rate.of((each.has_survived for each in results.values()), at_least=100)
     print(f"\nFreed within {PROMISE_FACTOR}x of the promise: {kept}")
     print(f"Survived under the advised limits: {survived}")
-    return kept.is_met and survived.is_met
+    alarmed = Rate.of((bool(each.new_problems) for each in results.values()), at_most=0)
+    print(f"New problems after an advised restart: {alarmed}")
+    return kept.is_met and survived.is_met and alarmed.is_met
 
 
 def main() -> bool:

@@ -9,8 +9,9 @@ from collections.abc import Mapping
 from dataclasses import asdict, replace
 from pathlib import Path
 
-import miniet
 from miniet.doctor.finding import Finding, How
+from miniet.doctor.limit import ReducedLimit
+from miniet.predict import MemoryLimit
 
 from .cgroup import memory_limit
 from .client import PASSWORD
@@ -19,13 +20,15 @@ from .fixes import fix_client, run_fixed_client
 from .generate import RUN_ERRORS, write_json
 from .incident import Incident, run_incident
 from .plan import CAUSES, IN_BACKEND, MIB, Plan, Planted, plan_incident
+from .restarts import Visits
 from .score import KINDS, Followed, Trial
 from .servers import ServerError
 from .truth import Reading, read
-from .views import collect_live, credentials_for
 
 ADVICE_FILE = "advice.json"
 _ENDED_BY_RESTART = ("watch-leak", "connection-leak", "watch-backlog")
+_FIRST_REQUESTS = 30
+"""What a member has served when it is diagnosed right after a restart."""
 _RESTART = re.compile(r"Restart (the server|one member)")
 
 
@@ -39,36 +42,59 @@ def follow_advice(seed: int, folder: Path) -> str:
     plan = plan_incident(seed)
     folder.mkdir(parents=True, exist_ok=True)
     with run_incident(plan) as incident:
-        evidence = collect_live(incident, "host")
-        evidence.save(folder / "before-advice.json")
-        diagnosis = miniet.diagnose(evidence, credentials=credentials_for(incident))
+        before = Visits(incident, folder)
+        before.diagnose("before-advice")
+        diagnosis = before.reports["before-advice, host"]
         # From here on, stored data grows gradually instead of by a bulk load.
         incident.plan = replace(plan, is_restarted=False)
-        operator = _Operator(incident)
+        after = Visits(incident, folder)
+        operator = _Operator(incident, after)
         result = Followed(str(plan))
         if diagnosis.findings:
             result = operator.measure(diagnosis.findings[0], result)
         for finding in diagnosis.findings[1:]:
             operator.follow(finding)
+        if after.reports:
+            after.diagnose("advice-followed")
         incident.stop()
         limits = [(limit, {}) for limit in diagnosis.limits[:1]]
         if reduced := diagnosis.limit_after_remedies:
             # If a client had to change, the higher limit must hold without that change.
             limits = [(reduced, operator.fixed), *(limits if operator.fixed else [])]
-        trials = [
-            _try_limit(incident, limit.limit_bytes, limit.go_limit_bytes, fixed)
-            for limit, fixed in limits
-        ]
-    result = replace(result, trials=trials)
+        trials = [_try_limit(incident, limit, fixed) for limit, fixed in limits]
+        if limit := after.lowest_limit([each.kind for each in diagnosis.findings]):
+            trial = _try_limit(incident, limit, operator.fixed)
+            trials.append(replace(trial, restart="advised"))
+    trials += _after_plain_restart(plan, folder)
+    problems = list(after.new_problems(before.kinds, has_worked=result.is_promise_kept))
+    result = replace(result, trials=trials, new_problems=problems)
     write_json(folder / ADVICE_FILE, asdict(result))
     return "; ".join(result.row())
+
+
+def _after_plain_restart(plan: Plan, folder: Path) -> list[Trial]:
+    """Run the incident again, restart without any fix, and try the lowest limit."""
+    with run_incident(plan) as incident:
+        incident.plan = replace(plan, is_restarted=False)
+        visits = Visits(incident, folder)
+        incident.restart()
+        incident.background.run(_FIRST_REQUESTS)
+        visits.diagnose("plain-restart")
+        for planted in plan.planted:
+            incident.run_load(planted)
+        incident.background.run(500)
+        visits.diagnose("load-resumed")
+        incident.stop()
+        limit = visits.lowest_limit()
+        trials = [_try_limit(incident, limit, {})] if limit else []
+    return [replace(trial, restart="plain") for trial in trials]
 
 
 class _Operator:
     """Carries out steps. Settings and restarts apply to the diagnosed member."""
 
-    def __init__(self, incident: Incident) -> None:
-        self._incident = incident
+    def __init__(self, incident: Incident, visits: Visits) -> None:
+        self._incident, self._visits = incident, visits
         self.fixed: dict[Planted, str] = {}
         """The clients that were changed, each with the sentence that advised it."""
 
@@ -114,14 +140,19 @@ class _Operator:
                         incident.member.command.append(word)
                     else:
                         incident.member.environment.update([word.split("=", 1)])
-                incident.restart()
+                self._restart()
             elif step.how is not How.BY_HAND:
                 self._paste(step.text)
             elif _RESTART.match(step.text):
-                incident.restart()
+                self._restart()
             elif planted and planted not in self.fixed:
                 fix_client(incident, planted)
                 self.fixed[planted] = step.text
+
+    def _restart(self) -> None:
+        self._incident.restart()
+        self._incident.background.run(_FIRST_REQUESTS)
+        self._visits.diagnose("advised-restart")
 
     def _subject(self, finding: Finding) -> Planted | None:
         planted = self._incident.plan.planted
@@ -161,9 +192,12 @@ class _Operator:
 
 
 def _try_limit(
-    incident: Incident, limit: int, go_limit: int | None, fixed: Mapping[Planted, str]
+    incident: Incident,
+    advised: MemoryLimit | ReducedLimit,
+    fixed: Mapping[Planted, str],
 ) -> Trial:
-    """Start the stopped member under a limit, and run all of its load again."""
+    """Start the stopped member under a limit, run its load again, and restart it."""
+    limit, go_limit = advised.limit_bytes, advised.go_limit_bytes
     incident.member.environment["GOMEMLIMIT"] = str(go_limit or "off")
     stage, failure = "startup", ""
     with memory_limit(incident.member, limit) as is_oom_killed:
@@ -177,6 +211,9 @@ def _try_limit(
                     incident.run_load(planted)
             stage = "background"
             incident.background.run(1500)
+            stage = "the restart"
+            incident.restart()
+            incident.background.run(500)
         except RUN_ERRORS as error:
             failure = f"{'OOM-killed' if is_oom_killed() else repr(error)} in {stage}"
     incident.client.disconnect()

@@ -142,9 +142,12 @@ class Trial:
     limit: int
     has_fixed_clients: bool
     failure: str
+    restart: str = ""
+    """`plain` or `advised` if the limit is from a report after such a restart."""
 
     def __str__(self) -> str:
         load = "fixed clients" if self.has_fixed_clients else "same load"
+        load += f", after the {self.restart} restart" * bool(self.restart)
         return f"{self.limit // MIB} MiB, {load}: {self.failure or 'survived'}"
 
 
@@ -152,7 +155,15 @@ class Trial:
 class Followed:
     """The result of following the advice; the sizes are for the first finding."""
 
-    HEADER = ("Incident", "Finding", "Promised", "Freed", "RSS drop", "Limits")
+    HEADER = (
+        "Incident",
+        "Finding",
+        "Promised",
+        "Freed",
+        "RSS drop",
+        "Limits",
+        "New problems",
+    )
 
     summary: str
     kind: str = "healthy"
@@ -161,6 +172,8 @@ class Followed:
     rss_drop: int = 0
     """For information: Go takes minutes to return freed heap to the OS."""
     trials: Sequence[Trial] = ()
+    new_problems: Sequence[str] = ()
+    """Findings after an advised restart that make the fix look harmful or useless."""
 
     @property
     def is_promise_kept(self) -> bool:
@@ -182,6 +195,7 @@ class Followed:
             f"{self.freed // MIB} MiB{'' if self.is_promise_kept else ' MISS'}",
             f"{self.rss_drop // MIB} MiB",
             "; ".join(map(str, self.trials)) or "none advised",
+            "; ".join(self.new_problems) or "none",
         )
 
 

@@ -2,6 +2,7 @@
 
 import json
 import shutil
+from collections.abc import Collection
 from pathlib import Path
 
 from miniet.client import Credentials
@@ -39,14 +40,16 @@ def collect_live(incident: Incident, view: str) -> Evidence:
     )
 
 
-def save_evidence(incident: Incident, folder: Path) -> None:
-    """Save all views: the files as etcd wrote them, live views as JSON."""
+def save_evidence(
+    incident: Incident, folder: Path, views: Collection[str] = VIEWS
+) -> None:
+    """Save the views: the files as etcd wrote them, live views as JSON."""
     member = incident.member
     folder.mkdir(parents=True, exist_ok=True)
     (folder / _SCRAPE).write_bytes(member.get("/metrics"))
     (folder / _PROFILE).write_bytes(member.get("/debug/pprof/heap"))
     shutil.copy(member.log, folder / _LOG)
-    for view in _LIVE_VIEWS:
+    for view in filter(views.__contains__, _LIVE_VIEWS):
         collect_live(incident, view).save(folder / f"{view}.json")
 
 

@@ -1,0 +1,64 @@
+"""Diagnoses a member again after a restart, which is when most operators arrive."""
+
+from collections.abc import Collection, Iterator
+from pathlib import Path
+
+import miniet
+from miniet.doctor.diagnosis import Diagnosis
+from miniet.doctor.finding import Finding, How
+from miniet.doctor.limit import ReducedLimit
+from miniet.predict import MemoryLimit
+
+from .incident import Incident
+from .views import credentials_for, load_evidence, save_evidence
+
+_VIEWS = ("host", "scrape-and-log")
+"""One that reads the WAL, and one that cannot."""
+
+
+class Visits:
+    """The reports on one member, by moment and view."""
+
+    def __init__(self, incident: Incident, folder: Path) -> None:
+        self._incident, self._folder = incident, folder
+        self.reports: dict[str, Diagnosis] = {}
+
+    def diagnose(self, moment: str) -> None:
+        """Save the evidence in a folder named `moment`, and diagnose each view."""
+        save_evidence(self._incident, self._folder / moment, _VIEWS)
+        for view in _VIEWS:
+            self.reports[f"{moment}, {view}"] = miniet.diagnose(
+                load_evidence(self._folder / moment, view),
+                credentials=credentials_for(self._incident),
+            )
+
+    @property
+    def kinds(self) -> set[str]:
+        """The kinds of finding in any report."""
+        return {f.kind for report in self.reports.values() for f in report.findings}
+
+    def lowest_limit(
+        self, fixed: Collection[str] = ()
+    ) -> MemoryLimit | ReducedLimit | None:
+        """Return the lowest limit that needs no fix but those of the kinds `fixed`."""
+        limits: list[MemoryLimit | ReducedLimit] = []
+        for report in self.reports.values():
+            limits += report.limits[:1]
+            reduced = report.limit_after_remedies
+            is_applied = not any(map(_changes_settings, report.findings))
+            if reduced and is_applied and set(reduced.depends_on) <= set(fixed):
+                limits.append(reduced)
+        return min(limits, key=lambda limit: limit.limit_bytes, default=None)
+
+    def new_problems(
+        self, known: Collection[str], *, has_worked: bool
+    ) -> Iterator[str]:
+        """Name the findings that are not `known`, or repeat a fix that worked."""
+        for name, report in self.reports.items():
+            for each in report.findings:
+                if each.kind not in known or (has_worked and _changes_settings(each)):
+                    yield f"{each.kind} ({name})"
+
+
+def _changes_settings(finding: Finding) -> bool:
+    return any(step.how is How.START_WITH for step in finding.steps)
