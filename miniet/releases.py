@@ -393,6 +393,9 @@ class Release:
     streams_ranges: bool = False
     """Whether it has `KV.RangeStream`, which answers a range in parts of about
     --max-request-bytes."""
+    has_default_mode_in_file: bool = False
+    """Whether `auto-compaction-mode` is `periodic` if a config file omits it. If not,
+    etcd ignores a retention that is a number, and exits on one that is a duration."""
 
     @property
     def is_known(self) -> bool:
@@ -560,6 +563,7 @@ _CHANGES = (
             "memory_snapshot_count": 100,
             "catch_up_flag": "snapshot-catchup-entries",
             "old_catch_up_flag": "experimental-snapshot-catchup-entries",
+            "has_default_mode_in_file": True,
             "tree_item_bytes": 8,
             "shares_history": True,
             "checks_txn_in_order": True,

@@ -19,6 +19,7 @@ from miniet.commands import command
 from miniet.doctor.case import Case
 from miniet.doctor.finding import How, Step, by_hand, run, run_at_server
 from miniet.doctor.setting_forms import Settings, setting_steps
+from miniet.evidence import etcd_flags
 from miniet.memory.capture import Source
 from miniet.memory.health import Member
 from miniet.units import MIB, counted
@@ -92,6 +93,12 @@ def regular_compaction(case: Case) -> Change | None:
         if facts.compacts_regularly:
             return Change("To keep less history, make the client compact sooner.")
         why = "From now on, let etcd discard revisions that are older than an hour."
+        written = etcd_flags.Settings.of_configuration(case.evidence.configuration)
+        if etcd_flags.lacks_compaction_mode(written, case.release):
+            why = (
+                f"etcd {case.release.line} ignores the retention in its config file, "
+                f"because the file has no auto-compaction-mode. {why}"
+            )
         settings = _AUTO_COMPACTION
     elif counts_revisions and not retention.isdecimal():
         why = (

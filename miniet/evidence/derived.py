@@ -113,13 +113,11 @@ def _likely_release(evidence: Evidence) -> str:
 
 def _derive(evidence: Evidence, release: Release) -> Capture:
     metrics = Metrics(evidence.metrics[-1] if evidence.metrics else "")
-    configuration = evidence.configuration
-    values = {name: setting.value for name, setting in configuration.settings.items()}
     view = EtcdView(
         status=_status(metrics, evidence.status or MemberStatus()),
         release=release,
         metrics=metrics,
-        settings=Settings(values, configuration.is_complete),
+        settings=Settings.of_configuration(evidence.configuration),
     )
     go = go_memory(metrics, evidence.heap)
     if go and not go.version and evidence.log:

@@ -132,6 +132,13 @@ class Settings:
             values[_OLD_CATCH_UP] = values[_OLD_CATCH_UP_IN_FILE]
         return cls(values, True, dict.fromkeys(values, Form.CONFIG_FILE))
 
+    @classmethod
+    def of_configuration(cls, configuration: Configuration) -> Self:
+        """Return the settings that `configuration` has recorded."""
+        values = {name: each.value for name, each in configuration.settings.items()}
+        forms = {name: each.form for name, each in configuration.settings.items()}
+        return cls(values, configuration.is_complete, forms)
+
     def of_program(self, program: str) -> Self:
         """Mark the settings of a program that embeds etcd, and has its own defaults."""
         if not program or "etcd" in program.lower():
@@ -193,7 +200,16 @@ def flags_in_force(settings: Settings, release: Release) -> dict[str, str]:
         value = _plain(settings.values.get(name, ""), defaults[known])
         if value is not None:
             flags[known] = value
+    if lacks_compaction_mode(settings, release):
+        flags["auto-compaction-retention"] = "0"
     return flags
+
+
+def lacks_compaction_mode(settings: Settings, release: Release) -> bool:
+    """Return whether a config file's retention has no effect for lack of a mode."""
+    is_in_file = settings.forms.get("auto-compaction-retention") is Form.CONFIG_FILE
+    is_omitted = settings.is_whole and not settings.values.get("auto-compaction-mode")
+    return is_in_file and is_omitted and not release.has_default_mode_in_file
 
 
 def variables_in_force(variables: Mapping[str, str] | None) -> dict[str, str]:
