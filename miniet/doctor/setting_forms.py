@@ -74,10 +74,22 @@ def setting_steps(
         return _rancher_steps(context.distribution, merged)
     if context.distribution is Distribution.TALOS:
         return _talos_steps(merged)
-    steps = _direct_steps(configuration, merged)
+    manifest = _manifest_to_edit(configuration, context)
+    steps = _direct_steps(replace(configuration, manifest=manifest), merged)
     if context.distribution is Distribution.KUBEADM:
         steps[0] = replace(steps[0], precondition=_KUBEADM)
     return steps
+
+
+def _manifest_to_edit(configuration: Configuration, context: Context) -> str:
+    """Name the definition from which the member starts; empty if it is unknown."""
+    if context.distribution is Distribution.KUBEADM:
+        return "/etc/kubernetes/manifests/etcd.yaml on each control plane node"
+    if not configuration.is_saved_state:
+        return configuration.manifest
+    if context.in_pod:
+        return "the manifest or chart that creates the pod"
+    return "the command or Compose file that creates the container"
 
 
 def _rancher_steps(distribution: Distribution, settings: Settings) -> list[Step]:

@@ -228,6 +228,8 @@ class Configuration:
     restart_count: int | None = None
     was_oom_killed: bool = False
     """The pod status shows that the last termination was an OOM kill."""
+    is_saved_state: bool = False
+    """A source is the output of kubectl or docker, so editing it changes nothing."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -165,7 +165,9 @@ def _inspected(record: Mapping[str, Any], name: str) -> list[Evidence]:
         return []
     part = _service(service, name)
     was_killed = _at(record, "State", "OOMKilled") is True
-    configuration = replace(part.configuration, was_oom_killed=was_killed)
+    configuration = replace(
+        part.configuration, was_oom_killed=was_killed, is_saved_state=True
+    )
     return [replace(part, configuration=configuration)]
 
 
@@ -222,6 +224,7 @@ def _pod(pod: Mapping[str, Any], container: Mapping[str, Any], name: str) -> Evi
     return replace(
         part,
         identity=identity,
+        configuration=replace(part.configuration, is_saved_state=bool(is_running)),
         context=replace(of_labels(_labels(pod), "its pod"), in_pod=True),
     )
 
