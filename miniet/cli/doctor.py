@@ -20,6 +20,7 @@ from miniet.client import Credentials
 from miniet.doctor.diagnosis import diagnose
 from miniet.evidence import Evidence
 from miniet.evidence.node.collector import collector_script
+from miniet.evidence.sources import SKIPPED_ENDPOINT
 from miniet.report import text
 from miniet.report.cluster_page import MemberReport, cluster_page
 from miniet.report.doctor_page import doctor_page
@@ -126,7 +127,9 @@ def command(
         save_report(diagnosis_page(reports), html_path)
     if any(report.diagnosis.findings for report in reports):
         raise SystemExit(1)
-    raise SystemExit(2 if cluster and _lacks_voters(members) else 0)
+    notes = (note for member in members for note in member.notes)
+    is_skipped = any(note.startswith(SKIPPED_ENDPOINT) for note in notes)
+    raise SystemExit(2 if is_skipped or (cluster and _lacks_voters(members)) else 0)
 
 
 def _lacks_voters(members: list[Evidence]) -> bool:

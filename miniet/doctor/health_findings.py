@@ -354,7 +354,7 @@ def _names(case: Case, alarms: Sequence[Alarm]) -> str:
 
 
 def _silent(members: Sequence[Member]) -> list[Member]:
-    return [member for member in members if member.applied_index is None]
+    return [member for member in members if member.is_silent]
 
 
 def _recover(case: Case, member: Member) -> list[Step]:

@@ -18,9 +18,12 @@ from miniet.evidence.members import describe, group_by_member
 from miniet.evidence.merge import merge
 from miniet.evidence.model import Evidence
 from miniet.evidence.options import Options
+from miniet.evidence.peers import with_peers
 
 Source = str | os.PathLike[str] | Prometheus
 
+SKIPPED_ENDPOINT = "Skipped an endpoint"
+"""How the note on a named endpoint that could not be read begins."""
 _URL = re.compile(r"\s*(?:\w\w+://|unixs?:)")
 _HOST_AND_PORT = re.compile(r"\s*(?:\w[\w.-]*|\[[\w:.%]+\]):\d+\s*(?:$|[/,])")
 _FILE_NAME = re.compile(
@@ -100,7 +103,7 @@ def _members(
     for member in (with_cluster_context(each, members) for each in members):
         limit = options.memory_limit_bytes or member.configuration.memory_limit_bytes
         configuration = replace(member.configuration, memory_limit_bytes=limit)
-        yield replace(member, configuration=configuration)
+        yield with_peers(replace(member, configuration=configuration), members)
 
 
 def _is_in(name: str, bundles: Sequence[str]) -> bool:
@@ -137,9 +140,7 @@ def _read_endpoints(
             break
     if not parts:
         raise ClientError("; ".join(map(str, errors)), errors[0].code) from errors[0]
-    parts[0] = parts[0].with_notes(
-        *(f"Skipped an endpoint: {each}." for each in errors)
-    )
+    parts[0] = parts[0].with_notes(*(f"{SKIPPED_ENDPOINT}: {each}." for each in errors))
     return parts
 
 

@@ -62,6 +62,13 @@ class Member:
     """Read only under a CORRUPT alarm."""
     backend: Backend | None = None
     """Read only if a NOSPACE alarm may be active."""
+    is_read_elsewhere: bool = False
+    """Whether it responded at another endpoint than those that it advertises."""
+
+    @property
+    def is_silent(self) -> bool:
+        """Whether it responded at no endpoint."""
+        return self.applied_index is None and not self.is_read_elsewhere
 
     @property
     def is_observer(self) -> bool:
@@ -71,7 +78,7 @@ class Member:
     @property
     def is_down(self) -> bool:
         """Whether neither this host nor the examined member can reach it."""
-        return self.applied_index is None and self.is_connected is False
+        return self.is_silent and self.is_connected is False
 
     @property
     def label(self) -> str:

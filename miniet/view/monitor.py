@@ -11,6 +11,7 @@ from miniet.errors import MinietError
 from miniet.evidence import Evidence
 from miniet.evidence.deployment import with_cluster_context
 from miniet.evidence.endpoint.live import INTERRUPTED
+from miniet.evidence.peers import with_peers
 from miniet.report.cluster_page import MemberReport
 from miniet.report.html.diagnosis import StaleReport
 from miniet.report.html.page import Age
@@ -135,10 +136,13 @@ class Monitor:
     ) -> None:
         if (seat := self._roster.place(evidence, target, read_s)) is None:
             return
-        if seat.listed:  # a partial reading has no name
+        if seat.listed or seat.advertised:  # a partial reading has no name
             identity = replace(evidence.identity, name=seat.name)
             evidence = replace(evidence, identity=identity)
-        others = [report.evidence for report in self._reports().values()]
+        reports = self._reports()
+        others = [report.evidence for report in reports.values()]
+        current = [each.evidence for s, each in reports.items() if self._is_current(s)]
+        evidence = with_peers(evidence, current)
         history = self._histories.get(seat) or MemberHistory(self._diagnose)
         history.add(with_cluster_context(evidence, others), read_s, is_scan=is_scan)
         self._histories[seat] = history

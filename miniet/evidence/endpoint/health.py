@@ -51,6 +51,11 @@ def read_health(
     )
 
 
+def is_refused_by_learner(error: ClientError) -> bool:
+    """Return whether a learner refused a request, as it does every login."""
+    return str(error).endswith("not supported for learner")
+
+
 def parse_alarms(errors: Sequence[str]) -> Iterator[Alarm]:
     """Yield the alarms in the `errors` of a StatusResponse."""
     for member, kind in _ALARM.findall(" ".join(errors)):
@@ -111,19 +116,37 @@ def _query(
     timeout_s = _LOGIN_TIMEOUT_S if client.credentials.user else MEMBER_TIMEOUT_S
     try:
         with client.sibling(url, timeout_s=timeout_s) as other:
-            status = other.status()
-            # From here, a URL such as http://localhost:2379 may be another server.
-            header = status.header
-            if (header.cluster_id, header.member_id) != (cluster_id, member.member_id):
-                return None
-            member = _with_state(member, other, status)
+            found = _identified(other, member, cluster_id)
     except ClientError:
+        return None
+    if found is None:
         return None
     # Printed commands send the user's credentials, and backups, over this URL.
     is_weaker = (
         client.endpoint.is_tls and not other.endpoint.is_tls
     ) or other.credentials.user != client.credentials.user
-    return member if is_weaker else replace(member, verified_endpoint=url)
+    return found if is_weaker else replace(found, verified_endpoint=url)
+
+
+def _identified(client: EtcdClient, member: Member, cluster_id: int) -> Member | None:
+    """Return `member` with its state; None if `client` leads to another server.
+
+    From here, a URL such as http://localhost:2379 may do that.
+    """
+    try:
+        status = client.status()
+    except ClientError as error:
+        if not is_refused_by_learner(error):
+            raise
+        metrics = _fetch_metrics(client)
+        if metrics.label("etcd_server_id", "server_id") != f"{member.member_id:x}":
+            return None
+        applied = metrics.get("etcd_server_proposals_applied_total")
+        return None if applied is None else replace(member, applied_index=int(applied))
+    header = status.header
+    if (header.cluster_id, header.member_id) != (cluster_id, member.member_id):
+        return None
+    return _with_state(member, client, status)
 
 
 def _with_state(member: Member, client: EtcdClient, status: Any) -> Member:

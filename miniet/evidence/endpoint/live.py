@@ -19,6 +19,7 @@ from miniet.evidence.endpoint.capture import own_capture
 from miniet.evidence.endpoint.etcd_reader import capture_etcd
 from miniet.evidence.endpoint.etcd_server import EtcdServer, scrape
 from miniet.evidence.endpoint.go_heap import go_memory, read_profile
+from miniet.evidence.endpoint.health import is_refused_by_learner
 from miniet.evidence.endpoint.key_pages import Budget, KeyReader
 from miniet.evidence.endpoint.pages import Pages
 from miniet.evidence.errors import ForeignError
@@ -75,7 +76,7 @@ def read_endpoint(target: str, options: Options) -> Evidence:
         try:
             evidence = _read_member(client, options)
         except ClientError as error:
-            if error.code not in _NO_SERVICE:
+            if error.code not in _NO_SERVICE and not is_refused_by_learner(error):
                 raise
             return _read_pages(client.endpoint, options, error)
         # Most sources are optional, so an outage looks like a server that lacks them.
