@@ -22,7 +22,7 @@ from miniet.client import Credentials
 from miniet.doctor.case import Case
 from miniet.doctor.diagnosis import diagnose
 from miniet.doctor.ledger import reconciled
-from miniet.doctor.limit import Sizing
+from miniet.doctor.limit import Sizing, unmeasured_load, withheld_note
 from miniet.errors import MinietError
 from miniet.evidence import Evidence
 from miniet.evidence.formats.documents import load_json
@@ -40,7 +40,7 @@ from miniet.predict import (
     profile_of,
     under_release,
 )
-from miniet.predict.raft_log import WriteRate
+from miniet.predict.raft_log import CATCH_UP, WriteRate
 from miniet.predict.workload import SIZES
 from miniet.quantities import parse_size
 from miniet.releases import DEFAULT_RELEASE
@@ -77,6 +77,8 @@ _HELP = {
     "rest": "Also predict memory usage after 1 and 6 idle minutes.",
 }
 """Help text of each setting of a workload."""
+_ALIASES = {"catch_up": (f"--{CATCH_UP}", f"--experimental-{CATCH_UP}")}
+"""etcd's names for a setting, so that an advised flag can be pasted."""
 
 
 def _size(ctx: click.Context, option: click.Parameter, words: str | None) -> int | None:
@@ -95,8 +97,9 @@ def _workload_options(function: Callable[..., None]) -> Callable[..., None]:
             how = {"is_flag": True, "default": None}
         elif spec.name.endswith(SIZES):
             how = {"callback": _size, "metavar": "SIZE"}
-        name = f"--{spec.name.replace('_', '-')}"
-        function = click.option(name, help=_HELP[spec.name], **how)(function)
+        names = [f"--{spec.name.replace('_', '-')}", *_ALIASES.get(spec.name, ())]
+        option = click.option(*names, spec.name, help=_HELP[spec.name], **how)
+        function = option(function)
     return function
 
 
@@ -264,6 +267,9 @@ def command(
         )
         document = {"profile": name, "limit": to_json(limit)}
         document["limit_for_observed_workload"] = to_json(observed)
+        if isinstance(subject, _Captured) and (note := subject.why_no_limit()):
+            page = Document(title, [Paragraph(note)])
+            document["notes"] = [f"{note} `limit` is only a lower bound."]
     else:
         title = f"Predicted memory of {subject.title}"
         page = forecast_page(title, forecasts, subject.flags)
@@ -283,7 +289,7 @@ def _show(
     document |= {"release": name, "is_measured": subject.profile.is_measured}
     if isinstance(subject, _Captured) and (notes := list(file_notes(subject.capture))):
         page = replace(page, blocks=[*map(Paragraph, notes), *page.blocks])
-        document["notes"] = notes
+        document["notes"] = notes + document.get("notes", [])
     click.echo(
         json.dumps(document, indent=1) if as_json else text.write(page), nl=as_json
     )
@@ -410,6 +416,12 @@ class _Captured:
             counts=self.capture.counts,
             prediction=predict_capture(self.capture, peer_count=self.peer_count),
         )
+
+    def why_no_limit(self) -> str:
+        """Return the doctor's reason to withhold a limit for future writes, if any."""
+        case = Case(capture=self.evidence.capture, collected=self.evidence)
+        reason = self.capture.product and unmeasured_load(case)
+        return reason and withheld_note(reason)
 
     def limits(self, listing_clients: int, write_rate: int | None) -> _Limits:
         evidence, capture = self.evidence, self.capture

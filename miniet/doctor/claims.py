@@ -97,6 +97,8 @@ def split_heap(facts: Facts) -> Heap:
         rooms = [room for room in _rooms(facts, claims) if room.size_bytes >= least]
     suspects = tuple(Suspect(room.part, min(rest, room.size_bytes)) for room in rooms)
     owner = _owner(rooms, rest)
+    if facts.has_new_log_flags and rooms and rooms[0].part is Part.RAFT_LOG:
+        owner = owner or rooms[0]  # the startup has read the WAL of the old flags
     if owner and not (owner.part is Part.RANGES and facts.may_mistake_garbage):
         part, more = owner.part, min(rest, owner.size_bytes)
         size = more + (claims[part].size_bytes if part in claims else 0)

@@ -18,7 +18,7 @@ from miniet.doctor import storage_findings as storage
 from miniet.doctor.case import Case, NotKnownError
 from miniet.doctor.finding import Confidence, Finding, How, Severity
 from miniet.doctor.ledger import Ledger
-from miniet.doctor.limit import ReducedLimit, advise
+from miniet.doctor.limit import ReducedLimit, advise, withheld_note
 from miniet.doctor.operation_findings import operation_finding
 from miniet.doctor.operations import OPERATIONS
 from miniet.doctor.period import Period
@@ -193,7 +193,7 @@ def diagnose(
     notes = [*_context(case, findings), *background, *key_notes]
     notes = [*dict.fromkeys(notes), *period.notes(), *evidence.notes]
     if reason := advice.withheld:
-        notes.insert(0, f"No memory limit is advised, because it depends on {reason}.")
+        notes.insert(0, withheld_note(reason))
     return Diagnosis(
         findings=findings,
         not_judged=not_judged,

@@ -20,6 +20,7 @@ from miniet.doctor.thresholds import (
 from miniet.evidence.metrics import STARTED, MetricSample
 from miniet.evidence.model import Cgroup, Evidence, KeySize, RequestGroup
 from miniet.evidence.traffic import FROM_WAL, Traffic
+from miniet.memory.capture import Source
 from miniet.memory.counts import Counts
 from miniet.memory.go_numbers import go_integer
 from miniet.predict import profile_of
@@ -367,6 +368,18 @@ class Facts(Traffic):
     def has_replayed_log(self) -> bool:
         """Whether entries that the startup read from the WAL may still be in memory."""
         return self.is_restarted and self.applied_count < self.full_log_count
+
+    @property
+    def proposal_count(self) -> int:
+        """`applied_count`, or more if transactions failed, which changes no key."""
+        return max(self.applied_count, self.calls("Txn"))
+
+    @property
+    def has_new_log_flags(self) -> bool:
+        """Whether the raft log has not cycled since a restart with lowered flags."""
+        is_lowered = min(self.catch_up_count, self.snapshot_count) < CATCHUP_ENTRIES
+        is_running = self.capture.source is Source.SERVER
+        return is_running and self.has_replayed_log and is_lowered
 
     @cached_property
     def request_bytes_max(self) -> int:

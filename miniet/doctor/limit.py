@@ -29,16 +29,17 @@ from miniet.doctor.raft_findings import (
     advised_flags,
     burst_bytes,
     entry_bytes,
+    knows_entry_bytes,
     mean_entry_bytes,
 )
 from miniet.doctor.setting_forms import can_configure
-from miniet.doctor.thresholds import LIMIT_SHARE, WORTH_SHARE
+from miniet.doctor.thresholds import LIMIT_SHARE, RECENT_S, WORTH_SHARE
 from miniet.evidence.traffic import ALLOCATION_FACTOR
 from miniet.memory.capture import Capture, Source
 from miniet.memory.go_numbers import go_integer
 from miniet.predict import MemoryLimit, limit_of, under_release
 from miniet.predict.calibration import SEGMENT_BYTES
-from miniet.predict.limit import Observed
+from miniet.predict.limit import LEARNT_ENTRIES, Observed
 from miniet.predict.raft_log import CATCH_UP, SNAPSHOT_COUNT, LogLength, Replication
 from miniet.releases import CURRENT, release_of
 from miniet.units import MIB, rough_size, size
@@ -269,16 +270,43 @@ def advise(period: Period, findings: Sequence[Finding], listing_clients: int) ->
     )
     is_recent = bool(full_log or sizing.case.facts.recent_entry_bytes)
     if not limits or not case.is_running:
-        is_member = case.capture.source is Source.DIRECTORY
-        has_wal = is_member and case.knows("raft_entry_count")
-        startup = startup_limit_bytes(case) if has_wal else None
+        startup = startup_limit_bytes(case) if _has_wal(case) else None
+        limits = [] if unmeasured_load(case) else limits
         return Advice(
             findings, limits, knows_recent_writes=is_recent, startup_bytes=startup
         )
     observed = max((each.observed_workload() for each in sizings), key=_size)
     reduced = _after_remedies(period, sizings, limits[0])
     findings = _in_agreement(case, findings, observed)
+    if all(map(unmeasured_load, period.peaks)):
+        return Advice(findings, withheld=unmeasured_load(case))
     return Advice(findings, limits, observed, reduced, is_recent)
+
+
+def withheld_note(reason: str) -> str:
+    """Return the sentence that takes the place of a limit."""
+    return f"No memory limit is advised, because it depends on {reason}."
+
+
+def unmeasured_load(case: Case) -> str:
+    """Name what a limit for future writes would have to guess; empty if nothing."""
+    facts = case.facts
+    if not case.is_running:
+        is_short = _has_wal(case) and not knows_entry_bytes(case)
+        return "the size of the writes, of which the WAL has too few" * is_short
+    retry = f"try again after {LEARNT_ENTRIES} writes of the usual load"
+    if not knows_entry_bytes(case):
+        if facts.is_restarted and not facts.is_log_read:
+            retry += ", or pass the data directory"
+        return f"the size of the writes, of which too few were measured; {retry}"
+    is_new = facts.is_restarted and 0 < facts.uptime_s < RECENT_S
+    if is_new and facts.applied_count < LEARNT_ENTRIES and not facts.was_oom_killed:
+        return f"the clients, which may not have resumed since the restart; {retry}"
+    return ""
+
+
+def _has_wal(case: Case) -> bool:
+    return case.capture.source is Source.DIRECTORY and case.knows("raft_entry_count")
 
 
 def _size(limit: MemoryLimit | ReducedLimit) -> int:

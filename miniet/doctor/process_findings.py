@@ -1,10 +1,12 @@
 """Rules about the whole process: its peak, and what is not explained."""
 
+from collections.abc import Sequence
+
 from miniet.doctor.case import Case
 from miniet.doctor.facts import DEFAULT_HEAP_FACTOR
 from miniet.doctor.finding import Confidence, Finding, Severity, by_hand, run
 from miniet.doctor.operations import OPERATIONS
-from miniet.doctor.parts import Part, rough_part
+from miniet.doctor.parts import Part, Suspect, rough_part
 from miniet.doctor.remedies import change_settings
 from miniet.doctor.thresholds import UNEXPLAINED_BYTES_MIN, UNEXPLAINED_SHARE
 from miniet.doctor.usage import (
@@ -117,6 +119,8 @@ def freed_heap(case: Case) -> Finding | None:
     causes = "; ".join(_SPIKE_CAUSES[each.part] for each in suspects)
     if is_explained and not (facts.keeps_released_heap and leftover_bytes(case)):
         return None
+    if _is_spike_of_old_flags(case, suspects) and not facts.keeps_released_heap:
+        return None
     idle = leftover_bytes(case)
     steps = [] if is_explained else [by_hand("Size the memory limit for the peak.")]
     if steps and len(spike.suspects) != 1 and case.evidence.log is None:
@@ -148,6 +152,19 @@ def freed_heap(case: Case) -> Finding | None:
         confidence=Confidence.LIKELY,
         resident_bytes=idle,
     )
+
+
+def _is_spike_of_old_flags(case: Case, suspects: Sequence[Suspect]) -> bool:
+    """Return whether the startup read a longer WAL than the present flags allow.
+
+    It then saves more raft snapshots than the writes since then explain. That spike
+    belongs to the fix, and no later restart repeats it.
+    """
+    facts = case.facts
+    due = facts.proposal_count // facts.snapshot_count + 1
+    operations = (OPERATIONS[each.part] for each in suspects if each.part in OPERATIONS)
+    has_rival = any(each.activity(facts).is_shown for each in operations)
+    return facts.is_restarted and facts.raft_snapshots > due and not has_rival
 
 
 def embedded(case: Case) -> Finding | None:

@@ -11,7 +11,7 @@ from miniet.doctor.setting_forms import can_configure, no_setting
 from miniet.doctor.thresholds import HOT_SHARE, LOG_BYTES_MIN
 from miniet.doctor.usage import Usage, usage_of
 from miniet.evidence.traffic import ALLOCATION_FACTOR
-from miniet.predict.limit import LEARNT_BYTES, LEARNT_ENTRIES
+from miniet.predict.limit import LEARNT_BYTES, LEARNT_ENTRIES, is_learnt
 from miniet.predict.raft_log import (
     CATCH_UP,
     TARGET_BYTES,
@@ -36,7 +36,7 @@ def raft_log(case: Case) -> Finding | None:
         return None
     each, flags = _written_entry_bytes(case), advised_flags(case)
     is_beyond_flags = usage.size_bytes > each * facts.full_log_count
-    if _has_new_flags(case) and is_beyond_flags and not flags:
+    if facts.has_new_log_flags and is_beyond_flags and not flags:
         return _not_yet_truncated(case, usage, each)
     shorter = facts.log_length.with_flags(flags)
     remaining = each * (shorter.catch_up_count + shorter.longest) // 2  # the mean
@@ -92,14 +92,6 @@ def _not_yet_truncated(case: Case, usage: Usage, each: int) -> Finding:
     return replace(finding, severity=Severity.PASSES)
 
 
-def _has_new_flags(case: Case) -> bool:
-    """Return whether the log has not cycled since a restart with lowered flags."""
-    facts = case.facts
-    is_lowered = facts.catch_up_count < CATCHUP_ENTRIES
-    is_lowered |= facts.snapshot_count < CATCHUP_ENTRIES
-    return case.is_running and facts.has_replayed_log and is_lowered
-
-
 def _written_entry_bytes(case: Case) -> int:
     """Return `entry_bytes` without the effect of entries that await a truncation.
 
@@ -107,7 +99,7 @@ def _written_entry_bytes(case: Case) -> int:
     limit must cover them; flags that were chosen for them would be too low.
     """
     facts, wal = case.facts, case.evidence.wal
-    if not _has_new_flags(case):
+    if not facts.has_new_log_flags:
         return entry_bytes(case)
     each = _usual_entry_bytes(case)
     if wal and wal.entry_count:
@@ -123,12 +115,29 @@ def _usual_entry_bytes(case: Case) -> int:
     return facts.log_heap_bytes(max(facts.mean_record_bytes, written), 1)
 
 
+def knows_entry_bytes(case: Case) -> bool:
+    """Return whether enough writes were measured to predict the size of later ones.
+
+    Only the WAL shows the entries that a startup has read.
+    """
+    facts, counts = case.facts, case.facts.counts
+    measured = [(facts.applied_count, facts.written_bytes)] if case.is_running else []
+    if facts.is_log_read:
+        measured.append((counts.raft_entry_count, counts.raft_payload_bytes))
+    return any(is_learnt(*each) for each in measured)
+
+
 def entry_bytes(case: Case) -> int:
     """Return the size to expect of future entries: the mean, or that of the newest."""
     facts, ledger = case.facts, case.ledger
     held = ledger.size(Part.RAFT_LOG)
     held += sum(s.size_bytes for s in ledger.suspects if s.part is Part.RAFT_LOG)
     mean = mean_entry_bytes(case, held)
+    if facts.has_replayed_log and not facts.is_log_read and knows_entry_bytes(case):
+        # The log's length is a guess, but the writes since the startup were measured.
+        count = max(1, facts.proposal_count)
+        written = max(facts.written_bytes // count, facts.mean_put_bytes)
+        mean = max(mean, facts.log_heap_bytes(written, 1))
     most = round(ALLOCATION_FACTOR * facts.request_bytes_max)
     return max(1, min(mean, most), facts.recent_entry_bytes)
 
@@ -191,7 +200,7 @@ def _is_rate_premature(case: Case) -> bool:
     """Return whether a cluster's write rate rests on the moments after a restart."""
     facts = case.facts
     is_early = facts.applied_count < LEARNT_ENTRIES
-    return facts.has_peers and is_early and _has_new_flags(case)
+    return facts.has_peers and is_early and facts.has_new_log_flags
 
 
 def _effect(case: Case, shorter: LogLength) -> str:

@@ -19,7 +19,7 @@ from miniet.doctor.ledger import Ledger
 from miniet.doctor.limit import pinned_bytes
 from miniet.doctor.operations import OPERATIONS
 from miniet.doctor.parts import Entry, Method, Part
-from miniet.doctor.raft_findings import entry_bytes
+from miniet.doctor.raft_findings import entry_bytes, knows_entry_bytes
 from miniet.doctor.remedies import change_settings
 from miniet.evidence.model import Form
 from miniet.evidence.traffic import DELETE_TOTAL, PUT_TOTAL
@@ -122,7 +122,8 @@ def what_if(case: Case, scenario: Scenario) -> Outcome:
 def _write_bytes(case: Case) -> int:
     """Prefer the raft log's entries: they include batches and failed transactions."""
     facts = case.facts
-    if facts.log_count >= LEARNT_ENTRIES and case.ledger.size(Part.RAFT_LOG):
+    is_known = facts.log_count >= LEARNT_ENTRIES and knows_entry_bytes(case)
+    if is_known and case.ledger.size(Part.RAFT_LOG):
         return entry_bytes(case)
     return max(1, facts.mean_put_bytes or facts.mean_record_bytes)
 
@@ -285,13 +286,18 @@ class _Projection:
         quota = go_integer(facts.setting("quota-backend-bytes")) or QUOTA_BYTES
         stored = self.counts.backend_size_bytes
         growth = (scenario.writes_per_s or 0) * pair_bytes(self.put_bytes)
+        alarms = facts.capture.health.alarms if facts.capture.health else ()
+        is_full = 0 < quota <= facts.counts.backend_size_bytes
+        is_full |= any(alarm.kind == "NOSPACE" for alarm in alarms)
+        if is_full:
+            yield "A backend has already reached its quota; resolve that finding first."
         if stored > quota > 0:
             yield (
                 f"The backend would need {size(stored)}, but etcd rejects writes at "
                 f"its quota of {size(quota)}. This scenario needs a higher "
                 "--quota-backend-bytes."
             )
-        elif grows_forever and 0 < quota - stored < _WEEK_S * growth:
+        elif grows_forever and not is_full and 0 < quota - stored < _WEEK_S * growth:
             left = duration((quota - stored) / growth)
             yield f"If nothing compacts it, the backend reaches its quota in {left}."
         if facts.has_unlimited_wal_on_tmpfs:

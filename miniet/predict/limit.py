@@ -183,6 +183,11 @@ class MemoryLimit:
         return max(self.needs, key=lambda need: need.live_bytes)
 
 
+def is_learnt(entry_count: int, size_bytes: int) -> bool:
+    """Return whether raft entries are enough to predict the size of later ones."""
+    return entry_count >= LEARNT_ENTRIES or size_bytes >= LEARNT_BYTES
+
+
 def memory_limit(
     counts: Counts,
     profile: Profile,
@@ -274,11 +279,8 @@ class _Member:
     def has_full_log(self) -> bool:
         """Whether the raft log has been full, or is assumed to become so."""
         counts = self.counts
-        is_learnt = (
-            counts.raft_payload_bytes >= LEARNT_BYTES
-            or counts.raft_entry_count >= LEARNT_ENTRIES
-        )
-        fills = self.observed is not None and self.observed.fills_log and is_learnt
+        fills = self.observed is not None and self.observed.fills_log
+        fills &= is_learnt(counts.raft_entry_count, counts.raft_payload_bytes)
         return fills or counts.raft_last_index > self.length.longest
 
     @property

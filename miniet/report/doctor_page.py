@@ -235,18 +235,15 @@ def one_limit(capture: Capture, diagnosis: Diagnosis) -> tuple[int, str]:
     limit after the fixes, or else the worst case. A stopped member gets the limit for
     its startup, unless the worst case costs little more.
     """
+    startup = diagnosis.startup_limit_bytes
     if not diagnosis.limits:
-        return 0, ""
+        return (startup, _to_start(startup)) if startup else (0, "")
     limit, reduced = diagnosis.limits[0], diagnosis.limit_after_remedies
     observed, scope = diagnosis.observed_limit, _WORST_CASE
     is_too_low = any(each.kind in _OF_LIMIT for each in diagnosis.findings)
-    startup = diagnosis.startup_limit_bytes
     if startup and (is_too_low or limit.limit_bytes > 2 * startup):
-        return startup, (
-            f"Memory limit: {startup // MIB} MiB to start with this data. New writes "
-            "need more, so run `miniet doctor` on the member once it serves. --verbose "
-            "shows the limit for a full raft log."
-        )
+        more = "--verbose shows the limit for a full raft log."
+        return startup, f"{_to_start(startup)} {more}"
     if "raft_entry_count" in capture.unseen and capture.source is not Source.SERVER:
         scope = f"for this data on etcd {limit.profile}"
     elif capture.source is not Source.SERVER:
@@ -277,6 +274,13 @@ def one_limit(capture: Capture, diagnosis: Diagnosis) -> tuple[int, str]:
     return limit.limit_bytes, " ".join(filter(None, sentences))
 
 
+def _to_start(limit_bytes: int) -> str:
+    return (
+        f"Memory limit: {limit_bytes // MIB} MiB to start with this data. New writes "
+        "need more, so run `miniet doctor` on the member once it serves."
+    )
+
+
 def _for_etcd(capture: Capture) -> str:
     is_miniet = capture.product.startswith("miniet") and capture.source is Source.SERVER
     return " (for a real etcd with this load)" * is_miniet
@@ -285,7 +289,7 @@ def _for_etcd(capture: Capture) -> str:
 def limit_blocks(capture: Capture, diagnosis: Diagnosis) -> list[Block]:
     """Return the section on the memory limit; empty if none can be given."""
     if not diagnosis.limits:
-        return []
+        return _paragraph([one_limit(capture, diagnosis)[1]])
     if capture.source is not Source.SERVER:
         blocks: list[Block] = [releases_sheet(diagnosis.limits)]
         if "raft_entry_count" in capture.unseen:

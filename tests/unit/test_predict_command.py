@@ -293,3 +293,10 @@ def test_huge_number_is_a_usage_error(flag):
     result = predict("--puts=1", "--limit", f"--{flag}={10**400}")
     assert result.exit_code == 2
     assert flag in result.output
+
+
+@pytest.mark.parametrize("prefix", ["", "experimental-"])
+def test_catch_up_entries_are_accepted_under_etcds_names(prefix: str) -> None:
+    flag = f"--{prefix}snapshot-catchup-entries=100"
+    assert stages("--puts=900", flag) == stages("--puts=900", "--catch-up=100")
+    assert stages("--puts=900", flag) != stages("--puts=900")

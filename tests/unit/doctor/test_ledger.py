@@ -37,13 +37,16 @@ def test_any_scrape_adds_up_and_gets_a_limit_above_its_peak(version, values):
     ledger = diagnosis.ledger
     assert ledger.total_bytes == ledger.resident_bytes <= ledger.peak_bytes
     assert len({entry.part for entry in ledger.entries}) == len(ledger.entries)
+    assert "unexplained" in text.write(doctor_page(evidence.capture, diagnosis))
+    assert json.loads(json.dumps(diagnosis.to_json()))["ledger"]["entries"]
+    if not diagnosis.limits:
+        assert "of which too few were measured" in diagnosis.notes[0]
+        return
     assert diagnosis.limits[0].limit_bytes >= ledger.peak_bytes
     for limit in (diagnosis.observed_limit, diagnosis.limits[0]):
         assert sum(limit.terms.values()) == limit.limit_bytes
         assert min(limit.terms.values()) > 0
     assert diagnosis.observed_limit.limit_bytes <= diagnosis.limits[0].limit_bytes
-    assert "unexplained" in text.write(doctor_page(evidence.capture, diagnosis))
-    assert json.loads(json.dumps(diagnosis.to_json()))["ledger"]["entries"]
 
 
 @pytest.mark.extended

@@ -200,7 +200,7 @@ def test_limit_is_not_extrapolated_from_a_guessed_handful_of_entries():
     evidence = scraped(**restarted, entries=40_005, db=150, keys=40_000, live=20)
     assert evidence.capture.counts.raft_entry_count < 10
     evidence = profiled(evidence, 1, "etcdserverpb.(*InternalRaftRequest).Marshal")
-    assert miniet.diagnose(evidence).limits[0].terms[Term.RAFT_LOG] < 32 * MIB
+    assert not miniet.diagnose(evidence).limits
 
 
 def test_healthy_member_without_a_limit_is_told_that_the_figure_is_a_minimum():

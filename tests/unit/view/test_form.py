@@ -151,3 +151,10 @@ def test_quota_forecast_is_only_for_a_history_that_nothing_compacts():
     samples = [*scraped().metrics, *scraped(compacted=500).metrics]
     for member in (regular, replace(scraped(), metrics=samples)):
         assert "reaches its quota in" not in advice(member, **load)
+
+
+def test_quota_that_is_reached_is_not_forecast():
+    in_use = {"etcd_mvcc_db_total_size_in_use_in_bytes": 2000 * MIB}
+    text = advice(scraped(db=2048, series=in_use), value_bytes="10K", writes_per_s="1")
+    assert "has already reached its quota" in text
+    assert "reaches its quota in" not in text

@@ -1,0 +1,108 @@
+"""Advice for a member that has just restarted, or that restarts to apply it."""
+
+import json
+
+import pytest
+
+import miniet
+from miniet.doctor.case import Case
+from miniet.doctor.finding import Severity
+from miniet.doctor.remedies import apply, change_settings, regular_compaction
+from miniet.predict.limit import Term
+from miniet.units import MIB
+from tests.unit.doctor.members import causes, configured, first, page, read, scraped
+from tests.unit.doctor.test_setting_values import SCRAPE, collected
+
+KUBEADM_LOG = {"snapshot-count": "10000"}
+SHORT_LOG = {"snapshot-count": "1000", "snapshot-catchup-entries": "1000"}
+
+
+def written(count, each, *, before=0, flags=KUBEADM_LOG, **values):
+    """Return a member that had `before` writes in an earlier process."""
+    sizes = dict.fromkeys(("put_bytes", "wal", "received"), count * each)
+    values = {"live": 8 + count * each // MIB, "uptime_s": 3600} | values
+    revisions = {"revision": before + count + 1, "compacted": before}
+    evidence = scraped("3.5.33", keys=50, puts=count, **revisions, **sizes, **values)
+    return configured(evidence, flags)
+
+
+@pytest.mark.parametrize("before", [0, 600, 9_000, 54_321])
+@pytest.mark.parametrize("count", [0, 20, 99, 100, 900])
+def test_limit_covers_a_full_log_of_the_measured_writes_or_is_withheld(count, before):
+    diagnosis = miniet.diagnose(written(count, 30_000, before=before))
+    if count >= 100:
+        assert diagnosis.limits[0].terms[Term.RAFT_LOG] >= 15_000 * 30_000
+    else:
+        assert not diagnosis.limits
+        assert diagnosis.observed_limit is diagnosis.limit_after_remedies is None
+        assert "try again after 100 writes" in diagnosis.notes[0]
+
+
+def test_few_large_writes_support_a_limit_only_once_clients_had_time_to_resume():
+    assert miniet.diagnose(written(40, MIB, before=600)).limits
+    assert "may not have resumed" in page(written(40, MIB, before=600, uptime_s=20))
+
+
+def test_wal_of_the_old_flags_is_no_new_problem():
+    evidence = written(18, 1000, before=7400, flags=SHORT_LOG, live=90)
+    assert causes(evidence) == [("raft-log", "likely")]
+    assert first(evidence).severity is Severity.PASSES
+
+
+@pytest.mark.parametrize(("snapshots", "kinds"), [(9, []), (3, ["freed-heap"])])
+def test_spike_from_reading_that_wal_is_no_new_problem(snapshots, kinds):
+    values = {"before": 7400, "flags": SHORT_LOG, "freed": 400, "snapshots": snapshots}
+    assert [kind for kind, _ in causes(written(2500, 1000, **values))] == kinds
+
+
+@pytest.mark.parametrize(
+    ("version", "mode", "is_ignored"),
+    [
+        ("3.4.23", "", True),
+        ("3.5.33", "", True),
+        ("3.5.33", "auto-compaction-mode: periodic", False),
+        ("3.6.14", "", False),
+    ],
+)
+def test_retention_in_a_config_file_needs_a_mode_before_3_6(
+    tmp_path, version, mode, is_ignored
+):
+    file = f'snapshot-count: 10000\nauto-compaction-retention: "1"\n{mode}'
+    evidence = collected(tmp_path, SCRAPE.replace("3.6.14", version), file)
+    case = Case(capture=evidence.capture, collected=evidence)
+    [step] = apply(case, regular_compaction(case))
+    assert ('auto-compaction-mode: "periodic"' in step.text) == is_ignored
+    assert ("ignores the retention" in step.precondition) == is_ignored
+    assert ("keeps 1 hour" in step.text) != is_ignored
+
+
+def pod(*, status=True, **annotations):
+    container = {"name": "etcd", "command": ["etcd", "--snapshot-count=10000"]}
+    return {
+        "kind": "Pod",
+        "metadata": {"name": "etcd-0", "annotations": annotations},
+        "spec": {"containers": [container]},
+        "status": {"phase": "Running"} if status else {},
+    }
+
+
+@pytest.mark.parametrize(
+    ("document", "place"),
+    [
+        (
+            pod(**{"kubeadm.kubernetes.io/etcd.advertise-client-urls": "http://a:1"}),
+            "/etc/kubernetes/manifests/etcd.yaml",
+        ),
+        (pod(), "that creates the pod"),
+        (pod(status=False), "evidence.txt"),
+        (
+            [{"Path": "etcd", "Args": ["--snapshot-count=10000"], "HostConfig": {}}],
+            "that creates the container",
+        ),
+    ],
+)
+def test_settings_go_where_the_next_start_reads_them(document, place):
+    evidence = read(json.dumps(document))
+    case = Case(capture=evidence.capture, collected=evidence)
+    steps = change_settings(case, {"snapshot-count": 100, "GOGC": 50})
+    assert [place in step.place for step in steps] == [True, True]
