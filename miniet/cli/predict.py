@@ -77,8 +77,6 @@ _HELP = {
     "rest": "Also predict memory usage after 1 and 6 idle minutes.",
 }
 """Help text of each setting of a workload."""
-_ALIASES = {"catch_up": (f"--{CATCH_UP}", f"--experimental-{CATCH_UP}")}
-"""etcd's names for a setting, so that an advised flag can be pasted."""
 
 
 def _size(ctx: click.Context, option: click.Parameter, words: str | None) -> int | None:
@@ -97,13 +95,19 @@ def _workload_options(function: Callable[..., None]) -> Callable[..., None]:
             how = {"is_flag": True, "default": None}
         elif spec.name.endswith(SIZES):
             how = {"callback": _size, "metavar": "SIZE"}
-        names = [f"--{spec.name.replace('_', '-')}", *_ALIASES.get(spec.name, ())]
+        names = [f"--{spec.name.replace('_', '-')}"]
+        names += [f"--{CATCH_UP}"] * (spec.name == "catch_up")
         option = click.option(*names, spec.name, help=_HELP[spec.name], **how)
         function = option(function)
     return function
 
 
-@click.command("predict")
+def _current_name(option: str) -> str:
+    """Accept etcd 3.5's name of the catch-up flag, so that advice can be pasted."""
+    return CATCH_UP if option == f"experimental-{CATCH_UP}" else option
+
+
+@click.command("predict", context_settings={"token_normalize_func": _current_name})
 @click.option(
     "--emulate",
     "--profile",
@@ -420,7 +424,9 @@ class _Captured:
     def why_no_limit(self) -> str:
         """Return the doctor's reason to withhold a limit for future writes, if any."""
         case = Case(capture=self.evidence.capture, collected=self.evidence)
-        reason = self.capture.product and unmeasured_load(case)
+        # Without any raft log, the page already calls the limit a lower bound.
+        is_measured = self.capture.product and case.knows("raft_entry_count")
+        reason = unmeasured_load(case) if is_measured else ""
         return reason and withheld_note(reason)
 
     def limits(self, listing_clients: int, write_rate: int | None) -> _Limits:

@@ -375,11 +375,15 @@ class Facts(Traffic):
         return max(self.applied_count, self.calls("Txn"))
 
     @property
+    def has_low_log_flags(self) -> bool:
+        """Whether the flags were lowered to keep the raft log short."""
+        return min(self.catch_up_count, self.snapshot_count) < CATCHUP_ENTRIES
+
+    @property
     def has_new_log_flags(self) -> bool:
         """Whether the raft log has not cycled since a restart with lowered flags."""
-        is_lowered = min(self.catch_up_count, self.snapshot_count) < CATCHUP_ENTRIES
         is_running = self.capture.source is Source.SERVER
-        return is_running and self.has_replayed_log and is_lowered
+        return is_running and self.has_replayed_log and self.has_low_log_flags
 
     @cached_property
     def request_bytes_max(self) -> int:

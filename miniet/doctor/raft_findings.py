@@ -24,6 +24,8 @@ from miniet.units import counted, duration, number, rough_size, size
 
 _SAVED_SHARE_MIN = 0.25
 """Flags that free less of the log are no fix for it."""
+_TUNED_BYTES_MIN = 2 * TARGET_BYTES
+"""Advised flags aim at a mean. A log that varies around it needs no second restart."""
 _ONLY_CLIENTS = "No safe setting shrinks the raft log."
 
 
@@ -31,12 +33,14 @@ def raft_log(case: Case) -> Finding | None:
     """Find a large raft log: it keeps whole requests until it is truncated."""
     usage, facts = usage_of(case, Part.RAFT_LOG), case.facts
     is_capped = facts.is_miniet and facts.setting("max-raft-log-bytes")
-    if usage is None or usage.size_bytes < LOG_BYTES_MIN or is_capped:
+    least = _TUNED_BYTES_MIN if facts.has_low_log_flags else LOG_BYTES_MIN
+    if usage is None or usage.size_bytes < least or is_capped:
         case.require("raft_entry_count")
         return None
     each, flags = _written_entry_bytes(case), advised_flags(case)
     is_beyond_flags = usage.size_bytes > each * facts.full_log_count
-    if facts.has_new_log_flags and is_beyond_flags and not flags:
+    may_be_old = is_beyond_flags or not knows_entry_bytes(case)
+    if facts.has_new_log_flags and may_be_old and not flags:
         return _not_yet_truncated(case, usage, each)
     shorter = facts.log_length.with_flags(flags)
     remaining = each * (shorter.catch_up_count + shorter.longest) // 2  # the mean
@@ -186,6 +190,8 @@ def advised_flags(case: Case, replication: Replication | None = None) -> dict[st
     facts, context = case.facts, case.evidence.context
     if facts.version and not facts.knows_release:
         return {}  # a newer release may have dropped either flag
+    if facts.has_new_log_flags and not knows_entry_bytes(case):
+        return {}
     can_lower = can_configure(context, CATCH_UP) and not _is_rate_premature(case)
     flags = advise_flags(
         facts.log_length,

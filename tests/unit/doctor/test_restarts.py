@@ -49,6 +49,12 @@ def test_wal_of_the_old_flags_is_no_new_problem():
     assert first(evidence).severity is Severity.PASSES
 
 
+@pytest.mark.parametrize(("each", "kinds"), [(30_000, []), (90_000, ["raft-log"])])
+def test_log_near_the_advised_size_needs_no_second_restart(each, kinds):
+    evidence = written(1900, each, flags=SHORT_LOG)
+    assert [kind for kind, _ in causes(evidence) if kind == "raft-log"] == kinds
+
+
 @pytest.mark.parametrize(("snapshots", "kinds"), [(9, []), (3, ["freed-heap"])])
 def test_spike_from_reading_that_wal_is_no_new_problem(snapshots, kinds):
     values = {"before": 7400, "flags": SHORT_LOG, "freed": 400, "snapshots": snapshots}
