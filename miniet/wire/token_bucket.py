@@ -27,5 +27,7 @@ class TokenBucket:
         if self._filled_s is not None:
             self.earn((now_s - self._filled_s) * self._per_s)
         self._filled_s = now_s
+        if self._tokens < 1:
+            return False
         self._tokens -= 1
-        return self._tokens >= 0
+        return True

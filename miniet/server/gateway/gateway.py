@@ -48,6 +48,9 @@ _JSON_FACTOR: Final = 2
 # meanwhile: 4 MiB of `{}` in a list take 15 seconds, and 116 MiB.
 _LARGE_BYTES: Final = 32 * 1024
 
+BACKUP_UNREAD_S_MAX: Final = 300.0
+"""Longest pause in the download of a backup, for which a defragmentation waits."""
+
 HTTP_STATUSES: Mapping[Code, HTTPStatus] = MappingProxyType(
     {
         Code.OK: HTTPStatus.OK,
@@ -143,6 +146,7 @@ class Gateway:
                 self._route(handler),
                 is_endless=calls.method.is_endless,
                 stopped=_stopped_response(calls),
+                unread_s_max=None if calls.method.is_endless else BACKUP_UNREAD_S_MAX,
             )
             for path in paths:
                 routes[PREFIX + path] = routes[OLD_PREFIX + path] = route

@@ -57,6 +57,8 @@ class Route:
 
     methods: the allowed HTTP methods; None: the handler decides.
     seconds_max: time for the handler to return a response; None: no limit.
+    unread_s_max: time for the client to read a part of a streamed response; None: no
+        limit.
     is_endless: the response may take for ever, so the request ends when its client
         leaves or when the server stops.
     stopped: the response to a request that the server ends; its body is the last line
@@ -77,6 +79,7 @@ class Route:
     body_bytes_max: int = 0
     streams_body: bool = False
     accepts_websocket: bool = False
+    unread_s_max: float | None = None
 
 
 Routes = Mapping[str, Route]

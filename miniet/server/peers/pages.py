@@ -43,6 +43,7 @@ logger = get_logger(__name__)
 
 MESSAGE_BYTES_MAX: Final = 64 * 1024 * 1024
 """Longest message of a post. Members send longer ones on a stream."""
+_STREAM_UNREAD_S_MAX: Final = 30.0
 _SMALL_BYTES_MAX: Final = 64 * 1024
 _PROMOTE: Final = "/members/promote/"
 _BINARY: Final = "application/protobuf"
@@ -107,7 +108,12 @@ class PeerPages:
                 methods=("POST",),
                 body_bytes_max=MESSAGE_BYTES_MAX,
             ),
-            "/raft/": Route(handler=self._stream, seconds_max=None, is_endless=True),
+            "/raft/": Route(
+                handler=self._stream,
+                seconds_max=None,
+                is_endless=True,
+                unread_s_max=_STREAM_UNREAD_S_MAX,
+            ),
             "/raft/snapshot": Route(
                 handler=self._snapshot,
                 methods=("POST",),

@@ -1,11 +1,19 @@
 """`Clients`: the open connections of a port, their limit, and how a stop ends them."""
 
 import asyncio
+import logging
 from asyncio.tasks import sleep
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Final, Protocol
 
+from miniet.terminal import get_logger
+from miniet.wire.token_bucket import TokenBucket
+
+logger = get_logger(__name__)
+
+LOG_LINES_BURST: Final = 20
+"""Closures that a port logs in a row; after them, it logs one per second."""
 _ENDING_S_MAX: Final = 0.1
 """Time for a cancelled stream to send its status."""
 
@@ -60,6 +68,8 @@ class Clients:
         self._open: set[Client] = set()
         # While a stop waits, this event is set at each change; else None.
         self._changed: asyncio.Event | None = None
+        self._log_lines = TokenBucket(LOG_LINES_BURST, 1.0)
+        self._unlogged_count = 0
 
     def connections(self) -> list[Client]:
         """Return the open connections."""
@@ -76,6 +86,32 @@ class Clients:
         """Remove a client that has left; do nothing if it was not admitted."""
         self._open.discard(client)
         self.changed()
+
+    def log_closure(
+        self,
+        peer: object,
+        reason: str,
+        error: BaseException | None = None,
+        verb: str = "closed",
+    ) -> None:
+        """Log why the server closes a connection, at a bounded rate.
+
+        Args:
+            error: the server's own failure, if that is the cause.
+        """
+        if not self._log_lines.spend(asyncio.get_running_loop().time()):
+            self._unlogged_count += 1
+            return
+        count, self._unlogged_count = self._unlogged_count, 0
+        logger.log(
+            logging.WARNING if error is None else logging.ERROR,
+            "%s connection client=%s error=%r%s",
+            verb,
+            peer,
+            reason,
+            f" unlogged-closures={count}" if count else "",
+            exc_info=error,
+        )
 
     def changed(self) -> None:
         """Tell a waiting stop that a call is over or a client has left."""

@@ -9,6 +9,10 @@
 Requests are answered one after the other. If a client sends more while a request is
 answered, the connection is not read until the response is written. The exception are
 routes whose response may take for ever.
+
+As in etcd, a connection may be idle, and a client may read as slowly as it likes; TCP
+keepalive finds dead clients. Only an unfinished request and `Route.unread_s_max` have a
+deadline.
 """
 
 import asyncio
@@ -35,7 +39,8 @@ from miniet.terminal import get_logger
 logger = get_logger(__name__)
 
 REQUEST_S_MAX = 30.0
-"""Time for a whole request to arrive, and for the client to read what was written."""
+"""Time for a request that has begun to arrive, or for its next `PROGRESS_BYTES`."""
+PROGRESS_BYTES: Final = 16 * 1024
 _COPIED_BYTES_MAX: Final = 1 << 20
 """A longer body is written separately from its head, to avoid copying it."""
 _WAITING_BYTES_MAX: Final = 64 * 1024
@@ -68,7 +73,9 @@ class HttpProtocol(asyncio.Protocol):
         self._is_last = False
         self._can_write = asyncio.Event()
         self._can_write.set()
-        self._deadline_s: float | None = None  # None: the client waits for the server
+        self._deadline_s: float | None = None
+        self._deadline_reason = ""
+        self._received_bytes = 0  # since the deadline was set
         self._timer: asyncio.TimerHandle | None = None
 
     @property
@@ -85,7 +92,6 @@ class HttpProtocol(asyncio.Protocol):
             return
         self._reader.peer = peer_of(transport)
         self._is_secure = transport.get_extra_info("sslcontext") is not None
-        self._restart_deadline()
 
     def connection_lost(self, error: Exception | None) -> None:
         self._clients.forget(self)
@@ -97,6 +103,7 @@ class HttpProtocol(asyncio.Protocol):
 
     def data_received(self, data: bytes) -> None:
         self._reader.receive(data)
+        self._received_bytes += len(data)
         if self._answering is None:
             self._read()
         elif self._reader.arriving is not None:
@@ -106,7 +113,7 @@ class HttpProtocol(asyncio.Protocol):
         elif self._reader.unparsed_bytes > _WAITING_BYTES_MAX:
             # Not `pause_reading`: the server would not notice that the client leaves,
             # and would keep the connection and its watchers.
-            self.abort()
+            self._abort_for("the client sent too much during a streamed response")
 
     def eof_received(self) -> bool:
         """The client sends no more requests; return whether a response is still due."""
@@ -148,6 +155,10 @@ class HttpProtocol(asyncio.Protocol):
             self._refuse(error.status)
             return
         if received is None:
+            if not self._reader.has_more:
+                self._stop_deadline()
+            elif self._deadline_s is None or self._received_bytes >= PROGRESS_BYTES:
+                self._set_deadline(REQUEST_S_MAX, "the request is incomplete")
             if self._reader.wants_continue:
                 self._reader.wants_continue = False
                 self._write(b"HTTP/1.1 100 Continue\r\n\r\n")
@@ -200,7 +211,7 @@ class HttpProtocol(asyncio.Protocol):
         try:
             self._reader.next_request()
         except BadRequestError:  # its chunks are nonsense
-            self.abort()
+            self._abort_for("the request body is malformed")
             return
         if self._reader.arriving is not None and not self._reader.arriving.wants_more:
             self._transport.pause_reading()
@@ -217,7 +228,7 @@ class HttpProtocol(asyncio.Protocol):
                 return
             # uvloop raises if its transport was closed from outside.
             if not self._transport.is_closing():
-                logger.error("failed to send an HTTP response error=%r", error)
+                self._abort_for("failed to send an HTTP response", error)
         self._answering = None
         if not self._transport.is_closing():  # the client has not left
             self._transport.abort()
@@ -225,9 +236,11 @@ class HttpProtocol(asyncio.Protocol):
 
     def _refuse(self, status: HTTPStatus) -> None:
         """Say why the client's bytes are no request, and close."""
+        text = f"{status:d} {status.phrase}"
+        self._clients.log_closure(self._reader.peer, text)
         self._headers = ()
         self._is_last = True
-        self._send_whole(error_response(status, f"{status:d} {status.phrase}"), "GET")
+        self._send_whole(error_response(status, text), "GET")
         self._transport.close()
 
     # ---- responses
@@ -246,7 +259,7 @@ class HttpProtocol(asyncio.Protocol):
             await response.body.aclose()
             self._write(self._head(response))
         else:
-            await self._send_stream(response, response.body, received.takes_chunks)
+            await self._send_stream(response, response.body, received)
         self._answering = None
         self._finish()
         self._clients.changed()
@@ -293,32 +306,33 @@ class HttpProtocol(asyncio.Protocol):
         self,
         response: Response,
         body: AsyncGenerator[bytes, None],
-        takes_chunks: bool,
+        received: ReceivedRequest,
     ) -> None:
         """Send a body while it is generated, no faster than the client reads.
 
         The end of the connection ends the body for a client that knows no chunks.
         """
+        assert received.route is not None
+        takes_chunks, unread_s_max = received.takes_chunks, received.route.unread_s_max
         self._is_last |= not takes_chunks
         async with aclosing(body):
             framing = "Transfer-Encoding: chunked\r\n" if takes_chunks else ""
             self._write(self._head(response, framing))
-            self._stop_deadline()  # now the client waits for the server
             try:
                 async for data in body:
                     self._write_part(data, takes_chunks)
                     await sleep(0)  # the generator itself may never wait
+                    if unread_s_max is not None and not self._can_write.is_set():
+                        self._set_deadline(unread_s_max, "the response is unread")
                     await self._can_write.wait()
                     self._stop_deadline()
             except asyncio.CancelledError:
                 if not self._is_ending or self._stopped is None:
                     raise
                 self._write_part(cast(bytes, self._stopped.body), takes_chunks)
-            except Exception:
-                logger.exception(
-                    "an HTTP response failed after its first bytes were sent"
-                )
-                self._transport.abort()  # shows the client that the body is incomplete
+            except Exception as error:
+                # This shows the client that the body is incomplete.
+                self._abort_for("an HTTP response failed after its first bytes", error)
                 return
         self._write(b"0\r\n\r\n" if takes_chunks else b"")
 
@@ -335,7 +349,6 @@ class HttpProtocol(asyncio.Protocol):
     def _write(self, data: bytes) -> None:
         if not self._transport.is_closing():
             self._transport.write(data)
-            self._restart_deadline()
 
     def _finish(self) -> None:
         """Wait for the next request, or close."""
@@ -348,9 +361,11 @@ class HttpProtocol(asyncio.Protocol):
 
     # ---- closing
 
-    def _restart_deadline(self) -> None:
+    def _set_deadline(self, seconds: float, reason: str) -> None:
+        self._deadline_s = self._loop.time() + seconds
+        self._deadline_reason = f"{reason} after {seconds:g} s"
+        self._received_bytes = 0
         # One timer serves many requests: a new one for each is slow.
-        self._deadline_s = self._loop.time() + REQUEST_S_MAX
         if self._timer is None:
             self._check_deadline()
 
@@ -362,9 +377,15 @@ class HttpProtocol(asyncio.Protocol):
         if self._deadline_s is None:
             return
         if self._loop.time() < self._deadline_s:
-            self._timer = self._loop.call_at(self._deadline_s, self._check_deadline)
+            # No later than any deadline that may replace this one.
+            due_s = min(self._deadline_s, self._loop.time() + REQUEST_S_MAX)
+            self._timer = self._loop.call_at(due_s, self._check_deadline)
         else:
-            self.abort()
+            self._abort_for(self._deadline_reason)
+
+    def _abort_for(self, reason: str, error: BaseException | None = None) -> None:
+        self._clients.log_closure(self._reader.peer, reason, error)
+        self.abort()
 
     def drain(self) -> None:
         """End or finish the current response, and accept no further request."""

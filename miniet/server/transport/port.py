@@ -34,7 +34,17 @@ logger = get_logger(__name__)
 HTTP2_BEGIN = b"PRI * HTTP/2.0"
 """The first bytes of every HTTP/2 connection, and of no HTTP/1.1 request."""
 BEGIN_S_MAX = 30.0
-"""Time for the TLS handshake and the first bytes of the client."""
+"""Time for the TLS handshake, and for completing the bytes that show the protocol."""
+KEEPALIVE_S = 30
+"""Silence before the first TCP keepalive probe, and between probes, as in etcd."""
+_KEEPALIVE_OPTIONS = [
+    getattr(socket, name)
+    for name in ("TCP_KEEPIDLE", "TCP_KEEPALIVE", "TCP_KEEPINTVL")  # by platform
+    if hasattr(socket, name)
+]
+_TLS_SHUTDOWN_S_MAX = 365 * 86_400.0
+"""In effect, no limit. The default of 30 s would truncate a slow download that is the
+last response of its connection."""
 _ACCEPT_PAUSE_S = 0.1
 _ALERT_LINGER_S = 1.0
 """Time for a client to read a TLS alert, which a connection reset could discard."""
@@ -88,33 +98,48 @@ class PortProtocol(asyncio.Protocol):
         if self._clients.defer is not None:
             self._clients.defer(partial(self.connect, connection, client, tls))
             return
+        self._client, self._tls = client, tls
         if not self._clients.admit(self):
+            if not self._clients.is_refusing:
+                self._log_rejected("too many connections; raise the open files limit")
             connection.close()
             return
-        self._client, self._tls = client, tls
-        self._deadline = self._loop.call_later(BEGIN_S_MAX, self.abort)
+        self._start_deadline()
         self._connecting = self._loop.create_task(self._connect(connection, tls))
         self._connecting.add_done_callback(partial(self._connected, connection))
 
     async def _connect(self, connection: socket.socket, tls: Tls | None) -> None:
-        context = None
+        context, shutdown_s = None, None
         if tls is not None:
-            context = tls.context()
+            context, shutdown_s = tls.context(), _TLS_SHUTDOWN_S_MAX
             on_handshake_failure(self._handshake_failed)
-        await self._loop.connect_accepted_socket(lambda: self, connection, ssl=context)
+        await self._loop.connect_accepted_socket(
+            lambda: self, connection, ssl=context, ssl_shutdown_timeout=shutdown_s
+        )
+
+    def _start_deadline(self) -> None:
+        if self._deadline is None:
+            self._deadline = self._loop.call_later(BEGIN_S_MAX, self._expire)
+
+    def _stop_deadline(self) -> None:
+        if self._deadline is not None:
+            self._deadline.cancel()
+            self._deadline = None
+
+    def _expire(self) -> None:
+        self._log_rejected(f"the handshake took more than {BEGIN_S_MAX:g} s")
+        self.abort()
 
     def _handshake_failed(self, error: ssl.SSLError) -> None:
         self._log_rejected(error)
-        if self._deadline is not None:
-            self._deadline.cancel()
+        self._stop_deadline()
         self._deadline = self._loop.call_later(_ALERT_LINGER_S, self.abort)
 
-    def _log_rejected(self, error: OSError) -> None:
+    def _log_rejected(self, error: OSError | str) -> None:
         if not self._is_rejected:
             self._is_rejected = True
-            logger.warning(
-                "rejected connection client=%s error=%r", self._client, error
-            )
+            reason = str(error) or repr(error)
+            self._clients.log_closure(self._client, reason, verb="rejected")
 
     def _connected(self, connection: socket.socket, task: asyncio.Task[None]) -> None:
         """Close the socket after an error, because then no transport closes it."""
@@ -138,6 +163,8 @@ class PortProtocol(asyncio.Protocol):
                 return
             if self._tls.checks_address:
                 self._verifying = self._loop.create_task(self._verify(self._transport))
+                return
+        self._stop_deadline()  # a client may connect long before its first request
 
     async def _verify(self, transport: asyncio.Transport) -> None:
         """Serve the client once its certificate is known to match its address."""
@@ -167,7 +194,9 @@ class PortProtocol(asyncio.Protocol):
             self._transport.pause_reading()
             return
         protocol = self._choice.protocol_for(self._begin)
-        if protocol is not None:
+        if protocol is None:
+            self._start_deadline()
+        else:
             self._forget()
             self._transport.set_protocol(protocol)
             protocol.connection_made(self._transport)
@@ -175,8 +204,7 @@ class PortProtocol(asyncio.Protocol):
 
     def _forget(self) -> None:
         self._clients.forget(self)
-        if self._deadline is not None:
-            self._deadline.cancel()
+        self._stop_deadline()
 
     # ---- closing
 
@@ -227,6 +255,9 @@ class _Listener:
         with suppress(OSError):  # the client has left
             # uvloop sets this itself; asyncio's loop sets it only for its own sockets.
             connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            connection.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+            for option in _KEEPALIVE_OPTIONS:
+                connection.setsockopt(socket.IPPROTO_TCP, option, KEEPALIVE_S)
         keep_from_forks(connection)
         PortProtocol(self._choice).connect(connection, client, self._tls)
 

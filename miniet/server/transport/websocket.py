@@ -22,10 +22,8 @@ from miniet.server.http.messages import Request, Route
 from miniet.server.transport.clients import Clients
 from miniet.terminal import get_logger
 
-logger = get_logger(__name__)
-
 _CLOSE_S_MAX: Final = 30.0
-"""Time for the client to read the last messages and confirm the close."""
+"""Time for the client to confirm the close; it can still read all messages later."""
 _MESSAGE_OVERHEAD_BYTES: Final = 64
 _BEARER: Final = Subprotocol("Bearer")
 
@@ -76,7 +74,10 @@ class WebSocketProtocol(asyncio.Protocol):
                 pending.cancel()
 
     def data_received(self, data: bytes) -> None:
+        had_failed = self._socket.parser_exc is not None
         self._socket.receive_data(data)
+        if self._socket.parser_exc is not None and not had_failed:
+            self._log_closure(self._socket.parser_exc)
         for event in self._socket.events_received():
             if isinstance(event, http11.Request):
                 self._accept(event)
@@ -99,13 +100,16 @@ class WebSocketProtocol(asyncio.Protocol):
         if self._socket.state is State.OPEN:
             self._call = self._loop.create_task(self._respond())
             self._call.add_done_callback(self._responded)
+        else:
+            self._log_closure(self._socket.handshake_exc)
 
     def _take(self, frame: Frame) -> None:
         self._fragments += frame.data
-        if not frame.fin:
+        if not frame.fin or self._transport.is_closing():
             return
         self._queued_bytes += len(self._fragments) + _MESSAGE_OVERHEAD_BYTES
         if self._queued_bytes > 2 * self._route.body_bytes_max:
+            self._log_closure("too many unread messages")
             self.abort()
         else:
             self._messages.put_nowait(bytes(self._fragments))
@@ -149,11 +153,7 @@ class WebSocketProtocol(asyncio.Protocol):
             if self._route.stopped is not None:
                 self._send(cast(bytes, self._route.stopped.body))
         elif error := call.exception():
-            logger.error(
-                "failed to handle a WebSocket request path=%s",
-                self._request.path,
-                exc_info=error,
-            )
+            self._log_closure(f"failed to handle {self._request.path}", error)
             code = CloseCode.INTERNAL_ERROR
         if self._socket.state is State.OPEN:
             self._socket.send_close(code)
@@ -166,11 +166,14 @@ class WebSocketProtocol(asyncio.Protocol):
             return
         self._transport.write(b"".join(output))
         if self._socket.state is not State.OPEN and self._close_timer is None:
-            self._close_timer = self._loop.call_later(_CLOSE_S_MAX, self.abort)
+            self._close_timer = self._loop.call_later(_CLOSE_S_MAX, self.close)
         if b"" in output:  # the library's signal for the end of the stream
             self.close()
 
     # ---- closing
+
+    def _log_closure(self, reason: object, error: BaseException | None = None) -> None:
+        self._clients.log_closure(self._request.peer, f"WebSocket: {reason}", error)
 
     def drain(self) -> None:
         """End the call if it could run forever."""

@@ -8,23 +8,30 @@ import logging
 import socket
 import ssl
 from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine
+from dataclasses import replace
 from typing import Any
 
 import pytest
 
 from miniet.server.http.messages import Request, Response, Route
-from miniet.server.transport.clients import Clients
-from miniet.server.transport.http_protocol import REQUEST_S_MAX, HttpProtocol
+from miniet.server.transport.clients import LOG_LINES_BURST, Clients
+from miniet.server.transport.http_protocol import (
+    PROGRESS_BYTES,
+    REQUEST_S_MAX,
+    HttpProtocol,
+)
 from miniet.server.transport.port import BEGIN_S_MAX, PortProtocol, ProtocolChoice
 from miniet.server.transport.tls import Tls
 from tests.simulation.loop import VirtualLoop
+
+DAY_S = 86_400
 
 
 class Line(asyncio.Transport):
     """A transport that keeps what is written and has no other end."""
 
     def __init__(self, protocol: asyncio.Protocol) -> None:
-        super().__init__({"sslcontext": None})
+        super().__init__({"sslcontext": None, "peername": ("10.0.0.1", 7)})
         self.protocol = protocol
         self.written = b""
         self.is_reading_now = True
@@ -112,15 +119,61 @@ def connect(clients: Clients) -> Line:
     return line
 
 
-def test_client_that_asks_nothing_is_cut_off_in_time() -> None:
-    async def scene() -> None:
+@pytest.mark.parametrize("sent", [b"", get("/page"), get("/page") + b"\r\n"])
+def test_idle_connection_is_kept(sent):
+    async def scene():
         line = connect(Clients(1))
+        line.protocol.data_received(sent[:5])
+        line.protocol.data_received(sent[5:])
+        await asyncio.sleep(DAY_S)
+        assert line.end is None
+
+    run(scene)
+
+
+@pytest.mark.parametrize("before", [b"", get("/slow")])
+def test_unfinished_request_is_closed_and_logged(before, caplog):
+    async def scene():
+        line = connect(Clients(1))
+        line.protocol.data_received(before + b"GET /pa")
         await asyncio.sleep(REQUEST_S_MAX - 1)
         assert line.end is None
-        await asyncio.sleep(2)
+        await asyncio.sleep(7)
         assert line.end == "aborted"
 
     run(scene)
+    assert caplog.messages == [
+        "closed connection client=10.0.0.1:7 "
+        "error='the request is incomplete after 30 s'"
+    ]
+
+
+@pytest.mark.parametrize(("step", "end"), [(PROGRESS_BYTES, None), (1000, "aborted")])
+def test_slow_upload_is_kept_while_it_makes_progress(step, end):
+    async def scene():
+        line = connect_to(echo=replace(ECHO, body_bytes_max=1 << 20))
+        text = post(bytes(10 * PROGRESS_BYTES))
+        for start in range(0, len(text), step):
+            if line.end is None:
+                line.protocol.data_received(text[start : start + step])
+                await asyncio.sleep(REQUEST_S_MAX - 1)
+        assert (line.statuses, line.end) == ([] if end else [b"200"], end)
+
+    run(scene)
+
+
+def test_closures_are_logged_at_a_bounded_rate(caplog):
+    async def scene():
+        clients = Clients(1)
+        for pause_s in (*500 * [0], 1.5):
+            await asyncio.sleep(pause_s)
+            line = connect(clients)
+            line.protocol.data_received(b"nonsense\r\n")
+            line.abort()
+
+    run(scene)
+    assert len(caplog.messages) == LOG_LINES_BURST + 1
+    assert caplog.messages[-1].endswith("'400 Bad Request' unlogged-closures=480")
 
 
 def test_slow_request_is_not_given_more_time_by_each_byte() -> None:
@@ -149,7 +202,7 @@ def test_each_answer_gives_time_for_the_next_request() -> None:
     run(scene)
 
 
-def test_answer_that_nobody_takes_is_given_up() -> None:
+def test_last_response_may_be_read_slowly() -> None:
     async def scene() -> None:
         line = connect(Clients(1))
         line.protocol.data_received(
@@ -157,8 +210,8 @@ def test_answer_that_nobody_takes_is_given_up() -> None:
         )
         await asyncio.sleep(1)
         assert (line.statuses, line.end) == ([b"200"], "closed")
-        await asyncio.sleep(REQUEST_S_MAX)
-        assert line.end == "aborted"
+        await asyncio.sleep(DAY_S)
+        assert line.end == "closed"
 
     run(scene)
 
@@ -351,12 +404,44 @@ def test_a_streamed_response_is_made_no_faster_than_it_is_taken() -> None:
         line = connect_to(count=Route(handler=handler))
         line.is_full = True
         line.protocol.data_received(get("/count"))
-        await asyncio.sleep(REQUEST_S_MAX - 1)
-        assert handler.made == 1
+        await asyncio.sleep(DAY_S)
+        assert (handler.made, line.end) == (1, None)
         line.protocol.resume_writing()
         await asyncio.sleep(1)
         assert handler.made == 2
-        await asyncio.sleep(REQUEST_S_MAX)
+
+    run(scene)
+
+
+def test_route_may_limit_how_long_its_stream_is_unread(caplog):
+    async def scene():
+        handler = Counting()
+        line = connect_to(count=Route(handler=handler, unread_s_max=100))
+        line.is_full = True
+        line.protocol.data_received(get("/count"))
+        await asyncio.sleep(99)
+        line.protocol.resume_writing()
+        await asyncio.sleep(99)
+        assert (handler.made, line.end) == (2, None)
+        await asyncio.sleep(2)
+        assert (line.end, handler.is_closed) == ("aborted", True)
+
+    run(scene)
+    assert "the response is unread after 100 s" in caplog.text
+
+
+@pytest.mark.parametrize("is_endless", [False, True])
+def test_paused_client_does_not_delay_a_stop(is_endless):
+    async def scene():
+        handler, clients = Counting(), Clients(1)
+        route = Route(handler=handler, is_endless=is_endless)
+        line = Line(HttpProtocol(clients, {"/count": route}))
+        line.protocol.connection_made(line)
+        line.is_full = True
+        line.protocol.data_received(get("/count"))
+        await asyncio.sleep(DAY_S)
+        await asyncio.wait_for(clients.leave(1), 3)
+        await asyncio.sleep(1)
         assert (line.end, handler.is_closed) == ("aborted", True)
 
     run(scene)
@@ -479,7 +564,12 @@ class PortLoop(VirtualLoop):
     line: Line | None = None
 
     async def connect_accepted_socket(  # type: ignore[override]
-        self, factory: Callable[[], asyncio.Protocol], sock: socket.socket, *, ssl: Any
+        self,
+        factory: Callable[[], asyncio.Protocol],
+        sock: socket.socket,
+        *,
+        ssl: Any,
+        **_: Any,
     ) -> None:
         protocol = factory()
         if ssl is not None:
@@ -497,7 +587,7 @@ class EndlessTls(Tls):
 
 
 @pytest.mark.parametrize("tls", [None, EndlessTls(cert_file="", key_file="")])
-def test_client_that_begins_nothing_is_cut_off_in_time(tls: Tls | None) -> None:
+def test_unfinished_handshake_is_closed_and_logged(tls: Tls | None, caplog) -> None:
     async def scene() -> None:
         clients = Clients(1)
         ours, theirs = socket.socketpair()
@@ -508,6 +598,8 @@ def test_client_that_begins_nothing_is_cut_off_in_time(tls: Tls | None) -> None:
         assert connect(clients).end == "aborted"  # it counts from the beginning
         await asyncio.sleep(1)
         if loop.line is not None:
+            await asyncio.sleep(DAY_S)
+            assert loop.line.end is None
             loop.line.protocol.data_received(b"PRI * HT")
         await asyncio.sleep(BEGIN_S_MAX + 1)
         assert loop.line is None or loop.line.end == "aborted"
@@ -520,3 +612,5 @@ def test_client_that_begins_nothing_is_cut_off_in_time(tls: Tls | None) -> None:
         loop.run_until_complete(scene())
     finally:
         loop.close()
+    [message] = caplog.messages
+    assert "the handshake took more than 30 s" in message
