@@ -78,6 +78,7 @@ class Connection:
         if self._is_ended:
             return events
         session.now_s = self.last_received_s = now_s
+        session.earlier_stream_id = session.last_stream_id
         try:
             at = 0
             if self._left:

@@ -134,7 +134,7 @@ def _take_block(session: Session, stream_id: int, block: bytes) -> None:
     if session.is_final:
         session.headers.skip(block)
         return
-    session.last_stream_id = stream_id
+    session.opened(stream_id)
     if len(session.streams) >= session.limits.concurrent_streams_max:
         session.headers.skip(block)
         raise StreamError(stream_id, ErrorCode.REFUSED_STREAM)
@@ -177,7 +177,7 @@ def _on_data(session: Session, flags: int, stream_id: int, payload: bytes) -> No
     if stream is None:
         _check_not_idle(session, stream_id)
         session.receiver.give_back(len(payload))
-        session.spend()
+        session.spend_cheap()
         if stream_id in session.recently_ended:
             return  # the client sent this before it knew that the stream has ended
         raise StreamError(stream_id, ErrorCode.STREAM_CLOSED)
@@ -214,11 +214,14 @@ def _on_rst_stream(
     _check_not_idle(session, stream_id)
     stream = session.streams.get(stream_id)
     if stream is None:
-        session.spend()
+        session.spend_cheap()
         return
     session.close(stream)
     session.events.append(CallAborted(stream_id, frames.read_uint32(payload)))
-    session.spend_reset()
+    # Only a reset that arrives with its call can be a flood. A later one is a timeout
+    # or a cancellation, and costs no more than a call that completes.
+    if stream_id > session.earlier_stream_id:
+        session.spend_reset()
 
 
 # ---- the connection itself
@@ -276,7 +279,7 @@ def _on_window_update(
         )
     increment = frames.read_uint32(payload) & WINDOW_MAX
     if increment < _SMALL_INCREMENT_BYTES:
-        session.spend()
+        session.spend_cheap()
     _check_not_idle(session, stream_id)
     if not increment:
         if not stream_id:

@@ -30,11 +30,12 @@ class Limits:
     """Strikes that a client may have; with one more its connection ends."""
     idle_ping_interval_min_s: float = 7200.0
     """Shortest time between two pings while no call is open."""
-    resets_burst: int = 2_000
-    """Calls that a client may reset at once before its connection ends (this stops the
-    "rapid reset" attack)."""
-    resets_per_s: float = 500.0
-    """Further resets that a client may make per second."""
+    resets_burst: int = 100_000
+    """Calls that may arrive together with their reset before the connection ends. This
+    stops the "rapid reset" attack. Calls that timed out while the server was stalled
+    arrive in the same way."""
+    resets_per_s: float = 1_000.0
+    """Further such resets that a client may make per second."""
     idle_frames_burst: int = 10_000
     """Idle frames that a client may send at once before its connection ends. Idle
     frames do not advance any request: SETTINGS, PRIORITY, empty DATA and others."""
@@ -43,4 +44,4 @@ class Limits:
     idle_frames_per_message: int = 4
     """Further idle frames that a client may send for each message, or each frame of a
     long message, that it receives. Clients answer messages with a ping and with window
-    updates for the stream and the connection."""
+    updates for the stream and the connection. Each call allows as many."""

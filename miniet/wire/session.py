@@ -27,18 +27,21 @@ class Session:
         frames; stream id 0 = there is no such block.
     is_block_invalid: the block's stream is to be reset once the block is decoded.
     last_stream_id: stream of the newest call; streams with higher ids are idle.
+    earlier_stream_id: `last_stream_id` before the last bytes were received.
     recently_ended: streams that were reset last; their late frames are ignored.
     is_final: new calls are ignored, because the connection is ending.
     now_s: time at which the last bytes were received.
     """
 
     __slots__ = (
+        "_cheap_frames",
         "_earned",
         "_idle_frames",
         "_resets",
         "block",
         "block_flags",
         "block_stream_id",
+        "earlier_stream_id",
         "events",
         "has_settings",
         "headers",
@@ -67,10 +70,11 @@ class Session:
             limits.idle_frames_burst, limits.idle_frames_per_s
         )
         self._earned = 0  # tokens not yet added to `_idle_frames`
+        self._cheap_frames = 0
         self.has_settings = False
         self.block = bytearray()
         self.block_stream_id = self.block_flags = 0
-        self.last_stream_id = 0
+        self.last_stream_id = self.earlier_stream_id = 0
         self.recently_ended: deque[int] = deque(maxlen=_RECENT_MAX)
         self.is_final = self.is_block_invalid = False
         self.now_s = 0.0
@@ -82,7 +86,28 @@ class Session:
         it measures the connection with pings, and gives back room for what it has read.
         """
         self.pings.has_sent = True
-        self._earned += count * self.limits.idle_frames_per_message
+        frame_count = count * self.limits.idle_frames_per_message
+        self._earned += frame_count
+        self._cheap_frames += frame_count
+
+    def opened(self, stream_id: int) -> None:
+        """Note a new call, for which grpcio sends two small window updates."""
+        self.last_stream_id = stream_id
+        self._cheap_frames += self.limits.idle_frames_per_message
+
+    def spend_cheap(self) -> None:
+        """Count a window update, or a frame that crossed the end of its call.
+
+        Such a frame costs less than the call or message that allows it, so the
+        allowance has no upper limit: after a pause, they all arrive together.
+
+        Raises:
+            PeerError: as `spend`.
+        """
+        if self._cheap_frames:
+            self._cheap_frames -= 1
+        else:
+            self.spend()
 
     def spend(self) -> None:
         """Count a frame that does not advance any request.
@@ -100,7 +125,7 @@ class Session:
             )
 
     def spend_reset(self) -> None:
-        """Count a call that was reset by the client, or because of its errors.
+        """Count a call that the client reset immediately, or that broke the protocol.
 
         Raises:
             PeerError: too many calls were reset.

@@ -17,12 +17,16 @@ from miniet.wire import (
     CallAborted,
     CallStarted,
     Connection,
+    Event,
     Limits,
     MessageReceived,
     RequestEnded,
 )
 
 _PING: Final = b"keepaliv"
+_BACKLOG_EVENTS_MIN: Final = 256
+"""From this many events in one read on, calls that are already reset do not run. After
+a stall, thousands of them would delay the calls for which clients still wait."""
 
 
 @dataclass(slots=True, kw_only=True)
@@ -117,13 +121,14 @@ class ClientProtocol(asyncio.Protocol):
             events = self.connection.receive(data, self.loop.time())
         finally:
             IS_READING_CLIENT.reset(before)
+        reset = _reset_calls(events) if len(events) >= _BACKLOG_EVENTS_MIN else None
         for event in events:
             if isinstance(event, MessageReceived):
                 call = self._calls.get(event.stream_id)
                 if call is not None:
                     call.put(event.message, event.is_last)
             elif isinstance(event, CallStarted):
-                self._started(event)
+                self._started(event, reset is not None and event.stream_id in reset)
             elif isinstance(event, RequestEnded):
                 call = self._calls.get(event.stream_id)
                 if call is not None:
@@ -133,6 +138,7 @@ class ClientProtocol(asyncio.Protocol):
                 if call is not None:
                     call.abandon(event.status)
             else:
+                self._context.clients.log_closure(self.peer, event.text)
                 self.flush()
                 self._transport.close()
                 return
@@ -142,7 +148,7 @@ class ClientProtocol(asyncio.Protocol):
 
     # ---- calls
 
-    def _started(self, event: CallStarted) -> None:
+    def _started(self, event: CallStarted, is_reset: bool) -> None:
         calls = self._context.calls.get(event.call.path)
         if calls is None:
             text = self._context.unknown(event.call.path)
@@ -150,6 +156,11 @@ class ClientProtocol(asyncio.Protocol):
             metrics = self._context.call_metrics
             if observer := metrics.observer_of(event.call.path, event.call.metadata):
                 observer.ended(Code.UNIMPLEMENTED)
+            return
+        if is_reset:
+            calls.end(Code.CANCELED, calls.begin(event.call.metadata))
+            if observer := calls.observer(event.call.metadata):
+                observer.ended(Code.CANCELED)
             return
         kind = UnaryCall if calls.is_unary else StreamCall
         self._calls[event.stream_id] = kind(self, calls, event)
@@ -219,6 +230,7 @@ class ClientProtocol(asyncio.Protocol):
         if not self.connection.last_received_s:
             silent_s = 0.0
         if silent_s >= context.keepalive_interval_s + context.keepalive_timeout_s:
+            context.clients.log_closure(self.peer, "no response to a keepalive ping")
             self.abort()
             return
         wait_s = context.keepalive_interval_s - silent_s
@@ -244,3 +256,12 @@ class ClientProtocol(asyncio.Protocol):
     def abort(self) -> None:
         """Close the connection now."""
         self._transport.abort()
+
+
+def _reset_calls(events: list[Event]) -> set[int]:
+    """Return the streams that ended without a status."""
+    return {
+        event.stream_id
+        for event in events
+        if isinstance(event, CallAborted) and event.status is None
+    }

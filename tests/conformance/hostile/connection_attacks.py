@@ -209,7 +209,7 @@ def rapid_reset(target: Target) -> str:
             call(2 * number + 1, WATCH if number % 2 else PUT, SHORT_PUT)
             + frame(RST_STREAM, 0, 2 * number + 1, _CANCEL)
         ),
-        20_000,
+        200_000,
     )(target)
 
 

@@ -377,6 +377,27 @@ def test_what_a_client_sends_for_what_it_was_sent_is_no_flood() -> None:
     assert not client.of_kind(GOAWAY)
 
 
+def test_calls_that_time_out_are_no_flood():
+    """The frames are grpcio's; the server ends half of the calls first."""
+    limits = Limits(
+        idle_frames_burst=5, idle_frames_per_s=0, resets_burst=5, resets_per_s=0
+    )
+    client, streams = RawClient(limits), range(1, 400, 2)
+    client.send(
+        b"".join(
+            opened(stream)
+            + frame(WINDOW_UPDATE, 0, stream, uint32(5))
+            + frame(WINDOW_UPDATE, 0, 0, uint32(5))
+            for stream in streams
+        )
+    )
+    for stream in streams[::2]:
+        client.connection.end(stream, 4, "context deadline exceeded")
+    client.send(b"".join(frame(RST_STREAM, 0, each, uint32(8)) for each in streams))
+    assert not client.of_kind(GOAWAY)
+    assert client.connection.stream_count == 0
+
+
 def test_endless_header_block_ends_the_connection() -> None:
     client = RawClient()
     client.send(frame(HEADERS, 0, 1, block()))

@@ -563,3 +563,25 @@ def test_a_call_that_is_over_leaves_nothing_to_the_collector(refused: bool) -> N
         assert "UnaryCall" not in garbage
 
     on_loop(test)
+
+
+def test_backlog_of_reset_calls_is_counted_and_not_run():
+    handled = []
+
+    async def handler(call, request):
+        handled.append(call.stream_id)
+        return b""
+
+    async def scene():
+        rig, cancel = Rig(handler), (8).to_bytes(4, "big")
+        streams = range(1, 6000, 2)
+        rig.take(
+            *(http2.call(stream, PATH, b"") for stream in streams),
+            *(http2.frame(http2.RST_STREAM, 0, each, cancel) for each in streams[:-1]),
+        )
+        assert handled == [streams[-1]]
+        [counters] = rig.call_metrics.methods
+        assert (counters.started, counters.handled[Code.CANCELED]) == (3000, 2999)
+        assert rig.call_metrics.calls_in_flight == 0
+
+    asyncio.run(scene())
