@@ -396,6 +396,10 @@ class Release:
     has_default_mode_in_file: bool = False
     """Whether `auto-compaction-mode` is `periodic` if a config file omits it. If not,
     etcd ignores a retention that is a number, and exits on one that is a duration."""
+    reads_protojson: bool = False
+    """Whether the JSON gateway reads base64 as Go's `protojson` does: also URL-safe or
+    without padding, but with line breaks only at some lengths. Before, it reads only
+    the standard form, with any line breaks."""
 
     @property
     def is_known(self) -> bool:
@@ -572,6 +576,7 @@ _CHANGES = (
             "sends_snapshots_of_learners": True,
             "lowers_cluster_version": False,
             "has_storage_version": True,
+            "reads_protojson": True,
             "feature_gates": _GATES,
             "cancels_any_downgrade": True,
             "maps_errors_of_file_calls": True,

@@ -7,6 +7,7 @@ the first one connects.
 from collections.abc import Mapping
 
 from miniet.server.gateway.gateway import Gateway
+from miniet.server.gateway.paths import OLD_PREFIX, PREFIX
 from miniet.server.http.access import Access
 from miniet.server.http.pages import StatusPages
 from miniet.server.member.bootstrap import BuiltMember
@@ -45,7 +46,17 @@ class Web:
             gates=config.gates,
             keeps_removed_metrics=not config.emulates_exactly,
         )
-        self._access = Access(config.cors, config.allowed_hosts)
+
+        def rejects_names(path: str) -> bool:
+            """The gateway cannot pass on the user that a certificate names."""
+            return (
+                config.client_cert_auth
+                and config.enable_grpc_gateway
+                and member.engine.auth.is_enabled
+                and path.startswith((PREFIX, OLD_PREFIX))
+            )
+
+        self._access = Access(config.cors, config.allowed_hosts, rejects_names)
         self._status_routes = self._client_routes = pages.routes()
         if config.enable_grpc_gateway:
             gateway = Gateway(calls, config.receive_bytes_max)

@@ -9,6 +9,8 @@ import socket
 import ssl
 import subprocess
 from collections.abc import Callable
+from contextlib import closing
+from functools import partial
 from pathlib import Path
 from urllib.parse import urlsplit
 
@@ -360,6 +362,53 @@ def test_certificate_names_the_user_if_clients_must_have_one(
             client.metadata = (("grpcgateway-accept", "*/*"),)
             nobody = Refusal("INVALID_ARGUMENT", "etcdserver: user name is empty")
             assert client.refusal("Put", key=b"k") == nobody
+
+
+def post(endpoint, context, path, body=b"{}", method="POST", **headers):
+    connection = http.client.HTTPSConnection(endpoint, timeout=10, context=context)
+    with closing(connection):
+        connection.request(method, path, body, headers)
+        response = connection.getresponse()
+        return response.status, response.read()
+
+
+LOGIN = b'{"name": "root", "password": "secret"}'
+
+
+@pytest.mark.parametrize("client_cert_auth", [False, True])
+def test_gateway_rejects_a_common_name_under_authentication(files, client_cert_auth):
+    """The responses were taken from etcd 3.4 to 3.7."""
+    config = files.config(
+        trusted_ca_file=files.ca, bcrypt_cost=4, client_cert_auth=client_cert_auth
+    )
+    with miniet.Server(config=config) as etcd:
+        send = partial(post, etcd.endpoint, files.context(with_certificate=True))
+        assert send("/v3/auth/user/add", LOGIN)[0] == 200
+        assert send("/v3/auth/user/grant", b'{"user":"root","role":"root"}')[0] == 200
+        assert send("/v3/auth/enable")[0] == 200
+        assert send("/version", None, "GET")[0] == 200
+        if not client_cert_auth:
+            assert send("/v3/auth/authenticate", LOGIN)[0] == 200
+            return
+        rejection = (
+            400,
+            b"CommonName of client sending a request against gateway will be ignored "
+            b"and not used as expected\n",
+        )
+        for path in ("/v3/auth/authenticate", "/v3beta/kv/range", "/v3/nothing"):
+            assert send(path, LOGIN) == rejection
+        upgrade = {"Connection": "Upgrade", "Upgrade": "websocket"}
+        assert send("/v3/watch", None, "GET", **upgrade) == rejection
+
+
+def test_generated_certificates_can_log_in_through_the_gateway():
+    with miniet.Server(
+        tls=True, client_cert_auth=True, users={"root": "secret"}
+    ) as etcd:
+        files = etcd.certificates
+        context = ssl.create_default_context(cafile=files.ca)
+        context.load_cert_chain(files.cert, files.key)
+        assert post(etcd.endpoint, context, "/v3/auth/authenticate", LOGIN)[0] == 200
 
 
 @pytest.mark.parametrize("new_loop", [NEW_EVENT_LOOP, asyncio.new_event_loop])

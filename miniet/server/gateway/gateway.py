@@ -130,6 +130,11 @@ class Gateway:
         self._workers = Workers(1)
         self._pacer = Pacer()
         self._body_bytes_max = _JSON_FACTOR * receive_bytes_max
+        self._too_large = Status(
+            Code.RESOURCE_EXHAUSTED,
+            "grpc: received message larger than max "
+            f"(over {self._body_bytes_max} as JSON vs. {receive_bytes_max})",
+        )
 
     def routes(self) -> Routes:
         """Return the routes of all methods, and one for all other paths."""
@@ -142,10 +147,12 @@ class Gateway:
             handler = partial(
                 _unary if is_unary else _stream, calls, self._workers, self._pacer
             )
+            error_response = _error_response if is_unary else _stream_error_response
             route = replace(
                 self._route(handler),
                 is_endless=calls.method.is_endless,
                 stopped=_stopped_response(calls),
+                too_large=error_response(self._too_large),
                 unread_s_max=None if calls.method.is_endless else BACKUP_UNREAD_S_MAX,
             )
             for path in paths:
@@ -183,15 +190,7 @@ async def _unary(
 ) -> Response:
     _check_method(request)
     method = cast("UnaryMethod[Any, Any]", calls.method)
-    if request.arriving is not None:
-        request.body = await anext(request.arriving)
-    read = partial(read_first, request.body, method.request_type)
-    try:
-        message = await _convert(workers, len(request.body), read)
-    except MalformedJsonError as error:
-        if observer := calls.observer(call.metadata):
-            observer.ended(Code.INVALID_ARGUMENT)
-        raise CallError(Code.INVALID_ARGUMENT, str(error)) from error
+    message = await _only_message(calls, workers, call, request)
     with _Counted(calls, call) as observer:
         handling = method.handler(call, calls.parse(message, observer))
         if call.deadline_s is None:  # even a timeout that never ends takes its time
@@ -203,6 +202,30 @@ async def _unary(
         encoded = calls.encode(result)
     body = await pacer.run(json_steps(method.response_type, encoded))
     return Response(body, _JSON, headers=_HEADERS)
+
+
+async def _only_message(
+    calls: MethodCalls, workers: Workers, call: GatewayCall, request: Request
+) -> bytes:
+    """Return the request of a method that takes one.
+
+    Raises:
+        CallError: it is malformed.
+    """
+    if request.arriving is not None:
+        request.body = await anext(request.arriving)
+    read = partial(
+        read_first,
+        request.body,
+        calls.method.request_type,
+        calls.release.reads_protojson,
+    )
+    try:
+        return cast(bytes, await _convert(workers, len(request.body), read))
+    except MalformedJsonError as error:
+        if observer := calls.observer(call.metadata):
+            observer.ended(Code.INVALID_ARGUMENT)
+        raise CallError(Code.INVALID_ARGUMENT, str(error)) from error
 
 
 async def _convert(
@@ -221,7 +244,10 @@ async def _stream(
 ) -> Response:
     """Begin to answer with the first message, whose error decides the status."""
     _check_method(request)
-    lines = _lines(calls, workers, pacer, call, request)
+    only = None
+    if calls.method.kind is Kind.SERVER_STREAM:
+        only = await _only_message(calls, workers, call, request)
+    lines = _lines(calls, workers, pacer, call, request, only)
     try:
         first = await _next(lines, call)
     except CallError as error:
@@ -257,11 +283,12 @@ async def _lines(
     pacer: Pacer,
     call: GatewayCall,
     request: Request,
+    only: bytes | None,
 ) -> AsyncGenerator[bytes, None]:
     """Yield a line of JSON for each response of a streaming method."""
     method = cast("StreamMethod[Any, Any]", calls.method)
     with _Counted(calls, call) as observer:
-        receive = _receiver(calls, workers, request, observer)
+        receive = _receiver(calls, workers, request, only, observer)
         stream = LocalStream(method, call, receive, calls.encode_all)
         async with aclosing(stream.responses()) as responses:
             async for response in responses:
@@ -274,14 +301,24 @@ def _receiver(
     calls: MethodCalls,
     workers: Workers,
     request: Request,
+    only: bytes | None,
     observer: CallObserver | None,
 ) -> Callable[[], Awaitable[Any | None]]:
     """Return a function that returns the next request of a stream, or None.
 
     As in etcd 3.6, a malformed request ends them.
+
+    Args:
+        only: the request, if the method takes only one.
     """
     body = request.body
-    messages = read_all(body, calls.method.request_type)
+    request_type, is_protojson = (
+        calls.method.request_type,
+        calls.release.reads_protojson,
+    )
+    messages = (
+        read_all(body, request_type, is_protojson) if only is None else iter([only])
+    )
 
     async def receive() -> Any | None:
         nonlocal body, messages
@@ -293,10 +330,10 @@ def _receiver(
                 return None
             if message is not None:
                 return calls.parse(message, observer)
-            if request.arriving is None:
+            if request.arriving is None or only is not None:
                 return None
             body = await anext(request.arriving)  # the next WebSocket message
-            messages = read_all(body, calls.method.request_type)
+            messages = read_all(body, request_type, is_protojson)
 
     return receive
 

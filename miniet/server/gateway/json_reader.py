@@ -19,16 +19,17 @@ from miniet.pb._pool import is_repeated
 
 _SPACES: Final = " \t\r\n"
 _NO_SPACE: Final = re.compile(rf"[^{_SPACES}]")
-_BASE64_DIGITS: Final = (
-    b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/-_"
-)
+_STANDARD_DIGITS: Final = re.compile(r"[A-Za-z0-9+/]*")
+_URL_SAFE_DIGITS: Final = re.compile(r"[A-Za-z0-9_-]*")
 
 
 class MalformedJsonError(Exception):
     """The body is not JSON, or not the JSON of the message."""
 
 
-def read_first(body: bytes, message_type: type[Message]) -> bytes:
+def read_first(
+    body: bytes, message_type: type[Message], is_protojson: bool = True
+) -> bytes:
     """Encode the message that a body begins with; an empty body is an empty message.
 
     As in etcd, what follows the first JSON value is ignored.
@@ -36,12 +37,16 @@ def read_first(body: bytes, message_type: type[Message]) -> bytes:
     Raises:
         MalformedJsonError: the body does not begin with such a message.
     """
-    return next(read_all(body, message_type), b"")
+    return next(read_all(body, message_type, is_protojson), b"")
 
 
-def read_all(body: bytes, message_type: type[Message]) -> Iterator[bytes]:
+def read_all(
+    body: bytes, message_type: type[Message], is_protojson: bool = True
+) -> Iterator[bytes]:
     """Encode each message of a body with any number of them, one after another.
 
+    Args:
+        is_protojson: see `Release.reads_protojson`. Its forms are always accepted.
     Raises:
         MalformedJsonError: at the first that is malformed.
     """
@@ -56,7 +61,8 @@ def read_all(body: bytes, message_type: type[Message]) -> Iterator[bytes]:
                 raise ParseError("the request body must be a JSON object")
             message = message_type(**_take_bytes(document, message_type.DESCRIPTOR))
             if document:
-                _check_bytes(document, cast(Descriptor, message.DESCRIPTOR))
+                descriptor = cast(Descriptor, message.DESCRIPTOR)
+                _clean_bytes(document, descriptor, is_protojson)
                 ParseDict(document, message, ignore_unknown_fields=True)
             yield message.SerializeToString()
     except (ValueError, RecursionError, ParseError) as error:
@@ -70,10 +76,12 @@ def _take_bytes(document: dict[str, Any], descriptor: Any) -> dict[str, bytes]:
     """
     taken = {}
     for name in _bytes_fields(descriptor):
-        if name in document:
+        text = document.get(name)
+        # Strict mode accepts excess padding in some Python versions.
+        if isinstance(text, str) and not len(text) % 4 and not text.endswith("==="):
             try:
-                taken[name] = a2b_base64(document[name], strict_mode=True)
-            except (TypeError, ValueError):
+                taken[name] = a2b_base64(text, strict_mode=True)
+            except ValueError:
                 continue  # another form, or malformed: `json_format` decides
             del document[name]
     return taken
@@ -99,8 +107,8 @@ def _without_duplicates(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
 _DECODER: Final = json.JSONDecoder(object_pairs_hook=_without_duplicates)
 
 
-def _check_bytes(document: object, descriptor: Descriptor) -> None:
-    """Refuse malformed base64, in which `json_format` skips what it does not know.
+def _clean_bytes(document: object, descriptor: Descriptor, is_protojson: bool) -> None:
+    """Check all base64 and remove its line breaks; `json_format` would accept any text.
 
     Raises:
         ParseError: the value of a `bytes` field is not base64.
@@ -113,17 +121,24 @@ def _check_bytes(document: object, descriptor: Descriptor) -> None:
             field = descriptor.fields_by_camelcase_name.get(name)
         if field is None:
             continue
-        for each in value if isinstance(value, list) else (value,):
-            if field.message_type is not None:
-                _check_bytes(each, field.message_type)
-            elif (
-                field.type == FieldDescriptor.TYPE_BYTES
-                and isinstance(each, str)
-                and not _is_base64(each)
-            ):
+        if field.message_type is not None:
+            for each in value if isinstance(value, list) else (value,):
+                _clean_bytes(each, field.message_type, is_protojson)
+        elif field.type == FieldDescriptor.TYPE_BYTES and isinstance(value, str):
+            document[name] = _base64_digits(value, is_protojson)
+            if document[name] is None:
                 raise ParseError(f"invalid value for bytes field {name}")
 
 
-def _is_base64(text: str) -> bool:
-    digits = text.rstrip("=").encode()
-    return len(digits) % 4 != 1 and not digits.translate(None, _BASE64_DIGITS)
+def _base64_digits(text: str, is_protojson: bool) -> str | None:
+    """Return base64 without line breaks and padding; None: it is malformed."""
+    joined = text.replace("\r", "").replace("\n", "")
+    digits = joined.rstrip("=")
+    padding, full_padding = len(joined) - len(digits), -len(digits) % 4
+    is_standard = _STANDARD_DIGITS.fullmatch(digits)
+    if len(digits) % 4 == 1 or not (is_standard or _URL_SAFE_DIGITS.fullmatch(digits)):
+        return None
+    if not is_protojson and is_standard and padding == full_padding:
+        return digits
+    # `protojson` counts the line breaks when it decides whether to expect padding.
+    return digits if padding == (0 if len(text) % 4 else full_padding) else None

@@ -6,7 +6,7 @@ rebinding, CVE-2018-5702). `--cors` tells browsers whose pages may read response
 Source: etcd v3.6.14 server/embed/serve.go, accessController; tried.
 """
 
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from http import HTTPStatus
 
 from miniet.server.http.messages import Request, Response, error_response
@@ -23,27 +23,47 @@ This requirement has been added to help prevent "DNS Rebinding" attacks (CVE-201
 
 """
 
+_COMMON_NAME = (
+    "CommonName of client sending a request against gateway will be ignored and not "
+    "used as expected\n"
+)
+
 Headers = tuple[tuple[str, str], ...]
 
 
 class Access:
-    """The rules of `--cors` and `--host-whitelist`; `*` in one of them allows all."""
+    """The rules of `--cors` and `--host-whitelist`; `*` in one of them allows all.
 
-    def __init__(self, origins: Collection[str], hosts: Collection[str]) -> None:
+    Args:
+        rejects_names: whether a path now rejects certificates with a common name.
+    """
+
+    def __init__(
+        self,
+        origins: Collection[str],
+        hosts: Collection[str],
+        rejects_names: Callable[[str], bool] = lambda path: False,
+    ) -> None:
         self._origins = origins
         self._hosts = hosts
+        self._rejects_names = rejects_names
 
-    def early_response(self, request: Request, *, is_secure: bool) -> Response | None:
+    def early_response(
+        self, request: Request, *, is_secure: bool, common_name: str = ""
+    ) -> Response | None:
         """Return the response to a request that must not reach its route, or None.
 
         Args:
             is_secure: the client uses TLS, so it has checked the server's name.
+            common_name: from the client's certificate.
         """
         if not is_secure and "*" not in self._hosts:
             host = _name_of(request.headers.get("host", ""))
             if host not in self._hosts:
                 text = _WRONG_HOST.format(host)
                 return error_response(HTTPStatus.MISDIRECTED_REQUEST, text)
+        if common_name and self._rejects_names(request.path):
+            return error_response(HTTPStatus.BAD_REQUEST, _COMMON_NAME)
         if request.method == "OPTIONS":
             return Response(b"", headers=self.headers(request))
         return None

@@ -66,6 +66,8 @@ class Route:
         its connection.
     body_bytes_max: longest body of a request. With 0, the handler gets no body, and the
         connection of a request that has one closes after the response.
+    too_large: the response to a longer body, which is read and discarded first, because
+        most clients read nothing until they have sent it. None: 413, immediately.
     streams_body: the handler runs while the body arrives, however long that is; the
         connection closes after the response.
     accepts_websocket: a client may upgrade; its messages are then `Request.arriving`.
@@ -80,6 +82,7 @@ class Route:
     streams_body: bool = False
     accepts_websocket: bool = False
     unread_s_max: float | None = None
+    too_large: Response | None = None
 
 
 Routes = Mapping[str, Route]

@@ -32,10 +32,10 @@ class MethodCalls:
         "_counters",
         "_encode",
         "_parse",
-        "_release",
         "_request_kind",
         "is_unary",
         "method",
+        "release",
     )
 
     def __init__(
@@ -54,7 +54,7 @@ class MethodCalls:
         self._parse: Callable[[bytes], Any] = method.parse
         self._encode: Callable[[Any], Any] = method.encode
         self._bytes_max = bytes_max
-        self._release = release
+        self.release = release
         call_metrics.methods.append(self._counters)
 
     def begin(self, metadata: Mapping[str, str]) -> float:
@@ -125,7 +125,7 @@ class MethodCalls:
 
     def status_of(self, error: RequestError) -> Status:
         """Return the status that tells a client of an error."""
-        return status_of(error, self._release)
+        return status_of(error, self.release)
 
 
 def calls_by_path(

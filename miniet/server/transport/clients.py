@@ -52,6 +52,13 @@ def peer_of(transport: asyncio.BaseTransport) -> str:
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
+def common_name_of(transport: asyncio.BaseTransport) -> str:
+    """Return the common name (CN) in the client's certificate; empty: it has none."""
+    certificate = transport.get_extra_info("peercert") or {}
+    names = dict(pair for part in certificate.get("subject", ()) for pair in part)
+    return str(names.get("commonName", ""))
+
+
 class Clients:
     """The open connections of a port.
 

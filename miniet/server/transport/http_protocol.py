@@ -26,9 +26,9 @@ from typing import Final, cast
 
 from miniet.clock import time
 from miniet.server.http.access import Access, Headers
-from miniet.server.http.messages import Response, Routes, error_response
+from miniet.server.http.messages import Request, Response, Routes, error_response
 from miniet.server.http.not_found import not_found
-from miniet.server.transport.clients import Clients, peer_of
+from miniet.server.transport.clients import Clients, common_name_of, peer_of
 from miniet.server.transport.http_requests import (
     BadRequestError,
     ReceivedRequest,
@@ -92,6 +92,7 @@ class HttpProtocol(asyncio.Protocol):
             return
         self._reader.peer = peer_of(transport)
         self._is_secure = transport.get_extra_info("sslcontext") is not None
+        self._common_name = common_name_of(transport)
 
     def connection_lost(self, error: Exception | None) -> None:
         self._clients.forget(self)
@@ -199,6 +200,9 @@ class HttpProtocol(asyncio.Protocol):
         if access and not access.allows_websocket(request, is_secure=self._is_secure):
             self._refuse(HTTPStatus.FORBIDDEN)
             return
+        if (early := self._early_response(request)) is not None:
+            self._refuse(early.status, early)
+            return
         assert received.route is not None
         self.connection_lost(None)
         protocol = WebSocketProtocol(self._clients, received.route, request)
@@ -234,13 +238,13 @@ class HttpProtocol(asyncio.Protocol):
             self._transport.abort()
         self._clients.changed()
 
-    def _refuse(self, status: HTTPStatus) -> None:
+    def _refuse(self, status: HTTPStatus, response: Response | None = None) -> None:
         """Say why the client's bytes are no request, and close."""
         text = f"{status:d} {status.phrase}"
         self._clients.log_closure(self._reader.peer, text)
         self._headers = ()
         self._is_last = True
-        self._send_whole(error_response(status, text), "GET")
+        self._send_whole(response or error_response(status, text), "GET")
         self._transport.close()
 
     # ---- responses
@@ -268,10 +272,9 @@ class HttpProtocol(asyncio.Protocol):
         """Return the response of the route's handler, or an error response."""
         self._headers = ()
         request, route = received.request, received.route
+        if (early := self._early_response(request)) is not None:
+            return early
         if self._access is not None:
-            early = self._access.early_response(request, is_secure=self._is_secure)
-            if early is not None:
-                return early
             self._headers = self._access.headers(request)
         if route is None:
             return not_found(request.path)
@@ -279,6 +282,8 @@ class HttpProtocol(asyncio.Protocol):
             status = HTTPStatus.METHOD_NOT_ALLOWED
             allow = ("Allow", ", ".join(route.methods))
             return error_response(status, "Method Not Allowed\n", allow)
+        if received.is_too_large and route.too_large is not None:
+            return route.too_large
         try:
             if route.seconds_max is None:
                 return await route.handler(request)
@@ -289,6 +294,13 @@ class HttpProtocol(asyncio.Protocol):
         except Exception:
             logger.exception("failed to handle an HTTP request path=%s", request.path)
             return Response(b"", status=HTTPStatus.INTERNAL_SERVER_ERROR)
+
+    def _early_response(self, request: Request) -> Response | None:
+        if self._access is None:
+            return None
+        return self._access.early_response(
+            request, is_secure=self._is_secure, common_name=self._common_name
+        )
 
     def _send_whole(self, response: Response, method: str) -> None:
         assert isinstance(response.body, bytes)

@@ -37,6 +37,7 @@ class ReceivedRequest:
     route: None: no route has this path.
     takes_chunks: whether the client understands chunks (HTTP/1.1).
     is_last: whether to close the connection after the response.
+    is_too_large: the body was discarded; see `Route.too_large`.
     websocket_handshake: the encoded request, if it asks for a WebSocket.
     """
 
@@ -45,6 +46,7 @@ class ReceivedRequest:
     takes_chunks: bool
     is_last: bool
     websocket_handshake: bytes = b""
+    is_too_large: bool = False
 
 
 class RequestReader:
@@ -180,6 +182,7 @@ class RequestReader:
         self._headers: dict[str, str] = {}
         self._has_headers = False  # all of them
         self._body = bytearray()
+        self._is_too_large = False
         self._route = None
 
     def on_url(self, url: bytes) -> None:
@@ -214,21 +217,28 @@ class RequestReader:
         if not self._body_bytes_max:
             # Answer without the body; the connection cannot go on after it.
             self._finish(is_last=True)
-        elif body_bytes > self._body_bytes_max:
-            self._refuse(HTTPStatus.REQUEST_ENTITY_TOO_LARGE)
-        elif headers.get("expect", "").lower() == "100-continue":
+            return
+        if body_bytes > self._body_bytes_max:
+            self._discard_body()
+        if headers.get("expect", "").lower() == "100-continue":
             self.wants_continue = True
 
     def on_body(self, data: bytes) -> None:
         self.wants_continue = False
         self._header_bytes = 0
-        if self._is_over:
+        if self._is_over or self._is_too_large:
             return
         if self.arriving is not None:
             self.arriving.add(data)
             return
         self._body += data
         if len(self._body) > self._body_bytes_max:
+            self._discard_body()
+
+    def _discard_body(self) -> None:
+        self._is_too_large = True
+        self._body = bytearray()
+        if self._route is None or self._route.too_large is None:
             self._refuse(HTTPStatus.REQUEST_ENTITY_TOO_LARGE)
 
     def on_message_complete(self) -> None:
@@ -254,7 +264,13 @@ class RequestReader:
             arriving=self.arriving,
         )
         self._ready.append(
-            ReceivedRequest(request, self._route, self._takes_chunks, is_last)
+            ReceivedRequest(
+                request,
+                self._route,
+                self._takes_chunks,
+                is_last,
+                is_too_large=self._is_too_large,
+            )
         )
         self._body = bytearray()
         self._is_over = is_last

@@ -8,7 +8,7 @@ from typing import Final, cast
 from miniet.server.rpc.calls import MethodCalls
 from miniet.server.rpc.recorders import CallMetrics
 from miniet.server.rpc.rpc_errors import Code
-from miniet.server.transport.clients import Clients, peer_of
+from miniet.server.transport.clients import Clients, common_name_of, peer_of
 from miniet.server.transport.header_log import IS_READING_CLIENT
 from miniet.server.transport.open_call import OpenCall
 from miniet.server.transport.stream_call import StreamCall
@@ -75,9 +75,7 @@ class ClientProtocol(asyncio.Protocol):
         """The common name in the client's certificate, if that names the user."""
         if not self._context.certificates_name_users:
             return ""
-        certificate = self._transport.get_extra_info("peercert") or {}
-        names = dict(pair for part in certificate.get("subject", ()) for pair in part)
-        return str(names.get("commonName", ""))
+        return common_name_of(self._transport)
 
     @property
     def call_count(self) -> int:

@@ -26,7 +26,7 @@ def server(
 ) -> Iterator[Target]:
     directory = tmp_path_factory.mktemp("streams")
     binary = find_binary("etcd", "3.6")
-    with running(request.param, directory, binary=binary) as target:
+    with running(request.param, directory, binary=binary, release="3.6") as target:
         yield target
 
 

@@ -1,11 +1,15 @@
 """Clients that ask for more than they read: the server holds what its limits say."""
 
+import os
+import signal
 import sys
 from pathlib import Path
 
 import pytest
 
+import miniet
 from miniet.pb import rpc_pb2
+from tests.conformance.gateway.client import Gateway
 from tests.support.api_client import ApiClient
 from tests.support.bystander import anonymous_bytes
 from tests.support.http2 import DATA, Wire, call
@@ -79,3 +83,41 @@ def test_client_that_leaves_its_answers_behind_is_no_error(
             wire.wait_frame(DATA, 1)
     calls.put(b"a")
     assert "ERROR" not in server.log
+
+
+def test_paused_http_clients_block_no_maintenance():
+    with miniet.Server() as server, ApiClient(server.endpoint) as calls:
+        gateway = Gateway(server.endpoint)
+        for number in range(10):
+            calls.put(b"a%d" % number, bytes(MIB))
+        span = b'"key":"YQ==","range_end":"Yg=="'
+        watch = b'{"create_request":{%b,"start_revision":1}}' % span
+        with (
+            gateway.begin("/v3/watch", watch) as watcher,
+            gateway.begin("/v3/kv/range", b"{%b}" % span) as reader,
+        ):
+            assert watcher.recv(12) == reader.recv(12) == b"HTTP/1.1 200"
+            calls.call("Compact", revision=calls.put(b"a0"), physical=True)
+            calls.call("Defragment")
+            server.stop()
+            assert not server.is_running
+
+
+@pytest.mark.slow
+def test_calls_that_time_out_during_a_stall_keep_the_connection(server, calls):
+    create = rpc_pb2.WatchRequest(create_request={"key": b"stalled"})
+    watch = calls.stream(
+        "/etcdserverpb.Watch/Watch", iter([create.SerializeToString()])
+    )
+    next(watch)
+    put = calls.channel.unary_unary("/etcdserverpb.KV/Put")
+    body = rpc_pb2.PutRequest(key=b"a").SerializeToString()
+    os.kill(server.pid, signal.SIGSTOP)
+    try:
+        for future in [put.future(body, timeout=3) for _ in range(20_000)]:
+            assert future.code().name == "DEADLINE_EXCEEDED"
+    finally:
+        os.kill(server.pid, signal.SIGCONT)
+    calls.put(b"stalled")
+    assert next(watch)
+    assert "closed connection" not in server.log

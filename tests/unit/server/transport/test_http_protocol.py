@@ -409,6 +409,9 @@ def test_a_streamed_response_is_made_no_faster_than_it_is_taken() -> None:
         line.protocol.resume_writing()
         await asyncio.sleep(1)
         assert handler.made == 2
+        line.abort()
+        await asyncio.sleep(1)
+        assert handler.is_closed
 
     run(scene)
 
