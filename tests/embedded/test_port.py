@@ -12,6 +12,7 @@ import pytest
 import miniet
 from tests.support.api_client import ApiClient
 from tests.support.http2 import PREFACE, SETTINGS, Wire, frame
+from tests.support.served import wait_until
 
 GET = b"GET /version HTTP/1.1\r\nHost: x\r\n\r\n"
 VERSION = b'{"etcdserver":"3.6.14","etcdcluster":"3.6.0","storage":"3.6.0"}'
@@ -39,6 +40,19 @@ def read_all(line: socket.socket) -> bytes:
         while received := line.recv(65536):
             answer += received
     return answer
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")
+def test_idle_connection_has_a_tcp_keepalive_timer(etcd, line):
+    ports = [f"{etcd.port:04X}", f"{line.getsockname()[1]:04X}"]
+
+    def has_timer():
+        rows = map(str.split, Path("/proc/net/tcp").read_text().splitlines())
+        timers = [row[5] for row in rows if [row[1][-4:], row[2][-4:]] == ports]
+        # Timer 2 is keepalive; the time left is in hundredths of a second.
+        return any(each[:2] == "02" and int(each[3:], 16) <= 3000 for each in timers)
+
+    wait_until(has_timer, "a keepalive probe is due within 30 s")
 
 
 def test_both_kinds_of_client_are_served_at_once(

@@ -78,6 +78,7 @@ def test_connections_leave_descriptors_for_the_files(tmp_path: Path) -> None:
                 calls.put(b"a")
             calls.call("Defragment")
         assert server.log.count("saved raft snapshot") >= 4
+        assert 0 < server.log.count("too many connections") < 100  # of 200
         assert "Traceback" not in server.log
 
 
