@@ -8,7 +8,7 @@
 A history is a list of the requests in `miniet.testing.api`. `histories` needs
 Hypothesis.
 
-    api, model, hashes       requests, and the responses that they must get
+    api, model, hashes, space    requests, and the responses that they must get
     generator, strategies    random histories
     properties, watchers     play a history, and name the property that it violates
     wire, remote, servers    protobuf, gRPC, and server processes

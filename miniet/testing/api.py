@@ -129,6 +129,7 @@ class Range(_Request):
     max_mod_revision: int = 0
     min_create_revision: int = 0
     max_create_revision: int = 0
+    serializable: bool = False
 
 
 @dataclass(frozen=True, repr=False)
@@ -244,6 +245,11 @@ class Defragment(_Request):
 
 
 @dataclass(frozen=True, repr=False)
+class MeasureSpace(_Request):
+    """Defragment, and get the size of the database from Status."""
+
+
+@dataclass(frozen=True, repr=False)
 class Restart(_Request):
     """Stop the server with SIGTERM or SIGKILL, and start it on the same data."""
 
@@ -291,7 +297,7 @@ StreamRequest: TypeAlias = (
 )
 Request: TypeAlias = (
     Operation | Watch | Grant | Revoke | Compact | HashKV | Defragment | Restart
-) | StreamRequest
+) | (MeasureSpace | StreamRequest)
 History: TypeAlias = list[Request]
 
 
@@ -306,6 +312,14 @@ class Done:
 class HashAnswer:
     hash: int
     compact_revision: int
+
+
+@dataclass(frozen=True)
+class SizeAnswer:
+    """The size of a defragmented database, or with `is_limit` its upper bound."""
+
+    size_bytes: int
+    is_limit: bool = False
 
 
 WatchEvent: TypeAlias = tuple[Change, Change | None]
@@ -330,6 +344,6 @@ class ProgressAnswer:
 
 
 Outcome: TypeAlias = (
-    Answer | Done | HashAnswer | WatchAnswer | ProgressAnswer | Reason | str | None
-)
+    Answer | Done | HashAnswer | SizeAnswer | WatchAnswer | ProgressAnswer
+) | (Reason | str | None)
 """What a request led to. `str`: an unexpected error. None: success without data."""

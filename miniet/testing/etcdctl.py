@@ -16,6 +16,7 @@ from miniet.testing.api import (
     Grant,
     HashKV,
     History,
+    MeasureSpace,
     OpenWatcher,
     Put,
     Range,
@@ -61,6 +62,9 @@ _FLAGS = {
     "lease": '--lease="$lease{}"',
     "prev_kv": "--prev-kv",
     "physical": "--physical",
+    "keys_only": "--keys-only",
+    "serializable": "--consistency=s",
+    "ignore_lease": "--ignore-lease",
 }
 _PLAIN_WORD = re.compile(rb"[\w/][\w/.-]*")
 
@@ -109,6 +113,8 @@ def line(request: Request) -> str:
                 return f"lease{request.lease_id}=$({grant} | cut -d' ' -f2)"
             case Revoke():
                 return f'{_ETCDCTL} lease revoke "$lease{request.lease_id}"'
+            case MeasureSpace():
+                return f"{_ETCDCTL} defrag && {_ETCDCTL} endpoint status"
             case OpenWatcher() if request.count > 1:
                 return f'yes "{_arguments(request)}" | head -{request.count} >&3'
             case OpenWatcher():
@@ -127,15 +133,15 @@ def line(request: Request) -> str:
 
 
 def _txn_input(txn: Txn) -> str:
-    puts = [each for each in txn.success + txn.failure if isinstance(each, Put)]
-    if any(each.lease or padded_number(each.value) for each in puts):
-        raise _InexpressibleError  # the shell does not expand the txn's text
     sections = (
         map(_condition, txn.compare),
         map(_arguments, txn.success),
         map(_arguments, txn.failure),
     )
-    return "".join(rf"{text}\n" for section in sections for text in (*section, ""))
+    text = "".join(rf"{each}\n" for section in sections for each in (*section, ""))
+    if "$" in text:
+        raise _InexpressibleError  # the shell does not expand the txn's text
+    return text
 
 
 def _condition(compare: Compare) -> str:
@@ -152,10 +158,7 @@ def _arguments(request: Request) -> str:
         words += _interval(key, fields.pop("range_end", b""))
     if isinstance(request, Put):
         value = fields.pop("value", b"")
-        if number := padded_number(value):
-            words.append(f'"$(printf %0{len(value)}d {number})"')
-        else:
-            words.append(_word(value) if value else '""')
+        words.append(_word(value) if value else '""')
     elif isinstance(request, Compact):
         words.append(str(fields.pop("revision")))
     elif isinstance(request, Watch | OpenWatcher):
@@ -177,7 +180,9 @@ def _interval(key: bytes, end: bytes) -> list[str]:
 
 
 def _word(text: bytes) -> str:
-    """Return text that needs no quoting in the shell, in printf or in a txn."""
+    """Return a large number as a command, or text that never needs quoting."""
+    if number := padded_number(text):
+        return f'"$(printf %0{len(text)}d {number})"'
     if not _PLAIN_WORD.fullmatch(text):
         raise _InexpressibleError
     return text.decode()

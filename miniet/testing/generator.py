@@ -4,22 +4,27 @@ Every decision is one call of `choose`, so a history can come from a seed or fro
 Hypothesis. The first option of each decision is the simplest.
 """
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import replace
 from functools import partial
 from itertools import permutations
 from random import Random
-from typing import TypeVar
+from typing import Any, TypeVar
 
 from miniet.keys import prefix_range
 from miniet.testing.api import (
     CancelWatcher,
+    Change,
     Compact,
     Compare,
+    CompareResult,
+    CompareTarget,
     Defragment,
     DeleteRange,
     Grant,
     HashKV,
     History,
+    MeasureSpace,
     OpenWatcher,
     Operation,
     Put,
@@ -29,11 +34,13 @@ from miniet.testing.api import (
     RequestProgress,
     Restart,
     Revoke,
+    SortOrder,
+    SortTarget,
     StopReading,
     Txn,
     Watch,
 )
-from miniet.testing.model import Model, in_range
+from miniet.testing.model import COMPARED, SORT_KEYS, Model, in_range
 
 _Option = TypeVar("_Option")
 _KEYS = (b"a", b"b", b"ab", b"c")
@@ -45,19 +52,53 @@ _CROWD = 48
 """Watchers for which three writes fill etcd's queue of 128 responses per stream."""
 _LARGE_BYTES = 20_000
 """Sent to a crowd, one such value fills the buffers of HTTP/2 and of the sockets."""
+_SPACE_BYTES = 125_000
+"""One such record exceeds the overhead of a database, and still fits a shell word."""
+_SPACE_KEYS = (b"1", b"2", b"1", b"3".zfill(_SPACE_BYTES))
+"""No watcher has them. The large key makes a tombstone show in the database's size."""
 
 
 def random_history(random: Random, steps: int, *, restarts: bool = True) -> History:
     """Return a history that depends only on the state of `random`.
 
     One watcher stays idle until the end: no compaction may cancel it. Servers drop
-    progress requests while a watcher is behind, so one more follows the last read.
+    progress requests while a watcher is behind, so one more follows the last read. It
+    ends by reading back what is left, or with large records for the size to show.
     """
-    generator = Generator(restarts=restarts, watchers=True)
+    generator = Generator(restarts=restarts, watchers=True, all_fields=True)
     for _ in range(steps):
         generator.step(random.randrange)
     ending: History = [RequestProgress(), Put(_IDLE_KEY, b"v"), ReadEvents()]
-    return [OpenWatcher(0, _IDLE_KEY), *generator.finish(), *ending]
+    generator.finish()
+    generator.extend(ending)
+    random.choice([generator.read_back, generator.free_space])()
+    return [OpenWatcher(0, _IDLE_KEY), *generator.history]
+
+
+def read_back(history: History) -> History:
+    """Return requests that read all that is left of a history, and just beyond."""
+    generator = Generator(restarts=False)
+    generator.extend(history)
+    generator.read_back()
+    return generator.history[len(history) :]
+
+
+def operations_of(request: Request) -> Iterator[Request]:
+    """Yield a request; for a txn, the operations of all its branches instead."""
+    if isinstance(request, Txn):
+        for each in (*request.success, *request.failure):
+            yield from operations_of(each)
+    else:
+        yield request
+
+
+def is_large(request: Request) -> bool:
+    """Return whether a request is one of the large ones that check the space."""
+    return any(
+        len(getattr(each, name, b"")) == _SPACE_BYTES
+        for each in operations_of(request)
+        for name in ("key", "value")
+    )
 
 
 def has_last_event(model: Model, watch: Watch) -> bool:
@@ -78,7 +119,7 @@ def endless_watchers(model: Model) -> list[Watch]:
     ]
 
 
-def overlaps(put: Put, other: Operation) -> bool:
+def overlaps(put: Put, other: Request) -> bool:
     """Return whether `other` writes the key of `put`."""
     if isinstance(other, DeleteRange):
         return in_range(put.key, other.key, other.range_end)
@@ -90,25 +131,37 @@ def writes_a_key_twice(txn: Txn) -> bool:
     return any(
         isinstance(put, Put) and overlaps(put, other)
         for branch in (txn.success, txn.failure)
-        for put, other in permutations(branch, 2)
+        for put, other in permutations(operations_of(Txn(success=branch)), 2)
     )
 
 
 def _conflicts(first: Operation, second: Operation) -> bool:
-    """Return whether etcd rejects a txn with both; it overlooks deletes from a key."""
+    """Return whether etcd rejects a txn with both.
+
+    It overlooks deletes from a key, and then cannot keep what they have deleted.
+    """
     return any(
         isinstance(put, Put)
         and overlaps(put, other)
-        and not (isinstance(other, DeleteRange) and other.range_end == _FROM_KEY)
+        and (
+            not (isinstance(other, DeleteRange) and other.range_end == _FROM_KEY)
+            or put.ignore_value
+            or put.ignore_lease
+        )
         for put, other in ((first, second), (second, first))
     )
+
+
+def _comparison(pair: Change, target: CompareTarget) -> Compare:
+    """Return a condition that holds for a pair."""
+    return Compare(pair.key, target=int(target), operand=COMPARED[target](pair))
 
 
 class Generator:
     """Appends requests to `history`; a model tells it where the boundaries are.
 
     Args:
-        restarts, watchers, prefix, double_writes: as for `histories`.
+        restarts, watchers, prefix, double_writes, all_fields: as for `histories`.
     """
 
     def __init__(
@@ -118,12 +171,14 @@ class Generator:
         watchers: bool = False,
         prefix: bytes = b"",
         double_writes: bool = True,
+        all_fields: bool = False,
     ) -> None:
         self.history: History = []
         self._model = Model()
         self._restarts = restarts
         self._watchers = watchers
         self._double_writes = double_writes
+        self._all_fields = all_fields
         self._keys = [prefix + key for key in _KEYS]
         self._everything = min(self._keys), _FROM_KEY
         self._put_count = self._watcher_count = self._crowd_id = 0
@@ -158,8 +213,17 @@ class Generator:
             self._read_events()
         return self.history
 
+    def extend(self, requests: History) -> None:
+        """Append given requests."""
+        for request in requests:
+            self._add(request)
+
     def _pick(self, options: Sequence[_Option]) -> _Option:
         return options[self._choose(len(options))]
+
+    def _varies(self) -> bool:
+        """Decide whether a request gets one of the fields of `all_fields`."""
+        return self._all_fields and self._pick(_SOMETIMES)
 
     def _add(self, request: Request) -> None:
         self.history.append(request)
@@ -184,10 +248,59 @@ class Generator:
         self._put_count += 1
         return Put(key, b"v%d" % self._put_count, lease)
 
+    def _varied_put(self, key: bytes) -> Put:
+        put = self._new_put(key)
+        if self._varies():
+            put = replace(put, prev_kv=True)
+        if self._varies() and self._pick(_SOMETIMES):
+            kept = Put(key, prev_kv=put.prev_kv, ignore_value=True)
+            return self._pick([replace(put, ignore_lease=True), kept])
+        return put
+
+    def _range_options(self, revision: int) -> list[dict[str, Any]]:
+        """Return each way to vary a read. No sort has ties: their order is open."""
+        oldest = max(self._model.compact_revision, 2)
+        pairs = self._model.pairs(revision)
+        targets = [
+            target
+            for target, value_of in SORT_KEYS.items()
+            if len({*map(value_of, pairs)}) == len(pairs)
+            and (revision or target == SortTarget.KEY)
+        ]
+        orders = SortOrder.ASCEND, SortOrder.DESCEND
+        return [
+            {"limit": 1},
+            {"count_only": True},
+            {"keys_only": True},
+            {"serializable": True},
+            {"min_mod_revision": oldest},
+            {"max_mod_revision": oldest},
+            {"min_create_revision": oldest},
+            {"max_create_revision": oldest - 1},
+            *(
+                {"sort_order": int(orders[(t + revision) % 2]), "sort_target": int(t)}
+                for t in targets
+            ),
+        ]
+
+    def _varied_range(self, interval: tuple[bytes, bytes], revision: int) -> Range:
+        options: dict[str, Any] = {}
+        while len(options) < 3 and self._varies():
+            options |= self._pick(self._range_options(revision))
+        return Range(*interval, revision=revision, **options)
+
+    def _condition(self, key: bytes) -> Compare:
+        if not self._all_fields:
+            return Compare(key)
+        pair = self._model.pair(key, self._model.revision) or Change(0, 0, key, b"")
+        compare = _comparison(pair, self._pick([*CompareTarget]))
+        result = self._pick([CompareResult.EQUAL, *CompareResult])
+        return replace(compare, range_end=self._interval(key)[1], result=int(result))
+
     # ---- writes
 
     def _put(self) -> None:
-        self._add(self._new_put(self._pick(self._keys)))
+        self._add(self._varied_put(self._pick(self._keys)))
 
     def _delete(self) -> None:
         interval = self._interval(self._live_key())
@@ -196,7 +309,8 @@ class Generator:
     def _txn(self) -> None:
         key, before = self._live_key(), self._model.revision
         if self._pick(_SOMETIMES):
-            self._add(Txn((Compare(key),), self._branch(key), self._branch(key)))
+            conditions = (self._condition(key),)
+            self._add(Txn(conditions, self._branch(key), self._branch(key)))
         else:
             self._add(Txn(success=self._branch(key)))
         # A revision with several changes is a boundary of its own.
@@ -212,17 +326,20 @@ class Generator:
             kind = self._pick([Put, Put, DeleteRange, DeleteRange, Range])
             new: Operation
             if kind is Put:
-                new = self._new_put(target)
+                new = self._varied_put(target)
             elif kind is DeleteRange:
-                new = DeleteRange(*self._interval(target))
+                new = DeleteRange(*self._interval(target), prev_kv=self._varies())
             else:
-                new = Range(*self._interval(target), revision=self._revision())
+                revision = 0 if self._varies() else self._revision()
+                new = self._varied_range(self._interval(target), revision)
             if any(_conflicts(new, other) for other in operations):
                 continue
             if self._double_writes or not writes_a_key_twice(
                 Txn((), (*operations, new))
             ):
                 operations.append(new)
+        if self._varies() and self._pick(_SOMETIMES):
+            operations[-1] = Txn((self._condition(key),), (operations[-1],))
         return tuple(operations)
 
     def _lease(self) -> None:
@@ -268,9 +385,9 @@ class Generator:
     def _check_boundary(self) -> None:
         oldest = max(self._model.compact_revision, 1)
         if self._pick([False, True, True]):
-            self._add(Range(*self._everything, revision=oldest))
+            self._add(self._varied_range(self._everything, oldest))
         if self._pick(_SOMETIMES):
-            self._add(Range(*self._everything, revision=oldest - 1))
+            self._add(self._varied_range(self._everything, oldest - 1))
         if self._pick(_SOMETIMES):
             self._add(HashKV(self._pick([oldest, oldest, 0])))
         if self._pick([False, False, False, True]):
@@ -280,7 +397,8 @@ class Generator:
 
     def _read(self) -> None:
         interval = self._interval(self._pick(self._keys))
-        self._add(Range(*interval, self._pick([0, 0, 1]), self._revision()))
+        read = self._varied_range(interval, self._revision())
+        self._add(replace(read, limit=self._pick([0, 0, 1])))
 
     def _hash(self) -> None:
         self._add(HashKV(self._revision()))
@@ -288,12 +406,77 @@ class Generator:
     def _watch(self) -> None:
         interval = self._interval(self._pick(self._keys))
         start = min(self._revision(), self._model.revision + 1)
-        self._add_watch(Watch(*interval, start, prev_kv=self._pick([False, True])))
+        no_put = self._varies()
+        no_delete = not no_put and self._varies()
+        prev_kv = self._pick([False, True])
+        self._add_watch(Watch(*interval, start, no_put, no_delete, prev_kv))
 
     def _add_watch(self, watch: Watch) -> None:
         if not has_last_event(self._model, watch):
             self._add(self._new_put(watch.key))
+        if not has_last_event(self._model, watch):
+            self._add(DeleteRange(watch.key))
         self._add(watch)
+
+    def read_back(self) -> None:
+        """Append each kind of read at both ends of the history; then delete it all."""
+        model, everything = self._model, self._everything
+        now, oldest = model.revision, max(model.compact_revision, 1)
+        edges = sorted({oldest - 1, oldest, oldest + 1, now, now + 1})
+        keys = sorted(key for key in model.histories if key >= everything[0])
+        for at in edges:
+            read = Range(*everything, revision=at)
+            self.extend([read, Txn(success=(read,))])
+        for at in (oldest - 1, oldest):
+            for options in self._range_options(at):
+                self._add(Range(*everything, revision=at, **options))
+            self.extend([Range(key, revision=at) for key in keys])
+        self.extend([HashKV(at) for at in sorted({*edges, *model.compactions})])
+        for at in (max(oldest - 1, 1), now + 9):
+            nested = Txn(success=(Range(self._keys[0], revision=at),))
+            self._add(Txn(success=(self._new_put(self._keys[0]), nested)))
+        for pair in model.pairs(model.revision):
+            self._add(Txn(tuple(_comparison(pair, each) for each in CompareTarget)))
+        self.extend([replace(self._new_put(key), prev_kv=True) for key in keys[::2]])
+        self.extend([Put(k, ignore_value=True, ignore_lease=True) for k in keys[1:2]])
+        self.extend([*map(Revoke, model.leases), self._new_put(self._keys[-1])])
+        self._add(DeleteRange(*everything, prev_kv=True))
+        self._add(Watch(*everything, oldest, prev_kv=True))
+        self._add(Watch(*everything, oldest + 1, no_put=True, prev_kv=True))
+        self._add(Watch(*everything, max(oldest - 1, 1), no_delete=True))
+        self._read_events()
+
+    # ---- space
+
+    def free_space(self) -> None:
+        """Twice, write large records, discard some, compact, and measure the size."""
+        for _ in range(2):
+            begun = self._model.revision
+            for _ in range(self._pick([3, 4, 5])):
+                self._write_large()
+            now = self._model.revision
+            revision = self._pick([now, now, now - 1, (begun + now + 1) // 2])
+            self._add(Compact(revision, physical=self._pick([True, False])))
+            if self._restarts and self._pick(_SOMETIMES):
+                self._add(Restart(kill=self._pick([True, False])))
+                self._add(Range(*self._everything))
+            self._add(MeasureSpace())
+
+    def _write_large(self) -> None:
+        key, lease = self._pick(_SPACE_KEYS), self._model.revision + 100
+        put = Put(key, b"v") if len(key) > 1 else self._large_put(key)
+        options: list[History] = [
+            [put],
+            [put, DeleteRange(key)],
+            [Txn(success=(Put(b"4", b"v"), put))],
+            [put, DeleteRange(b"00", b"5")],
+            [Grant(lease), replace(put, lease=lease), Revoke(lease)],
+        ]
+        self.extend(self._pick([[put], *options]))
+
+    def _large_put(self, key: bytes, size: int = _SPACE_BYTES) -> Put:
+        self._put_count += 1
+        return Put(key, str(self._put_count).zfill(size).encode())
 
     # ---- watchers that stay open
 
@@ -329,8 +512,6 @@ class Generator:
             self._crowd_id = self._watcher_count = self._watcher_count + 1
             self._add(OpenWatcher(self._crowd_id, *self._everything, count=_CROWD))
         self._add(StopReading())
-        self._put_count += 1
-        value = str(self._put_count).zfill(_LARGE_BYTES).encode()
-        self._add(Put(self._pick(self._keys), value))
+        self._add(self._large_put(self._pick(self._keys), _LARGE_BYTES))
         for _ in range(self._pick([4, 6, 8])):
             self._put()

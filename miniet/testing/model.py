@@ -81,6 +81,7 @@ class Model:
     now_s: what the clock says; move it forward as you like.
     is_primary: whether the time of leases runs here.
     watchers: those that are open, by id.
+    may_be_compacting: whether the last compaction that `apply` accepted was logical.
     """
 
     min_ttl_s: int = 2
@@ -92,6 +93,7 @@ class Model:
     is_primary: bool = False
     watchers: dict[int, Watch] = field(default_factory=dict)
     release: Release = field(default=BASE_RELEASE, repr=False)
+    may_be_compacting: bool = False
 
     def copy(self) -> "Model":
         """Return a state of its own, to be led elsewhere."""
@@ -192,7 +194,9 @@ class Model:
                 case Txn():
                     return self.txn(request)
                 case Compact():
-                    return Done(self.compact(request.revision))
+                    revision = self.compact(request.revision)
+                    self.may_be_compacting = not request.physical
+                    return Done(revision)
                 case Watch():
                     return self.watch(request)
                 case HashKV():
@@ -318,7 +322,7 @@ class Model:
         # Ties stay in key order, which etcd leaves open.
         if query.sort_order or query.sort_target:
             down = query.sort_order == SortOrder.DESCEND
-            pairs.sort(key=_SORT_KEYS[query.sort_target], reverse=down)
+            pairs.sort(key=SORT_KEYS[query.sort_target], reverse=down)
         more = 0 < limit < len(pairs)
         if limit > 0:
             pairs = pairs[:limit]
@@ -449,7 +453,7 @@ class Model:
         lease.expiry_s = self.now_s + (lease.remaining_ttl_s or lease.ttl_s) + extend_s
 
 
-_SORT_KEYS: dict[int, Callable[[Change], Any]] = {
+SORT_KEYS: dict[int, Callable[[Change], Any]] = {
     SortTarget.KEY: lambda pair: pair.key,
     SortTarget.VERSION: lambda pair: pair.version,
     SortTarget.CREATE: lambda pair: pair.create_revision,
@@ -457,7 +461,7 @@ _SORT_KEYS: dict[int, Callable[[Change], Any]] = {
     SortTarget.VALUE: lambda pair: pair.value,
 }
 
-_COMPARED: dict[int, Callable[[Change], Any]] = {
+COMPARED: dict[int, Callable[[Change], Any]] = {
     CompareTarget.VERSION: lambda pair: pair.version,
     CompareTarget.CREATE: lambda pair: pair.create_revision,
     CompareTarget.MOD: lambda pair: pair.revision,
@@ -474,7 +478,7 @@ _HOLDS: dict[int, Callable[[Any, Any], bool]] = {
 
 
 def _matches(pair: Change, compare: Compare) -> bool:
-    return _HOLDS[compare.result](_COMPARED[compare.target](pair), compare.operand)
+    return _HOLDS[compare.result](COMPARED[compare.target](pair), compare.operand)
 
 
 def _flat(chosen: tuple[bool, list[Any]]) -> "Iterator[Put | DeleteRange | Range]":

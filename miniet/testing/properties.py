@@ -15,6 +15,7 @@ from miniet.testing.api import (
     Grant,
     HashKV,
     History,
+    MeasureSpace,
     Outcome,
     ProgressAnswer,
     Range,
@@ -23,6 +24,7 @@ from miniet.testing.api import (
     Request,
     Restart,
     Revoke,
+    SizeAnswer,
     StreamRequest,
     Watch,
     WatchAnswer,
@@ -31,6 +33,7 @@ from miniet.testing.hashes import expected_hash
 from miniet.testing.known_issues import KnownIssue, known_issue
 from miniet.testing.model import Model
 from miniet.testing.responses import describe
+from miniet.testing.space import shows_in_size, size_limit
 from miniet.testing.watchers import Stream, Watchers, promised
 
 
@@ -49,6 +52,7 @@ class Property(Enum):
     DEFRAGMENTATION = "Defragmentation changes no response."
     RESTARTS = "A restart or kill, even during a compaction, changes no response."
     AVAILABILITY = "The server keeps running."
+    SPACE = "Compaction and defragmentation free the space of the old revisions."
 
     @property
     def label(self) -> str:
@@ -64,6 +68,7 @@ PROPERTY_OF: dict[type, Property] = {
     HashKV: Property.HASHES,
     Defragment: Property.DEFRAGMENTATION,
     Restart: Property.RESTARTS,
+    MeasureSpace: Property.SPACE,
     **dict.fromkeys(get_args(StreamRequest), Property.DELIVERY),
 }
 """The property that a kind of request checks; the others check `WRITES`."""
@@ -108,6 +113,9 @@ class Target(Protocol):
 
     def watch(self, request: Watch, until: int) -> Outcome:
         """Collect events up to revision `until`, or until the watch is canceled."""
+
+    def measure(self, awaited_bytes: int | None) -> Outcome:
+        """Carry out `MeasureSpace`; repeat it for a while to reach `awaited_bytes`."""
 
     def open_stream(self) -> Stream:
         """Begin a Watch call for the watchers that stay open."""
@@ -170,7 +178,7 @@ def play(
                 yield Violation(
                     checked, played, describe(expected), describe(actual), issue
                 )
-                if checked not in (*OF_WATCHES, Property.HASHES):
+                if checked not in (*OF_WATCHES, Property.HASHES, Property.SPACE):
                     return
             after(position)
 
@@ -184,6 +192,8 @@ def _exercises(checked: Property, model: Model, expected: Outcome) -> bool:
         return False
     if checked is Property.BOUNDS:
         return expected is Reason.COMPACTED
+    if checked is Property.SPACE:
+        return shows_in_size(model)
     return not isinstance(expected, Reason)
 
 
@@ -209,6 +219,11 @@ def _ask(
             return Property.CANCELLATION, expected, target.watch(request, max(until, 1))
         actual = target.watch(request, until)
         return checked, _promised(model, expected), _promised(model, actual)
+    if isinstance(request, MeasureSpace):
+        limit = size_limit(model)
+        actual = target.measure(limit if model.may_be_compacting else None)
+        fits = isinstance(actual, SizeAnswer) and actual.size_bytes <= limit
+        return checked, actual if fits else SizeAnswer(limit, is_limit=True), actual
     actual = target.send(request)
     if isinstance(request, HashKV):
         return checked, expected_hash(model, request.revision, actual), actual

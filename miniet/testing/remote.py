@@ -8,16 +8,21 @@ import grpc
 
 from miniet.client import ClientError, EtcdClient
 from miniet.client.channel import open_channel
+from miniet.clock import monotonic
 from miniet.deprecated import keep_old_names
+from miniet.embedded.hosting.process import pause
 from miniet.pb import rpc_pb2
 from miniet.testing import wire
 from miniet.testing.api import (
+    Defragment,
+    MeasureSpace,
     Outcome,
     Range,
     ReadEvents,
     Reason,
     Request,
     Restart,
+    SizeAnswer,
     Txn,
     Watch,
     WatchAnswer,
@@ -38,6 +43,7 @@ if TYPE_CHECKING:
 
 TIMEOUT_S = 5.0
 """For a response to a request on a few small keys."""
+_MEASURE_INTERVAL_S = 0.05
 
 UNUSED_KEY = b"-"
 """No generated history has this key, so that a read of it cannot crash a server."""
@@ -69,6 +75,7 @@ class Remote:
 
     Args:
         silence_s: after this time without a response, an open watcher gets no more.
+            A logical compaction has twice as long to free its space.
     """
 
     def __init__(self, host: Host, silence_s: float | None = None) -> None:
@@ -79,14 +86,16 @@ class Remote:
         if isinstance(request, Restart):
             self._host.restart(request)
             return None
-        method, response_type = wire.METHODS[type(request)]
         try:
-            response = self._host.client().call(
-                method, wire.message(request), response_type, timeout_s=TIMEOUT_S
-            )
+            return wire.outcome(self._call(request))
         except ClientError as error:
             return self._failure(request, error)
-        return wire.outcome(response)
+
+    def _call(self, request: Request) -> Any:
+        method, response_type = wire.METHODS[type(request)]
+        return self._host.client().call(
+            method, wire.message(request), response_type, timeout_s=TIMEOUT_S
+        )
 
     def watch(self, request: Watch, until: int) -> Outcome:
         events: list[WatchEvent] = []
@@ -109,6 +118,21 @@ class Remote:
                 return self._failure(request, error)
             finally:
                 timer.cancel()
+
+    def measure(self, awaited_bytes: int | None) -> Outcome:
+        deadline_s = monotonic() + 2 * self._silence_s
+        while True:
+            is_last = monotonic() >= deadline_s
+            try:
+                self._call(Defragment())
+                size = self._host.client().status().dbSize
+            except ClientError as error:
+                return self._failure(MeasureSpace(), error)
+            if not size:
+                raise UnsupportedRequestError(MeasureSpace(), "Status has no dbSize")
+            if is_last or size <= (awaited_bytes or size):
+                return SizeAnswer(size)
+            pause(_MEASURE_INTERVAL_S)
 
     def open_stream(self) -> "_Stream":
         return _Stream(self, self._host.client(), self._silence_s)

@@ -12,6 +12,7 @@ from miniet.testing.api import (
     PutAnswer,
     RangeAnswer,
     Reason,
+    SizeAnswer,
     WatchAnswer,
     padded_number,
 )
@@ -30,6 +31,9 @@ def describe(outcome: Outcome) -> list[str]:
             return [f"success at revision {outcome.revision}"]
         case HashAnswer():
             return [f"hash {outcome.hash}, compact revision {outcome.compact_revision}"]
+        case SizeAnswer():
+            bound = "at most " * outcome.is_limit
+            return [f"a database of {bound}{outcome.size_bytes:,} bytes"]
         case WatchAnswer():
             lines = [_event(*each) for each in outcome.events]
             if outcome.compact_revision:
@@ -58,17 +62,19 @@ def _answer(answer: Answer) -> list[str]:
 def _event(change: Change, previous: Change | None) -> str:
     after = f", previously {_pair(previous)}" if previous else ""
     if change.is_deletion:
-        return f"DELETE {key_text(change.key)} (mod {change.revision}){after}"
+        return f"DELETE {_text(change.key)} (mod {change.revision}){after}"
     return f"PUT {_pair(change)}{after}"
+
+
+def _text(data: bytes) -> str:
+    number = padded_number(data)
+    return f"{number} in {len(data)} digits" if number else key_text(data, len(data))
 
 
 def _pair(pair: Change) -> str:
     lease = f", lease {pair.lease}" if pair.lease else ""
-    value = pair.value or b""
-    number = padded_number(value)
-    text = f"{number} in {len(value)} digits" if number else key_text(value, len(value))
     return (
-        f"{key_text(pair.key, len(pair.key))}={text} "
+        f"{_text(pair.key)}={_text(pair.value or b'')} "
         f"(create {pair.create_revision}, mod {pair.revision}, "
         f"version {pair.version}{lease})"
     )

@@ -15,6 +15,7 @@ from miniet.testing.api import (
     CompareTarget,
     Grant,
     History,
+    MeasureSpace,
     OpenWatcher,
     Operation,
     Put,
@@ -156,7 +157,7 @@ def _history(saved: Any) -> History:
     for request in history:
         if isinstance(request, Compare):
             raise ValueError(f"{request!r:.80} is not inside a txn")
-        if not isinstance(request, Restart | StreamRequest):
+        if not isinstance(request, Restart | MeasureSpace | StreamRequest):
             wire.message(request)  # it checks the ranges of the numbers
     return history
 

@@ -11,8 +11,16 @@ from random import Random
 from miniet.client import ClientError
 from miniet.clock import monotonic
 from miniet.releases import DEFAULT_RELEASE, Release, release_of
-from miniet.testing.api import Compact, Defragment, HashKV, History, Put, Restart
-from miniet.testing.generator import random_history
+from miniet.testing.api import (
+    Compact,
+    Defragment,
+    HashKV,
+    History,
+    MeasureSpace,
+    Put,
+    Restart,
+)
+from miniet.testing.generator import is_large, random_history
 from miniet.testing.known_issues import LOST_DELETION, KnownIssue
 from miniet.testing.properties import (
     OF_WATCHES,
@@ -51,6 +59,7 @@ _FAST_STARTUP = ("--heartbeat-interval=2", "--election-timeout=10")
 _BATCH_FLAGS = ("compaction-batch-limit", "experimental-compaction-batch-limit")
 _BATCH_LIMIT = 2
 """With etcd's pause of 10 ms per batch, a kill can hit a running compaction."""
+_NOT_OF_RESPONSES = Property.AVAILABILITY, Property.SPACE
 
 
 @dataclass
@@ -70,7 +79,8 @@ class Finding:
     def reported(self) -> Violation:
         """The violation; it is one of the maintenance that shrinking could not drop."""
         kinds = {type(request) for request in self.violation.history}
-        if self.is_minimal and self.violation.property is not Property.AVAILABILITY:
+        is_of_response = self.violation.property not in _NOT_OF_RESPONSES
+        if self.is_minimal and is_of_response:
             for kind in (Restart, Defragment):
                 if kind in kinds:
                     return replace(self.violation, property=PROPERTY_OF[kind])
@@ -297,6 +307,8 @@ class Search:
                 raise
             if isinstance(error, StricterServerError):
                 pass
+            elif isinstance(error, InvalidRequestError) and is_large(error.request):
+                self._skip(Property.SPACE, str(error), MeasureSpace)
             elif may_retry and error.property not in self.undecided:
                 return found + self._check(history, may_retry=False)
             else:

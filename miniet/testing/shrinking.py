@@ -18,6 +18,7 @@ from miniet.testing.api import (
     Grant,
     HashKV,
     History,
+    MeasureSpace,
     OpenWatcher,
     Put,
     Range,
@@ -34,7 +35,8 @@ from miniet.testing.generator import endless_watchers, has_last_event
 from miniet.testing.model import Model
 from miniet.testing.properties import Violation
 
-_READS = Range, Watch, HashKV, ReadEvents
+_READS = Range, Watch, HashKV, MeasureSpace, ReadEvents
+_OPTIONS = {"prev_kv", "no_put", "no_delete", "ignore_value", "ignore_lease"}
 Edits = Mapping[int, Request | None]
 """Replacements by position in a history; None drops the request."""
 
@@ -166,7 +168,8 @@ def edit(history: History, edits: Edits) -> History:
 def _with_revisions(request: Any, renumber: Callable[[int], int]) -> Any:
     match request:
         case Range() | Compact() | HashKV():
-            return replace(request, revision=renumber(request.revision))
+            names = (name for name in request.given() if name.endswith("revision"))
+            return replace(request, **{n: renumber(getattr(request, n)) for n in names})
         case Watch() | OpenWatcher():
             return replace(request, start_revision=renumber(request.start_revision))
         case Txn():
@@ -198,7 +201,7 @@ def _runnable(request: Request, model: Model) -> Request | None:
     return request
 
 
-def _simpler(request: Request) -> Iterator[Request]:
+def _simpler(request: Any) -> Iterator[Any]:
     match request:
         case Txn() if request.compare:
             yield Txn(success=request.success)
@@ -208,6 +211,9 @@ def _simpler(request: Request) -> Iterator[Request]:
             for n in range(len(operations)):
                 rest = operations[:n] + operations[n + 1 :]
                 yield Txn(success=rest) if len(operations) > 1 else operations[0]
+            for n, operation in enumerate(operations):
+                for each in _simpler(operation):
+                    yield Txn((), (*operations[:n], each, *operations[n + 1 :]))
         case Compact() if not request.physical:
             yield _physical(request)
         case Restart() if request.kill:
@@ -216,10 +222,15 @@ def _simpler(request: Request) -> Iterator[Request]:
             yield replace(request, count=1)
         case Put() if padded_number(request.value):
             yield replace(request, value=b"v")
-        case DeleteRange() | Watch() | OpenWatcher() if request.prev_kv:
-            yield replace(request, prev_kv=False)
-        case Range() if request.limit:
-            yield replace(request, limit=0)
+        case Range():
+            yield Range(request.key, request.range_end, revision=request.revision)
+            for name in request.given():
+                if name not in ("key", "range_end", "revision", "sort_order"):
+                    yield replace(request, **{name: getattr(Range, name)})
+    if isinstance(request, Put | DeleteRange) and padded_number(request.key):
+        yield replace(request, key=b"k")
+    for name in sorted(_OPTIONS & request.given().keys()):
+        yield replace(request, **{name: False})
 
 
 def _physical(request: Request) -> Request:
@@ -268,7 +279,7 @@ def _with_numbered_values(history: History) -> History:
     def numbered(request: Any) -> Any:
         if isinstance(request, Txn):
             return _with_operations(request, numbered)
-        if isinstance(request, Put) and not padded_number(request.value):
+        if isinstance(request, Put) and request.value.startswith(b"v"):
             return replace(request, value=b"v%d" % next(numbers))
         return request
 

@@ -17,6 +17,7 @@ def histories(
     watchers: bool = False,
     prefix: str | bytes = b"",
     double_writes: bool = True,
+    all_fields: bool = False,
 ) -> History:
     """Draw a list of requests for an empty server.
 
@@ -27,12 +28,15 @@ def histories(
         prefix: of every key that is written.
         double_writes: include txns that write one key twice. Their two events have the
             same revision.
+        all_fields: also use the other fields of the requests, such as sorting, filters,
+            `ignore_value`, every kind of comparison, and nested txns.
     """
     generator = Generator(
         restarts=restarts,
         watchers=watchers,
         prefix=to_bytes(prefix),
         double_writes=double_writes,
+        all_fields=all_fields,
     )
     # As elements of a list, whole steps can be deleted when Hypothesis shrinks.
     draw(st.lists(_step(generator), min_size=min_steps, max_size=max_steps))

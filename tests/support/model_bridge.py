@@ -124,4 +124,5 @@ def query(request: Range) -> RangeQuery:
         "sort_order": SortOrder(request.sort_order),
         "sort_target": SortTarget(request.sort_target),
     }
+    del fields["serializable"]  # the server decides that, not the store
     return RangeQuery(**fields)

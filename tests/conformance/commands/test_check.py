@@ -16,6 +16,7 @@ from typing import get_args
 import pytest
 from click.testing import CliRunner
 
+from miniet.backend.batch_tx import BatchTx
 from miniet.cli.group import main
 from miniet.cluster.member import MINIET
 from miniet.testing import remote, search, servers
@@ -24,6 +25,7 @@ from miniet.testing.api import (
     Defragment,
     DeleteRange,
     HashKV,
+    MeasureSpace,
     OpenWatcher,
     Put,
     Range,
@@ -34,7 +36,7 @@ from miniet.testing.api import (
     Txn,
     Watch,
 )
-from miniet.testing.etcdctl import PREAMBLE, commands
+from miniet.testing.etcdctl import PREAMBLE, commands, line
 from miniet.testing.generator import random_history
 from miniet.testing.model import Model
 from miniet.testing.properties import Property, Violation
@@ -247,6 +249,8 @@ def test_replay_on_a_process_that_is_killed_and_restarted(tmp_path):
         ("HashKV", "UNIMPLEMENTED", "hashes", "not supported", 0),
         ("LeaseGrant", "UNIMPLEMENTED", "leases", "not supported", 0),
         ("Watch", "UNIMPLEMENTED", "watches", "not supported", 0),
+        ("Status", "UNIMPLEMENTED", "space", "not supported", 0),
+        ("Defragment", "UNIMPLEMENTED", "space", "not supported", 0),
         ("Defragment", "DEADLINE_EXCEEDED", "defragmentation", "inconclusive", 2),
         ("Defragment", "INTERNAL", "defragmentation", "violated", 1),
     ],
@@ -256,7 +260,10 @@ def test_failing_method(
 ):
     embedded(lambda server: server.failing(method, code))
     monkeypatch.setattr(EmbeddedHost, "restart", lambda *_: None)  # it ends faults
-    histories += [random_history(Random(n), 30) for n in range(6)]
+    histories += [
+        [PUT, Defragment()],
+        *(random_history(Random(n), 30) for n in range(6)),
+    ]
     result = check("--json")
     found = statuses(result)
     assert (found.pop(name), result.exit_code) == (status, exit_code)
@@ -279,6 +286,32 @@ def test_watch_that_stays_silent_is_inconclusive(embedded, monkeypatch, tmp_path
     assert (statuses(result)["watches"], result.exit_code) == ("inconclusive", 2)
 
 
+LARGE = Put(b"a", b"1".zfill(125_000))
+
+
+@pytest.mark.patching
+@pytest.mark.parametrize("physical", [True, False])
+def test_server_whose_compaction_deletes_nothing_fails(
+    embedded, monkeypatch, tmp_path, physical
+):
+    embedded()
+    history = [*[LARGE] * 9, Compact(10, physical), MeasureSpace()]
+    replay = "--replay", save(tmp_path / "saved.json", history), "--histories=1"
+    assert statuses(check(*replay, "--json"))["space"] == "held"
+    monkeypatch.setattr(BatchTx, "delete", lambda *_: None)
+    monkeypatch.setattr(remote, "monotonic", count(step=4).__next__)
+    result = check(*replay)
+    assert result.exit_code == 1
+    assert f"Violated: {Property.SPACE.value}" in result.stdout
+
+
+def test_server_that_rejects_large_requests_lacks_only_space(histories, embedded):
+    embedded(max_request_bytes=100_000)
+    histories.append([PUT, LARGE, Compact(3, True), MeasureSpace()])
+    result = check("--json")
+    assert (statuses(result)["space"], result.exit_code) == ("not supported", 0)
+
+
 def test_server_that_cannot_compact_is_an_error(histories, embedded):
     embedded(lambda server: server.failing("Compact", "UNIMPLEMENTED"))
     histories.append(LOST_EVENT)
@@ -299,7 +332,7 @@ def test_saved_histories_are_read_back(tmp_path):
 
 
 @pytest.mark.extended
-@pytest.mark.parametrize("release", ["9f36e5d", "1e716739"])
+@pytest.mark.parametrize("release", ["9f36e5d", "1e716739", "e274e454"])
 def test_result_of_a_release_replays(embedded, release):
     embedded(emulate="3.4")
     saved = Path(__file__).parents[2] / f"compatibility/releases/{release}/check.json"
@@ -450,10 +483,10 @@ def test_server_that_starts_with_data_is_not_written_to(etcd_factory, tmp_path):
 def test_signal_stops_the_server_and_its_children(tmp_path, number, code):
     os.mkfifo(fifo := tmp_path / "fifo")
     script = f'exec >{fifo}; sleep 600 & echo "$1"; wait'
-    line = ["-m", "miniet", "check", "compaction", "--", "sh", "-c", script, "sh"]
+    words = ["-m", "miniet", "check", "compaction", "--", "sh", "-c", script, "sh"]
     with (
         subprocess.Popen(
-            [sys.executable, *line],
+            [sys.executable, *words],
             stderr=subprocess.DEVNULL,
             preexec_fn=lambda: signal.signal(signal.SIGINT, signal.SIG_DFL),
         ) as process,
@@ -549,6 +582,8 @@ def test_early_progress_of_etcd_3_4_is_found_and_reproduces(histories):
 @pytest.mark.extended
 def test_commands_do_what_their_requests_do():
     history = without(random_history(Random(3), 40), (*WATCHES, Restart))
+    history = [each for each in history if not line(each).startswith("# Send")]
+    history += [Put(b"1".zfill(125_000), b"v"), LARGE, MeasureSpace()]
     model = Model()
     for request in history:
         model.apply(request)

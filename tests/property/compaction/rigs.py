@@ -2,6 +2,7 @@
 
 from miniet.clock import monotonic
 from miniet.embedded.hosting.process import pause
+from miniet.testing.model import Model
 from tests.property.engine_target import EngineTarget
 from tests.property.reports import TRACE
 from tests.support.engine_rig import EngineRig
@@ -9,6 +10,13 @@ from tests.support.stores import ETCD_3_6
 
 PATIENCE_S = 15
 """For a server in this process, on a busy machine."""
+
+
+def model_after(history):
+    model = Model()
+    for request in history:
+        model.apply(request)
+    return model
 
 
 def on_engine(setup):

@@ -20,10 +20,10 @@ from miniet.testing.api import (
     OpenWatcher,
     Put,
 )
+from miniet.testing.generator import read_back
 from miniet.testing.model import Model
 from tests.property import server_views as views
 from tests.property.cluster_target import ClusterTarget
-from tests.property.compaction.audit import audit
 from tests.property.compaction.rigs import (
     eventually,
     has_compacted,
@@ -42,7 +42,7 @@ from tests.support.stores import (
 @pytest.mark.extended
 @effort(30, shrink=False)
 @given(
-    histories(min_steps=12, watchers=True),
+    histories(min_steps=12, watchers=True, all_fields=True),
     SETUPS,
     st.sampled_from(["follower", "follower", "learner"]),
     st.lists(st.sampled_from([12, 5, 2, 30]), min_size=2, max_size=4),
@@ -55,7 +55,7 @@ def test_member_that_falls_behind_keeps_every_property(
     # Watchers from the start, and from the future: the generator's may come too late.
     first = [OpenWatcher(-1, b"a", b"\0"), OpenWatcher(-2, b"b", b"\0", 9, True)]
     cluster = role, spans, log_entries
-    history = [*first, *history, Defragment(), *audit(history), Defragment()]
+    history = [*first, *history, Defragment(), *read_back(history), Defragment()]
     require(
         history,
         lambda history: ClusterTarget(setup, *cluster).violations(history),

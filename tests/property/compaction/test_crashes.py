@@ -8,10 +8,10 @@ from hypothesis import strategies as st
 
 from miniet.testing import histories
 from miniet.testing.api import Compact, DeleteRange, Put, Restart, Watch
+from miniet.testing.generator import read_back
 from miniet.testing.shrinking import without
-from tests.property.compaction.audit import audit, model_after
 from tests.property.compaction.cases import CASES, ENDS_IN_A_DELETION, LONG_HISTORY
-from tests.property.compaction.rigs import on_engine
+from tests.property.compaction.rigs import model_after, on_engine
 from tests.property.engine_target import SETUPS
 from tests.property.machines import effort
 from tests.property.reports import require
@@ -39,7 +39,7 @@ def test_revision_never_decreases_after_a_crash(case):
 @pytest.mark.extended
 @effort(60, shrink=False)
 @given(
-    histories(min_steps=4, restarts=False),
+    histories(min_steps=4, restarts=False, all_fields=True),
     st.sampled_from([DeleteRange(b"a"), Put(b"a", b"2")]),
     st.sampled_from([0, 0, 1, 2]),
     SETUPS,
@@ -50,5 +50,5 @@ def test_engine_keeps_every_property_after_a_kill_during_a_compaction(
     """etcd issue 15919: the resumed compaction stored the hash of what was left."""
     history = [*without(history, (Watch,)), Put(b"a", b"1"), last]
     history += [Compact(model_after(history).revision - back), Restart(kill=True)]
-    history += audit(history)
+    history += read_back(history)
     require(history, on_engine(setup), setup)

@@ -18,7 +18,7 @@ from miniet.testing.api import (
     Range,
     Txn,
 )
-from tests.property.compaction.audit import audit
+from miniet.testing.generator import read_back
 from tests.property.compaction.rigs import (
     engine_with_writes,
     on_engine,
@@ -90,7 +90,7 @@ def test_only_the_corrupt_alarm_stops_a_compaction(alarm):
 def test_hashes_of_the_last_ten_compactions_are_kept():
     history = [r for n in range(2, 14) for r in (Put(b"a"), Compact(n, physical=True))]
     setup = Setup()
-    require(history + audit(history), on_engine(setup), setup)
+    require(history + read_back(history), on_engine(setup), setup)
 
 
 def test_negative_revision_in_a_txn_is_compacted_only_after_a_compaction():

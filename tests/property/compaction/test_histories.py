@@ -14,14 +14,15 @@ from miniet.pb import rpc_pb2
 from miniet.releases import release_of
 from miniet.testing import histories, remote
 from miniet.testing.api import Compact, DeleteRange, Done, Grant, HashKV, Put, Restart
+from miniet.testing.generator import read_back
 from miniet.testing.properties import UndecidedError, play
 from miniet.testing.remote import EmbeddedHost, Remote
 from tests.property import server_views as views
-from tests.property.compaction.audit import audit, model_after
 from tests.property.compaction.rigs import (
     PATIENCE_S,
     eventually,
     has_compacted,
+    model_after,
     on_engine,
 )
 from tests.property.engine_target import KINDS, SETUPS
@@ -31,9 +32,9 @@ from tests.support.retained import retained_names
 
 
 @effort(120, shrink=False)
-@given(histories(min_steps=8, watchers=True), SETUPS)
+@given(histories(min_steps=8, watchers=True, all_fields=True), SETUPS)
 def test_engine_keeps_every_property(history, setup):
-    require(history + audit(history), on_engine(setup), setup)
+    require(history + read_back(history), on_engine(setup), setup)
 
 
 class Settled(Remote):
@@ -62,7 +63,10 @@ class Settled(Remote):
 
 @pytest.mark.extended
 @effort(12, shrink=False)
-@given(histories(min_steps=20, watchers=True), st.sampled_from(["3.6", "3.5", "3.7"]))
+@given(
+    histories(min_steps=20, watchers=True, all_fields=True),
+    st.sampled_from(["3.6", "3.5", "3.7"]),
+)
 def test_server_keeps_every_property(history, release):
     settings = {"emulate": release, "compaction_batch_limit": 2}
 
@@ -77,7 +81,7 @@ def test_server_keeps_every_property(history, release):
             found = next(play(history, Settled(s), release=release_of(release)), None)
         return iter([found] if found else [])
 
-    require([*history, *audit(history), HashKV()], violations, settings)
+    require([*history, *read_back(history), HashKV()], violations, settings)
 
 
 @pytest.mark.extended

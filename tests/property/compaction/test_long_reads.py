@@ -25,12 +25,12 @@ from miniet.testing.api import (
 from miniet.testing.hashes import expected_hash
 from miniet.testing.responses import describe
 from tests.property import server_views as views
-from tests.property.compaction.audit import model_after
 from tests.property.compaction.cases import (
     CASES,
 )
 from tests.property.compaction.rigs import (
     PATIENCE_S,
+    model_after,
 )
 from tests.property.machines import effort
 from tests.property.reports import TRACE

@@ -4,15 +4,18 @@ import subprocess
 import sys
 from collections import Counter
 from dataclasses import replace
+from itertools import pairwise
 from random import Random
 from typing import get_args
 
 import pytest
+from hypothesis import given, settings
 
 from miniet.engine.request_codec import txn_request
 from miniet.engine.validation import check_txn
+from miniet.pb import rpc_pb2
 from miniet.releases import release_of
-from miniet.testing import wire
+from miniet.testing import histories, wire
 from miniet.testing.api import (
     CancelWatcher,
     Compact,
@@ -22,6 +25,7 @@ from miniet.testing.api import (
     Grant,
     HashAnswer,
     HashKV,
+    MeasureSpace,
     OpenWatcher,
     ProgressAnswer,
     Put,
@@ -31,6 +35,7 @@ from miniet.testing.api import (
     RequestProgress,
     Restart,
     Revoke,
+    SizeAnswer,
     StopReading,
     StreamRequest,
     Txn,
@@ -39,7 +44,12 @@ from miniet.testing.api import (
 )
 from miniet.testing.counterexample import counterexample_text, violation_text
 from miniet.testing.etcdctl import commands, line
-from miniet.testing.generator import has_last_event, random_history
+from miniet.testing.generator import (
+    Generator,
+    has_last_event,
+    operations_of,
+    random_history,
+)
 from miniet.testing.hashes import expected_hash
 from miniet.testing.known_issues import (
     EARLY_PROGRESS,
@@ -53,6 +63,7 @@ from miniet.testing.known_issues import (
 from miniet.testing.model import Model
 from miniet.testing.properties import CrashError, Property, play
 from miniet.testing.shrinking import Shrinker, edit
+from tests.support.retained import retained_by_key
 from tests.unit.testing.model_stream import ModelStream
 
 HISTORIES = [random_history(Random(seed), 30) for seed in range(40)]
@@ -80,8 +91,19 @@ class Correct:
     def watch(self, request, until):
         return self.model.watch(request)
 
+    def measure(self, awaited_bytes):
+        return SizeAnswer(20_000 + sum(map(record_bytes, self.records())))
+
+    def records(self):
+        left = retained_by_key(self.model, self.model.compact_revision, True)
+        return [each for changes in left.values() for each in changes]
+
     def open_stream(self):
         return ModelStream(self)
+
+
+def record_bytes(change):
+    return len(change.key) + len(change.value or b"")
 
 
 class DropsDeletions(Correct):
@@ -151,13 +173,116 @@ def test_histories_are_valid_and_have_every_kind_of_request():
         for request in history:
             kinds.add(type(request))
             assert model.apply(request) is not Reason.LEASE_NOT_FOUND
-            is_command = not line(request).startswith("# Send")
-            assert is_command or isinstance(request, CancelWatcher)
             if isinstance(request, Txn):
                 check_txn(txn_request(wire.message(request)), 128)
             if isinstance(request, Watch):
                 assert has_last_event(model, request)
-    assert kinds == {*wire.METHODS, Watch, Restart, *get_args(StreamRequest)}
+    assert kinds == {
+        *wire.METHODS,
+        Watch,
+        Restart,
+        MeasureSpace,
+        *get_args(StreamRequest),
+    }
+
+
+NOT_GENERATED = {
+    "WatchCreateRequest.progress_notify": "it needs a timer; RequestProgress does not",
+    "WatchCreateRequest.watch_id": "it only names the watcher",
+    "WatchCreateRequest.fragment": "it only splits a response of over 1.5 MiB",
+}
+
+
+def set_fields(message):
+    for field, value in message.ListFields():
+        yield f"{message.DESCRIPTOR.name}.{field.name}"
+        if field.message_type:
+            for each in [value] if hasattr(value, "ListFields") else value:
+                yield from set_fields(each)
+
+
+def test_each_field_of_a_request_is_generated_or_excluded_with_a_reason():
+    sent, random = set(), Random(0)
+    for _ in range(30):  # without the fixed requests that end a history
+        generator = Generator(restarts=False, all_fields=True)
+        for _ in range(30):
+            generator.step(random.randrange)
+        for request in generator.finish():
+            sent.update(set_fields(wire.message(request)))
+    names = [
+        "Range",
+        "Put",
+        "DeleteRange",
+        "Txn",
+        "Compaction",
+        "HashKV",
+        "WatchCreate",
+    ]
+    messages = [getattr(rpc_pb2, f"{name}Request") for name in names]
+    described = {
+        f"{message.DESCRIPTOR.name}.{field.name}"
+        for message in (*messages, rpc_pb2.Compare, rpc_pb2.RequestOp)
+        for field in message.DESCRIPTOR.fields
+    }
+    assert described - sent == NOT_GENERATED.keys()
+
+
+FIELDS_BY_DEFAULT = {
+    Range: {"key", "range_end", "revision", "limit"},
+    Put: {"key", "value", "lease"},
+    DeleteRange: {"key", "range_end", "prev_kv"},
+    Watch: {"key", "range_end", "start_revision", "prev_kv"},
+}
+
+
+@settings(max_examples=20)
+@given(histories(min_steps=20, watchers=True))
+def test_default_histories_have_only_simple_requests_that_etcdctl_can_send(history):
+    """A program that sends them with its own client knows no others."""
+    for request in history:
+        assert not isinstance(request, MeasureSpace)
+        assert isinstance(request, CancelWatcher) or "# Send" not in line(request)
+        for each in operations_of(request):
+            assert {*each.given()} <= FIELDS_BY_DEFAULT.get(type(each), {*each.given()})
+
+
+def before_each(is_kind):
+    """Select the record that each change of a kind has replaced."""
+    return lambda changes: [a for a, b in pairwise(changes) if is_kind(b)]
+
+
+@pytest.mark.parametrize(
+    "leaked",
+    [
+        before_each(lambda change: not change.is_deletion),
+        before_each(lambda change: change.is_deletion),
+        lambda changes: [each for each in changes if each.is_deletion],
+        lambda changes: [each for each in changes if each.sub],
+        lambda changes: [each for each in changes if each.lease],
+        lambda changes: changes[:1],
+    ],
+    ids=["overwritten", "deleted", "tombstone", "of a txn", "leased", "first"],
+)
+def test_each_kind_of_record_that_a_server_keeps_shows_in_its_size(leaked):
+    class Leaking(Correct):
+        def records(self):
+            kept = map(leaked, self.model.histories.values())
+            return set(super().records()).union(*kept)
+
+    found = (v for history in HISTORIES for v in play(history, Leaking()))
+    violation = next(found)
+    assert violation.property is Property.SPACE
+    assert violation.expected[0].startswith("a database of at most ")
+
+
+@pytest.mark.parametrize(("size", "is_exercised"), [(10, False), (10**7, True)])
+def test_space_is_exercised_only_if_enough_was_discarded(size, is_exercised):
+    history, exercised = (
+        [Put(b"a", bytes(size)), PUT, Compact(3), MeasureSpace()],
+        set(),
+    )
+    assert not [*play(history, Correct(), exercised=exercised)]
+    assert (Property.SPACE in exercised) == is_exercised
 
 
 def test_correct_server_has_no_violation_and_every_property_is_checked():

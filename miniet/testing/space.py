@@ -1,0 +1,29 @@
+"""How large a defragmented database may be after a compaction."""
+
+from collections.abc import Iterable
+from mmap import PAGESIZE
+
+from miniet.testing.api import Change
+from miniet.testing.model import Model
+
+_OVERHEAD_BYTES = 24 * PAGESIZE
+"""For headers, other buckets and free pages."""
+_RECORD_BYTES = 100
+
+
+def size_limit(model: Model) -> int:
+    """Return the size that the records allow which the last compaction retains."""
+    oldest = model.compact_revision
+    recent = (each for each in model.changes() if each.revision >= oldest)
+    return _OVERHEAD_BYTES + _size({*recent, *model.pairs(oldest)})
+
+
+def shows_in_size(model: Model) -> bool:
+    """Return whether a server that deletes nothing would exceed the limit."""
+    return _size(model.changes()) > size_limit(model)
+
+
+def _size(changes: Iterable[Change]) -> int:
+    """A record may leave half of its page empty, or the rest of its last page."""
+    sizes = (len(c.key) + len(c.value or b"") + _RECORD_BYTES for c in changes)
+    return sum(size + min(size, PAGESIZE) for size in sizes)
