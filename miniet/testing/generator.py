@@ -70,8 +70,14 @@ def random_history(random: Random, steps: int, *, restarts: bool = True) -> Hist
         generator.step(random.randrange)
     ending: History = [RequestProgress(), Put(_IDLE_KEY, b"v"), ReadEvents()]
     generator.finish()
+    if random.randrange(6) == 0:  # a compacted watcher also stops progress responses
+        generator.cancel_watchers()
     generator.extend(ending)
-    random.choice([generator.read_back, generator.free_space])()
+    if random.randrange(2):
+        generator.free_space()
+    else:
+        generator.extend([Defragment()] * (random.randrange(4) == 0))
+        generator.read_back()
     return [OpenWatcher(0, _IDLE_KEY), *generator.history]
 
 
@@ -457,7 +463,7 @@ class Generator:
             now = self._model.revision
             revision = self._pick([now, now, now - 1, (begun + now + 1) // 2])
             self._add(Compact(revision, physical=self._pick([True, False])))
-            if self._restarts and self._pick(_SOMETIMES):
+            if self._restarts and self._pick([False, *_SOMETIMES]):
                 self._add(Restart(kill=self._pick([True, False])))
                 self._add(Range(*self._everything))
             self._add(MeasureSpace())
@@ -500,6 +506,10 @@ class Generator:
 
     def _cancel_watcher(self) -> None:
         self._add(CancelWatcher(self._pick([*self._model.watchers])))
+
+    def cancel_watchers(self) -> None:
+        """Cancel every open watcher."""
+        self.extend([*map(CancelWatcher, self._model.watchers)])
 
     def _read_events(self) -> None:
         while endless := endless_watchers(self._model):

@@ -12,12 +12,14 @@ from miniet.releases import Release, release_of
 from miniet.testing.api import (
     Change,
     HashAnswer,
+    HashKV,
     History,
     Outcome,
     ProgressAnswer,
     Range,
     RangeAnswer,
     Reason,
+    Request,
     Restart,
     StopReading,
     Txn,
@@ -153,6 +155,8 @@ def _lacks_values(found: _Evidence) -> bool:
         for first, second in pairwise(changes)
         if model.may_be_missed(first) and second.revision == first.revision
     ]
+    if isinstance(actual, HashAnswer):
+        lost = lost or _unseen_by_hash(model, found.history[-1])
     if not lost or isinstance(actual, str):
         return bool(lost) and _LOST_VALUE_FATAL in str(actual)
     if isinstance(expected, HashAnswer) and isinstance(actual, HashAnswer):
@@ -169,6 +173,17 @@ def _lacks_values(found: _Evidence) -> bool:
         if found.is_response_of(damaged):
             return True
     return False
+
+
+def _unseen_by_hash(model: Model, request: Request) -> list[Change]:
+    """HashKV asks what a compaction would keep; if nothing, it hashes every record."""
+    assert isinstance(request, HashKV)
+    revision = request.revision or model.revision
+    deleted = {
+        c.key for c in model.changes() if c.is_deletion and c.revision == revision
+    }
+    live = model.pairs(revision)
+    return live if all(pair.key in deleted for pair in live) else []
 
 
 def _without(lost: list[Change], answer: WatchAnswer) -> list[str]:

@@ -1,8 +1,9 @@
 """The watchers that stay open during a history, and what each must have received."""
 
-from collections import Counter, deque
+from collections import deque
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field, replace
+from itertools import pairwise
 from typing import Protocol
 
 from miniet.pb import rpc_pb2
@@ -46,19 +47,21 @@ def promised(model: Model, events: Iterable[WatchEvent]) -> list[WatchEvent]:
     If the txn at a compact revision changed a key twice, compaction keeps only the
     second change. And only some releases give a creation a previous pair.
     """
-    changes = Counter(
-        (each.key, each.revision)
+    final = {
+        (second.key, second.revision): second
         for history in model.histories.values()
-        for each in history
-        if each.revision in model.compactions
-    )
+        for first, second in pairwise(history)
+        if first.revision == second.revision and second.revision in model.compactions
+    }
     kept: list[WatchEvent] = []
     replaced = set[tuple[bytes, int]]()
     for change, previous in reversed([*events]):
-        if (place := (change.key, change.revision)) not in replaced:
-            kept.append((change, None if change.version == 1 else previous))
-        if changes[place] > 1:
+        if (place := (change.key, change.revision)) in final:
+            # A filter may have removed the final change from the events.
+            if place in replaced or change.is_deletion != final[place].is_deletion:
+                continue
             replaced.add(place)
+        kept.append((change, None if change.version == 1 else previous))
     return kept[::-1]
 
 

@@ -412,6 +412,13 @@ EARLY = ProgressAnswer(2, (WITH_PUT.pairs[0], None), is_early=True)
         ("3.4", [PUT, REWRITE, Compact(3), GET], FATAL, None),
         ("3.6", GONE, replace(EMPTY, revision=3), LOST_VALUE),
         ("3.6", GONE, EMPTY, None),  # all data is lost
+        ("3.6", [PUT, Compact(2), REWRITE, HashKV()], HashAnswer(1, 2), LOST_VALUE),
+        (
+            "3.6",
+            [Put(b"0"), Compact(2), PUT, REWRITE, HashKV()],
+            HashAnswer(1, 2),
+            None,
+        ),
         ("3.4", LOWERED, EMPTY, LOST_REVISIONS),
         ("3.4", [UNDONE, Compact(2), Restart(), GET], EMPTY, LOST_REVISIONS),
         ("3.4.32", LOWERED, EMPTY, None),
@@ -436,7 +443,20 @@ def test_known_issue_needs_its_release_its_cause_and_its_symptom(
     release, history, actual, issue
 ):
     model = model_of(history[:-1], release)
-    assert known_issue(history, model, model.apply(history[-1]), actual) is issue
+    expected = model.apply(history[-1])
+    if isinstance(history[-1], HashKV):
+        expected = expected_hash(model, 0, actual)
+    assert known_issue(history, model, expected, actual) is issue
+
+
+def test_filtered_watch_may_lack_a_change_that_its_txn_replaced():
+    class KeepsOnlyTheLastChange(Correct):
+        def watch(self, request, until):
+            return WatchAnswer(self.model.watch(request).events[1:])
+
+    history = [UNDONE, Compact(2), PUT, Watch(b"a", b"", 2, no_delete=True)]
+    assert not [*play(history, KeepsOnlyTheLastChange())]
+    assert [*play([history[0], *history[2:]], KeepsOnlyTheLastChange())]
 
 
 def test_open_watchers_are_a_block_that_feeds_one_watch():
