@@ -277,6 +277,10 @@ class AsyncServer(Node):
         self._check_running()
         return self._faults.holds.hold(stage)
 
+    def _holding_catch_up(self) -> AbstractAsyncContextManager[None]:
+        self._check_running()
+        return self._faults.holding_catch_up()
+
     async def drop_connections(self) -> None:
         """Drop all client connections once; see `Server.drop_connections`."""
         self._check_running()

@@ -274,6 +274,10 @@ class Controls(ABC):
             finally:
                 held.has_ended = True
 
+    def _holding_catch_up(self) -> AbstractContextManager[None]:
+        """Create watchers of past revisions, but send them no events."""
+        return self._link().within("_holding_catch_up")
+
     def drop_connections(self) -> None:
         """Drop all client connections once; open calls fail with UNAVAILABLE."""
         self._link().call("drop_connections")

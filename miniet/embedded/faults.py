@@ -84,6 +84,7 @@ class Faults:
         """Undo all faults. Calls that are delayed or held fail without running."""
         self._clear_count += 1
         self.holds.clear()
+        self._driver.may_catch_up.set()
         self._failures.clear()
         while self._held:
             self._held.pop().end()
@@ -187,6 +188,15 @@ class Faults:
             yield failure
         finally:
             self._failures.pop(failure, None)
+
+    @asynccontextmanager
+    async def holding_catch_up(self) -> AsyncIterator[None]:
+        """Create watchers of past revisions, but send them no events."""
+        self._driver.may_catch_up.clear()
+        try:
+            yield
+        finally:
+            self._driver.may_catch_up.set()
 
     def cancel_watches(self, reason: str) -> int:
         """Cancel all watchers, and return their number; their streams stay open."""

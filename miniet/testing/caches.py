@@ -1,19 +1,22 @@
 """`check_cache`: compares a user's cache with the server, across compactions."""
 
+import asyncio
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from random import Random
 from typing import TYPE_CHECKING, Any
 
 from miniet.keys import key_text, to_bytes
-from miniet.testing import outages
 from miniet.testing.api import DeleteRange, Grant, History, Put, Request, Revoke, Txn
+from miniet.testing.generator import has_default_data, operations_of
 from miniet.testing.outages import (
     cannot_resume,
     compacted_before_watch,
+    cut_after_created,
     eventually,
     is_watched,
+    patience,
     wait_for_watcher,
 )
 from miniet.testing.remote import UNUSED_KEY, EmbeddedHost, Remote
@@ -23,6 +26,7 @@ if TYPE_CHECKING:
     from miniet.embedded.server import Server
 
 _WRITES = Put, DeleteRange, Txn, Grant, Revoke
+_Block = AbstractContextManager[Any]
 
 
 def check_cache(
@@ -30,29 +34,55 @@ def check_cache(
     server: "Server",
     endpoint: "SecondEndpoint",
     read: Callable[[], Mapping[Any, Any]],
+    *,
+    timeout_s: float | None = None,
 ) -> None:
     """Send the writes of a history, and check that a cache follows them.
 
-    Some writes happen during `cannot_resume` and `compacted_before_watch`, and are
-    compacted there. Each outage occurs at least once. After it, and after every other
-    write, the client must be watching, and the cache must equal the server, within
-    10 s. The same history always gets the same outages.
+    Some writes happen during a plain reconnection. Others happen during `cannot_resume`
+    and `compacted_before_watch`, and are compacted there. Each outage occurs at least
+    once. After it, and after every other write, the client must be watching, and the
+    cache must equal the server. The same history always gets the same outages.
+
+    It blocks. For a cache on an event loop, call it with `asyncio.to_thread`.
 
     Args:
         history: such as one from `histories`, with the cache's prefix.
         server: it must have no keys but those that the cache follows.
         endpoint: the second endpoint of `server` that the cache's client uses.
-        read: returns the cache's keys and values, as `bytes` or `str`.
+        read: returns the cache's keys and values, as `bytes` or `str`. If the cache has
+            died, let it raise the cache's exception; the check then raises that.
+        timeout_s: how long the cache may take to reconnect or catch up; 10 by default.
     Raises:
         AssertionError: the cache is wrong; the message lists what led to that.
         ValueError: an outage reached no client.
+        RuntimeError: the call has blocked the cache's event loop.
     """
     __tracebackhide__ = True
-    _Check(history, server, endpoint, read).run()
+    check = _Check(history, server, endpoint, read, patience(timeout_s))
+    try:
+        check.run()
+    except (AssertionError, ValueError) as error:
+        if not check.has_reconnected and _blocks_other_tasks():
+            raise RuntimeError(
+                "check_cache was called on an event loop, so a cache on that loop "
+                "could not run; use `await asyncio.to_thread(check_cache, ...)`"
+            ) from error
+        raise
+
+
+def _blocks_other_tasks() -> bool:
+    try:
+        return len(asyncio.all_tasks()) > 1
+    except RuntimeError:  # this thread runs no event loop
+        return False
 
 
 class _Check:
-    """One run of `check_cache`."""
+    """One run of `check_cache`.
+
+    has_reconnected: whether the cache has passed an outage, so it can run.
+    """
 
     def __init__(
         self,
@@ -60,21 +90,27 @@ class _Check:
         server: "Server",
         endpoint: "SecondEndpoint",
         read: Callable[[], Mapping[Any, Any]],
+        timeout_s: float,
     ) -> None:
         self._server, self._endpoint, self._read = server, endpoint, read
+        self._timeout_s = timeout_s
         self._remote = Remote(EmbeddedHost(server))
         self._writes = deque(each for each in history if isinstance(each, _WRITES))
+        self._fillers = _fillers(history)
         self._random = Random(repr(history))
         self._steps: list[str] = []
+        self.has_reconnected = False
 
     def run(self) -> None:
-        both = [self._cannot_resume, self._compacted_before_watch]
-        self._random.shuffle(both)
-        wait_for_watcher(self._server, self._endpoint)
+        outages = [self._cannot_resume, self._compacted_before_watch, self._reconnect]
+        self._random.shuffle(outages)
+        with self._explained():
+            wait_for_watcher(self._server, self._endpoint, self._timeout_s)
         while True:
-            for outage in both:
+            for outage in outages:
                 self._follow()
                 outage()
+                self.has_reconnected = True
             if not self._writes:
                 return
 
@@ -83,18 +119,31 @@ class _Check:
             with self._compared():
                 self._send(write)
 
+    def _outage(self, outage: Callable[..., _Block]) -> _Block:
+        return outage(self._server, self._endpoint, timeout_s=self._timeout_s)
+
+    def _reconnect(self) -> None:
+        is_cut_twice = self._random.choice([False, True])
+        with self._compared():
+            self._steps.append("reconnection: the client is cut off")
+            with self._outage(cut_after_created if is_cut_twice else cannot_resume):
+                self._write(self._random.choice([1, 2, 3, 5]), self._revision() + 1)
+            if is_cut_twice:
+                self._steps.append("its Watch is created, and cut before any event")
+            self._steps.append("it can reconnect; nothing was compacted meanwhile")
+
     def _cannot_resume(self) -> None:
         failures = self._random.choice([0, 0, 1])
         with self._server.failing("Range", times=failures), self._compared():
             self._steps.append("cannot_resume: the client is cut off")
-            with cannot_resume(self._server, self._endpoint):
+            with self._outage(cannot_resume):
                 self._write_and_compact()
             self._steps.append("it can reconnect" + "; one Range fails" * failures)
 
     def _compacted_before_watch(self) -> None:
         with self._compared():
             self._steps.append("compacted_before_watch: the client's Watch is held")
-            with compacted_before_watch(self._server, self._endpoint) as hold_next:
+            with self._outage(compacted_before_watch) as hold_next:
                 self._write_and_compact()
                 for _ in range(self._random.choice([0, 1, 1, 2])):
                     self._steps.append("the Watch runs, and the next one is held")
@@ -105,19 +154,24 @@ class _Check:
     def _write_and_compact(self) -> None:
         """Compact at least the first revision that the client lacks."""
         oldest = self._revision() + 2
-        for write in self._take(self._random.choice([0, 1, 2, 3, 5])):
-            self._send(write)
-        while (newest := self._revision()) < oldest:
-            self._send(Put(UNUSED_KEY))  # as another application does
+        newest = self._write(self._random.choice([0, 1, 2, 3, 5]), oldest)
         revision = self._random.choice([newest, self._random.randint(oldest, newest)])
         self._steps.append(f"Compact(revision={self._server.compact(revision)})")
+
+    def _write(self, count: int, revision: int) -> int:
+        """Send writes, and fillers up to `revision`; return the new revision."""
+        for write in self._take(count):
+            self._send(write)
+        while (newest := self._revision()) < revision:
+            filler = self._random.choice(self._fillers)
+            self._send(filler, "; only to advance the revision")
+        return newest
 
     def _take(self, count: int) -> History:
         return [self._writes.popleft() for _ in range(min(count, len(self._writes)))]
 
-    def _send(self, write: Request) -> None:
+    def _send(self, write: Request, note: str = "") -> None:
         self._remote.send(write)
-        note = "; only to advance the revision" * (write == Put(UNUSED_KEY))
         self._steps.append(f"{write!r:.200}  # revision {self._revision()}{note}")
 
     def _revision(self) -> int:
@@ -125,16 +179,30 @@ class _Check:
 
     @contextmanager
     def _compared(self) -> Iterator[None]:
-        """Wait for the cache after a block; a failure lists the block's steps."""
+        """Wait for the cache after a block."""
+        with self._explained():
+            yield
+            if not eventually(lambda: not self._faults(), self._timeout_s):
+                faults = "; ".join(self._faults())
+                raise AssertionError(f"after {self._timeout_s:g} s, {faults}")
+
+    @contextmanager
+    def _explained(self) -> Iterator[None]:
+        """Add a block's steps to its failure, or to the exception of a dead cache."""
         self._steps.clear()
         try:
-            yield
-            if not eventually(lambda: not self._faults()):
-                faults = "; ".join(self._faults())
-                raise AssertionError(f"after {outages.PATIENCE_S:g} s, {faults}")
-        except AssertionError as error:
-            steps = "".join(f"\n    {step}" for step in self._steps)
-            raise AssertionError(f"{error}\nThe last steps:{steps}") from None
+            try:
+                yield
+            except (AssertionError, ValueError):
+                self._read()
+                raise
+        except Exception as error:
+            steps = "\n    ".join(["The last steps:", *self._steps])
+            if type(error) is AssertionError:
+                error.args = (f"{error}\n{steps}",)
+            elif self._steps:
+                error.add_note(steps)
+            raise
 
     def _faults(self) -> list[str]:
         cached = {to_bytes(k): to_bytes(v) for k, v in dict(self._read()).items()}
@@ -151,6 +219,18 @@ class _Check:
                 "at a compacted revision"
             )
         return faults
+
+
+def _fillers(history: History) -> list[Put]:
+    """Return puts for an outage that has too few writes.
+
+    A cache that has its own keys or values gets only those. Any other must also cope
+    with a compaction of writes that it does not watch, as by another application.
+    """
+    operations = (each for request in history for each in operations_of(request))
+    puts = [each for each in operations if isinstance(each, Put)]
+    puts = [Put(each.key, each.value) for each in puts if not each.ignore_value]
+    return [Put(UNUSED_KEY)] if has_default_data(puts) else puts
 
 
 def _text(value: bytes | None) -> str:

@@ -4,6 +4,7 @@ Every decision is one call of `choose`, so a history can come from a seed or fro
 Hypothesis. The first option of each decision is the simplest.
 """
 
+import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
@@ -98,6 +99,15 @@ def operations_of(request: Request) -> Iterator[Request]:
         yield request
 
 
+def has_default_data(puts: Sequence[Put]) -> bool:
+    """Return whether puts have only the generator's own keys and values."""
+    keys = {put.key for put in puts}
+    prefixes = {key[:-length] for key in keys for length in (1, 2)} or {b""}
+    return all(re.fullmatch(rb"(v|0+)\d+", put.value) for put in puts) and any(
+        keys <= {prefix + key for key in _KEYS} for prefix in prefixes
+    )
+
+
 def is_large(request: Request) -> bool:
     """Return whether a request is one of the large ones that check the space."""
     return any(
@@ -168,6 +178,8 @@ class Generator:
 
     Args:
         restarts, watchers, prefix, double_writes, all_fields: as for `histories`.
+        keys: the few keys that it uses after `prefix`.
+        new_value: returns the value of the next put.
     """
 
     def __init__(
@@ -178,6 +190,8 @@ class Generator:
         prefix: bytes = b"",
         double_writes: bool = True,
         all_fields: bool = False,
+        keys: Sequence[bytes] = _KEYS,
+        new_value: Callable[[], bytes] | None = None,
     ) -> None:
         self.history: History = []
         self._model = Model()
@@ -185,7 +199,8 @@ class Generator:
         self._watchers = watchers
         self._double_writes = double_writes
         self._all_fields = all_fields
-        self._keys = [prefix + key for key in _KEYS]
+        self._keys = [prefix + key for key in keys]
+        self._new_value = new_value
         self._everything = min(self._keys), _FROM_KEY
         self._put_count = self._watcher_count = self._crowd_id = 0
 
@@ -252,7 +267,8 @@ class Generator:
 
     def _new_put(self, key: bytes, lease: int = 0) -> Put:
         self._put_count += 1
-        return Put(key, b"v%d" % self._put_count, lease)
+        value = self._new_value() if self._new_value else b"v%d" % self._put_count
+        return Put(key, value, lease)
 
     def _varied_put(self, key: bytes) -> Put:
         put = self._new_put(key)
@@ -304,6 +320,10 @@ class Generator:
         return replace(compare, range_end=self._interval(key)[1], result=int(result))
 
     # ---- writes
+
+    def put(self) -> None:
+        """Append a plain put."""
+        self._add(self._new_put(self._keys[0]))
 
     def _put(self) -> None:
         self._add(self._varied_put(self._pick(self._keys)))
@@ -481,8 +501,8 @@ class Generator:
         self.extend(self._pick([[put], *options]))
 
     def _large_put(self, key: bytes, size: int = _SPACE_BYTES) -> Put:
-        self._put_count += 1
-        return Put(key, str(self._put_count).zfill(size).encode())
+        put = self._new_put(key)
+        return put if self._new_value else Put(key, put.value[1:].zfill(size))
 
     # ---- watchers that stay open
 

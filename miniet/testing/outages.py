@@ -1,7 +1,6 @@
-"""Two outages after which a watching client must handle a compaction.
+"""Outages for a watching client of a second endpoint. Each checks that it was cut off.
 
-Write and compact inside their blocks. They are for a client of a second endpoint, and
-check that it was cut off.
+Write inside their blocks, and compact there if the client must not be able to resume.
 """
 
 from collections.abc import Callable, Iterator
@@ -9,6 +8,7 @@ from contextlib import ExitStack, contextmanager
 from typing import TYPE_CHECKING
 
 from miniet.clock import monotonic
+from miniet.embedded.arguments import to_seconds
 from miniet.embedded.hosting.process import pause
 
 if TYPE_CHECKING:
@@ -19,23 +19,37 @@ if TYPE_CHECKING:
 PATIENCE_S = 10.0
 """How long a client may take to reconnect, or to catch up."""
 _POLL_S_MIN, _POLL_S_MAX = 0.002, 0.05
+_DELIVERY_S = 0.03
+"""For a response to reach the client; the server cannot see that."""
 
 
 @contextmanager
-def cannot_resume(server: "Server", endpoint: "SecondEndpoint") -> Iterator[None]:
+def cannot_resume(
+    server: "Server", endpoint: "SecondEndpoint", *, timeout_s: float | None = None
+) -> Iterator[None]:
     """Drop the connections of `endpoint`, and keep it silent until the block ends.
 
-    A client that then resumes its watch gets a compaction notice. One that lists the
-    keys after each disconnection gets none; see `compacted_before_watch`.
+    After a compaction, a client that resumes its watch gets a notice. One that lists
+    the keys after each disconnection gets none; see `compacted_before_watch`.
 
+    Args:
+        timeout_s: for each wait for the client; 10 by default.
     Raises:
         ValueError: no client watches through `endpoint`.
     """
-    wait_for_watcher(server, endpoint)
-    count = _watcher_count(server)
+    wait_for_watcher(server, endpoint, timeout_s)
+    with _cut_off(server, endpoint, timeout_s):
+        yield
+
+
+@contextmanager
+def _cut_off(
+    server: "Server", endpoint: "SecondEndpoint", timeout_s: float | None
+) -> Iterator[None]:
     with endpoint.black_hole():
+        count = _watcher_count(server)
         endpoint.drop_connections()
-        if not eventually(lambda: _watcher_count(server) < count):
+        if count and not eventually(lambda: _watcher_count(server) < count, timeout_s):
             raise ValueError(
                 "the outage reached no client: the watch does not use the second "
                 f"endpoint. Connect the client to {endpoint.endpoint}, and stop it "
@@ -46,7 +60,7 @@ def cannot_resume(server: "Server", endpoint: "SecondEndpoint") -> Iterator[None
 
 @contextmanager
 def compacted_before_watch(
-    server: "Server", endpoint: "SecondEndpoint"
+    server: "Server", endpoint: "SecondEndpoint", *, timeout_s: float | None = None
 ) -> Iterator[Callable[[], None]]:
     """Drop the connections of `endpoint`, and hold the next Watch until the block ends.
 
@@ -56,6 +70,8 @@ def compacted_before_watch(
     that list and its watch too, call the block's value after a compaction: it lets the
     held Watch run, and holds the next one.
 
+    Args:
+        timeout_s: for each wait for the client; 10 by default.
     Raises:
         ValueError: no client watches through `endpoint`.
         AssertionError: the client did not watch again.
@@ -68,10 +84,7 @@ def compacted_before_watch(
 
     def wait(cause: str) -> None:
         # A client that watches first and lists afterwards needs no further Watch.
-        if not eventually(lambda: _is_holding(held) or is_watched(server)):
-            raise AssertionError(
-                f"the client did not watch again within {PATIENCE_S:g} s after {cause}"
-            )
+        _await_watch(lambda: _is_holding(held) or is_watched(server), cause, timeout_s)
 
     def hold_next() -> None:
         nonlocal held
@@ -80,24 +93,60 @@ def compacted_before_watch(
         wait("a compaction notice")
 
     with ExitStack() as holds:
-        with cannot_resume(server, endpoint):
+        with cannot_resume(server, endpoint, timeout_s=timeout_s):
             held = hold()
         wait("its connection was dropped")
         yield hold_next
 
 
-def wait_for_watcher(server: "Server", endpoint: "SecondEndpoint") -> None:
-    """Return when a client is watching; raise `ValueError` if none does."""
-    if not eventually(lambda: is_watched(server)):
-        raise ValueError(
-            f"the outage would reach no client: nothing watched the server within "
-            f"{PATIENCE_S:g} s; start a client that watches through {endpoint.endpoint}"
+@contextmanager
+def cut_after_created(
+    server: "Server", endpoint: "SecondEndpoint", *, timeout_s: float | None = None
+) -> Iterator[None]:
+    """Hold the client's next Watch during the block; then cut it off once more.
+
+    By then, it has the `created` response, but no event of the block's writes.
+    """
+    with ExitStack() as stack:
+        with compacted_before_watch(server, endpoint, timeout_s=timeout_s):
+            yield
+            stack.enter_context(server._holding_catch_up())
+        cause = "its connection was dropped"
+        _await_watch(lambda: _watcher_count(server) > 0, cause, timeout_s)
+        pause(_DELIVERY_S)
+        stack.enter_context(_cut_off(server, endpoint, timeout_s))
+
+
+def _await_watch(
+    has_watched: Callable[[], bool], cause: str, timeout_s: float | None
+) -> None:
+    if not eventually(has_watched, timeout_s):
+        raise AssertionError(
+            f"the client did not watch again within {patience(timeout_s):g} s "
+            f"after {cause}"
         )
 
 
-def eventually(is_true: Callable[[], bool]) -> bool:
-    """Return whether a condition holds within `PATIENCE_S`."""
-    deadline_s, poll_s = monotonic() + PATIENCE_S, _POLL_S_MIN
+def wait_for_watcher(
+    server: "Server", endpoint: "SecondEndpoint", timeout_s: float | None = None
+) -> None:
+    """Return when a client is watching; raise `ValueError` if none does."""
+    if not eventually(lambda: is_watched(server), timeout_s):
+        raise ValueError(
+            "the outage would reach no client: nothing watched the server within "
+            f"{patience(timeout_s):g} s; start a client that watches through "
+            f"{endpoint.endpoint}"
+        )
+
+
+def patience(timeout_s: float | None) -> float:
+    """Return the seconds that a `timeout_s` argument stands for."""
+    return PATIENCE_S if timeout_s is None else to_seconds(timeout_s)
+
+
+def eventually(is_true: Callable[[], bool], timeout_s: float | None = None) -> bool:
+    """Return whether a condition holds in time."""
+    deadline_s, poll_s = monotonic() + patience(timeout_s), _POLL_S_MIN
     while True:
         is_late = monotonic() >= deadline_s
         if (holds := is_true()) or is_late:
@@ -108,11 +157,11 @@ def eventually(is_true: Callable[[], bool]) -> bool:
 
 def is_watched(server: "Server") -> bool:
     """Return whether a watcher is up to date, and waits for new events."""
-    return _watcher_count(server) > 0
+    return server.statistics().watch.synced_count > 0
 
 
 def _watcher_count(server: "Server") -> int:
-    return server.statistics().watch.synced_count
+    return server.statistics().watch.watcher_count
 
 
 def _is_holding(held: "HeldCalls") -> bool:

@@ -1,10 +1,14 @@
 """`histories`: the generator as a Hypothesis strategy."""
 
+from typing import Any
+
 from hypothesis import strategies as st
 
 from miniet.keys import to_bytes
 from miniet.testing.api import History
 from miniet.testing.generator import Generator
+
+_KEYS_MAX, _KEY_DRAWS = 4, 8
 
 
 @st.composite
@@ -18,6 +22,8 @@ def histories(
     prefix: str | bytes = b"",
     double_writes: bool = True,
     all_fields: bool = False,
+    keys: st.SearchStrategy[str | bytes] | None = None,
+    values: st.SearchStrategy[str | bytes] | None = None,
 ) -> History:
     """Draw a list of requests for an empty server.
 
@@ -30,14 +36,35 @@ def histories(
             same revision.
         all_fields: also use the other fields of the requests, such as sorting, filters,
             `ignore_value`, every kind of comparison, and nested txns.
+        keys: a strategy for the keys after `prefix`. A history uses up to four.
+        values: a strategy for the values. By default, they are `v1`, `v2` and so on.
     """
+    for name, given in (("keys", keys), ("values", values)):
+        if not isinstance(given, st.SearchStrategy | None):
+            raise TypeError(
+                f"{name} must be a Hypothesis strategy of str or bytes, such as "
+                f"st.sampled_from([...]), not {given!r:.80}"
+            )
+    own: dict[str, Any] = {}
+    if keys is not None:
+        drawn = (to_bytes(draw(keys)) for _ in range(_KEY_DRAWS))
+        own["keys"] = [*dict.fromkeys(drawn)][:_KEYS_MAX]
+        if not (prefix or all(own["keys"])):
+            raise ValueError(
+                "keys drew an empty key, which etcd rejects; set min_size=1"
+            )
+    if values is not None:
+        own["new_value"] = lambda: to_bytes(draw(values))
     generator = Generator(
         restarts=restarts,
         watchers=watchers,
         prefix=to_bytes(prefix),
         double_writes=double_writes,
         all_fields=all_fields,
+        **own,
     )
+    if own:
+        generator.put()  # `check_cache` repeats the puts of a history
     # As elements of a list, whole steps can be deleted when Hypothesis shrinks.
     draw(st.lists(_step(generator), min_size=min_steps, max_size=max_steps))
     return generator.finish()

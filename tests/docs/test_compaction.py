@@ -29,6 +29,13 @@ def test_cache_that_lists_again_passes(etcd):
 
 
 @pytest.mark.slow
+def test_recipe_shows_the_exception_of_a_cache_that_dies(etcd):
+    with pytest.raises(ZeroDivisionError) as error:
+        run(RECIPE.replace(RELIST, "1 / 0"), etcd)
+    assert error.value.__notes__[0].startswith("The last steps:")
+
+
+@pytest.mark.slow
 def test_cache_that_skips_the_compacted_revisions_fails(etcd):
     with pytest.raises(AssertionError, match=r"(?s)in the cache, but .*Compact\("):
         run(SKIPPING, etcd)

@@ -101,6 +101,9 @@ class Driver:
         self._work = asyncio.Event()
         self._compaction = asyncio.Event()
         self._unsynced = asyncio.Event()
+        self.may_catch_up = asyncio.Event()
+        """A test clears it to keep the unsynced watchers from getting their events."""
+        self.may_catch_up.set()
         self._idle = asyncio.Event()  # set when the engine stops applying
         self._pacer = Pacer()
         self.watch_turns = WatchTurns()
@@ -567,6 +570,7 @@ class Driver:
             await self._delay_new_watchers(due_s)
             await self._wait_for_streams()
             await self._gather_watchers()
+            await self.may_catch_up.wait()
             revision = watch.current_revision
             if await self.read(lambda _: watch.unsynced_steps(), pacer):
                 self._unsynced.set()

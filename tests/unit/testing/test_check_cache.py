@@ -1,11 +1,15 @@
 """`check_cache` and its outages, on caches with and without bugs."""
 
+import asyncio
+import json
 import threading
 from contextlib import contextmanager, suppress
 from functools import partial
 from random import Random
 
 import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
 
 from miniet.client import ClientError, EtcdClient
 from miniet.testing import (
@@ -14,10 +18,14 @@ from miniet.testing import (
     check_cache,
     check_history,
     compacted_before_watch,
+    histories,
     outages,
 )
 from miniet.testing.api import Compact, Put
-from miniet.testing.generator import Generator
+from miniet.testing.generator import Generator, operations_of
+
+KEYS = st.integers(0, 99).map("node-{}".format)
+VALUES = st.integers(1, 9999).map(lambda port: json.dumps({"port": port}))
 
 
 def history_of(seed):
@@ -59,6 +67,8 @@ class Resuming(threading.Thread):
                 self.notices += 1
                 if self.on_notice(response.compact_revision) != "read on":
                     return
+            if response.created:
+                self.on_created(response.header.revision)
             for event in response.events:
                 if event.type == event.DELETE:
                     self.data.pop(event.kv.key, None)
@@ -72,6 +82,9 @@ class Resuming(threading.Thread):
 
     def start_revision(self):
         return self.revision + 1
+
+    def on_created(self, revision):
+        pass
 
     def on_notice(self, revision):
         self.revision = 0
@@ -152,6 +165,26 @@ class EndsIfTheListFails(Resuming):
             self.done.set()
 
 
+class EmptiesItselfWhenCutOff(Resuming):
+    def on_disconnection(self):
+        self.data = {}
+
+
+class ResumesFromCreated(Resuming):
+    """It is right after any single disconnection."""
+
+    def read(self, stream):
+        self.created = 0
+        super().read(stream)
+
+    def on_created(self, revision):
+        self.created = revision
+
+    def on_disconnection(self):
+        if self.revision:
+            self.revision = max(self.revision, self.created)
+
+
 @contextmanager
 def running(kind, endpoint):
     cache = kind(endpoint)
@@ -205,6 +238,8 @@ def test_correct_cache_passes(etcd, second, kind):
         SkipsOneRevisionAfterANotice,
         ListsOnlyOnce,
         EndsIfTheListFails,
+        EmptiesItselfWhenCutOff,
+        ResumesFromCreated,
     ],
 )
 def test_faulty_cache_fails(etcd, second, kind, monkeypatch):
@@ -213,7 +248,7 @@ def test_faulty_cache_fails(etcd, second, kind, monkeypatch):
         check(kind, etcd, second, range(30))
 
 
-def test_history_without_writes_still_has_both_outages(etcd, second):
+def test_history_without_writes_still_has_the_compactions(etcd, second):
     with running(Resuming, second.endpoint) as cache:
         check_cache([], etcd, second, lambda: cache.data)
     assert cache.notices >= 2
@@ -236,11 +271,90 @@ def test_outage_of_a_history_causes_a_notice(etcd, second, outage, kind, notices
 
 
 def test_wrong_cache_is_reported_with_its_keys_and_steps(etcd, second, monkeypatch):
-    monkeypatch.setattr(caches, "eventually", lambda is_true: is_true())
+    monkeypatch.setattr(caches, "eventually", lambda is_true, _: is_true())
     with running(Resuming, second.endpoint), pytest.raises(AssertionError) as error:
         check_cache([], etcd, second, lambda: {"/app/gone": "old"})
     assert "/app/gone is 'old' in the cache, but missing in etcd" in str(error.value)
-    assert "\n    Compact(revision=3)\n" in str(error.value)
+    assert "\nThe last steps:\n    " in str(error.value)
+    assert "\n    Put(key=b'-')  # revision 2; only to advance" in str(error.value)
+
+
+def test_second_cut_comes_between_created_and_the_first_event(etcd, second):
+    class Recording(Resuming):
+        def on_created(self, revision):
+            seen.append(dict(self.data))
+
+    seen = []
+    with running(Recording, second.endpoint) as cache:
+        with outages.cut_after_created(etcd, second):
+            etcd.load({"/app/a": "1"})
+        assert outages.eventually(lambda: cache.data == {b"/app/a": b"1"})
+    assert not any(seen)  # the last watcher, too, was created before the event
+
+
+@pytest.mark.parametrize(
+    "options",
+    [{"keys": KEYS, "values": VALUES}, {"keys": KEYS}, {"values": VALUES}],
+    ids=" and ".join,
+)
+def test_every_write_has_the_given_keys_and_values(options):
+    @settings(max_examples=15)
+    @given(histories(prefix="/app/", watchers=True, min_steps=0, **options))
+    def check(history):
+        sent = [*history, *caches._fillers(history)]
+        for each in (each for request in sent for each in operations_of(request)):
+            if isinstance(each, Put):
+                assert each.key.startswith(b"/app/" + b"n" * ("keys" in options))
+                assert "values" not in options or json.loads(each.value)["port"]
+
+    check()
+
+
+def test_default_history_is_filled_outside_the_prefix():
+    assert caches._fillers(history_of(0)) == [Put(b"-")]
+
+
+@pytest.mark.parametrize(
+    ("options", "problem"),
+    [
+        ({"values": [b"1"]}, "values must be a Hypothesis strategy"),
+        ({"values": st.just({})}, "must be str or bytes"),
+        ({"keys": st.just("")}, "an empty key"),
+    ],
+)
+def test_bad_keys_or_values_are_rejected(options, problem):
+    with pytest.raises((TypeError, ValueError), match=problem):
+        given(histories(**options))(lambda history: None)()
+
+
+def test_timeout_applies_to_every_wait(etcd, second, monkeypatch):
+    def spy(is_true, timeout_s=None):
+        timeouts.add(timeout_s)
+        return eventually(is_true, timeout_s)
+
+    timeouts, eventually = set(), outages.eventually
+    monkeypatch.setattr(outages, "eventually", spy)
+    monkeypatch.setattr(caches, "eventually", spy)
+    with running(Resuming, second.endpoint) as cache:
+        check_cache([], etcd, second, lambda: cache.data, timeout_s=77)
+    assert timeouts == {77}
+
+
+def test_exception_of_a_dead_cache_replaces_the_timeout(etcd, second):
+    with pytest.raises(KeyError, match="port"):
+        check_cache([], etcd, second, lambda: {}["port"], timeout_s=0)
+
+
+def test_call_on_the_loop_of_the_cache_says_so(etcd, second):
+    async def main():
+        cache = asyncio.create_task(asyncio.Event().wait())
+        with pytest.raises(RuntimeError, match=r"asyncio\.to_thread"):
+            check_cache([], etcd, second, dict, timeout_s=0)
+        with running(Resuming, second.endpoint) as on_a_thread:
+            check_cache([], etcd, second, lambda: on_a_thread.data)
+        cache.cancel()
+
+    asyncio.run(main())
 
 
 @pytest.mark.parametrize("outage", [cannot_resume, compacted_before_watch])
