@@ -80,8 +80,8 @@ MUTATIONS = (
     _store(
         name="watch/prev-kv-revision",
         breaks="prev_kv is the pair after the change",
-        old="revision=event.mod_revision - 1)",
-        new="revision=event.mod_revision)",
+        old="event.key, event.mod_revision - 1",
+        new="event.key, event.mod_revision",
     ),
     _store(
         name="watch/prev-kv-of-creation",
