@@ -97,7 +97,7 @@ def _do(action: str, **fields: object) -> dict[str, str]:
     return {"action": action} | {name: str(value) for name, value in fields.items()}
 
 
-_CASE, _FIXED = Settings(), Settings(snapshot_count=500, catch_up=100)
+_CASE, _FIXED = Settings(), Settings(catch_up=100)
 """The two runs of `make demo`."""
 
 _RAFT_LOG = Lesson(

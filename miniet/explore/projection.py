@@ -16,8 +16,9 @@ from miniet.explore.fields import Fields
 from miniet.explore.rss import graph_points, rss_range
 from miniet.predict import profile_of
 from miniet.predict.planned_member import BOOT_ENTRIES
+from miniet.predict.raft_log import SNAPSHOT_COUNT, LogLength, log_flags
 from miniet.predict.simulation import Sample, Simulation, write_seconds
-from miniet.releases import CATCHUP_ENTRIES, DEFAULT_RELEASE, QUOTA_BYTES
+from miniet.releases import CATCHUP_ENTRIES, DEFAULT_RELEASE, QUOTA_BYTES, Release
 from miniet.units import KIB, MIB, counted, duration, number, rough_size
 
 _GIB: Final = 1024 * MIB
@@ -76,6 +77,7 @@ class Settings:
     limit_bytes: int = 0
     """Of the container; 0 for none."""
     snapshot_count: int | None = None
+    """None for the one that suits `catch_up`."""
 
     @classmethod
     def of(cls, fields: Fields) -> Self:
@@ -90,6 +92,16 @@ class Settings:
                 for name, control in CONTROLS.items()
             }
         )
+
+    def raft_flags(self, release: Release) -> dict[str, int]:
+        """Return the raft log's flags by name; none if it has the default length."""
+        flags = {}
+        if self.catch_up < CATCHUP_ENTRIES and release.catch_up_flag:
+            length, name = LogLength.of(release, {}), release.catch_up_flag
+            flags = log_flags(length, self.catch_up, self.value_bytes, name)
+        if self.snapshot_count:
+            flags[SNAPSHOT_COUNT] = self.snapshot_count
+        return flags
 
     def describe_controls(self) -> dict[str, dict[str, Any]]:
         """Return the controls with these settings, as JSON values."""
@@ -107,7 +119,8 @@ class Settings:
 def project(settings: Settings, release: str = DEFAULT_RELEASE) -> dict[str, Any]:
     """Simulate the load, and return its graph and flags as JSON values."""
     profile, size = profile_of(release), settings.value_bytes
-    rule = profile.release.truncation(settings.snapshot_count, settings.catch_up)
+    flags = settings.raft_flags(profile.release)
+    rule = LogLength.of(profile.release, {}).with_flags(flags).truncation
     simulation = Simulation(profile, rule, gogc=settings.gogc)
     for _ in range(BOOT_ENTRIES):
         simulation.write(0)
@@ -136,7 +149,7 @@ def project(settings: Settings, release: str = DEFAULT_RELEASE) -> dict[str, Any
         "limit_bytes": settings.limit_bytes,
         "is_killed": is_killed,
         "outcome": _outcome(settings, rows, is_killed=is_killed),
-        "command": _command(settings, profile.release.catch_up_flag, quota),
+        "command": _command(settings, flags, quota),
     }
 
 
@@ -234,13 +247,10 @@ def _outcome(
     return f"Without the mapped pages, which can be reclaimed, it needs {needed}."
 
 
-def _command(settings: Settings, catch_up_flag: str, quota: int) -> str:
+def _command(settings: Settings, flags: Mapping[str, int], quota: int) -> str:
     """Return the command line, with comments for what must not be copied as it is."""
     words = [f"GOGC={settings.gogc}", "etcd"]
-    if settings.snapshot_count:
-        words.append(f"--snapshot-count={settings.snapshot_count}")
-    if catch_up_flag:
-        words.append(f"--{catch_up_flag}={settings.catch_up}")
+    words += (f"--{name}={count}" for name, count in flags.items())
     notes = []
     if settings.retention_s:
         words.append(f"--auto-compaction-retention={settings.retention_s}s")

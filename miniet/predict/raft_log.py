@@ -4,7 +4,8 @@ A short log saves memory, but a follower that misses more than the catch-up entr
 sent the whole database. The leader does not truncate its log during that transfer and
 for 30 s afterwards, so a log that is too short can cost more memory than it saves.
 
-Every command that advises raft log flags takes them from `advise_flags`.
+All advised raft log flags come from `log_flags`. `advise_flags` also chooses the
+catch-up entries.
 """
 
 from collections.abc import Mapping
@@ -164,12 +165,28 @@ def advise_flags(
         catch_up_flag: the name under which the member accepts that flag; empty if it
             has none, or if the name is unknown.
     """
-    every = length.release.memory_snapshot_count
-    affordable = int(TARGET_BYTES / max(1, entry_bytes))
-    catch_up, least = length.catch_up_count, _USEFUL_SNAPSHOT_COUNT
     if catch_up_flag and (needed := replication.catch_up_min):
+        every, affordable = (
+            length.release.memory_snapshot_count,
+            _affordable(entry_bytes),
+        )
         wanted = affordable - every if every else affordable // 2
-        catch_up = min(catch_up, max(_round_down(wanted), needed))
+        catch_up = min(length.catch_up_count, max(_round_down(wanted), needed))
+        return log_flags(length, catch_up, entry_bytes, catch_up_flag)
+    return log_flags(length, length.catch_up_count, entry_bytes, "")
+
+
+def log_flags(
+    length: LogLength, catch_up: int, entry_bytes: float, catch_up_flag: str
+) -> dict[str, int]:
+    """Return the flags to lower for a log that keeps `catch_up` entries.
+
+    A restart reads the WAL since the last snapshot on disk, however few entries the
+    log keeps. So the snapshot count always falls with the catch-up entries.
+    """
+    every, affordable = length.release.memory_snapshot_count, _affordable(entry_bytes)
+    least = _USEFUL_SNAPSHOT_COUNT
+    if catch_up_flag:
         least = max(SNAPSHOT_COUNT_MIN, min(least, _round_down(catch_up // 5)))
     # Where snapshots do not truncate the log, they still bound what a restart reads.
     count = max(least, _round_down(affordable if every else affordable - catch_up))
@@ -179,6 +196,10 @@ def advise_flags(
     if catch_up < length.catch_up_count:
         flags[catch_up_flag] = catch_up
     return flags
+
+
+def _affordable(entry_bytes: float) -> int:
+    return int(TARGET_BYTES / max(1, entry_bytes))
 
 
 def _leading_unit(count: int) -> int:

@@ -157,7 +157,8 @@ def test_sliders_change_the_graph_from_free_play(explorer):
     expect(graph.locator(".kill")).to_have_count(0)
     assert graph.locator(".grid").all_text_contents() == axis
     assert command.text_content().splitlines()[0] == (
-        "GOGC=150 etcd --snapshot-catchup-entries=100 --auto-compaction-retention=1s"
+        "GOGC=150 etcd --snapshot-count=100 --snapshot-catchup-entries=100 "
+        "--auto-compaction-retention=1s"
     )
     assert explorer.fits_height()
     page.set_viewport_size(PHONE)

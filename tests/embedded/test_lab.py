@@ -66,7 +66,7 @@ def test_case_study_shows_what_frees_the_log(study: Run) -> None:
     freed = [name for name, size in held.items() if size < 8]
     if len(held) == 5:
         assert freed == [
-            "--snapshot-count=10, few catch-up entries",
+            "--snapshot-count=2, few catch-up entries",
             "byte limit, miniet only",
         ]
         assert not any(stage.prediction for stage in study.variants[-1].stages)

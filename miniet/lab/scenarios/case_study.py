@@ -28,8 +28,8 @@ from miniet.memory.components import Component
 from miniet.memory.counts import Counts
 from miniet.predict import GoModel, profile_of
 from miniet.predict.profiles import Profile
-from miniet.predict.raft_log import LogLength
-from miniet.releases import CATCHUP_ENTRIES, release_of
+from miniet.predict.raft_log import LogLength, log_flags
+from miniet.releases import CATCHUP_ENTRIES, DEFAULT_RELEASE, release_of
 from miniet.report.document import Bar, BarChart, Document, Facts, Paragraph
 from miniet.report.labels import stage_label
 from miniet.report.run import Chart, Series, Stage, Table, Variant
@@ -81,7 +81,7 @@ def run(lab: Lab) -> None:
         Setup("default", is_traced=lab.members == 1),
         Setup(every, (every,)),
         Setup("--emulate=3.6", emulate="3.6"),
-        Setup(f"{every}, few catch-up entries", fix_flags(lab)),
+        Setup(f"{fix_flags(lab)[0]}, few catch-up entries", fix_flags(lab)),
         Setup("byte limit, miniet only", (limit,)),
     )
     for subject in lab.subjects(setups if lab.members == 1 else setups[:1]):
@@ -100,7 +100,9 @@ def run(lab: Lab) -> None:
 
 def fix_flags(lab: Lab) -> tuple[str, ...]:
     """Return the flags with which etcd frees the log."""
-    return _snapshot_flag(lab), f"{CATCH_UP_FLAG}={lab.scaled(SMALL_CATCHUP)}"
+    length = LogLength.of(release_of(DEFAULT_RELEASE), {})
+    flags = log_flags(length, SMALL_CATCHUP, VALUE_BYTES, length.release.catch_up_flag)
+    return tuple(f"--{name}={lab.scaled(count)}" for name, count in flags.items())
 
 
 def _snapshot_flag(lab: Lab) -> str:

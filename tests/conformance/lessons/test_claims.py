@@ -395,10 +395,10 @@ def test_leader_does_not_truncate_after_it_has_sent_a_snapshot(release):
 )
 @pytest.mark.parametrize("version", CURRENT)
 def test_graph_of_1000_puts_is_that_of_etcd(version, step):
-    load, flags = step.settings, []
-    if load.snapshot_count:
-        name = release_of(version).catch_up_flag or pytest.skip("no flag for the fix")
-        flags = [f"--snapshot-count={load.snapshot_count}", f"--{name}={load.catch_up}"]
+    load = step.settings
+    flags = [f"--{n}={v}" for n, v in load.raft_flags(release_of(version)).items()]
+    if load.catch_up < 5000 and not flags:
+        pytest.skip("no flag for the fix")
     graph = project(load, version)
     ends = [row["points"][-1]["parts"] for row in graph["history"]]
     with running(version, *flags, environment=GC_TRACE, is_default=True) as etcds:

@@ -87,10 +87,11 @@ def test_command_has_the_flags_and_the_quota_that_the_load_needs():
     assert words(puts=2_000, gogc=50, catch_up=100, limit_bytes=64 * MIB) == [
         "GOGC=50",
         "etcd",
+        "--snapshot-count=100",
         "--snapshot-catchup-entries=100",
         f"--quota-backend-bytes={3 * 1024 * MIB}",
     ]
-    assert words(puts=2_000, retention_s=2)[3:] == ["--auto-compaction-retention=2s"]
+    assert words(puts=2_000, retention_s=2)[2:] == ["--auto-compaction-retention=2s"]
 
 
 @pytest.mark.extended

@@ -8,6 +8,9 @@ from click.testing import CliRunner
 
 from miniet.cli.group import main
 from miniet.explore.lessons import LESSONS
+from miniet.explore.projection import project
+from miniet.lab import Options
+from miniet.lab.runner import Lab
 from miniet.lab.scenarios import case_study
 from miniet.predict import predict_capture
 from miniet.units import MIB
@@ -104,9 +107,7 @@ def test_graph_is_continuous_and_ends_at_each_rows_rss(explorer):
 
 def test_first_lesson_ends_with_the_demos_load_and_fix():
     load = LESSONS["raft-log"].steps[-2].settings
-    assert (load.puts, load.value_bytes, load.snapshot_count, load.catch_up) == (
-        case_study.PUTS,
-        case_study.VALUE_BYTES,
-        case_study.SNAPSHOT_COUNT,
-        case_study.SMALL_CATCHUP,
-    )
+    assert (load.puts, load.value_bytes) == (case_study.PUTS, case_study.VALUE_BYTES)
+    flags = project(load)["command"].split()[2:]
+    assert flags == ["--snapshot-count=100", "--snapshot-catchup-entries=100"]
+    assert flags == [*case_study.fix_flags(Lab(Options()))]
