@@ -2,6 +2,7 @@
 
 import asyncio
 import gc
+from asyncio.tasks import sleep
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import asynccontextmanager, contextmanager
 from functools import partial
@@ -120,13 +121,12 @@ async def trace_memory(
 def _sampling(sampler: Sampler, reads: EtcdReads, store: Store) -> Iterator[None]:
     """Call the sampler at each checkpoint and each tick."""
 
-    def tick() -> None:
-        nonlocal timer
-        sampler.tick()
-        timer = loop.call_later(TICK_S, tick)
+    async def tick() -> None:
+        while True:
+            await sleep(TICK_S)
+            sampler.tick()
 
-    loop = asyncio.get_running_loop()
-    timer: asyncio.TimerHandle = loop.call_later(TICK_S, tick)
+    ticking = asyncio.create_task(tick())
     steps.add_observer(sampler.check)
     store.read_observers.append(reads)
     try:
@@ -134,7 +134,7 @@ def _sampling(sampler: Sampler, reads: EtcdReads, store: Store) -> Iterator[None
     finally:
         store.read_observers.remove(reads)
         steps.remove_observer(sampler.check)
-        timer.cancel()
+        ticking.cancel()
 
 
 def _mark(

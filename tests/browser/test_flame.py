@@ -40,7 +40,7 @@ def test_trace_report_draws_the_peak_and_the_estimated_frees(page, tmp_path):
     assert share(page, "connections, requests") == pytest.approx(held, abs=0.02)
     expect(bar(page, "joined.write")).to_be_visible()
     expect(bar(page, "joined.write")).to_contain_text(re.compile(r"^\w+:\d+"))
-    page.get_by_role("button", name="Freed").click()
+    page.get_by_role("button", name="Net decrease").click()
     assert share(page, "older than the trace, estimated") > 0.9
 
 

@@ -109,4 +109,4 @@ def errors(seed):
 if __name__ == "__main__":
     for seed in range(int(sys.argv[1]), int(sys.argv[2]) + 1):
         found = ", ".join(f"{row} {error:+.1%}" for row, error in errors(seed).items())
-        print(f"seed {seed}: {found}", flush=True)
+        print(f"seed {seed}: {found}", flush=True)  # noqa: T201

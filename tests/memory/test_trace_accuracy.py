@@ -4,7 +4,9 @@ The reference runs the same workload on a server in a process of its own. No cli
 allocates there, so tracemalloc's total and peak are the server's without attribution.
 """
 
+import base64
 import gc
+import html
 import pickle
 import random
 import re
@@ -285,7 +287,7 @@ def test_small_estimated_total_is_printed_without_a_sign():
                 client.revoke(lease)
     assert trace[Component.LEASE] < 0
     assert "Python heap near 0" in " ".join(str(trace).split())
-    assert f"sum, ~ {signed_size(trace['Python heap'])}," in str(trace)
+    assert f"~ The rows' sum, {signed_size(trace['Python heap'])}," in str(trace)
 
 
 @pytest.mark.extended
@@ -371,9 +373,12 @@ def test_trace_outlives_the_one_that_started_tracing(is_shared):
 
 
 @pytest.mark.extended
-def test_notebook_shows_the_printed_table():
+def test_notebook_shows_the_chart_and_the_printed_table():
     with miniet.Server() as etcd, etcd.trace_memory() as trace:
         assert trace._repr_html_() is None
         etcd.load({"key": bytes(100_000)})
-    cells = re.findall(r">([^<]+)</t[dh]>", trace._repr_html_())
-    assert " ".join(cells).split() == str(trace).split()
+    image, text = re.fullmatch(
+        r'(?s)<img [^>]*base64,([^"]+)"><pre>(.*)</pre>', trace._repr_html_()
+    ).groups()
+    assert base64.b64decode(image).startswith(b"\x89PNG")
+    assert html.unescape(text) == str(trace)

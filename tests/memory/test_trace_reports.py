@@ -44,10 +44,9 @@ def test_backend_row_has_one_value_in_print_in_html_and_by_index(trace, name, tm
     value = signed_size(trace[name])
     assert re.search(rf"(?m)^{name} +{re.escape(value)} ", str(trace))
     trace.save_report(path := tmp_path / "trace.html")
-    for html in (trace._repr_html_(), path.read_text()):
-        rows = re.findall(rf">{name}</t[dh]>(.*?)</tr>", html, re.DOTALL)
-        assert rows
-        assert all(f">{value}<" in row for row in rows)
+    rows = re.findall(rf">{name}</t[dh]>(.*?)</tr>", path.read_text(), re.DOTALL)
+    assert rows
+    assert all(f">{value}<" in row for row in rows)
 
 
 def test_unknown_resident_size_is_not_shown_as_zero(trace, monkeypatch):
@@ -75,7 +74,9 @@ def test_rows_of_the_diff_add_up_with_their_estimated_frees(trace):
     lines = {sheet.title.partition(": ")[2]: sheet.rows for sheet in sheets}
     assert any("older than the trace" in row[-1] for row in summary.rows)
     for name, before, after, grown, note in summary.rows:
-        assert_adds_up(after, [before, grown, *filter(None, [note])])
+        # "about" means that the row includes memory older than the trace.
+        frees = [note] if note and not before.startswith("about") else []
+        assert_adds_up(after, [before, grown, *frees])
         if lines.get(name):
             assert_adds_up(grown, [row[1] for row in lines[name]])
 
