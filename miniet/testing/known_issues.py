@@ -101,7 +101,9 @@ def _skips_compacted_events(found: _Evidence) -> bool:
         return False
     if isinstance(expected, WatchAnswer) and isinstance(actual, WatchAnswer):
         is_continued = actual.events[: len(expected.events)] == expected.events
-        if is_continued and expected.compact_revision > actual.compact_revision == 0:
+        # A later compaction may still cancel it, after the events that followed.
+        went_on = actual.events != expected.events or not actual.compact_revision
+        if is_continued and expected.compact_revision and went_on:
             return True
     return any(c.revision < found.model.compact_revision for c in found.missing()[:1])
 

@@ -400,7 +400,8 @@ UNDONE = Txn(success=(PUT, DeleteRange(b"a", b"\0")))
 LOWERED = [PUT, DELETE, Compact(3), KILL, GET]
 WATCHED = [PUT, DELETE, Compact(3), Watch(b"a", b"", 3)]
 SKIPPING = [PUT, PUT, Compact(3), Watch(b"a", b"", 2)]
-EARLY = ProgressAnswer(2, (WITH_PUT.pairs[0], None), is_early=True)
+LATE = WITH_PUT.pairs[0], None
+EARLY = ProgressAnswer(2, LATE, is_early=True)
 
 
 @pytest.mark.parametrize(
@@ -435,6 +436,8 @@ EARLY = ProgressAnswer(2, (WITH_PUT.pairs[0], None), is_early=True)
         ("3.4", [PUT, DELETE, Compact(2), WATCHED[-1]], WatchAnswer([]), None),
         ("3.4", [StopReading(), *SKIPPING], WatchAnswer([]), SKIPPED_EVENTS),
         ("3.4", SKIPPING, WatchAnswer([]), None),
+        ("3.4", [StopReading(), *SKIPPING], WatchAnswer([LATE], 3), SKIPPED_EVENTS),
+        ("3.4", [StopReading(), *SKIPPING], WatchAnswer([], 2), None),
         ("3.4.24", [PUT, ReadEvents()], EARLY, EARLY_PROGRESS),
         ("3.5.8", [PUT, ReadEvents()], EARLY, None),
     ],
