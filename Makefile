@@ -14,7 +14,8 @@
 #
 # Longer checks, described in docs/contributing.md:
 #
-#   make oracle   the API tests on every etcd, then 10 minutes of random commands
+#   make oracle   the API tests on every etcd, the compaction properties on 20 times as
+#                 many new examples, then 10 minutes of random commands
 #   make mutants  mutation testing of the core
 #   make compaction-mutants   check that the compaction properties catch planted bugs
 #   make soak     check for leaks and lost events under 20 minutes of mixed load
@@ -140,6 +141,7 @@ oracle: $(INSTALLED)
 	@tests/conformance/api/install_etcd
 	@$(BIN)/$(PYTEST) -m slow tests/conformance/api tests/conformance/commands/test_check.py \
 		tests/conformance/test_extreme_settings.py
+	@$(BIN)/$(PYTEST) --hypothesis-profile=thorough --timeout 2400 tests/property/compaction
 	@$(BIN)/python -m tests.conformance.api.lockstep --seconds 600 $(ARGS)
 
 mutants: $(INSTALLED)

@@ -156,7 +156,7 @@ def edit(history: History, edits: Edits) -> History:
 
     for position, original in enumerate(history):
         request = edits.get(position, original)
-        request = request and _runnable(_with_revisions(request, renumber), new)
+        request = request and _runnable(with_revisions(request, renumber), new)
         if request is not None:
             edited.append(request)
             new.apply(request)
@@ -165,7 +165,8 @@ def edit(history: History, edits: Edits) -> History:
     return edited
 
 
-def _with_revisions(request: Any, renumber: Callable[[int], int]) -> Any:
+def with_revisions(request: Any, renumber: Callable[[int], int]) -> Any:
+    """Return a request with each of its revisions renumbered."""
     match request:
         case Range() | Compact() | HashKV():
             names = (name for name in request.given() if name.endswith("revision"))
@@ -173,7 +174,7 @@ def _with_revisions(request: Any, renumber: Callable[[int], int]) -> Any:
         case Watch() | OpenWatcher():
             return replace(request, start_revision=renumber(request.start_revision))
         case Txn():
-            return _with_operations(request, lambda o: _with_revisions(o, renumber))
+            return _with_operations(request, lambda o: with_revisions(o, renumber))
     return request
 
 

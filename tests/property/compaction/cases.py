@@ -1,11 +1,18 @@
 """A history with a compaction (`Case`), played on a `Store` and the model (`Run`)."""
 
+import shutil
+from collections import deque
+from contextlib import ExitStack
 from dataclasses import dataclass, replace
+from functools import partial
 from itertools import chain
+from pathlib import Path
 
 import pytest
 from hypothesis import strategies as st
 
+from miniet.backend import Backend
+from miniet.directories import TemporaryDirectory
 from miniet.mvcc import Store
 from miniet.releases import Release
 from miniet.testing.api import DeleteRange, Put, Txn
@@ -25,6 +32,35 @@ from tests.support.stores import (
 from tests.support.strategies import BURSTS, HISTORY, LIVES, MANY_KEYS
 
 
+class Files:
+    """The LMDB backends of the latest runs; an older one is closed and removed."""
+
+    def __init__(self):
+        self._new, self._crashed = deque(), deque()
+
+    def open(self, crashing=None):
+        """Return an empty backend, or one with what `crashing` has committed."""
+        latest = self._crashed if crashing else self._new
+        if len(latest) == 3:
+            latest.popleft().close()
+        latest.append(stack := ExitStack())
+        path = Path(stack.enter_context(TemporaryDirectory(1 << 24)), "db")
+        if crashing:
+            shutil.copyfile(crashing.path, path)
+        backend = Backend(path, quota_bytes=1 << 20, durable=False)
+        backend.open()
+        stack.callback(backend.close, commit=False)
+        return backend
+
+    def close(self):
+        for latest in (self._new, self._crashed):
+            while latest:
+                latest.pop().close()
+
+
+FILES = Files()
+
+
 @dataclass(frozen=True)
 class Case:
     """A history of transactions, compacted `back` revisions before its end."""
@@ -33,15 +69,17 @@ class Case:
     back: int = 0
     batch_limit: int = 1
     release: Release = ETCD_3_6
+    on_lmdb: bool = False
 
     def __repr__(self):
         fields = f"{self.history}, {self.back}, {self.batch_limit}"
-        return f"Case({fields}, ETCD_3_{4 if self.release is ETCD_3_4 else 6})"
+        return f"Case({fields}, ETCD_3_{4 if self.release is ETCD_3_4 else 6}, {self.on_lmdb})"
 
     def written(self):
         """Return a store with the history, not compacted yet."""
-        TRACE.begin(f"the rules of {self.release.line}")
-        run = Run(self, new_store(release=self.release), Model())
+        TRACE.begin(f"the rules of {self.release.line}" + ", on LMDB" * self.on_lmdb)
+        backend = FILES.open() if self.on_lmdb else None
+        run = Run(self, new_store(backend, release=self.release), Model())
         for changes in self.history:
             run.write(changes)
         run.revision = max(run.model.revision - self.back, 0)
@@ -101,7 +139,8 @@ class Run:
     def crashed(self):
         """Return a second store, started on what the first has committed."""
         TRACE.note("Start a second store on what a crash would leave now.")
-        backend = self.store.backend.crashed()
+        backend = self.store.backend
+        backend = FILES.open(backend) if self.case.on_lmdb else backend.crashed()
         return replace(self, store=new_store(backend, release=self.case.release))
 
     def crashes(self):
@@ -166,6 +205,7 @@ CASES = st.builds(
     batch_limit=st.sampled_from([1, 2, 3, 5, 20]),
     release=st.sampled_from((ETCD_3_6, ETCD_3_4)),
 )
+ON_LMDB = CASES.map(partial(replace, on_lmdb=True))
 
 # Boundaries that every run must try, whatever else Hypothesis generates.
 ENDS_IN_A_DELETION = Case([[Put(b"a")], [Put(b"b")], [DeleteRange(b"a")]])

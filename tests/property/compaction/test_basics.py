@@ -3,7 +3,7 @@
 Hypothesis draws a `case`: some transactions, and a revision to compact at.
 `case.compacting()` writes them, requests the compaction, and returns a `run` with
 
-    run.store       the real `Store`
+    run.store       the real `Store`, on LMDB
     run.model       a simple reference store, which forgets nothing
     run.revision    the revision of the compaction
 
@@ -13,6 +13,7 @@ run for a crash after each step. `run.contents()` returns the index and the back
 `run.check_reads()` compares the store's reads with the model's.
 
 `@effort` sets the number of cases; `@example` adds a boundary case to the drawn ones.
+Those, and the `CASES` of the other files, run on `MemoryBackend`, a stricter fake.
 """
 
 import pytest
@@ -21,7 +22,7 @@ from hypothesis import strategies as st
 
 from miniet.mvcc import CompactedError, FutureRevisionError
 from tests.property.compaction import cases
-from tests.property.compaction.cases import CASES
+from tests.property.compaction.cases import ON_LMDB
 from tests.property.machines import effort
 from tests.support.invariants import check_invariants
 from tests.support.retained import retained_by_key, retained_names
@@ -29,8 +30,14 @@ from tests.support.stores import everything, stored_revisions
 from tests.support.strategies import CHANGES
 
 
+@pytest.fixture(autouse=True)
+def _closes_files():
+    yield
+    cases.FILES.close()
+
+
 @effort(40)
-@given(CASES)
+@given(ON_LMDB)
 @example(cases.LONG_HISTORY)
 @example(cases.DELETES_AND_PUTS_AGAIN)
 @example(cases.THEN_DELETES_AGAIN)
@@ -43,7 +50,7 @@ def test_reads_at_or_above_the_compact_revision_never_change(case):
 
 
 @effort(25)
-@given(CASES)
+@given(ON_LMDB)
 def test_reads_below_the_compact_revision_fail_as_soon_as_it_is_accepted(case):
     run = case.compacting()
     for _ in run.steps():
@@ -54,7 +61,7 @@ def test_reads_below_the_compact_revision_fail_as_soon_as_it_is_accepted(case):
 
 
 @effort(50)
-@given(CASES)
+@given(ON_LMDB)
 @example(cases.ENDS_IN_A_DELETION)
 @example(cases.DELETES_AND_PUTS_AGAIN)
 @example(cases.THEN_DELETES_AGAIN)
@@ -79,7 +86,7 @@ def test_generations_shrink_exactly_by_the_rule(case):
 
 
 @effort(25)
-@given(CASES)
+@given(ON_LMDB)
 def test_compacted_and_future_revisions_are_rejected_without_effect(case):
     run = case.compacting().finished()
     before = run.contents()
@@ -92,7 +99,7 @@ def test_compacted_and_future_revisions_are_rejected_without_effect(case):
 
 
 @effort(30)
-@given(CASES, st.lists(CHANGES, min_size=1, max_size=4))
+@given(ON_LMDB, st.lists(CHANGES, min_size=1, max_size=4))
 def test_writes_between_the_steps_are_kept(case, writes):
     run = case.compacting()
     # One write after each step, until the steps or the writes run out.
@@ -105,7 +112,7 @@ def test_writes_between_the_steps_are_kept(case, writes):
 
 
 @effort(30)
-@given(CASES)
+@given(ON_LMDB)
 @example(cases.ENDS_IN_A_DELETION)
 @example(cases.DELETES_AND_PUTS_AGAIN)
 def test_compaction_resumes_after_a_crash_at_any_step_with_the_same_result(case):
