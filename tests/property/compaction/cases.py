@@ -73,7 +73,8 @@ class Case:
 
     def __repr__(self):
         fields = f"{self.history}, {self.back}, {self.batch_limit}"
-        return f"Case({fields}, ETCD_3_{4 if self.release is ETCD_3_4 else 6}, {self.on_lmdb})"
+        minor = 4 if self.release is ETCD_3_4 else 6
+        return f"Case({fields}, ETCD_3_{minor}, {self.on_lmdb})"
 
     def written(self):
         """Return a store with the history, not compacted yet."""

@@ -1,4 +1,4 @@
-"""What tracemalloc sees: memory that a compaction must free, whatever the counts say."""
+"""What tracemalloc sees: memory that a compaction must free, counted or not."""
 
 import gc
 from dataclasses import replace
