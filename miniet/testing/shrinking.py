@@ -170,7 +170,8 @@ def with_revisions(request: Any, renumber: Callable[[int], int]) -> Any:
     match request:
         case Range() | Compact() | HashKV():
             names = (name for name in request.given() if name.endswith("revision"))
-            return replace(request, **{n: renumber(getattr(request, n)) for n in names})
+            new: dict[str, Any] = {n: renumber(getattr(request, n)) for n in names}
+            return replace(request, **new)
         case Watch() | OpenWatcher():
             return replace(request, start_revision=renumber(request.start_revision))
         case Txn():
