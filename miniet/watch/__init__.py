@@ -1,27 +1,8 @@
 """Delivers changes to watchers, and counts the backlog of slow clients.
 
-::
-
-    mvcc.Store --notify--> WatchableStore
-                             |  synced    watchers by key and range: served by notify
-                             |  unsynced  watchers that need older changes: served by
-                             |            unsynced_steps, from the store's history
-                             |  victims   watchers with a batch, whose outbox was full:
-                             |            served by step_victims
-                             v
-                           Outbox, one per stream: at most 128 responses
-                             v
-                           the server, which adds prev_kv and splits into fragments
-
-A *watcher* gets the changes of a key or a range from a revision on. A *stream* is one
-Watch call: it has many watchers and one *outbox* for all of them. A watcher is in one
-of these states (`watcher.TRANSITIONS` has the rules):
-- *synced*: it has every change so far.
-- *unsynced*: it needs older changes, which must be read from the store.
-- *victim*: the outbox was full when a batch came. The watcher keeps the batch and gets
-  no other events before the batch is in the outbox.
-- *compacted*: changes that it needs are compacted. The client is notified; the watcher
-  only keeps its id.
+Start with `watchable_store`, which defines the terms and follows one slow client.
+`watcher.TRANSITIONS` has the rules for a watcher's states. The server takes responses
+from each stream's `Outbox`, adds `prev_kv` and splits them into fragments.
 
 Invariants
 - Each watcher gets its revisions in ascending order, none missing, none twice. All
@@ -34,8 +15,9 @@ Invariants
   and a manual request is served when all watchers of the stream are synced.
 - An outbox keeps the order: first the created response of a watcher, then its events,
   then its canceled response. Control responses come in the order of their requests.
-- Only a slow client makes a victim: the server sends between the steps of a burst of
-  writes (`take_cost`).
+- The server sends between the steps of a burst of writes (`step_costs`), but writes
+  wait only briefly for it. So a client that keeps up can have victims, too: if the
+  server is overloaded, or if one revision has more responses than the outbox has room.
 - A slow client never delays a write. It costs memory instead, and this memory is
   bounded: the outbox, one batch per victim, and the unread control responses, whose
   number the server limits with `WatchStream.accepts_requests`.

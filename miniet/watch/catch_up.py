@@ -7,7 +7,7 @@ from miniet.mvcc import Event
 from miniet.steps import Steps, cost
 from miniet.watch.event_batch import WATCHERS_PER_ITEM, EventBatch, WatchEvent
 from miniet.watch.undelivered import exceeds_step
-from miniet.watch.watcher import Watcher
+from miniet.watch.watcher import Batches, Watcher
 from miniet.watch.watcher_group import WatcherGroup
 
 _Wanted = tuple[bytes, bytes, int, bool, bool]
@@ -55,7 +55,7 @@ class CatchUp:
         self._batch_revisions_max = batch_revisions_max
         self._events_left = events_max
         self._bytes_left = bytes_max
-        self._batches: dict[Watcher, EventBatch] = {}
+        self._batches: Batches = {}
         # Watchers whose batch an alike watcher has taken, so that it must not change.
         self._taken: set[Watcher] = set()
         self._unfilled_count = 0

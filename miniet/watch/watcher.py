@@ -198,3 +198,7 @@ class Watcher:
         if state is None:
             raise WatcherStateError(self.state.value, change.value)
         self.state = state
+
+
+Batches = dict[Watcher, EventBatch]
+"""One batch for each of some watchers."""

@@ -8,7 +8,7 @@ from miniet.errors import InvariantError
 from miniet.watch.event_batch import EventBatch
 from miniet.watch.outbox import Outbox
 from miniet.watch.undelivered import Undelivered
-from miniet.watch.watcher import Watcher, WatcherChange, WatcherState
+from miniet.watch.watcher import Batches, Watcher, WatcherChange, WatcherState
 from miniet.watch.watcher_group import WatcherGroup, Watchers
 
 
@@ -43,7 +43,7 @@ class WatcherPlaces:
         self._undelivered = undelivered
         self.synced = WatcherGroup(rng)
         self.unsynced: Watchers = {}
-        self.victims: dict[Outbox, dict[Watcher, EventBatch]] = {}
+        self.victims: dict[Outbox, Batches] = {}
         self.parked: dict[Outbox, Watchers] = {}
         self.resumable: dict[Outbox, None] = {}
         self.unsynced_count = 0  # includes the parked watchers

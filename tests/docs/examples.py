@@ -44,3 +44,12 @@ def commands(block: Block) -> list[Command]:
         Command(line, output)
         for line, output in zip(parts[1::2], parts[2::2], strict=True)
     ]
+
+
+def class_of_tour(name: str) -> type:
+    """Return a class that a block of docs/internals.md defines."""
+    tour = blocks(ROOT / "docs/internals.md")
+    (code,) = (block.text for block in tour if f"class {name}:" in block.text)
+    names: dict[str, type] = {}
+    exec(code, names)
+    return names[name]

@@ -5,7 +5,7 @@ from hypothesis import strategies as st
 
 from miniet.mvcc import KeyIndex
 from miniet.mvcc.revision import revision_key
-from tests.docs.examples import ROOT, blocks
+from tests.docs.examples import class_of_tour
 from tests.property.machines import effort
 
 STEPS = st.lists(
@@ -19,17 +19,7 @@ STEPS = st.lists(
 compaction is that many revisions before it."""
 
 
-def plain_class():
-    (code,) = (
-        block.text
-        for block in blocks(ROOT / "docs/internals.md")
-        if "class PlainKeyIndex" in block.text
-    )
-    exec(code, names := {})
-    return names["PlainKeyIndex"]
-
-
-PlainKeyIndex = plain_class()
+PlainKeyIndex = class_of_tour("PlainKeyIndex")
 
 
 @effort(150)

@@ -36,8 +36,9 @@ MUTATIONS = (
     _store(
         name="watch/order",
         breaks="changes of one revision come in the wrong order",
-        old="in events:\n            _add",
-        new="in reversed(events):\n            _add",
+        file="miniet/watch/matching.py",
+        old="in events:\n        _add",
+        new="in reversed(events):\n        _add",
     ),
     _store(
         name="watch/victim-dropped",
@@ -80,20 +81,22 @@ MUTATIONS = (
     _store(
         name="watch/prev-kv-revision",
         breaks="prev_kv is the pair after the change",
+        file="miniet/watch/registry.py",
         old="event.key, event.mod_revision - 1",
         new="event.key, event.mod_revision",
     ),
     _store(
         name="watch/prev-kv-of-creation",
         breaks="prev_kv of a new key is looked for, and found in a former life",
+        file="miniet/watch/registry.py",
         old="if event.create_revision == event.mod_revision or event.mod_revision < 2:",
         new="if event.mod_revision < 2:",
     ),
     _store(
         name="watch/compacted-answer",
         breaks="a compacted watcher is not told where to go on",
-        old="told = watcher.send(0, None, compact_revision=compact_revision)",
-        new="told = watcher.send(0, None)",
+        old="watcher.send(0, None, compact_revision=self._store.compact_revision)",
+        new="watcher.send(0, None)",
     ),
     _watcher(
         name="watch/min-revision",

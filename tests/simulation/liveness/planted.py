@@ -9,7 +9,7 @@ from miniet.engine import Engine
 from miniet.server.member import watch_turns
 from miniet.server.member.driver import Driver
 from miniet.server.member.received import ReceivedDatabases
-from miniet.watch import watchable_store
+from miniet.watch import step_costs
 from tests.simulation.planted import planted
 
 PLANTED = {}
@@ -59,5 +59,5 @@ def writes_wait_for_streams_without_a_limit():
 
 @under_load
 def writes_are_as_fast_as_the_catch_up():
-    with patch.object(watchable_store, "_CATCH_UP_LEAD", 0):
+    with patch.object(step_costs, "_CATCH_UP_LEAD", 0):
         yield

@@ -137,7 +137,7 @@ class LivenessRun(ClusterRun):
         connection = Connection(leader, random)
         await self._bounded("a burst", check(burst(connection, random)))
         # A pass over history shrinks with the steps, or one would always be enough.
-        leader.life.member.engine.watch._pass_events_max = 24
+        leader.life.member.engine.watch._passes.events_max = 24
         with small_steps(12, 0.005):  # the txns then need more time than their syncs
             work = check(overtake(connection))
             await self._bounded("a catch-up under heavy txns", work)

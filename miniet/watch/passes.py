@@ -1,0 +1,60 @@
+"""`Passes`: chooses the watchers and the window of history for each catch-up pass."""
+
+from dataclasses import dataclass
+from itertools import islice
+from random import Random
+from typing import Final
+
+from miniet.steps import Steps
+from miniet.watch.catch_up import CatchUp
+from miniet.watch.watcher import Watcher
+from miniet.watch.watcher_group import Watchers
+
+# Limits of one pass over history. 2,000 events take about 15 ms and are still two full
+# batches. The byte limit bounds the memory of a pass, whatever the size of the values.
+PASS_EVENTS_MAX: Final = 2_000
+PASS_BYTES_MAX: Final = 16 * 1024 * 1024
+# Each watcher adds to the time of a pass, and so allows it this many more events.
+_PASS_EVENTS_PER_WATCHER: Final = 8
+
+
+@dataclass(slots=True)
+class Passes:
+    """The limits of a pass, and whose turn it is.
+
+    etcd reads from the lowest revision to the end. Here, every other pass begins at the
+    watcher that has been unsynced longest, so each watcher finishes, however many new
+    ones come. The passes in between begin at the watcher that is nearest to the end, so
+    a short gap need not wait for a long one.
+    """
+
+    rng: Random
+    watchers_max: int
+    batch_revisions_max: int
+    events_max: int
+    bytes_max: int
+    is_nearest_next: bool = False
+
+    def choose(self, unsynced: Watchers) -> list[Watcher]:
+        """Return the watchers of the next pass: those that have waited longest."""
+        return list(islice(unsynced, self.watchers_max))
+
+    def begin_steps(
+        self, chosen: list[Watcher]
+    ) -> Steps[tuple[CatchUp, list[Watcher], int]]:
+        """Return an empty window, the watchers it serves, and its first revision."""
+        first = chosen[0].min_revision
+        if self.is_nearest_next:
+            first = max(watcher.min_revision for watcher in chosen)
+        self.is_nearest_next = not self.is_nearest_next
+        watchers = [watcher for watcher in chosen if watcher.min_revision >= first]
+        window = CatchUp(
+            self.rng,
+            batch_revisions_max=self.batch_revisions_max,
+            events_max=self.events_max + _PASS_EVENTS_PER_WATCHER * (len(chosen) - 1),
+            bytes_max=self.bytes_max,
+        )
+        for watcher in reversed(watchers):
+            window.add(watcher)
+            yield 1
+        return window, watchers, first

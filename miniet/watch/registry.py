@@ -1,0 +1,209 @@
+"""`WatchRegistry`: the base of `WatchableStore`, with the streams and the counts."""
+
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Iterable
+from random import Random
+from typing import Final
+
+from miniet.clock import Clock
+from miniet.deprecated import warn
+from miniet.mvcc import CompactedError, FutureRevisionError, RangeQuery, Store
+from miniet.releases import Release
+from miniet.watch.event_batch import WatchEvent
+from miniet.watch.outbox import Outbox
+from miniet.watch.statistics import WatchStatistics
+from miniet.watch.step_costs import StepCosts
+from miniet.watch.tick_schedule import TickSchedule
+from miniet.watch.undelivered import Undelivered
+from miniet.watch.watch_stream import WatchStream
+from miniet.watch.watcher import Watcher
+from miniet.watch.watcher_places import WatcherPlaces
+
+# With this many waiting control answers, a stream accepts no more requests. The control
+# channel in etcd has the same size.
+_CONTROLS_MAX: Final = 16
+
+
+class WatchRegistry(ABC):
+    """Opens streams, and reports what they hold; it delivers no events."""
+
+    def __init__(
+        self,
+        store: Store,
+        clock: Clock,
+        rng: Random,
+        release: Release,
+        buffer_responses_max: int,
+        fragment_bytes: int,
+        progress_interval_s: float,
+    ) -> None:
+        self._store = store
+        self._clock = clock
+        self._rng = rng
+        self._release = release
+        self._buffer_responses_max = buffer_responses_max
+        self._fragment_bytes = fragment_bytes
+        self._progress_interval_s = progress_interval_s
+        self._undelivered = Undelivered()
+        self._places = WatcherPlaces(rng, self._undelivered)
+        self._costs = StepCosts(self._places, self._undelivered)
+        self._ticks = TickSchedule()
+
+    def __repr__(self) -> str:
+        return (
+            f"WatchableStore({len(self._ticks)} streams, {len(self._places.synced)}"
+            f" synced, {self._places.unsynced_count} unsynced,"
+            f" {self._places.victim_count} victims)"
+        )
+
+    @property
+    def current_revision(self) -> int:
+        """Current revision of the store, for response headers."""
+        return self._store.current_revision
+
+    @property
+    def has_unsynced(self) -> bool:
+        """Whether `unsynced_steps` has work."""
+        return bool(self._places.unsynced)
+
+    @property
+    def has_victims(self) -> bool:
+        """Whether there are victims."""
+        return bool(self._places.victims)
+
+    @property
+    def can_resume_victims(self) -> bool:
+        """Whether a stream with victims has room again: `step_victims` has work."""
+        return bool(self._places.resumable)
+
+    @property
+    def has_backlog(self) -> bool:
+        """Whether `step_backlog` has work."""
+        return bool(self._undelivered.backlog)
+
+    @property
+    def places(self) -> WatcherPlaces:
+        """The synced watchers, unsynced watchers and victims; do not change them."""
+        return self._places
+
+    # Streams
+
+    def streams(self) -> list[WatchStream]:
+        """Return the open streams, oldest first."""
+        return list(self._ticks)
+
+    def new_stream(self, on_output: Callable[[], None]) -> WatchStream:
+        """Open a stream.
+
+        Args:
+            on_output: called when an empty stream gets a response to send. Then take
+                responses until none is left, and wait for the next call. It must not
+                call this object.
+        """
+        outbox = Outbox(
+            self._undelivered,
+            on_output,
+            responses_max=self._buffer_responses_max,
+            controls_max=_CONTROLS_MAX,
+        )
+        # A random part keeps streams that were opened together from always ticking at
+        # the same time.
+        jitter_s = self._rng.uniform(0, self._progress_interval_s / 10)
+        stream = WatchStream(
+            self,
+            outbox,
+            self._release,
+            fragment_bytes=self._fragment_bytes,
+            tick_interval_s=self._progress_interval_s + jitter_s,
+        )
+        self._ticks.add(stream, self._clock.monotonic_s())
+        return stream
+
+    def remove_stream(self, stream: WatchStream) -> None:
+        """Remove a closed stream; called by its `close`."""
+        self._ticks.remove(stream)
+
+    @abstractmethod
+    def add_watcher(self, watcher: Watcher) -> None:
+        """Add a new watcher; called by its stream."""
+
+    @abstractmethod
+    def remove_watchers(self, watchers: Iterable[Watcher]) -> None:
+        """Remove watchers in any state; called by their stream."""
+
+    def previous_pair(self, event: WatchEvent, is_shared: bool = False) -> bytes | None:
+        """Return the pair before the event; None if there was none, or if compacted.
+
+        Args:
+            is_shared: the event still waits for other watchers, so cache the result.
+        """
+        if event.create_revision == event.mod_revision or event.mod_revision < 2:
+            return None
+        key, revision = event.key, event.mod_revision - 1
+        cache, store = self._undelivered.previous_pairs, self._store
+        if revision >= store.compact_revision and (pair := cache.get(key, revision)):
+            return pair
+        try:
+            pairs = store.read().range(RangeQuery(key=key, revision=revision)).kvs
+        except (CompactedError, FutureRevisionError):
+            # FutureRevisionError: the store was emptied for a leader's snapshot.
+            return None
+        pair = bytes(pairs[0]) if pairs else None
+        if pair and is_shared:
+            cache.add(key, revision, pair)
+        return pair
+
+    # Steps
+
+    def step_backlog(self) -> None:
+        """Count or free part of a very large batch; call this while `has_backlog`."""
+        self._undelivered.step_backlog()
+
+    def step_progress(self) -> None:
+        """Send the progress ticks that are due. Cost: O(1) if none is due."""
+        for stream in self._ticks.take_due(self._clock.monotonic_s()):
+            stream.tick_progress()
+
+    def take_cost(self) -> int:
+        """Return the step items that watchers added to writes since the last call."""
+        items, self._costs.items = self._costs.items, 0
+        return items
+
+    # Deprecated
+
+    def collect(self) -> None:
+        """Do nothing: each revision is sent as it happens."""
+        warn("WatchableStore.collect", "remove the call")
+
+    def flush(self) -> None:
+        """Do nothing: each revision is sent as it happens."""
+        warn("WatchableStore.flush", "remove the call")
+
+    # Accounts
+
+    def statistics(self) -> WatchStatistics:
+        """Return the current counts. Cost: O(1)."""
+        places, waiting = self._places, self._undelivered
+        synced, unsynced = len(places.synced), places.unsynced_count
+        slow = unsynced + places.victim_count
+        return WatchStatistics(
+            stream_count=len(self._ticks),
+            watcher_count=synced + slow,
+            range_watcher_count=places.range_watcher_count,
+            watched_key_count=places.synced.key_count,
+            watcher_key_bytes=places.key_bytes,
+            synced_count=synced,
+            unsynced_count=unsynced,
+            victim_count=places.victim_count,
+            slow_watcher_count=slow,
+            compacted_count=places.compacted_count,
+            pending_control_count=waiting.control_count,
+            pending_response_count=waiting.response_count,
+            pending_event_count=waiting.pending_event_count,
+            pending_event_bytes=waiting.pending_event_bytes,
+            victim_event_count=waiting.victim_event_count,
+            victim_event_bytes=waiting.victim_event_bytes,
+            held_event_count=waiting.held_event_count,
+            held_event_bytes=waiting.held_event_bytes,
+            events_total=waiting.events_total,
+        )

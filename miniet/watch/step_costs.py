@@ -1,0 +1,60 @@
+"""`StepCosts`: makes a step of applying end sooner when watchers have much to do.
+
+etcd sends and catches up while it applies entries. miniet does so between two steps, so
+it adds that work to the items of the write that causes it; see `miniet.steps`.
+"""
+
+from typing import Final
+
+from miniet.mvcc import Event
+from miniet.steps import cost, step_items
+from miniet.watch.event_batch import WATCHERS_PER_ITEM
+from miniet.watch.undelivered import Undelivered, exceeds_step
+from miniet.watch.watcher import Batches
+from miniet.watch.watcher_places import WatcherPlaces
+
+# While watchers are unsynced, writing an event costs this many times the step items of
+# reading it. So the passes over history outrun the writes.
+_CATCH_UP_LEAD: Final = 4
+
+
+class StepCosts:
+    """Counts the step items that writes owe, in `items`."""
+
+    def __init__(self, places: WatcherPlaces, undelivered: Undelivered) -> None:
+        self._places = places
+        self._undelivered = undelivered
+        self._count_before = self._bytes_before = 0
+        self.items = 0
+
+    def add_write(self, events: list[Event]) -> None:
+        """Add the `lead_cost` of a transaction's events."""
+        if self._places.unsynced:
+            self.items += sum(map(self.lead_cost, events))
+
+    def lead_cost(self, event: Event) -> int:
+        """Return the items that keep a write slower than the catch-up."""
+        return _CATCH_UP_LEAD * cost(1, len(event.kv)) if self._places.unsynced else 0
+
+    def end_step(self) -> None:
+        """End the step after this write, so that the streams can send."""
+        self.items = step_items()
+
+    def sending(self, batches: Batches) -> "StepCosts":
+        """Return a context that adds the cost of the events that are queued in it.
+
+        If the batches have too many events for one step, `Undelivered` counts later.
+        """
+        event_count = sum(map(len, set(batches.values())))
+        self._undelivered.defers = exceeds_step(event_count)
+        return self
+
+    def __enter__(self) -> None:
+        self._count_before = self._undelivered.pending_event_count
+        self._bytes_before = self._undelivered.pending_event_bytes
+
+    def __exit__(self, kind: object, error: object, traceback: object) -> None:
+        waiting = self._undelivered
+        waiting.defers = False
+        count = (waiting.pending_event_count - self._count_before) // WATCHERS_PER_ITEM
+        self.items += cost(count, waiting.pending_event_bytes - self._bytes_before)
