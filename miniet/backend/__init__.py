@@ -3,7 +3,7 @@
     mvcc, lease, ... ──put, append, delete──► BatchTx ──┐ one write transaction,
                      ◄──get, range─────────── BatchTx ◄─┤ open all the time
                                                         │
-    driver ──step_commit (100 ms or 10,000 operations)──┤ commit: pages, sync,
+    driver ──step_commit (by time, count or size)───────┤ commit: pages, sync,
                                                         ▼         meta page, sync
     hash, snapshot ◄──get, range── ReadTx ◄──────── member/snap/db
 
@@ -38,6 +38,7 @@ also in the process's resident set, as part of the memory map, until the kernel 
 the memory.
 
 Differences from etcd.
+- Large values are committed before the timer (`Committer.is_due`).
 - No read and write buffers: LMDB can read its own open transaction. bbolt's readers
   cannot, so etcd has buffers and copies them for each read; their effect on a Go heap
   is estimated from `uncommitted_operation_count` and `uncommitted_bytes`.

@@ -318,7 +318,7 @@ class Backend:
         self._begin()
 
     def step_commit(self, now_s: float) -> bool:
-        """Commit if `batch_interval_s` or `batch_limit` is reached.
+        """Commit at `batch_interval_s`, `batch_limit` or `Committer.is_due`.
 
         Do nothing while a commit runs in the background.
 

@@ -17,7 +17,8 @@ Compaction deletes records, and later commits reuse their pages. The file never 
 defragmentation replaces it with a copy that has no free pages.
 
 `batch_tx.py` collects the writes of many requests in one transaction, and `backend.py`
-commits it every 100 ms. Until then, the write-ahead log protects them from a crash.
+commits it every 100 ms, or sooner if it is large (`Backend.step_commit`). Until then,
+the write-ahead log protects the writes from a crash.
 """
 
 import os

@@ -1,4 +1,7 @@
-"""`Undelivered`: counts of all events that wait in streams or with victims."""
+"""`Undelivered`: counts the events that wait in streams or with victims.
+
+It also frees very large batches in steps, and empties the cache of `prev_kv` reads.
+"""
 
 from collections import deque
 from typing import Final

@@ -117,6 +117,15 @@ def test_what_survives_a_crash_at_each_stage(release):
         assert (pair.value, pair.mod_revision) == (b"value", revision)
 
 
+def test_large_values_wait_for_the_timer_like_others(release):
+    commits = "etcd_disk_backend_commit_duration_seconds_count"
+    flags = "--backend-batch-interval=1h", "--snapshot-count=1000"  # snapshots commit
+    with running(release, *flags) as etcds:
+        before = metric(etcds.leader, commits)
+        put(etcds.client, b"foo", MIB, 12)
+        assert metric(etcds.leader, commits) == before
+
+
 def test_restart_starts_a_ttl_again_and_expiry_is_a_write(release):
     with running(release) as etcds:
         member, client = etcds.leader, etcds.client

@@ -107,6 +107,24 @@ def test_burst_gives_one_response_per_revision(
     run(scenario)
 
 
+def test_one_revision_with_more_responses_than_fit_makes_victims_of_a_fast_client():
+    async def scenario(server, protocols):
+        watch, most = server._driver.engine.watch, []
+        protocols.append(connect(server, 130))
+        await until(lambda: watch.statistics().synced_count == 130)
+
+        def notify(revision, events):
+            watch.notify(revision, events)
+            most.append(watch.statistics().victim_count)
+
+        server._driver.engine.store.on_changes = notify
+        await write(server)
+        await until(lambda: watch.statistics().events_total == 130)
+        assert (most, watch.statistics().victim_count) == ([2], 0)
+
+    run(scenario)
+
+
 def test_client_without_room_delays_no_write():
     async def scenario(server, protocols):
         watch = server._driver.engine.watch
