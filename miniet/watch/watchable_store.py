@@ -116,9 +116,10 @@ class WatchableStore(WatchRegistry):
         self._told_revision = revision
         if not batches:
             return
+        synced = WatcherState.SYNCED  # the lookup is slow in Python 3.11
         with self._costs.sending(batches):
             for watcher, batch in batches.items():
-                if watcher.state is not WatcherState.SYNCED:  # it left since the match
+                if watcher.state is not synced:  # it left since the match
                     continue
                 if not watcher.send(revision, batch):
                     watcher.min_revision = revision + 1
