@@ -1,6 +1,7 @@
 """The large graph: etcd's RSS under a load that is too large to run.
 
 One client overwrites one key, and then compacts and defragments, as in `make demo`.
+The graph of the sliders ends with a restart, which a limit must also allow.
 """
 
 from collections.abc import Iterator, Mapping
@@ -13,7 +14,7 @@ from typing import Any, Final, Self
 from miniet.clock import ManualClock
 from miniet.engine.compactor import PeriodicCompactor
 from miniet.explore.fields import Fields
-from miniet.explore.rss import graph_points, rss_range
+from miniet.explore.rss import SPREAD, graph_points, rss_range
 from miniet.predict import profile_of
 from miniet.predict.planned_member import BOOT_ENTRIES
 from miniet.predict.raft_log import SNAPSHOT_COUNT, LogLength, log_flags
@@ -26,6 +27,7 @@ _SLICES: Final = 150
 """A graph has a few points in each of these, however many collections there are."""
 _QUOTA_SHARE: Final = 1.25
 """Room for a file that grows more than the simulated one."""
+_LATER: Final = ("compact", "defragment", "restart")
 
 
 @dataclass(frozen=True, slots=True)
@@ -116,7 +118,9 @@ class Settings:
 
 
 @lru_cache(maxsize=32)
-def project(settings: Settings, release: str = DEFAULT_RELEASE) -> dict[str, Any]:
+def project(
+    settings: Settings, release: str = DEFAULT_RELEASE, *, has_restart: bool = False
+) -> dict[str, Any]:
     """Simulate the load, and return its graph and flags as JSON values."""
     profile, size = profile_of(release), settings.value_bytes
     flags = settings.raft_flags(profile.release)
@@ -127,18 +131,27 @@ def project(settings: Settings, release: str = DEFAULT_RELEASE) -> dict[str, Any
     simulation.samples.clear()
     stages = [_thinned(list(_put(simulation, settings)))]
     quota = ceil(_QUOTA_SHARE * simulation.file.size / _GIB) * _GIB
+    simulation.write(0)  # the compaction's entry
     simulation.compact(size)
     stages.append([stages[-1][-1], *_new_samples(simulation)])
     simulation.defragment(size, 1)
     stages.append([stages[-1][-1], *_new_samples(simulation)])
+    worst = []
+    if has_restart:
+        stages.append(_restart(simulation, size))
+        # Just before a snapshot on disk, the WAL has the most entries to read.
+        count = min(settings.puts, rule.snapshot_count)
+        worst = _restart(simulation, size, count * simulation.entry_bytes(size))
 
     rows = [graph_points(samples) for samples in stages]
+    needed = max(_unreclaimable(point) for row in rows for point in row)
+    at_worst = max(map(_unreclaimable, graph_points(worst))) if worst else 0
     is_killed = bool(settings.limit_bytes) and _confine(rows, settings.limit_bytes)
     end = next(row for row in reversed(rows) if row)[-1]
     pace = write_seconds(size)
     puts = f"{counted(settings.puts, 'put')} of {_size(size)}"
     shares = {f"{puts} in {duration(settings.puts * pace)}": 4}  # of the width
-    shares |= {"compact": 1, "defragment": 1}
+    shares |= dict.fromkeys(_LATER[: len(rows) - 1], 1)
     return {
         "title": f"Simulated RSS of etcd {release}, with one key",
         "rss": rss_range(end["parts"]),
@@ -148,7 +161,9 @@ def project(settings: Settings, release: str = DEFAULT_RELEASE) -> dict[str, Any
         ],
         "limit_bytes": settings.limit_bytes,
         "is_killed": is_killed,
-        "outcome": _outcome(settings, rows, is_killed=is_killed),
+        "outcome": _killed(settings, rows, needed)
+        if is_killed
+        else _survived(settings.limit_bytes, needed, at_worst),
         "command": _command(settings, flags, quota),
     }
 
@@ -169,6 +184,13 @@ def _put(simulation: Simulation, settings: Settings) -> Iterator[Sample]:
                 compactor.succeeded(compacted := due)
         if done % ceil(settings.puts / _SLICES) == 0 or done == settings.puts:
             yield from _new_samples(simulation)
+
+
+def _restart(
+    simulation: Simulation, stored: int, log_bytes: float | None = None
+) -> list[Sample]:
+    simulation.restart(stored, log_bytes)
+    return _thinned(_new_samples(simulation))
 
 
 def _new_samples(simulation: Simulation) -> list[Sample]:
@@ -231,20 +253,38 @@ def _between(
     return before | {"x": x, "parts": parts, "is_collection": False}
 
 
-def _outcome(
-    settings: Settings, rows: list[list[dict[str, Any]]], *, is_killed: bool
-) -> str:
-    """Say what the limit does."""
-    puts, *later = rows
-    if is_killed:
-        put = int(float(f"{puts[-1]['x'] * settings.puts:.2g}"))
-        when = "after the puts" if any(later) else f"near put {number(max(1, put))}"
-        return f"OOM-killed {when}: no mapped pages are left to reclaim."
-    points = [point for row in rows for point in row]
-    needed = rough_size(max(map(_unreclaimable, points)))
-    if any(sum(each["parts"].values()) == settings.limit_bytes for each in points):
-        return "Not killed: the kernel reclaims mapped pages, and the rest fits."
-    return f"Without the mapped pages, which can be reclaimed, it needs {needed}."
+def _killed(settings: Settings, rows: list[list[dict[str, Any]]], needed: int) -> str:
+    """Say when the member is killed."""
+    put = int(float(f"{rows[0][-1]['x'] * settings.puts:.2g}"))
+    times = (
+        f"near put {number(max(1, put))}",
+        "during the compaction",
+        "during the defragmentation",
+        "at every restart",
+    )
+    when = times[sum(map(bool, rows)) - 1]
+    if needed < SPREAD * settings.limit_bytes:
+        return f"OOM-killed {when}, but it is close: a real etcd may survive."
+    return f"OOM-killed {when}: no mapped pages are left to reclaim."
+
+
+def _survived(limit: int, needed: int, at_worst: int) -> str:
+    """Say how much room is left.
+
+    Args:
+        needed: the most memory in the graph that cannot be reclaimed.
+        at_worst: the same for a restart at the worst moment; 0 without a restart.
+    """
+    most = max(needed, at_worst)
+    about = f"about {rough_size(most)}"
+    if not limit:
+        also = ", also for a restart" if at_worst else ""
+        return f"Without the reclaimable mapped pages, it needs {about}{also}."
+    if at_worst > limit:
+        return f"Not killed here, but a restart just before a snapshot needs {about}."
+    if SPREAD * most > limit:
+        return f"Not killed, but it is close: it needs {about}, and real runs vary."
+    return f"Not killed, even by a restart: it needs {about} besides mapped pages."
 
 
 def _command(settings: Settings, flags: Mapping[str, int], quota: int) -> str:

@@ -48,5 +48,6 @@ class Projector:
 
 if __name__ == "__main__":
     for line in sys.stdin:
-        sys.stdout.write(json.dumps(project(Settings(**json.loads(line)))) + "\n")
+        graph = project(Settings(**json.loads(line)), has_restart=True)
+        sys.stdout.write(json.dumps(graph) + "\n")
         sys.stdout.flush()

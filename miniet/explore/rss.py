@@ -15,7 +15,7 @@ from miniet.predict.simulation import Sample, Simulation
 from miniet.releases import LogPosition, Truncation
 from miniet.server.rpc.statistics import ServerStatistics
 
-_SPREAD: Final = 1.25
+SPREAD: Final = 1.25
 """RSS is within this factor of the simulation's in more than nine readings of ten."""
 _READS_MAX: Final = 1_000
 
@@ -56,7 +56,7 @@ class Rss:
 def rss_range(parts: dict[str, int]) -> dict[str, Any]:
     """Return RSS with its range and its parts, as JSON values."""
     likely = sum(parts.values())
-    low, high = round(likely / _SPREAD), round(likely * _SPREAD)
+    low, high = round(likely / SPREAD), round(likely * SPREAD)
     return {"low": low, "likely": likely, "high": high, "parts": parts}
 
 

@@ -119,7 +119,7 @@ def _write_page(endpoint: str) -> str:
     data = {
         "lessons": {name: lesson.describe() for name, lesson in LESSONS.items()},
         "controls": Settings().describe_controls(),
-        "projection": project(Settings()),
+        "projection": project(Settings(), has_restart=True),
         "isTraced": not is_compiled(),
     }
     return Template(bundle.read_asset("explore.html", "miniet.explore")).substitute(

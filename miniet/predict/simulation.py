@@ -36,6 +36,8 @@ STARTUP_BYTES = 6 * MIB
 """Garbage of a startup. Fitted."""
 WAL_COPIES = 4
 """A restart reads its WAL twice, and makes a record and an entry of each value."""
+WAL_HELD_BYTES = 16 * MIB
+"""The most of those records that survive a collection, beside the entries. Fitted."""
 PIECES = 4
 """Most allocations are many objects, so a collection can fall in the middle of one."""
 SAMPLES_MAX = 600
@@ -83,8 +85,13 @@ class Simulation:
         self._gogc = gogc
         self._forced_count = 0  # collections in a row without an allocation
         self._log: deque[tuple[int, float]] = deque()  # index and size
+        self._dropped: list[tuple[int, float]] = []  # since the last snapshot on disk
         self._allocated = self._wal_bytes = self._idle_s = 0.0
         self._start()
+
+    def entry_bytes(self, size: float) -> float:
+        """Return the heap that the raft log needs for a value of `size`."""
+        return size_class(size + REQUEST_BYTES, self._profile.go)
 
     # ---- requests
 
@@ -94,7 +101,7 @@ class Simulation:
         if self.is_leader:  # it also holds a message for each follower
             copies, held = fitted.PUT_COPIES, held + self._peer_count
         index = self.position.applied_index + 1
-        entry = size_class(size + REQUEST_BYTES, self._profile.go)
+        entry = self.entry_bytes(size)
         self._log.append((index, entry))
         self._live["raft_log"] += entry
         self._wal_bytes += size
@@ -170,14 +177,26 @@ class Simulation:
         self.file.replace(size, is_defragmented=False)
         self._allocate(stored)
 
-    def restart(self, stored: float) -> None:
-        """Start a new process, which reads its WAL and every record of its backend."""
+    def restart(self, stored: float, log_bytes: float | None = None) -> None:
+        """Start a new process, which reads its WAL and every record of its backend.
+
+        Args:
+            log_bytes: to read in place of the entries since the last snapshot on disk.
+        """
+        self._log.extendleft(reversed(self._dropped))
+        self._live["raft_log"] += sum(size for _, size in self._dropped)
         self._truncate(self.position.disk_index + 1)
-        log_bytes = self._live["raft_log"]
+        self._dropped.clear()
+        if log_bytes is None:
+            log_bytes = self._live["raft_log"]
         self.file.open()
         self._start()
-        self._allocate(WAL_COPIES * log_bytes, held=2 * log_bytes)
-        self._live["raft_log"], self._in_flight = log_bytes, 0
+        pieces = max(PIECES, ceil(PIECES * log_bytes / WAL_HELD_BYTES))
+        held = min(log_bytes, WAL_HELD_BYTES) / pieces
+        for _ in range(pieces):
+            self._live["raft_log"] += log_bytes / pieces
+            self._allocate(WAL_COPIES * log_bytes / pieces, held=held, pieces=1)
+        self._in_flight = 0
         self._allocate(stored)
 
     def idle(self, seconds: float) -> None:
@@ -272,14 +291,18 @@ class Simulation:
         self._allocate(SNAPSHOT_BYTES)
         if not self.is_log_held:
             self.sample()
-            self._truncate(self._rule.first_kept(index))
+            self._dropped += self._truncate(self._rule.first_kept(index))
             self.sample()
+        if index >= self._rule.due_on_disk(self.position.disk_index):
+            self._dropped.clear()
 
-    def _truncate(self, first_kept: int) -> None:
-        """Drop entries. They are garbage now, so RSS does not change."""
+    def _truncate(self, first_kept: int) -> list[tuple[int, float]]:
+        """Drop and return entries. They are garbage now, so RSS does not change."""
+        dropped = []
         while self._log and self._log[0][0] < first_kept:
-            _, size = self._log.popleft()
-            self._live["raft_log"] = max(0, self._live["raft_log"] - size)
+            dropped.append(self._log.popleft())
+            self._live["raft_log"] = max(0, self._live["raft_log"] - dropped[-1][1])
+        return dropped
 
     def _empty_buffers(self) -> None:
         """A commit without puts drops the buffers."""

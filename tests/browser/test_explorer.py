@@ -8,6 +8,7 @@ from random import Random
 import pytest
 
 from miniet.client import EtcdClient
+from miniet.explore.lessons import LESSONS
 from miniet.explore.server import ExploreServer
 from miniet.pb import rpc_pb2
 from tests.browser.explorer_page import DESKTOP, PHONE, ExplorerPage
@@ -23,6 +24,7 @@ MARKUP = "<img src=x onerror=console.log(1)>"
 PUT = "put foo 1.0 MiB"
 PUTS = [f"{PUT} rev {revision}" for revision in range(2, 6)]
 RECORDS = ".record:not(.ghost)"
+SLIDERS_STEP = [step.focus for step in LESSONS["raft-log"].steps].index("controls") + 1
 
 
 @pytest.fixture(scope="module")
@@ -165,6 +167,26 @@ def test_sliders_change_the_graph_from_free_play(explorer):
     assert explorer.fits_width()
     page.get_by_role("button", name="Try settings").click()
     expect(page.locator("#diagram")).to_be_visible()
+
+
+@pytest.mark.parametrize("place", ["settings", f"raft-log/{SLIDERS_STEP}"])
+def test_reload_and_link_keep_the_sliders(explorer, url, place):
+    page, link = explorer.page, f"{url}#{place}?catch_up=100&limit_bytes=1GiB"
+    page.goto("about:blank")
+    page.goto(f"{url}#{place}?puts=unknown&catch_up=100")
+    expect(page).to_have_url(f"{url}#{place}?catch_up=100")
+    explorer.slide("Memory limit", "Home", *["ArrowRight"] * 4)
+    expect(page).to_have_url(link)
+    page.reload()
+    expect(page.locator(".ceiling")).to_have_text("limit 1 GiB")
+    expect(page.locator("#projection .column").last).to_have_text("restart")
+    expect(page.locator("#settings pre")).to_contain_text("--snapshot-count=100 ")
+    explorer.next()
+    expect(page.locator("#controls")).to_be_hidden()
+    assert "?" not in page.url
+    page.go_back()
+    expect(page.locator(".ceiling")).to_be_visible()
+    expect(page).to_have_url(link)
 
 
 @pytest.mark.parametrize(("lesson", "step"), [("raft-log", 4), ("range", 4)])

@@ -1,8 +1,8 @@
 // The sliders of the large graph. The server simulates each setting.
 "use strict";
 
-/** Return the graph for the sliders. It needs `call` and `show` of explore.js. */
-const tunedProjection = (() => {
+/** The sliders and their graph. They need `call`, `show` and `showUrl` of explore.js. */
+const sliders = (() => {
   /** The axis stays while the graph fills this share of it, so that a change can be seen. */
   const FILLED_SHARE_MIN = 0.2;
   const form = byId("controls");
@@ -21,12 +21,15 @@ const tunedProjection = (() => {
       if (result.error) continue;
       const [needed, kept] = [Math.max(highestOf(result.history), result.limit_bytes), projection.highest];
       projection = { ...result, highest: needed <= kept && needed >= FILLED_SHARE_MIN * kept ? kept : needed };
-      show(state);
+      if (state) show(state);
     }
+    if (!actionCount) showUrl("replaceState");
     form.ariaBusy = false;
   }
 
-  for (const [name, { label, values, position }] of Object.entries(report.controls)) {
+  const controls = Object.entries(report.controls);
+  const inUrl = (value) => value.replace(/[ ,]/g, "");
+  for (const [name, { label, values, position }] of controls) {
     const slider = element("input", { type: "range", name, max: values.length - 1, value: position, ariaLabel: label });
     const shown = element("strong");
     const read = () => (settings[name] = shown.textContent = slider.ariaValueText = values[slider.value]);
@@ -35,5 +38,21 @@ const tunedProjection = (() => {
     form.append(element("label", {}, label, shown, slider));
   }
 
-  return () => projection;
+  /** The settings that differ from the defaults, such as `?puts=2000&limit_bytes=1GiB`. */
+  function query() {
+    const changed = controls.filter(([name, { values, position }]) => settings[name] !== values[position]);
+    return changed.map(([name], index) => `${index ? "&" : "?"}${name}=${inUrl(settings[name])}`).join("");
+  }
+
+  /** Move the sliders to a query's settings. One that is missing or unknown gets its default. */
+  function follow(text) {
+    const wanted = new URLSearchParams(text);
+    for (const [name, { values, position }] of controls) {
+      const index = values.map(inUrl).indexOf(wanted.get(name));
+      form[name].value = index < 0 ? position : index;
+      form[name].oninput();
+    }
+  }
+
+  return { projection: () => projection, query, follow };
 })();

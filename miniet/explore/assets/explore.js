@@ -4,6 +4,7 @@
 const POLL_MS = 300;
 const DISCONNECTED = "miniet explore has stopped. Run it again, and open the URL that it prints.";
 const EXPERIMENT = "#experiment";
+const SETTINGS = "#settings";
 const HEAP_PARTS = ["raft_log", "index", "leases", "watchers", "server"];
 const ALARMS = {
   NOSPACE: "the backend reached its quota, and puts are rejected until you run etcdctl alarm disarm",
@@ -66,12 +67,19 @@ async function poll() {
 
 function showUrl(method) {
   if (!state) return;
-  const hash = state.position === null ? EXPERIMENT : `#${state.lesson}${state.position ? `/${state.position}` : ""}`;
+  const place = state.position === null ? EXPERIMENT : `#${state.lesson}${state.position ? `/${state.position}` : ""}`;
+  const hash = (isTuning ? SETTINGS : place) + (byId("controls").hidden ? "" : sliders.query());
   if (hash !== location.hash) history[method](null, "", hash);
 }
 
-function followUrl({ hash }) {
+function followUrl(url) {
+  const [hash, query] = url.hash.split("?");
   if (!hash) return;
+  if (query) sliders.follow(query);
+  if (hash === SETTINGS) {
+    isFreePlay = isTuning = true;
+    return state && show(state);
+  }
   const [lesson, step = ""] = hash.slice(1).split("/");
   act(hash === EXPERIMENT ? { action: "show", row: "" } : { action: "open", lesson, step });
 }
@@ -161,7 +169,7 @@ function showGraph(step, isSubject) {
   const hasControls = isTuning || step?.focus === "controls";
   // A lesson's own projections have one scale, so that they can be compared.
   const highest = highestOf(lesson().steps.flatMap((each) => each.projection?.history ?? []));
-  const projection = hasControls ? tunedProjection() : step?.projection && { ...step.projection, highest };
+  const projection = hasControls ? sliders.projection() : step?.projection && { ...step.projection, highest };
   const isLarge = Boolean(projection) || isSubject;
   drawRss(byId("rss"), byId("projection"), state, { projection, isLarge, focus: step?.focus });
   document.body.classList.toggle("projected", Boolean(projection));
@@ -373,12 +381,14 @@ function showLesson() {
 byId("everything").onclick = () => {
   [isFreePlay, isTuning] = [!isFreePlay, false];
   show(state);
+  showUrl("replaceState");
   scrollHistory();
 };
 
 byId("tune").onclick = () => {
   isTuning = !isTuning;
   show(state);
+  showUrl("pushState");
   showFocus();
 };
 

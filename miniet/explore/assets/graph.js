@@ -165,7 +165,8 @@ const rssGraph = (() => {
     const columns = layOut(rows, isLarge, limit.isKilled);
     const runs = runsOf(columns);
     // Layers are named where they are level, or beside the kill.
-    const level = shown === undefined ? columns.at(-1).points[0] : columns.find(({ row }) => row === shown)?.points.at(-1);
+    const lastLevel = columns.findLast(({ text }) => text !== "restart");
+    const level = shown === undefined ? lastLevel.points[0] : columns.find(({ row }) => row === shown)?.points.at(-1);
     const labelled = limit.isKilled ? runs.flat().at(-1) : level;
     const marks = runs.flat().filter((point) => point.is_collection);
     const plot = element(

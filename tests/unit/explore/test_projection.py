@@ -98,7 +98,8 @@ def test_command_has_the_flags_and_the_quota_that_the_load_needs():
 def test_child_process_returns_the_same_graph_until_it_ends():
     projector = Projector()
     try:
-        assert json.loads(projector.project(drawn(1))) == project(drawn(1))
+        graph = project(drawn(1), has_restart=True)
+        assert json.loads(projector.project(drawn(1))) == graph
         projector._process.kill()
         with pytest.raises(MinietError, match="the simulation has stopped"):
             projector.project(drawn(1))
