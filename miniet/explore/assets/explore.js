@@ -75,13 +75,13 @@ function showUrl(method) {
 function followUrl(url) {
   const [hash, query] = url.hash.split("?");
   if (!hash) return;
-  if (query) sliders.follow(query);
+  const [lesson, step = ""] = hash.slice(1).split("/");
   if (hash === SETTINGS) {
     isFreePlay = isTuning = true;
-    return state && show(state);
-  }
-  const [lesson, step = ""] = hash.slice(1).split("/");
-  act(hash === EXPERIMENT ? { action: "show", row: "" } : { action: "open", lesson, step });
+    if (state) show(state);
+  } else act(hash === EXPERIMENT ? { action: "show", row: "" } : { action: "open", lesson, step });
+  // Last, because the sliders write the present place back into the URL.
+  if (query) sliders.follow(query);
 }
 
 const pause = () => new Promise((resolve) => setTimeout(resolve, POLL_MS));
