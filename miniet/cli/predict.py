@@ -258,27 +258,35 @@ def command(
         else:
             subject = _Load.of(workload_file, given, emulate, flags, peers)
         if wants_limit:
-            limit, observed = subject.limits(listing_clients, write_rate)
+            limits = subject.limits(listing_clients, write_rate)
         else:
             forecasts = list(subject.forecasts())
     except (ValueError, OSError, MinietError) as error:
         give_up(error)
-    name = subject.profile.name
     if wants_limit:
-        title = f"Memory limit for {subject.title}"
-        page = limit_page(
-            title, limit, listing_clients=listing_clients, observed=observed
-        )
-        document = {"profile": name, "limit": to_json(limit)}
-        document["limit_for_observed_workload"] = to_json(observed)
-        if isinstance(subject, _Captured) and (note := subject.why_no_limit()):
-            page = Document(title, [Paragraph(note)])
-            document["notes"] = [f"{note} `limit` is only a lower bound."]
+        page, document = _limit_report(subject, limits, listing_clients)
     else:
         title = f"Predicted memory of {subject.title}"
         page = forecast_page(title, forecasts, subject.flags)
-        document = {"profile": name, "stages": to_json(forecasts)}
+        document = {"profile": subject.profile.name, "stages": to_json(forecasts)}
     _show(subject, page, document, as_json=as_json)
+
+
+def _limit_report(
+    subject: "_Load | _Captured", limits: "_Limits", listing_clients: int
+) -> tuple[Document, dict[str, Any]]:
+    limit, observed = limits
+    title = f"Memory limit for {subject.title}"
+    page = limit_page(title, limit, listing_clients=listing_clients, observed=observed)
+    document = {
+        "profile": subject.profile.name,
+        "limit": to_json(limit),
+        "limit_for_observed_workload": to_json(observed),
+    }
+    if isinstance(subject, _Captured) and (note := subject.why_no_limit()):
+        page = Document(title, [Paragraph(note)])
+        document["notes"] = [f"{note} `limit` is only a lower bound."]
+    return page, document
 
 
 def _show(
