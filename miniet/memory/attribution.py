@@ -11,11 +11,12 @@ block, because components follow two rules: copy incoming data that another comp
 made, and let no other component append to your containers.
 `tests/memory/test_boundaries.py` checks every component. These are all exceptions:
 
+`mvcc/range_query.py` counts for the server, which holds the values that a range has
+read until it has put them into a response.
+
 Shared payload is attributed once, to the component that made it. `SHARED` names the
 component that keeps it, and the count that shows it:
 
-- mvcc makes a txn's results and previous key-value pairs; the server holds them
-  until it has put them into a response.
 - watch makes the events of the last response taken from a watch stream; the server
   holds them until the client has read them.
 - mvcc makes the revision numbers of a waiting event; watch keeps them. They take up
@@ -76,12 +77,6 @@ class SharedPayload:
 
 
 SHARED = (
-    SharedPayload(
-        "key-value pairs in a txn response",
-        Component.MVCC,
-        Component.SERVER,
-        "response_in_flight_bytes",
-    ),
     SharedPayload("watch events being sent", Component.WATCH, Component.SERVER),
     SharedPayload(
         "revision numbers of queued watch events",

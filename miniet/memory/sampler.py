@@ -193,6 +193,11 @@ class Sampler:
                     sample = self._measured(counts, traced, is_usual=is_tick)
             else:
                 sizes = {c: estimate[c] + nearest.offsets[c] for c in _COMPONENTS}
+                # A response that was measured while it was built is now counted.
+                fall_bytes = nearest.unexplained_bytes - unexplained
+                if fall_bytes >= tolerance_bytes:
+                    built_bytes = max(nearest.offsets[Component.SERVER], 0)
+                    sizes[Component.SERVER] -= min(fall_bytes, built_bytes)
                 sample = self._sample_of(counts, sizes, is_measured=False)
             self._add(sample, statistics)
 

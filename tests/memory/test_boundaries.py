@@ -274,13 +274,18 @@ def answered_pairs(member: DrivenMember) -> Callable[[], object]:
     return lambda: member.engine.store.read().range(query).own()
 
 
+@pytest.mark.extended
+def test_values_of_a_range_count_for_the_request(member: DrivenMember) -> None:
+    found = growth(answered_pairs(member))
+    assert share(found, Component.SERVER) >= SHARE_MIN, found.bytes_by_component
+
+
 def events_being_sent(member: DrivenMember) -> Callable[[], object]:
     stream_of = undelivered_events(member)
     return lambda: stream_of().take(1_000)  # type: ignore[attr-defined]
 
 
 SHARED_LOADS: dict[str, Load] = {
-    "key-value pairs in a txn response": answered_pairs,
     "watch events being sent": events_being_sent,
 }
 SHARED = {shared.what: shared for shared in attribution.SHARED}

@@ -1,0 +1,92 @@
+"""The timeline of a trace shows each rise and fall, and names its cause."""
+
+import asyncio
+import io
+import sys
+from collections import Counter
+
+import pytest
+
+import miniet
+from miniet.demo import five_structures
+from miniet.memory.samples import COUNT_MAX, HEAP, Sample, Samples
+from miniet.units import MIB
+
+pytestmark = pytest.mark.traced
+
+
+def marks(trace):
+    return {m for text in trace.timeline["mark"] for m in text.split("; ") if m}
+
+
+@pytest.fixture(scope="module")
+def tour():
+    return five_structures.measure()  # with process=True
+
+
+@pytest.mark.extended
+def test_each_structure_grows_and_is_freed(tour):
+    rows = five_structures.table(tour.timeline).splitlines()[1:]
+    assert len(rows) == 6
+    for row in rows:
+        grown, freed = (float(word) for word in row.split() if word[0] in "+-")
+        assert grown > 0.04, row
+        assert -freed > grown / 2, row
+
+
+@pytest.mark.extended
+def test_server_marks_what_caused_each_turn(tour):
+    assert marks(tour) >= {
+        "log truncation",
+        "compaction",
+        "defragmentation",
+        "lease expiry",
+        "watcher falls behind",
+        "watcher closes",
+        "large response",
+    }
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("encoding", ["utf-8", "ascii"])
+def test_table_fits_80_columns(tour, encoding, monkeypatch):
+    monkeypatch.setattr(sys, "stdout", io.TextIOWrapper(io.BytesIO(), encoding))
+    text = str(tour)
+    assert max(map(len, text.splitlines())) <= 80
+    assert text.isascii() == (encoding == "ascii")
+
+
+@pytest.mark.extended
+def test_large_response_is_counted_once():
+    with miniet.Server() as etcd:
+        etcd.load({f"/large/{n}": bytes(MIB) for n in range(60)})
+        client = etcd.client()
+        with etcd.trace_memory() as trace:
+            client.range("/large/", prefix=True)
+    highest = max(trace.timeline["connections, requests"])
+    assert highest == pytest.approx(trace.peak_bytes, rel=0.1)
+
+
+@pytest.mark.extended
+def test_mark_is_measured_on_an_async_server():
+    async def traced():
+        async with miniet.AsyncServer() as etcd, etcd.trace_memory() as trace:
+            await etcd.load({"key": bytes(MIB)})
+            trace.mark("loaded")
+        return trace
+
+    timeline = asyncio.run(traced()).timeline
+    place = timeline["mark"].index("loaded")
+    assert timeline["is_measured"][place]
+    assert timeline["raft log"][place] == pytest.approx(MIB, rel=0.05)
+
+
+def test_thinning_keeps_the_peak_and_the_marks():
+    samples = Samples()
+    for n in range(10 * COUNT_MAX):
+        size_bytes = MIB if n == 777 else n % 13
+        labels = Counter(["compaction"] if n % 100 == 50 else [])
+        samples.add(Sample(n / 100, {HEAP: size_bytes}, True, labels))
+    assert len(samples.all) <= COUNT_MAX
+    assert max(samples.series(HEAP)) == MIB
+    assert sum(each.marks["compaction"] for each in samples.all) == COUNT_MAX // 10
