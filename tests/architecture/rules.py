@@ -110,7 +110,7 @@ ALSO_MAY_IMPORT = {"engine.request_codec": {"pb"}, "mvcc.bulk": {"pb"}}
 
 # Who may use which library. A dotted name is one module.
 ONLY_IN: dict[str, set[str]] = {
-    "asyncio": {"server", "embedded"} | COMMANDS,
+    "asyncio": {"server", "embedded", "testing.caches"} | COMMANDS,
     "grpc": {"client", "testing"} | COMMANDS,
     "uvloop": {"server"} | COMMANDS,
     **{name: {"system"} for name in ("ctypes", "fcntl", "resource")},
