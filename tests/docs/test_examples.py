@@ -55,7 +55,8 @@ def at(endpoint, command):
 
 
 def words(text):
-    """Drop numbers, units and layout, which vary between runs."""
+    """Drop numbers, units, a trace's shapes and layout, which vary between runs."""
+    text = re.sub("[▁-█]+", "#", text)
     return " ".join(re.sub(r"[-+]?\d[\d,.:]*( [KMG]?i?B\b|%)?", "#", text).split())
 
 
@@ -76,10 +77,6 @@ def test_script_output(name, tmp_path):
     printed = run(["python", "-W", "error", "-c", script.text], tmp_path)
     if "[...]" in script.output:
         assert_shows(printed, script.output)
-    elif "print(trace)" in script.text:
-        # Sizes, and so the order of the small rows, depend on the Python version.
-        found, shown = (map(words, t.splitlines()) for t in (printed, script.output))
-        assert sorted(found) == sorted(shown)
     else:
         assert printed == script.output != ""
 
@@ -102,6 +99,7 @@ def test_demo_scales_down_on_a_small_machine(monkeypatch):
     assert "Scaling down from 1,000 puts to 50." in done.stderr
     assert len(done.stderr.splitlines()) <= 5
     assert_shows(done.stdout, DEMO.output)
+    assert len(done.stdout.splitlines()) <= 45
     assert done.stdout.endswith("explore --open\n")
 
 
@@ -109,7 +107,7 @@ def test_demo_scales_down_on_a_small_machine(monkeypatch):
 @pytest.mark.timeout(300)
 def test_case_study_gives_the_demos_answer_and_a_report(tmp_path):
     line = "miniet lab run case-study --out report --scale=0.05"
-    answer = DEMO.output.partition("Next,")[0]
+    answer = DEMO.output.partition("Each structure")[0]
     assert_shows(run(line.split(), tmp_path), answer)
     assert (tmp_path / "report" / "report.html").exists()
 
