@@ -108,6 +108,8 @@ class WatchableStore(WatchRegistry):
 
     def notify(self, revision: int, events: list[Event]) -> None:
         """Pass the events of one transaction to the synced watchers of their keys."""
+        if len(events) == 1:  # the same number; a queued response then shares the int
+            revision = events[0].mod_revision
         self._costs.add_write(events)
         self._send(revision, batches_for(events, self._places.synced))
 
