@@ -32,7 +32,7 @@ from miniet.testing.etcdctl import PREAMBLE, commands
 from miniet.testing.search import EXERCISES_MIN, Finding, Search
 
 FORMAT = "miniet-check-compaction/1"
-FILE_BYTES_MAX = 8 << 20
+FILE_BYTES_MAX = 32 << 20
 HISTORIES_MAX = 100
 REQUESTS_MAX = 1000
 """Per history. A watcher, and a txn's comparisons and operations, count as one each."""

@@ -397,7 +397,7 @@ WATCHER = {"type": "OpenWatcher", "watcher_id": 1, "key": "a"}
         (with_request(DEFRAGMENT, times=1001), "more than 1,000 requests"),
         (with_request(DEFRAGMENT, histories=101), "more than 100 counterexamples"),
         (with_request(nested(9)), "nested more than 8 deep"),
-        (" " * (FILE_BYTES_MAX + 1), "larger than 8 MiB"),
+        (" " * (FILE_BYTES_MAX + 1), "larger than 32 MiB"),
     ],
     ids=lambda value: value[-30:],
 )
