@@ -45,7 +45,7 @@ def test_session(capsys):
 
 def test_readme_states_the_length_of_the_five_files():
     readme = (ROOT / "README.md").read_text("utf-8")
-    files = re.findall(r"\]\((miniet/\S+\.py)\) \|$", readme, re.MULTILINE)
+    files = re.findall(r"\[\w+\.py\]\((miniet/\S+\.py)\)", readme)
     stated = re.search(r"five files, about ([\d,]+) lines", readme)[1]
     count = sum((ROOT / file).read_text("utf-8").count("\n") for file in files)
     assert len(files) == 5

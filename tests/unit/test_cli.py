@@ -81,9 +81,9 @@ def test_help_of_the_group_names_every_command() -> None:
     assert max(map(len, result.output.splitlines())) <= 80
 
 
-def test_help_lists_the_three_main_commands_first() -> None:
+def test_help_lists_the_main_commands_first() -> None:
     names = re.findall(r"^  ([a-z]+)  ", invoke("--help").output, re.MULTILINE)
-    assert names[:3] == ["explore", "serve", "doctor"]
+    assert names[:4] == ["demo", "explore", "serve", "doctor"]
     assert sorted(names) == sorted(COMMANDS)
 
 
