@@ -114,7 +114,8 @@ def embedded(monkeypatch, etcd_factory):
 @pytest.mark.extended
 def test_search_goes_on_after_a_violation_and_saves_it_for_replay(histories, embedded):
     embedded(emulate="3.4")
-    histories += [without_races(random_history(Random(n), 30)) for n in range(6)]
+    seeds = range(6, 12)  # at least one of them meets the lost event of etcd 3.4
+    histories += [without_races(random_history(Random(n), 30)) for n in seeds]
     result = check("--seed", 7)
     assert result.exit_code == 1, result.output
     assert result.stdout.startswith("miniet (etcd 3.4.23): 6 histories from seed 7\n")
