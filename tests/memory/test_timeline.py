@@ -9,6 +9,7 @@ import pytest
 
 import miniet
 from miniet.demo import five_structures
+from miniet.memory.sampler import Budget, Sampler
 from miniet.memory.samples import COUNT_MAX, HEAP, Sample, Samples
 from miniet.units import MIB
 
@@ -57,7 +58,16 @@ def test_table_fits_80_columns(tour, encoding, monkeypatch):
 
 
 @pytest.mark.extended
-def test_large_response_is_counted_once():
+def test_large_response_is_counted_once(monkeypatch):
+    # The worst timing: the last routine measurement falls while the response is built,
+    # and no time is left for another.
+    measured = Sampler._measured
+    monkeypatch.setattr(
+        Sampler,
+        "_measured",
+        lambda self, counts, traced, **_: measured(self, counts, traced, is_usual=True),
+    )
+    monkeypatch.setattr(Budget, "allows", lambda self, is_urgent: False)
     with miniet.Server() as etcd:
         etcd.load({f"/large/{n}": bytes(MIB) for n in range(60)})
         client = etcd.client()
