@@ -222,7 +222,7 @@ class _Check:
 
 
 def _fillers(history: History) -> list[Put]:
-    """Return puts for an outage that has too few writes.
+    """Return extra puts for an outage, if the history has too few writes left.
 
     A cache that has its own keys or values gets only those. Any other must also cope
     with a compaction of writes that it does not watch, as by another application.

@@ -389,7 +389,7 @@ class HttpProtocol(asyncio.Protocol):
         if self._deadline_s is None:
             return
         if self._loop.time() < self._deadline_s:
-            # No later than any deadline that may replace this one.
+            # Wake up in time for a shorter deadline that may be set meanwhile.
             due_s = min(self._deadline_s, self._loop.time() + REQUEST_S_MAX)
             self._timer = self._loop.call_at(due_s, self._check_deadline)
         else:
