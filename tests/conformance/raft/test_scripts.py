@@ -19,7 +19,10 @@ from tests.support.datadriven import Directive, read_script
 SCRIPTS = Path(__file__).parents[3].parent / "shared" / "conformance" / "raft"
 
 if not SCRIPTS.is_dir():
-    pytest.skip(f"etcd's raft scripts are not in {SCRIPTS}", allow_module_level=True)
+    pytest.skip(
+        f"needs the testdata of github.com/etcd-io/raft in {SCRIPTS}",
+        allow_module_level=True,
+    )
 
 
 def _run(path: Path, run: Callable[[Directive], str]) -> None:

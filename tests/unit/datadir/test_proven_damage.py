@@ -3,7 +3,6 @@
 import gzip
 import hashlib
 import os
-from pathlib import Path
 
 import pytest
 
@@ -11,10 +10,8 @@ from miniet.backend import BackendDamagedError
 from miniet.datadir import NoDataError, NotADatabaseError, log, read
 from miniet.datadir.place import find_place
 from miniet.wal import WalContents, WalMissingError
+from tests.support.samples import SAMPLES, needs_samples
 from tests.unit.datadir.test_reader import snapshot_of
-
-SAMPLES = Path(__file__).parents[4] / "shared/samples/db"
-needs_samples = pytest.mark.skipif(not SAMPLES.is_dir(), reason="no sample databases")
 
 
 def problems(path):
@@ -62,13 +59,13 @@ def test_member_with_an_overwritten_database_is_damaged(data_dir):
 
 @needs_samples
 def test_public_files_are_judged_as_etcdutl_judges_them():
-    assert "page 2 is not a valid freelist" in problems(SAMPLES / "auger.db")
+    assert "page 2 is not a valid freelist" in problems(SAMPLES / "db" / "auger.db")
     for name in ("auger-tmp1.db", "octosql-basic.snapshot"):
-        assert "checksum does not match" in problems(SAMPLES / name)
-        assert read(SAMPLES / name).counts.key_count > 0
-    assert problems(SAMPLES / "m3.db") == ""
+        assert "checksum does not match" in problems(SAMPLES / "db" / name)
+        assert read(SAMPLES / "db" / name).counts.key_count > 0
+    assert problems(SAMPLES / "db" / "m3.db") == ""
     with pytest.raises(NotADatabaseError, match="bbolt file has no etcd data"):
-        read(SAMPLES / "auger-temp1.db")
+        read(SAMPLES / "db" / "auger-temp1.db")
 
 
 def test_wal_error_that_does_not_recur_is_not_damage(data_dir, monkeypatch):

@@ -3,7 +3,6 @@
 import json
 import re
 from dataclasses import replace
-from pathlib import Path
 
 import pytest
 from click.testing import CliRunner
@@ -17,9 +16,9 @@ from miniet.doctor.parts import Part
 from miniet.report import text
 from miniet.report.doctor_page import doctor_page
 from miniet.units import MIB
+from tests.support.samples import SAMPLES, needs_samples
 from tests.unit.doctor.members import METRICS, causes, first, profiled, read, scraped
 
-SCRAPES = Path(__file__).parents[4] / "shared/samples/metrics"
 SIZES = dict.fromkeys(("live", "freed", "released", "db", "rss"), st.integers(1, 9000))
 COUNTS = dict.fromkeys(METRICS, st.sampled_from([0, 1, 300, 10**5, 10**8]))
 ETCD = "go.etcd.io/etcd/server/v3/"
@@ -50,9 +49,11 @@ def test_any_scrape_adds_up_and_gets_a_limit_above_its_peak(version, values):
 
 
 @pytest.mark.extended
-@pytest.mark.parametrize("path", sorted(SCRAPES.glob("*k8s*")), ids=lambda p: p.stem)
-def test_healthy_kubernetes_scrape_has_no_finding(path):
-    assert not miniet.diagnose(path).findings
+@needs_samples
+def test_healthy_kubernetes_scrapes_have_no_finding():
+    paths = sorted(SAMPLES.glob("metrics/*k8s*"))
+    assert paths
+    assert not [path.name for path in paths if miniet.diagnose(path).findings]
 
 
 def test_heap_that_nothing_explains_is_a_finding_with_a_command():

@@ -15,10 +15,10 @@ from miniet.evidence import Evidence, EvidenceError, collect, collect_members
 from miniet.evidence.disk import streams
 from miniet.evidence.formats import documents
 from miniet.evidence.logfiles import digest
+from tests.support.samples import SAMPLES, needs_samples
 from tests.unit.evidence import texts
 from tests.unit.evidence.texts import HEAP, LOG, POD, SCRAPE
 
-SAMPLES = Path(__file__).parents[4] / "shared/samples"
 PACKED_DB = Path(__file__).parents[1] / "datadir/data/etcd-3.6.db.gz"
 OTHER_SCRAPE = SCRAPE.replace("a1", "b2")
 every_kind = pytest.mark.parametrize("text", texts.ALL.values(), ids=texts.ALL)
@@ -351,7 +351,7 @@ def test_stdin_is_read_without_unix_modules():
 
 
 @pytest.mark.extended
-@pytest.mark.skipif(not SAMPLES.exists(), reason="needs ../shared/samples")
+@needs_samples
 def test_public_samples():
     for path in SAMPLES.glob("metrics/*"):
         evidence = collect(path)
