@@ -2,6 +2,7 @@
 
 import re
 import urllib.request
+from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping
 
 import miniet
@@ -34,7 +35,7 @@ def page() -> str:
         call: ["yes" * (call in calls[line]) for line in CURRENT]
         for call in sorted(set().union(*calls.values()))
     }
-    return "\n".join((_HEAD, *_rows("Call", rows), "", *_rows("Flag", _flags()), ""))
+    return "\n".join((_HEAD, *_rows("Calls", rows), "", *_rows("Flags", _flags()), ""))
 
 
 def _flags() -> Mapping[str, Iterable[str]]:
@@ -71,7 +72,11 @@ def _mark(name: str, release: Release) -> str:
 
 
 def _rows(title: str, marks: Mapping[str, Iterable[str]]) -> Iterator[str]:
-    yield f"| {title} | {' | '.join(CURRENT)} |"
-    yield "|---" * (1 + len(CURRENT)) + "|"
+    """Yield a table with one row for all names that have the same marks."""
+    names = defaultdict(list)
     for name, each in marks.items():
-        yield f"| {name} | {' | '.join(each)} |"
+        names[tuple(each)].append(name)
+    yield f"| {' | '.join(CURRENT)} | {title} |"
+    yield "|---" * (1 + len(CURRENT)) + "|"
+    for each in sorted(names, key=lambda each: (-each.count("yes"), each)):
+        yield f"| {' | '.join(each)} | {', '.join(names[each])} |"
