@@ -12,27 +12,29 @@
 #   make docs     generate docs/cli.md and docs/supported.md
 #   make protos   generate miniet/pb from protos/
 #
-# Longer checks, described in docs/contributing.md:
+# Longer checks. Pass options as in `make oracle ARGS="--seconds 60"`; try ARGS=--help.
 #
-#   make oracle   the API tests on every etcd, the compaction properties on 20 times as
-#                 many new examples, then 10 minutes of random commands
-#   make mutants  mutation testing of the core
-#   make compaction-mutants   check that the compaction properties catch planted bugs
-#   make soak     check for leaks and lost events under 20 minutes of mixed load
-#   make simulate 10 minutes of deterministic simulation with injected faults
-#   make watches  watch delivery under 30 generated loads, compared with etcd 3.6
-#   make hostile  malformed input, floods and slow clients, compared with etcd
-#   make lessons  compare the explorer's lessons and random histories with etcd
-#   make advice   follow the doctor's advice on miniet and etcd, and check the result
-#   make incidents   score the doctor on 40 generated incidents on real etcds (root)
-#   make incidents-over-time   OOM kills, seen by Prometheus and miniet record (root)
-#   make failures    what doctor and view report when a member stops or hangs
-#   make cluster  10 minutes of miniets and real etcds in one cluster, under faults
-#   make large    no election with 500,000 keys; 1 GiB of puts with a 64 MiB log limit
-#   make crash    200 kills under load, and bit flips in the file headers
-#   make embedded the fixtures in both modes and on real etcds, 1,000 shuffled tests
-#   make installs miniet beside each Python client, and at its lowest dependencies
-#   make clients  third-party clients' test suites, on etcd and on miniet
+#   make oracle    miniet and etcd 3.4 to 3.7 agree on the API tests, extreme flag values
+#                  and 10 minutes of random commands; the compaction properties hold for
+#                  20 times as many new examples
+#   make simulate  histories stay linearizable under seeded disk, clock and network faults;
+#                  --cluster adds members, --liveness checks that pending work finishes
+#   make crash     200 kills lose no acknowledged write; bit flips in the file headers
+#   make cluster   mixed clusters of miniet and etcd lose nothing under faults
+#   make large     500,000 keys cause no election; the raft log's byte limit holds
+#   make soak      no leak and no lost event in 20 minutes of mixed load
+#   make watches   watchers keep up as on etcd 3.6, and stop no other client
+#   make hostile   malformed input, floods and slow clients use bounded memory
+#   make mutants   a test fails for each bug planted in the core
+#   make compaction-mutants   the compaction properties alone catch planted bugs
+#   make lessons   the explorer's lessons, sliders and random histories hold on etcd; 1 h
+#   make embedded  the fixtures work in both modes and on real etcds, and leak nothing
+#   make installs  miniet installs beside each Python client, and at its lowest versions
+#   make clients   third-party test suites pass as they do on etcd
+#   make advice    the doctor's remedies work, and diagnosis changes nothing
+#   make incidents the doctor finds planted causes on real etcds (root)
+#   make incidents-over-time   it finds OOM kills from Prometheus and recordings (root)
+#   make failures  what doctor and view report when a member stops, hangs or is replaced
 
 PYTHON ?= $(shell for python in python3 python3.15 python3.14 python3.13 python3.12 python3.11; do \
 	"$$python" -c 'import sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null \
@@ -71,7 +73,6 @@ COMPILED_SUITES := \
 		test_selected_calls.py test_server.py) \
 	tests/property tests/simulation
 
-# Options for a target, as in `make oracle ARGS="--seconds 60"`; try ARGS=--help.
 ARGS ?=
 
 .PHONY: docs demo test test-all translate test-compiled compiler lint bench bench-large wheel large protos clean oracle mutants compaction-mutants soak simulate watches hostile advice incidents incidents-over-time failures crash lessons cluster installs embedded clients

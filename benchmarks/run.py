@@ -78,8 +78,10 @@ def main() -> None:
     """Run what the command line names, show it, and write it down."""
     parser = argparse.ArgumentParser(description="Run the benchmarks.")
     parser.add_argument("names", nargs="*", metavar="name", help=", ".join(WORKLOADS))
-    parser.add_argument("--rounds", type=int, help="instead of each one's own")
-    parser.add_argument("--targets", help="only these, for example miniet,etcd_3_7")
+    parser.add_argument(
+        "--rounds", type=int, help="number of rounds (default: per workload)"
+    )
+    parser.add_argument("--targets", help="servers to run, for example miniet,etcd_3_7")
     parser.add_argument("--no-warm-up", action="store_true", help="count every round")
     parser.add_argument("--output", type=Path, default=RESULTS / "latest.json")
     arguments = parser.parse_args()

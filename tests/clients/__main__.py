@@ -56,9 +56,13 @@ def _parser() -> argparse.ArgumentParser:
         epilog=f"Clients: {', '.join(SUITES)}. What is installed stays in {CACHE}.",
     )
     parser.add_argument(
-        "--release", default="3.6", help="of both servers; default: %(default)s"
+        "--release",
+        default="3.6",
+        help="etcd release of both servers (default: %(default)s)",
     )
-    parser.add_argument("names", nargs="*", metavar="NAME", help="clients; all")
+    parser.add_argument(
+        "names", nargs="*", metavar="NAME", help="clients to test (default: all)"
+    )
     return parser
 
 

@@ -51,18 +51,34 @@ def main(arguments: Sequence[str] | None = None) -> int:
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
         prog="python -m tests.mutations",
-        description="Break the core on purpose, and see which test notices.",
+        description="Plant one bug at a time in the core, and check that a test fails.",
     )
-    parser.add_argument("--only", nargs="+", metavar="NAME", help="as names begin")
-    parser.add_argument("--list", action="store_true", help="show them, run none")
-    parser.add_argument("--random", type=int, metavar="N", help="generic ones instead")
+    parser.add_argument(
+        "--only",
+        nargs="+",
+        metavar="NAME",
+        help="run the mutations whose names start with NAME",
+    )
+    parser.add_argument(
+        "--list", action="store_true", help="list the mutations and exit"
+    )
+    parser.add_argument(
+        "--random",
+        type=int,
+        metavar="N",
+        help="run N generated mutations instead of the table",
+    )
     parser.add_argument(
         "--compaction",
         action="store_true",
-        help="those of the compaction paths instead",
+        help="mutate the compaction code, and run only its properties",
     )
-    parser.add_argument("--seed", type=int, default=7, help="that draws them")
-    parser.add_argument("--jobs", type=int, default=AT_ONCE, help="runs at a time")
+    parser.add_argument(
+        "--seed", type=int, default=7, help="seed for --random (default: 7)"
+    )
+    parser.add_argument(
+        "--jobs", type=int, default=AT_ONCE, help="number of concurrent test runs"
+    )
     return parser
 
 

@@ -51,14 +51,21 @@ class Totals:
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser(prog="python -m tests.simulation")
-    parser.add_argument("--seed", type=int, help="run this one and tell its story")
-    parser.add_argument("--seconds", type=float, default=60.0, help="run so long")
-    parser.add_argument("--first-seed", type=int, help="else one by chance")
-    mode = parser.add_mutually_exclusive_group()
-    mode.add_argument(
-        "--cluster", action="store_true", help="several members instead of one"
+    parser = argparse.ArgumentParser(
+        prog="python -m tests.simulation",
+        description="Run the deterministic simulation with injected faults.",
     )
+    parser.add_argument(
+        "--seed", type=int, help="run only this seed, and print each step"
+    )
+    parser.add_argument(
+        "--seconds", type=float, default=60.0, help="duration (default: 60)"
+    )
+    parser.add_argument(
+        "--first-seed", type=int, help="seed to start from (default: random)"
+    )
+    mode = parser.add_mutually_exclusive_group()
+    mode.add_argument("--cluster", action="store_true", help="simulate several members")
     mode.add_argument(
         "--liveness",
         action="store_true",

@@ -34,11 +34,17 @@ def main(arguments: Sequence[str] | None = None) -> int:
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
         prog="python -m tests.soak",
-        description="Load a server for a while: does anything grow, or get lost?",
+        description="Check a server for leaks and lost events under mixed load.",
     )
-    parser.add_argument("--minutes", type=float, default=20)
-    parser.add_argument("--seed", type=int, default=1, help="draws the load")
-    parser.add_argument("--out", default="soak", help="directory of plot and JSON")
+    parser.add_argument(
+        "--minutes", type=float, default=20, help="duration (default: 20)"
+    )
+    parser.add_argument(
+        "--seed", type=int, default=1, help="seed of the load (default: 1)"
+    )
+    parser.add_argument(
+        "--out", default="soak", help="directory for the plot and the JSON"
+    )
     return parser
 
 

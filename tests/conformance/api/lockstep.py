@@ -255,22 +255,41 @@ def main() -> int:
     """Run sequences until the time is up, or two servers differ."""
     parser = argparse.ArgumentParser(
         prog="python -m tests.conformance.api.lockstep",
-        description=__doc__.partition("\n")[0],
-    )
-    parser.add_argument("--seconds", type=float, default=60.0)
-    parser.add_argument("--seed", type=int, default=1, help="of the first sequence")
-    parser.add_argument("--sequences", type=int, default=10**9, help="at most")
-    parser.add_argument(
-        "--commands", type=int, default=COMMANDS_PER_SEQUENCE, help="of a sequence"
+        description="Send the same random commands to miniet and etcd, and compare.",
     )
     parser.add_argument(
-        "--go-on", action="store_true", help="with the next block after a difference"
+        "--seconds", type=float, default=60.0, help="duration (default: 60)"
     )
     parser.add_argument(
-        "--etcd", nargs="+", metavar="PATH", help="in place of the ones that are found"
+        "--seed", type=int, default=1, help="seed of the first sequence (default: 1)"
+    )
+    parser.add_argument(
+        "--sequences", type=int, default=10**9, help="stop after this many sequences"
+    )
+    parser.add_argument(
+        "--commands",
+        type=int,
+        default=COMMANDS_PER_SEQUENCE,
+        help="commands per sequence",
+    )
+    parser.add_argument(
+        "--go-on",
+        action="store_true",
+        help="after a difference, continue with new servers",
+    )
+    parser.add_argument(
+        "--etcd",
+        nargs="+",
+        metavar="PATH",
+        help="etcd binaries (default: all installed)",
     )
     # More than cores: a watcher of the past waits for etcd's next pass.
-    parser.add_argument("--workers", type=int, default=1 + (os.cpu_count() or 1))
+    parser.add_argument(
+        "--workers",
+        type=int,
+        default=1 + (os.cpu_count() or 1),
+        help="number of concurrent pairs of servers",
+    )
     arguments = parser.parse_args()
     # For less of etcd's processor time: calls come one by one, so that on a second
     # processor Go's scheduler looks for work in vain; and garbage may wait.

@@ -118,24 +118,39 @@ def _kinds(text: str) -> Sequence[Kind]:
 def _arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(
         prog="python -m tests.conformance.cluster",
-        description=__doc__.partition("\n")[0],
-    )
-    parser.add_argument("--seconds", type=float, default=600.0)
-    parser.add_argument("--seed", type=int, default=1, help="of the first cluster")
-    parser.add_argument(
-        "--members", type=_kinds, metavar="KIND,...", help="as miniet-3.6,etcd-3.6"
+        description="Run mixed clusters of miniet and etcd under load and faults.",
     )
     parser.add_argument(
-        "--faults", nargs="+", choices=FAULTS, help="in this order; else all, at random"
+        "--seconds", type=float, default=600.0, help="duration (default: 600)"
     )
     parser.add_argument(
-        "--times", type=int, help="repeat the faults so often, and end with the cluster"
+        "--seed", type=int, default=1, help="seed of the first cluster (default: 1)"
     )
     parser.add_argument(
-        "--writes", type=int, default=500, help="before and after each fault, at least"
+        "--members",
+        type=_kinds,
+        metavar="KIND,...",
+        help="for example miniet-3.6,etcd-3.6",
     )
     parser.add_argument(
-        "--commands", type=int, default=500, help="of the whole API, after each fault"
+        "--faults",
+        nargs="+",
+        choices=FAULTS,
+        help="faults to inject, in order (default: all, at random)",
+    )
+    parser.add_argument(
+        "--times",
+        type=int,
+        help="repeat the faults this often on one cluster, then exit",
+    )
+    parser.add_argument(
+        "--writes",
+        type=int,
+        default=500,
+        help="minimum writes before and after each fault",
+    )
+    parser.add_argument(
+        "--commands", type=int, default=500, help="random API commands after each fault"
     )
     parser.add_argument(
         "--election-ms", type=int, default=ELECTION_MS, help="election timeout"

@@ -39,11 +39,25 @@ def main() -> int:
 
 
 def _arguments() -> argparse.Namespace:
-    parser = argparse.ArgumentParser(prog="python -m tests.conformance.hostile")
-    parser.add_argument("--seed", type=int, default=random.randrange(1 << 32))
-    parser.add_argument("--scale", type=float, default=1.0, help="of the full counts")
-    parser.add_argument("--etcd", metavar="PATH", help="attack this etcd, too")
-    parser.add_argument("names", nargs="*", metavar="NAME", help="attacks; all")
+    parser = argparse.ArgumentParser(
+        prog="python -m tests.conformance.hostile",
+        description="Send malformed input and floods to a throwaway server.",
+    )
+    parser.add_argument(
+        "--seed",
+        type=int,
+        default=random.randrange(1 << 32),
+        help="seed (default: random)",
+    )
+    parser.add_argument(
+        "--scale", type=float, default=1.0, help="multiplier for each attack's size"
+    )
+    parser.add_argument(
+        "--etcd", metavar="PATH", help="also start and attack this etcd binary"
+    )
+    parser.add_argument(
+        "names", nargs="*", metavar="NAME", help="attacks to run (default: all)"
+    )
     return parser.parse_args()
 
 

@@ -18,10 +18,22 @@ from tests.support.served import Served
 
 
 def main():
-    parser = argparse.ArgumentParser(prog="python -m tests.conformance.watch_load")
-    parser.add_argument("--first-seed", type=int, default=random.randrange(1 << 30))
-    parser.add_argument("--loads", type=int, default=30)
-    parser.add_argument("--runs", type=int, default=2, help="of each load")
+    parser = argparse.ArgumentParser(
+        prog="python -m tests.conformance.watch_load",
+        description="Compare watch delivery with etcd under generated loads.",
+    )
+    parser.add_argument(
+        "--first-seed",
+        type=int,
+        default=random.randrange(1 << 30),
+        help="seed of the first load (default: random)",
+    )
+    parser.add_argument(
+        "--loads", type=int, default=30, help="number of loads (default: 30)"
+    )
+    parser.add_argument(
+        "--runs", type=int, default=2, help="runs per load (default: 2)"
+    )
     arguments = parser.parse_args()
     if find_binary("etcd", "3.6") is None:
         sys.exit("etcd 3.6 is missing; run tests/conformance/api/install_etcd")
