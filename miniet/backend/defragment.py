@@ -9,7 +9,7 @@ import lmdb
 from miniet.backend.errors import DefragmentError
 from miniet.backend.files import copy_beside, move_into_place, write_trouble
 from miniet.schema import BUCKETS
-from miniet.steps import Steps, finish, step_bytes, step_items
+from miniet.steps import Steps, checkpoint, finish, step_bytes, step_items
 
 _BATCHES_PER_SYNC: Final = 16
 """A single sync at the end would block the server for a long time."""
@@ -74,6 +74,7 @@ def _batches(source: "lmdb.Cursor[memoryview]") -> Iterator[Batch]:
         batch.append(pair)
         size_bytes += len(pair[1])
         if len(batch) == count_max or size_bytes >= bytes_max:
+            checkpoint()  # the writer still holds the previous batch
             yield batch
             batch, size_bytes = [], 0
     if batch:

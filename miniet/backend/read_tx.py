@@ -9,6 +9,7 @@ import lmdb
 from miniet.backend.errors import BackendClosedError
 from miniet.backend.mapped_file import Buckets
 from miniet.errors import MinietError
+from miniet.steps import checkpoint
 
 ErrorHandler = Callable[[lmdb.Error], MinietError]
 """Handles an error of LMDB and returns the error to raise."""
@@ -84,6 +85,7 @@ class Reader:
         except lmdb.Error as error:
             raise self._on_error(error) from error
         self.read_bytes += read_bytes
+        checkpoint()  # the caller may still hold its previous batch
         return values
 
     def range(
@@ -134,6 +136,7 @@ class Reader:
         while pairs and end <= pairs[-1][0].tobytes():
             size_bytes -= len(pairs.pop()[1])
         self.read_bytes += size_bytes
+        checkpoint()  # the caller may still hold its previous batch
         return pairs, size_bytes
 
     def keys(

@@ -20,7 +20,7 @@ from miniet.mvcc.records import Record
 from miniet.mvcc.revision import is_deletion_at, parse_revision_key, revision_key
 from miniet.mvcc.tree_index import TreeIndex
 from miniet.schema import KEY_BUCKET, META_BUCKET
-from miniet.steps import step_bytes, step_items
+from miniet.steps import checkpoint, step_bytes, step_items
 
 _KEYS_PER_ITEM: Final = 2
 """Compacting this many index keys, at 1 to 5 microseconds each, counts as one item."""
@@ -119,6 +119,7 @@ class CompactionJob:
             keys = [record[0].tobytes() for record in records]
             self.hash = add_records(self.hash, self._hashed(keys, records))
         doomed = [key for key in keys if key not in self._keep]
+        checkpoint()
         for key in doomed:
             tx.delete(KEY_BUCKET, key)
         self.deleted_count += len(doomed)

@@ -23,7 +23,7 @@ from miniet.mvcc.range_query import RangeQuery, RangeReader, RangeResult
 from miniet.mvcc.records import read_pairs
 from miniet.mvcc.revision import revision_key
 from miniet.schema import KEY_BUCKET
-from miniet.steps import Steps, finish
+from miniet.steps import Steps, checkpoint, finish
 
 _PUT: Final = EventType.PUT
 _DELETE: Final = EventType.DELETE
@@ -334,6 +334,7 @@ class WriteTxn(ReadTxn):
             held_by = lessor.lease_of(key)
             if held_by:
                 lessor.detach(held_by, key)
+        checkpoint()
 
     def prepare_end_steps(self) -> Steps[None]:
         """Hand over the events in steps, so that `end` is quick; call this last.

@@ -14,6 +14,7 @@ import subprocess
 import sys
 import tracemalloc
 from contextlib import ExitStack, contextmanager
+from itertools import islice
 
 import pytest
 
@@ -23,11 +24,15 @@ from miniet.client import EtcdClient
 from miniet.client.watch import watcher_of
 from miniet.evidence import read_capture, set_tracing
 from miniet.memory.components import Component
+from miniet.pb import rpc_pb2
 from miniet.units import KIB, MIB, signed_size
 from tests.support.nursery import ForkedServed
 from tests.support.served import wait_until
 
 pytestmark = pytest.mark.traced
+
+UNSEEN_BYTES = 320 * KIB
+"""The reference's peak has its captures, and memory inside calls such as `join`."""
 
 # A workload prepares the server, runs the measured part inside `measure()`, and returns
 # the component that holds the most at the peak.
@@ -81,10 +86,10 @@ def large_range(client, measure):
     return Component.SERVER
 
 
-def put_keys(client, count):
+def put_keys(client, count, lease=0):
     for first in range(0, count, 100):
         keys = (b"/pods/ns-%d/pod-%d" % (n % 7, n) for n in range(first, first + 100))
-        client.put_together((key, b"v") for key in keys)
+        client.put_together(((key, b"v") for key in keys), lease=lease)
 
 
 def plain_tracemalloc(workload, data_dir):
@@ -146,8 +151,51 @@ def test_growth_and_peak_match_plain_tracemalloc(workload, tmp_path):
     if holder:
         assert trace.peak_bytes == pytest.approx(peak_bytes, rel=0.1)
         assert next(iter(trace.peak_by_component)) is holder
-    else:
-        assert 0 <= trace.peak_bytes <= peak_bytes < -growth_bytes / 4
+    else:  # it frees from its first step on
+        assert trace.peak_bytes <= peak_bytes < -growth_bytes / 4
+
+
+def read_history(client):
+    with client.watch("/pods/", prefix=True, start_revision=1) as events:
+        assert len(list(islice(events, 5000))) == 5000
+
+
+LONG_OPERATIONS = {
+    "compaction": lambda client: client.compact(client.put("tick")),
+    "hash": lambda client: client.call(
+        "Maintenance/HashKV", rpc_pb2.HashKVRequest(), rpc_pb2.HashKVResponse
+    ),
+    "defragmentation": EtcdClient.defragment,
+    "snapshot": lambda client: [len(each.blob) for each in client.snapshot()],
+    "delete": lambda client: client.delete("/pods/", prefix=True),
+    "revoke": lambda client: client.revoke(1),
+    "keys only": lambda client: client.range("/pods/", prefix=True, keys_only=True),
+    "sorted": lambda client: client.range(
+        "/pods/", prefix=True, sort_target="MOD", sort_order="DESCEND"
+    ),
+    "history": read_history,
+}
+
+
+@pytest.mark.parametrize(
+    "name",
+    [
+        pytest.param(name, marks=pytest.mark.slow if n else pytest.mark.extended)
+        for n, name in enumerate(LONG_OPERATIONS)
+    ],
+)
+def test_peak_of_a_long_operation_matches_plain_tracemalloc(name, tmp_path):
+    def workload(client, measure):
+        put_keys(client, 5000, lease=client.grant(6000, lease=1))
+        with measure():
+            LONG_OPERATIONS[name](client)
+
+    _, peak_bytes = plain_tracemalloc(workload, tmp_path)
+    with miniet.Server() as etcd:
+        etcd.set_tracing(True)
+        trace, _ = traced(workload, etcd)
+    assert trace.peak_bytes == pytest.approx(peak_bytes, rel=0.1, abs=UNSEEN_BYTES)
+    assert trace.peak_bytes > peak_bytes / 3
 
 
 @pytest.mark.extended
