@@ -400,6 +400,9 @@ class Release:
     """Whether the JSON gateway reads base64 as Go's `protojson` does: also URL-safe or
     without padding, but with line breaks only at some lengths. Before, it reads only
     the standard form, with any line breaks."""
+    limits_range_in_key_order: bool = False
+    """Whether a range that asks for ascending keys reads only up to its limit. If not,
+    any sort order makes it read all values first."""
 
     @property
     def is_known(self) -> bool:
@@ -601,6 +604,7 @@ _CHANGES = (
             "event_bytes": 64,
             "watcher_span_bytes": 33,
             "reads_values_for_keys": False,
+            "limits_range_in_key_order": True,
             "streams_ranges": True,
             "checks_lease_of_put_first": True,
             "feature_gates": (

@@ -93,6 +93,9 @@ class EtcdReads:
         ]
 
     def _sorts_all(self, query: RangeQuery) -> bool:
+        is_key_order = query.sort_target == SortTarget.KEY and not query.is_descending
+        if is_key_order and self._release.limits_range_in_key_order:
+            return False
         return bool(query.sort_order)
 
     @contextmanager

@@ -1,0 +1,74 @@
+"""A trace says that etcd would load more values exactly where a real etcd does."""
+
+import re
+from urllib.request import urlopen
+
+import pytest
+
+import miniet
+from miniet.client import EtcdClient
+from miniet.releases import CURRENT
+from tests.support.binaries import find_binary
+from tests.support.real_etcd import RealEtcd
+
+VALUES_BYTES = 20_000_000
+RANGES = {
+    "keys only": {"keys_only": True},
+    "ten keys": {"keys_only": True, "limit": 10},
+    "count": {"count_only": True},
+    "first ten": {"limit": 10},
+    "first ten, ascending": {"limit": 10, "sort_order": "ASCEND"},
+    "last ten": {"limit": 10, "sort_order": "DESCEND"},
+    "newest ten": {"limit": 10, "sort_target": "MOD", "sort_order": "DESCEND"},
+    "newest keys": {"keys_only": True, "sort_target": "MOD", "sort_order": "DESCEND"},
+    "keys by value": {
+        "keys_only": True,
+        "sort_target": "VALUE",
+        "sort_order": "ASCEND",
+    },
+    "ten by revision": {"limit": 10, "sort_target": "MOD"},
+    "filtered": {"min_mod_revision": 21},
+    "filtered keys": {"keys_only": True, "min_mod_revision": 21},
+}
+
+
+def fill(client):
+    for batch in range(20):
+        keys = (b"/big/%d/%d" % (batch, n) for n in range(10))
+        client.put_together((key, bytes(VALUES_BYTES // 200)) for key in keys)
+
+
+def allocated_bytes(etcd):
+    with urlopen(f"{etcd.client_url}/metrics") as page:
+        found = re.search(rb"(?m)^go_memstats_alloc_bytes_total (\S+)", page.read())
+    return float(found[1])
+
+
+@pytest.mark.etcd
+@pytest.mark.traced
+@pytest.mark.parametrize(
+    "release",
+    [pytest.param(r, marks=() if r == "3.7" else pytest.mark.slow) for r in CURRENT],
+)
+def test_trace_names_the_ranges_that_load_all_values(release, tmp_path):
+    if (binary := find_binary("etcd", release)) is None:
+        pytest.skip(f"etcd {release} is not installed")
+    loaded, named = set(), set()
+    with (
+        RealEtcd(tmp_path / "data", "--unsafe-no-fsync", binary=binary) as real,
+        EtcdClient(real.client_url) as client,
+        miniet.Server(emulate=release) as etcd,
+    ):
+        fill(client)
+        fill(etcd.client())
+        for name, options in RANGES.items():
+            before = allocated_bytes(real)
+            client.range("/big/", prefix=True, **options)
+            if allocated_bytes(real) - before > 0.9 * VALUES_BYTES:
+                loaded.add(name)
+            with etcd.trace_memory() as trace:
+                etcd.client().range("/big/", prefix=True, **options)
+            if "Unlike miniet" in str(trace):
+                named.add(name)
+    assert "newest ten" in loaded
+    assert named == loaded
