@@ -40,7 +40,7 @@ _WIDTH_IN = 8.0
 _DPI = 150  # 1,200 pixels: sharp where a page shows it at 800
 _VISIBLE = 0.005
 """Smallest part to draw and to name in the legend, as a share of the largest total."""
-_MARKS_MAX = 16
+_MARKS_MAX = 20
 """The most marks of a trace that get a name."""
 _SHARED_RATIO = 10
 """Panels share an axis unless one peak is this many times another."""
@@ -136,7 +136,8 @@ def trace_png(samples: Samples) -> bytes:
             for label in sample.marks:
                 marks.setdefault(label, []).append(sample.time_s)
         named = [*marks.items()][:_MARKS_MAX]
-        _mark_stages(heap, [(found[0], escape(label)) for label, found in named])
+        levels = _mark_stages(heap, [(at[0], escape(label)) for label, at in named])
+        canvas.set_figheight(canvas.get_figheight() + 0.15 * levels)
         repeated = [time_s for _, found in named for time_s in found[1:]]
         heap.vlines(
             repeated,
@@ -263,31 +264,38 @@ def _growth_over_time(variant: Variant) -> list[dict[Part, int]]:
 
 
 def _mark_stages(panel: Axes, stages: Sequence[tuple[float, str]]) -> int:
-    """Mark the end of each stage; names that would overlap go on a higher line.
+    """Draw a flag for each stage; a name that would overlap a later one goes higher.
 
     Returns:
         Number of lines of names above the panel.
     """
     begin, end = panel.get_xlim()
-    taken: list[float] = []
-    for time_s, name in stages:
+    taken: list[float] = []  # for each level, where its leftmost name begins
+    for time_s, name in reversed(stages):
         place = (time_s - begin) / (end - begin)
         width = _CHARACTER * len(name)
         is_left = place + width > 1
         left = place - width if is_left else place
-        level = next((n for n, to in enumerate(taken) if to < left), len(taken))
-        taken[level : level + 1] = [left + width]
-        line = panel.axvline(time_s, color="black", linewidth=0.7, linestyle=":")
-        line.set_clip_on(False)
+        level = next((n for n, at in enumerate(taken) if left + width < at), len(taken))
+        taken[level : level + 1] = [left]
+        line: dict[str, Any] = {"color": "black", "linewidth": 0.7, "linestyle": ":"}
+        panel.axvline(time_s, clip_on=False, **line)
+        above: dict[str, Any] = {
+            "xycoords": "axes fraction",
+            "textcoords": "offset points",
+        }
+        pole = {"arrowstyle": "-", "shrinkA": 0, "shrinkB": 0, **line}
+        panel.annotate("", (place, 1), (0, 11 + 11 * level), arrowprops=pole, **above)
         panel.annotate(
             name,
             (place, 1),
-            xycoords="axes fraction",
-            xytext=(-2 if is_left else 2, 3 + 11 * level),
-            textcoords="offset points",
+            (-2 if is_left else 2, 3 + 11 * level),
             ha="right" if is_left else "left",
             fontsize=8.5,
             parse_math=False,
+            bbox={"color": "white", "pad": 0},
+            zorder=4,
+            **above,
         )
     return len(taken)
 
