@@ -44,6 +44,29 @@ def test_trace_report_draws_the_peak_and_the_estimated_frees(page, tmp_path):
     assert share(page, "older than the trace, estimated") > 0.9
 
 
+def test_trace_report_opens_with_a_chart_that_zooms(page, tmp_path):
+    with miniet.Server() as etcd, etcd.trace_memory() as trace:
+        etcd.load({f"/app/{n}": bytes(500_000) for n in range(10)})
+        trace.mark("<b>loaded</b>")
+        etcd.compact()
+    trace.save_report(tmp_path / "trace.html")
+    page.goto((tmp_path / "trace.html").as_uri())
+    expect(page.get_by_text("<b>loaded</b>").first).to_be_visible()
+    expect(page.get_by_text("compaction").first).to_be_visible()
+    chart = page.locator("#chart").bounding_box()
+    assert chart["y"] < page.locator("#flame").bounding_box()["y"]
+    log = page.evaluate("byId('chart').data.find(({name}) => name == 'raft log').y")
+    assert max(log) == pytest.approx(5e6 / 2**20, rel=0.05)
+
+    span = "byId('chart').layout.xaxis.range[1] - byId('chart').layout.xaxis.range[0]"
+    whole_s, y = page.evaluate(span), chart["y"] + chart["height"] / 3
+    page.mouse.move(chart["x"] + 0.4 * chart["width"], y)
+    page.mouse.down()
+    page.mouse.move(chart["x"] + 0.6 * chart["width"], y, steps=5)
+    page.mouse.up()
+    page.wait_for_function(f"{span} < {whole_s / 2}")
+
+
 def test_source_text_of_a_capture_is_not_markup(page, tmp_path):
     source = '<a href="http://127.0.0.1/">x</a> & %{label}'
     lines = {

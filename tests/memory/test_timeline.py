@@ -91,6 +91,19 @@ def test_mark_is_measured_on_an_async_server():
     assert timeline["raft log"][place] == pytest.approx(MIB, rel=0.05)
 
 
+@pytest.mark.extended
+def test_follower_has_its_own_timeline():
+    with miniet.Cluster() as cluster:
+        follower = next(m for m in cluster.members if m is not cluster.leader)
+        with follower.trace_memory() as trace:
+            follower.client().put("key", bytes(MIB))
+            trace.mark("replicated")
+            follower.client().compact(follower.client().put("key"))
+    place = trace.timeline["mark"].index("replicated")
+    assert trace.timeline["raft log"][place] == pytest.approx(MIB, rel=0.05)
+    assert "compaction" in marks(trace)
+
+
 def test_thinning_keeps_the_peak_and_the_marks():
     samples = Samples()
     for n in range(10 * COUNT_MAX):
