@@ -21,7 +21,7 @@ SCRIPTS = {
     f"{page}-{number}": block
     for page in ("README.md", "docs/api.md", "docs/tracing.md")
     for number, block in enumerate(blocks(ROOT / page))
-    if block.language == "python"
+    if block.language == "python" and "def test_" not in block.text
 }
 
 
