@@ -210,8 +210,8 @@ clients: $(INSTALLED)
 
 $(RUNNABLE): pyproject.toml
 	@test -n "$(PYTHON)" || { echo "miniet needs Python 3.11 or later" >&2; exit 1; }
-	@echo "installing miniet into .venv with $(PYTHON)"
-	@"$(PYTHON)" -m venv .venv
+	@echo "installing miniet into .venv"
+	@test -x $(BIN)/pip || "$(PYTHON)" -m venv .venv
 	@$(PIP) --no-compile --editable .
 	@touch $@
 
