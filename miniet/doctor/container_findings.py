@@ -13,6 +13,7 @@ from miniet.doctor.thresholds import (
     CACHE_RATIO,
     LIMIT_SHARE,
     PINNED_BYTES_MIN,
+    STARTUP_CACHE_S,
 )
 from miniet.doctor.usage import is_large
 from miniet.predict.limit import CACHE_BYTES, STEP_BYTES
@@ -122,8 +123,15 @@ def page_cache(case: Case) -> Finding | None:
     working_set = container.working_set_bytes
     cache = container.charges.get(Charge.ACTIVE_CACHE, 0)
     unmapped = min(cache, working_set - ledger.resident_bytes)
-    is_misleading = working_set >= CACHE_RATIO * ledger.resident_bytes
-    is_misleading |= working_set >= LIMIT_SHARE * (ledger.limit_bytes or inf)
+    is_near_limit = working_set >= LIMIT_SHARE * (ledger.limit_bytes or inf)
+    is_misleading = is_near_limit or working_set >= CACHE_RATIO * ledger.resident_bytes
+    facts = case.facts
+    if (
+        facts.is_restarted
+        and 0 < facts.uptime_s < STARTUP_CACHE_S
+        and not is_near_limit
+    ):
+        unmapped = min(unmapped, facts.counts.backend_size_bytes)  # the rest is the WAL
     if unmapped < CACHE_BYTES_MIN or not is_misleading:
         return None
     return Finding(
@@ -133,11 +141,11 @@ def page_cache(case: Case) -> Finding | None:
         evidence=(
             f"The working set is {size(working_set)}, but RSS is "
             f"{size(ledger.resident_bytes)}.",
-            *BACKUP.signs(case.facts),
+            *BACKUP.signs(facts),
             BACKUP.cost,
             *[_MAY_BE_TMPFS] * (not container.is_measured),
         ),
-        steps=[by_hand(BACKUP.remedy(case.facts))],
+        steps=[by_hand(BACKUP.remedy(facts))],
         price=BACKUP.price,
         confidence=Confidence.CERTAIN if container.is_measured else Confidence.LIKELY,
         resident_bytes=unmapped,

@@ -25,7 +25,7 @@ from miniet.units import counted, duration, number, rough_size, size
 _SAVED_SHARE_MIN = 0.25
 """Flags that free less of the log are no fix for it."""
 _TUNED_BYTES_MIN = 2 * TARGET_BYTES
-"""Advised flags aim at a mean. A log that varies around it needs no second restart."""
+"""Advised flags aim at a mean, and the log varies. A second fix must free this much."""
 _ONLY_CLIENTS = "No safe setting shrinks the raft log."
 
 
@@ -56,10 +56,13 @@ def raft_log(case: Case) -> Finding | None:
         elif flags:
             price += " This flag only limits what a restart reads from the WAL."
         condition = "only by changing the client"
+    if facts.has_low_log_flags and usage.size_bytes - remaining < _TUNED_BYTES_MIN:
+        return None
     finding = usage.finding(
         "raft-log",
         f"The raft log holds {usage.amount} of recent writes",
         evidence=(
+            _effect_of_low_flags(case),
             _growth(case, each),
             _assumed_defaults(case),
             _writer(case),
@@ -272,6 +275,18 @@ def _byte_limit(case: Case) -> str:
     if case.facts.has_peers:
         text += " A follower that misses more is sent the whole backend."
     return text
+
+
+def _effect_of_low_flags(case: Case) -> str:
+    """Credit an earlier fix, so that further advice does not suggest that it failed."""
+    facts = case.facts
+    default = LogLength.of(facts.release, {}).longest
+    if not facts.has_low_log_flags or facts.full_log_count > default / 2:
+        return ""
+    return (
+        "The lowered flags already shorten the log; by default it keeps up to "
+        f"{number(default)} entries."
+    )
 
 
 def _growth(case: Case, each: int) -> str:

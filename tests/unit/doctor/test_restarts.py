@@ -11,6 +11,7 @@ from miniet.doctor.remedies import apply, change_settings, regular_compaction
 from miniet.predict.limit import Term
 from miniet.units import MIB
 from tests.unit.doctor.members import causes, configured, first, page, read, scraped
+from tests.unit.doctor.test_container import contained
 from tests.unit.doctor.test_setting_values import SCRAPE, collected
 
 KUBEADM_LOG = {"snapshot-count": "10000"}
@@ -49,10 +50,32 @@ def test_wal_of_the_old_flags_is_no_new_problem():
     assert first(evidence).severity is Severity.PASSES
 
 
-@pytest.mark.parametrize(("each", "kinds"), [(30_000, []), (90_000, ["raft-log"])])
-def test_log_near_the_advised_size_needs_no_second_restart(each, kinds):
-    evidence = written(1900, each, flags=SHORT_LOG)
-    assert [kind for kind, _ in causes(evidence) if kind == "raft-log"] == kinds
+@pytest.mark.parametrize("each", [30_000, 40_000])
+def test_log_near_the_advised_size_needs_no_second_restart(each):
+    assert "raft-log" not in dict(causes(written(1900, each, flags=SHORT_LOG)))
+
+
+def test_second_fix_credits_the_first():
+    finding = first(written(1900, 90_000, flags=SHORT_LOG))
+    assert finding.flags
+    assert "already shorten the log" in finding.evidence[0]
+    assert "already shorten" not in page(written(1900, 90_000))
+
+
+@pytest.mark.parametrize(
+    ("changes", "limit", "is_reported"),
+    [
+        ({}, 8000, False),
+        ({}, 800, True),
+        ({"before": 0}, 8000, True),
+        ({"uptime_s": 86_400}, 8000, True),
+        ({"db": 400, "rss": 60}, 8000, True),
+    ],
+)
+def test_wal_that_a_restart_has_cached_is_no_new_problem(changes, limit, is_reported):
+    member = written(200, 1000, **{"before": 7400, "uptime_s": 60} | changes)
+    evidence = contained(member, usage=900, inactive_file=200, limit=limit)
+    assert ("page-cache" in dict(causes(evidence))) == is_reported
 
 
 @pytest.mark.parametrize(("snapshots", "kinds"), [(9, []), (3, ["freed-heap"])])
