@@ -13,6 +13,7 @@ import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
+from dataclasses import replace
 from random import Random
 from statistics import median
 
@@ -35,6 +36,7 @@ pytestmark = [pytest.mark.etcd, pytest.mark.slow]
 FIRST_SEED, SEED_COUNT = 100, 20
 WRITTEN_BYTES_MAX = 2048 * MIB
 """A larger load needs over 8 GiB of memory and disk."""
+SAFE_SEEDS = range(300, 310)
 
 
 @pytest.fixture
@@ -52,9 +54,10 @@ def settings_of(seed):
 
 
 @contextmanager
-def started(binary, settings):
+def started(binary, settings, *, is_verbatim=False):
     variable, _, *flags = shlex.split(project(settings)["command"], comments=True)
-    flags = [each for each in flags if not each.startswith("--auto-compaction")]
+    if not is_verbatim:
+        flags = [each for each in flags if not each.startswith("--auto-compaction")]
     environment = dict([variable.split("=")])
     etcds = EtcdSandbox(binary, flags=flags, environment=environment, is_default=True)
     try:
@@ -113,12 +116,13 @@ def test_peak_and_final_rss_follow_etcd(binary):
 
 
 @contextmanager
-def limited(binary, settings, directory):
+def limited(binary, settings, directory, **options):
     if not can_create_cgroups():
         pytest.skip("needs root for a cgroup")
     with new_cgroup() as group:
         group.set_limit(settings.limit_bytes)
-        with started(group.wrap(binary, directory / "etcd"), settings) as member:
+        wrapped = group.wrap(binary, directory / "etcd")
+        with started(wrapped, settings, **options) as member:
             yield group, member
 
 
@@ -141,4 +145,40 @@ def test_mapped_pages_above_the_limit_kill_nothing(binary, tmp_path):
     assert not project(settings)["is_killed"]
     with limited(binary, settings, tmp_path) as (group, member):
         assert max(load(member, settings)) == settings.puts
+        assert not group.is_oom_killed()
+
+
+def is_called_safe(settings):
+    outcome = project(settings, has_restart=True)["outcome"]
+    return outcome.startswith("Not killed, even by a restart")
+
+
+def safe_settings_of(seed):
+    """Return a short load under the lowest limit that the page calls safe.
+
+    For an even seed, a limit 15% lower would not be called safe.
+    """
+    random, limits = Random(seed), CONTROLS["limit_bytes"].values.values()
+    while True:
+        drawn = settings_of(random.random())
+        if drawn.puts > 5_000 or not 16 <= drawn.puts * drawn.value_bytes / MIB <= 640:
+            continue
+        confined = (replace(drawn, limit_bytes=limit) for limit in limits)
+        safe = next(filter(is_called_safe, confined))
+        lower = replace(safe, limit_bytes=round(0.85 * safe.limit_bytes))
+        if seed % 2 or not is_called_safe(lower):
+            return safe
+
+
+@pytest.mark.timeout(300)
+@pytest.mark.parametrize("seed", SAFE_SEEDS)
+def test_safe_settings_survive_the_load_and_a_restart(binary, tmp_path, seed):
+    settings = safe_settings_of(seed)
+    outcome = project(settings, has_restart=True)["outcome"]
+    sys.stdout.write(f"\n{settings}: {outcome}")
+    with limited(binary, settings, tmp_path, is_verbatim=True) as (group, member):
+        assert max(load(member, replace(settings, retention_s=0))) == settings.puts
+        revision = member.client().status().header.revision
+        member.restart()
+        assert member.client().put("foo", bytes(settings.value_bytes)) == revision + 1
         assert not group.is_oom_killed()
