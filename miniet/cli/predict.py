@@ -40,16 +40,18 @@ from miniet.predict import (
     profile_of,
     under_release,
 )
-from miniet.predict.raft_log import CATCH_UP, WriteRate
+from miniet.predict.raft_log import CATCH_UP, SNAPSHOT_COUNT, WriteRate
 from miniet.predict.workload import SIZES
 from miniet.quantities import parse_size
-from miniet.releases import DEFAULT_RELEASE
+from miniet.releases import CATCHUP_ENTRIES, DEFAULT_RELEASE
 from miniet.report import text
 from miniet.report.document import Document, Paragraph
 from miniet.report.forecast import Forecast, forecast_page
 from miniet.report.limit import limit_page
 from miniet.report.pages import file_notes
 
+_LOG_FLAGS = {"snapshot_count": SNAPSHOT_COUNT, "catch_up": CATCH_UP}
+"""etcd's flags, by the field of a workload."""
 _HELP = {
     "puts": "Number of puts, spread evenly over the keys.",
     "keys": "Number of distinct keys. [default: 1]",
@@ -236,12 +238,18 @@ def command(
     given = {name: value for name, value in settings.items() if value is not None}
     flags = _flags(gogc, madvdontneed)
     peers = None if members is None else members - 1
+    if given.get("catch_up") == 0:  # as in etcd
+        given["catch_up"] = CATCHUP_ENTRIES
+    if wants_limit and (counts_file or server or path):
+        for name in sorted(_LOG_FLAGS.keys() & given):
+            flags[_LOG_FLAGS[name]] = str(given.pop(name))
     try:
         sources = (counts_file, server, path, given or workload_file)
         if sum(map(bool, sources)) > 1:
             raise ValueError(
                 "choose only one of --counts, --server, --data and the workload "
-                "options, such as --puts"
+                "options, such as --puts; with --limit, the raft log's flags apply to "
+                "any of them"
             )
         subject: _Load | _Captured
         if source := drop_userinfo(server) if server else path:
@@ -299,12 +307,30 @@ def _show(
     """Print a result, with what is known about its source."""
     name = subject.profile.name
     document |= {"release": name, "is_measured": subject.profile.is_measured}
-    if isinstance(subject, _Captured) and (notes := list(file_notes(subject.capture))):
+    if notes := list(_notes(subject)):
         page = replace(page, blocks=[*map(Paragraph, notes), *page.blocks])
         document["notes"] = notes + document.get("notes", [])
     click.echo(
         json.dumps(document, indent=1) if as_json else text.write(page), nl=as_json
     )
+
+
+def _notes(subject: "_Load | _Captured") -> Iterator[str]:
+    given = subject.flags
+    if isinstance(subject, _Captured):
+        given = subject.variables
+        yield from file_notes(subject.capture)
+        if given.keys() & _LOG_FLAGS.values():
+            yield (
+                "This limit holds only once new writes have truncated the raft log: "
+                "the first restart with new flags still reads the present WAL."
+            )
+    is_changed = given.get(CATCH_UP, str(CATCHUP_ENTRIES)) != str(CATCHUP_ENTRIES)
+    if is_changed and not subject.profile.release.catch_up_flag:
+        yield (
+            f"etcd {subject.profile.name} has no flag for the catch-up entries, so "
+            "this result needs a patched build."
+        )
 
 
 def _flags(gogc: int | None, madvdontneed: int | None) -> dict[str, str]:

@@ -279,7 +279,7 @@ def test_files_of_a_member_stand_for_a_load(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("catch_up", "snapshot_count"), [(0, 0), (10**11, 1), (5000, 10**13)]
+    ("catch_up", "snapshot_count"), [(1, 0), (10**11, 1), (5000, 10**13)]
 )
 def test_extreme_log_settings_finish(catch_up, snapshot_count):
     flags = f"--catch-up={catch_up}", f"--snapshot-count={snapshot_count}"
@@ -300,3 +300,31 @@ def test_catch_up_entries_are_accepted_under_etcds_names(prefix: str) -> None:
     flag = f"--{prefix}snapshot-catchup-entries=100"
     assert stages("--puts=900", flag) == stages("--puts=900", "--catch-up=100")
     assert stages("--puts=900", flag) != stages("--puts=900")
+
+
+def test_zero_catch_up_entries_are_the_default_as_in_etcd():
+    assert stages("--puts=9k", "--snapshot-catchup-entries=0") == stages("--puts=9k")
+
+
+@pytest.mark.parametrize(("release", "has_flag"), [("3.4", False), ("3.5", True)])
+def test_catch_up_entries_that_the_release_cannot_set_are_noted(release, has_flag):
+    result = predict("--puts=900", "--catch-up=100", f"--emulate={release}")
+    assert ("has no flag for the catch-up entries" in result.output) != has_flag
+
+
+def test_flags_advised_for_a_member_give_the_promised_limit(tmp_path):
+    stage = json.loads(
+        predict("--puts=9k", "--value-size=64K", "--compact", "--json").output
+    )
+    file = tmp_path / "counts.json"
+    file.write_text(json.dumps(stage["stages"][-1]["counts"]))
+    words = f"--counts={file}", "--limit", "--json"
+    before = json.loads(predict(*words).output)["limit"]
+    [saving] = before["savings"]
+    flags = [f"--{name}={count}" for name, count in saving["flags"].items()]
+    after = json.loads(predict(*words, *flags).output)
+    assert (
+        after["limit"]["limit_bytes"] == before["limit_bytes"] - saving["saved_bytes"]
+    )
+    assert "still reads the present WAL" in after["notes"][0]
+    assert "with --limit" in predict(f"--counts={file}", *flags).stderr
