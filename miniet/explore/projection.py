@@ -282,6 +282,8 @@ def _survived(limit: int, needed: int, at_worst: int) -> str:
         return f"Without the reclaimable mapped pages, it needs {about}{also}."
     if at_worst > limit:
         return f"Not killed here, but a restart just before a snapshot needs {about}."
+    if SPREAD * most > limit >= SPREAD * needed:  # the graph does not show why
+        return f"Not killed, but it is close: a restart can need {about}."
     if SPREAD * most > limit:
         return f"Not killed, but it is close: it needs {about}, and real runs vary."
     return f"Not killed, even by a restart: it needs {about} besides mapped pages."

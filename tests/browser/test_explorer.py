@@ -169,6 +169,25 @@ def test_sliders_change_the_graph_from_free_play(explorer):
     expect(page.locator("#diagram")).to_be_visible()
 
 
+@pytest.mark.parametrize("size", [DESKTOP, PHONE])
+def test_verdict_does_not_shift_the_plot(explorer, url, size):
+    page, offsets = explorer.page, set()
+    page.set_viewport_size(size)
+    for limit, verdict in {
+        "2GiB": "it is close",
+        "4GiB": "even by a restart",
+        "1GiB": "OOM-killed",
+        "none": "reclaimable",
+    }.items():
+        page.goto("about:blank")
+        page.goto(f"{url}#settings?limit_bytes={limit}")
+        graph = page.locator("#projection")
+        expect(graph.get_by_role("status")).to_contain_text(verdict)
+        top, plot = graph.bounding_box()["y"], graph.locator(".plot").bounding_box()
+        offsets.add((round(plot["y"] - top), round(plot["height"])))
+    assert len(offsets) == 1
+
+
 @pytest.mark.parametrize("place", ["settings", f"raft-log/{SLIDERS_STEP}"])
 def test_reload_and_link_keep_the_sliders(explorer, url, place):
     page, link = explorer.page, f"{url}#{place}?catch_up=100&limit_bytes=1GiB"

@@ -1,6 +1,7 @@
 """The large graph, for any position of its sliders."""
 
 import json
+import re
 import shlex
 from dataclasses import replace
 from itertools import pairwise
@@ -63,6 +64,35 @@ def test_kernel_reclaims_mapped_pages_at_the_limit():
     settings = Settings(catch_up=100, limit_bytes=1024 * MIB)
     assert max(map(rss, points_of(settings))) == settings.limit_bytes
     assert project(settings)["outcome"].startswith("Not killed")
+
+
+@pytest.mark.parametrize(
+    ("puts", "gogc", "limit_mib", "verdict"),
+    [
+        (1_000, 100, 256, "Not killed, even by a restart: it needs about "),
+        (2_000, 100, 128, "Not killed, but it is close: it needs about "),
+        (10_000, 25, 320, "Not killed, but it is close: a restart can need about "),
+        (10_000, 100, 256, "Not killed here, but a restart just before a snapshot"),
+        (2_000, 100, 64, r"OOM-killed near put [\d,]+: no mapped pages are left"),
+        (10_000, 25, 128, r"OOM-killed near put [\d,]+, but it is close"),
+        (1_000, 100, 64, "OOM-killed at every restart, but it is close"),
+        (1_000, 100, 0, "Without the reclaimable .* also for a restart"),
+    ],
+)
+def test_verdict_includes_the_restart(puts, gogc, limit_mib, verdict):
+    load = Settings(value_bytes=16 * KIB, puts=puts, gogc=gogc)
+    graph = project(replace(load, limit_bytes=limit_mib * MIB), has_restart=True)
+    assert re.match(verdict, graph["outcome"])
+    assert graph["is_killed"] == verdict.startswith("OOM-killed")
+    assert graph["history"][-1]["text"] == "restart"
+    assert bool(graph["history"][-1]["points"]) == ("near put" not in verdict)
+
+
+def test_long_wal_kills_a_member_that_survived_its_load():
+    advised = Settings(catch_up=100, limit_bytes=1024 * MIB)
+    assert not project(advised, has_restart=True)["is_killed"]
+    graph = project(replace(advised, snapshot_count=10_000), has_restart=True)
+    assert graph["outcome"].startswith("OOM-killed at every restart: ")
 
 
 def test_each_setting_shrinks_its_own_layer():
