@@ -13,7 +13,6 @@ from miniet.doctor.thresholds import (
     CACHE_RATIO,
     LIMIT_SHARE,
     PINNED_BYTES_MIN,
-    STARTUP_CACHE_S,
 )
 from miniet.doctor.usage import is_large
 from miniet.predict.limit import CACHE_BYTES, STEP_BYTES
@@ -126,11 +125,7 @@ def page_cache(case: Case) -> Finding | None:
     is_near_limit = working_set >= LIMIT_SHARE * (ledger.limit_bytes or inf)
     is_misleading = is_near_limit or working_set >= CACHE_RATIO * ledger.resident_bytes
     facts = case.facts
-    if (
-        facts.is_restarted
-        and 0 < facts.uptime_s < STARTUP_CACHE_S
-        and not is_near_limit
-    ):
+    if facts.is_just_restarted and not is_near_limit:
         unmapped = min(unmapped, facts.counts.backend_size_bytes)  # the rest is the WAL
     if unmapped < CACHE_BYTES_MIN or not is_misleading:
         return None

@@ -11,6 +11,7 @@ from miniet.doctor.parts import Part
 from miniet.doctor.thresholds import (
     BACKLOG_EVENTS,
     BATCHED_SHARE,
+    JUST_RESTARTED_S,
     LARGE_MEAN_BYTES,
     LARGE_RESPONSE_BYTES,
     LIMIT_SHARE,
@@ -363,6 +364,11 @@ class Facts(Traffic):
     def log_length(self) -> LogLength:
         """The length of the raft log under the present flags."""
         return LogLength(self.release, self.snapshot_count, self.catch_up_count)
+
+    @property
+    def is_just_restarted(self) -> bool:
+        """Whether the member has restarted on existing data a short time ago."""
+        return self.is_restarted and 0 < self.uptime_s < JUST_RESTARTED_S
 
     @property
     def has_replayed_log(self) -> bool:

@@ -2,7 +2,7 @@
 
 from dataclasses import replace
 
-from miniet.doctor.case import Case
+from miniet.doctor.case import Case, NotKnownError
 from miniet.doctor.finding import Confidence, Finding, Severity, Step, by_hand, run
 from miniet.doctor.parts import Part
 from miniet.doctor.pending_pages import pending_bytes
@@ -55,6 +55,8 @@ def history(case: Case) -> Finding | None:
         held = _hidden_history_bytes(case)
         if not held:
             return None
+        if _is_only_restarted(case):
+            raise NotKnownError("the sizes of the keys")
         confidence, basis = Confidence.POSSIBLE, "backend pages"
         steps = [
             run(
@@ -280,6 +282,19 @@ def _hidden_history_bytes(case: Case) -> int:
         # All history arose since startup: the writes, and the values they replaced.
         most = min(most, 2 * facts.written_bytes)
     return most if _is_waste(most, in_use) and is_large(case, most) else 0
+
+
+def _is_only_restarted(case: Case) -> bool:
+    """Return whether only the restart for new raft log flags suggests hidden history.
+
+    It has reset the counters that could rule that history out.
+    """
+    facts, counts = case.facts, case.counts
+    is_short = (
+        counts.compact_revision > 0 and facts.old_revision_count < counts.key_count
+    )
+    is_small = facts.old_revision_count * facts.mean_put_bytes < WASTE_BYTES_MIN
+    return facts.is_just_restarted and facts.has_low_log_flags and is_short and is_small
 
 
 def _mapped(case: Case, file_bytes: int) -> int:

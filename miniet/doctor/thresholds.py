@@ -111,8 +111,8 @@ WORTH_SHARE = 0.8
 """A limit after the fixes is advised only below this share of the present advice."""
 CACHE_BYTES_MIN = 128 * MIB
 """Page cache beyond RSS is reported from two WAL files on; one is always in use."""
-STARTUP_CACHE_S = 3600
-"""Every restart reads the WAL into the page cache, so for this long that is normal."""
+JUST_RESTARTED_S = 3600
+"""For this long, a cached WAL and reset counters are the normal result of a restart."""
 PINNED_BYTES_MIN = 256 * MIB
 """An empty member has two preallocated WAL files, as whoever chose tmpfs knows."""
 CACHE_RATIO = 2

@@ -78,6 +78,27 @@ def test_wal_that_a_restart_has_cached_is_no_new_problem(changes, limit, is_repo
     assert ("page-cache" in dict(causes(evidence))) == is_reported
 
 
+@pytest.mark.parametrize(
+    ("flags", "keys", "each", "uptime_s", "is_suspected"),
+    [
+        (SHORT_LOG, 12_000, 2_000, 60, False),
+        (KUBEADM_LOG, 12_000, 2_000, 60, True),
+        (SHORT_LOG, 1_000, 2_000, 60, True),
+        (SHORT_LOG, 12_000, 500_000, 60, True),
+        (SHORT_LOG, 12_000, 2_000, 86_400, True),
+    ],
+)
+def test_counters_that_the_advised_restart_has_reset_are_no_sign_of_history(
+    flags, keys, each, uptime_s, is_suspected
+):
+    values = dict.fromkeys(("put_bytes", "wal", "received"), 20 * each)
+    values |= {"revision": 21_500, "compacted": 20_000, "uptime_s": uptime_s}
+    evidence = configured(scraped(db=200, keys=keys, puts=20, **values), flags)
+    diagnosis = miniet.diagnose(evidence)
+    assert ("history" in [each.kind for each in diagnosis.findings]) == is_suspected
+    assert ("history" in dict(diagnosis.not_judged)) != is_suspected
+
+
 @pytest.mark.parametrize(("snapshots", "kinds"), [(9, []), (3, ["freed-heap"])])
 def test_spike_from_reading_that_wal_is_no_new_problem(snapshots, kinds):
     values = {"before": 7400, "flags": SHORT_LOG, "freed": 400, "snapshots": snapshots}
