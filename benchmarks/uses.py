@@ -13,9 +13,11 @@ from collections.abc import Iterator
 from contextlib import contextmanager, nullcontext
 from pathlib import Path
 from tempfile import TemporaryDirectory
+from unittest.mock import patch
 from xml.etree import ElementTree
 
 import miniet
+from miniet.memory.sampler import Sampler
 
 ROUNDS = 5
 MANUAL = Path(__file__).parents[1] / "docs/testing.md"
@@ -55,6 +57,13 @@ def plain_tracemalloc(_: miniet.Server) -> Iterator[None]:
         tracemalloc.stop()
 
 
+@contextmanager
+def without_timeline(etcd: miniet.Server) -> Iterator[None]:
+    hooks = dict.fromkeys(("check", "tick", "_add_measurement"), lambda *_: None)
+    with patch.multiple(Sampler, **hooks), etcd.trace_memory():
+        yield
+
+
 def put_seconds(tracing, count: int, value_bytes: int) -> float:
     with miniet.Server() as etcd:
         client = etcd.client()
@@ -67,14 +76,21 @@ def put_seconds(tracing, count: int, value_bytes: int) -> float:
 
 
 def compare_tracing() -> None:
-    print("| Block | Untraced | tracemalloc, one frame | `trace_memory()` |")
-    print("|---|---|---|---|")
-    ways = (nullcontext, plain_tracemalloc, miniet.Server.trace_memory)
-    for count, size in ((2000, 100), (100, 100_000)):
+    print("| Block | Untraced | tracemalloc, one frame | `trace_memory()` | Timeline |")
+    print("|---|---|---|---|---|")
+    ways = nullcontext, plain_tracemalloc, without_timeline, miniet.Server.trace_memory
+    for count, size in ((1000, 100), (10_000, 100), (100, 100_000), (1000, 100_000)):
         rounds = [[put_seconds(w, count, size) for w in ways] for _ in range(ROUNDS)]
-        plain, one, traced = map(statistics.median, zip(*rounds, strict=True))
-        cells = (f"{each:.2f} s ({each / plain:.1f} times)" for each in (one, traced))
-        print(f"| {count:,} puts of {size:,} B | {plain:.2f} s | {' | '.join(cells)} |")
+        plain, one, _, traced = map(statistics.median, zip(*rounds, strict=True))
+        added = statistics.median(each[3] / each[2] - 1 for each in rounds)
+        cells = [f"{each:.2f} s ({each / plain:.1f} times)" for each in (one, traced)]
+        row = [
+            f"{count:,} puts of {size:,} B",
+            f"{plain:.2f} s",
+            *cells,
+            f"{added:+.0%}",
+        ]
+        print(f"| {' | '.join(row)} |", flush=True)
 
 
 if __name__ == "__main__":
