@@ -9,13 +9,13 @@ from collections.abc import Mapping
 from dataclasses import asdict, replace
 from pathlib import Path
 
+from benchmarks.workloads.http2 import TIMEOUT_S
 from miniet.doctor.finding import Finding, How
 from miniet.doctor.limit import ReducedLimit
 from miniet.predict import MemoryLimit
 
 from .cgroup import memory_limit
 from .client import PASSWORD
-from .connection import TIMEOUT_S
 from .fixes import fix_client, run_fixed_client
 from .generate import RUN_ERRORS, write_json
 from .incident import Incident, run_incident

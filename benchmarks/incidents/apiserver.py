@@ -12,8 +12,9 @@ from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
 
+from benchmarks.workloads.http2 import TIMEOUT_S
+
 from .background import value_size
-from .connection import TIMEOUT_S
 from .servers import ServerError, free_port, wait_for
 
 PREFIX = Path.home() / ".cache/miniet/kubernetes"

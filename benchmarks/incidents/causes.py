@@ -7,11 +7,12 @@ import http.client
 from collections.abc import Callable
 from contextlib import closing
 
+from benchmarks.workloads.http2 import DEFAULT_WINDOW, TIMEOUT_S, CallError
+
 from . import client as calls
 from . import operations
 from .background import value_size
 from .client import Call
-from .connection import DEFAULT_WINDOW, TIMEOUT_S, CallError
 from .load import Load
 from .plan import MIB, log_uniform
 from .servers import wait_for

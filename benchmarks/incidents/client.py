@@ -4,9 +4,9 @@ import random
 from collections.abc import Iterable, Iterator
 from typing import Any
 
+from benchmarks.workloads.http2 import Connection
 from miniet.pb import rpc_pb2 as pb
 
-from .connection import Connection
 from .plan import MIB, OLD_RELEASES, Plan
 from .servers import Member
 
@@ -118,7 +118,7 @@ class Client:
 
     def connect(self, owner: str, **options: int) -> Connection:
         """Open a connection that stays open until its owner is disconnected."""
-        connection = Connection(self.member.port, self._token, **options)
+        connection = Connection(f"127.0.0.1:{self.member.port}", self._token, **options)
         self._connections.setdefault(owner, []).append(connection)
         return connection
 

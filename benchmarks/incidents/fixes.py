@@ -3,11 +3,11 @@
 import re
 import urllib.request
 
+from benchmarks.workloads.http2 import TIMEOUT_S
 from miniet.pb import rpc_pb2 as pb
 
 from .causes import LEAKED_LEASES
 from .client import delete_prefix, get
-from .connection import TIMEOUT_S
 from .incident import Incident
 from .operations import list_shape
 from .plan import IN_BACKEND, Planted

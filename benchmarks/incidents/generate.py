@@ -6,7 +6,8 @@ import sys
 from dataclasses import asdict
 from pathlib import Path
 
-from .connection import CallError
+from benchmarks.workloads.http2 import CallError
+
 from .incident import run_incident
 from .plan import MIB, plan_incident
 from .servers import ServerError

@@ -9,12 +9,12 @@ import threading
 import time
 from collections.abc import Callable
 
+from benchmarks.workloads.http2 import DEFAULT_WINDOW
 from miniet.pb import rpc_pb2 as pb
 
 from . import client as calls
 from .cgroup import evict
 from .client import Client
-from .connection import DEFAULT_WINDOW
 from .load import Load
 from .plan import MIB, log_uniform
 from .servers import wait_for

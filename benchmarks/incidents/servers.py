@@ -4,7 +4,6 @@ import os
 import re
 import socket
 import subprocess
-import time
 import urllib.request
 from collections import defaultdict
 from collections.abc import Callable
@@ -12,10 +11,11 @@ from contextlib import suppress
 from itertools import cycle
 from pathlib import Path
 
+from benchmarks.workloads.http2 import TIMEOUT_S
 from tests.support.binaries import find_binary
 from tests.support.cgroup import Cgroup
+from tests.support.served import eventually
 
-from .connection import TIMEOUT_S
 from .plan import CAUSES, Plan
 
 HTTP = urllib.request.build_opener(urllib.request.ProxyHandler({}))
@@ -39,13 +39,14 @@ def free_port() -> int:
 
 def wait_for(condition: Callable[[], object], what: str) -> None:
     """Poll until `condition` holds. A network error counts as "not yet"."""
-    deadline = time.monotonic() + 2 * TIMEOUT_S
-    while time.monotonic() < deadline:
+
+    def holds() -> object:
         with suppress(OSError):
-            if condition():
-                return
-        time.sleep(0.2)
-    raise TimeoutError(f"timed out waiting for {what}")
+            return condition()
+        return False
+
+    if not eventually(holds, 2 * TIMEOUT_S, 0.2):
+        raise TimeoutError(f"timed out waiting for {what}")
 
 
 class Member:

@@ -1,138 +1,239 @@
-"""HTTP/2 and gRPC for loads that must not wait for their client.
+"""A pipelining gRPC client on a blocking socket.
 
-Nothing is decoded but the nine bytes before each frame: a connection hands out the
-DATA that came, of all its streams together, and the workload counts in it.
+grpcio spends more CPU time on a request than etcd does, and it hides the flow control
+that a stalled client is made of.
 """
 
 import socket
+import struct
+from collections.abc import Iterable
+from functools import lru_cache
 
-from google.protobuf.message import Message
-from hpack import Encoder
+import hpack
 
-from miniet.wire import frames
-from miniet.wire.frames import FrameType
-from miniet.wire.messages import MessageReader, prefix
+TIMEOUT_S = 120
+_DATA, _HEADERS, _RST_STREAM, _SETTINGS, _PING, _WINDOW_UPDATE = 0, 1, 3, 4, 6, 8
+_END_STREAM = _ACK = 1
+_END_HEADERS = 4
+_HEADER_TABLE_SIZE, _INITIAL_WINDOW_SIZE = 1, 4
+_FRAME = struct.Struct(">IBI")
+_SETTING = struct.Struct(">HI")
+_FRAME_BYTES = 16384
+DEFAULT_WINDOW = 65535
+RECEIVE_BYTES_MAX = 100_000
+_LARGE_WINDOW = 1 << 30
+_REFILL = _LARGE_WINDOW // 2
 
-PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
-DEFAULT_WINDOW_BYTES = 65_535
-RECEIVE_BYTES_MAX = 1 << 18
+
+class CallError(Exception):
+    """The server responded with an error."""
 
 
 class Connection:
-    """A client's connection.
+    """One HTTP/2 connection. It queues what it sends until it flushes or waits.
 
-    Args:
-        window_bytes: what the server may send before `give` is called, on each stream
-            and on all.
+    The server can send `window` bytes on each stream, and more only after `allow`.
     """
 
-    def __init__(self, endpoint: str, window_bytes: int = frames.WINDOW_MAX) -> None:
-        host, _, port = endpoint.rpartition(":")
-        self._socket = socket.create_connection((host, int(port)))
-        self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        self._encoder = Encoder()
-        self._incomplete = b""
-        self._last_stream = -1
+    def __init__(
+        self, endpoint: str, token: str = "", window: int = _LARGE_WINDOW
+    ) -> None:
+        self.token = token
         self.ended_count = 0
         """Streams that the server has ended."""
-        self.pong_count = 0
-        """Answers to `ping`."""
-        self._socket.sendall(
-            PREFACE
-            + frames.settings({frames.Setting.INITIAL_WINDOW_SIZE: window_bytes})
-        )
-        if window_bytes > DEFAULT_WINDOW_BYTES:
-            self._send_room(0, window_bytes - DEFAULT_WINDOW_BYTES)
+        self._pong_count = 0
+        host, _, port = endpoint.rpartition(":")
+        self._socket = socket.create_connection((host, int(port)), TIMEOUT_S)
+        self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        self._input = b""
+        self._output = bytearray(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n")
+        self._next_stream = 1
+        self._send_window = self._initial_window = DEFAULT_WINDOW
+        self._unacknowledged: dict[int, int] = {}
+        self._received: dict[int, int] = {}
+        self._bodies: dict[int, bytearray] = {}
+        self._consumed = 0
+        # Without a header table, only the headers of errors need to be decoded.
+        settings = _SETTING.pack(_HEADER_TABLE_SIZE, 0)
+        settings += _SETTING.pack(_INITIAL_WINDOW_SIZE, window)
+        self._frame(_SETTINGS, 0, 0, settings)
+        self._frame(_WINDOW_UPDATE, 0, 0, _LARGE_WINDOW.to_bytes(4))
 
     def fileno(self) -> int:
-        """Return the socket's number, for selectors."""
+        """Return the socket's descriptor, for selectors."""
         return self._socket.fileno()
 
     def close(self) -> None:
-        """Close without a farewell."""
+        """Disconnect, which ends all streams."""
         self._socket.close()
 
-    def open(self, method: str) -> int:
-        """Begin a call of one of etcd's methods and return its stream."""
-        self._last_stream += 2
-        headers = self._encoder.encode(
-            [
-                (":method", "POST"),
-                (":scheme", "http"),
-                (":path", f"/etcdserverpb.{method}"),
-                (":authority", "server"),
-                ("content-type", "application/grpc"),
-                ("te", "trailers"),
-            ]
-        )
-        self._send(FrameType.HEADERS, frames.END_HEADERS, self._last_stream, headers)
-        return self._last_stream
+    def call(self, method: str, request: bytes = b"") -> bytes:
+        """Make a unary call, such as `KV/Range`, and return the response."""
+        stream = self.open(method, request, is_last=True)
+        self._bodies[stream] = bytearray()
+        self.finish()
+        return bytes(self._bodies.pop(stream)[5:])
 
-    def send(self, stream: int, *messages: Message, end: bool = False) -> None:
-        """Send messages; together less than the 16 KiB of a frame."""
-        bodies = [message.SerializeToString() for message in messages]
-        data = b"".join(prefix(len(body)) + body for body in bodies)
-        self._send(FrameType.DATA, frames.END_STREAM if end else 0, stream, data)
+    def pipeline(self, calls: Iterable[tuple[str, bytes]]) -> None:
+        """Make unary calls, about 128 or 1 MiB at a time, and drop the responses."""
+        size = 0
+        for method, request in calls:
+            self.open(method, request, is_last=True)
+            size += len(request)
+            if len(self._received) >= 128 or size >= 1 << 20:
+                self.finish()
+                size = 0
+        self.finish()
 
-    def give(self, stream: int, count: int) -> None:
-        """Let the server send `count` bytes more on the stream and the connection."""
-        self._send_room(0, count)
-        self._send_room(stream, count)
+    def open(
+        self, method: str, request: bytes | None = None, *, is_last: bool = False
+    ) -> int:
+        """Queue the start of a call, and return its stream."""
+        stream = self._next_stream
+        self._next_stream += 2
+        self._received[stream] = self._unacknowledged[stream] = 0
+        self._frame(_HEADERS, _END_HEADERS, stream, _headers(method, self.token))
+        if request is not None:
+            self.send(stream, request, is_last=is_last)
+        return stream
+
+    def send(self, stream: int, request: bytes, *, is_last: bool = False) -> None:
+        """Queue a message, waiting for flow control if necessary."""
+        rest = memoryview(len(request).to_bytes(5) + request)
+        while rest:
+            stream_window = self._initial_window - self._unacknowledged[stream]
+            size = min(len(rest), _FRAME_BYTES, self._send_window, stream_window)
+            if size <= 0:
+                self.read()
+                continue
+            flags = _END_STREAM if is_last and size == len(rest) else 0
+            self._frame(_DATA, flags, stream, rest[:size])
+            self._send_window -= size
+            self._unacknowledged[stream] += size
+            rest = rest[size:]
+
+    def flush(self) -> None:
+        """Send what is queued."""
+        if self._output:
+            self._socket.sendall(self._output)
+            self._output.clear()
+
+    def finish(self) -> None:
+        """Wait until all calls have ended."""
+        while self._received:
+            self.read()
+
+    def wait(self, stream: int, size: int = 1) -> None:
+        """Wait until a stream has received `size` bytes in total, or has ended."""
+        while self._received.get(stream, size) < size:
+            self.read()
+
+    def wait_messages(self, count: int) -> None:
+        """Wait for `count` messages; only one stream may be receiving."""
+        data = b""
+        while count > 0:
+            data += b"".join(part for _, part in self.read())
+            while len(data) >= (end := 5 + int.from_bytes(data[1:5])):
+                data, count = data[end:], count - 1
 
     def ping(self) -> None:
-        """Ask for a pong, which comes when what was sent before has been taken."""
-        self._send(FrameType.PING, 0, 0, bytes(8))
+        """Wait until the server has read all that was sent."""
+        self._frame(_PING, 0, 0, bytes(8))
+        before = self._pong_count
+        while self._pong_count == before:
+            self.read()
 
-    def receive(self) -> bytes:
-        """Run `receive_frames`, and join the DATA of all streams."""
-        return b"".join([data for _, data in self.receive_frames()])
+    def allow(self, stream: int, size: int) -> None:
+        """Let the server send `size` more bytes on a stream."""
+        self._frame(_WINDOW_UPDATE, 0, stream, size.to_bytes(4))
+        self.flush()
 
-    def receive_frames(self) -> list[tuple[int, bytes]]:
-        """Wait for something, and return its DATA frames with their streams.
+    def consume(self, stream: int, size: int) -> None:
+        """Read `size` more bytes of a stalled stream."""
+        self.allow(stream, size)
+        self.wait(stream, self._received[stream] + size)
 
-        Raises:
-            ConnectionError: the server has hung up, or reset a stream.
-        """
-        received = self._socket.recv(RECEIVE_BYTES_MAX)
-        if not received:
-            raise ConnectionError("the server has hung up")
-        pending = self._incomplete + received
-        at, found = 0, []
-        while len(pending) - at >= frames.HEADER_BYTES:
-            high, low, kind, flags, stream = frames.read_header(pending, at)
-            begin = at + frames.HEADER_BYTES
-            end = begin + (high << 8 | low)
-            if len(pending) < end:
+    def read(self) -> list[tuple[int, bytes]]:
+        """Flush and wait for input; return the stream and bytes of each DATA frame."""
+        self.flush()
+        return self._receive()
+
+    def drain(self) -> None:
+        """Read what has arrived, without waiting for more."""
+        self.flush()
+        self._socket.setblocking(False)
+        try:
+            while True:
+                self._receive()
+        except BlockingIOError:
+            self._socket.settimeout(TIMEOUT_S)
+
+    def _frame(
+        self, kind: int, flags: int, stream: int, payload: bytes | memoryview
+    ) -> None:
+        self._output += _FRAME.pack(len(payload) << 8 | kind, flags, stream)
+        self._output += payload
+
+    def _receive(self) -> list[tuple[int, bytes]]:
+        chunk = self._socket.recv(RECEIVE_BYTES_MAX)
+        if not chunk:
+            raise ConnectionError("the server closed the connection")
+        data, start, found = self._input + chunk, 0, []
+        while start + _FRAME.size <= len(data):
+            head, flags, stream = _FRAME.unpack_from(data, start)
+            end = start + _FRAME.size + (head >> 8)
+            if end > len(data):
                 break
-            at = end
-            if kind == FrameType.DATA:
-                found.append((stream, pending[begin:at]))
-            else:
-                self._take(kind, flags, pending[begin:at])
-        self._incomplete = pending[at:]
+            kind, payload = head & 0xFF, data[start + _FRAME.size : end]
+            self._handle(kind, flags, stream, payload)
+            if kind == _DATA:
+                found.append((stream, payload))
+            start = end
+        self._input = data[start:]
         return found
 
-    def _take(self, kind: int, flags: int, payload: bytes) -> None:
-        if kind == FrameType.HEADERS:
-            self.ended_count += flags & frames.END_STREAM
-        elif kind == FrameType.PING and flags & frames.ACK:
-            self.pong_count += 1
-        elif kind == FrameType.PING:
-            self._send(FrameType.PING, frames.ACK, 0, payload)
-        elif kind == FrameType.SETTINGS and not flags & frames.ACK:
-            self._send(FrameType.SETTINGS, frames.ACK, 0, b"")
-        elif kind in (FrameType.RST_STREAM, FrameType.GOAWAY):
-            raise ConnectionError(f"the server sent a frame of type {kind}")
+    def _handle(self, kind: int, flags: int, stream: int, payload: bytes) -> None:
+        if kind == _DATA:
+            self._received[stream] += len(payload)
+            if self._received[stream] % _REFILL < len(payload):  # a large backup
+                self._frame(_WINDOW_UPDATE, 0, stream, _REFILL.to_bytes(4))
+            if stream in self._bodies:
+                self._bodies[stream] += payload
+            self._consumed += len(payload)
+            if self._consumed > _REFILL:
+                self._frame(_WINDOW_UPDATE, 0, 0, self._consumed.to_bytes(4))
+                self._consumed = 0
+        elif kind == _HEADERS and flags & _END_STREAM:
+            self.ended_count += 1
+            del self._unacknowledged[stream]
+            if not self._received.pop(stream):
+                raise CallError(dict(hpack.Decoder().decode(payload))["grpc-message"])
+        elif kind == _WINDOW_UPDATE and stream == 0:
+            self._send_window += int.from_bytes(payload)
+        elif kind == _WINDOW_UPDATE and stream in self._unacknowledged:
+            self._unacknowledged[stream] -= int.from_bytes(payload)
+        elif kind == _SETTINGS and not flags & _ACK:
+            self._initial_window = dict(_SETTING.iter_unpack(payload)).get(
+                _INITIAL_WINDOW_SIZE, self._initial_window
+            )
+            self._frame(_SETTINGS, _ACK, 0, b"")
+        elif kind == _RST_STREAM and stream in self._received:
+            raise ConnectionError("the server reset a stream")
+        elif kind == _PING and flags & _ACK:
+            self._pong_count += 1
+        elif kind == _PING:
+            self._frame(_PING, _ACK, 0, payload)
 
-    def _send_room(self, stream: int, count: int) -> None:
-        self._socket.sendall(frames.window_update(stream, count))
 
-    def _send(self, kind: FrameType, flags: int, stream: int, payload: bytes) -> None:
-        self._socket.sendall(frames.frame(kind, flags, stream, payload))
-
-
-def wait_messages(connection: Connection, count: int) -> None:
-    """Receive so many messages, short ones and on one stream."""
-    reader = MessageReader(RECEIVE_BYTES_MAX, encoding="")
-    while count > 0:
-        count -= len([*reader.feed(bytes(connection.receive()))])
+@lru_cache
+def _headers(method: str, token: str) -> bytes:
+    headers = {
+        ":method": "POST",
+        ":scheme": "http",
+        ":path": f"/etcdserverpb.{method}",
+        ":authority": "127.0.0.1",
+        "content-type": "application/grpc",
+        "te": "trailers",
+    } | ({"token": token} if token else {})
+    literals = [hpack.NeverIndexedHeaderTuple(*each) for each in headers.items()]
+    return hpack.Encoder().encode(literals, huffman=False)

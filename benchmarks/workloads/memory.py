@@ -10,7 +10,7 @@ from collections.abc import Callable
 from contextlib import ExitStack, closing
 from pathlib import Path
 
-from workloads.http2 import Connection, wait_messages
+from workloads.http2 import Connection
 from workloads.servers import Running, fill, first_put, key, running
 
 from miniet.client import EtcdClient
@@ -67,14 +67,14 @@ def _connect(server: Running, stack: ExitStack, connections: list[Connection]) -
     for _ in range(CONNECTIONS):
         connection = stack.enter_context(closing(Connection(server.endpoint)))
         connections.append(connection)
-        _settle(connection)
+        connection.ping()
 
 
 def _open(connections: list[Connection]) -> None:
     """Begin a watch stream on each, without a watcher."""
     for connection in connections:
         connection.open("Watch/Watch")
-        _settle(connection)
+        connection.ping()
 
 
 def _watch(connections: list[Connection]) -> None:
@@ -86,13 +86,6 @@ def _watch(connections: list[Connection]) -> None:
                 number * WATCHERS_PER_STREAM, (number + 1) * WATCHERS_PER_STREAM
             )
         )
-        connection.send(1, *creates)
-        wait_messages(connection, WATCHERS_PER_STREAM)
-
-
-def _settle(connection: Connection) -> None:
-    """Wait until the server has taken all that was sent."""
-    before = connection.pong_count
-    connection.ping()
-    while connection.pong_count == before:
-        connection.receive()
+        for create in creates:
+            connection.send(1, create.SerializeToString())
+        connection.wait_messages(WATCHERS_PER_STREAM)

@@ -10,7 +10,7 @@ from contextlib import ExitStack, closing
 from pathlib import Path
 from selectors import EVENT_READ, DefaultSelector
 
-from workloads.http2 import RECEIVE_BYTES_MAX, Connection
+from workloads.http2 import Connection
 from workloads.servers import Running, first_put, key, running
 
 from miniet.client import EtcdClient
@@ -52,21 +52,23 @@ def _read_slowly(server: Running) -> int:
     """Read all answers and return the most that the server held meanwhile."""
     with ExitStack() as held, DefaultSelector() as selector:
         for _ in range(CLIENTS):
-            connection = Connection(server.endpoint, RECEIVE_BYTES_MAX)
+            connection = Connection(server.endpoint, window=1 << 18)
             held.enter_context(closing(connection))
-            stream = connection.open("KV/Range")
-            connection.send(stream, RANGE, end=True)
+            stream = connection.open(
+                "KV/Range", RANGE.SerializeToString(), is_last=True
+            )
+            connection.flush()
             selector.register(connection, EVENT_READ, stream)
         peak_bytes = received_bytes = 0
         while selector.get_map():
             for ready, _ in selector.select(TURN_S):
                 connection, stream = ready.fileobj, ready.data
-                count = len(connection.receive())
+                count = sum(len(data) for _, data in connection.read())
                 received_bytes += count
                 if connection.ended_count:
                     selector.unregister(connection)
                 elif count:
-                    connection.give(stream, count)
+                    connection.allow(stream, count)
             peak_bytes = max(peak_bytes, server.resident_bytes("RssAnon"))
             time.sleep(TURN_S)
     if received_bytes < IN_FLIGHT_BYTES:

@@ -73,13 +73,14 @@ class _Watched:
                     missing -= self._watchers.receive(connection)
                     continue
                 answered = connection.ended_count
-                connection.receive()
+                connection.read()
                 if answered < connection.ended_count < last:
                     self._put()
         return time.perf_counter() - started_s
 
     def _put(self) -> None:
-        self._putting.send(self._putting.open("KV/Put"), PUT, end=True)
+        self._putting.open("KV/Put", PUT.SerializeToString(), is_last=True)
+        self._putting.flush()
 
 
 @contextmanager

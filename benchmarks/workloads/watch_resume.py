@@ -17,7 +17,6 @@ from miniet.pb import rpc_pb2
 TARGETS = CURRENT_TARGETS
 
 WATCHERS, REVISIONS, CONNECTIONS = 10_000, 30_000, 10
-PUTS_IN_FLIGHT = 100
 
 
 def measure(target: str, directory: Path) -> dict[str, float]:
@@ -38,10 +37,7 @@ def measure(target: str, directory: Path) -> dict[str, float]:
 
 
 def _write_history(endpoint: str) -> None:
+    keys = (key(number % WATCHERS) for number in range(REVISIONS))
+    puts = (rpc_pb2.PutRequest(key=each, value=VALUE) for each in keys)
     with closing(Connection(endpoint)) as connection:
-        for number in range(REVISIONS):
-            put = rpc_pb2.PutRequest(key=key(number % WATCHERS), value=VALUE)
-            connection.send(connection.open("KV/Put"), put, end=True)
-            if (number + 1) % PUTS_IN_FLIGHT == 0:
-                while connection.ended_count <= number:
-                    connection.receive()
+        connection.pipeline(("KV/Put", put.SerializeToString()) for put in puts)

@@ -5,14 +5,13 @@ from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager
 from selectors import EVENT_READ, DefaultSelector
 
-from workloads.http2 import Connection, wait_messages
+from workloads.http2 import Connection
 from workloads.servers import ANSWER_TIMEOUT_S
 
 from miniet.pb import rpc_pb2
 
 MARK = b"<the mark in a value>"
 VALUE = MARK + bytes(256 - len(MARK))
-_CREATES_PER_FRAME = 100
 
 
 class Watchers:
@@ -31,17 +30,15 @@ class Watchers:
     def create(self, requests: Sequence[rpc_pb2.WatchCreateRequest]) -> None:
         """Spread the requests evenly over the streams."""
         for number, (connection, stream) in enumerate(self._streams):
-            own = [
-                rpc_pb2.WatchRequest(create_request=request)
-                for request in requests[number :: len(self._streams)]
-            ]
-            for first in range(0, len(own), _CREATES_PER_FRAME):
-                connection.send(stream, *own[first : first + _CREATES_PER_FRAME])
+            for request in requests[number :: len(self._streams)]:
+                create = rpc_pb2.WatchRequest(create_request=request)
+                connection.send(stream, create.SerializeToString())
+            connection.flush()
 
     def wait_created(self, count: int) -> None:
         """Receive the responses to `count` requests; no event may arrive meanwhile."""
         for connection in self._connections:
-            wait_messages(connection, count // len(self._connections))
+            connection.wait_messages(count // len(self._connections))
 
     def wait_events(self, count: int) -> None:
         """Receive `count` events of `VALUE`, on all streams together."""
@@ -57,7 +54,7 @@ class Watchers:
     def receive(self, connection: Connection) -> int:
         """Read from one connection, and return the number of events."""
         parts = defaultdict(list)
-        for stream, data in connection.receive_frames():
+        for stream, data in connection.read():
             parts[stream].append(data)
         count = 0
         for stream, received in parts.items():

@@ -3,15 +3,16 @@
 import json
 import shutil
 import subprocess
-import time
 from contextlib import contextmanager
+from functools import partial
 from urllib.request import urlopen
 
 from miniet.cluster.ports import free_ports
+from tests.support.served import wait_until
 
 IS_INSTALLED = bool(shutil.which("prometheus") and shutil.which("promtool"))
 HAS_VICTORIA_METRICS = bool(shutil.which("victoria-metrics"))
-_START_S_MAX = 120
+_wait = partial(wait_until, what="it is ready", seconds_max=120, pause_s=0.05)
 
 
 @contextmanager
@@ -64,13 +65,6 @@ def _post(url, text):
             return response.read().decode() or "done"
     except OSError:
         return ""
-
-
-def _wait(is_done):
-    deadline = time.monotonic() + _START_S_MAX
-    while not is_done():
-        assert time.monotonic() < deadline
-        time.sleep(0.05)
 
 
 @contextmanager

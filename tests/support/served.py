@@ -19,6 +19,20 @@ _POLL_SECONDS = 0.002
 _ROOT = Path(__file__).parents[2]
 
 
+def eventually(
+    claim: Callable[[], object],
+    seconds_max: float = 15.0,
+    pause_s: float = _POLL_SECONDS,
+) -> bool:
+    """Poll, and return whether `claim` holds in time."""
+    deadline = time.monotonic() + seconds_max
+    while not claim():
+        if time.monotonic() > deadline:
+            return False
+        time.sleep(pause_s)
+    return True
+
+
 def wait_until(
     claim: Callable[[], bool],
     what: str,
@@ -29,10 +43,7 @@ def wait_until(
 
     The limit only ends a hang; it must hold on a busy machine.
     """
-    deadline = time.monotonic() + seconds_max
-    while not claim():
-        assert time.monotonic() < deadline, f"not within {seconds_max} s: {what}"
-        time.sleep(pause_s)
+    assert eventually(claim, seconds_max, pause_s), f"not in {seconds_max} s: {what}"
 
 
 class Process(Protocol):

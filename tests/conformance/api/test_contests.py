@@ -3,7 +3,6 @@
 All tests share a server, so each has a name of its own to contend for.
 """
 
-import time
 from collections.abc import Callable, Iterator
 from typing import Any
 
@@ -15,6 +14,7 @@ from miniet.pb import v3lock_pb2 as lock
 from tests.conformance.api.conftest import NEEDS_ETCD_3_6
 from tests.conformance.api.targets import ETCD, MINIET, Target, running
 from tests.support.binaries import find_binary
+from tests.support.served import wait_until
 
 LEASES = (0x30, 0x20, 0x10)
 """Ids that fall, so that the order of ids is not the order of arrival."""
@@ -81,14 +81,7 @@ class Contender:
 
     def wait_keys(self, name: bytes, *keys: bytes) -> None:
         """Wait until exactly these contenders are in the queue."""
-        _wait(lambda: self.keys(name) == list(keys))
-
-
-def _wait(claim: Callable[[], bool]) -> None:
-    deadline_s = time.monotonic() + 10
-    while not claim():
-        assert time.monotonic() < deadline_s, "it did not happen in time"
-        time.sleep(0.005)
+        wait_until(lambda: self.keys(name) == list(keys), "the queue has these keys")
 
 
 def _refusal(call: Callable[[], Any]) -> tuple[str, str]:

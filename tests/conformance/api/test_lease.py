@@ -1,7 +1,6 @@
 """Leases: ids, times to live, renewal, and what goes with them."""
 
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -14,15 +13,9 @@ from tests.conformance.api.refusals import (
     TTL_TOO_LARGE,
 )
 from tests.conformance.api.targets import MINIET, Target, running
+from tests.support.served import wait_until
 
 TTL_MAX_S = 9_000_000_000
-
-
-def wait_until(condition: Callable[[], bool], seconds: float = 10.0) -> None:
-    deadline_s = time.monotonic() + seconds
-    while not condition():
-        assert time.monotonic() < deadline_s, "it did not happen in time"
-        time.sleep(0.02)
 
 
 def renewed(server: Target, *lease_ids: int) -> list[tuple[int, int]]:
@@ -205,5 +198,5 @@ def test_renewed_lease_outlives_its_first_term(server: Target) -> None:
         assert renewed(server, 2) == [(2, 3)]
         return server.call("Range", key=b"1").count == 0
 
-    wait_until(first_is_gone)
+    wait_until(first_is_gone, "the first lease expires", 10, 0.02)
     assert server.call("Range", key=b"2").count == 1

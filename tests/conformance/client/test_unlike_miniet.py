@@ -1,12 +1,12 @@
 """A trace says that etcd would load more values exactly where a real etcd does."""
 
-import re
 from urllib.request import urlopen
 
 import pytest
 
 import miniet
 from miniet.client import EtcdClient
+from miniet.evidence.metrics import Metrics
 from miniet.releases import CURRENT
 from tests.support.binaries import find_binary
 from tests.support.real_etcd import RealEtcd
@@ -40,8 +40,7 @@ def fill(client):
 
 def allocated_bytes(etcd):
     with urlopen(f"{etcd.client_url}/metrics") as page:
-        found = re.search(rb"(?m)^go_memstats_alloc_bytes_total (\S+)", page.read())
-    return float(found[1])
+        return Metrics(page.read().decode()).get("go_memstats_alloc_bytes_total")
 
 
 @pytest.mark.etcd

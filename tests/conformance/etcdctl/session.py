@@ -4,7 +4,6 @@ import os
 import re
 import shlex
 import subprocess
-import time
 import urllib.request
 from collections.abc import Callable, Sequence
 from dataclasses import replace
@@ -13,6 +12,7 @@ from pathlib import Path
 from tests.conformance.etcdctl.normal import Names
 from tests.conformance.etcdctl.script import Step
 from tests.conformance.etcdctl.servers import Running
+from tests.support.served import eventually
 
 COMMAND_SECONDS_MAX = 30.0
 WAIT_SECONDS_MAX = 10.0
@@ -174,12 +174,7 @@ class _Session:
 
 
 def _wait(condition: Callable[[], bool]) -> bool:
-    deadline_s = time.monotonic() + WAIT_SECONDS_MAX
-    while not condition():
-        if time.monotonic() > deadline_s:
-            return False
-        time.sleep(_POLL_SECONDS)
-    return True
+    return eventually(condition, WAIT_SECONDS_MAX, _POLL_SECONDS)
 
 
 def _readable(output: bytes) -> str:
