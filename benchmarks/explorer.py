@@ -36,6 +36,7 @@ CLICK = """(button) => new Promise((resolve) => {
 
 def clicks(page: Page) -> Iterator[tuple[str, Locator]]:
     yield "Begin a lesson", page.locator("#lessons button").first
+    page.click("#everything")  # lessons hide the form
     for name in BUTTONS:
         yield name, page.locator("#stage").get_by_role("button", name=name, exact=True)
     for lesson in LESSONS.values():
