@@ -2,7 +2,7 @@
 
 import threading
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -13,8 +13,9 @@ from miniet.errors import MinietError
 from miniet.explore import actions
 from miniet.explore.fields import ActionError, Fields
 from miniet.explore.lessons import LESSONS, Lesson
-from miniet.explore.moments import Moment, Scene
+from miniet.explore.moments import Moment, Scene, describe_history, describe_traced
 from miniet.explore.sandbox import Sandbox, wait_until
+from miniet.memory.traced import Traced
 
 _HISTORY_MAX = 24
 _STEP_S_MAX = 20.0
@@ -35,6 +36,9 @@ class Explorer:
         self._steps: list[Moment] = []  # the lesson's start, and each step done
         self._earlier: Moment | None = None  # is shown in place of the newest moment
         self._member = ""
+        self._empty: Mapping[
+            str, Traced | None
+        ] = {}  # each member before the first action
         self._begin_history()
 
     def state(self) -> dict[str, Any]:
@@ -74,6 +78,17 @@ class Explorer:
                 self._refresh(_OUTSIDE)
             own.get(fields.text("action"), self._experiment)(fields)
             return self._describe()
+
+    def measure(self) -> dict[str, int]:
+        """Measure the newest moment with tracemalloc; return the bytes by component.
+
+        That takes as long as an action, so the page asks for it after it has drawn one.
+        """
+        with self._lock:
+            self._refresh(_OUTSIDE)
+            self._measure()
+            traced = self._history[-1].traced.get(self._member, {})
+            return {component: each["bytes"] for component, each in traced.items()}
 
     def close(self) -> None:
         """Stop the sandbox after the current action."""
@@ -120,7 +135,7 @@ class Explorer:
         self._history.clear()
         self._add("new server" if len(scene.members) == 1 else "new cluster", 0, scene)
         self._steps, self._earlier = [self._history[-1]], None
-        self._member = next(iter(scene.members))
+        self._member, self._empty = next(iter(scene.members)), {}
 
     def _next(self, _: Fields) -> None:
         position = self._shown.position
@@ -141,6 +156,7 @@ class Explorer:
     def _run_step(self) -> None:
         position, sandbox = len(self._steps), self.sandbox
         step = self._lesson.steps[position - 1]
+        self._measure_for_back()
         try:
             for number, each in enumerate(step.actions):
                 if number:  # etcd's RSS depends on the states in between
@@ -154,6 +170,7 @@ class Explorer:
             sandbox.settle()
             wait_until(lambda: is_reached(Scene.of(sandbox)), _STEP_S_MAX)
         self._record(step.button[0].lower() + step.button[1:], position)
+        self._history[-1].has_actions = bool(step.actions)
         self._steps.append(self._history[-1])
         self._view(self._history[-1])
 
@@ -161,6 +178,7 @@ class Explorer:
 
     def _experiment(self, fields: Fields) -> None:
         paused_at = self.sandbox.paused_at
+        self._measure_for_back()
         try:
             summary = self._run(fields)
         except MinietError:
@@ -206,6 +224,22 @@ class Explorer:
         if newest.text == cause and newest is not self._earlier:
             del self._history[-2]
 
+    def _measure(self) -> None:
+        newest, traced = self._history[-1], {}
+        with suppress(MinietError):  # a member has just stopped
+            traced = self.sandbox.traced()
+        if newest is self._steps[0]:
+            self._empty = traced
+        newest.traced = {
+            name: describe_traced(traced.get(name), self._empty.get(name))
+            for name in newest.scene.members
+        }
+
+    def _measure_for_back(self) -> None:
+        """Measure a lesson's step before an action ends it, unless the page has."""
+        if self._history[-1] is self._steps[-1] and not self._history[-1].traced:
+            self._measure()
+
     def _record(self, summary: str, position: int | None) -> None:
         self.sandbox.settle()
         self._add(summary, position, Scene.of(self.sandbox))
@@ -225,12 +259,7 @@ class Explorer:
             "endpoints": self.sandbox.endpoints,
             "lesson": self._lesson_name,
             "steps_done": len(self._steps) - 1,
-            "history": [
-                each.describe_row(self._member, earlier)
-                for earlier, each in zip(
-                    [None, *self._history], self._history, strict=False
-                )
-            ],
+            "history": describe_history(self._history, self._member),
         }
 
 

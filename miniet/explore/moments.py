@@ -1,14 +1,19 @@
 """`Moment`: a row of the history, with all that the page needs to draw it again."""
 
-from collections.abc import Mapping
-from dataclasses import asdict, dataclass
+from collections.abc import Iterable, Mapping
+from dataclasses import asdict, dataclass, field, replace
 from typing import Any, Self
 
 from miniet.explore.members import MemberView
 from miniet.explore.sandbox import Sandbox
+from miniet.memory.compare import line_growth
+from miniet.memory.traced import Traced
 
 _OWN_ENTRIES = ("new leader", "publish member", "cluster version")
 """Entries that members append without a client."""
+_LINES_MAX = 4
+_LINE_SHARE_MIN = 0.05
+"""A source line is listed from this share of its component's growth on."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,6 +96,10 @@ class Moment:
     scene: Scene
     before: Scene | None
     """What the action found; None for a new server."""
+    has_actions: bool = True
+    """False for a step of a lesson that sends nothing to the server."""
+    traced: Mapping[str, Mapping[str, Any]] = field(default_factory=dict)
+    """The result of `describe_traced` for each member that has been measured."""
 
     def describe(self, name: str) -> dict[str, Any]:
         """Return the drawing of one member as JSON values."""
@@ -103,6 +112,7 @@ class Moment:
             "members": scene.describe_members(),
             "inspection": member.document,
             "rss": member.rss and member.rss.describe(),
+            "traced": self.traced.get(name),
             "response_bytes": member.response_bytes,
             "response_bytes_max": member.response_bytes_max,
             "previous": before
@@ -144,3 +154,38 @@ class Moment:
             "sizes": heap | file,
             "points": member.rss.points(since) if member.rss else [],
         }
+
+
+def describe_history(moments: Iterable[Moment], name: str) -> list[dict[str, Any]]:
+    """Return the rows of one member. A step without actions joins the row before it."""
+    rows: list[Moment] = []
+    for moment in moments:
+        if moment.has_actions:
+            rows.append(moment)
+        elif rows:
+            rows[-1] = replace(rows[-1], scene=moment.scene)
+    pairs = zip([None, *rows], rows, strict=False)
+    return [row.describe_row(name, earlier) for earlier, row in pairs]
+
+
+def describe_traced(now: Traced | None, empty: Traced | None) -> dict[str, Any]:
+    """Return each component's traced bytes, and the lines that have grown most.
+
+    Args:
+        empty: the member without data, whose lines would hide a small structure's.
+    """
+    if now is None:
+        return {}
+    described = {}
+    for component, size in now.bytes_by_component.items():
+        grown = line_growth(
+            empty.lines[component] if empty else (), now.lines[component]
+        )
+        least = _LINE_SHARE_MIN * sum(max(each.bytes, 0) for each in grown)
+        lines = [asdict(each) for each in grown if each.bytes > least]
+        described[component.value] = {
+            "bytes": size,
+            "empty_bytes": empty and empty.bytes_by_component[component],
+            "lines": lines[:_LINES_MAX],
+        }
+    return described

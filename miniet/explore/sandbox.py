@@ -1,10 +1,10 @@
 """`Sandbox`: the throwaway server or cluster of the explorer, and its clients."""
 
 import shutil
-import threading
 import time
 from collections import deque
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Any, Final
@@ -32,6 +32,8 @@ ROWS = SNAPSHOT_COUNT + CATCHUP_ENTRIES + 1
 """Items to draw per structure: enough for the whole raft log."""
 QUOTA_BYTES = 64 * MIB
 
+_NAME: Final = "default"
+"""Of the server on a thread."""
 _HOLDS: Final = ("wal", "apply", "commit")
 _POLL_S = 0.004
 _QUIET_S_MAX = 1.0
@@ -45,9 +47,8 @@ _ELECTION_TIMEOUT_MS = 4_000
 class Sandbox:
     """Members with a short log and a frozen clock.
 
-    By default there is one server on a thread: it starts quickly and, unless compiled,
-    is traced. A lesson that kills or pauses members runs them as a `Cluster` instead.
-    Only `traced` may be called concurrently with other methods.
+    By default there is one server on a thread, which starts quickly. A lesson that
+    kills or pauses members runs them as a `Cluster`. Unless compiled, all are traced.
 
     Args:
         data_dir: a directory that the sandbox creates, and deletes on `reset`.
@@ -63,11 +64,12 @@ class Sandbox:
         }
         if release_of(release).catch_up_flag:
             self._settings["snapshot_catchup_entries"] = CATCHUP_ENTRIES
+        self.is_traced = not is_compiled()
         self.server = Server(
             data_dir,
             port=free_ports(1)[0],  # reserved, also while the server is stopped
             clock="frozen",
-            memory_trace=not is_compiled(),
+            memory_trace=self.is_traced,
             backend_batch_interval_s=0.02,
             unsafe_no_fsync=True,
             **self._settings,
@@ -83,7 +85,6 @@ class Sandbox:
         self.put_clients: deque[dict[str, str]] = deque(maxlen=3)
         """The `key` of each of the last stepped puts, and its client's `outcome`."""
         self._holds: dict[str, ExitStack] = {}
-        self._stop_lock = threading.Lock()  # keeps the server up during a capture
 
     @property
     def processes(self) -> tuple[Member, ...]:
@@ -120,15 +121,14 @@ class Sandbox:
 
     def start(self, process_count: int = 0) -> None:
         """Start the server, always on the same port, or a cluster of processes."""
-        members: dict[str, Server | Member] = {"default": self.server}
+        members: dict[str, Server | Member] = {_NAME: self.server}
         if process_count:
             self.cluster = self._new_cluster(process_count)
             self.cluster.start()
             self._hand_leadership_to(self.processes[0])
             members = {each.name: each for each in self.processes}
         else:
-            with self._stop_lock:
-                self.server.start()
+            self.server.start()
         profile, peer_count = profile_of(self._settings["emulate"]), len(members) - 1
         rule = profile.release.truncation(
             self._settings.get("snapshot_count"),
@@ -145,8 +145,7 @@ class Sandbox:
         if self.cluster:
             self.cluster.stop()
         self.cluster = self.isolated = None
-        with self._stop_lock:
-            self.server.stop()
+        self.server.stop()
 
     def reset(self, process_count: int) -> None:
         """Start again without data."""
@@ -166,9 +165,8 @@ class Sandbox:
             self._cut_links()
             self.cluster.restart()
         else:
-            with self._stop_lock:
-                self.server.stop()
-                self.server.start()
+            self.server.stop()
+            self.server.start()
         for viewer in self.viewers.values():
             viewer.note_restart()
 
@@ -178,6 +176,7 @@ class Sandbox:
             size,
             clock="frozen",
             has_gates=size > 1,
+            memory_trace=self.is_traced,
             backend_batch_interval_s=0.02,
             **(self._settings | patience),
         )
@@ -315,10 +314,17 @@ class Sandbox:
         followers = log.followers if log else ()
         return all(f.match_index >= last_index for f in followers if f.name in statuses)
 
-    def traced(self) -> Traced | None:
-        """Return tracemalloc's measurement; None if the server is not traced now."""
-        with self._stop_lock:
-            return self.server.capture().traced if self.server.is_running else None
+    def traced(self) -> dict[str, Traced | None]:
+        """Measure each running member with tracemalloc, if the members are traced."""
+        members = self.running() if self.is_traced else []
+        names = [each.name if isinstance(each, Member) else _NAME for each in members]
+        with ThreadPoolExecutor() as pool:
+            return dict(zip(names, pool.map(_measure, members), strict=True))
+
+
+def _measure(member: Server | Member) -> Traced | None:
+    member._link().call("collect_garbage")
+    return member.capture().traced
 
 
 def _wait_for_commit(member: Server | Member) -> None:

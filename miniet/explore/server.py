@@ -6,7 +6,7 @@ from http import HTTPStatus
 from string import Template
 from typing import Any
 
-from miniet.compiled import INTERPRETED_VARIABLE, is_compiled
+from miniet.compiled import INTERPRETED_VARIABLE
 from miniet.errors import MinietError
 from miniet.explore.explorer import Explorer
 from miniet.explore.fields import ActionError, Fields
@@ -19,7 +19,15 @@ from miniet.version import MINIET_VERSION
 from miniet.view.local import LocalHandler, LocalServer
 
 BODY_BYTES_MAX = 4096
-_SCRIPTS = ("graph.js", "rss.js", "controls.js", "disk.js", "members.js", "explore.js")
+_SCRIPTS = (
+    "graph.js",
+    "rss.js",
+    "controls.js",
+    "disk.js",
+    "members.js",
+    "traced.js",
+    "explore.js",
+)
 _PARTS = {
     "buffers": "buffers",
     "garbage": "garbage",
@@ -41,7 +49,7 @@ class ExploreServer(LocalServer):
     def __init__(self, explorer: Explorer, *, port: int = 0) -> None:
         super().__init__(_Handler, port)
         self.explorer = explorer
-        self.page = _write_page(explorer.sandbox.endpoints)
+        self.page = _write_page(explorer.sandbox.endpoints, explorer.sandbox.is_traced)
         self.projector = Projector()
 
     def __exit__(self, *exception: object) -> None:
@@ -57,7 +65,7 @@ class _Handler(LocalHandler):
         if route == "state":
             self._respond(self.server.explorer.state)
         elif route == "traced":
-            self._respond(self._traced)
+            self._respond(self.server.explorer.measure)
         elif route == "":
             self.send_page(self.server.page)
 
@@ -94,13 +102,8 @@ class _Handler(LocalHandler):
         except (ValueError, RecursionError):
             raise ActionError("an action must be a JSON object") from None
 
-    def _traced(self) -> dict[str, int]:
-        traced = self.server.explorer.sandbox.traced()
-        sizes = {} if traced is None else traced.bytes_by_component
-        return {component.value: sizes[component] for component in sizes}
 
-
-def _write_page(endpoint: str) -> str:
+def _write_page(endpoint: str, is_traced: bool) -> str:
     scripts = [
         bundle.read_asset("common.js"),
         write_path.script(),
@@ -120,7 +123,7 @@ def _write_page(endpoint: str) -> str:
         "lessons": {name: lesson.describe() for name, lesson in LESSONS.items()},
         "controls": Settings().describe_controls(),
         "projection": project(Settings(), has_restart=True),
-        "isTraced": not is_compiled(),
+        "isTraced": is_traced,
     }
     return Template(bundle.read_asset("explore.html", "miniet.explore")).substitute(
         policy=bundle.content_policy(scripts, is_served=True),
@@ -128,7 +131,7 @@ def _write_page(endpoint: str) -> str:
         endpoint=endpoint,
         version=MINIET_VERSION,
         tracing=f"Start with {INTERPRETED_VARIABLE}=1 to measure them with tracemalloc."
-        if is_compiled()
+        if not is_traced
         else "tracemalloc measures each whole package, so it reports more.",
         data=bundle.script_json(data),
         scripts=bundle.script_elements(scripts),

@@ -1,6 +1,7 @@
 """`HostedServer`: the `AsyncServer` at the far end of a `Link`."""
 
 import asyncio
+import gc
 import tracemalloc
 from collections.abc import Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
@@ -82,6 +83,10 @@ class HostedServer(AsyncServer):
     def is_tracing(self) -> bool:
         """Return whether tracemalloc is on in the server's process."""
         return tracemalloc.is_tracing()
+
+    def collect_garbage(self) -> None:
+        """Free unreachable objects and the free lists, which tracemalloc counts."""
+        gc.collect()
 
     def note_simulated(self, mapped_bytes: int) -> None:
         """Put the explorer's simulated size of etcd's mapped backend in captures."""

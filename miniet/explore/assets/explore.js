@@ -14,7 +14,8 @@ const PAUSES = { wal: "before the WAL", apply: "before it is applied", commit: "
 
 /** The state on the screen. */
 let state;
-let traced = {};
+/** The last state whose traced sizes were up to date. */
+let measured;
 /** Requests run one after another, so that an old state never replaces a newer one. */
 let lastRequest = Promise.resolve();
 let actionCount = 0;
@@ -47,6 +48,7 @@ function act(action) {
     showProblem(result.error ?? "");
     if (!result.error) show(result);
     actionCount -= 1;
+    if (!result.error && !result.traced) lastRequest = lastRequest.then(measure);
     // Several presses of the browser's Back must not rewrite the entries that they pass.
     if (action.action !== "open" && action.row !== "") showUrl("pushState");
     else if (!actionCount) showUrl("replaceState");
@@ -93,17 +95,21 @@ async function follow() {
   }
 }
 
-/** Reading tracemalloc is slow, so it follows each change once the page is idle. */
+/** Reading tracemalloc is slow, so it follows the drawing, and yields to the user's actions. */
+async function measure() {
+  if (!report.isTraced || actionCount || state.is_earlier) return;
+  await call("traced");
+  await poll();
+  measured = state;
+}
+
+/** Measure changes that no action of the page has caused, once they have ended. */
 async function followTracing() {
-  let measured;
   for (;;) {
     const before = state;
     await pause();
-    if (state === measured || state !== before || actionCount) continue;
-    const result = await call("traced");
-    if (state !== before) continue;
-    [measured, traced] = [state, result];
-    showDiagram();
+    if (state === before && state !== measured)
+      await (lastRequest = lastRequest.then(() => state === measured || measure()));
   }
 }
 
@@ -124,6 +130,17 @@ function shownParts() {
   ).boxes.split(" ");
 }
 
+/** The structure that the lesson has explained last; in free play, all. */
+function tracedParts() {
+  if (!isGuided()) return Object.keys(TRACED_PARTS);
+  const shown = shownParts().filter((part) => part in TRACED_PARTS);
+  const steps = lesson().steps.slice(0, state.position);
+  return state.position ? [steps.findLast(({ focus }) => shown.includes(focus))?.focus ?? shown[0] ?? "backend"] : [];
+}
+
+/** The row of the history that includes the shown moment. */
+const shownRow = () => state.history.findLast(({ row }) => row <= state.row)?.row ?? state.row;
+
 /** A button that sends `action`. Those of an earlier moment would act on the present. */
 function actionButton(label, action) {
   return element(
@@ -137,7 +154,7 @@ function show(next) {
   const isSwitch = document.body.classList.contains("tuning") !== isTuning;
   const isChange = isSwitch || ["row", "change_count", "member"].some((name) => next[name] !== state?.[name]);
   const isOtherMember = next.row === state?.row;
-  if (next !== state) [state, traced] = [next, {}];
+  state = next;
   const step = lessonStep();
   const has = (part) => shownParts()?.includes(part) ?? true;
   document.body.classList.toggle("guided", isGuided());
@@ -152,6 +169,10 @@ function show(next) {
   byId("diagram").hidden = isReplaced || (isGuided() && has("files"));
   drawMembers(byId("members"), state, step, isGuided() && has("files"));
   byId("members").hidden ||= isReplaced;
+  // With the members above it, a diagram that includes the backend fills the stage.
+  const isStageFull = isGuided() && state.has_processes && has("backend");
+  byId(isStageFull ? "lesson" : "diagram").after(byId("traced"));
+  drawTraced(byId("traced"), state, report.isTraced && !isReplaced ? tracedParts() : []);
   showNotes();
   showHistory();
   if (!isChange) return;
@@ -171,7 +192,7 @@ function showGraph(step, isSubject) {
   const highest = highestOf(lesson().steps.flatMap((each) => each.projection?.history ?? []));
   const projection = hasControls ? sliders.projection() : step?.projection && { ...step.projection, highest };
   const isLarge = Boolean(projection) || isSubject;
-  drawRss(byId("rss"), byId("projection"), state, { projection, isLarge, focus: step?.focus });
+  drawRss(byId("rss"), byId("projection"), { ...state, row: shownRow() }, { projection, isLarge, focus: step?.focus });
   document.body.classList.toggle("projected", Boolean(projection));
   byId("tune").ariaPressed = hasControls;
   byId("controls").hidden = !hasControls;
@@ -252,7 +273,7 @@ function showDiagram(select) {
     scaleBytes: Math.max(2 ** 20, ...state.history.map(largest)),
     focus: lessonStep()?.focus,
     select,
-    traced: state.is_earlier ? {} : traced,
+    traced: Object.fromEntries(Object.entries(state.traced ?? {}).map(([name, { bytes }]) => [name, bytes])),
     mappedRange: state.rss?.mapped_range,
     server: {
       bytes: state.response_bytes,
@@ -306,7 +327,7 @@ function showHistory() {
     const value = JSON.stringify({ action: "show", row: `${row}` });
     return element(
       "tr",
-      { className: row === state.row ? "shown" : "" },
+      { className: row === shownRow() ? "shown" : "" },
       element("td", { className: "text" }, element("button", { type: "button", name: "action", value }, text)),
       element("td", {}, `${points.filter((point) => point.is_collection).length}`),
       element("td", {}, points.length ? rssSize(rssOf(points.at(-1))) : "–"),
@@ -366,7 +387,10 @@ function showLesson() {
   byId("explanation").scrollTop = 0;
   // A double click must not skip a step.
   Object.assign(byId("next"), { textContent: button, onclick: () => actionCount || act(action) });
-  Object.assign(byId("back"), { hidden: !state.position || isTuning, onclick: () => actionCount || act({ action: "back" }) });
+  Object.assign(byId("back"), {
+    hidden: !state.position || isTuning,
+    onclick: () => actionCount || act({ action: "back" }),
+  });
   const choices = Object.entries(report.lessons).map(([name, { title }], index) => ({
     label: `${index + 1}. ${title}`,
     isPressed: name === state.lesson && state.position !== null,
