@@ -3,7 +3,7 @@
 from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass, replace
 
-from miniet.lab.figures import stage_of
+from miniet.lab.figures import etcd_of, stage_of
 from miniet.memory.components import COUNTERPARTS, Component
 from miniet.report.run import Stage, Table, Variant
 from miniet.units import number
@@ -25,6 +25,8 @@ class Cost:
     """Growth of a real etcd's live heap, less the predicted growth of all other
     components. The heap profile is too coarse below 20 MiB: it samples one block in
     512 KiB."""
+    etcd: str = "etcd"
+    """The etcd of `predicted` and `measured`, with its release."""
 
     def measured_within(self, whole: "Cost") -> "Cost":
         """Return the cost without `measured` if `whole` is too small to measure."""
@@ -35,15 +37,14 @@ class Cost:
     def per(self, count: int) -> "Cost":
         """Return the cost per item of `count` items."""
         count = max(count, 1)
-        return Cost(
-            *(
-                None if size is None else round(size / count)
-                for size in (self.predicted, self.traced, self.measured)
-            )
+        predicted, traced, measured = (
+            None if size is None else round(size / count)
+            for size in (self.predicted, self.traced, self.measured)
         )
+        return Cost(predicted, traced, measured, self.etcd)
 
     def __str__(self) -> str:
-        """Return the known sizes: `about 164 B in etcd (345 B in miniet)`."""
+        """Return the known sizes: `about 164 B in etcd 3.4.23 (345 B in miniet)`."""
         if self.traced is None:
             return self.in_go
         traced = f"{number(self.traced)} B in miniet"
@@ -51,13 +52,13 @@ class Cost:
 
     @property
     def in_go(self) -> str:
-        """The sizes for etcd: `about 164 B in etcd (measured: 165 B)`."""
+        """The sizes for etcd: `about 164 B in etcd 3.4.23 (measured: 165 B)`."""
         if self.predicted is None:
             return ""
         measured = self.measured
         seen = "" if measured is None else f" (measured: {number(measured)} B)"
         about = "about " if self.predicted else ""
-        return f"{about}{number(self.predicted)} B in etcd{seen}"
+        return f"{about}{number(self.predicted)} B in {self.etcd}{seen}"
 
 
 def cost_table(
@@ -125,6 +126,7 @@ def cost_of(
         predicted,
         _growth(*(_traced(stage, components) for stage in ends)),
         None if whole is None or others is None else whole - others,
+        etcd_of(variant),
     )
 
 

@@ -41,6 +41,12 @@ def snapshot_period(capture: Capture) -> int:
     return rule.interval - 1
 
 
+def etcd_of(variant: Variant) -> str:
+    """Return the etcd that a variant's predictions are for: `etcd 3.4.23`."""
+    found = (each.prediction for each in variant.stages)
+    return next((f"etcd {each.profile}" for each in found if each), "etcd")
+
+
 def peak_growth(before: Capture, after: Capture) -> int | None:
     """Return how far peak RSS at `after` is above RSS at `before`; None if unknown."""
     if before.process is None or after.process is None:

@@ -13,6 +13,7 @@ from miniet.clock import Clock, SystemClock
 from miniet.deprecated import moved_attribute, renamed_arguments
 from miniet.lab import machine
 from miniet.lab.errors import LabError
+from miniet.lab.figures import etcd_of
 from miniet.lab.machine import Need
 from miniet.lab.subject import Progress, Subject, SubjectContext
 from miniet.lab.target import Embedded, Setup, Target
@@ -186,7 +187,7 @@ def run_scenario(scenario: Scenario, options: Options) -> Run:
         variants=tuple(lab.variants),
         tables=tuple(findings.tables),
         charts=tuple(findings.charts),
-        verdict=tuple(findings.verdict),
+        verdict=(*findings.verdict, *_releases(lab.variants)),
         not_shown=(*findings.not_shown, *lab.left_out, *_unseen(lab.variants)),
     )
 
@@ -196,6 +197,16 @@ def _target_text(variants: Sequence[Variant]) -> str:
         stage.capture.product for variant in variants for stage in variant.stages
     )
     return ", ".join(products) or "nothing"
+
+
+def _releases(variants: Sequence[Variant]) -> Iterator[str]:
+    """Name the release of the predictions, which tables and charts only call etcd."""
+    predicted = [v for v in variants if any(each.prediction for each in v.stages)]
+    if predicted:
+        first = etcd_of(predicted[0])
+        others = (v for v in predicted if etcd_of(v) != first)
+        rest = "".join(f'; in variant "{v.name}", for {etcd_of(v)}' for v in others)
+        yield f"Predictions are for {first}{rest}."
 
 
 def _unseen(variants: Sequence[Variant]) -> Iterator[str]:

@@ -21,5 +21,8 @@ def run(scenario: Scenario, target: str, scale: float) -> Run:
     """Do an experiment; its report fits a terminal and survives being saved."""
     result = run_scenario(scenario, Options(target=target_of(target), scale=scale))
     assert max(map(len, render(result).splitlines())) <= 80
+    for variant in result.variants:
+        if prediction := variant.stages[-1].prediction:
+            assert f"for etcd {prediction.profile}" in result.verdict[-1]
     assert data.from_json(data.to_json(result)) == result
     return result

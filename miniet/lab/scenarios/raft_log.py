@@ -12,7 +12,7 @@ from itertools import pairwise
 from operator import attrgetter
 
 from miniet.lab.charts import PREDICTED, bar_charts
-from miniet.lab.figures import catchup_entries, snapshot_period
+from miniet.lab.figures import catchup_entries, etcd_of, snapshot_period
 from miniet.lab.machine import GIB, Need
 from miniet.lab.runner import Findings, Lab
 from miniet.lab.sawtooth import entries_written, put_across_snapshots
@@ -201,11 +201,15 @@ def _cost(variants: Sequence[Variant]) -> Iterator[str]:
     if rows:
         first = max(rows, key=lambda row: row[2] / row[1])
         last = min(rows, key=lambda row: row[2] / row[1])
+        etcd = {variant.name: etcd_of(variant) for variant in variants}
         other = f", and an entry with {number(last[1])} bytes takes {number(last[2])}"
+        if etcd[last[0]] != etcd[first[0]]:
+            other += f" in {etcd[last[0]]}"
         yield (
             f"An entry with {number(first[1])} bytes of data takes {number(first[2])} "
-            f"bytes in etcd{other if last != first else ''}. Go rounds each "
-            "allocation up to a size class, and the entry slice has spare capacity."
+            f"bytes in {etcd[first[0]]}{other if last != first else ''}. Go rounds "
+            "each allocation up to a size class, and the entry slice has spare "
+            "capacity."
         )
 
 

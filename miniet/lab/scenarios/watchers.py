@@ -10,7 +10,7 @@ from itertools import pairwise
 from miniet.client import WatchStream, watcher_of
 from miniet.lab.charts import bar_charts
 from miniet.lab.costs import Cost, cost_of
-from miniet.lab.figures import counts_of, peak_growth, stage_of
+from miniet.lab.figures import counts_of, etcd_of, peak_growth, stage_of
 from miniet.lab.fit import Fit, fit
 from miniet.lab.machine import GIB, Need
 from miniet.lab.runner import Findings, Lab
@@ -157,7 +157,7 @@ def _read_all(subject: Subject, streams: Sequence[WatchStream], count: int) -> N
 def explain(variants: Sequence[Variant]) -> Findings:
     """Fit the three costs, and say what slow watchers cost."""
     fits = dict(_fits(variants))
-    verdict = [*_of_fits(fits)]
+    verdict = [*_of_fits(fits, etcd_of(variants[0]))] if variants else []
     charts = _cost_chart(fits)
     for variant in variants:
         if variant.name == BACKLOG:
@@ -249,7 +249,7 @@ def _traced(stage: Stage) -> int | None:
     return traced.total_bytes if traced else None
 
 
-def _of_fits(fits: Mapping[str, Fit]) -> Iterator[str]:
+def _of_fits(fits: Mapping[str, Fit], etcd: str) -> Iterator[str]:
     go = fits.get(HERE_GO) or fits.get(PREDICTED)
     if go is not None:
         how = "measured" if HERE_GO in fits else "predicted"
@@ -259,7 +259,7 @@ def _of_fits(fits: Mapping[str, Fit]) -> Iterator[str]:
             for weight, known in zip(go.weights, PUBLISHED[1:], strict=True)
         ]
         yield (
-            f"In etcd a connection costs {costs[0]}, a watch stream {costs[1]} and a "
+            f"In {etcd} a connection costs {costs[0]}, a watch stream {costs[1]} and a "
             f"watcher {costs[2]}, counting heap and stacks ({how}). These costs are "
             f"{times[0]}, {times[1]} and {times[2]} times the 17 KB, 18 KB and 350 B "
             "in etcd's documentation."
@@ -335,7 +335,7 @@ def _in_go(cost: Cost) -> str:
     if cost.predicted is None:
         return ""
     measured = "" if cost.measured is None else f", measured: {size(cost.measured)}"
-    return f" (predicted for etcd: about {rough_size(cost.predicted)}{measured})"
+    return f" (predicted for {cost.etcd}: about {rough_size(cost.predicted)}{measured})"
 
 
 def _table(fits: dict[str, Fit]) -> Table:

@@ -44,6 +44,13 @@ def test_prediction_is_that_of_the_component_alone() -> None:
     assert (cost.traced, cost.measured) == (None, None)
 
 
+@pytest.mark.parametrize("release", ["3.4", "3.6"])
+def test_cost_names_the_release_of_its_prediction(release: str) -> None:
+    stages = {"started": capture(profile=release), "loaded": capture(**index())}
+    cost = cost_of(variant("v", stages), "loaded", [Component.MVCC]).per(KEYS)
+    assert f" B in etcd {release}." in str(cost)
+
+
 def test_traced_is_the_growth_of_the_component() -> None:
     stages = {
         "started": capture(traced=traced(500)),

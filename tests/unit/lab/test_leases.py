@@ -56,19 +56,18 @@ def test_lease_and_key_cost_what_is_predicted_for_each() -> None:
     text = verdict(run())
     lease = predicted(run(), "granted")
     key = predicted(run(), "attached", "granted")
-    assert f"A lease takes about {lease} B in etcd." in text
-    assert (
-        f"an attached key takes about {key} B in etcd, in addition to its keyIndex"
-        in text
-    )
+    assert f"A lease takes about {lease} B in etcd 3.4.23." in text
+    attached = f"an attached key takes about {key} B in etcd 3.4.23"
+    assert f"{attached}, in addition to its keyIndex" in text
 
 
 def test_python_s_bytes_stand_beside_it() -> None:
     text = verdict(run(traced_bytes=(3_180_000, 6_210_000, 890_000)))
-    assert "B in etcd (318 B in miniet)." in text
-    assert "B in etcd (303 B in miniet), in addition" in text
+    assert "B in etcd 3.4.23 (318 B in miniet)." in text
+    assert "B in etcd 3.4.23 (303 B in miniet), in addition" in text
     assert (
-        f"leaves about {predicted(run(), 'revoked')} B in etcd (89 B in miniet)" in text
+        f"leaves about {predicted(run(), 'revoked')} B in etcd 3.4.23 (89 B in miniet)"
+        in text
     )
 
 

@@ -75,7 +75,7 @@ def test_entry_costs_go_more_than_its_data_and_small_ones_most() -> None:
 
 def test_entry_of_a_single_size_is_told_once() -> None:
     text = raft_log.explain([life("one", [held(1, 100)])]).verdict[-1]
-    assert "bytes in etcd. Go rounds" in text
+    assert "bytes in etcd 3.4.23. Go rounds" in text
 
 
 def test_without_predictions_nothing_is_said_of_go() -> None:

@@ -72,7 +72,7 @@ def history(*, traced_bytes: tuple[int, int] | None = None, **fields: Any) -> Va
 def predicted(found: Variant, name: str) -> str:
     """Return what a key is predicted to take at a stage."""
     size = cost_of(found, name, [Component.MVCC]).per(KEYS).predicted
-    return f"about {size:,} B in etcd"
+    return f"about {size:,} B in etcd 3.4.23"
 
 
 def verdict(*variants: Variant) -> str:
@@ -92,7 +92,7 @@ def test_deleted_keys_go_with_the_compaction() -> None:
         f"a tombstone to each, so a key then takes {predicted(found, 'deleted')}"
         in text
     )
-    assert "removes the keys, leaving 0 B in etcd" in text
+    assert "removes the keys, leaving 0 B in etcd 3.4.23" in text
 
 
 def test_keys_that_a_compaction_left_are_counted() -> None:

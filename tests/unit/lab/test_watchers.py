@@ -90,6 +90,7 @@ def table(*variants: Variant) -> Table:
 
 def test_prediction_is_held_against_the_documented_costs() -> None:
     text = verdict(idle())
+    assert "In etcd 3.4.23 a connection costs" in text
     assert "(predicted)" in text
     assert "times the 17 KB, 18 KB and 350 B" in text
     assert "These costs are 7." in text
