@@ -447,14 +447,15 @@ _WATCHERS = Lesson(
             "watchers",
         ),
         Step(
-            "Put 16 values of 1 MiB",
+            "Put 64 values of 512 KiB",
             (
-                _do("put", key="job/c", size="1MiB", count=16),
-                _do("put", key="other", size=1, count=10),  # truncates the raft log
+                # The backlog must exceed the freed heap that these puts leave.
+                *[_do("put", key="job/c", size="512KiB", count=32)] * 2,
+                _do("put", key="other", size=1, count=16),  # truncates the raft log
             ),
             "The backlog waits in the backend",
-            "The watcher still holds 2 MiB. The 16 MiB that it has missed are **only "
-            "in the backend**, so its heap has stopped growing. (Ten tiny puts of "
+            "The watcher still holds 2 MiB. The 32 MiB that it has missed are **only "
+            "in the backend**, so its heap has stopped growing. (Tiny puts of "
             "`other` have pushed them out of the raft log.)\n\nThat lasts only as "
             "long as the client reads nothing at all.",
             "watchers",
@@ -465,7 +466,7 @@ _WATCHERS = Lesson(
             (_do("resume", count=10),),
             "Reading a little loads everything",
             "The queue had room, so the server read the backlog into the heap: "
-            "**18 MiB instead of 2**. Here it fits into freed heap."
+            "**34 MiB instead of 2**. RSS jumps with it."
             "\n\netcd decodes the whole backlog at once, and "
             "queues up to 1,000 revisions per response, **whatever their size**. With "
             "values of 1 MiB, each response is 1 GiB. So one slow watcher, or one "
@@ -478,12 +479,12 @@ _WATCHERS = Lesson(
             "Resume the client",
             (_do("resume"),),
             "The watcher has caught up",
-            "All 169 events have arrived, and the watcher holds nothing. Its backlog "
+            "All 217 events have arrived, and the watcher holds nothing. Its backlog "
             "is now garbage, so **RSS stays high**.\n\nCompaction "
             "bounds the backlog: had those revisions been compacted, the server would "
             "have cancelled the watcher instead of reading them.",
             "rss",
-            is_reached=_has_read(169),
+            is_reached=_has_read(217),
         ),
     ),
 )

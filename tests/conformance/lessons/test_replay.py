@@ -52,6 +52,10 @@ def test_etcd_has_what_the_page_shows(release, name, rests):
     error = median(abs(each.shown / each.measured - 1) for each in sizes)
     sys.stdout.write(f"\n{release} {name}: median error of RSS {error:.1%}")
     assert error <= 0.25
+    if name == "watchers":  # "RSS jumps" when the server reads the backlog
+        before, loaded = readings[5:7]
+        assert loaded.rss > 1.05 * before.rss
+        assert loaded.page["rss"]["likely"] > 1.15 * before.page["rss"]["likely"]
     for reading in readings:
         place = f"step {reading.step}, {reading.member}"
         assert [each for each in reading.figures() if not each.is_right] == [], place
