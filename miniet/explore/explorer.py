@@ -2,7 +2,7 @@
 
 import threading
 from collections import deque
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -15,7 +15,7 @@ from miniet.explore.fields import ActionError, Fields
 from miniet.explore.lessons import LESSONS, Lesson
 from miniet.explore.moments import Moment, Scene, describe_history, describe_traced
 from miniet.explore.sandbox import Sandbox, wait_until
-from miniet.memory.traced import Traced
+from miniet.memory.stacks import Lines
 
 _HISTORY_MAX = 24
 _STEP_S_MAX = 20.0
@@ -36,9 +36,7 @@ class Explorer:
         self._steps: list[Moment] = []  # the lesson's start, and each step done
         self._earlier: Moment | None = None  # is shown in place of the newest moment
         self._member = ""
-        self._empty: Mapping[
-            str, Traced | None
-        ] = {}  # each member before the first action
+        self._empty: dict[str, Lines] = {}  # each member before the first action
         self._begin_history()
 
     def state(self) -> dict[str, Any]:
@@ -231,7 +229,7 @@ class Explorer:
         if newest is self._steps[0]:
             self._empty = traced
         newest.traced = {
-            name: describe_traced(traced.get(name), self._empty.get(name))
+            name: describe_traced(traced.get(name, {}), self._empty.get(name))
             for name in newest.scene.members
         }
 

@@ -7,7 +7,7 @@ from typing import Any, Self
 from miniet.explore.members import MemberView
 from miniet.explore.sandbox import Sandbox
 from miniet.memory.compare import line_growth
-from miniet.memory.traced import Traced
+from miniet.memory.stacks import Lines, with_source
 
 _OWN_ENTRIES = ("new leader", "publish member", "cluster version")
 """Entries that members append without a client."""
@@ -168,24 +168,22 @@ def describe_history(moments: Iterable[Moment], name: str) -> list[dict[str, Any
     return [row.describe_row(name, earlier) for earlier, row in pairs]
 
 
-def describe_traced(now: Traced | None, empty: Traced | None) -> dict[str, Any]:
+def describe_traced(now: Lines, empty: Lines | None) -> dict[str, Any]:
     """Return each component's traced bytes, and the lines that have grown most.
 
     Args:
         empty: the member without data, whose lines would hide a small structure's.
     """
-    if now is None:
-        return {}
-    described = {}
-    for component, size in now.bytes_by_component.items():
-        grown = line_growth(
-            empty.lines[component] if empty else (), now.lines[component]
-        )
+    listed = {}
+    for component, lines in now.items():
+        grown = line_growth(empty[component] if empty else (), lines)
         least = _LINE_SHARE_MIN * sum(max(each.bytes, 0) for each in grown)
-        lines = [asdict(each) for each in grown if each.bytes > least]
-        described[component.value] = {
-            "bytes": size,
-            "empty_bytes": empty and empty.bytes_by_component[component],
-            "lines": lines[:_LINES_MAX],
+        listed[component] = tuple(e for e in grown if e.bytes > least)[:_LINES_MAX]
+    return {
+        component.value: {
+            "bytes": sum(each.bytes for each in now[component]),
+            "empty_bytes": sum(e.bytes for e in empty[component]) if empty else None,
+            "lines": [asdict(each) for each in lines],
         }
-    return described
+        for component, lines in with_source(listed).items()
+    }

@@ -20,7 +20,7 @@ from miniet.explore.members import MemberViewer
 from miniet.explore.readers import RangeReader, WatchReader
 from miniet.explore.rss import RssModel
 from miniet.keys import key_text
-from miniet.memory.traced import Traced
+from miniet.memory.stacks import Lines
 from miniet.pb import rpc_pb2
 from miniet.predict import profile_of
 from miniet.releases import DEFAULT_RELEASE, release_of
@@ -314,17 +314,13 @@ class Sandbox:
         followers = log.followers if log else ()
         return all(f.match_index >= last_index for f in followers if f.name in statuses)
 
-    def traced(self) -> dict[str, Traced | None]:
+    def traced(self) -> dict[str, Lines]:
         """Measure each running member with tracemalloc, if the members are traced."""
         members = self.running() if self.is_traced else []
         names = [each.name if isinstance(each, Member) else _NAME for each in members]
         with ThreadPoolExecutor() as pool:
-            return dict(zip(names, pool.map(_measure, members), strict=True))
-
-
-def _measure(member: Server | Member) -> Traced | None:
-    member._link().call("collect_garbage")
-    return member.capture().traced
+            found = pool.map(lambda each: each._link().call("traced_lines"), members)
+            return dict(zip(names, found, strict=True))
 
 
 def _wait_for_commit(member: Server | Member) -> None:

@@ -318,6 +318,37 @@ def test_backend_lesson_follows_a_put_into_the_file(explorer):
     check_views(explorer)
 
 
+def test_lessons_show_the_traced_size_and_its_source_line(command_url, page):
+    def check(text):
+        expect(card).to_contain_text(re.compile(text, re.DOTALL), use_inner_text=True)
+        assert explorer.fits_height()
+
+    page.set_viewport_size(DESKTOP)
+    explorer, card = ExplorerPage(page, command_url), page.locator("#traced")
+    log = r"Raft log\s+traced 4\.0\sMiB.*\+4\.0\sMiB\s+miniet/raft/\w+\.py:\d+"
+    explorer.next(3)
+    check(log)
+    explorer.next(3)
+    expect(card).to_be_hidden()  # the load of 1,000 puts is only simulated
+    explorer.back(2)
+    check(log)
+    expect(page.locator("#projection .column.shown")).to_have_text("defragment")
+    expect(page.locator("#projection")).not_to_contain_text("1,000 puts")
+    explorer.begin("keyIndex")
+    explorer.next()
+    check(r"keyIndex\s+traced .*miniet/mvcc/tree_index\.py:\d+")
+    explorer.begin("Crash")
+    explorer.next(2)
+    expect(card).to_be_hidden()  # the member is down
+    explorer.next(2)
+    check(r"Raft log\s+traced 6\d\.\d\sKiB.*miniet/raft/")
+    explorer.toggle_free_play()
+    explorer.press("Step")
+    expect(card.locator("strong")).to_have_count(6)
+    page.set_viewport_size(PHONE)
+    assert explorer.fits_width()
+
+
 def test_watcher_lesson_shows_where_events_wait(explorer):
     client = explorer.find("server", ".connection")
     state = explorer.find("watchers", "strong.state")
@@ -345,13 +376,15 @@ def test_watcher_lesson_shows_where_events_wait(explorer):
     assert explorer.mebibytes("watchers") == 2
     explorer.next()
     assert (explorer.mebibytes("watchers"), explorer.mebibytes("raft_log")) == (2, 0)
+    before = explorer.rss()["total"]
     explorer.next()
     expect(client).to_contain_text("13 received")
-    assert explorer.mebibytes("watchers") == 18
+    assert explorer.mebibytes("watchers") == 34
     loaded = explorer.rss()
-    assert loaded["watchers"] == pytest.approx(18, abs=1.5)
+    assert loaded["watchers"] == pytest.approx(35, abs=1.5)
+    assert loaded["total"] > before + 32
     explorer.next()
-    expect(client).to_contain_text("169 received")
+    expect(client).to_contain_text("217 received")
     expect(state).to_have_text("synced")
     expect(queue).to_have_count(0)
     assert explorer.rss()["watchers"] < 0.1

@@ -8,7 +8,7 @@ from contextlib import AbstractAsyncContextManager
 from dataclasses import replace
 from inspect import isawaitable
 from itertools import count
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from miniet.embedded import time_travel
 from miniet.embedded.async_server import AsyncServer
@@ -20,6 +20,9 @@ from miniet.embedded.results import Live
 from miniet.embedded.security import Users
 from miniet.errors import RequestError
 from miniet.server.errors import NotRunningError, StartError
+
+if TYPE_CHECKING:
+    from miniet.memory.stacks import Lines
 
 
 class HostedServer(AsyncServer):
@@ -84,9 +87,18 @@ class HostedServer(AsyncServer):
         """Return whether tracemalloc is on in the server's process."""
         return tracemalloc.is_tracing()
 
-    def collect_garbage(self) -> None:
-        """Free unreachable objects and the free lists, which tracemalloc counts."""
-        gc.collect()
+    def traced_lines(self) -> "Lines":
+        """Return the traced lines of each component; none while tracing is off.
+
+        Unlike `capture`, this pauses the server. A capture's subprocess has a low
+        priority, so on a busy machine the explorer would wait seconds for it.
+        """
+        from miniet.memory import stacks
+
+        if not tracemalloc.is_tracing():
+            return {}
+        gc.collect()  # garbage and the interpreter's free lists are traced too
+        return stacks.attribute(stacks.sizes_by_stack(stacks.current_traces()))[0]
 
     def note_simulated(self, mapped_bytes: int) -> None:
         """Put the explorer's simulated size of etcd's mapped backend in captures."""

@@ -248,7 +248,7 @@ def test_watcher_lesson_waits_for_a_slow_client(explorer, monkeypatch):
     explorer.act({"action": "lesson", "lesson": "watchers"})
     states = [explorer.act({"action": "next"}) for _ in range(7)]
     received = [state["watch_clients"][0]["event_count"] for state in states]
-    assert received == [2, 3, 3, 3, 3, 13, 169]
+    assert received == [2, 3, 3, 3, 3, 13, 217]
     (victim,) = states[3]["inspection"]["watchers"]["watchers"]
     assert (victim["queued_count"], victim["event_count"]) == (128, 129)
 
@@ -274,6 +274,17 @@ def test_back_and_next_show_stored_steps_without_running_them(explorer):
         assert stored(shown) == stored(states[step])
         assert shown["change_count"] == states[-1]["change_count"]
     assert [each["is_earlier"] for each in forward] == [True, False]
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("name", ["raft-log", "backend"])
+def test_steps_that_send_no_request_are_not_in_the_graph(explorer, name):
+    steps = LESSONS[name].steps
+    explorer.act({"action": "lesson", "lesson": name, "step": str(len(steps))})
+    rows = explorer.act({"action": "back"})["history"]
+    assert [row["text"].lower() for row in rows[1:]] == [
+        step.button.lower() for step in steps if step.actions
+    ]
 
 
 @pytest.mark.extended

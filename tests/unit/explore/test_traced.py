@@ -1,0 +1,69 @@
+"""Each step of a lesson keeps what tracemalloc has measured, also in a process."""
+
+from pathlib import Path
+
+import pytest
+
+from miniet.explore.explorer import exploring
+from miniet.memory.attribution import ROOT
+from miniet.units import KIB, MIB
+
+pytestmark = [pytest.mark.extended, pytest.mark.traced]
+
+
+@pytest.fixture(scope="module")
+def explorer():
+    with exploring() as explorer:
+        yield explorer
+
+
+def show(explorer, lesson, step):
+    explorer.act({"action": "open", "lesson": lesson, "step": str(step or "")})
+    explorer.measure()
+    return explorer.state()["traced"]
+
+
+@pytest.mark.parametrize(
+    ("lesson", "step", "component", "size", "package"),
+    [
+        ("raft-log", 3, "raft", 4 * MIB, "raft"),
+        ("watchers", 3, "watch", MIB, "watch"),
+        ("range", 3, "server", 16 * MIB, "server"),
+        ("crash", 1, "raft", 64 * KIB, "raft"),
+    ],
+)
+def test_one_source_line_holds_the_values(
+    explorer, lesson, step, component, size, package
+):
+    traced = show(explorer, lesson, step)[component]
+    (line,) = traced["lines"]
+    assert traced["bytes"] - traced["empty_bytes"] == pytest.approx(size, rel=0.2)
+    assert line["bytes"] == pytest.approx(size, rel=0.2)
+    assert line["file"].startswith(f"miniet/{package}/")
+    text = Path(ROOT, line["file"]).read_text("utf-8").splitlines()
+    assert line["source"] == text[line["line"] - 1].strip()
+
+
+def test_small_index_lists_its_keys_and_not_the_empty_server(explorer):
+    lines = show(explorer, "index", 1)["mvcc"]["lines"]
+    assert "TreeIndex._insert" in {each["function"] for each in lines}
+    assert "Store.clear" not in {each["function"] for each in lines}
+
+
+def test_back_shows_steps_that_the_page_did_not_ask_to_measure(explorer):
+    sizes = [show(explorer, "raft-log", step)["raft"]["bytes"] for step in (5, 4, 1, 0)]
+    assert [round(each / MIB) for each in sizes] == [0, 4, 4, 0]
+
+
+def test_another_clients_write_is_not_taken_for_the_empty_server(explorer):
+    explorer.act({"action": "lesson", "lesson": "index"})
+    explorer.sandbox.client.put("foo", bytes(MIB))
+    assert explorer.measure()["raft"] > MIB
+    traced = explorer.state()["traced"]["raft"]
+    assert (traced["empty_bytes"], traced["lines"][0]["bytes"] // MIB) == (None, 1)
+
+
+def test_nothing_is_shown_after_a_client_turns_tracing_off(explorer):
+    explorer.act({"action": "lesson", "lesson": "index", "step": "1"})
+    explorer.sandbox.server.set_tracing(False)
+    assert (explorer.measure(), explorer.state()["traced"]) == ({}, {})
