@@ -4,6 +4,7 @@
 
 In Chromium, the time from a click to the frame after the redrawn diagram. Each round
 runs every action of the form with its default of one 1 MiB value, then all lessons.
+Like a reader, it waits for the traced sizes before the next click, and times them too.
 """
 
 import shutil
@@ -18,6 +19,7 @@ from playwright.sync_api import Locator, Page, sync_playwright
 from miniet.explore.lessons import LESSONS
 
 TARGET_MS = 200
+TRACED = "From the diagram to its traced sizes"
 BUTTONS = (
     "Reset", "Put", "Watch", "Stall", "Resume", "Lease", "Advance clock", "Step",
     "Step", "Step", "Step", "Range", "Slow range", "Read", "Delete", "Compact",
@@ -32,6 +34,12 @@ CLICK = """(button) => new Promise((resolve) => {
   }).observe(document.body, { attributeFilter: ["aria-busy"] });
   button.click();
 })"""
+
+MEASURED = """async () => {
+  const start = performance.now();
+  await lastRequest;
+  return performance.now() - start;
+}"""
 
 
 def clicks(page: Page) -> Iterator[tuple[str, Locator]]:
@@ -55,6 +63,7 @@ def measure(url: str, rounds: int) -> dict[str, list[float]]:
         for _ in range(rounds):
             for name, button in clicks(page):
                 times_ms[name].append(button.evaluate(CLICK))
+                times_ms[TRACED].append(page.evaluate(MEASURED))
                 if problem := page.locator("#problem").text_content():
                     raise SystemExit(f"{name}: {problem}")
     return times_ms
@@ -72,6 +81,7 @@ def main() -> None:
     print("| Click | Median | Maximum |\n|---|---|---|")
     for name, times in times_ms.items():
         print(f"| {name} | {median(times):.0f} ms | {max(times):.0f} ms |")
+    del times_ms[TRACED]
     every = [time for times in times_ms.values() for time in times]
     quick = sum(time <= TARGET_MS for time in every)
     print(f"\nMedian {median(every):.0f} ms; {quick} of {len(every)} within 200 ms.")

@@ -53,8 +53,9 @@ def test_etcd_has_what_the_page_shows(release, name, rests):
     sys.stdout.write(f"\n{release} {name}: median error of RSS {error:.1%}")
     assert error <= 0.25
     if name == "watchers":  # "RSS jumps" when the server reads the backlog
-        before, loaded = readings[5:7]
-        assert loaded.rss > 1.05 * before.rss
+        before, loaded, sent = readings[5:8]
+        # Part of etcd's rise comes only in the next step.
+        assert max(loaded.rss, sent.rss) > 1.15 * before.rss
         assert loaded.page["rss"]["likely"] > 1.15 * before.page["rss"]["likely"]
     for reading in readings:
         place = f"step {reading.step}, {reading.member}"
