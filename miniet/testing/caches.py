@@ -47,11 +47,13 @@ def check_cache(
     It blocks. For a cache on an event loop, call it with `asyncio.to_thread`.
 
     Args:
-        history: such as one from `histories`, with the cache's prefix.
+        history: such as one from `histories`, with the cache's prefix. Only its writes
+            are used; its restarts, reads and compactions are not.
         server: it must have no keys but those that the cache follows.
         endpoint: the second endpoint of `server` that the cache's client uses.
-        read: returns the cache's keys and values, as `bytes` or `str`. If the cache has
-            died, let it raise the cache's exception; the check then raises that.
+        read: returns the cache's keys and values as etcd stores them, as `bytes` or
+            `str`. If the cache has died, let it raise the cache's exception; the check
+            then raises that.
         timeout_s: how long the cache may take to reconnect or catch up; 10 by default.
     Raises:
         AssertionError: the cache is wrong; the message lists what led to that.
@@ -205,7 +207,7 @@ class _Check:
             raise
 
     def _faults(self) -> list[str]:
-        cached = {to_bytes(k): to_bytes(v) for k, v in dict(self._read()).items()}
+        cached = _encoded(self._read())
         stored = self._server.dump(b"")
         faults = [
             f"{key_text(key)} is {_text(cached.get(key))} in the cache, but "
@@ -231,6 +233,16 @@ def _fillers(history: History) -> list[Put]:
     puts = [each for each in operations if isinstance(each, Put)]
     puts = [Put(each.key, each.value) for each in puts if not each.ignore_value]
     return [Put(UNUSED_KEY)] if has_default_data(puts) else puts
+
+
+def _encoded(cache: Mapping[Any, Any]) -> dict[bytes, bytes]:
+    try:
+        return {to_bytes(key): to_bytes(value) for key, value in dict(cache).items()}
+    except TypeError as error:
+        raise TypeError(
+            "read() must return a mapping of whole keys to values as etcd stores them; "
+            f"if the cache parses its values, serialize them again ({error})"
+        ) from None
 
 
 def _text(value: bytes | None) -> str:

@@ -12,6 +12,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from miniet.client import ClientError, EtcdClient
+from miniet.client.watch import watcher_of
 from miniet.testing import (
     caches,
     cannot_resume,
@@ -57,7 +58,9 @@ class Resuming(threading.Thread):
             self.read(stream)
 
     def watch(self, start):
-        self.stream = self.client.watch("/app/", prefix=True, start_revision=start)
+        # Given a key instead, the client would consume the `created` response.
+        create = watcher_of(b"/app/", b"/app0", start_revision=start)
+        self.stream = self.client.watch([create])
         return self.stream
 
     def read(self, stream):
@@ -105,6 +108,7 @@ class WatchingFirst(Resuming):
 
     def follow(self):
         with self.watch(0) as stream:
+            stream.wait_created()
             self.load(self.client.range("/app/", prefix=True))
             self.read(stream)
 
@@ -173,9 +177,7 @@ class EmptiesItselfWhenCutOff(Resuming):
 class ResumesFromCreated(Resuming):
     """It is right after any single disconnection."""
 
-    def read(self, stream):
-        self.created = 0
-        super().read(stream)
+    created = 0
 
     def on_created(self, revision):
         self.created = revision
@@ -244,8 +246,11 @@ def test_correct_cache_passes(etcd, second, kind):
 )
 def test_faulty_cache_fails(etcd, second, kind, monkeypatch):
     monkeypatch.setattr(outages, "PATIENCE_S", 10)
+    crashes = []
+    monkeypatch.setattr(threading, "excepthook", crashes.append)
     with pytest.raises(AssertionError, match="The last steps"):
         check(kind, etcd, second, range(30))
+    assert not crashes  # or it has failed for another reason than its bug
 
 
 def test_history_without_writes_still_has_the_compactions(etcd, second):
@@ -289,6 +294,7 @@ def test_second_cut_comes_between_created_and_the_first_event(etcd, second):
         with outages.cut_after_created(etcd, second):
             etcd.load({"/app/a": "1"})
         assert outages.eventually(lambda: cache.data == {b"/app/a": b"1"})
+    assert seen
     assert not any(seen)  # the last watcher, too, was created before the event
 
 
@@ -343,6 +349,14 @@ def test_timeout_applies_to_every_wait(etcd, second, monkeypatch):
 def test_exception_of_a_dead_cache_replaces_the_timeout(etcd, second):
     with pytest.raises(KeyError, match="port"):
         check_cache([], etcd, second, lambda: {}["port"], timeout_s=0)
+
+
+def test_parsed_values_from_read_are_rejected_with_advice(etcd, second):
+    with (
+        running(Resuming, second.endpoint),
+        pytest.raises(TypeError, match=r"read\(\) must .* serialize them again"),
+    ):
+        check_cache([], etcd, second, lambda: {"/app/a": {"port": 1}})
 
 
 def test_call_on_the_loop_of_the_cache_says_so(etcd, second):
