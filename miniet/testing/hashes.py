@@ -23,7 +23,7 @@ def expected_hash(model: Model, revision: int, actual: Outcome) -> Outcome:
             start = before
     if revision < start:
         return Reason.COMPACTED
-    live = model.pairs(revision)
+    live = set(model.pairs(revision))
     if not live and start > 0 and isinstance(actual, HashAnswer):
         # etcd then hashes whatever the compaction has not deleted yet.
         return HashAnswer(actual.hash, start)

@@ -35,7 +35,9 @@ FORMAT = "miniet-check-compaction/1"
 FILE_BYTES_MAX = 32 << 20
 HISTORIES_MAX = 100
 REQUESTS_MAX = 1000
-"""Per history. A watcher, and a txn's comparisons and operations, count as one each."""
+"""Per history. A watcher, and a txn's comparisons and operations, count as one each,
+except for puts."""
+PUTS_MAX = 4000
 NESTING_MAX = 8
 WATCHED_BYTES_MAX = 256 << 20
 _TTL_S_MIN = 600
@@ -144,11 +146,13 @@ def _history(saved: Any) -> History:
     parts = [part for request in history for part in _parts(request)]
     opened = [each for each in parts if isinstance(each, OpenWatcher)]
     watcher_count = sum(each.count for each in opened)
-    if len(parts) - len(opened) + watcher_count > REQUESTS_MAX:
+    puts = [each for each in parts if isinstance(each, Put)]
+    if len(parts) - len(puts) - len(opened) + watcher_count > REQUESTS_MAX:
         raise too_long
+    if len(puts) > PUTS_MAX:
+        raise ValueError(f"a history has more than {PUTS_MAX:,} puts")
     if len({each.watcher_id for each in opened}) < len(opened):
         raise ValueError("two watchers have the same id")
-    puts = (each for each in parts if isinstance(each, Put))
     if watcher_count * sum(len(p.key) + len(p.value) for p in puts) > WATCHED_BYTES_MAX:
         raise ValueError(f"watchers could get more than {WATCHED_BYTES_MAX >> 20} MiB")
     for each in parts:

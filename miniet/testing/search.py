@@ -36,6 +36,7 @@ from miniet.testing.properties import (
 from miniet.testing.remote import Remote
 from miniet.testing.servers import CommandError, check_command, new_server
 from miniet.testing.shrinking import Shrinker, without
+from miniet.testing.wide import is_wide, wide_history
 
 EXERCISES_MIN = 15
 """The histories that must exercise a property before it has held. The rarest property
@@ -52,6 +53,8 @@ SHRINK_GRACE_S = 10.0
 _COLLECT_S = 20.0
 """Shrinking begins after this time, or after half of the time limit."""
 _STEPS = 30
+_WIDE_FIRST, _WIDE_EVERY = 10, 50
+"""The 10th, 60th, ... history has many keys."""
 _SHRINKING_SILENCE_S = 0.5
 """Ends an attempt in which a watcher gets no more events. The confirmation waits the
 usual time."""
@@ -239,8 +242,11 @@ class Search:
 
         while not is_done():
             self.on_progress(self._progress(count))
-            history = without(random_history(random, _STEPS), self._skipped_kinds)
-            for violation in self._check(history):
+            if (self.history_count + 1) % _WIDE_EVERY == _WIDE_FIRST:
+                history = wide_history(Random(seed + self.history_count))
+            else:
+                history = random_history(random, _STEPS)
+            for violation in self._check(without(history, self._skipped_kinds)):
                 self._note(violation)
             self.history_count += 1
             if shrink_from_s <= monotonic() and not is_done():
@@ -305,8 +311,8 @@ class Search:
         except UndecidedError as error:
             if isinstance(error, InvalidRequestError) and self.seed is None:
                 raise
-            if isinstance(error, StricterServerError):
-                pass
+            if isinstance(error, StricterServerError) or is_wide(history):
+                pass  # its flags may limit txns, or make a large compaction slow
             elif isinstance(error, InvalidRequestError) and is_large(error.request):
                 self._skip(Property.SPACE, str(error), MeasureSpace)
             elif may_retry and error.property not in self.undecided:
@@ -326,7 +332,10 @@ class Search:
     ) -> None:
         """Play a history on a new server; `found` keeps its items after an error."""
         release = self.release or release_of(DEFAULT_RELEASE)
-        with new_server([*self.command, *self.added_flags]) as server:
+        flags = self.added_flags
+        if is_wide(history):  # it fills the server's own batches
+            flags = [flag for flag in flags if flag in _FAST_STARTUP]
+        with new_server([*self.command, *flags]) as server:
             target = Remote(server, silence_s)
             for violation in play(
                 history, target, checks, release=release, exercised=exercised

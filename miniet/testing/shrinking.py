@@ -109,10 +109,10 @@ class Shrinker:
     def _simplify(self) -> Iterator[None]:
         position = 0
         while position < len(history := self._history):
-            simpler = (
-                edit(history, {position: r}) for r in _simpler(history[position])
-            )
-            if not (yield from self._try(*simpler)):
+            for simpler in _simpler(history[position]):
+                if (yield from self._try(edit(history, {position: simpler}))):
+                    break
+            else:
                 position += 1
 
 

@@ -44,6 +44,7 @@ from miniet.testing.remote import EmbeddedHost
 from miniet.testing.saved import FILE_BYTES_MAX, FORMAT, read_counterexamples, to_json
 from miniet.testing.search import Finding, Search
 from miniet.testing.shrinking import without
+from miniet.testing.wide import wide_history
 from tests.support.binaries import find_binary
 
 PUT = Put(b"a", b"1")
@@ -125,6 +126,33 @@ def test_search_goes_on_after_a_violation_and_saves_it_for_replay(histories, emb
     saved = Path(result.stdout.split()[-1])
     assert len(read_counterexamples(saved)[0][0]) <= 8
     assert statuses(check("--replay", saved, "--json"))["watches"] == "violated"
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize(("txn_ops_max", "reads"), [(128, 2), (64, 0)])
+def test_tenth_history_has_many_keys_unless_the_server_rejects_it(
+    monkeypatch, embedded, txn_ops_max, reads
+):
+    embedded(max_txn_ops=txn_ops_max)
+    monkeypatch.setattr(search, "random_history", lambda *_: [PUT])
+    monkeypatch.setattr(EmbeddedHost, "restart", lambda *_: None)
+    found = Search(["etcd"])
+    found.run(seed=1, count=10, limit_s=None)
+    assert (found.findings, found.undecided) == ([], {})
+    assert found.checks[Property.READS] == reads
+
+
+def test_history_with_many_keys_gets_the_default_batch_limit(monkeypatch):
+    def new_server(command):
+        raise LookupError(command)
+
+    monkeypatch.setattr(search, "new_server", new_server)
+    found = Search(["etcd"])
+    found.added_flags = ["--compaction-batch-limit=2"]
+    for history, flags in (([PUT], found.added_flags), (wide_history(Random(0)), [])):
+        with pytest.raises(LookupError) as error:
+            found.replay([(history, False)], 1, None)
+        assert error.value.args == (["etcd", *flags],)
 
 
 @pytest.mark.extended
@@ -326,6 +354,7 @@ def test_server_that_cannot_compact_is_an_error(histories, embedded):
 
 def test_saved_histories_are_read_back(tmp_path):
     saved = [random_history(Random(n), 30) for n in range(5)] + [[Put(b"\xff\0")]]
+    saved.append(wide_history(Random(0)))
     path = save(tmp_path / "saved.json", *saved)
     assert [history for history, _ in read_counterexamples(path)] == saved
     path.write_text(path.read_text(), "utf-16")  # as PowerShell redirects
@@ -396,6 +425,12 @@ WATCHER = {"type": "OpenWatcher", "watcher_id": 1, "key": "a"}
         (with_request(WATCHER, times=2), "the same id"),
         (with_request(WATCHER | {"count": 10**9}), "more than 1,000 requests"),
         (with_request(DEFRAGMENT, times=1001), "more than 1,000 requests"),
+        (
+            with_request(
+                {"type": "Txn", "success": [{"type": "Put", "key": "a"}] * 4001}
+            ),
+            "more than 4,000 puts",
+        ),
         (with_request(DEFRAGMENT, histories=101), "more than 100 counterexamples"),
         (with_request(nested(9)), "nested more than 8 deep"),
         (" " * (FILE_BYTES_MAX + 1), "larger than 32 MiB"),

@@ -89,6 +89,33 @@ def test_lagging_watcher_is_canceled_only_if_it_could_miss_an_event(release, off
     client.check_complete()
 
 
+@effort(25)
+@given(st.integers(2, 6), st.integers(0, 6), st.integers(0, 6), st.booleans())
+@example(3, 0, 3, True)
+def test_previous_value_depends_only_on_the_compact_revision_at_send_time(
+    count, back, read_early, is_finished
+):
+    """Not on what another client has read before the compaction."""
+    rig = Rig(release=ETCD_3_6)
+    TRACE.begin(f"{count} puts, and two clients that watch with prev_kv")
+    fast, slow = clients = rig.client(), rig.client()
+    for client in clients:
+        client.create(b"a", prev_kv=True)
+        client.read()
+    revision = max(rig.put_many(b"a", count) - back, 1)
+    TRACE.note(f"One client reads {read_early} responses.")
+    fast.read(read_early)
+    sent_early = {fast: len(fast.changes(0)), slow: 0}
+    TRACE.compact(revision)
+    (rig.compact if is_finished else rig.begin_compaction)(revision)
+    for client in clients:
+        client.drain()
+        client.check_complete()
+        for number, change in enumerate(client.changes(0)):
+            is_known = number < sent_early[client] or change.revision > revision
+            assert change.previous == (rig.value_before(change) if is_known else None)
+
+
 def one_per_key(changes):
     """Cut a transaction so that it changes no key twice, as etcd's API requires."""
     if all(isinstance(change, Put) for change in changes):

@@ -1,0 +1,56 @@
+"""Histories with more keys than a server compacts, reads or restores in one batch."""
+
+from random import Random
+
+from miniet.testing.api import (
+    Compact,
+    DeleteRange,
+    HashKV,
+    History,
+    Put,
+    Range,
+    Restart,
+    Txn,
+    Watch,
+)
+from miniet.testing.generator import operations_of
+
+_TXN_PUTS = 128
+"""etcd's default `--max-txn-ops`."""
+_TXNS = 20
+"""For 2,560 keys. etcd deletes 1,000 records per batch, and miniet compacts 2,048 keys
+of its index per step."""
+_ALL = b"k", b"l"
+
+
+def wide_history(random: Random) -> History:
+    """Write many keys, change some, compact, and read all before and after a restart.
+
+    Each write is one revision, and no txn writes a key twice.
+    """
+    keys = [b"k%04d" % number for number in range(_TXNS * _TXN_PUTS)]
+    groups = [keys[first::_TXNS] for first in range(_TXNS)]
+    history: History = []
+
+    def write(group: list[bytes]) -> None:
+        value = b"v%d" % len(history)
+        history.append(Txn(success=tuple(Put(key, value) for key in group)))
+
+    changed = random.sample(groups, 3)
+    for group in (*groups, *changed):
+        write(group)
+    first = random.randrange(len(keys) - _TXN_PUTS)
+    history.append(DeleteRange(keys[first], keys[first + _TXN_PUTS]))
+    write(changed[0])
+    revision = len(history) + 1
+    write(changed[1])
+    history += [Compact(revision, physical=True), Range(*_ALL, revision=revision)]
+    history += [HashKV(), Restart(kill=random.choice([False, True]))]
+    write(changed[2])
+    return [*history, Range(*_ALL), HashKV(), Watch(*_ALL, revision, prev_kv=True)]
+
+
+def is_wide(history: History) -> bool:
+    """Return whether a history, perhaps shrunk, puts too many keys for tiny batches."""
+    operations = (each for request in history for each in operations_of(request))
+    return len({each.key for each in operations if isinstance(each, Put)}) >= _TXN_PUTS
