@@ -471,6 +471,21 @@ class Generator:
         self._add(Watch(*everything, oldest + 1, no_put=True, prev_kv=True))
         self._add(Watch(*everything, max(oldest - 1, 1), no_delete=True))
         self._read_events()
+        self._read_deleted(model.revision - 1)
+
+    def _read_deleted(self, at: int) -> None:
+        """Compact while keys are deleted; then select each by its exact revisions.
+
+        A server may filter with its index, whose revisions no plain read shows.
+        """
+        self._add(Compact(at))
+        for pair in self._model.pairs(at, *self._everything):
+            created, modified = pair.create_revision, pair.revision
+            read = Range(pair.key, revision=at)
+            read = replace(read, min_mod_revision=modified, max_mod_revision=modified)
+            self._add(
+                replace(read, min_create_revision=created, max_create_revision=created)
+            )
 
     # ---- space
 
@@ -537,11 +552,23 @@ class Generator:
         self._add(ReadEvents())
 
     def _fill_stream(self) -> None:
-        """Write more than the server can queue for a client that does not read."""
+        """Write more than the server can queue for a client that does not read.
+
+        If the queued events have previous values, compact some, and let another client
+        watch: what the server holds for the slow one must not change its responses.
+        """
         if self._crowd_id not in self._model.watchers:
             self._crowd_id = self._watcher_count = self._watcher_count + 1
-            self._add(OpenWatcher(self._crowd_id, *self._everything, count=_CROWD))
+            crowd = OpenWatcher(self._crowd_id, *self._everything, count=_CROWD)
+            prev_kv = self._all_fields and self._pick([False, True])
+            self._add(replace(crowd, prev_kv=prev_kv))
+        prev_kv = self._model.watchers[self._crowd_id].prev_kv
         self._add(StopReading())
-        self._add(self._large_put(self._pick(self._keys), _LARGE_BYTES))
+        key = self._live_key() if prev_kv else self._pick(self._keys)
+        self._add(self._large_put(key, _LARGE_BYTES))
+        first = self._model.revision
         for _ in range(self._pick([4, 6, 8])):
             self._put()
+        if prev_kv:
+            self._add(Compact(first, physical=self._pick([True, False])))
+            self._add_watch(Watch(*self._everything, first, prev_kv=True))

@@ -129,6 +129,43 @@ ETCD_BUGS = (
         old='"store.compact_revision"',
         new='"store.current_revision"',
     ),
+    _bug(
+        name="watch/cached-previous-value",
+        breaks="an event has a compacted previous value if another client has read it",
+        file="miniet/watch/registry.py",
+        old="if revision >= store.compact_revision and (pair :=",
+        new="if (pair :=",
+    ),
+    _bug(
+        name="mvcc/bulk-restore-forgets-versions",
+        breaks="after a restart, the version of a compacted key starts at 1 again",
+        file="miniet/mvcc/tree_index.py",
+        old="KeyIndex(key, main, sub, created, version)",
+        new="KeyIndex(key, main, sub, created, 1)",
+    ),
+    _bug(
+        name="mvcc/deleted-key-forgets-its-creation",
+        breaks="a compaction changes the create revision of a key that is deleted",
+        file="miniet/mvcc/key_index.py",
+        old="closed[0].revisions = _without_overwritten(closed[0].revisions, at)",
+        new="left = _without_overwritten(closed[0].revisions, at)\n"
+        "            created = packed.read(left)[0]\n"
+        "            closed[0] = Generation(created, closed[0].version, left)",
+    ),
+    _bug(
+        name="mvcc/index-step-skips-a-key",
+        breaks="the key between two steps of the index compaction loses its value",
+        file="miniet/mvcc/tree_index.py",
+        old="resume = keys.pop() if",
+        new="resume = keys.pop() + bytes(1) if",
+    ),
+    _bug(
+        name="mvcc/newer-read-hides-an-older-one",
+        breaks="a compaction waits only for the newest of several long reads",
+        file="miniet/mvcc/store.py",
+        old="min(self._pins)",
+        new="max(self._pins)",
+    ),
 )
 
 FUNCTIONS = {
