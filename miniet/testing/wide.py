@@ -20,6 +20,8 @@ _TXN_PUTS = 128
 _TXNS = 20
 """For 2,560 keys. etcd deletes 1,000 records per batch, and miniet compacts 2,048 keys
 of its index per step."""
+_DELETED = 8
+"""Few, because a deleted key at the end of a batch cannot show a lost value."""
 _ALL = b"k", b"l"
 
 
@@ -39,8 +41,8 @@ def wide_history(random: Random) -> History:
     changed = random.sample(groups, 3)
     for group in (*groups, *changed):
         write(group)
-    first = random.randrange(len(keys) - _TXN_PUTS)
-    history.append(DeleteRange(keys[first], keys[first + _TXN_PUTS]))
+    first = random.randrange(len(keys) - _DELETED)
+    history.append(DeleteRange(keys[first], keys[first + _DELETED]))
     write(changed[0])
     revision = len(history) + 1
     write(changed[1])
