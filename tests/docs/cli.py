@@ -25,8 +25,9 @@ _SHARED = {
 }
 """Groups of the doctor's options that other commands have too."""
 _SERVE_NOTE = """\
-`--config-file FILE` reads etcd's YAML instead of flags. The keyword of [`Server` and `Config`](api.md#config)
-is the flag's name with underscores, unless another is given.
+`--config-file FILE` reads etcd's YAML instead of flags. The keyword of
+[`Server` and `Config`](api.md#config) is the flag's name with underscores, unless
+another is given.
 """
 
 
