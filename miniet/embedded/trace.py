@@ -19,7 +19,7 @@ from miniet.memory.compare import Growth, compare, line_growth
 from miniet.memory.components import Component
 from miniet.memory.samples import BACKEND_ROWS, HEAP, Samples
 from miniet.memory.traced import Traced
-from miniet.memory.turns import Turn
+from miniet.memory.turns import TRUNCATION, Turn
 from miniet.units import KIB, signed_size, size
 
 if TYPE_CHECKING:
@@ -313,7 +313,7 @@ class MemoryTrace:
             if (growth := self._count_growth(count))
         ]
         truncated = self._count_growth("raft_first_index")
-        if changes and component is Component.RAFT and truncated > 0:
+        if changes and component is Component.RAFT and TRUNCATION in self._turns:
             changes[0] += f" ({truncated:,} truncated)"
         return ", ".join(changes)
 

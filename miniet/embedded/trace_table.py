@@ -42,7 +42,10 @@ def write(table: Sequence[Sequence[str]], notes: Sequence[str]) -> str:
     """Return the table and the notes below it, within 80 columns."""
     lines = [f"{name:<21}{a:>13}{b:>14}  {shape}" for name, a, b, shape in table]
     for note in notes:
-        lines += wrap(escape(note), _WIDTH, subsequent_indent="  ")
+        text = escape(note)
+        if needs_ascii():
+            text = text.encode("ascii", "backslashreplace").decode()
+        lines += wrap(text, _WIDTH, subsequent_indent="  ")
     return "\n".join(line.rstrip() for line in lines)
 
 
@@ -64,17 +67,17 @@ def _places(points: Sequence[Sample]) -> Iterator[int]:
 
 
 def _shape(points: Sequence[Sample], sizes: Sequence[int], bars: str) -> str:
-    """Draw each column's largest move, on a scale from 0 to the row's maximum."""
+    """Draw each column's largest move, from the row's lowest size to its highest."""
     if not sizes:
         return ""
     columns: list[list[int]] = [[] for _ in range(_SHAPE_WIDTH)]
     for place, size_bytes in zip(_places(points), sizes, strict=True):
         columns[place].append(size_bytes)
-    shape, latest, top = "", sizes[0], max(sizes)
+    shape, latest, bottom, top = "", sizes[0], min(sizes), max(sizes)
     for column in columns:
         low, high = min(column, default=latest), max(column, default=latest)
         shown = high if high == top or high - latest >= latest - low else low
-        shape += bars[round((len(bars) - 1) * shown / (top or 1))]
+        shape += bars[round((len(bars) - 1) * (shown - bottom) / (top - bottom or 1))]
         latest = column[-1] if column else latest
     return shape
 

@@ -2,6 +2,7 @@
 
 import asyncio
 import io
+import re
 import sys
 from collections import Counter
 
@@ -102,6 +103,20 @@ def test_follower_has_its_own_timeline():
     place = trace.timeline["mark"].index("replicated")
     assert trace.timeline["raft log"][place] == pytest.approx(MIB, rel=0.05)
     assert "compaction" in marks(trace)
+
+
+@pytest.mark.extended
+def test_small_change_of_a_loaded_server_prints_on_an_ascii_terminal(monkeypatch):
+    with miniet.Server() as etcd:
+        etcd.load({f"/old/{n}": bytes(MIB) for n in range(10)})
+        with etcd.trace_memory() as trace:
+            etcd.load({"new": bytes(100_000)})
+            trace.mark("étape")
+    monkeypatch.setattr(sys, "stdout", io.TextIOWrapper(io.BytesIO(), "ascii"))
+    text = str(trace)
+    assert text.isascii()
+    assert "truncated" not in text
+    assert re.search(r"(?m)^raft log .* _\S*#$", text)
 
 
 def test_thinning_keeps_the_peak_and_the_marks():
