@@ -4,6 +4,7 @@ import os
 import shutil
 import sys
 from concurrent.futures import ThreadPoolExecutor
+from math import isnan
 from pathlib import Path
 from textwrap import indent
 
@@ -42,6 +43,10 @@ def command(scale: float | None, html_path: Path | None) -> None:
     Overwrites one key of 1 MiB under tracemalloc, with default flags and with the fix.
     Then grows and frees each of the five structures; --html draws that over time.
     """
+    if scale and isnan(scale):
+        raise click.BadParameter("it is not a number.", param_hint="'--scale'")
+    if html_path and not html_path.parent.is_dir():
+        raise click.BadParameter("its directory does not exist.", param_hint="'--html'")
     if is_compiled():  # compiled code cannot be traced; the servers inherit this
         os.environ[INTERPRETED_VARIABLE] = "1"
     try:

@@ -34,6 +34,13 @@ def invoke(*words: str, **environment: str) -> Result:
     return CliRunner(env=environment).invoke(main, list(words))
 
 
+@pytest.mark.parametrize("option", ["--scale=nan", "--html=missing/report.html"])
+def test_demo_rejects_a_bad_option_before_it_runs(option):
+    result = CliRunner().invoke(main, ["demo", option])
+    assert result.exit_code == 2
+    assert option.partition("=")[0] in result.stderr
+
+
 def test_version_is_one_line() -> None:
     assert invoke("--version").output == f"miniet {__version__} (interpreted)\n"
 
