@@ -81,7 +81,7 @@ class EtcdReads:
             unread_bytes: events that only etcd would hold for slow watchers.
         """
         costs = (
-            (self.range_bytes, "load {} of values for one range"),
+            (self.range_bytes, "load {} of values that a range omits"),
             (self.history_bytes, "load {} of history for a watcher"),
             (unread_bytes, "hold {} more for slow watchers"),
         )

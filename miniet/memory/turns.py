@@ -44,7 +44,7 @@ class Turn:
             if change <= -KIB
         ]
         if self.size_bytes_max:
-            effects.append(f"up to {size(self.size_bytes_max)}")
+            effects.append(f"up to {size(self.size_bytes_max)} held at once")
         count = f" x{self.count:,}" if self.count > 1 else ""
         return f"{label}{count} ({', '.join(effects)})" if effects else label + count
 
