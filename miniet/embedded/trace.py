@@ -253,6 +253,8 @@ class MemoryTrace:
         notes, points = [], self._samples.all
         if contents := ", ".join(filter(None, map(self._contents, Component))):
             notes.append(f"Contents: {contents}.")
+        if any(name == Component.BACKEND.label for name, *_ in self._table()):
+            notes.append("The row backend is Python objects, such as a batch of reads.")
         notes += self._etcd_notes
         if (count := sum(point.is_measured for point in points)) < len(points):
             notes.append(
