@@ -38,6 +38,7 @@ def take_pictures(browser, url):
     explorer = ExplorerPage(page, url)
     for name, step in PICTURES.items():
         explorer.next(step - page.locator("#progress .done").count())
+        page.evaluate("lastRequest")  # the traced sizes
         page.mouse.move(0, 0)
         image = Image.open(BytesIO(page.screenshot())).convert("RGB")
         image.quantize(256, Image.Quantize.MAXCOVERAGE).save(DOCS / name, optimize=True)
@@ -73,6 +74,7 @@ def take_lessons(browser, url, directory):
                 explorer.begin(lesson.title)
                 for step in range(len(lesson.steps) + 1):
                     explorer.next(min(step, 1))
+                    page.evaluate("lastRequest")
                     page.screenshot(path=directory / f"{screen}-{name}-{step}.png")
 
 

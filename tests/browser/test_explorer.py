@@ -318,6 +318,7 @@ def test_backend_lesson_follows_a_put_into_the_file(explorer):
     check_views(explorer)
 
 
+@pytest.mark.timeout(300)  # it starts five traced servers
 def test_lessons_show_the_traced_size_and_its_source_line(command_url, page):
     def check(text):
         expect(card).to_contain_text(re.compile(text, re.DOTALL), use_inner_text=True)
