@@ -112,7 +112,7 @@ WORTH_SHARE = 0.8
 CACHE_BYTES_MIN = 128 * MIB
 """Page cache beyond RSS is reported from two WAL files on; one is always in use."""
 JUST_RESTARTED_S = 3600
-"""For this long, a cached WAL and reset counters are the normal result of a restart."""
+"""For this long after a restart, a cached WAL and reset metrics are no finding."""
 PINNED_BYTES_MIN = 256 * MIB
 """An empty member has two preallocated WAL files, as whoever chose tmpfs knows."""
 CACHE_RATIO = 2
