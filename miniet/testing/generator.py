@@ -54,7 +54,7 @@ _CROWD = 48
 _LARGE_BYTES = 20_000
 """Sent to a crowd, one such value fills the buffers of HTTP/2 and of the sockets."""
 _SPACE_BYTES = 125_000
-"""Larger than an empty database, yet small enough for one argument of etcdctl."""
+"""Size of the values that test freed space; etcdctl still takes one as an argument."""
 _SPACE_KEYS = (b"1", b"2", b"1", b"3".zfill(_SPACE_BYTES))
 """No watcher has them. The large key makes a tombstone show in the database's size."""
 
