@@ -48,7 +48,7 @@ class Latecomers:
     watchers: Watchers | None = None
 
     def note(self, watcher: Watcher) -> None:
-        """Note that a watcher has become synced."""
+        """Record a newly synced watcher as a latecomer, if a match is running."""
         if self.watchers is not None:
             self.watchers[watcher] = None
 
