@@ -12,7 +12,9 @@ from functools import lru_cache
 import hpack
 
 TIMEOUT_S = 120
-_DATA, _HEADERS, _RST_STREAM, _SETTINGS, _PING, _WINDOW_UPDATE = 0, 1, 3, 4, 6, 8
+_DATA, _HEADERS, _RST_STREAM, _SETTINGS = 0, 1, 3, 4
+_PING, _WINDOW_UPDATE, _CONTINUATION = 6, 8, 9
+_CANCEL = 8
 _END_STREAM = _ACK = 1
 _END_HEADERS = 4
 _HEADER_TABLE_SIZE, _INITIAL_WINDOW_SIZE = 1, 4
@@ -33,7 +35,10 @@ class Connection:
     """One HTTP/2 connection. It queues what it sends until it flushes or waits.
 
     The server can send `window` bytes on each stream, and more only after `allow`.
+    A subclass that needs each call's outcome overrides the `on_` methods.
     """
+
+    timeout_s: float = TIMEOUT_S
 
     def __init__(
         self, endpoint: str, token: str = "", window: int = _LARGE_WINDOW
@@ -43,9 +48,10 @@ class Connection:
         """Streams that the server has ended."""
         self._pong_count = 0
         host, _, port = endpoint.rpartition(":")
-        self._socket = socket.create_connection((host, int(port)), TIMEOUT_S)
+        self._socket = socket.create_connection((host, int(port)), self.timeout_s)
         self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        self._input = b""
+        self._input = self._header_block = b""
+        self._are_trailers = False
         self._output = bytearray(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n")
         self._next_stream = 1
         self._send_window = self._initial_window = DEFAULT_WINDOW
@@ -53,7 +59,7 @@ class Connection:
         self._received: dict[int, int] = {}
         self._bodies: dict[int, bytearray] = {}
         self._consumed = 0
-        # Without a header table, only the headers of errors need to be decoded.
+        # Without a header table, a header block can be decoded alone, or not at all.
         settings = _SETTING.pack(_HEADER_TABLE_SIZE, 0)
         settings += _SETTING.pack(_INITIAL_WINDOW_SIZE, window)
         self._frame(_SETTINGS, 0, 0, settings)
@@ -88,7 +94,7 @@ class Connection:
     def open(
         self, method: str, request: bytes | None = None, *, is_last: bool = False
     ) -> int:
-        """Queue the start of a call, and return its stream."""
+        """Queue the start of a call of a method or full path; return its stream."""
         stream = self._next_stream
         self._next_stream += 2
         self._received[stream] = self._unacknowledged[stream] = 0
@@ -100,7 +106,7 @@ class Connection:
     def send(self, stream: int, request: bytes, *, is_last: bool = False) -> None:
         """Queue a message, waiting for flow control if necessary."""
         rest = memoryview(len(request).to_bytes(5) + request)
-        while rest:
+        while rest and stream in self._unacknowledged:  # the server may end it early
             stream_window = self._initial_window - self._unacknowledged[stream]
             size = min(len(rest), _FRAME_BYTES, self._send_window, stream_window)
             if size <= 0:
@@ -111,6 +117,11 @@ class Connection:
             self._send_window -= size
             self._unacknowledged[stream] += size
             rest = rest[size:]
+
+    def cancel(self, stream: int) -> None:
+        """End an open call, and drop what still arrives for it."""
+        del self._received[stream], self._unacknowledged[stream]
+        self._frame(_RST_STREAM, 0, stream, _CANCEL.to_bytes(4))
 
     def flush(self) -> None:
         """Send what is queued."""
@@ -166,7 +177,21 @@ class Connection:
             while True:
                 self._receive()
         except BlockingIOError:
-            self._socket.settimeout(TIMEOUT_S)
+            self._socket.settimeout(self.timeout_s)
+
+    def on_data(self, stream: int, payload: bytes) -> None:
+        """Take a part of an open call's responses."""
+        if stream in self._bodies:
+            self._bodies[stream] += payload
+
+    def on_end(self, stream: int, trailers: bytes, size: int) -> None:
+        """Take the end of a call whose responses had `size` bytes."""
+        if not size:
+            raise CallError(decode_headers(trailers)["grpc-message"])
+
+    def on_reset(self, stream: int, reason: bytes) -> None:
+        """Take the server's reset of a call."""
+        raise ConnectionError("the server reset a stream")
 
     def _frame(
         self, kind: int, flags: int, stream: int, payload: bytes | memoryview
@@ -194,20 +219,9 @@ class Connection:
 
     def _handle(self, kind: int, flags: int, stream: int, payload: bytes) -> None:
         if kind == _DATA:
-            self._received[stream] += len(payload)
-            if self._received[stream] % _REFILL < len(payload):  # a large backup
-                self._frame(_WINDOW_UPDATE, 0, stream, _REFILL.to_bytes(4))
-            if stream in self._bodies:
-                self._bodies[stream] += payload
-            self._consumed += len(payload)
-            if self._consumed > _REFILL:
-                self._frame(_WINDOW_UPDATE, 0, 0, self._consumed.to_bytes(4))
-                self._consumed = 0
-        elif kind == _HEADERS and flags & _END_STREAM:
-            self.ended_count += 1
-            del self._unacknowledged[stream]
-            if not self._received.pop(stream):
-                raise CallError(dict(hpack.Decoder().decode(payload))["grpc-message"])
+            self._handle_data(stream, payload)
+        elif kind in (_HEADERS, _CONTINUATION):
+            self._handle_headers(kind, flags, stream, payload)
         elif kind == _WINDOW_UPDATE and stream == 0:
             self._send_window += int.from_bytes(payload)
         elif kind == _WINDOW_UPDATE and stream in self._unacknowledged:
@@ -218,11 +232,40 @@ class Connection:
             )
             self._frame(_SETTINGS, _ACK, 0, b"")
         elif kind == _RST_STREAM and stream in self._received:
-            raise ConnectionError("the server reset a stream")
+            del self._received[stream], self._unacknowledged[stream]
+            self.on_reset(stream, payload)
         elif kind == _PING and flags & _ACK:
             self._pong_count += 1
         elif kind == _PING:
             self._frame(_PING, _ACK, 0, payload)
+
+    def _handle_data(self, stream: int, payload: bytes) -> None:
+        if stream in self._received:
+            self._received[stream] += len(payload)
+            if self._received[stream] % _REFILL < len(payload):  # a large backup
+                self._frame(_WINDOW_UPDATE, 0, stream, _REFILL.to_bytes(4))
+            self.on_data(stream, payload)
+        self._consumed += len(payload)
+        if self._consumed > _REFILL:
+            self._frame(_WINDOW_UPDATE, 0, 0, self._consumed.to_bytes(4))
+            self._consumed = 0
+
+    def _handle_headers(
+        self, kind: int, flags: int, stream: int, payload: bytes
+    ) -> None:
+        if kind == _HEADERS:
+            self._header_block, self._are_trailers = b"", bool(flags & _END_STREAM)
+        self._header_block += payload
+        if flags & _END_HEADERS and self._are_trailers and stream in self._received:
+            self.ended_count += 1
+            del self._unacknowledged[stream]
+            self.on_end(stream, self._header_block, self._received.pop(stream))
+
+
+@lru_cache
+def decode_headers(block: bytes) -> dict[str, str]:
+    """Decode a header block of a `Connection`. Most blocks repeat an earlier one."""
+    return dict(hpack.Decoder().decode(block))
 
 
 @lru_cache
@@ -230,7 +273,7 @@ def _headers(method: str, token: str) -> bytes:
     headers = {
         ":method": "POST",
         ":scheme": "http",
-        ":path": f"/etcdserverpb.{method}",
+        ":path": method if method.startswith("/") else f"/etcdserverpb.{method}",
         ":authority": "127.0.0.1",
         "content-type": "application/grpc",
         "te": "trailers",

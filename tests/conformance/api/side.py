@@ -79,14 +79,14 @@ class Side:
         if getattr(request, "ID", 0) == CHOSEN_LEASE and name.startswith("Lease"):
             request = self._with_chosen_lease(name, request)
         if command.by == JSON:
-            token = dict(self._client.metadata).get("token")
+            token = self._client.token or None
             answer = self._gateway.outcome(name, request, token)
             return Asked(command, request, answer)
         if name == "LeaseKeepAlive":
             if self._keep_alive is None:
                 path = "/etcdserverpb.Lease/LeaseKeepAlive"
                 answers = rpc_pb2.LeaseKeepAliveResponse
-                self._keep_alive = self._client.open(path, answers)
+                self._keep_alive = self._client.open_call(path, answers)
             self._keep_alive.send(request)
             return Asked(command, request, self._keep_alive)
         if command.by:
@@ -130,18 +130,17 @@ class Side:
 
     def log_in(self, user: str) -> None:
         """Make all further calls as this user, or as nobody who has not logged in."""
-        token = self._tokens.get(user)
-        self._client.metadata = () if token is None else (("token", token),)
+        self._client.token = self._tokens.get(user, "")
 
     def forget_users(self) -> None:
         """Make all further calls without a token."""
         self._tokens.clear()
-        self._client.metadata = ()
+        self._client.token = ""
 
     def kept(self) -> dict[str, list[tuple[bytes, bytes]]]:
         """Return what a snapshot holds, but for what is this server's own."""
         path = "/etcdserverpb.Maintenance/Snapshot"
-        call = self._client.open(path, rpc_pb2.SnapshotResponse)
+        call = self._client.open_call(path, rpc_pb2.SnapshotResponse)
         call.send(rpc_pb2.SnapshotRequest(), is_last=True)
         parts = []
         with suppress(EOFError):
@@ -231,7 +230,7 @@ class Side:
         """Open a stream with its sentinel, unless it is open."""
         if stream not in self._streams:
             path = "/etcdserverpb.Watch/Watch"
-            self._streams[stream] = self._client.open(path, rpc_pb2.WatchResponse)
+            self._streams[stream] = self._client.open_call(path, rpc_pb2.WatchResponse)
             self._watchers[stream] = {}
             self.create_watcher(stream, _watch(key=MARKER, watch_id=SENTINEL))
 

@@ -49,7 +49,7 @@ def test_refusal_has_the_code_and_text_that_grpcio_finds(
 
 def test_stream_that_was_cancelled_leaves_others_alone(client: PipelinedClient) -> None:
     streams = [
-        client.open("/etcdserverpb.Watch/Watch", rpc_pb2.WatchResponse)
+        client.open_call("/etcdserverpb.Watch/Watch", rpc_pb2.WatchResponse)
         for _ in range(2)
     ]
     create = rpc_pb2.WatchCreateRequest(key=b"watched")
