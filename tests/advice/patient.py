@@ -64,10 +64,7 @@ class Patient:
     @property
     def endpoint(self) -> str:
         """Host and port."""
-        server = self._server
-        if isinstance(server, Served):
-            return server.endpoint
-        return server.client_url.removeprefix("http://")
+        return self._server.endpoint
 
     @property
     def etcds(self) -> Sequence[RealEtcd]:
@@ -143,11 +140,11 @@ class Patient:
         server.flags = (*server.flags, *flags)
         variables = (word.partition("=") for word in words if word not in flags)
         server.environment |= {name: value for name, _, value in variables}
-        if isinstance(server, Served):
+        if isinstance(server, RealEtcd):
+            server.spawn()
+            wait_answering(server)
+        else:
             server.start()
-            return
-        server.spawn()
-        wait_answering(server)
 
     def follow(self, step: Mapping[str, str]) -> None:
         """Do what a step of a finding says; clients do what is done by hand."""

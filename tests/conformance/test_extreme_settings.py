@@ -24,6 +24,7 @@ from tests.support.api_client import ApiClient, CallRefused
 from tests.support.binaries import find_binary
 from tests.support.nursery import ForkedServed
 from tests.support.real_etcd import RealEtcd
+from tests.support.served import NotReady
 
 ETCD = find_binary("etcd", "3.6")
 RELEASE = release_of("3.6")
@@ -133,7 +134,7 @@ def test_miniet_serves_or_names_the_flag(tmp_path, case):
 def test_etcd_serves_all_but_the_listed_cases(tmp_path, case):
     serves = False
     etcd = RealEtcd(tmp_path / "data", *case.split(), binary=ETCD)
-    with suppress(RuntimeError, CallRefused), etcd:
+    with suppress(NotReady, CallRefused), etcd:
         try:
             use(etcd.client_url.removeprefix("http://"), case)
             serves = not etcd.has_ended()

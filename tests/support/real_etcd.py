@@ -4,28 +4,20 @@ import json
 import os
 import signal
 import urllib.request
-from collections.abc import Callable, Sequence
-from pathlib import Path
-from types import TracebackType
-from typing import Any, Self
+from contextlib import suppress
+from subprocess import TimeoutExpired
+from typing import Any
 
 from miniet.cluster.ports import free_ports
-from miniet.embedded.hosting.process import Process
 from tests.support.binaries import find_binary
-
-START_SECONDS_MAX = 20.0
+from tests.support.served import Served
 
 ETCD = find_binary("etcd", "3.4")
 """Path of the server's binary, None where there is none."""
 
 
-class RealEtcd:
-    """Runs etcd on free ports of the loopback address while the block lasts.
-
-    `with RealEtcd(tmp_path / "data", "--snapshot-count", "50") as etcd: ...`
-    leaves a block by `stop()`; what `kill()` has ended stays ended. Entering it
-    again starts etcd on the same data directory and ports.
-    """
+class RealEtcd(Served):
+    """A `Served` whose program is etcd. Leaving the block stops it cleanly."""
 
     def __init__(
         self,
@@ -33,77 +25,22 @@ class RealEtcd:
         *flags: str,
         binary: str | None = ETCD,
     ) -> None:
-        client_port, peer_port = free_ports(2)
-        self.data_dir = Path(data_dir)
-        self.client_url = f"http://127.0.0.1:{client_port}"
-        self.peer_url = f"http://127.0.0.1:{peer_port}"
-        self.flags: Sequence[str] = flags
-        self.environment: dict[str, str] = {}
+        super().__init__(data_dir, *flags)
+        self.client_url = f"http://{self.endpoint}"
+        self.peer_url = f"http://127.0.0.1:{free_ports(1)[0]}"
         self._binary = binary
-        self.log_path = self.data_dir.with_name(self.data_dir.name + ".log")
-        self._process: Process | None = None
 
-    def __enter__(self) -> Self:
-        self.spawn()
-        try:
-            self.wait_healthy()
-            # The startup's last raft entry can follow the first successful check.
-            self._wait(self._has_cluster_version)
-        except BaseException:
-            self.kill()
-            raise
-        return self
-
-    def spawn(self) -> None:
-        """Start the process and wait for nothing."""
-        assert self._binary is not None, "etcd is not on PATH"
-        self.log_path.parent.mkdir(parents=True, exist_ok=True)
-        command = [
-            self._binary,
-            "--name=test",
-            f"--data-dir={self.data_dir}",
-            f"--listen-client-urls={self.client_url}",
-            f"--advertise-client-urls={self.client_url}",
-            f"--listen-peer-urls={self.peer_url}",
-            f"--initial-advertise-peer-urls={self.peer_url}",
-            f"--initial-cluster=test={self.peer_url}",
-            *self.flags,
-        ]
-        with open(self.log_path, "ab") as log:
-            self._process = Process(
-                command, os.getpgrp(), output=log, environment=self.environment
-            )
-
-    def __exit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        trace: TracebackType | None,
-    ) -> None:
+    def __exit__(self, *_: object) -> None:
         self.stop()
 
-    @property
-    def is_running(self) -> bool:
-        """Whether it was started and has not been ended from here."""
-        return self._process is not None
-
-    @property
-    def pid(self) -> int:
-        """Id of the running process."""
-        assert self._process is not None
-        return self._process.pid
-
-    def has_ended(self) -> bool:
-        """Return whether the process has ended by itself."""
-        return self._process is not None and not self._process.is_running
-
-    def stop(self) -> None:
-        """Ask etcd to end (SIGTERM) and wait; nothing if it has ended."""
-        self._end(signal.SIGTERM)
-
-    def kill(self) -> None:
-        """End etcd as a crash would (SIGKILL); nothing if it has ended."""
-        self._end(signal.SIGKILL)
+    def stop(self, number: int = signal.SIGTERM) -> int | None:
+        """Like `Served.stop`, but accept an etcd that has ended, is paused or hangs."""
+        if self.is_running and not self.has_ended():
+            self.signal(signal.SIGCONT)
+            with suppress(TimeoutExpired):
+                return super().stop(number)
+        self.kill()
+        return None
 
     def post(self, path: str, body: dict[str, Any]) -> dict[str, Any]:
         """Call the JSON gateway: `post("/v3/kv/put", {"key": ..., "value": ...})`.
@@ -117,24 +54,27 @@ class RealEtcd:
             reply: dict[str, Any] = json.load(response)
         return reply
 
-    def _end(self, number: signal.Signals) -> None:
-        process, self._process = self._process, None
-        if process is not None:
-            process.end(number)
-
     def wait_healthy(self) -> None:
-        """Wait until it serves clients; in a cluster, with a majority of the members.
-
-        Raises:
-            RuntimeError: it has ended, or does not in time.
-        """
+        """Wait until it serves clients, which in a cluster needs a quorum."""
         self._wait(self._is_healthy)
 
-    def _wait(self, is_ready: Callable[[], bool]) -> None:
-        assert self._process is not None
-        if not self._process.wait_until(is_ready, START_SECONDS_MAX):
-            end = self.log_path.read_text(errors="replace")[-2000:]
-            raise RuntimeError(f"etcd is not healthy; its log ends:\n{end}")
+    def _command(self) -> list[str]:
+        assert self._binary is not None, "etcd is not on PATH"
+        return [self._binary]
+
+    def _arguments(self) -> list[str]:
+        return [
+            "--name=test",
+            f"--listen-client-urls={self.client_url}",
+            f"--advertise-client-urls={self.client_url}",
+            f"--listen-peer-urls={self.peer_url}",
+            f"--initial-advertise-peer-urls={self.peer_url}",
+            f"--initial-cluster=test={self.peer_url}",
+        ]
+
+    def _is_ready(self) -> bool:
+        # The startup's last raft entry can follow the first successful health check.
+        return self._is_healthy() and self._has_cluster_version()
 
     def _is_healthy(self) -> bool:
         return self._page("health").get("health") == "true"

@@ -8,7 +8,6 @@ import sys
 import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from types import TracebackType
 from typing import BinaryIO, Protocol, Self
 
 from miniet.cluster.ports import free_ports
@@ -44,6 +43,10 @@ def wait_until(
     The limit only ends a hang; it must hold on a busy machine.
     """
     assert eventually(claim, seconds_max, pause_s), f"not in {seconds_max} s: {what}"
+
+
+class NotReady(AssertionError):
+    """A server has ended, or did not start to serve in time."""
 
 
 class Process(Protocol):
@@ -111,31 +114,36 @@ class Served:
         self.start()
         return self
 
-    def __exit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        trace: TracebackType | None,
-    ) -> None:
+    def __exit__(self, *_: object) -> None:
         self.kill()
 
     def spawn(self) -> None:
         """Start the process and wait for nothing."""
-        assert self._process is None
-        url = f"http://{self.endpoint}"
+        assert self._process is None or self.has_ended()
+        arguments = [*self._arguments(), f"--data-dir={self.data_dir}", *self.flags]
         self.log_path.parent.mkdir(parents=True, exist_ok=True)
         with open(self.log_path, "ab") as log:
             self._log_begin = log.tell()
-            self._process = self._launch(
-                [
-                    "serve",
-                    f"--data-dir={self.data_dir}",
-                    f"--listen-client-urls={url}",
-                    f"--advertise-client-urls={url}",
-                    *self.flags,
-                ],
-                log,
-            )
+            self._process = self._launch(arguments, log)
+
+    def _command(self) -> list[str]:
+        return [sys.executable, *self.program]
+
+    def _arguments(self) -> list[str]:
+        url = f"http://{self.endpoint}"
+        return [
+            "serve",
+            f"--listen-client-urls={url}",
+            f"--advertise-client-urls={url}",
+        ]
+
+    def _is_ready(self) -> bool:
+        return "serving version=" in self.log
+
+    def _wait(self, is_ready: Callable[[], bool]) -> None:
+        in_time = eventually(lambda: self.has_ended() or is_ready(), START_SECONDS_MAX)
+        if self.has_ended() or not in_time:
+            raise NotReady(f"the server's log ends:\n{self.log[-4000:]}")
 
     def _launch(self, arguments: list[str], log: BinaryIO) -> Process:
         environment = {
@@ -144,7 +152,7 @@ class Served:
             if not name.startswith("ETCD_")
         }
         return subprocess.Popen(
-            [sys.executable, *self.program, *arguments],
+            [*self._command(), *arguments],
             cwd=_ROOT,
             env=environment | self.environment,
             stdout=log,
@@ -156,12 +164,7 @@ class Served:
         begun = time.monotonic()
         self.spawn()
         try:
-            wait_until(
-                lambda: self.has_ended() or "serving version=" in self.log,
-                "miniet is serving",
-                START_SECONDS_MAX,
-            )
-            assert not self.has_ended(), f"miniet has ended; it said:\n{self.log}"
+            self._wait(self._is_ready)
             self.start_seconds = time.monotonic() - begun
         except BaseException:
             self.kill()
@@ -187,7 +190,7 @@ class Served:
         finally:
             self.kill()
 
-    def stop(self, number: int = signal.SIGTERM) -> int:
+    def stop(self, number: int = signal.SIGTERM) -> int | None:
         """Ask the process to end and return its exit code."""
         self.signal(number)
         return self.wait_end()

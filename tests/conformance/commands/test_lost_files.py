@@ -13,6 +13,7 @@ from miniet.client import EtcdClient
 from miniet.datadir import read
 from tests.support.binaries import find_binary
 from tests.support.real_etcd import RealEtcd
+from tests.support.served import NotReady
 
 pytestmark = pytest.mark.etcd
 FAST = ("--heartbeat-interval=20", "--election-timeout=100")
@@ -80,7 +81,7 @@ def test_lost_database_is_damage(tmp_path, content, problem):
 def test_blank_database_of_a_failed_startup_is_damage(tmp_path):
     etcd = stopped_member(tmp_path)
     (etcd.data_dir / "member/snap/db").unlink()
-    with pytest.raises(RuntimeError), etcd:
+    with pytest.raises(NotReady), etcd:
         pass
     assert "the database is empty" in damage_in(etcd.data_dir)
 

@@ -1,7 +1,5 @@
 """Engines and servers for these tests."""
 
-from miniet.clock import monotonic
-from miniet.embedded.hosting.process import pause
 from miniet.testing.model import Model
 from tests.property.engine_target import EngineTarget
 from tests.property.reports import TRACE
@@ -29,14 +27,6 @@ def engine_with_writes(count, **config):
     for _ in range(count):
         rig.put(b"a")
     return rig
-
-
-def eventually(claim):
-    """Return whether a server's background work makes `claim` true."""
-    deadline_s = monotonic() + PATIENCE_S
-    while not claim() and monotonic() < deadline_s:
-        pause(0.002)
-    return claim()
 
 
 def has_compacted(server):

@@ -10,12 +10,10 @@ from miniet.client import ClientError
 from miniet.pb import v3election_pb2
 from miniet.server.services.contest import Contest
 from tests.property import server_views as views
-from tests.property.compaction.rigs import (
-    PATIENCE_S,
-    eventually,
-)
+from tests.property.compaction.rigs import PATIENCE_S
 from tests.property.reports import TRACE
 from tests.support.api_client import ApiClient
+from tests.support.served import eventually
 
 
 def test_only_root_compacts_and_authentication_survives_it(etcd_factory):

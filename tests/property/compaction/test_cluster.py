@@ -24,15 +24,13 @@ from miniet.testing.generator import read_back
 from miniet.testing.model import Model
 from tests.property import server_views as views
 from tests.property.cluster_target import ClusterTarget
-from tests.property.compaction.rigs import (
-    eventually,
-    has_compacted,
-)
+from tests.property.compaction.rigs import has_compacted
 from tests.property.engine_target import ALL, SETUPS
 from tests.property.machines import effort
 from tests.property.reports import TRACE, require
 from tests.support.engine_cluster import member
 from tests.support.engine_rig import EngineRig
+from tests.support.served import eventually
 from tests.support.server_cluster import ServerCluster
 from tests.support.stores import (
     ETCD_3_6,

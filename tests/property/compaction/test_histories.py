@@ -20,7 +20,6 @@ from miniet.testing.remote import EmbeddedHost, Remote
 from tests.property import server_views as views
 from tests.property.compaction.rigs import (
     PATIENCE_S,
-    eventually,
     has_compacted,
     model_after,
     on_engine,
@@ -29,6 +28,7 @@ from tests.property.engine_target import KINDS, SETUPS
 from tests.property.machines import effort
 from tests.property.reports import TRACE, require
 from tests.support.retained import retained_names
+from tests.support.served import eventually
 
 
 @effort(120, shrink=False)

@@ -12,10 +12,11 @@ from miniet.engine.compactor import PeriodicCompactor, RevisionCompactor
 from miniet.engine.requests import RequestKind
 from miniet.testing import wire
 from miniet.testing.api import Put
-from tests.property.compaction.rigs import engine_with_writes, eventually
+from tests.property.compaction.rigs import engine_with_writes
 from tests.property.machines import effort
 from tests.property.reports import TRACE
 from tests.support.engine_rig import EngineRig
+from tests.support.served import eventually
 from tests.support.stores import ETCD_3_6
 
 TICKS = st.lists(st.sampled_from([1, 0, 0, 2]), min_size=1, max_size=7)

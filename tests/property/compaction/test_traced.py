@@ -16,7 +16,7 @@ from miniet.testing.api import Compact, DeleteRange, Grant, Put, Revoke, Txn, Wa
 from miniet.testing.generator import Generator
 from miniet.testing.remote import EmbeddedHost, Remote
 from miniet.testing.shrinking import with_revisions
-from tests.property.compaction.rigs import eventually
+from tests.support.served import eventually
 
 pytestmark = [pytest.mark.extended, pytest.mark.traced]
 
