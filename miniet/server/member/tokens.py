@@ -90,7 +90,8 @@ class JwtTokens:
             verify_key = prepare(_public_key(public)) if public else own_public
         except (self._jwt.PyJWTError, AttributeError, TypeError, ValueError) as error:
             raise ConfigError(
-                f"auth: the keys are invalid for sign-method={self._method}: {error}"
+                f"auth: the keys are invalid for sign-method={self._method}; "
+                "pass unencrypted PEM keys of that method's type"
             ) from error
         if own_public is not None and verify_key != own_public:
             raise ConfigError("auth: public and private keys don't match")
