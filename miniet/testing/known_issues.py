@@ -11,6 +11,7 @@ from itertools import combinations, pairwise
 from miniet.releases import Release, release_of
 from miniet.testing.api import (
     Change,
+    Compact,
     HashAnswer,
     HashKV,
     History,
@@ -109,17 +110,47 @@ def _skips_compacted_events(found: _Evidence) -> bool:
 
 
 def _has_lower_revision(found: _Evidence) -> bool:
-    """The keys are right, and none of them was put at the revision that is gone."""
-    expected, actual, model = found.expected, found.actual, found.model
+    """The keys are right, but a restart has lost revisions that had no record left.
+
+    It replays the later writes from the WAL, which then get lower revisions too.
+    """
+    expected, actual = found.expected, found.actual
     if not (isinstance(expected, RangeAnswer) and isinstance(actual, RangeAnswer)):
         return False
-    is_gone = model.compact_revision == model.revision > actual.revision
-    return (
-        is_gone
-        and all(each.revision < model.revision for each in model.pairs(model.revision))
-        and describe(replace(expected, revision=actual.revision)) == describe(actual)
-        and any(isinstance(request, Restart) for request in found.history)
+    lost_count = expected.revision - actual.revision
+    return any(
+        describe(_lowered(expected, compacted, lost_count)) == describe(actual)
+        for recorded, compacted in _compactions_before_restart(found)
+        if 0 < lost_count <= compacted - recorded
     )
+
+
+def _compactions_before_restart(found: _Evidence) -> Iterator[tuple[int, int]]:
+    """Yield two revisions per compaction of the whole history: last kept, compacted."""
+    model = Model(release=found.model.release)
+    restarts = [n for n, each in enumerate(found.history) if isinstance(each, Restart)]
+    for request in found.history[: max(restarts, default=0)]:
+        model.apply(request)
+        if isinstance(request, Compact) and request.revision == model.revision:
+            live = model.pairs(model.revision)
+            yield max((each.revision for each in live), default=1), model.revision
+
+
+def _lowered(answer: RangeAnswer, first: int, count: int) -> RangeAnswer:
+    """Subtract `count` from each revision of `first` or more."""
+
+    def lower(revision: int) -> int:
+        return revision - count if revision >= first else revision
+
+    pairs = [
+        replace(
+            each,
+            revision=lower(each.revision),
+            create_revision=lower(each.create_revision),
+        )
+        for each in answer.pairs
+    ]
+    return replace(answer, revision=lower(answer.revision), pairs=pairs)
 
 
 def _has_replayed_txns(found: _Evidence) -> bool:
