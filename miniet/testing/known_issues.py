@@ -106,7 +106,15 @@ def _skips_compacted_events(found: _Evidence) -> bool:
         went_on = actual.events != expected.events or not actual.compact_revision
         if is_continued and expected.compact_revision and went_on:
             return True
-    return any(c.revision < found.model.compact_revision for c in found.missing()[:1])
+    missing = found.missing()
+    if not (missing and isinstance(actual, WatchAnswer)):
+        return False
+    # It jumps to where another watcher is, so it can also skip events that still exist.
+    gap = missing[0].revision
+    received = [each.revision + 1 for each, _ in actual.events if each.revision < gap]
+    starts = [each.start_revision for each in found.model.watchers.values()]
+    position = max(received, default=min([gap, *starts]))
+    return position < found.model.compact_revision
 
 
 def _has_lower_revision(found: _Evidence) -> bool:

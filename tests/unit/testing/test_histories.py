@@ -456,6 +456,16 @@ def test_known_issue_needs_its_release_its_cause_and_its_symptom(
     assert known_issue(history, model, expected, actual) is issue
 
 
+@pytest.mark.parametrize(("start", "issue"), [(1, SKIPPED_EVENTS), (2, None)])
+def test_watcher_that_skips_a_retained_event_must_have_been_compacted(start, issue):
+    watcher = OpenWatcher(0, b"a", start_revision=start)
+    history = [PUT, watcher, Compact(2), StopReading(), PUT, ReadEvents()]
+    model = model_of(history)
+    events = [(each, None) for each in model.changes()]
+    expected, actual = WatchAnswer(events), WatchAnswer(events[1:])
+    assert known_issue(history, model, expected, actual) is issue
+
+
 def test_filtered_watch_may_lack_a_change_that_its_txn_replaced():
     class KeepsOnlyTheLastChange(Correct):
         def watch(self, request, until):
