@@ -34,7 +34,6 @@ def etcd(tmp_path_factory):
     folder = tmp_path_factory.mktemp("e")
     (folder / "k3s-server").symlink_to(BINARY)
     server = RealEtcd(folder / "data", binary=str(folder / "k3s-server"))
-    server.metrics_url = f"http://127.0.0.1:{free_ports(1)[0]}"
     server.socket_url = f"unix://{folder}/s"
     server.wal_dir = folder / "log"
     urls = [server.client_url] + [server.socket_url] * (BINARY != ETCD)
@@ -43,7 +42,7 @@ def etcd(tmp_path_factory):
         "--enable-pprof",
         f"--wal-dir={server.wal_dir}",
         f"--listen-client-urls={','.join(urls)}",
-        f"--listen-metrics-urls={server.metrics_url}",
+        f"--listen-metrics-urls=http://127.0.0.1:{free_ports(1)[0]}",
         "--initial-cluster-token=SECRET",
     )
     server.environment = {"ETCD_SNAPSHOT_COUNT": "777"}
