@@ -9,14 +9,14 @@ from typing import Any, AnyStr
 from miniet.keys import to_bytes
 
 
-def to_seconds(seconds: object) -> float:
+def to_seconds(seconds: object, name: str = "seconds") -> float:
     """Return a duration; reject anything but a finite, non-negative one."""
     if isinstance(seconds, timedelta):
         seconds = seconds.total_seconds()
     if not isinstance(seconds, Real):
-        raise TypeError(f"seconds must be a number, not {seconds!r}")
+        raise TypeError(f"{name} must be a number, not {seconds!r}")
     if not 0 <= float(seconds) < inf:
-        raise ValueError(f"seconds must be finite and at least 0, not {seconds}")
+        raise ValueError(f"{name} must be finite and at least 0, not {seconds}")
     return float(seconds)
 
 

@@ -2,11 +2,12 @@
 
 import asyncio
 from collections import deque
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from random import Random
 from typing import TYPE_CHECKING, Any
 
+from miniet.embedded.second_endpoint import SecondEndpoint
 from miniet.keys import key_text, to_bytes
 from miniet.testing.api import DeleteRange, Grant, History, Put, Request, Revoke, Txn
 from miniet.testing.generator import has_default_data, operations_of
@@ -22,7 +23,6 @@ from miniet.testing.outages import (
 from miniet.testing.remote import UNUSED_KEY, EmbeddedHost, Remote
 
 if TYPE_CHECKING:
-    from miniet.embedded.second_endpoint import SecondEndpoint
     from miniet.embedded.server import Server
 
 _WRITES = Put, DeleteRange, Txn, Grant, Revoke
@@ -32,7 +32,7 @@ _Block = AbstractContextManager[Any]
 def check_cache(
     history: History,
     server: "Server",
-    endpoint: "SecondEndpoint",
+    endpoint: SecondEndpoint,
     read: Callable[[], Mapping[Any, Any]],
     *,
     timeout_s: float | None = None,
@@ -61,6 +61,10 @@ def check_cache(
         RuntimeError: the call has blocked the cache's event loop.
     """
     __tracebackhide__ = True
+    if not isinstance(endpoint, SecondEndpoint):
+        raise TypeError(
+            f"endpoint must come from server.second_endpoint(), not be {endpoint!r:.80}"
+        )
     check = _Check(history, server, endpoint, read, patience(timeout_s))
     try:
         check.run()
@@ -90,7 +94,7 @@ class _Check:
         self,
         history: History,
         server: "Server",
-        endpoint: "SecondEndpoint",
+        endpoint: SecondEndpoint,
         read: Callable[[], Mapping[Any, Any]],
         timeout_s: float,
     ) -> None:
@@ -108,11 +112,13 @@ class _Check:
         self._random.shuffle(outages)
         with self._explained():
             wait_for_watcher(self._server, self._endpoint, self._timeout_s)
+        # A bug in resuming can fail any outage, but is clearest without a compaction.
+        self._reconnect(write_counts=[1])
+        self.has_reconnected = True
         while True:
             for outage in outages:
                 self._follow()
                 outage()
-                self.has_reconnected = True
             if not self._writes:
                 return
 
@@ -124,12 +130,12 @@ class _Check:
     def _outage(self, outage: Callable[..., _Block]) -> _Block:
         return outage(self._server, self._endpoint, timeout_s=self._timeout_s)
 
-    def _reconnect(self) -> None:
+    def _reconnect(self, write_counts: Sequence[int] = (1, 2, 3, 5)) -> None:
         is_cut_twice = self._random.choice([False, True])
         with self._compared():
             self._steps.append("reconnection: the client is cut off")
             with self._outage(cut_after_created if is_cut_twice else cannot_resume):
-                self._write(self._random.choice([1, 2, 3, 5]), self._revision() + 1)
+                self._write(self._random.choice(write_counts), self._revision() + 1)
             if is_cut_twice:
                 self._steps.append("its Watch is created, and cut before any event")
             self._steps.append("it can reconnect; nothing was compacted meanwhile")
@@ -166,7 +172,7 @@ class _Check:
             self._send(write)
         while (newest := self._revision()) < revision:
             filler = self._random.choice(self._fillers)
-            self._send(filler, "; only to advance the revision")
+            self._send(filler, "; added to the history")
         return newest
 
     def _take(self, count: int) -> History:

@@ -141,7 +141,7 @@ def wait_for_watcher(
 
 def patience(timeout_s: float | None) -> float:
     """Return the seconds that a `timeout_s` argument stands for."""
-    return PATIENCE_S if timeout_s is None else to_seconds(timeout_s)
+    return PATIENCE_S if timeout_s is None else to_seconds(timeout_s, "timeout_s")
 
 
 def eventually(is_true: Callable[[], bool], timeout_s: float | None = None) -> bool:

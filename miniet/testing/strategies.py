@@ -45,6 +45,8 @@ def histories(
                 f"{name} must be a Hypothesis strategy of str or bytes, such as "
                 f"st.sampled_from([...]), not {given!r:.80}"
             )
+    if min_steps > max_steps:
+        raise ValueError(f"min_steps is above max_steps={max_steps}; raise that too")
     own: dict[str, Any] = {}
     if keys is not None:
         drawn = (to_bytes(draw(keys)) for _ in range(_KEY_DRAWS))

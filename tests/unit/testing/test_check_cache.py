@@ -281,7 +281,24 @@ def test_wrong_cache_is_reported_with_its_keys_and_steps(etcd, second, monkeypat
         check_cache([], etcd, second, lambda: {"/app/gone": "old"})
     assert "/app/gone is 'old' in the cache, but missing in etcd" in str(error.value)
     assert "\nThe last steps:\n    " in str(error.value)
-    assert "\n    Put(key=b'-')  # revision 2; only to advance" in str(error.value)
+    assert "\n    Put(key=b'-')  # revision 2; added to the" in str(error.value)
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_first_outage_compacts_nothing(etcd, second, monkeypatch, seed):
+    monkeypatch.setattr(caches, "eventually", lambda is_true, _: is_true())
+    with (
+        running(Resuming, second.endpoint),
+        pytest.raises(AssertionError, match="nothing was compacted meanwhile"),
+    ):
+        check_cache(history_of(seed), etcd, second, lambda: {"/app/gone": "old"})
+
+
+def test_wrong_argument_is_named(etcd, second):
+    with pytest.raises(TypeError, match=r"endpoint must come from server\.second_end"):
+        check_cache([], etcd, second.endpoint, dict)
+    with pytest.raises(ValueError, match="timeout_s must be finite"):
+        check_cache([], etcd, second, dict, timeout_s=-1)
 
 
 def test_second_cut_comes_between_created_and_the_first_event(etcd, second):
@@ -326,9 +343,10 @@ def test_default_history_is_filled_outside_the_prefix():
         ({"values": [b"1"]}, "values must be a Hypothesis strategy"),
         ({"values": st.just({})}, "must be str or bytes"),
         ({"keys": st.just("")}, "an empty key"),
+        ({"min_steps": 500}, "above max_steps=40"),
     ],
 )
-def test_bad_keys_or_values_are_rejected(options, problem):
+def test_bad_options_of_histories_are_rejected(options, problem):
     with pytest.raises((TypeError, ValueError), match=problem):
         given(histories(**options))(lambda history: None)()
 
