@@ -201,6 +201,8 @@ def _print(search: Search, name: str) -> None:
 def _notes(search: Search, finding: Finding) -> list[str]:
     issue, history = finding.violation.issue, finding.violation.history
     notes = issue_notes(issue)
+    if issue:
+        notes.append(f"To fail only for other bugs, pass --accept={issue.number}.")
     if search.is_emulated(issue):
         notes.append(f"miniet has it on purpose, to emulate etcd {search.version}.")
     if not finding.is_minimal:

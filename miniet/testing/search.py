@@ -261,7 +261,8 @@ class Search:
         if not self.lacking:
             return text
         least = min(self.lacking, key=self.exercises.__getitem__)
-        return f"{text}; {least.label}: {self.exercises[least]} of {EXERCISES_MIN}"
+        exercised = f"{self.exercises[least]} of {EXERCISES_MIN}"
+        return f"{text}; least exercised: {least.label}, {exercised}"
 
     def replay(
         self, saved: Sequence[tuple[History, bool]], count: int, limit_s: float | None
