@@ -19,6 +19,8 @@ ETCD = find_binary("etcd", "3.4")
 class RealEtcd(Served):
     """A `Served` whose program is etcd. Leaving the block stops it cleanly."""
 
+    working_directory = None
+
     def __init__(
         self,
         data_dir: str | os.PathLike[str],

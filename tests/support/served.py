@@ -68,6 +68,8 @@ class Served:
 
     program: Sequence[str] = ("-m", "miniet")
     """What Python runs."""
+    working_directory: Path | None = _ROOT
+    """None for the caller's."""
 
     def __init__(self, data_dir: str | os.PathLike[str], *flags: str) -> None:
         self.data_dir = Path(data_dir)
@@ -153,7 +155,7 @@ class Served:
         }
         return subprocess.Popen(
             [*self._command(), *arguments],
-            cwd=_ROOT,
+            cwd=self.working_directory,
             env=environment | self.environment,
             stdout=log,
             stderr=log,
