@@ -236,3 +236,4 @@ def test_live_page_keeps_updating_under_the_readers_hands(page, tmp_path):
         expect(page.locator("#ages")).to_contain_text("stale")
         page.get_by_role("button", name="Resume updates").click()
         assert_updates()
+        page.goto("about:blank")  # or its next poll fails when the server stops
