@@ -21,7 +21,11 @@ def compacts_too_little(monkeypatch):
 @pytest.mark.parametrize(
     ("module", "name"),
     [
-        ("test_histories", "test_engine_keeps_every_property"),
+        pytest.param(
+            "test_histories",
+            "test_engine_keeps_every_property",
+            marks=pytest.mark.patching,
+        ),
         ("test_retained", "test_retained_records_and_counts_are_those_of_the_model"),
         ("test_interleaving", "test_any_interleaving_matches_the_model"),
     ],
