@@ -7,7 +7,6 @@ from contextlib import AbstractContextManager, contextmanager
 from random import Random
 from typing import TYPE_CHECKING, Any
 
-from miniet.embedded.second_endpoint import SecondEndpoint
 from miniet.keys import key_text, to_bytes
 from miniet.testing.api import DeleteRange, Grant, History, Put, Request, Revoke, Txn
 from miniet.testing.generator import has_default_data, operations_of
@@ -23,6 +22,7 @@ from miniet.testing.outages import (
 from miniet.testing.remote import UNUSED_KEY, EmbeddedHost, Remote
 
 if TYPE_CHECKING:
+    from miniet.embedded.second_endpoint import SecondEndpoint
     from miniet.embedded.server import Server
 
 _WRITES = Put, DeleteRange, Txn, Grant, Revoke
@@ -32,7 +32,7 @@ _Block = AbstractContextManager[Any]
 def check_cache(
     history: History,
     server: "Server",
-    endpoint: SecondEndpoint,
+    endpoint: "SecondEndpoint",
     read: Callable[[], Mapping[Any, Any]],
     *,
     timeout_s: float | None = None,
@@ -61,7 +61,7 @@ def check_cache(
         RuntimeError: the call has blocked the cache's event loop.
     """
     __tracebackhide__ = True
-    if not isinstance(endpoint, SecondEndpoint):
+    if not hasattr(endpoint, "black_hole"):
         raise TypeError(
             f"endpoint must come from server.second_endpoint(), not be {endpoint!r:.80}"
         )
@@ -94,7 +94,7 @@ class _Check:
         self,
         history: History,
         server: "Server",
-        endpoint: SecondEndpoint,
+        endpoint: "SecondEndpoint",
         read: Callable[[], Mapping[Any, Any]],
         timeout_s: float,
     ) -> None:

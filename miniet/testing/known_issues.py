@@ -134,7 +134,10 @@ def _has_lower_revision(found: _Evidence) -> bool:
 
 
 def _compactions_before_restart(found: _Evidence) -> Iterator[tuple[int, int]]:
-    """Yield two revisions per compaction of the whole history: last kept, compacted."""
+    """Yield the newest live key's revision, and the current one, at each compaction.
+
+    Only compactions at the current revision count.
+    """
     model = Model(release=found.model.release)
     restarts = [n for n, each in enumerate(found.history) if isinstance(each, Restart)]
     for request in found.history[: max(restarts, default=0)]:

@@ -169,7 +169,8 @@ def test_accepted_bug_is_listed_once_and_does_not_fail(histories, embedded):
     assert (result.exit_code, result.stdout.count("/issues/")) == (0, 1)
     assert "\naccepted " in result.stdout
     histories.append(LOST_EVENT)
-    assert check("--accept", 22376).exit_code == 1
+    result = check("--accept", 22376)
+    assert (result.exit_code, "pass --accept=18089." in result.stdout) == (1, True)
 
 
 RESTARTED = [PUT, Compact(2), Restart()]

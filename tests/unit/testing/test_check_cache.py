@@ -6,6 +6,7 @@ import threading
 from contextlib import contextmanager, suppress
 from functools import partial
 from random import Random
+from types import SimpleNamespace
 
 import pytest
 from hypothesis import given, settings
@@ -292,6 +293,17 @@ def test_first_outage_compacts_nothing(etcd, second, monkeypatch, seed):
         pytest.raises(AssertionError, match="nothing was compacted meanwhile"),
     ):
         check_cache(history_of(seed), etcd, second, lambda: {"/app/gone": "old"})
+
+
+def test_endpoint_may_be_the_callers_own_proxy(etcd, second):
+    proxy = SimpleNamespace(
+        endpoint=second.endpoint,
+        black_hole=second.black_hole,
+        drop_connections=second.drop_connections,
+    )
+    with running(Resuming, second.endpoint) as cache:
+        check_cache([], etcd, proxy, lambda: cache.data)
+    assert cache.notices >= 2
 
 
 def test_wrong_argument_is_named(etcd, second):
