@@ -139,6 +139,7 @@ def play(
     after: Callable[[int], object] = lambda position: None,
     release: Release = BASE_RELEASE,
     exercised: set[Property] | None = None,
+    may_get_snapshots: bool = False,
 ) -> Iterator[Violation]:
     """Send a history to an empty server, and yield each wrong response.
 
@@ -149,10 +150,13 @@ def play(
         after: called with the position of each request that is done.
         release: the one whose rules the server follows.
         exercised: gets each property that was checked where a compaction matters.
+        may_get_snapshots: the server is a follower that can be sent the database. All
+            its watchers must then catch up, so a compaction can cancel an idle one.
     """
     model, checks = Model(release=release), Counter() if checks is None else checks
     exercised = set() if exercised is None else exercised
-    with closing(Watchers(model, lambda: target.open_stream())) as watchers:
+    watchers = Watchers(model, lambda: target.open_stream(), may_get_snapshots)
+    with closing(watchers):
         for position, request in enumerate(history):
             expected = model.apply(request)
             try:

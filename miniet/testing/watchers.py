@@ -70,7 +70,8 @@ class _Watcher:
     """One watcher, as its client sees it.
 
     too_old: the compacted revision at which it was opened; only a notice may follow.
-    synced_from: the future revision at which it was opened; 0 if it had to catch up.
+    synced_from: the future revision at which it was opened; 0 if it had to catch up,
+        or if a leader's snapshot can make it.
     is_canceling: the client has canceled it, and awaits no more events.
     ending: the response that ended it, as text.
     progress: for each progress response, its revision and the events before it.
@@ -136,7 +137,13 @@ class Watchers:
     has_progress: whether a progress response was checked after a compaction.
     """
 
-    def __init__(self, model: Model, open_stream: Callable[[], Stream]) -> None:
+    def __init__(
+        self,
+        model: Model,
+        open_stream: Callable[[], Stream],
+        may_get_snapshots: bool = False,
+    ) -> None:
+        self._may_get_snapshots = may_get_snapshots
         self._model = model
         self._open_stream = open_stream
         self._stream: Stream | None = None
@@ -187,7 +194,8 @@ class Watchers:
             if watcher.next_revision < self._model.compact_revision:
                 watcher.too_old = watcher.too_old or watcher.next_revision
             is_future = watcher.next_revision > self._model.revision
-            watcher.synced_from = watcher.next_revision if is_future else 0
+            stays_synced = is_future and not self._may_get_snapshots
+            watcher.synced_from = watcher.next_revision if stays_synced else 0
             create = wire.message(watcher.watch)
             # A watcher from the next revision asks for it as most clients do.
             is_next = watcher.next_revision == self._model.revision + 1

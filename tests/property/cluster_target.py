@@ -26,6 +26,7 @@ class ClusterTarget(EngineTarget):
 
     def __init__(self, setup, role, spans, log_entries):
         self.role, self.log_entries = role, log_entries
+        self.may_get_snapshots = log_entries != ALL
         self.is_cut_off = cycle(
             [n % 2 == 1 for n, span in enumerate(spans) for _ in range(span)]
         )

@@ -99,6 +99,8 @@ SETUPS = st.builds(
 class EngineTarget:
     """An exception or a failed internal check is reported as a crash."""
 
+    may_get_snapshots = False
+
     def __init__(self, setup):
         self.setup, self.release = setup, release_of(setup.release)
         self.model = Model(release=self.release)
@@ -116,7 +118,12 @@ class EngineTarget:
 
     def violations(self, history):
         """Play a history; the deletions that etcd 3.4 loses are lost on purpose."""
-        for found in play(history, self, release=self.release):
+        for found in play(
+            history,
+            self,
+            release=self.release,
+            may_get_snapshots=self.may_get_snapshots,
+        ):
             if found.issue is not LOST_DELETION:
                 yield replace(found, issue=None)
 

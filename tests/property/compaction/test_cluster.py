@@ -16,16 +16,18 @@ from miniet.server.member.data_checks import DataChecks
 from miniet.server.member.peer_answers import PeerAnswers
 from miniet.testing import histories
 from miniet.testing.api import (
+    Compact,
     Defragment,
     OpenWatcher,
     Put,
+    ReadEvents,
 )
 from miniet.testing.generator import read_back
 from miniet.testing.model import Model
 from tests.property import server_views as views
 from tests.property.cluster_target import ClusterTarget
 from tests.property.compaction.rigs import has_compacted
-from tests.property.engine_target import ALL, SETUPS
+from tests.property.engine_target import ALL, SETUPS, Setup
 from tests.property.machines import effort
 from tests.property.reports import TRACE, require
 from tests.support.engine_cluster import member
@@ -59,6 +61,23 @@ def test_member_that_falls_behind_keeps_every_property(
         lambda history: ClusterTarget(setup, *cluster).violations(history),
         (setup, *cluster),
     )
+
+
+def test_snapshot_lets_a_compaction_cancel_an_idle_watcher():
+    """As on etcd: the member cannot know that the revisions it missed had no event."""
+    history = [
+        OpenWatcher(0, b"b", start_revision=4),
+        *[Put(b"a")] * 9,
+        Compact(10, physical=True),
+        Put(b"b"),
+        ReadEvents(),
+    ]
+    target = partial(ClusterTarget, Setup(), "follower", [2, 30], 1)
+    assert [*target().violations(history)] == []
+    strict = target()
+    strict.may_get_snapshots = False
+    [violation] = strict.violations(history)
+    assert violation.actual == ["canceled, compact revision 10"]
 
 
 @pytest.mark.extended
