@@ -1,10 +1,11 @@
 """What compaction and defragmentation free, and what they do not."""
 
+import mmap
 from dataclasses import replace
 from itertools import chain
 
 import pytest
-from hypothesis import given
+from hypothesis import example, given
 
 from miniet.testing.api import Put, Txn
 from miniet.testing.model import Model
@@ -18,12 +19,12 @@ from tests.support.strategies import BURSTS
 def serve(etcd, history):
     """Write a history to an empty server; return its client and the model."""
     etcd.reset()
-    TRACE.begin("a server around it, and values padded to 2,000 bytes")
+    TRACE.begin("a server around it, and values padded to a page")
     client, model = etcd.client(), Model()
     for change in chain(*history):
         TRACE.write([change], None)
         if isinstance(change, Put):
-            change = replace(change, value=change.value.ljust(2000))
+            change = replace(change, value=change.value.ljust(mmap.PAGESIZE))
             client.put(change.key, change.value)
         else:
             client.delete(change.key, change.range_end)
@@ -54,6 +55,7 @@ def test_compaction_shrinks_the_index_but_never_the_raft_log_or_the_file(
 @pytest.mark.extended
 @effort(15)
 @given(history=HISTORIES, burst=BURSTS)
+@example(history=[[Put(b"ab")]], burst=[[Put(b"a", b"%d" % n)] for n in range(3)])
 def test_defragmentation_shrinks_only_the_file(etcd_server, history, burst):
     client, model = serve(etcd_server, history + burst)
     client.compact(1)  # it commits
