@@ -152,3 +152,5 @@ class Outbox:
         """Drop the whole queue and a waiting progress request; the stream is closed."""
         self._progress_requested = False
         self.remove(len(self._queue), sent=False)
+        # The callback's owner refers to this outbox: break the reference cycle.
+        self._on_output = lambda: None

@@ -20,10 +20,15 @@ async def in_thread(work: Callable[[], Result]) -> Result:
             await asyncio.wait([running])
         except asyncio.CancelledError:
             is_cancelled = True
-    if is_cancelled:
-        running.exception()  # read it, or asyncio logs that nobody did
-        raise asyncio.CancelledError
-    return running.result()
+    try:
+        if is_cancelled:
+            running.exception()  # read it, or asyncio logs that nobody did
+            raise asyncio.CancelledError
+        return running.result()
+    finally:
+        # An error refers to this frame. If the frame kept the error too, that cycle
+        # would keep the work's input until the next garbage collection.
+        del running
 
 
 class Workers:
