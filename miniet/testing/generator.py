@@ -53,9 +53,9 @@ _CROWD = 48
 """Watchers for which three writes fill etcd's queue of 128 responses per stream."""
 _LARGE_BYTES = 20_000
 """Sent to a crowd, one such value fills the buffers of HTTP/2 and of the sockets."""
-_SPACE_BYTES = 125_000
+SPACE_BYTES = 125_000
 """Size of the values that test freed space; etcdctl still takes one as an argument."""
-_SPACE_KEYS = (b"1", b"2", b"1", b"3".zfill(_SPACE_BYTES))
+_SPACE_KEYS = (b"1", b"2", b"1", b"3".zfill(SPACE_BYTES))
 """No watcher has them. The large key makes a tombstone show in the database's size."""
 
 
@@ -111,7 +111,7 @@ def has_default_data(puts: Sequence[Put]) -> bool:
 def is_large(request: Request) -> bool:
     """Return whether a request is one of the large ones that check the space."""
     return any(
-        len(getattr(each, name, b"")) == _SPACE_BYTES
+        len(getattr(each, name, b"")) == SPACE_BYTES
         for each in operations_of(request)
         for name in ("key", "value")
     )
@@ -515,7 +515,7 @@ class Generator:
         ]
         self.extend(self._pick([[put], *options]))
 
-    def _large_put(self, key: bytes, size: int = _SPACE_BYTES) -> Put:
+    def _large_put(self, key: bytes, size: int = SPACE_BYTES) -> Put:
         put = self._new_put(key)
         return put if self._new_value else Put(key, put.value[1:].zfill(size))
 

@@ -7,13 +7,14 @@ from miniet.testing.api import (
     DeleteRange,
     HashKV,
     History,
+    MeasureSpace,
     Put,
     Range,
     Restart,
     Txn,
     Watch,
 )
-from miniet.testing.generator import operations_of
+from miniet.testing.generator import SPACE_BYTES, operations_of
 
 _TXN_PUTS = 128
 """etcd's default `--max-txn-ops`."""
@@ -23,12 +24,14 @@ of its index per step."""
 _DELETED = 8
 """Few, because a deleted key at the end of a batch cannot show a lost value."""
 _ALL = b"k", b"l"
+_LARGE = Put(b"1", b"1".zfill(SPACE_BYTES))
 
 
 def wide_history(random: Random) -> History:
     """Write many keys, change some, compact, and read all before and after a restart.
 
-    Each write is one revision, and no txn writes a key twice.
+    Then delete the keys, compact again, and measure the space. Each write is one
+    revision, and no txn writes a key twice.
     """
     keys = [b"k%04d" % number for number in range(_TXNS * _TXN_PUTS)]
     groups = [keys[first::_TXNS] for first in range(_TXNS)]
@@ -49,7 +52,11 @@ def wide_history(random: Random) -> History:
     history += [Compact(revision, physical=True), Range(*_ALL, revision=revision)]
     history += [HashKV(), Restart(kill=random.choice([False, True]))]
     write(changed[2])
-    return [*history, Range(*_ALL), HashKV(), Watch(*_ALL, revision, prev_kv=True)]
+    history += [Range(*_ALL), HashKV(), Watch(*_ALL, revision, prev_kv=True)]
+    # The large values are in the compaction's last batch, which is not full.
+    history += [DeleteRange(*_ALL), _LARGE, _LARGE, _LARGE]
+    last = sum(isinstance(each, Txn | DeleteRange | Put) for each in history) + 1
+    return [*history, Compact(last, physical=True), MeasureSpace()]
 
 
 def is_wide(history: History) -> bool:

@@ -19,6 +19,9 @@ from click.testing import CliRunner
 from miniet.backend.batch_tx import BatchTx
 from miniet.cli.group import main
 from miniet.cluster.member import MINIET
+from miniet.mvcc.compaction import CompactionJob
+from miniet.mvcc.revision import revision_key
+from miniet.schema import KEY_BUCKET
 from miniet.testing import remote, search, servers
 from miniet.testing.api import (
     Compact,
@@ -333,6 +336,27 @@ def test_server_whose_compaction_deletes_nothing_fails(
     result = check(*replay)
     assert result.exit_code == 1
     assert f"Violated: {Property.SPACE.value}" in result.stdout
+
+
+@pytest.mark.extended
+@pytest.mark.patching
+def test_server_that_skips_the_last_batch_of_a_compaction_fails(
+    embedded, monkeypatch, tmp_path
+):
+    embedded()
+    monkeypatch.setattr(EmbeddedHost, "restart", lambda *_: None)
+    saved = save(tmp_path / "saved.json", wide_history(Random(0)))
+    replay = "--replay", saved, "--histories=1", "--json"
+    assert statuses(check(*replay))["space"] == "held"
+    step_records = CompactionJob.step_records
+
+    def only_full_batches(job, tx, limit):
+        end = revision_key(job.revision + 1, 0)
+        is_full = len([*tx.keys(KEY_BUCKET, job._start, end, limit)]) == limit
+        return is_full and step_records(job, tx, limit)
+
+    monkeypatch.setattr(CompactionJob, "step_records", only_full_batches)
+    assert statuses(check(*replay))["space"] == "violated"
 
 
 def test_server_that_rejects_large_requests_lacks_only_space(histories, embedded):
