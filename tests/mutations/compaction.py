@@ -194,7 +194,10 @@ FUNCTIONS = {
 
 _BELOW_ALL_RECORDS = "the first record has revision 2"
 _PACING = "it changes only the size of a step"
+_TRACING = "it only marks a point at which a trace measures"
 HARMLESS = {
+    "step_records: without checkpoint()": _TRACING,
+    "step_compaction: without checkpoint()": _TRACING,
     "__init__: self.hashed_from = -2 if hashed_from is None else hashed_from": (
         "a job without a hash never reads it"
     ),

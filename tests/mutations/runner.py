@@ -18,6 +18,7 @@ from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from enum import Enum
+from math import ceil
 from pathlib import Path
 from typing import NoReturn
 
@@ -34,7 +35,8 @@ from tests.mutations.mutation import ROOT, Mutation
 RUN_SECONDS_MAX = 600.0
 """After which a run hangs; pytest ends a single test much sooner."""
 _CPU_SECONDS_MAX = 120
-"""Ends an endless loop sooner, and never a run that is only slow on a busy machine."""
+"""CPU time per test; it ends an endless loop. A limit per run would also end a long run
+in which every test passes, and so report a survivor as caught."""
 
 _POLL_SECONDS = 0.02
 _NOT_RUN = 70
@@ -207,12 +209,21 @@ class _NoShrinking:
         settings.load_profile("mutations")
 
 
+class _CpuLimit:
+    """A pytest plugin: SIGXCPU ends a test that exceeds `_CPU_SECONDS_MAX`."""
+
+    def pytest_runtest_setup(self) -> None:
+        resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
+        hard = resource.getrlimit(resource.RLIMIT_CPU)[1]
+        soft = ceil(time.process_time()) + _CPU_SECONDS_MAX
+        resource.setrlimit(resource.RLIMIT_CPU, (soft, hard))
+
+
 def _become_pytest(tree: Path, log_path: Path, tests: Sequence[str]) -> NoReturn:
     """Run the tests in this process, a fork, and end it."""
     code: int = _NOT_RUN
     try:
         os.setpgid(0, 0)
-        resource.setrlimit(resource.RLIMIT_CPU, (_CPU_SECONDS_MAX, _CPU_SECONDS_MAX))
         log = os.open(log_path, os.O_CREAT | os.O_WRONLY)
         for descriptor in (1, 2):
             os.dup2(log, descriptor)
@@ -239,7 +250,7 @@ def _become_pytest(tree: Path, log_path: Path, tests: Sequence[str]) -> NoReturn
                 f"--basetemp={tree / _SCRATCH}",
                 *tests,
             ],
-            plugins=[_NoShrinking()],
+            plugins=[_NoShrinking(), _CpuLimit()],
         )
         sys.stdout.flush()
     finally:

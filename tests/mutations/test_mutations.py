@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.mutations import compaction
+from tests.mutations import compaction, runner
 from tests.mutations.generic import draw, find_all
 from tests.mutations.mutation import ROOT, Mutation
 from tests.mutations.runner import Job, Outcome, Runner, Verdict, jobs_of, read_verdict
@@ -85,11 +85,11 @@ def test_only_failed_tests_count_as_caught(
 def _run(
     directory: Path, tree: Path, mutations: Sequence[Mutation], endless: Mutation
 ) -> list[Outcome]:
-    runner = Runner(directory / "copies", tree)
+    copies = Runner(directory / "copies", tree)
     hung = Job(endless.name, endless.tests, endless)
     return [
-        *runner.run(jobs_of(mutations), 1),
-        *runner.run([hung], 1, seconds_max=1.5),
+        *copies.run(jobs_of(mutations), 1),
+        *copies.run([hung], 1, seconds_max=1.5),
     ]
 
 
@@ -136,3 +136,35 @@ def test_runner_tells_what_became_of_each_mutation(tmp_path: Path) -> None:
     assert found["broken"][0] is Verdict.BROKEN
     assert [o.is_good for o in outcomes] == [True, True, False, False, True]
     assert (tree / "miniet" / "sums.py").read_text() == source
+
+
+BUSY_TESTS = """
+import time
+import pytest
+
+@pytest.mark.parametrize("number", range(5))
+def test_short(number):
+    end = time.process_time() + 0.5
+    while time.process_time() < end:
+        pass
+
+def test_endless():
+    while True:
+        pass
+"""
+
+
+def _run_with_one_cpu_second(directory, tree):
+    runner._CPU_SECONDS_MAX = 1
+    jobs = [Job(name, (f"test_busy.py::test_{name}",)) for name in ("short", "endless")]
+    return [each.verdict for each in Runner(directory, tree).run(jobs, 1)]
+
+
+@pytest.mark.extended
+def test_cpu_limit_applies_to_each_test_not_to_the_run(tmp_path):
+    tree = tmp_path / "tree"
+    tree.mkdir()
+    (tree / "test_busy.py").write_text(BUSY_TESTS)
+    with ProcessPoolExecutor(1, get_context("spawn")) as pool:
+        verdicts = pool.submit(_run_with_one_cpu_second, tmp_path, tree).result()
+    assert verdicts == [Verdict.SURVIVED, Verdict.CAUGHT]
