@@ -28,10 +28,11 @@ _LARGE = Put(b"1", b"1".zfill(SPACE_BYTES))
 
 
 def wide_history(random: Random) -> History:
-    """Write many keys, change some, compact, and read all before and after a restart.
+    """Return a history of 2,560 keys with two compactions.
 
-    Then delete the keys, compact again, and measure the space. Each write is one
-    revision, and no txn writes a key twice.
+    After the first, it reads all keys before and after a restart. Before the second, it
+    deletes them; afterwards, it checks the size of the defragmented database. Each
+    write is one revision, and no txn writes a key twice.
     """
     keys = [b"k%04d" % number for number in range(_TXNS * _TXN_PUTS)]
     groups = [keys[first::_TXNS] for first in range(_TXNS)]
@@ -53,7 +54,8 @@ def wide_history(random: Random) -> History:
     history += [HashKV(), Restart(kill=random.choice([False, True]))]
     write(changed[2])
     history += [Range(*_ALL), HashKV(), Watch(*_ALL, revision, prev_kv=True)]
-    # The large values are in the compaction's last batch, which is not full.
+    # A compaction deletes the oldest records first. Overwrite a large value last, so
+    # that the database stays too large if the server skips its final, partial batch.
     history += [DeleteRange(*_ALL), _LARGE, _LARGE, _LARGE]
     last = sum(isinstance(each, Txn | DeleteRange | Put) for each in history) + 1
     return [*history, Compact(last, physical=True), MeasureSpace()]

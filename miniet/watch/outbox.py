@@ -152,5 +152,6 @@ class Outbox:
         """Drop the whole queue and a waiting progress request; the stream is closed."""
         self._progress_requested = False
         self.remove(len(self._queue), sent=False)
-        # The callback's owner refers to this outbox: break the reference cycle.
+        # The Watch call holds this outbox, and `_on_output` holds the call. Break that
+        # reference cycle, so that an ended call is freed without a garbage collection.
         self._on_output = lambda: None

@@ -26,8 +26,9 @@ async def in_thread(work: Callable[[], Result]) -> Result:
             raise asyncio.CancelledError
         return running.result()
     finally:
-        # An error refers to this frame. If the frame kept the error too, that cycle
-        # would keep the work's input until the next garbage collection.
+        # If `work` raised, `running` holds the exception, whose traceback holds this
+        # frame. Break that reference cycle, or it keeps `work` and its request body
+        # in memory until the next garbage collection.
         del running
 
 
