@@ -1,6 +1,9 @@
 """Measures what the embedded server and tracing cost beside the alternative.
 
-python benchmarks/uses.py ETCD_BINARY
+python benchmarks/uses.py [ETCD_BINARY]
+
+Without a binary, it measures only tracing. To compare releases, run this file with the
+Python of each.
 """
 
 import re
@@ -13,11 +16,9 @@ from collections.abc import Iterator
 from contextlib import contextmanager, nullcontext
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from unittest.mock import patch
 from xml.etree import ElementTree
 
 import miniet
-from miniet.memory.sampler import Sampler
 
 ROUNDS = 5
 MANUAL = Path(__file__).parents[1] / "docs/testing.md"
@@ -50,7 +51,7 @@ def compare_recipes(binary: str) -> None:
 
 @contextmanager
 def plain_tracemalloc(_: miniet.Server) -> Iterator[None]:
-    tracemalloc.start(1)
+    tracemalloc.start(4)
     try:
         yield
     finally:
@@ -58,43 +59,55 @@ def plain_tracemalloc(_: miniet.Server) -> Iterator[None]:
 
 
 @contextmanager
-def without_timeline(etcd: miniet.Server) -> Iterator[None]:
-    hooks = dict.fromkeys(("check", "tick", "_add_measurement"), lambda *_: None)
-    with patch.multiple(Sampler, **hooks), etcd.trace_memory():
+def traced(etcd: miniet.Server) -> Iterator[None]:
+    with etcd.trace_memory() as trace:
         yield
+    assert trace["raft log"] > 0  # reading the result is part of the cost
 
 
-def put_seconds(tracing, count: int, value_bytes: int) -> float:
+def puts(client, count: int, value_bytes: int) -> None:
+    for number in range(count):
+        client.put(f"/app/{number}", bytes(value_bytes))
+
+
+def txns(client, key_count: int) -> None:
+    for first in range(0, key_count, 100):
+        client.put_together((b"/app/%d" % (first + n), b"v") for n in range(100))
+
+
+BLOCKS = {
+    "One put and a compaction": lambda client: client.compact(client.put("key")),
+    "100 puts of 100 kB": lambda client: puts(client, 100, 100_000),
+    "1,000 puts of 100 B": lambda client: puts(client, 1000, 100),
+    "10,000 keys in txns": lambda client: txns(client, 10_000),
+    "100,000 keys in txns": lambda client: txns(client, 100_000),
+}
+
+
+def cpu_seconds(tracing, block) -> float:
     with miniet.Server() as etcd:
         client = etcd.client()
         client.put("warm")
-        begun_s = time.perf_counter()
+        begun_s = time.process_time()
         with tracing(etcd):
-            for number in range(count):
-                client.put(f"/app/{number}", bytes(value_bytes))
-        return time.perf_counter() - begun_s
+            block(client)
+        return time.process_time() - begun_s
 
 
 def compare_tracing() -> None:
-    print("| Block | Untraced | tracemalloc, one frame | `trace_memory()` | Timeline |")
+    print("| Block | Untraced | tracemalloc | `trace_memory()` | Trace / tracemalloc |")
     print("|---|---|---|---|---|")
-    ways = nullcontext, plain_tracemalloc, without_timeline, miniet.Server.trace_memory
-    for count, size in ((1000, 100), (10_000, 100), (100, 100_000), (1000, 100_000)):
-        rounds = [[put_seconds(w, count, size) for w in ways] for _ in range(ROUNDS)]
-        plain, one, _, traced = map(statistics.median, zip(*rounds, strict=True))
-        added = statistics.median(each[3] / each[2] - 1 for each in rounds)
-        cells = [f"{each:.2f} s ({each / plain:.1f} times)" for each in (one, traced)]
-        row = [
-            f"{count:,} puts of {size:,} B",
-            f"{plain:.2f} s",
-            *cells,
-            f"{added:+.0%}",
-        ]
-        print(f"| {' | '.join(row)} |", flush=True)
+    ways = nullcontext, plain_tracemalloc, traced
+    for name, block in BLOCKS.items():
+        rounds = [[cpu_seconds(way, block) for way in ways] for _ in range(ROUNDS)]
+        cells = [f"{statistics.median(way):.3f} s" for way in zip(*rounds, strict=True)]
+        ratio = statistics.median(trace_s / plain_s for _, plain_s, trace_s in rounds)
+        print(f"| {name} | {' | '.join(cells)} | {ratio:.2f} |", flush=True)
 
 
 if __name__ == "__main__":
-    if len(sys.argv) != 2:
+    if len(sys.argv) > 2:
         sys.exit(__doc__)
-    compare_recipes(sys.argv[1])
+    if len(sys.argv) == 2:
+        compare_recipes(sys.argv[1])
     compare_tracing()

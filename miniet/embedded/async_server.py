@@ -321,7 +321,7 @@ class AsyncServer(Node):
         """Trace the server's allocations in a block; see `Server.trace_memory`."""
         from miniet.embedded.trace_block import trace_memory
 
-        return trace_memory(self, self._commit, self._clients.are_local)
+        return trace_memory(self)
 
     @asynccontextmanager
     async def memory_budget(self, limit: str | int) -> AsyncIterator[None]:

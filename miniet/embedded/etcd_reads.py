@@ -1,22 +1,25 @@
 """`EtcdReads`: the values that etcd would load for a read, and miniet does not.
 
-A trace of such a read would otherwise make it look cheap.
+A trace of such a read would otherwise make it look cheap. The sizes come from a count
+and a small sample, which is read without mapping the backend's pages.
 """
 
-from collections.abc import Iterator
-from contextlib import contextmanager
-from itertools import islice
+from bisect import bisect_left
+from random import Random
 
-from miniet.memory.sampler import Budget
+from miniet.backend.extents import Extents
+from miniet.inspection.live_store import record_size
+from miniet.memory.capture import Capture
 from miniet.mvcc import RangeQuery, SortTarget
 from miniet.mvcc.range_query import passes_filters
-from miniet.mvcc.records import read_pairs, scan_records
-from miniet.mvcc.revision import revision_key
+from miniet.mvcc.revision import TOMBSTONE_MARK, revision_key
 from miniet.releases import Release
+from miniet.schema import KEY_BUCKET
 from miniet.server.member.bootstrap import BuiltMember
 from miniet.units import MIB, rough_size
 
 _NOTICED_BYTES = 2 * MIB
+_SAMPLED_KEYS, _SAMPLED_REVISIONS = 48, 16
 
 
 class EtcdReads:
@@ -29,64 +32,58 @@ class EtcdReads:
 
     def __init__(self, member: BuiltMember, release: Release) -> None:
         self._store, self._backend = member.engine.store, member.backend
-        self._release, self._budget = release, Budget()
+        self._release, self._random = release, Random(0)
         self.range_bytes = self.history_bytes = 0
         self._history = range(0)
 
     def on_range(self, query: RangeQuery, at: int) -> None:
-        """Measure the values that etcd reads before it filters, sorts and limits."""
+        """Estimate the values that etcd reads before it filters, sorts and limits."""
         is_unlimited = query.has_filter or self._sorts_all(query)
         if query.keys_only:
             is_by_value = query.sort_target == SortTarget.VALUE
             is_wasteful = self._release.reads_values_for_keys or is_by_value
         else:
             is_wasteful = query.has_filter or (is_unlimited and query.limit > 0)
-        if (
-            query.count_only
-            or not is_wasteful
-            or not self._budget.allows(is_urgent=True)
-        ):
+        if query.count_only or not is_wasteful or self._stored_bytes() < _NOTICED_BYTES:
             return
-        with self._measuring():
-            found = self._store.index.alive(query.key, query.range_end, at)
-            count = None if is_unlimited or query.limit <= 0 else query.limit + 1
-            loaded_bytes = returned_bytes = returned_count = 0
-            for each in islice(found, count):
-                key = revision_key(each[0], each[1])
-                size_bytes = len(read_pairs(self._store.batch_tx, [key])[0])
-                loaded_bytes += size_bytes
+        index, extents = self._store.index, self._backend.extents(KEY_BUCKET)
+        count = index.key_count_in(query.key, query.range_end)
+        if query.limit > 0 and not is_unlimited:
+            count = min(count, query.limit + 1)
+        room = 0 if query.keys_only else query.limit if query.limit > 0 else count
+        loaded_bytes = returned_bytes = 0
+        for offset, weight in self._sample(range(count), _SAMPLED_KEYS):
+            if found := index.entry_after(query.key, offset).get(at):
+                size_bytes = self._size(extents, found[0], found[1])
+                loaded_bytes += weight * size_bytes
                 # The first keys stand in for those that a sort would select.
-                has_room = not 0 < query.limit <= returned_count
-                if has_room and not query.keys_only and passes_filters(query, each):
-                    returned_bytes += size_bytes
-                    returned_count += 1
+                if room > 0 and passes_filters(query, found):
+                    returned_bytes += min(weight, room) * size_bytes
+                    room -= weight
         if loaded_bytes > 2 * returned_bytes:
+            loaded_bytes = min(loaded_bytes, self._stored_bytes())
             self.range_bytes = max(self.range_bytes, loaded_bytes)
 
     def on_history(self, first: int, last: int) -> None:
-        """Measure the revisions of all keys that etcd reads for an unsynced watcher."""
-        if first in self._history or not self._budget.allows(is_urgent=True):
+        """Estimate the history of all keys that etcd reads for an unsynced watcher."""
+        if first in self._history or self._stored_bytes() < _NOTICED_BYTES:
             return
-        self._history = range(first, last + 1)
-        start, end = revision_key(max(first, 0), 0), revision_key(last + 1, 0)
-        with self._measuring():
-            batches = scan_records(self._store.batch_tx, start, end)
-            size_bytes = sum(len(pair) for batch, _ in batches for _, pair in batch)
-        self.history_bytes = max(self.history_bytes, size_bytes)
+        self._history = range(max(first, 0), last + 1)
+        extents = self._backend.extents(KEY_BUCKET)
+        sample = self._sample(self._history, _SAMPLED_REVISIONS)
+        total = sum(weight * self._txn_bytes(extents, main) for main, weight in sample)
+        self.history_bytes = max(self.history_bytes, min(total, self._stored_bytes()))
 
-    def notes(self, version: str, unread_bytes: int) -> list[str]:
-        """Return one line for each cost that miniet has avoided.
-
-        Args:
-            unread_bytes: events that only etcd would hold for slow watchers.
-        """
+    def notes(self, end: Capture) -> list[str]:
+        """Return one line for each cost that miniet has avoided."""
+        unread_bytes = end.past.unread_event_bytes if end.past else 0
         costs = (
             (self.range_bytes, "load {} of values that a range omits"),
             (self.history_bytes, "load {} of history for a watcher"),
             (unread_bytes, "hold {} more for slow watchers"),
         )
         return [
-            f"Unlike miniet, etcd {version} would "
+            f"Unlike miniet, etcd {end.profile} would "
             f"{text.format(f'about {rough_size(size_bytes)}')}."
             for size_bytes, text in costs
             if size_bytes >= _NOTICED_BYTES
@@ -98,11 +95,31 @@ class EtcdReads:
             return False
         return bool(query.sort_order)
 
-    @contextmanager
-    def _measuring(self) -> Iterator[None]:
-        """Read lengths only, and do not let that count as a client's read."""
-        tx = self._backend.batch_tx
-        read_bytes = tx.read_bytes
-        with self._budget.spending():
-            yield
-        tx.read_bytes = read_bytes
+    def _sample(self, items: range, count: int) -> list[tuple[int, int]]:
+        """Split `items` evenly; return a random item and the length of each part."""
+        length = len(items) // count + 1
+        parts = (items[n : n + length] for n in range(0, len(items), length))
+        return [(self._random.choice(part), len(part)) for part in parts]
+
+    def _txn_bytes(self, extents: Extents, main: int) -> int:
+        """Count the records of a main revision by bisection, and measure one."""
+        end = 1
+        while self._size(extents, main, end):
+            end *= 2
+        count = bisect_left(
+            range(end),
+            True,
+            end // 2 + 1,
+            key=lambda n: not self._size(extents, main, n),
+        )
+        return count * self._size(extents, main, self._random.randrange(count))
+
+    def _size(self, extents: Extents, main: int, sub: int) -> int:
+        """Return the size of a put or a tombstone; 0 if there is none."""
+        key, backend = revision_key(main, sub), self._backend
+        put_bytes = record_size(backend, extents, key)
+        return put_bytes or record_size(backend, extents, key + TOMBSTONE_MARK)
+
+    def _stored_bytes(self) -> int:
+        backend = self._backend.statistics()
+        return backend.size_in_use_bytes + backend.uncommitted_bytes

@@ -78,7 +78,7 @@ class Holds:
             )
         await self._settle()
         if stage == "commit":
-            self._commit()  # so that the open transaction has only the block's writes
+            self.commit()  # so that the open transaction has only the block's writes
         self._stages[hold := object()] = stage
         self._holders[hold] = _caller()
         self._update()
@@ -91,7 +91,7 @@ class Holds:
                 self._update()
                 await self._settle()
                 if stage == "commit":
-                    self._commit()
+                    self.commit()
                 rejection = await self._finish_puts()
         if rejection:
             raise rejection
@@ -140,7 +140,8 @@ class Holds:
         )
         self._driver.wake()
 
-    def _commit(self) -> None:
+    def commit(self) -> None:
+        """Commit the backend, unless that is held or an entry is half applied."""
         engine = self._driver.engine
         if not (self._is_held("commit") or engine.is_applying or self._driver.failed):
             engine.backend.commit()

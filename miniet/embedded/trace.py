@@ -4,7 +4,7 @@ import os
 import tracemalloc
 from base64 import b64encode
 from collections import Counter
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 from dataclasses import replace
 from functools import cached_property
 from html import escape
@@ -18,11 +18,13 @@ from miniet.memory.capture import Capture
 from miniet.memory.compare import Growth, compare, line_growth
 from miniet.memory.components import Component
 from miniet.memory.samples import BACKEND_ROWS, HEAP, Samples
+from miniet.memory.trace_end import TraceEnd
 from miniet.memory.traced import Traced
 from miniet.memory.turns import TRUNCATION, Turn
 from miniet.units import KIB, signed_size, size
 
 if TYPE_CHECKING:
+    from miniet.embedded.trace_block import Block
     from miniet.report.html.page import Page
 
 _COUNTS = {
@@ -59,27 +61,33 @@ class MemoryTrace:
     `trace["backend"]` counts only the backend's Python objects. Its pages are not on
     the heap: "backend size" is the file, "backend size in use" the part that holds
     data, and "mapped backend" the part that is resident.
-
-    Attributes:
-        before, after: the captures at both ends of the block.
     """
 
-    def __init__(self, before: Capture) -> None:
-        self.before = before
-        self.after: Capture | None = None
+    def __init__(self, start: TraceEnd) -> None:
+        self._start = start
+        self._end: TraceEnd | None = None
         self._highest: stacks.Lines = {}
         self._samples = Samples()
         self._turns: dict[str, Turn] = {}
-        self._etcd_notes: list[str] = []
+        self._server_notes: list[str] = []
         # Set while the block runs.
-        self._mark: Callable[[str], None] | None = None
-        self._remote_mark: Callable[[str], None] | None = None
-        self._settle: Callable[[], Awaitable[None]] | None = None
+        self._block: Block | None = None
+        self._remote_mark: Callable[[str], dict[str, int]] | None = None
+
+    @property
+    def before(self) -> Capture:
+        """The capture at the start of the block."""
+        return self._start.capture
+
+    @property
+    def after(self) -> Capture | None:
+        """The capture at the end of the block; None until then."""
+        return self._end.capture if self._end else None
 
     @property
     def by_component(self) -> dict[Component, int]:
         """Growth in bytes of each component that changed, largest change first."""
-        return {each.component: each.growth_bytes for each in self._growth().components}
+        return {each.component: each.growth_bytes for each in self._growth.components}
 
     @property
     def total_bytes(self) -> int:
@@ -89,7 +97,7 @@ class MemoryTrace:
     @property
     def estimated(self) -> frozenset[Component]:
         """Components that freed memory older than the trace; see `by_component`."""
-        changed = self._growth().components
+        changed = self._growth.components
         return frozenset(each.component for each in changed if each.is_estimated)
 
     @property
@@ -111,7 +119,7 @@ class MemoryTrace:
         """The standard snapshots at both ends, of the server's whole process."""
         before, after = (
             stacks.unpack(traced.packed_snapshot, traced.frame_count)
-            for traced in map(_traced, (self.before, self._after()))
+            for traced in (_traced(end.capture) for end in self._ends())
         )
         return before, after
 
@@ -123,19 +131,22 @@ class MemoryTrace:
         are in bytes, and include what the server held before the block. Where
         `is_measured` is false, the counts fill in between two measurements.
         """
-        self._after()
+        self._ends()
         return self._samples.columns()
 
-    def mark(self, label: str) -> None:
+    def mark(self, label: str) -> dict[str, int]:
         """Measure the server now, and name this point of the timeline.
 
         Call it inside the block, after a stage. Do not `await` it.
+
+        Returns:
+            The size of each row in bytes, as in `timeline`.
         """
         if not isinstance(label, str) or not label.strip():
             raise ValueError(f"a mark needs a text as its label, not {label!r}")
-        if (mark := self._remote_mark or self._mark) is None:
-            raise RuntimeError("this trace has ended; call mark() inside its block")
-        mark(label)
+        if self._remote_mark:
+            return self._remote_mark(label)
+        return self._running_block().mark(label)
 
     def save_report(self, path: str | os.PathLike[str]) -> None:
         """Write an HTML report with the timeline and flame graphs."""
@@ -144,7 +155,7 @@ class MemoryTrace:
         Path(path).write_text(write_page(self._page()), "utf-8")
 
     def __getstate__(self) -> dict[str, Any]:
-        return vars(self) | dict.fromkeys(("_mark", "_remote_mark", "_settle"))
+        return vars(self) | dict.fromkeys(("_block", "_remote_mark"))
 
     def __getitem__(self, name: str) -> int:
         if name == "key index":  # the label of earlier releases
@@ -164,13 +175,13 @@ class MemoryTrace:
         raise KeyError(f"unknown component {name!r}; use one of {known}")
 
     def __repr__(self) -> str:
-        if self.after is None:
+        if self._end is None:
             return "<MemoryTrace, incomplete>"
         table = self._table(is_ascii=trace_table.needs_ascii())
         return trace_table.write(table, [*self._legend(), *self._notes()])
 
     def _repr_html_(self) -> str | None:
-        if self.after is None:
+        if self._end is None:
             return None
         from miniet.report import plot
 
@@ -188,15 +199,19 @@ class MemoryTrace:
         from miniet.report.html.memory import diff_page
         from miniet.report.html.trace import with_timeline
 
-        diff = diff_page(self.before, self._after(), self._peak_lines())
+        before, after = (end.capture for end in self._ends())
+        diff = diff_page(before, after, stacks.with_source(self._peak_lines()))
         table, notes = self._table(), self._notes()
         return with_timeline(diff, self._samples, self._turns, table, notes)
 
-    async def _mark_when_idle(self, label: str) -> None:
+    async def _mark_when_idle(self, label: str) -> dict[str, int]:
         """Serve the `mark` of a blocking `Server`, which can wait for the server."""
-        if (mark := self._mark) and self._settle:
-            await self._settle()
-            mark(label)
+        return await self._running_block().settle_and_mark(label)
+
+    def _running_block(self) -> "Block":
+        if self._block is None:
+            raise RuntimeError("this trace has ended; call mark() inside its block")
+        return self._block
 
     def _table(self, *, is_ascii: bool = False) -> list[tuple[str, str, str, str]]:
         grown, estimated, samples = self.by_component, self.estimated, self._samples
@@ -255,7 +270,7 @@ class MemoryTrace:
             notes.append(f"Contents: {contents}.")
         if any(name == Component.BACKEND.label for name, *_ in self._table()):
             notes.append("The row backend is Python objects, such as a batch of reads.")
-        notes += self._etcd_notes
+        notes += self._server_notes
         if (count := sum(point.is_measured for point in points)) < len(points):
             notes.append(
                 f"tracemalloc measured {count} of {len(points)} points; the server's "
@@ -265,7 +280,7 @@ class MemoryTrace:
             f"~ {each.component.label}: measured "
             f"{signed_size(each.after_bytes - each.before_bytes)}, less about "
             f"{size(each.untraced_freed_bytes)} of older memory that it freed."
-            for each in self._growth().components
+            for each in self._growth.components
             if each.is_estimated
         ]
         if self._is_near_zero:
@@ -276,8 +291,8 @@ class MemoryTrace:
     def _backend_growth(self) -> dict[str, int | None]:
         """Return the growth of each of `BACKEND_ROWS`; None if it is unavailable."""
         before, after = (
-            capture.process.mapped_bytes if capture.process else None
-            for capture in (self.before, self._after())
+            end.sizes.process.mapped_bytes if end.sizes.process else None
+            for end in self._ends()
         )
         sizes = (
             self._count_growth("backend_size_bytes"),
@@ -286,26 +301,27 @@ class MemoryTrace:
         )
         return dict(zip(BACKEND_ROWS, sizes, strict=True))
 
-    def _after(self) -> Capture:
-        if self.after is None:
+    def _ends(self) -> tuple[TraceEnd, TraceEnd]:
+        if self._end is None:
             raise RuntimeError(
-                "the trace is incomplete: its with block is still running or raised an "
-                "exception; to trace code that fails, catch the error inside the block"
+                "the trace is incomplete: its with block is still running, or the "
+                "server or its tracing stopped inside the block"
             )
-        return self.after
+        return self._start, self._end
 
+    @cached_property
     def _growth(self) -> Growth:
-        return compare(self.before, self._after())
+        return compare(*(end.sizes for end in self._ends()))
 
     def _peak_lines(self) -> stacks.Lines:
         """Return the growth of each line at the peak, which may be at either end."""
-        start, end = _traced(self.before).lines, _traced(self._after()).lines
+        start, end = (_traced(each.sizes).lines for each in self._ends())
         highest = max(start, end, self._highest, key=_total)
         grown = {c: line_growth(start[c], highest[c]) for c in Component}
         return {component: lines for component, lines in grown.items() if lines}
 
     def _count_growth(self, count: str) -> int:
-        before, after = self.before.counts, self._after().counts
+        before, after = (end.sizes.counts for end in self._ends())
         return int(getattr(after, count) - getattr(before, count))
 
     def _contents(self, component: Component) -> str:

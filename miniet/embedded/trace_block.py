@@ -3,53 +3,36 @@
 import asyncio
 import gc
 from asyncio.tasks import sleep
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
-from contextlib import asynccontextmanager, contextmanager
-from functools import partial
+from collections.abc import AsyncIterator
+from contextlib import ExitStack, asynccontextmanager, suppress
 from importlib import import_module
+from typing import TYPE_CHECKING
 
 from miniet import steps
 from miniet.embedded.etcd_reads import EtcdReads
 from miniet.embedded.trace import MemoryTrace
-from miniet.memory import stacks
-from miniet.memory.capture import Capture
+from miniet.errors import RequestError
 from miniet.memory.process import read_mapped_bytes
 from miniet.memory.sampler import TICK_S, Sampler
-from miniet.mvcc import Store
-from miniet.server.member.bootstrap import BuiltMember
+from miniet.memory.trace_end import TraceEnd
 from miniet.server.member.tracing import LATE_IMPORTS
-from miniet.server.node import Node
 from miniet.server.rpc.statistics import ServerStatistics
 from miniet.server.rpc.workers import in_thread
 from miniet.units import MIB
+
+if TYPE_CHECKING:
+    from miniet.embedded.async_server import AsyncServer
 
 _LATE_IMPORTS = (*LATE_IMPORTS, "miniet.embedded.budget")
 """Modules that a server imports on first use. They are no part of a block's growth."""
 _CLIENT_IMPORTS = ("miniet.client.etcd", "grpc._channel")
 """The same for the built-in client; grpcio imports the second for its first channel."""
 
-
-class _Member:
-    """A run of a server, as a `Sampler` reads it."""
-
-    def __init__(self, server: Node) -> None:
-        self._server, self._member = server, server._member
-
-    def statistics(self) -> ServerStatistics | None:
-        server = self._server
-        is_running = server.is_running and server._member is self._member
-        return self._member.statistics() if is_running else None
-
-    def pulse(self) -> object:
-        engine = self._member.engine
-        return (
-            engine.raft_storage.first_index(),
-            engine.store.compact_revision,
-            self._member.call_metrics.response_in_flight_bytes // MIB,
-        )
-
-    def mapped_bytes(self) -> int | None:
-        return read_mapped_bytes(self._member.backend.path)
+_WAIT_S_MAX = 60.0
+"""How long a measurement waits for committed entries and for a compaction."""
+_STALL_S_MAX = 2.0
+"""The same, if the member applies nothing meanwhile, or if the block has failed."""
+_POLL_S = 0.005
 
 
 async def import_ahead(has_clients: bool) -> None:
@@ -59,110 +42,167 @@ async def import_ahead(has_clients: bool) -> None:
 
 
 @asynccontextmanager
-async def trace_memory(
-    server: Node, settle: Callable[[], Awaitable[None]], has_clients: bool = True
-) -> AsyncIterator[MemoryTrace]:
-    """Trace a block. Run this in the server's process; the trace can be pickled.
-
-    Args:
-        settle: waits until the server is idle and has committed.
-        has_clients: whether `client()` creates its clients in this process.
-    """
-    await import_ahead(has_clients)
-
-    async def read() -> Capture:
-        await settle()
-        # Garbage and the interpreter's free lists are traced, but nobody holds them.
-        gc.collect()
-        return await server.capture(with_snapshot=True)
-
-    await settle()
-    reader, holder = server._memory_reader(), object()
-    await reader.set_tracing(True, holder=holder)
+async def trace_memory(server: "AsyncServer") -> AsyncIterator[MemoryTrace]:
+    """Trace a block. Run this in the server's process; the trace can be pickled."""
+    await import_ahead(server._clients.are_local)
+    server._check_running()
+    block, reader = Block(server), server._memory_reader()
+    await block.settle("the start")
     try:
-        _fill_free_lists()
-        trace, member = MemoryTrace(await read()), server._member
-        since_s = trace.before.traced and trace.before.traced.since_s
-        sampler = Sampler(_Member(server), trace.before)
-        reads = EtcdReads(member, server.config.release)
-        with sampler.peak:
-            with _sampling(sampler, reads, member.engine.store):
-                trace._mark = partial(
-                    _mark, asyncio.get_running_loop(), member, sampler
-                )
-                trace._settle = settle
-                try:
-                    yield trace
-                finally:
-                    trace._mark = trace._settle = None
-                await settle()
-            end_s = sampler.elapsed_s()
-            after = await read()
-        if (
-            after.traced is None
-            or after.traced.since_s != since_s
-            or server._member is not member
-        ):
-            raise RuntimeError(
-                "tracing was turned off inside trace_memory(), or the server has "
-                "restarted; end the block before that"
-            )
-        sampler.add_capture(after, end_s)
-        trace.after, trace._highest = after, stacks.with_source(sampler.peak.lines())
-        trace._samples, trace._turns = sampler.samples, sampler.turns.by_label
-        unread_bytes = after.past.unread_event_bytes if after.past else 0
-        trace._etcd_notes = reads.notes(server.config.emulate, unread_bytes)
+        await reader.set_tracing(True, holder=block)
+        with ExitStack() as hooks:
+            trace = await block.begin(hooks)
+            try:
+                yield trace
+            except GeneratorExit:
+                raise
+            except BaseException as error:
+                with suppress(Exception):  # the block's own error matters more
+                    await block.end(_STALL_S_MAX if isinstance(error, Exception) else 0)
+                raise
+            await block.end(_WAIT_S_MAX)
     finally:
-        if server.is_running and server._memory_reader() is reader:
-            await reader.set_tracing(False, holder=holder)
+        if block.is_running:
+            await reader.set_tracing(False, holder=block)
 
 
-@contextmanager
-def _sampling(sampler: Sampler, reads: EtcdReads, store: Store) -> Iterator[None]:
-    """Call the sampler at each checkpoint and each tick."""
+class Block:
+    """A running trace of one run of a server; it is also the `Sampled` server."""
 
-    async def tick() -> None:
+    def __init__(self, server: "AsyncServer") -> None:
+        self._server, self._member = server, server._member
+        self._driver, self._holds = server._driver, server._faults.holds
+        self._loop = asyncio.get_running_loop()
+        self._reads = EtcdReads(self._member, server.config.release)
+        self._lagged_at: list[str] = []
+
+    async def begin(self, hooks: ExitStack) -> MemoryTrace:
+        """Measure the start, and sample the server until `hooks` is closed."""
+        start = await self._read_end()
+        self._trace, self._sampler = MemoryTrace(start), Sampler(self, start.sizes)
+        self._trace._block, self._hooks = self, hooks
+        hooks.callback(setattr, self._trace, "_block", None)
+        hooks.callback(delattr, self, "_sampler")  # it refers back to this block
+        hooks.callback(asyncio.create_task(self._tick()).cancel)
+        steps.add_observer(self._sampler.check)
+        hooks.callback(steps.remove_observer, self._sampler.check)
+        self._member.engine.store.read_observers.append(self._reads)
+        hooks.callback(self._member.engine.store.read_observers.remove, self._reads)
+        return self._trace
+
+    async def end(self, wait_s_max: float) -> None:
+        """Measure the end, and complete the trace."""
+        trace, sampler = self._trace, self._sampler
+        await self.settle("the end", wait_s_max)
+        self._hooks.close()
+        end_s, end = sampler.elapsed_s(), await self._read_end()
+        before, after = trace._start.sizes.traced, end.sizes.traced
+        if not (before and after and before.since_s == after.since_s):
+            raise RuntimeError(
+                "tracing was turned off inside trace_memory(); end the block first"
+            )
+        sampler.add_capture(end.sizes, end_s)
+        trace._end, trace._highest = end, sampler.peak.lines()
+        trace._samples, trace._turns = sampler.samples, sampler.turns.by_label
+        trace._server_notes = self._reads.notes(end.sizes)
+        trace._server_notes += [
+            f"At {moment}, the member had not caught up with its leader or finished "
+            "compacting, so it may hold memory that it frees later."
+            for moment in self._lagged_at
+        ]
+
+    def mark(self, label: str) -> dict[str, int]:
+        """Measure as at the ends. Only a caller on another thread can wait first."""
+        if not self._sampler.is_own_thread:
+            work = self.settle_and_mark(label)
+            return asyncio.run_coroutine_threadsafe(work, self._loop).result()
+        self._check_running()
+        self._holds.commit()
+        _collect_garbage()
+        return self._sampler.mark(label)
+
+    async def settle_and_mark(self, label: str) -> dict[str, int]:
+        """Wait for the member, and then `mark`."""
+        await self.settle(f'"{label}"')
+        return self.mark(label)
+
+    async def settle(self, moment: str, wait_s_max: float = _WAIT_S_MAX) -> None:
+        """Let pending work finish, as far as the holds allow; propose nothing."""
+        self._check_running()
+        try:
+            async with asyncio.timeout(wait_s_max):
+                if wait_s_max and not self._holds.stop_writes:
+                    await self._catch_up()
+                await self._driver.wait_idle()
+        except (TimeoutError, RequestError):
+            self._lagged_at.append(moment)
+        self._check_running()
+        self._holds.commit()
+
+    async def _catch_up(self) -> None:
+        engine = self._member.engine
+        while True:
+            applied_index = engine.applied_index
+            try:
+                await asyncio.wait_for(self._driver.read_point(), _STALL_S_MAX)
+                break
+            except (TimeoutError, RequestError):
+                self._driver.check_running()
+                if engine.applied_index == applied_index and not engine.is_applying:
+                    raise
+        while engine.store.compaction_pending:
+            self._driver.check_running()
+            await sleep(_POLL_S)
+
+    async def _read_end(self) -> TraceEnd:
+        end, reader = TraceEnd(), self._server._memory_reader()
+        _collect_garbage()
+        end.sizes = await reader.capture(read_traced=end.read_traced)
+        return end
+
+    async def _tick(self) -> None:
         while True:
             await sleep(TICK_S)
-            sampler.tick()
+            self._sampler.tick()
 
-    ticking = asyncio.create_task(tick())
-    steps.add_observer(sampler.check)
-    store.read_observers.append(reads)
-    try:
-        yield
-    finally:
-        store.read_observers.remove(reads)
-        steps.remove_observer(sampler.check)
-        ticking.cancel()
+    def _check_running(self) -> None:
+        self._server._check_running()
+        if not self.is_running:
+            raise RuntimeError(
+                "the server has restarted inside trace_memory(); end the block first"
+            )
+
+    @property
+    def is_running(self) -> bool:
+        """Whether the server has neither stopped nor restarted."""
+        return self._server.is_running and self._server._member is self._member
+
+    def statistics(self) -> ServerStatistics | None:
+        return self._member.statistics() if self.is_running else None
+
+    def pulse(self) -> object:
+        engine = self._member.engine
+        return (
+            engine.raft_storage.first_index(),
+            engine.store.compact_revision,
+            engine.store.finished_compact_revision,
+            self._member.call_metrics.response_in_flight_bytes // MIB,
+        )
+
+    def connection_count(self) -> int:
+        return len(self._server._grpc.clients.connections())
+
+    def mapped_bytes(self) -> int | None:
+        return read_mapped_bytes(self._member.backend.path)
 
 
-def _mark(
-    loop: asyncio.AbstractEventLoop, member: BuiltMember, sampler: Sampler, label: str
-) -> None:
-    """Measure as at the ends of the trace, on the server's thread."""
+def _collect_garbage() -> None:
+    """Keep objects that nobody holds out of the components' sizes.
 
-    def measure() -> None:
-        if sampler.is_running and not member.engine.is_applying:
-            member.backend.commit()
-        gc.collect()
-        sampler.mark(label)
-
-    async def measure_on_loop() -> None:
-        measure()
-
-    if sampler.is_own_thread:
-        measure()
-    else:
-        asyncio.run_coroutine_threadsafe(measure_on_loop(), loop).result()
-
-
-def _fill_free_lists() -> None:
-    """Fill asyncio's free list, which a garbage collection does not empty.
-
-    It keeps the iterators of 255 awaited futures. They would count as the growth of
-    whichever trace first sees that many requests at a time.
+    A collection empties Python's free lists, but not asyncio's, which keeps the
+    iterators of 255 awaited futures. Reusing those attributes them to this function.
     """
     future = asyncio.get_running_loop().create_future()
     iterators = [iter(future) for _ in range(255)]
     del iterators
+    gc.collect()

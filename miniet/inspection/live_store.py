@@ -53,7 +53,7 @@ class _Sample:
         for first in range(0, len(keys), batch):
             extents = backend.extents(KEY_BUCKET)
             part = keys[first : first + batch]
-            total += sum(_size(backend, extents, key) for key in part)
+            total += sum(record_size(backend, extents, key) for key in part)
             yield _LOOKUP_ITEMS * len(part)
         self._amount.size_bytes = total * self._amount.count // (len(keys) or 1)
         self._amount.is_estimate = self._stride > 1
@@ -157,7 +157,8 @@ class StoreScan:
         return tuple(_lease(lessor, each, self._selection.nested_limit) for each in ids)
 
 
-def _size(backend: Backend, extents: Extents, backend_key: bytes) -> int:
+def record_size(backend: Backend, extents: Extents, backend_key: bytes) -> int:
+    """Return a record's size without mapping its value; 0 if it is missing."""
     if extent := extents.find(backend_key):
         return extent[1]
     return len(backend.batch_tx.peek(KEY_BUCKET, backend_key) or b"")

@@ -11,8 +11,9 @@ block, because components follow two rules: copy incoming data that another comp
 made, and let no other component append to your containers.
 `tests/memory/test_boundaries.py` checks every component. These are all exceptions:
 
-`mvcc/range_query.py` counts for the server, which holds the values that a range has
-read until it has put them into a response.
+The keyIndex holds no values, so the values that pass through `mvcc` count for their
+holder: the request, or the watchers that read the history. The modules that only encode
+and decode them are skipped, like a library.
 
 Shared payload is attributed once, to the component that made it. `SHARED` names the
 component that keeps it, and the count that shows it:
@@ -53,9 +54,14 @@ _PACKAGES = {component.value: component for component in Component} | {
     "wire": Component.SERVER,  # connections and streams
     "peer": Component.SERVER,  # connections to other members
 }
-_FOLDERS = {
-    # The values that a range has read belong to the request, not to the keyIndex.
-    str(ROOT.joinpath("miniet", "mvcc", "range_query.py")): Component.SERVER,
+_MVCC = f"{ROOT.joinpath('miniet', 'mvcc')}{os.sep}"
+_CODECS = (f"{_MVCC}kv.py", f"{_MVCC}bulk.py", f"{_MVCC}records.py")
+_TXN = f"{_MVCC}txn.py"
+_FOLDERS: dict[str, Component | None] = {
+    **dict.fromkeys(_CODECS),
+    f"{_MVCC}range_query.py": Component.SERVER,
+    f"{_MVCC}hash.py": Component.SERVER,
+    f"{_MVCC}history.py": Component.WATCH,
     **{
         f"{ROOT.joinpath('miniet', package)}{sep}": component
         for package, component in _PACKAGES.items()
@@ -110,6 +116,8 @@ def owner_of(frames: Sequence[Frame]) -> tuple[Component, Frame] | None:
     """
     for frame in frames:
         component = component_of(frame[0])
+        if frames[0][0] in _CODECS and frame[0] == _TXN:
+            component = Component.SERVER  # the record of a put
         if component is not None:
             return component, frame
         if frame[0].startswith(_OWN_FOLDER):
@@ -133,6 +141,7 @@ def component_of(file: str) -> Component | None:
     return None
 
 
+@lru_cache(maxsize=4096)
 def shown_path(file: str) -> str:
     """Return the path of a project file as reports show it: `miniet/raft/log.py`."""
     return Path(file).relative_to(ROOT).as_posix()

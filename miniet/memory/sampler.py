@@ -1,18 +1,19 @@
 """`Sampler`: follow the size of each component of a server while it is traced.
 
-A *measurement* attributes every traced block, at about a microsecond each. The counts
-are much cheaper, so most samples continue a measurement by the estimate of `estimate`.
-The server is sampled at each tick, and at a checkpoint if the process's traced size has
-moved. It is measured when the counts fail to explain that movement, and at a tick if
-time is left. `PeakFinder` contributes its measurements.
+It takes a sample at each tick, and at a `steps.checkpoint` after an event, if the
+process's traced size has moved, or if that size allows a new peak.
+
+A *walk* attributes every traced block, at one or two microseconds each. Most samples
+instead continue an earlier walk by the server's counts. The sampler walks the heap if
+the counts fail to explain the traced size, after an event, and at a possible peak if a
+component has changed by a quarter. These walks share one time budget. The user's marks
+are exempt from it, and so is a process that is larger than ever.
 """
 
 import time
 import tracemalloc
-from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
 from dataclasses import dataclass
-from threading import get_ident
+from threading import Lock, get_ident
 from typing import Any, Protocol
 
 from miniet.clock import monotonic
@@ -21,26 +22,27 @@ from miniet.memory.compare import untraced_bytes, untraced_frees
 from miniet.memory.components import Component
 from miniet.memory.counts import Counts
 from miniet.memory.estimate import estimated_bytes
-from miniet.memory.peak import PeakFinder
+from miniet.memory.peak import Peak, Sizes, Walk
 from miniet.memory.samples import FILE, HEAP, HEAP_ROWS, IN_USE, MAPPED, Sample, Samples
 from miniet.memory.turns import Turns
-from miniet.units import KIB, MIB
+from miniet.units import KIB
 
-TICK_S = 0.04
+TICK_S = 0.1
 _STEP_BYTES = 64 * KIB
 """The movement that deserves a sample: 6% of the smallest size that must be right."""
 _STEP_SHARE, _STEP_BYTES_MAX = 0.04, 512 * KIB
 """While only large components change, the step grows with them."""
 
-# Shares of the elapsed time in each budget: for routine work, and in all.
-_ROUTINE_SHARE, _URGENT_SHARE = 0.015, 0.05
-_URGENT_S = 0.05
+# The budget: walks may take this many seconds, plus this share of the elapsed time.
+_BUDGET_S, _BUDGET_SHARE = 0.1, 0.05
+_PEAK_OVERDRAFT = 5
+"""A possible peak may exceed the budget by this factor, so others cannot starve it."""
+_MAPPED_PAUSE_FACTOR = 50
+"""After reading the resident size, wait this many times as long as that took."""
 
 # Iterating over an enum allocates, which is slow under tracing.
 _COMPONENTS = tuple(Component)
 _NOTHING = dict.fromkeys(_COMPONENTS, 0)
-
-Sizes = Mapping[Component, int]
 
 
 class Sampled(Protocol):
@@ -51,7 +53,11 @@ class Sampled(Protocol):
         ...
 
     def pulse(self) -> object:
-        """Return a very cheap value that changes when a sample is due."""
+        """Return a very cheap value that changes with each event."""
+        ...
+
+    def connection_count(self) -> int:
+        """Return the number of its clients' connections."""
         ...
 
     def mapped_bytes(self) -> int | None:
@@ -59,31 +65,10 @@ class Sampled(Protocol):
         ...
 
 
-class Budget:
-    """Limits the CPU time of a trace's own work to a share of the elapsed time."""
-
-    def __init__(self) -> None:
-        self._began_s, self._spent_s = monotonic(), 0.0
-
-    def allows(self, *, is_urgent: bool) -> bool:
-        """Return whether time is left; urgent work has a reserve."""
-        elapsed_s = monotonic() - self._began_s
-        if is_urgent:
-            return self._spent_s < _URGENT_S + _URGENT_SHARE * elapsed_s
-        return self._spent_s < _ROUTINE_SHARE * elapsed_s
-
-    @contextmanager
-    def spending(self) -> Iterator[None]:
-        """Charge the time of a block."""
-        began_s = time.thread_time()
-        try:
-            yield
-        finally:
-            self._spent_s += time.thread_time() - began_s
-
-
 @dataclass(frozen=True, slots=True)
 class _Measurement:
+    walk: Walk
+    estimate: Sizes
     offsets: Sizes
     """By how much each component exceeded its estimate."""
     unexplained_bytes: int
@@ -91,164 +76,169 @@ class _Measurement:
 
 
 class Sampler:
-    """Create and use it on the server's thread; calls from others are ignored.
+    """Create and use it on the server's thread; only `check` may run on others.
 
     Args:
         start: a traced capture of this moment.
     """
 
     def __init__(self, server: Sampled, start: Capture) -> None:
+        assert start.traced is not None
         self.samples, self.turns = Samples(), Turns(server.statistics())
-        self._measuring, self._mapping = Budget(), Budget()
-        self._step_bytes = _STEP_BYTES
         self._server, self._start = server, start
         self._thread, self._began_s = get_ident(), monotonic()
-        self._pulse = server.pulse()
+        self._paused_s = self._spent_s = 0.0
+        self._sampling = Lock()
+        self._step_bytes, self._pulse = _STEP_BYTES, server.pulse()
         self._older = untraced_bytes(start)
-        self._is_sampling = False
-        self._mapped_bytes = start.process.mapped_bytes if start.process else None
-        self._mapped_at: tuple[object, ...] = ()
+        self._mapped_state: tuple[int, ...] = ()
+        self._mapped_due_s = 0.0
         # A large request is measured at its height. Afterwards, `_usual` fits again.
-        self._latest = self._usual = _Measurement({}, 0)
-        self._measured_counts = start.counts
-        # The traced sizes that were sampled since the last tick.
+        self._latest = self._usual = _Measurement(Walk({}, {}), {}, {}, 0)
+        # Between these traced sizes, no sample is due until the next tick.
         self._low_bytes = self._high_bytes = 0
-        self.peak = PeakFinder(self._add_measurement)
         self.add_capture(start)
+        self.peak = Peak(start.traced.bytes_by_component)
 
     @property
     def is_own_thread(self) -> bool:
         """Whether the caller is on the server's thread."""
         return get_ident() == self._thread
 
-    @property
-    def is_running(self) -> bool:
-        """Whether the server still runs."""
-        return self._server.statistics() is not None
-
     def check(self) -> None:
         """Take a sample if one is due; this observes the checkpoints."""
-        if not self.is_own_thread or self._is_sampling:
+        traced_bytes = tracemalloc.get_traced_memory()[0]
+        is_peak = self.peak.may_be_exceeded(traced_bytes) and (
+            traced_bytes >= self.peak.record_bytes or self._has_time(_PEAK_OVERDRAFT)
+        )
+        is_event = self.is_own_thread and self._server.pulse() != self._pulse
+        has_moved = not self._low_bytes < traced_bytes < self._high_bytes
+        # Never wait: a finalizer may reach a checkpoint in the middle of a sample.
+        if not (is_peak or is_event or has_moved) or not self._sampling.acquire(False):
             return
-        traced_bytes, step = tracemalloc.get_traced_memory()[0], self._step_bytes
-        if (pulse := self._server.pulse()) != self._pulse:
-            self._pulse = pulse
-            self._low_bytes = self._high_bytes = traced_bytes
-        elif self._low_bytes - step < traced_bytes < self._high_bytes + step:
-            return
-        self._low_bytes = min(self._low_bytes, traced_bytes)
-        self._high_bytes = max(self._high_bytes, traced_bytes)
-        self._sample(is_tick=False)
+        try:
+            if is_event:
+                self._low_bytes = self._high_bytes = traced_bytes
+            self._low_bytes = min(self._low_bytes, traced_bytes - self._step_bytes)
+            self._high_bytes = max(self._high_bytes, traced_bytes + self._step_bytes)
+            if self.is_own_thread:
+                self._sample(is_peak=is_peak)
+            elif is_peak:
+                self._walk()
+        finally:
+            self._sampling.release()
 
     def tick(self) -> None:
         """Take a sample; call this every `TICK_S`."""
-        self._low_bytes = self._high_bytes = tracemalloc.get_traced_memory()[0]
-        is_recent = self.elapsed_s() - self.samples.all[-1].time_s < TICK_S / 2
-        if not is_recent or self._measuring.allows(is_urgent=False):
+        with self._sampling:
             self._sample(is_tick=True)
+        traced_bytes, step = tracemalloc.get_traced_memory()[0], self._step_bytes
+        self._low_bytes, self._high_bytes = traced_bytes - step, traced_bytes + step
 
-    def mark(self, label: str) -> None:
-        """Measure now, whatever it costs, and label the sample."""
-        with self._reading() as statistics:
-            if statistics:
-                self._mapped_bytes = self._server.mapped_bytes()
-                counts = self._counts(statistics)
-                sample = self._measured(counts, self.peak.measure(), is_usual=True)
-                sample.is_stage = True
-                self._add(sample, statistics, label)
+    def mark(self, label: str) -> dict[str, int]:
+        """Measure now, label the sample, and return its sizes."""
+        with self._sampling:
+            self._mapped_state = ()
+            self._sample(is_tick=True, is_mark=True)
+        sample = self.samples.all[-1]
+        sample.is_stage = True
+        self.turns.add(label)
+        sample.marks[label] += 1
+        return dict(sample.sizes)
 
     def add_capture(self, capture: Capture, time_s: float = 0.0) -> None:
         """Add one end of the trace."""
         assert capture.traced is not None
         self._mapped_bytes = capture.process.mapped_bytes if capture.process else None
-        traced = capture.traced.bytes_by_component
-        sample = self._measured(capture.counts, traced, is_usual=True)
+        walk = Walk(capture.traced.lines, capture.traced.bytes_by_component)
+        sample = self._measured(capture.counts, walk, is_usual=True)
         sample.time_s = time_s
         self._add(sample, self._server.statistics())
 
     def elapsed_s(self) -> float:
         """Return the time since the trace began, without the pauses for measuring."""
         latest_s = self.samples.all[-1].time_s if self.samples.all else 0.0
-        return max(monotonic() - self._began_s - self.peak.paused_s, latest_s)
+        return max(monotonic() - self._began_s - self._paused_s, latest_s)
 
-    def _sample(self, *, is_tick: bool) -> None:
-        with self._reading() as statistics:
-            if not statistics:
-                return
-            counts = self._counts(statistics)
-            estimate = estimated_bytes(counts)
-            unexplained = _unexplained_bytes(estimate)
-            nearest = min(
-                (self._latest, self._usual),
-                key=lambda each: abs(unexplained - each.unexplained_bytes),
-            )
-            # The copies of a single request come and go; `PeakFinder` sees their peak.
-            tolerance_bytes = self._step_bytes * (1 if is_tick else 8)
-            is_urgent = abs(unexplained - nearest.unexplained_bytes) >= tolerance_bytes
-            is_stale = is_tick and counts != self._measured_counts
-            self._read_mapped(statistics)
-            if (is_urgent or is_stale) and self._measuring.allows(is_urgent=is_urgent):
-                with self._measuring.spending():
-                    traced = self.peak.measure()
-                    sample = self._measured(counts, traced, is_usual=is_tick)
-            else:
-                sizes = {c: estimate[c] + nearest.offsets[c] for c in _COMPONENTS}
-                # A response that was measured while it was built is now counted.
-                fall_bytes = nearest.unexplained_bytes - unexplained
-                if fall_bytes >= tolerance_bytes:
-                    built_bytes = max(nearest.offsets[Component.SERVER], 0)
-                    sizes[Component.SERVER] -= min(fall_bytes, built_bytes)
-                sample = self._sample_of(counts, sizes, is_measured=False)
-            self._add(sample, statistics)
+    def _walk(self) -> Walk:
+        began_s, began_cpu_s = monotonic(), time.thread_time()
+        is_exempt = tracemalloc.get_traced_memory()[0] >= self.peak.record_bytes
+        walk = self.peak.walk()
+        self._paused_s += monotonic() - began_s
+        self._spent_s += 0 if is_exempt else time.thread_time() - began_cpu_s
+        return walk
 
-    def _add_measurement(self, traced: Sizes) -> None:
-        if self.is_own_thread and not self._is_sampling:
-            with self._reading() as statistics:
-                if statistics:
-                    counts = self._counts(statistics)
-                    self._add(self._measured(counts, traced), statistics)
+    def _has_time(self, factor: int = 1) -> bool:
+        return self._spent_s < factor * (_BUDGET_S + _BUDGET_SHARE * self.elapsed_s())
 
-    @contextmanager
-    def _reading(self) -> Iterator[Any]:
-        """Yield the statistics, or None; keep checkpoints in finalizers out."""
-        self._is_sampling = True
-        try:
-            yield self._server.statistics() if tracemalloc.is_tracing() else None
-        finally:
-            self._is_sampling = False
-
-    def _counts(self, statistics: Any) -> Counts:
-        # Only the operating system counts connections, and slowly.
-        return Counts.of(
-            statistics, connection_count=self._start.counts.connection_count
+    def _sample(
+        self, *, is_tick: bool = False, is_peak: bool = False, is_mark: bool = False
+    ) -> None:
+        statistics = self._server.statistics()
+        if statistics is None or not tracemalloc.is_tracing():
+            return
+        counts = Counts.of(statistics, connection_count=self._server.connection_count())
+        last_pulse, self._pulse = self._pulse, self._server.pulse()
+        self._read_mapped(statistics)
+        estimate = estimated_bytes(counts)
+        unexplained = _unexplained_bytes(estimate)
+        nearest = min(
+            (self._latest, self._usual),
+            key=lambda each: abs(unexplained - each.unexplained_bytes),
         )
+        fall_bytes = nearest.unexplained_bytes - unexplained
+        # The copies of a single request come and go between two ticks.
+        tolerance_bytes = self._step_bytes * (1 if is_tick else 8)
+        is_wanted = abs(fall_bytes) >= tolerance_bytes or self._pulse != last_pulse
+        if (
+            is_mark
+            or (is_wanted and self._has_time())
+            or (is_peak and not self._continue_peak(nearest, estimate, fall_bytes))
+        ):
+            sample = self._measured(counts, self._walk(), is_usual=is_tick)
+        else:
+            sizes = {c: estimate[c] + nearest.offsets[c] for c in _COMPONENTS}
+            # A response that was measured while it was built is now counted.
+            if fall_bytes >= tolerance_bytes:
+                built_bytes = max(nearest.offsets[Component.SERVER], 0)
+                sizes[Component.SERVER] -= min(fall_bytes, built_bytes)
+            sample = self._sample_of(counts, sizes, is_measured=False)
+        self._add(sample, statistics)
+
+    def _continue_peak(
+        self, last: _Measurement, estimate: Sizes, fall_bytes: int
+    ) -> bool:
+        """Update the peak by the counts; return False if that takes a walk."""
+        walked = last.walk.held
+        held = {c: walked[c] + estimate[c] - last.estimate[c] for c in _COMPONENTS}
+        is_close = all(abs(held[c] - walked[c]) <= walked[c] // 4 for c in _COMPONENTS)
+        if not (is_close and abs(fall_bytes) < self.peak.margin_bytes):
+            return False
+        self.peak.add(last.walk, held, max(-fall_bytes, 0))
+        return True
 
     def _read_mapped(self, statistics: Any) -> None:
         """Update the resident size, which takes the kernel a few milliseconds."""
-        backend, store = statistics.backend, statistics.store
-        read_mib = backend.read_bytes_total // MIB
-        turns = backend.defragment_count, store.finished_compact_revision, read_mib
-        state = turns, backend.commit_count, backend.read_bytes_total
-        if self._mapped_bytes is None or state == self._mapped_at:
-            return
-        is_urgent = (turns,) != self._mapped_at[:1]
-        if self._mapping.allows(is_urgent=is_urgent):
-            with self._mapping.spending():
-                self._mapped_bytes, self._mapped_at = self._server.mapped_bytes(), state
-        elif is_urgent:
-            self._mapped_bytes = min(self._mapped_bytes, backend.size_bytes)
+        backend = statistics.backend
+        turns = backend.defragment_count, statistics.store.finished_compact_revision
+        state = *turns, backend.commit_count, backend.read_bytes_total
+        is_due = state != self._mapped_state and monotonic() >= self._mapped_due_s
+        if is_due or turns != self._mapped_state[:2]:
+            began_s = time.thread_time()
+            self._mapped_bytes, self._mapped_state = self._server.mapped_bytes(), state
+            pause_s = _MAPPED_PAUSE_FACTOR * (time.thread_time() - began_s)
+            self._mapped_due_s = monotonic() + pause_s
 
-    def _measured(
-        self, counts: Counts, traced: Sizes, is_usual: bool = False
-    ) -> Sample:
+    def _measured(self, counts: Counts, walk: Walk, is_usual: bool = False) -> Sample:
         """Add what is older than the tracing, and keep the result for estimates."""
         start, estimate = self._start, estimated_bytes(counts)
-        older = self._older
+        older, traced = self._older, walk.held
         is_all_traced = max(older.values()) <= KIB
         freed = _NOTHING if is_all_traced else untraced_frees(start, counts, traced)
         sizes = {c: traced[c] + older[c] - freed[c] for c in _COMPONENTS}
-        self._measured_counts = counts
         self._latest = _Measurement(
+            walk,
+            estimate,
             {c: sizes[c] - estimate[c] for c in _COMPONENTS},
             _unexplained_bytes(estimate),
         )
@@ -267,7 +257,7 @@ class Sampler:
             rows[MAPPED] = self._mapped_bytes
         return Sample(self.elapsed_s(), rows, is_measured)
 
-    def _add(self, sample: Sample, statistics: Any, label: str = "") -> None:
+    def _add(self, sample: Sample, statistics: Any) -> None:
         last = self.samples.all[-1].sizes if self.samples.all else sample.sizes
         changes = {row: size - last.get(row, 0) for row, size in sample.sizes.items()}
         moved = [
@@ -276,9 +266,6 @@ class Sampler:
         step_bytes = round(_STEP_SHARE * min(moved, default=0))
         self._step_bytes = min(max(step_bytes, _STEP_BYTES), _STEP_BYTES_MAX)
         sample.marks = self.turns.step(statistics, changes)
-        if label:
-            self.turns.add(label)
-            sample.marks[label] += 1
         self.samples.add(sample)
 
 

@@ -13,6 +13,8 @@ from base64 import b64decode, b64encode
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
+from functools import lru_cache
+from operator import attrgetter
 from pathlib import Path
 from typing import cast
 
@@ -26,6 +28,7 @@ Trace = tuple[int, int, Stack, int]
 """One block: its domain, its size, the recorded frames, and the depth of the stack."""
 Lines = Mapping[Component, tuple[Line, ...]]
 
+_owner_of = lru_cache(maxsize=4096)(owner_of)
 _DEFINITION = re.compile(r"(?:async def|def|class) (\w+)")
 
 
@@ -52,18 +55,20 @@ def attribute(sizes: Mapping[Stack, list[int]]) -> tuple[Lines, int, int]:
         The lines of each component, most bytes first; then the bytes and the number
         of the blocks that belong to no component.
     """
-    sums: dict[tuple[Component, Frame] | None, list[int]] = defaultdict(lambda: [0, 0])
+    owned: dict[tuple[Component, Frame] | None, list[int]] = defaultdict(list)
     for stack, blocks in sizes.items():
-        total = sums[owner_of(stack)]
-        total[0] += sum(blocks)
-        total[1] += len(blocks)
+        owned[_owner_of(stack)] += blocks
     lines: dict[Component, list[Line]] = {component: [] for component in Component}
-    for owner, (size, count) in sorted(sums.items(), key=lambda item: -item[1][0]):
+    for owner, blocks in owned.items():
         if owner is not None:
             component, (file, line) = owner
-            lines[component].append(Line(shown_path(file), line, size, count))
-    other_bytes, other_blocks = sums[None]
-    return {c: tuple(found) for c, found in lines.items()}, other_bytes, other_blocks
+            lines[component].append(
+                Line(shown_path(file), line, sum(blocks), len(blocks))
+            )
+    for found in lines.values():
+        found.sort(key=attrgetter("bytes"), reverse=True)
+    others = owned[None]
+    return {c: tuple(found) for c, found in lines.items()}, sum(others), len(others)
 
 
 def with_source(lines: Lines) -> Lines:

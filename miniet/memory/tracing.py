@@ -19,6 +19,7 @@ import tracemalloc
 import warnings
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
+from dataclasses import replace
 from operator import attrgetter
 from typing import NoReturn
 
@@ -105,39 +106,52 @@ def read_traced(*, with_snapshot: bool = False) -> Traced:
 
 
 def _reading(with_snapshot: bool) -> Callable[[], Traced]:
-    """Copy the current traces; return a function that books them to components.
+    """Copy the current traces; return a function that analyses them.
 
     The returned function runs faster if tracing is switched off before.
     """
+    traced, traces = read_sizes()
+    return lambda: with_details(traced, traces if with_snapshot else None)
+
+
+def read_sizes() -> tuple[Traced, list[stacks.Trace]]:
+    """Do only the quick part of `read_traced`; also return the raw traces."""
+    _check_tracing()
+    # Read these first: copying the traces takes memory, which would count here.
+    _, peak_bytes = tracemalloc.get_traced_memory()
+    tracer_bytes = tracemalloc.get_tracemalloc_memory()
+    traces = stacks.current_traces()
+    sizes = stacks.sizes_by_stack(traces)
+    lines, other_bytes, other_blocks = stacks.attribute(sizes)
+    traced = Traced(
+        since_s=_since_s,
+        frame_count=tracemalloc.get_traceback_limit(),
+        bytes_by_component=_sums(lines, attrgetter("bytes")),
+        blocks_by_component=_sums(lines, attrgetter("blocks")),
+        other_bytes=other_bytes,
+        other_blocks=other_blocks,
+        measurement_bytes=sum(sum(sizes[s]) for s in sizes if is_measurement(s)),
+        peak_bytes=peak_bytes,
+        tracer_bytes=tracer_bytes,
+        lines=lines,
+    )
+    return traced, traces
+
+
+def with_details(traced: Traced, traces: list[stacks.Trace] | None) -> Traced:
+    """Add the text of each source line, and a snapshot if there are `traces`."""
+    packed = "" if traces is None else stacks.pack(traces)
+    return replace(
+        traced, lines=stacks.with_source(traced.lines), packed_snapshot=packed
+    )
+
+
+def _check_tracing() -> None:
     if not tracemalloc.is_tracing():
         raise TracingError(
             "memory tracing is off; call set_tracing(True) or pass --trace on before "
             "reading traces"
         )
-    frame_count = tracemalloc.get_traceback_limit()
-    # Read these first: copying the traces takes memory, which would count here.
-    _, peak_bytes = tracemalloc.get_traced_memory()
-    tracer_bytes = tracemalloc.get_tracemalloc_memory()
-    traces = stacks.current_traces()
-
-    def book() -> Traced:
-        sizes = stacks.sizes_by_stack(traces)
-        lines, other_bytes, other_blocks = stacks.attribute(sizes)
-        return Traced(
-            since_s=_since_s,
-            frame_count=frame_count,
-            bytes_by_component=_sums(lines, attrgetter("bytes")),
-            blocks_by_component=_sums(lines, attrgetter("blocks")),
-            other_bytes=other_bytes,
-            other_blocks=other_blocks,
-            measurement_bytes=sum(sum(sizes[s]) for s in sizes if is_measurement(s)),
-            peak_bytes=peak_bytes,
-            tracer_bytes=tracer_bytes,
-            lines=stacks.with_source(lines),
-            packed_snapshot=stacks.pack(traces) if with_snapshot else "",
-        )
-
-    return book
 
 
 def _sums(
@@ -166,11 +180,7 @@ def read_traced_apart(
         TracingError: tracing is off, or the child failed or took too long.
         OSError: the system cannot start another process.
     """
-    if not tracemalloc.is_tracing():
-        raise TracingError(
-            "memory tracing is off; call set_tracing(True) or pass --trace on before "
-            "reading traces"
-        )
+    _check_tracing()
     if not _can_fork():
         return read_traced(with_snapshot=with_snapshot)
     receiver, sender = os.pipe()

@@ -17,17 +17,11 @@ from miniet.mvcc.errors import (
     StoreDamagedError,
 )
 from miniet.mvcc.hash import HashJob, KvHash
+from miniet.mvcc.history import stored_events
 from miniet.mvcc.key_space import KeySpace
-from miniet.mvcc.kv import (
-    Event,
-    EventType,
-    decode_key_value,
-    encode_deleted,
-)
+from miniet.mvcc.kv import Event
 from miniet.mvcc.ports import Backend, LeaseAttacher
-from miniet.mvcc.records import scan_records
 from miniet.mvcc.restore import read_marks, restore_steps
-from miniet.mvcc.revision import parse_revision_key, revision_key
 from miniet.mvcc.txn import PinnedTxn, ReadTxn, WriteTxn
 from miniet.releases import BASE_RELEASE, Release
 from miniet.schema import FINISHED_COMPACT_KEY, SCHEDULED_COMPACT_KEY
@@ -170,12 +164,7 @@ class Store(KeySpace):
         """
         for observer in self.read_observers:
             observer.on_history(from_revision, to_revision)
-        start = revision_key(max(from_revision, 0), 0)
-        end = revision_key(max(to_revision + 1, 0), 0)
-        for records, _ in scan_records(self.batch_tx, start, end):
-            copies = [(key.tobytes(), value.tobytes()) for key, value in records]
-            for record_key, pair in copies:
-                yield _event_of(record_key, pair)
+        yield from stored_events(self.batch_tx, from_revision, to_revision)
 
     # Compaction
 
@@ -405,12 +394,3 @@ class Store(KeySpace):
             put_size_bytes_total=self.put_size_bytes_total,
             compaction_deleted_total=self.compaction_deleted_total,
         )
-
-
-def _event_of(record_key: bytes, pair: bytes) -> Event:
-    main, _, is_tombstone = parse_revision_key(record_key)
-    fields = decode_key_value(pair)
-    key, created = fields[0], fields[1]
-    if is_tombstone:
-        return Event(EventType.DELETE, key, main, 0, encode_deleted(key, main))
-    return Event(EventType.PUT, key, main, created, pair)

@@ -323,6 +323,10 @@ class TreeIndex:
         """Count the keys that `walk` would yield, live or deleted. Cost: O(log n)."""
         return count_between(self._keys, key, _end_of(key, range_end))
 
+    def entry_after(self, key: bytes, offset: int) -> KeyIndex:
+        """Return the entry at `offset` in a walk from `key`. Cost: O(log n)."""
+        return self._entries[self._keys[self._keys.bisect_left(key) + offset]]
+
     def count_steps(self, key: bytes, range_end: bytes, at: int) -> Steps[int]:
         """Count the keys in a range that existed at main revision `at`."""
         known = yield from self._counter.count_steps(key, _end_of(key, range_end), at)

@@ -266,12 +266,12 @@ class Node:
         """Gets the error if the member fails after its start."""
         # asyncio complains about an error that nobody has read; this reads it.
         self.failed.add_done_callback(lambda failed: failed.exception())
+        self._durations = Durations()
+        self._call_metrics = CallMetrics()
         self._switch = TracingSwitch()
         self._to_stop.callback(self._switch.close)
         if self.config.memory_trace:
             self._switch.set(True)
-        self._durations = Durations()
-        self._call_metrics = CallMetrics()
         self._calls: dict[str, MethodCalls] = {}
         self._baseline: asyncio.Future[ProcessMemory | None] | None = None
         # Imported and made for those who first ask for them.

@@ -1,6 +1,7 @@
 """`trace_memory`, `memory_budget` and the `etcd_memory` marker."""
 
 import ast
+import asyncio
 import tracemalloc
 
 import pytest
@@ -26,12 +27,60 @@ def test_trace_attributes_growth_to_the_server_only(frozen):
     assert "+1 key, +20 revisions" in str(trace)
 
 
-def test_tracing_stops_when_the_block_fails(frozen):
-    with pytest.raises(KeyError), frozen.trace_memory() as trace:
-        raise KeyError
+@pytest.mark.traced
+@pytest.mark.parametrize("error", [KeyError("mine"), KeyboardInterrupt()], ids=repr)
+def test_failed_block_keeps_its_trace_and_its_exception(frozen, error):
+    def fail():
+        frozen.load({"key": bytes(500_000)})
+        raise error
+
+    with pytest.raises(type(error)) as raised, frozen.trace_memory() as trace:
+        fail()
+    assert raised.value is error
     assert not tracemalloc.is_tracing()
-    with pytest.raises(RuntimeError, match="catch the error inside the block"):
+    assert trace["raft log"] == pytest.approx(500_000, rel=0.02)
+
+
+@pytest.mark.traced
+@pytest.mark.extended
+@pytest.mark.parametrize("control", ["stop", "restart"])
+def test_exception_is_unchanged_if_the_trace_cannot_end(control):
+    def fail():
+        getattr(etcd, control)()
+        raise KeyError
+
+    with miniet.Server() as etcd, pytest.raises(KeyError), etcd.trace_memory() as trace:
+        fail()
+    with pytest.raises(RuntimeError, match="incomplete"):
         trace["raft log"]
+
+
+@pytest.mark.traced
+@pytest.mark.extended
+def test_cancelled_block_keeps_its_trace_and_does_not_wait_for_a_compaction():
+    slow = {"compaction_batch_limit": 1, "compaction_sleep_interval_s": 3600}
+
+    async def run():
+        async with miniet.AsyncServer(**slow) as etcd:
+            with pytest.raises(TimeoutError):  # noqa: PT012
+                async with asyncio.timeout(None) as limit, etcd.trace_memory() as trace:
+                    await etcd.load({str(n): bytes(100_000) for n in range(5)})
+                    await asyncio.to_thread(etcd.client().compact, 6, physical=False)
+                    limit.reschedule(0)
+                    await asyncio.Event().wait()
+            assert etcd.statistics().store.compaction_count
+        return trace
+
+    trace = asyncio.run(run())
+    assert trace["raft log"] == pytest.approx(500_000, rel=0.02)
+    assert "had not caught up" not in str(trace)  # the note of a wait that timed out
+
+
+@pytest.mark.traced
+def test_compiled_build_refuses_tracing_from_the_startup(monkeypatch):
+    monkeypatch.setattr("miniet.memory.tracing.is_compiled", lambda: True)
+    with pytest.raises(miniet.StartError, match="MINIET_INTERPRETED"):
+        miniet.Server(memory_trace=True).start()
 
 
 def test_budget_names_the_prefix_of_compacted_writes(frozen):

@@ -10,7 +10,7 @@ import pytest
 
 import miniet
 from miniet.demo import five_structures
-from miniet.memory.sampler import Budget, Sampler
+from miniet.memory.sampler import Sampler
 from miniet.memory.samples import COUNT_MAX, HEAP, Sample, Samples
 from miniet.units import MIB
 
@@ -68,7 +68,7 @@ def test_large_response_is_counted_once(monkeypatch):
         "_measured",
         lambda self, counts, traced, **_: measured(self, counts, traced, is_usual=True),
     )
-    monkeypatch.setattr(Budget, "allows", lambda self, is_urgent: False)
+    monkeypatch.setattr(Sampler, "_has_time", lambda self, factor=1: factor > 1)
     with miniet.Server() as etcd:
         etcd.load({f"/large/{n}": bytes(MIB) for n in range(60)})
         client = etcd.client()

@@ -213,6 +213,18 @@ def test_peak_leaves_out_the_callers_memory():
     assert trace.total_bytes < 100 * KIB
 
 
+@pytest.mark.extended
+@pytest.mark.parametrize(("count", "size"), [(90, 50_000), (700, 1000)])
+def test_peak_of_steady_growth_survives_a_reset(count, size):
+    with miniet.Server() as etcd, etcd.trace_memory() as trace:
+        for _ in range(count):
+            etcd.client().put("key", bytes(size))
+        held_bytes = etcd.capture().traced.bytes_by_component[Component.RAFT]
+        etcd.reset()
+    assert trace["raft log"] < held_bytes / 10
+    assert trace.peak_by_component["raft"] == pytest.approx(held_bytes, rel=0.05)
+
+
 def test_peak_search_ends_when_the_server_stops_inside_the_block():
     def stop_inside(etcd):
         with etcd.trace_memory():

@@ -50,7 +50,7 @@ def test_backend_row_has_one_value_in_print_in_html_and_by_index(trace, name, tm
 
 
 def test_unknown_resident_size_is_not_shown_as_zero(trace, monkeypatch):
-    monkeypatch.setattr(trace, "after", replace(trace.after, process=None))
+    monkeypatch.setattr(trace._end, "sizes", replace(trace.after, process=None))
     assert re.search(r"mapped backend +unavailable", str(trace))
     with pytest.raises(KeyError, match="unavailable"):
         trace["mapped backend"]

@@ -3,7 +3,7 @@
 import asyncio
 import os
 import tracemalloc
-from collections.abc import Collection, Mapping
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, replace
 from functools import partial
 from importlib import import_module
@@ -141,7 +141,12 @@ class MemoryReader:
         self._simulated: dict[tuple[int, ...], int] = {}
 
     async def capture(
-        self, label: str = "", *, new_peak: bool = False, with_snapshot: bool = False
+        self,
+        label: str = "",
+        *,
+        new_peak: bool = False,
+        with_snapshot: bool = False,
+        read_traced: Callable[[], Traced] | None = None,
     ) -> Capture:
         """Read counts, traced memory and the process; requests go on meanwhile.
 
@@ -149,15 +154,17 @@ class MemoryReader:
             label: what was done before the capture.
             new_peak: reset the peaks of RSS and traced bytes after this reading.
             with_snapshot: fill `Traced.packed_snapshot`.
+            read_traced: reads the traces in place of a forked process.
         Raises:
             CallError: the process that books the traced blocks failed.
         """
+        apart = partial(tracing.read_traced_apart, with_snapshot=with_snapshot)
         async with self._reading:
             past = await self.past()
             statistics = self._member.statistics()
             time_s = time()
             process, connections, traced = await in_thread(
-                partial(self._read, new_peak, with_snapshot)
+                partial(self._read, new_peak, read_traced or apart)
             )
             if traced is not None:
                 traced = replace(traced, untraced_bytes=self._switch.untraced_bytes)
@@ -211,7 +218,8 @@ class MemoryReader:
                 f"miniet: frame_count is {frame_count}; the limit is {FRAME_COUNT_MAX}",
             )
         async with self._reading:
-            connections = await in_thread(partial(connection_count, self._ports))
+            count = partial(connection_count, self._ports)
+            connections = await in_thread(count) if on else 0
             statistics = self._member.statistics()
             counts = Counts.of(statistics, connection_count=connections or 0)
             held = estimated_bytes(counts)
@@ -256,7 +264,7 @@ class MemoryReader:
         return read_memory(self._path), connection_count(self._ports)
 
     def _read(
-        self, new_peak: bool, with_snapshot: bool
+        self, new_peak: bool, read_traced: Callable[[], Traced]
     ) -> tuple[ProcessMemory | None, int | None, Traced | None]:
         # The reading's own allocations must not count as a peak.
         _, peak_bytes = tracemalloc.get_traced_memory()
@@ -266,7 +274,7 @@ class MemoryReader:
         try:
             traced = None
             if tracing.is_tracing():
-                traced = tracing.read_traced_apart(with_snapshot=with_snapshot)
+                traced = read_traced()
                 traced = replace(traced, peak_bytes=max(peak_bytes, traced.total_bytes))
         except (TracingError, OSError) as error:
             raise CallError(

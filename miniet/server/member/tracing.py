@@ -5,13 +5,14 @@
 
 import os
 from collections.abc import Mapping
+from dataclasses import replace
 from importlib import import_module
 from threading import Lock
 from tracemalloc import is_tracing
 
 from miniet.memory import tracing
 from miniet.memory.components import Component
-from miniet.memory.process import ProcessMemory, read_process
+from miniet.memory.process import ProcessMemory, read_mapped_bytes, read_process
 from miniet.terminal import get_logger
 
 logger = get_logger(__name__)
@@ -83,7 +84,7 @@ class TracingSwitch:
                 baseline = read_memory(path)
                 tracing.start(frame_count or tracing.FRAME_COUNT)
                 self.baseline, self.untraced_bytes = baseline, held_bytes or {}
-                logger.info("memory tracing enabled; requests are several times slower")
+                logger.info("memory tracing enabled; requests are much slower")
             elif not _users:
                 return
             self._holders.add(holder)
@@ -121,6 +122,7 @@ def read_memory(path: os.PathLike[str] | None) -> ProcessMemory | None:
         path: the backend's file, whose pages count apart; None: they do not.
     """
     try:
-        return read_process(None, path)
+        process = read_process()  # the kernel's sums are much faster to parse
     except OSError:
         return None
+    return replace(process, mapped_bytes=read_mapped_bytes(path)) if path else process
