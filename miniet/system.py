@@ -27,6 +27,7 @@ EPHEMERAL_PORT_MIN = 32_768
 """The system takes ports from here on for connections, and for servers on port 0."""
 _LINUX_FLOCK = struct.Struct("hhqqi4x")
 _MACOS_OPEN_MAX = 10_240
+_PR_SET_CHILD_SUBREAPER = 36
 _SHARED_MEMORY = "/dev/shm"
 _NOT_SUPPORTED = (
     errno.EINVAL,
@@ -192,6 +193,14 @@ def glibc() -> Any:
 
     library = ctypes.CDLL(None) if _is_linux() else None
     return library if hasattr(library, "malloc_trim") else None
+
+
+def adopt_orphans() -> None:
+    """On Linux, become the parent of each descendant whose own parent ends."""
+    if _is_linux():
+        import ctypes
+
+        ctypes.CDLL(None).prctl(_PR_SET_CHILD_SUBREAPER, ctypes.c_ulong(1), 0, 0, 0)
 
 
 def green_library() -> str | None:

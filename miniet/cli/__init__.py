@@ -9,6 +9,9 @@ from miniet.cli import group
 from miniet.cli.group import COMMANDS as COMMANDS
 from miniet.deprecated import keep_old_names
 
+INHERITED_VARIABLES = frozenset(os.environ)
+"""The names in the environment before miniet adds its settings for grpcio."""
+
 
 def overview() -> str:
     """Return the text of `miniet --help`."""

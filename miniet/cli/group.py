@@ -10,6 +10,7 @@ from miniet.compiled import build_name
 COMMANDS = {
     "demo": "Measure why etcd uses 2 GB for one key, and what frees it.",
     "serve": "Run an etcd v3 server.",
+    "trace": "Trace a throwaway server's memory while any program uses it.",
     "cluster": "Run a local cluster whose members you can stop and start.",
     "explore": "Draw a live server's structures in a browser, with lessons.",
     "inspect": "Show the contents of the raft log, index, backend and more.",
@@ -28,7 +29,7 @@ COMMANDS = {
 The text is kept here so that `miniet --help` imports no command."""
 
 _GROUPS = {
-    "Main commands": ("demo", "explore", "serve", "doctor"),
+    "Main commands": ("demo", "trace", "explore", "serve", "doctor"),
     "Look inside": ("inspect", "memory", "lab"),
     "Test": ("check", "cluster"),
     "Diagnose and plan": ("keys", "record", "view", "observe", "predict"),

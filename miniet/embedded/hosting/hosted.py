@@ -83,6 +83,11 @@ class HostedServer(AsyncServer):
         """Return `is_running`."""
         return self.is_running
 
+    def had_clients(self) -> bool:
+        """Return whether any client has connected since the startup."""
+        self._check_running()
+        return self._grpc.clients.has_admitted
+
     def is_tracing(self) -> bool:
         """Return whether tracemalloc is on in the server's process."""
         return tracemalloc.is_tracing()

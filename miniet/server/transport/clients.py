@@ -71,6 +71,8 @@ class Clients:
         """Whether `admit` refuses every connection."""
         self.defer: Callable[[Callable[[], None]], None] | None = None
         """If set, it gets the function that would serve each new connection."""
+        self.has_admitted = False
+        """Whether any client has connected."""
         self._count_max = count_max
         self._open: set[Client] = set()
         # While a stop waits, this event is set at each change; else None.
@@ -87,6 +89,7 @@ class Clients:
         if self.is_refusing or len(self._open) >= self._count_max:
             return False
         self._open.add(client)
+        self.has_admitted = True
         return True
 
     def forget(self, client: Client) -> None:

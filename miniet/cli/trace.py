@@ -1,0 +1,168 @@
+"""`miniet trace`: trace a throwaway server while any program uses it."""
+
+import errno
+import os
+import re
+import shutil
+import signal
+import socket
+import time
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import replace
+from importlib.util import find_spec
+from pathlib import Path
+from urllib.parse import urlsplit
+
+import click
+
+from miniet.cli import INHERITED_VARIABLES, foreground
+from miniet.cli.html_report import html_option, save_report
+from miniet.cli.reading import give_up
+from miniet.cli.signals import exit_on_signals
+from miniet.client.endpoint import DEFAULT_PORT
+from miniet.compiled import INTERPRETED_VARIABLE
+from miniet.embedded.server import Server
+from miniet.errors import MinietError
+from miniet.server.errors import ConfigError, StartError
+from miniet.server.settings.command_line import QUESTIONS, read_config, split_arguments
+from miniet.server.settings.config import Config
+from miniet.terminal import escape
+
+_KEPT_VARIABLES = {
+    f"ETCDCTL_{name}"
+    for name in ("API", "COMMAND_TIMEOUT", "DEBUG", "DIAL_TIMEOUT", "HEX", "WRITE_OUT")
+}
+"""etcdctl's variables that select neither a server nor a login."""
+_DEFAULT_URLS = {
+    f"http://{host}:{DEFAULT_PORT}"
+    for host in ("localhost", "127.0.0.1", "0.0.0.0", "[::]")
+}
+
+
+class _Command(click.Command):
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        """Keep the words after `--` apart from the server's flags."""
+        end = args.index("--") if "--" in args else len(args)
+        # click would read a flag with one dash, as Go allows it, as short options.
+        flags = (re.sub(r"^-(?=[a-z]{2})", "--", word) for word in args[:end])
+        rest = super().parse_args(ctx, [*flags])
+        ctx.params["program"] = args[end + 1 :]
+        return rest
+
+
+@click.command(
+    "trace",
+    cls=_Command,
+    context_settings={"ignore_unknown_options": True},
+    options_metavar="[OPTIONS] [ETCD FLAGS]",
+)
+@html_option
+@click.argument("flags", nargs=-1, type=click.UNPROCESSED, metavar="[-- COMMAND...]")
+def command(html_path: Path | None, flags: Sequence[str], program: list[str]) -> None:
+    """Trace a throwaway server's memory while COMMAND runs, or until Ctrl-C.
+
+    The server takes the flags of `miniet serve`, and listens on localhost:2379 by
+    default. Without --data-dir, its data is temporary. The exit status is COMMAND's.
+
+    \b
+    miniet trace --html trace.html -- sh load.sh
+    """
+    environment = {
+        name: value
+        for name, value in os.environ.items()
+        if name in INHERITED_VARIABLES or not name.startswith("GRPC_")
+        if name in _KEPT_VARIABLES or not name.startswith("ETCDCTL_")
+    }
+    os.environ[INTERPRETED_VARIABLE] = "1"  # compiled code cannot be traced
+    # A script's background jobs start with SIGINT ignored.
+    signal.signal(signal.SIGINT, signal.default_int_handler)
+    try:
+        config = _config(flags, has_program=bool(program))
+        _check_before_run(config, program, html_path)
+        urls = ",".join(config.listen_client_urls)
+        with (
+            exit_on_signals(),
+            Server(config=config, listen_client_urls=urls, process=True) as etcd,
+        ):
+            if _DEFAULT_URLS.isdisjoint(etcd.client_urls):
+                environment["ETCDCTL_ENDPOINTS"] = etcd.url
+            with etcd.trace_memory() as trace:
+                status = _run(etcd, program, environment)
+            if not etcd._link().call("had_clients"):
+                _report(f"no client connected to {etcd.url}")
+    except (MinietError, OSError, RuntimeError) as error:
+        give_up(error)
+    try:
+        click.echo(trace)
+    finally:  # Ctrl-C also ends the reader of a pipe
+        if html_path:
+            save_report(trace._page(), html_path)
+    raise SystemExit(status)
+
+
+def _run(etcd: Server, program: list[str], environment: dict[str, str]) -> int:
+    if program:
+        _report(f"tracing {etcd.url} while {program[0]} runs")
+        return foreground.run(program, environment, lambda: etcd.is_running)
+    with suppress(KeyboardInterrupt, SystemExit):
+        _report(f"tracing {etcd.url} until Ctrl-C")
+        while etcd.is_running:
+            time.sleep(foreground.POLL_S)
+    return 0
+
+
+def _config(flags: Sequence[str], *, has_program: bool) -> Config:
+    """Read the flags, but no ETCD_* variable: those are meant for another server."""
+    try:
+        pairs = split_arguments(flags)
+    except ConfigError as error:
+        raise ConfigError(f"{error}; usage: miniet trace [FLAGS] -- COMMAND") from None
+    given = dict(pairs)
+    if given.keys() & QUESTIONS:
+        raise ConfigError("for the version, run `miniet --version`")
+    if urls := given.get("listen-client-urls"):
+        pairs.insert(0, ("advertise-client-urls", urls))
+    config, warnings = read_config(pairs, {})
+    if "config-file" in given:  # it may name the directories of a real member
+        config = replace(config, data_dir=given.get("data-dir", ""), wal_dir="")
+    if has_program and len(config.founders) > 1:
+        raise ConfigError(
+            "the command would also change the other members of --initial-cluster; "
+            "remove that flag, or run `miniet trace` without a command"
+        )
+    is_own = config.advertise_client_urls in (None, config.listen_client_urls)
+    if has_program and not is_own:
+        warnings.append(
+            "ignoring --advertise-client-urls, which `etcdctl --cluster` would follow"
+        )
+    for warning in warnings:
+        _report(warning)
+    return (
+        replace(config, advertise_client_urls=None) if has_program or is_own else config
+    )
+
+
+def _check_before_run(config: Config, program: list[str], report: Path | None) -> None:
+    if program and not shutil.which(program[0]):
+        raise StartError(f"{program[0]}: command not found, or not executable")
+    if report:
+        if not find_spec("plotly"):
+            raise StartError("--html needs miniet's `plots` extra: pip install plotly")
+        try:
+            if not report.exists():  # click has checked an existing file
+                report.touch()
+                report.resolve().unlink()
+        except OSError as error:
+            raise StartError(f"cannot write {report}: {error.strerror}") from None
+    # The server also starts without IPv6, but a client may resolve localhost to ::1.
+    for url in map(urlsplit, config.listen_client_urls):
+        try:
+            socket.create_server(("::1", url.port or 0), family=socket.AF_INET6).close()
+        except OSError as error:
+            if error.errno == errno.EADDRINUSE:
+                raise StartError(f"cannot listen on {url.netloc}: {error}") from None
+
+
+def _report(message: str) -> None:
+    click.echo(f"miniet: {escape(message)}", err=True)

@@ -1,0 +1,117 @@
+"""`miniet trace` traces any program, and keeps it away from other servers."""
+
+import os
+import pty
+import re
+import signal
+import socket
+import subprocess
+import sys
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+
+pytestmark = [pytest.mark.traced, pytest.mark.extended]
+
+TRACE = [sys.executable, "-m", "miniet", "trace"]
+FREE_PORT = "--listen-client-urls=http://127.0.0.1:0"
+PUT = """
+import os, sys
+from miniet.client import EtcdClient
+EtcdClient(os.environ["ETCDCTL_ENDPOINTS"]).put("key", bytes(1 << 20))
+print(sys.argv[1:], input())
+sys.exit(7)
+"""
+
+
+@pytest.fixture(autouse=True)
+def _in_tmp_path(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+
+
+def trace(*words, **options):
+    command = [*TRACE, FREE_PORT, *words]
+    return subprocess.run(command, capture_output=True, text=True, **options)
+
+
+@contextmanager
+def tracing(*words, launcher=("setsid",), **options):
+    pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE, "text": True}
+    command = [*launcher, *TRACE, FREE_PORT, *words]
+    with subprocess.Popen(command, **pipes, **options) as process:
+        try:
+            assert "tracing http://127.0.0.1:" in process.stderr.readline()
+            yield process
+        finally:
+            process.kill()
+
+
+def test_failed_command_keeps_its_input_its_status_and_its_trace():
+    done = trace("--html=t.html", "--", sys.executable, "-c", PUT, "-h", input="hi")
+    assert done.returncode == 7, done.stderr
+    assert done.stdout.startswith("['-h'] hi\n")
+    assert re.search(r"raft log +\+1.0 MiB", done.stdout)
+    assert "no client" not in done.stderr
+    assert os.listdir() == ["t.html"]
+
+
+def test_settings_of_another_etcd_reach_neither_the_server_nor_the_command():
+    names = "ETCDCTL_ENDPOINTS ETCDCTL_USER ETCDCTL_DISCOVERY_SRV ETCD_DATA_DIR"
+    inherited = dict.fromkeys(names.split(), "other") | {"ETCDCTL_API": "3"}
+    done = trace("--", "env", env=inherited | {"PATH": os.environ["PATH"]})
+    seen = dict(re.findall(r"(?m)^((?:ETCDCTL|GRPC|MINIET)_\w+)=(.*)", done.stdout))
+    assert f"no client connected to {seen.pop('ETCDCTL_ENDPOINTS')}" in done.stderr
+    assert seen == {"ETCDCTL_API": "3"}
+    assert os.listdir() == []
+
+
+@pytest.mark.parametrize(
+    ("words", "error"),
+    [
+        (["--listen-client-urls=http://127.0.0.1:{port}"], "cannot listen"),
+        (["--html", "missing/t.html"], "cannot write missing/t.html"),
+        (["--", "no-such-program"], "no-such-program: command not found"),
+        (["sh"], "usage: miniet trace [FLAGS] -- COMMAND"),
+    ],
+)
+def test_command_does_not_run_after_an_error(words, error):
+    with socket.create_server(("127.0.0.1", 0)) as taken:
+        words = [word.format(port=taken.getsockname()[1]) for word in words]
+        done = trace(*words, "--", "touch", "ran")
+    assert (done.returncode, os.listdir()) == (2, [])
+    assert error in done.stderr
+
+
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
+def test_signal_gives_the_trace_and_ends_every_process(number):
+    with tracing("--", "sh", "-c", "(sleep 600 & echo $!); exec sleep 600") as process:
+        orphan = int(process.stdout.readline())
+        process.send_signal(number)
+        assert "Python heap" in process.stdout.read()
+        assert process.wait() == 128 + number
+    assert not Path(f"/proc/{orphan}").exists()
+
+
+def test_command_reads_the_terminal_and_handles_its_ctrl_c():
+    script = (
+        "trap 'exit 5' INT; read word </dev/tty; echo $word; while :; do sleep 1; done"
+    )
+    keyboard, terminal = pty.openpty()
+    options = {"launcher": ("setsid", "--ctty"), "stdin": terminal}
+    with tracing("--", "sh", "-c", script, **options) as process:
+        os.write(keyboard, b"typed\n")
+        assert process.stdout.readline() == "typed\n"
+        os.write(keyboard, b"\x03")
+        assert "Python heap" in process.stdout.read()
+        assert process.wait() == 5
+    os.close(keyboard)
+    os.close(terminal)
+
+
+def test_without_a_command_it_traces_until_ctrl_c():
+    with tracing("-data-dir", "data") as process:
+        process.send_signal(signal.SIGINT)
+        assert "Python heap" in process.stdout.read()
+        assert process.wait() == 0
+    assert Path("data/member/wal").is_dir()
