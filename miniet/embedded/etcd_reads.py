@@ -1,6 +1,6 @@
-"""`EtcdReads`: the values that etcd would load for a read, and miniet does not.
+"""`EtcdCosts`: what reads and clients would cost etcd, and do not cost miniet.
 
-A trace of such a read would otherwise make it look cheap. The sizes come from a count
+A trace would otherwise make them look cheap. The sizes of reads come from a count
 and a small sample, which is read without mapping the backend's pages.
 """
 
@@ -10,9 +10,14 @@ from random import Random
 from miniet.backend.extents import Extents
 from miniet.inspection.live_store import record_size
 from miniet.memory.capture import Capture
+from miniet.memory.counts import Counts
 from miniet.mvcc import RangeQuery, SortTarget
 from miniet.mvcc.range_query import passes_filters
 from miniet.mvcc.revision import TOMBSTONE_MARK, revision_key
+from miniet.predict import Profile, profile_of
+from miniet.predict.history import History
+from miniet.predict.live_heap import live_heap
+from miniet.predict.process import stacks
 from miniet.releases import Release
 from miniet.schema import KEY_BUCKET
 from miniet.server.member.bootstrap import BuiltMember
@@ -22,7 +27,7 @@ _NOTICED_BYTES = 2 * MIB
 _SAMPLED_KEYS, _SAMPLED_REVISIONS = 48, 16
 
 
-class EtcdReads:
+class EtcdCosts:
     """Observes a store, and keeps the largest read of each kind.
 
     range_bytes: what etcd would load for one range, if that is far more than it
@@ -74,13 +79,18 @@ class EtcdReads:
         total = sum(weight * self._txn_bytes(extents, main) for main, weight in sample)
         self.history_bytes = max(self.history_bytes, min(total, self._stored_bytes()))
 
-    def notes(self, end: Capture) -> list[str]:
+    def notes(self, start: Capture, busiest: Counts, end: Capture) -> list[str]:
         """Return one line for each cost that miniet has avoided."""
         unread_bytes = end.past.unread_event_bytes if end.past else 0
+        profile = profile_of(end.profile)
+        client_bytes = _client_bytes(busiest, profile) - _client_bytes(
+            start.counts, profile
+        )
         costs = (
             (self.range_bytes, "load {} of values that a range omits"),
             (self.history_bytes, "load {} of history for a watcher"),
             (unread_bytes, "hold {} more for slow watchers"),
+            (client_bytes, "need {} for the connections and watchers"),
         )
         return [
             f"Unlike miniet, etcd {end.profile} would "
@@ -123,3 +133,16 @@ class EtcdReads:
     def _stored_bytes(self) -> int:
         backend = self._backend.statistics()
         return backend.size_in_use_bytes + backend.uncommitted_bytes
+
+
+def _client_bytes(counts: Counts, profile: Profile) -> int:
+    """Predict the heap and the stacks of an etcd that has only these clients."""
+    clients = Counts(
+        connection_count=counts.connection_count,
+        stream_count=counts.stream_count,
+        watcher_count=counts.watcher_count,
+        range_watcher_count=counts.range_watcher_count,
+        watched_key_count=counts.watched_key_count,
+    )
+    heap = live_heap(clients, profile, History(profile)).values()
+    return sum(part.likely for part in (*heap, stacks(clients, profile)))

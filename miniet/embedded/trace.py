@@ -17,7 +17,7 @@ from miniet.memory import stacks
 from miniet.memory.capture import Capture
 from miniet.memory.compare import Growth, compare, line_growth
 from miniet.memory.components import Component
-from miniet.memory.samples import BACKEND_ROWS, HEAP, Samples
+from miniet.memory.samples import BACKEND_ROWS, HEAP, Label, Samples
 from miniet.memory.trace_end import TraceEnd
 from miniet.memory.traced import Traced
 from miniet.memory.turns import TRUNCATION, Turn
@@ -44,7 +44,6 @@ _UNCERTAIN_BYTES = 32 * KIB
 """Older objects that the server replaces can look like this much growth."""
 _NOTICED_BYTES = 256 * KIB
 """A component of this size gets a row, however large the others are."""
-_LEGEND_LINES_MAX = 35
 _ESTIMATE_NOTE = (
     "tracemalloc cannot see frees of memory that is older than the tracing. To measure "
     "them, call set_tracing(True) before writing."
@@ -68,7 +67,7 @@ class MemoryTrace:
         self._end: TraceEnd | None = None
         self._highest: stacks.Lines = {}
         self._samples = Samples()
-        self._turns: dict[str, Turn] = {}
+        self._turns: dict[Label, Turn] = {}
         self._server_notes: list[str] = []
         # Set while the block runs.
         self._block: Block | None = None
@@ -178,7 +177,9 @@ class MemoryTrace:
         if self._end is None:
             return "<MemoryTrace, incomplete>"
         table = self._table(is_ascii=trace_table.needs_ascii())
-        return trace_table.write(table, [*self._legend(), *self._notes()])
+        return trace_table.write(
+            table, [*trace_table.legend(self._turns), *self._notes()]
+        )
 
     def _repr_html_(self) -> str | None:
         if self._end is None:
@@ -256,13 +257,6 @@ class MemoryTrace:
     @property
     def _is_near_zero(self) -> bool:
         return bool(self.estimated) and abs(self.total_bytes) < _UNCERTAIN_BYTES
-
-    def _legend(self) -> list[str]:
-        lines = [f"{t.symbol}: {t.describe(label)}" for label, t in self._turns.items()]
-        more_count = len(lines) - _LEGEND_LINES_MAX
-        if more_count > 0:
-            lines[-more_count:] = [f"{more_count:,} more marks are in trace.timeline."]
-        return lines
 
     def _notes(self) -> list[str]:
         notes, points = [], self._samples.all

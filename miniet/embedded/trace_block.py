@@ -9,12 +9,14 @@ from importlib import import_module
 from typing import TYPE_CHECKING
 
 from miniet import steps
-from miniet.embedded.etcd_reads import EtcdReads
+from miniet.embedded.etcd_reads import EtcdCosts
 from miniet.embedded.trace import MemoryTrace
 from miniet.errors import RequestError
 from miniet.memory.process import read_mapped_bytes
 from miniet.memory.sampler import TICK_S, Sampler
+from miniet.memory.samples import Label
 from miniet.memory.trace_end import TraceEnd
+from miniet.memory.turns import BACKUP, SNAPSHOT_SEND
 from miniet.server.member.tracing import LATE_IMPORTS
 from miniet.server.rpc.statistics import ServerStatistics
 from miniet.server.rpc.workers import in_thread
@@ -73,7 +75,10 @@ class Block:
         self._server, self._member = server, server._member
         self._driver, self._holds = server._driver, server._faults.holds
         self._loop = asyncio.get_running_loop()
-        self._reads = EtcdReads(self._member, server.config.release)
+        self._costs = EtcdCosts(self._member, server.config.release)
+        methods = self._member.call_metrics.methods
+        self._backups = next(each for each in methods if each.method == "Snapshot")
+        self._revoked_before = self._member.engine.lessor.revoked_total
         self._lagged_at: list[str] = []
 
     async def begin(self, hooks: ExitStack) -> MemoryTrace:
@@ -86,14 +91,15 @@ class Block:
         hooks.callback(asyncio.create_task(self._tick()).cancel)
         steps.add_observer(self._sampler.check)
         hooks.callback(steps.remove_observer, self._sampler.check)
-        self._member.engine.store.read_observers.append(self._reads)
-        hooks.callback(self._member.engine.store.read_observers.remove, self._reads)
+        self._member.engine.store.read_observers.append(self._costs)
+        hooks.callback(self._member.engine.store.read_observers.remove, self._costs)
         return self._trace
 
     async def end(self, wait_s_max: float) -> None:
         """Measure the end, and complete the trace."""
         trace, sampler = self._trace, self._sampler
         await self.settle("the end", wait_s_max)
+        sampler.tick()
         self._hooks.close()
         end_s, end = sampler.elapsed_s(), await self._read_end()
         before, after = trace._start.sizes.traced, end.sizes.traced
@@ -104,7 +110,9 @@ class Block:
         sampler.add_capture(end.sizes, end_s)
         trace._end, trace._highest = end, sampler.peak.lines()
         trace._samples, trace._turns = sampler.samples, sampler.turns.by_label
-        trace._server_notes = self._reads.notes(end.sizes)
+        trace._server_notes = self._costs.notes(
+            trace._start.sizes, sampler.busiest, end.sizes
+        )
         trace._server_notes += [
             f"At {moment}, the member had not caught up with its leader or finished "
             "compacting, so it may hold memory that it frees later."
@@ -119,7 +127,7 @@ class Block:
         self._check_running()
         self._holds.commit()
         _collect_garbage()
-        return self._sampler.mark(label)
+        return self._sampler.mark(Label(label, is_own=True))
 
     async def settle_and_mark(self, label: str) -> dict[str, int]:
         """Wait for the member, and then `mark`."""
@@ -187,7 +195,17 @@ class Block:
             engine.store.compact_revision,
             engine.store.finished_compact_revision,
             self._member.call_metrics.response_in_flight_bytes // MIB,
+            self._backups.started,
+            # The first revocation, and ever fewer of the later ones.
+            (engine.lessor.revoked_total - self._revoked_before).bit_length(),
         )
+
+    def spans(self) -> set[Label]:
+        is_open = {
+            BACKUP: self._backups.started > sum(self._backups.handled),
+            SNAPSHOT_SEND: self._member.engine.is_log_held,
+        }
+        return {label for label in is_open if is_open[label]}
 
     def connection_count(self) -> int:
         return len(self._server._grpc.clients.connections())

@@ -1,12 +1,12 @@
 """The text of a trace: each row's shape over time, and the marks below the shapes."""
 
 import sys
-from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from string import ascii_lowercase, ascii_uppercase
 from textwrap import wrap
 
-from miniet.memory.samples import Sample, Samples
+from miniet.memory.samples import Label, Sample, Samples
 from miniet.memory.turns import Turn
 from miniet.terminal import escape
 
@@ -26,7 +26,11 @@ class Row:
 
 
 def cells(
-    rows: Sequence[Row], samples: Samples, turns: Mapping[str, Turn], *, is_ascii: bool
+    rows: Sequence[Row],
+    samples: Samples,
+    turns: Mapping[Label, Turn],
+    *,
+    is_ascii: bool,
 ) -> list[tuple[str, str, str, str]]:
     """Return the header, the rows, and the marks as a last row."""
     points = samples.all
@@ -36,6 +40,15 @@ def cells(
         *((r.name, r.growth, r.maximum, _shape(points, r.sizes, bars)) for r in rows),
     ]
     return [*table, ("marks", "", "", _marks(points, turns))] if turns else table
+
+
+def legend(turns: Mapping[Label, Turn]) -> list[str]:
+    """Return a line for each mark, in the order of their first occurrence."""
+    symbols = _symbols(turns)
+    lines = [f"{symbols[label]}: {turns[label].describe(label)}" for label in symbols]
+    if more_count := len(turns) - len(symbols):
+        lines.append(f"{more_count:,} more of your marks are in trace.timeline.")
+    return lines
 
 
 def write(table: Sequence[Sequence[str]], notes: Sequence[str]) -> str:
@@ -82,20 +95,29 @@ def _shape(points: Sequence[Sample], sizes: Sequence[int], bars: str) -> str:
     return shape
 
 
-def _marks(points: Sequence[Sample], turns: Mapping[str, Turn]) -> str:
-    """Put each mark's symbol in its column or a free one nearby, rare marks first."""
-    wanted: dict[str, list[int]] = {label: [] for label in turns}
-    for place, point in zip(_places(points), points, strict=True):
-        for label in point.marks:
-            if place not in wanted[label]:
-                wanted[label].append(place)
-    line, shown = [" "] * _SHAPE_WIDTH, Counter[str]()
-    for label in sorted(wanted, key=lambda label: len(wanted[label])):
-        for place in wanted[label]:
-            # Only a mark that would otherwise be missing may move.
-            shifts = (0,) if shown[label] else (0, 1, -1, 2, -2)
-            near = (place + n for n in shifts if 0 <= place + n < _SHAPE_WIDTH)
-            if (free := next((n for n in near if line[n] == " "), None)) is not None:
-                line[free] = turns[label].symbol
-                shown[label] += 1
-    return "".join(line)
+def _symbols(turns: Mapping[Label, Turn]) -> dict[Label, str]:
+    """Number the server's marks, and give capitals to as many of the user's as fit."""
+    servers = [label for label in turns if not label.is_own]
+    own = [label for label in turns if label.is_own][: _SHAPE_WIDTH - len(servers)]
+    symbols = dict(zip(servers, f"123456789{ascii_lowercase}", strict=False))
+    symbols |= zip(own, ascii_uppercase, strict=False)
+    return {label: symbols[label] for label in turns if label in symbols}
+
+
+def _marks(points: Sequence[Sample], turns: Mapping[Label, Turn]) -> str:
+    """Put the symbols in order, near their columns; only repeats may be left out."""
+    symbols = _symbols(turns)
+    wanted = dict.fromkeys(
+        (place, symbols[label])
+        for place, point in zip(_places(points), points, strict=True)
+        for label in point.marks
+        if label in symbols
+    )
+    line, missing = "", set(symbols.values())
+    for place, symbol in wanted:
+        has_room = len(line.replace(" ", "")) + len(missing) < _SHAPE_WIDTH
+        if symbol in missing or (has_room and len(line) <= place + 2):
+            line = line.ljust(place) + symbol
+            missing.discard(symbol)
+    # Marks that crowd at the end move left, into the nearest gaps.
+    return "".join(line.rsplit(" ", max(len(line) - _SHAPE_WIDTH, 0)))

@@ -85,7 +85,7 @@ class Lessor:
         """The store that deletes the keys; set it before the first `revoke`."""
 
         self._granted_total = 0
-        self._revoked_total = 0
+        self.revoked_total = 0
         self._renewed_total = 0
         self._expired_total = 0
         self._is_primary = False
@@ -196,7 +196,7 @@ class Lessor:
                 self.detach(lease_id, key)
         del self._leases[lease_id]
         self._store.delete(lease_id)
-        self._revoked_total += 1
+        self.revoked_total += 1
         if self._is_primary and lease.has_expired(self._now_s()):
             self._expired_total += 1
 
@@ -471,7 +471,7 @@ class Lessor:
             heap_element_count=len(self._notifier),
             checkpoint_element_count=len(self._checkpoint_heap),
             granted_total=self._granted_total,
-            revoked_total=self._revoked_total,
+            revoked_total=self.revoked_total,
             renewed_total=self._renewed_total,
             expired_total=self._expired_total,
         )

@@ -23,7 +23,16 @@ from miniet.memory.components import Component
 from miniet.memory.counts import Counts
 from miniet.memory.estimate import estimated_bytes
 from miniet.memory.peak import Peak, Sizes, Walk
-from miniet.memory.samples import FILE, HEAP, HEAP_ROWS, IN_USE, MAPPED, Sample, Samples
+from miniet.memory.samples import (
+    FILE,
+    HEAP,
+    HEAP_ROWS,
+    IN_USE,
+    MAPPED,
+    Label,
+    Sample,
+    Samples,
+)
 from miniet.memory.turns import Turns
 from miniet.units import KIB
 
@@ -54,6 +63,10 @@ class Sampled(Protocol):
 
     def pulse(self) -> object:
         """Return a very cheap value that changes with each event."""
+        ...
+
+    def spans(self) -> set[Label]:
+        """Return the lasting marks that are in progress; see `Turns.step`."""
         ...
 
     def connection_count(self) -> int:
@@ -88,6 +101,8 @@ class Sampler:
         self._server, self._start = server, start
         self._thread, self._began_s = get_ident(), monotonic()
         self._paused_s = self._spent_s = 0.0
+        self.busiest = start.counts
+        """The counts of the sample with the most connections and watchers."""
         self._sampling = Lock()
         self._step_bytes, self._pulse = _STEP_BYTES, server.pulse()
         self._older = untraced_bytes(start)
@@ -135,7 +150,7 @@ class Sampler:
         traced_bytes, step = tracemalloc.get_traced_memory()[0], self._step_bytes
         self._low_bytes, self._high_bytes = traced_bytes - step, traced_bytes + step
 
-    def mark(self, label: str) -> dict[str, int]:
+    def mark(self, label: Label) -> dict[str, int]:
         """Measure now, label the sample, and return its sizes."""
         with self._sampling:
             self._mapped_state = ()
@@ -178,6 +193,7 @@ class Sampler:
         if statistics is None or not tracemalloc.is_tracing():
             return
         counts = Counts.of(statistics, connection_count=self._server.connection_count())
+        self.busiest = max(self.busiest, counts, key=_client_count)
         last_pulse, self._pulse = self._pulse, self._server.pulse()
         self._read_mapped(statistics)
         estimate = estimated_bytes(counts)
@@ -265,8 +281,12 @@ class Sampler:
         ]
         step_bytes = round(_STEP_SHARE * min(moved, default=0))
         self._step_bytes = min(max(step_bytes, _STEP_BYTES), _STEP_BYTES_MAX)
-        sample.marks = self.turns.step(statistics, changes)
+        sample.marks = self.turns.step(statistics, changes, self._server.spans())
         self.samples.add(sample)
+
+
+def _client_count(counts: Counts) -> int:
+    return counts.connection_count + counts.stream_count + counts.watcher_count
 
 
 def _unexplained_bytes(estimate: Sizes) -> int:

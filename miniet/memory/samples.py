@@ -7,7 +7,7 @@ and cannot afford a capture for every point.
 from collections import Counter
 from dataclasses import dataclass, field
 from itertools import groupby
-from typing import Any
+from typing import Any, NamedTuple
 
 from miniet.memory.components import Component
 
@@ -19,7 +19,14 @@ HEAP_ROWS = tuple(component.label for component in Component)
 
 COUNT_MAX = 600
 _INTERVAL_COUNT = 64
-_STAGES_MAX = 100
+_STAGES_MAX = 200
+
+
+class Label(NamedTuple):
+    """The name of a mark. The user's marks never count as the server's."""
+
+    text: str
+    is_own: bool = False
 
 
 @dataclass(slots=True)
@@ -32,7 +39,7 @@ class Sample:
     """Bytes by row. `MAPPED` is missing if the operating system does not report it."""
     is_measured: bool
     """False if the heap's rows continue an earlier measurement by the counts."""
-    marks: Counter[str] = field(default_factory=Counter)
+    marks: Counter[Label] = field(default_factory=Counter)
     """What happened since the sample before, and how often."""
     is_stage: bool = False
     """Whether the user asked for it with `MemoryTrace.mark`."""
@@ -69,7 +76,7 @@ class Samples:
             "time_s": [sample.time_s for sample in self.all],
             **{row: self.series(row) for row in self.all[0].sizes},
             "is_measured": [sample.is_measured for sample in self.all],
-            "mark": ["; ".join(sample.marks) for sample in self.all],
+            "mark": ["; ".join(m.text for m in each.marks) for each in self.all],
         }
 
     def _thin(self, *, merges_all: bool) -> None:
@@ -91,12 +98,12 @@ class Samples:
 
     def _merge_marks(self, places: list[int], merges_all: bool) -> list[int]:
         """Move repeated marks, or all, to the first; return who still has marks."""
-        firsts: dict[str, Sample] = {}
+        firsts: dict[Label | None, Sample] = {}
         for place in places:
             sample = self.all[place]
             marks, sample.marks = sample.marks, Counter()
             for label, count in marks.items():
-                first = firsts.setdefault("" if merges_all else label, sample)
+                first = firsts.setdefault(None if merges_all else label, sample)
                 first.marks[label] += count
             sample.is_stage &= bool(sample.marks)
         return [place for place in places if self.all[place].marks]

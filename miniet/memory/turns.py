@@ -1,25 +1,31 @@
 """`Turns`: name the events that turn a memory curve, and add up what each freed."""
 
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Mapping, Set
 from dataclasses import dataclass, field
 from typing import Any
 
 from miniet.memory.components import Component
-from miniet.memory.samples import FILE, IN_USE
+from miniet.memory.samples import FILE, IN_USE, Label
 from miniet.units import KIB, MIB, signed_size, size
 
-TRUNCATION = "log truncation"
-COMPACTION = "compaction"
-DEFRAGMENTATION = "defragmentation"
-EXPIRY = "lease expiry"
-REVOCATION = "lease revocation"
-BEHIND = "watcher falls behind"
-CAUGHT_UP = "watcher catches up"
-CLOSE = "watcher closes"
-RESPONSE = "large response"
+TRUNCATION = Label("log truncation")
+COMPACTION = Label("compaction")
+DEFRAGMENTATION = Label("defragmentation")
+EXPIRY = Label("lease expiry")
+REVOCATION = Label("lease revocation")
+BEHIND = Label("watcher falls behind")
+CAUGHT_UP = Label("watcher catches up")
+CLOSE = Label("watcher closes")
+RESPONSE = Label("large response")
+BACKUP = Label("backup begins")
+SNAPSHOT_SEND = Label("snapshot send holds the log")
 
-_SYMBOLS = "123456789abcdefghijklmnopqrstuvwxyz*"
+# For each mark that lasts: the mark of its end, and the row that cannot shrink before.
+_SPANS = {
+    BACKUP: (Label("backup ends"), FILE),
+    SNAPSHOT_SEND: (Label("snapshot send releases the log"), Component.RAFT.label),
+}
 _LARGE_BYTES = MIB
 _BEHIND_BYTES = 512 * KIB
 
@@ -28,25 +34,27 @@ _BEHIND_BYTES = 512 * KIB
 class Turn:
     """All occurrences of one mark."""
 
-    symbol: str
-    """The character that stands for it in charts."""
     count: int = 0
     changes: Counter[str] = field(default_factory=Counter)
     """The change in bytes that it caused, by row; negative for freed memory."""
     size_bytes_max: int = 0
-    """The most bytes of responses that were in flight, or of events that waited."""
+    """The most bytes that requests and their responses, or waiting events, took."""
 
-    def describe(self, label: str) -> str:
+    def title(self, label: Label) -> str:
+        """Return the label and the count."""
+        return f"{label.text} x{self.count:,}" if self.count > 1 else label.text
+
+    def describe(self, label: Label) -> str:
         """Return the label, the count and what the mark did."""
-        effects = [
-            f"{row} {signed_size(change)}"
-            for row, change in self.changes.items()
-            if change <= -KIB
-        ]
+        effects = ["your mark"] if label.is_own else []
+        for row, change in self.changes.items():
+            if label in _SPANS and change >= KIB:
+                effects.append(f"{row} {signed_size(change)} meanwhile")
+            elif change <= -KIB:
+                effects.append(f"{row} {signed_size(change)}")
         if self.size_bytes_max:
             effects.append(f"up to {size(self.size_bytes_max)} held at once")
-        count = f" x{self.count:,}" if self.count > 1 else ""
-        return f"{label}{count} ({', '.join(effects)})" if effects else label + count
+        return self.title(label) + (f" ({', '.join(effects)})" if effects else "")
 
 
 class Turns:
@@ -56,48 +64,66 @@ class Turns:
     """
 
     def __init__(self, statistics: Any) -> None:
-        self.by_label: dict[str, Turn] = {}
+        self.by_label: dict[Label, Turn] = {}
         self._last = statistics
         self._is_behind = False
+        self._spans: Set[Label] = frozenset()
+        self._request_bytes = self._request_bytes_max = 0
         self._delivered_bytes = 0  # of the backlog of a watcher that is still behind
 
-    def add(self, label: str, count: int = 1) -> None:
+    def add(self, label: Label, count: int = 1) -> None:
         """Count occurrences of a mark."""
-        symbol = _SYMBOLS[min(len(self.by_label), len(_SYMBOLS) - 1)]
-        self.by_label.setdefault(label, Turn(symbol)).count += count
+        self.by_label.setdefault(label, Turn()).count += count
 
-    def step(self, now: Any, changes: Mapping[str, int]) -> Counter[str]:
-        """Return the marks since the last step, given each row's change in bytes."""
+    def step(
+        self, now: Any, changes: Mapping[str, int], spans: Set[Label]
+    ) -> Counter[Label]:
+        """Return the marks since the last step, in their likely order.
+
+        Args:
+            changes: each row's change in bytes.
+            spans: `BACKUP` and `SNAPSHOT_SEND`, if they are in progress.
+        """
         last, self._last = self._last, now
         expired = now.lease.expired_total - last.lease.expired_total
         revoked = now.lease.revoked_total - last.lease.revoked_total
         response_bytes = now.requests.response_in_flight_bytes
         # The first truncation often drops only the entry of the member's startup.
         first_index = max(last.raft.storage.first_index, 2)
+        closed = last.watch.watcher_count - now.watch.watcher_count
+        # The events that cause a sample come last.
         counts = {
-            TRUNCATION: now.raft.storage.first_index > first_index,
-            COMPACTION: now.store.compact_revision > last.store.compact_revision,
+            **dict.fromkeys(self._step_backlog(now.watch, closed > 0), 1),
+            CLOSE: closed,
+            **{_SPANS[label][0]: 1 for label in self._spans - spans},
             DEFRAGMENTATION: now.backend.defragment_count
             - last.backend.defragment_count,
             EXPIRY: expired,
             REVOCATION: revoked - expired,
-            CLOSE: last.watch.watcher_count - now.watch.watcher_count,
+            **dict.fromkeys(spans - self._spans, 1),
+            TRUNCATION: now.raft.storage.first_index > first_index,
+            COMPACTION: now.store.compact_revision > last.store.compact_revision,
             RESPONSE: response_bytes - last.requests.response_in_flight_bytes
             >= _LARGE_BYTES,
         }
         marks = Counter({label: int(n) for label, n in counts.items() if n > 0})
-        for label in self._step_backlog(now.watch, CLOSE in marks):
-            marks[label] = 1
         for label, count in marks.items():
             self.add(label, count)
         is_compacting = last.store.compaction_count or COMPACTION in marks
         if marks or is_compacting or self._is_behind or changes[IN_USE] < 0:
             self._attribute(marks, changes, bool(is_compacting))
-        self._note_size(RESPONSE, response_bytes)
+        for label in self._spans:
+            row = _SPANS[label][1]
+            self.by_label[label].changes[row] += max(changes[row], 0)
+        self._spans = spans
+        # The counts lack the responses that are still being built.
+        self._request_bytes += changes[Component.SERVER.label]
+        self._request_bytes_max = max(self._request_bytes_max, self._request_bytes)
+        self._note_size(RESPONSE, self._request_bytes_max)
         self._note_size(BEHIND, now.watch.held_event_bytes)
         return marks
 
-    def _step_backlog(self, watch: Any, has_closed: bool) -> list[str]:
+    def _step_backlog(self, watch: Any, has_closed: bool) -> list[Label]:
         if not self._is_behind:
             # A single large event is no backlog.
             is_large = watch.held_event_bytes >= _BEHIND_BYTES
@@ -110,9 +136,9 @@ class Turns:
         return []
 
     def _attribute(
-        self, marks: Counter[str], changes: Mapping[str, int], is_compacting: bool
+        self, marks: Counter[Label], changes: Mapping[str, int], is_compacting: bool
     ) -> None:
-        def credit(label: str, row: str, change_bytes: int | None = None) -> None:
+        def credit(label: Label, row: str, change_bytes: int | None = None) -> None:
             if turn := self.by_label.get(label):
                 turn.changes[row] += (
                     changes[row] if change_bytes is None else change_bytes
@@ -138,6 +164,6 @@ class Turns:
                 credit(CAUGHT_UP, watchers, self._delivered_bytes)
             self._delivered_bytes = 0
 
-    def _note_size(self, label: str, size_bytes: int) -> None:
+    def _note_size(self, label: Label, size_bytes: int) -> None:
         if turn := self.by_label.get(label):
             turn.size_bytes_max = max(turn.size_bytes_max, size_bytes)

@@ -45,8 +45,8 @@ PART_OF = {
 """Each component borrows the colour of a part of the ledger."""
 
 LINE_STYLES = {
-    "backend size": ("#5C6675", "solid"),
-    "backend size in use": ("#882255", "dash"),
+    "backend size": ("#737F91", "solid"),
+    "backend size in use": ("#C2478C", "dash"),
     "mapped backend": (COLOURS[Part.MAPPED_FILE], "area"),
 }
 """How a trace draws the backend's three sizes."""

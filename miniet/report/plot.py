@@ -134,7 +134,7 @@ def trace_png(samples: Samples) -> bytes:
         marks: dict[str, list[float]] = {}
         for sample in samples.all:
             for label in sample.marks:
-                marks.setdefault(label, []).append(sample.time_s)
+                marks.setdefault(label.text, []).append(sample.time_s)
         named = [*marks.items()][:_MARKS_MAX]
         levels = _mark_stages(heap, [(at[0], escape(label)) for label, at in named])
         canvas.set_figheight(canvas.get_figheight() + 0.15 * levels)

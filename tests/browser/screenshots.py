@@ -7,18 +7,16 @@ The page uses the font Inter if it is installed (Debian: fonts-inter).
 """
 
 import shutil
+import subprocess
 import sys
-import time
 from io import BytesIO
 from pathlib import Path
+from tempfile import TemporaryDirectory
 
 from PIL import Image
 from playwright.sync_api import sync_playwright
 
-import miniet
-from miniet.client import SlowClient
 from miniet.explore.lessons import LESSONS
-from miniet.report import plot
 from tests.browser.conftest import OFFLINE_FLAGS
 from tests.browser.explorer_page import DESKTOP, PHONE, ExplorerPage
 from tests.support.view import viewing
@@ -44,25 +42,15 @@ def take_pictures(browser, url):
         image.quantize(256, Image.Quantize.MAXCOVERAGE).save(DOCS / name, optimize=True)
 
 
-def draw_timeline():
-    with miniet.Server(snapshot_catchup_entries=1) as etcd:
-        client = etcd.client()
-        with SlowClient(etcd.endpoint) as slow, etcd.trace_memory() as trace:
-            for _ in range(100):
-                revision = client.put("key", bytes(200_000))
-            time.sleep(0.3)
-            client.compact(revision)
-            time.sleep(0.3)
-            client.defragment()
-            time.sleep(0.3)
-            with slow.watch("/app/", prefix=True):
-                for n in range(60):
-                    client.put(f"/app/{n}", bytes(200_000))
-                time.sleep(0.2)
-            time.sleep(0.4)
-            client.range("/app/", prefix=True)
-            time.sleep(0.4)
-    (DOCS / "timeline.png").write_bytes(plot.trace_png(trace._samples))
+def draw_timeline(browser):
+    with TemporaryDirectory() as directory:
+        report = Path(directory, "demo.html")
+        subprocess.run(
+            [sys.executable, "-m", "miniet", "demo", "--html", report], check=True
+        )
+        page = browser.new_page(viewport=DESKTOP, device_scale_factor=1.5)
+        page.goto(report.as_uri())
+        page.locator("#chart").screenshot(path=DOCS / "timeline.png")
 
 
 def take_lessons(browser, url, directory):
@@ -87,7 +75,7 @@ def main():
             take_lessons(browser, url, Path(sys.argv[1]))
         else:
             take_pictures(browser, url)
-            draw_timeline()
+            draw_timeline(browser)
 
 
 if __name__ == "__main__":

@@ -2,6 +2,7 @@
 
 import re
 from dataclasses import replace
+from itertools import combinations
 
 import pytest
 from click.testing import CliRunner
@@ -65,6 +66,34 @@ def test_trace_report_opens_with_a_chart_that_zooms(page, tmp_path):
     page.mouse.move(chart["x"] + 0.6 * chart["width"], y, steps=5)
     page.mouse.up()
     page.wait_for_function(f"{span} < {whole_s / 2}")
+
+
+def test_crowded_marks_appear_on_zoom_and_a_small_row_can_fill_the_chart(
+    page, tmp_path
+):
+    with miniet.Server(process=True) as etcd, etcd.trace_memory() as trace:
+        for n in range(40):
+            size = 1_000_000 if n == 23 else 10
+            etcd.client().put("key", bytes(size), lease=etcd.client().lease(600))
+            trace.mark(f"the end of stage number {n}")
+    trace.save_report(tmp_path / "trace.html")
+    page.goto((tmp_path / "trace.html").as_uri())
+    labels = page.locator("#chart .annotation-text")
+    expect(labels.get_by_text("number 23")).to_be_visible()
+    boxes = [label.bounding_box() for label in labels.all()]
+    for a, b in combinations(sorted(boxes, key=lambda box: box["x"]), 2):
+        assert a["x"] + a["width"] <= b["x"] or abs(a["y"] - b["y"]) >= a["height"]
+
+    shown = ["", *labels.all_text_contents()]
+    marks = zip(trace.timeline["mark"], trace.timeline["time_s"], strict=True)
+    hidden, time_s = next(mark for mark in marks if mark[0] not in shown)
+    zoom = {"xaxis.range": [time_s - 0.005, time_s + 0.005]}
+    page.evaluate("zoom => { Plotly.relayout('chart', zoom) }", zoom)
+    expect(labels.get_by_text(hidden, exact=True)).to_be_visible()
+
+    page.get_by_role("button", name="leases").click()
+    top_kib = page.evaluate("byId('chart').layout.yaxis.range[1]")
+    assert top_kib * 1024 == pytest.approx(max(trace.timeline["leases"]), rel=0.1)
 
 
 def test_source_text_of_a_capture_is_not_markup(page, tmp_path):

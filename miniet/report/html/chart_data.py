@@ -51,14 +51,18 @@ def track_json(track: Track) -> dict[str, Any]:
         "name": escape(track.name),
         "summary": timeline.summary,
         "isRelative": bool(track.milestones or track.lines),
-        "opensAtPeak": bool(track.lines)
-        or any(event.kind in _INCIDENTS for event in timeline.events),
+        "opensAtPeak": any(event.kind in _INCIDENTS for event in timeline.events),
         "lines": [
             {"name": name, "sizes": sizes, "style": LINE_STYLES[name]}
             for name, sizes in track.lines.items()
         ],
         "marks": [
-            {"glyph": mark.symbol, "text": escape(mark.text), "points": mark.points}
+            {
+                "label": escape(mark.label),
+                "isOwn": mark.is_own,
+                "text": escape(mark.text),
+                "points": mark.points,
+            }
             for mark in track.marks
         ],
         "points": [

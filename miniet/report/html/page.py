@@ -36,8 +36,10 @@ class Milestone:
 class Mark:
     """Something that happened in a trace, once or repeatedly."""
 
-    symbol: str
+    label: str
     text: str
+    """The label, and what the mark did."""
+    is_own: bool
     points: Sequence[int]
     """Indexes of the timeline's points."""
 
@@ -57,6 +59,7 @@ class Track:
     lines: Mapping[str, Sequence[int]] = field(default_factory=dict)
     """A trace's sizes that are not part of the stack, with a value for each point."""
     marks: Sequence[Mark] = ()
+    """The largest effect comes first."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

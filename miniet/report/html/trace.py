@@ -7,7 +7,7 @@ from miniet.doctor.ledger import Ledger
 from miniet.doctor.parts import Entry, Method
 from miniet.doctor.timeline import Point, Timeline
 from miniet.memory.components import Component
-from miniet.memory.samples import BACKEND_ROWS, Sample, Samples
+from miniet.memory.samples import BACKEND_ROWS, Label, Sample, Samples
 from miniet.memory.turns import Turn
 from miniet.report.html.page import Mark, Page, Track
 from miniet.report.palette import PART_OF
@@ -17,7 +17,7 @@ from miniet.report.sheet import Column, Sheet
 def with_timeline(
     diff: Page,
     samples: Samples,
-    turns: Mapping[str, Turn],
+    turns: Mapping[Label, Turn],
     table: Sequence[Sequence[str]],
     notes: Sequence[str],
 ) -> Page:
@@ -34,11 +34,12 @@ def with_timeline(
         lines={r: samples.series(r) for r in BACKEND_ROWS if r in samples.all[0].sizes},
         marks=[
             Mark(
-                turn.symbol,
-                turn.describe(label),
+                turns[label].title(label),
+                turns[label].describe(label),
+                label.is_own,
                 [n for n, each in enumerate(samples.all) if label in each.marks],
             )
-            for label, turn in turns.items()
+            for label in _by_effect(samples, turns)
         ],
     )
     header, *rows = (row[:-1] for row in table if row[1])  # the chart has the shapes
@@ -48,9 +49,26 @@ def with_timeline(
         diff,
         headline=f"Memory trace of {samples.all[-1].time_s:,.1f} s",
         tracks=[track],
-        part_labels={part: component.label for component, part in PART_OF.items()},
+        part_labels={part: component.label for component, part in PART_OF.items()}
+        | {PART_OF[Component.BACKEND]: "backend's Python objects"},
         details=[sheet, *diff.details],
     )
+
+
+def _by_effect(samples: Samples, turns: Mapping[Label, Turn]) -> list[Label]:
+    """Sort the marks; that of a user has the effect of the stage before it."""
+    effects = {
+        label: max([turn.size_bytes_max, *map(abs, turn.changes.values())])
+        for label, turn in turns.items()
+    }
+    last = samples.all[0].sizes
+    for sample in samples.all:
+        for label in sample.marks:
+            if label.is_own:
+                changes = (abs(n - last.get(row, 0)) for row, n in sample.sizes.items())
+                effects[label] += max(changes)
+                last = sample.sizes
+    return sorted(turns, key=effects.__getitem__, reverse=True)
 
 
 def _ledger(sample: Sample) -> Ledger:

@@ -33,7 +33,7 @@ def write_page(page: Page, *, is_served: bool = False, refresh_s: float = 0) -> 
         is_served: add the what-if form, which calls the server of `miniet view`.
         refresh_s: how often a served page fetches `page_update`; 0 for never.
     """
-    names = ["common.js", "ledger.js", "timeline.js", "report.js"]
+    names = ["common.js", "ledger.js", "timeline.js", "trace.js", "report.js"]
     if page.flames:
         names.append("flame.js")
     if is_served:

@@ -1,5 +1,7 @@
 """A trace says that etcd would load more values exactly where a real etcd does."""
 
+import re
+from contextlib import ExitStack, contextmanager
 from urllib.request import urlopen
 
 import pytest
@@ -71,3 +73,38 @@ def test_trace_names_the_ranges_that_load_all_values(release, tmp_path):
                 named.add(name)
     assert "newest ten" in loaded
     assert named == loaded
+
+
+def live_bytes(etcd):
+    for _ in range(2):  # the second collection empties Go's pools
+        with urlopen(f"{etcd.client_url}/debug/pprof/heap?debug=1&gc=1") as page:
+            sizes = re.findall(rb"# (?:HeapAlloc|Stack) = (\d+)", page.read())
+    return sum(map(int, sizes))
+
+
+@contextmanager
+def watching_clients(url):
+    with ExitStack() as stack:
+        for n in range(100):
+            client = stack.enter_context(EtcdClient(url))
+            stack.enter_context(client.watch(f"/agents/{n}"))
+        yield
+
+
+@pytest.mark.etcd
+@pytest.mark.traced
+def test_trace_gives_etcds_size_of_clients_that_have_left_again(tmp_path):
+    if (binary := find_binary("etcd", "3.6")) is None:
+        pytest.skip("etcd 3.6 is not installed")
+    with RealEtcd(tmp_path / "data", "--enable-pprof", binary=binary) as real:
+        before = live_bytes(real)
+        with watching_clients(real.client_url):
+            grown = live_bytes(real) - before
+    with (
+        miniet.Server(process=True) as etcd,
+        etcd.trace_memory() as trace,
+        watching_clients(etcd.url),
+    ):
+        pass
+    noted_mib = float(re.search(r"would need about ([\d.]+)\sMiB", str(trace))[1])
+    assert noted_mib * 2**20 == pytest.approx(grown, rel=0.4)

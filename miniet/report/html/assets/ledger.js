@@ -86,7 +86,10 @@ function showTotals(track, point) {
 function showLedger(track, selected) {
   const point = drawn(selected);
   const scale = Math.max(1, point.limit ?? 0, ...report.tracks.map(({ points }) => drawn(peakOf(points)).total));
-  const parts = visibleParts(track.points.map(drawn), track.isRelative ? drawn(peakOf(track.points)).total : 0);
+  const isTrace = track.lines.length > 0;
+  const parts = isTrace
+    ? report.parts.filter((part) => track.points.some((each) => bytesOf(each, part)))
+    : visibleParts(track.points.map(drawn), track.isRelative ? drawn(peakOf(track.points)).total : 0);
   const largest = Math.max(1, ...parts.map((part) => bytesOf(point, part)));
   const amounts = (bytes) => [
     cell("size", bytes ? size(bytes) : "–"),
@@ -94,7 +97,7 @@ function showLedger(track, selected) {
   ];
   const rows = parts.map((part) => {
     const source = point.parts[part.id]?.slice(1).filter(Boolean).join(": ") ?? "";
-    const startsOverhead = part === parts.find(({ isLive }) => !isLive);
+    const startsOverhead = !isTrace && part === parts.find(({ isLive }) => !isLive);
     return element(
       "tr",
       { className: startsOverhead ? "overhead" : "", title: source },
@@ -104,6 +107,7 @@ function showLedger(track, selected) {
       cell("text source", source),
     );
   });
+  if (isTrace) rows.forEach((row, index) => makeSelectable(row, parts[index]));
   const rest = parts.reduce((left, part) => left - bytesOf(point, part), point.total);
   if (rest) {
     const name = cell("text", element("i", { className: "swatch" }), "smaller parts");

@@ -2,7 +2,7 @@
 "use strict";
 
 // Without a point, the selection follows the latest one.
-const selection = { track: report.firstTrack, point: null };
+const selection = { track: report.firstTrack, point: null, part: null };
 
 const selectedTrack = () => report.tracks[selection.track];
 
@@ -25,6 +25,7 @@ function selectPoint(point) {
 
 function selectTrack(index) {
   selection.track = index;
+  selection.part = null;
   if (selectedTrack().isRelative) selection.point = null;
   showReport();
   document.dispatchEvent(new Event("trackchange"));
@@ -39,7 +40,9 @@ function jumps({ points, events, marks, isRelative }, selected) {
     const count = found.length > 1 ? ` ×${found.length}` : "";
     if (found.length) targets.push([`${glyph} ${label}${count}`, found]);
   }
-  for (const mark of marks) targets.push([`${mark.glyph}: ${mark.text}`, mark.points.map((place) => points[place])]);
+  for (const mark of [...marks].sort((a, b) => a.points[0] - b.points[0])) {
+    targets.push([mark.text, mark.points.map((place) => points[place])]);
+  }
   targets.push(["Peak", [peakOf(points)]]);
   if (!isRelative) targets.push(["Latest", [points.at(-1)]]);
   return targets.map(([label, found]) => ({

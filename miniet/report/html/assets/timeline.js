@@ -15,8 +15,6 @@ const EVENTS = {
 const LIMIT_RATIO_MAX = 3;
 // The width that a time label needs, including the space to the next.
 const TICK_PIXELS = 100;
-// The share of a trace's chart that lies below its marks.
-const TRACE_TOP = 0.86;
 
 const themed = (name) => getComputedStyle(document.body).getPropertyValue(`--${name}`);
 const xOf = (track, seconds) => (track.isRelative ? seconds : utc(seconds));
@@ -85,39 +83,10 @@ function limitTrace(track, unit, peak) {
   };
 }
 
-/** Return the backend's sizes in a trace, for a panel below the stack. */
-function lineTraces(track, unit) {
-  return [...track.lines].reverse().map(({ name, sizes, style: [colour, dash] }) => ({
-    x: track.points.map(({ time }) => time),
-    y: sizes.map((bytes) => bytes / unit),
-    text: sizes.map(size),
-    name,
-    yaxis: "y3",
-    mode: "lines",
-    showlegend: true,
-    line: dash === "area" ? { color: colour, width: 0 } : { color: colour, width: 2, dash },
-    ...(dash === "area" && { fill: "tozeroy", fillcolor: colour }),
-    hovertemplate: `${name}: %{text}<extra></extra>`,
-  }));
-}
-
 /** Return the unit and the suffix of an axis that reaches `bytes`. */
 function unitOf(bytes, isTrace) {
   if (isTrace && bytes < 2 ** 21) return [2 ** 10, " KiB"];
   return bytes >= 2 ** 32 ? [2 ** 30, " GiB"] : [2 ** 20, " MiB"];
-}
-
-/** Give each mark of a trace a free row, rare marks first; leave out crowded repetitions. */
-function traceMarks({ marks, points }, distance) {
-  const placed = [];
-  for (const { glyph, points: places } of [...marks].sort((a, b) => a.points.length - b.points.length)) {
-    for (const { time } of places.map((place) => points[place])) {
-      const near = placed.filter((mark) => Math.abs(mark.time - time) < distance);
-      const row = [0, 1, 2, 3].find((each) => near.every((mark) => mark.row !== each));
-      if (row !== undefined && near.every((mark) => mark.glyph !== glyph)) placed.push({ time, glyph, row });
-    }
-  }
-  return placed;
 }
 
 /** Return the marks above the chart, in three rows so that related events stay apart. */
@@ -129,7 +98,6 @@ function markTrace(track) {
   const marks = [
     ...track.events.map(({ kind, time }) => ({ time, ...EVENTS[kind] })),
     ...stages.map(({ time }, index) => ({ time, glyph: `${index + 1}`, row: rowOf(index) })),
-    ...traceMarks(track, crowded / 1.5),
   ];
   return {
     x: marks.map(({ time }) => xOf(track, time)),
@@ -145,19 +113,21 @@ function markTrace(track) {
 
 function cursor(track, point) {
   const x = xOf(track, point.time);
-  const height = track.lines.length ? { yref: "paper", y1: TRACE_TOP } : { yref: "y domain", y1: 1 };
-  return { type: "line", x0: x, x1: x, y0: 0, ...height, line: { color: themed("ink"), width: 1.5 } };
+  const yref = track.lines.length ? "paper" : "y domain";
+  return { type: "line", x0: x, x1: x, y0: 0, y1: 1, yref, line: { color: themed("ink"), width: 1.5 } };
 }
 
 function moveCursor(track, point) {
-  if (byId("chart").data) Plotly.relayout("chart", { shapes: [cursor(track, point)] });
+  const { layout } = byId("chart");
+  if (layout) Plotly.relayout("chart", { shapes: [cursor(track, point), ...layout.shapes.slice(1)] });
 }
 
 /** Draw the chart; a click calls `select` with the nearest point. */
 function showTimeline(track, point, select) {
   if (!window.Plotly) return;
   const chart = byId("chart");
-  const peak = drawn(peakOf(track.points)).total;
+  const shown = narrowed(track);
+  const peak = drawn(peakOf(shown.points)).total;
   const isTrace = track.lines.length > 0;
   const [unit, ticksuffix] = unitOf(peak, isTrace);
   const marks = markTrace(track);
@@ -165,7 +135,7 @@ function showTimeline(track, point, select) {
   const nticks = Math.min(6, Math.max(2, Math.floor(chart.clientWidth / TICK_PIXELS)));
   const layout = {
     height: 272,
-    margin: { l: isTrace ? 72 : 0, r: 8, t: 4, b: 0 },
+    margin: { l: 0, r: 8, t: 4, b: 0 },
     paper_bgcolor: themed("card"),
     plot_bgcolor: themed("card"),
     font: { family: getComputedStyle(chart).fontFamily, size: 11, color: themed("quiet") },
@@ -200,31 +170,16 @@ function showTimeline(track, point, select) {
     yaxis2: { domain: [0.85, 1], range: [-0.5, 2.5], fixedrange: true, visible: false },
     shapes: [cursor(track, point)],
   };
-  const traces = [...areaTraces(track, unit), totalTrace(track, unit), limitTrace(track, unit, peak)];
+  const traces = [...areaTraces(shown, unit), totalTrace(shown, unit), limitTrace(track, unit, peak)];
   if (marks.x.length) traces.push(marks);
-  if (isTrace) {
-    const [lineUnit, suffix] = unitOf(Math.max(...track.lines.flatMap(({ sizes }) => sizes)), true);
-    const { yaxis } = layout;
-    for (const trace of traces) trace.showlegend = false;
-    traces.push(...lineTraces(track, lineUnit));
-    layout.yaxis = { ...yaxis, domain: [0.36, TRACE_TOP], title: { text: "Python heap", standoff: 8 } };
-    Object.assign(layout.yaxis2, { domain: [TRACE_TOP, 1], range: [-0.5, 3.5] });
-    layout.yaxis3 = {
-      ...yaxis,
-      domain: [0, 0.3],
-      nticks: 4,
-      ticksuffix: suffix,
-      title: { text: "Backend", standoff: 8 },
-    };
-    layout.xaxis.anchor = "y3";
-    Object.assign(layout, { height: 460, showlegend: true, legend: { orientation: "h", y: -0.08 } });
-  }
+  if (isTrace) addTracePanels(shown, traces, layout);
   Plotly.react(chart, traces, layout, {
     displayModeBar: false,
     responsive: true,
     showTips: false,
     doubleClick: "autosize",
   });
+  if (isTrace) followZoom(chart, track);
   chart.removeAllListeners("plotly_click");
   chart.on("plotly_click", ({ points }) => select(track.points[points[0].pointIndex]));
   // A double click zooms out. Its clicks, of which one follows, must not pin a past moment.

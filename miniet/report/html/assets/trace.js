@@ -1,0 +1,148 @@
+// Turns the chart of `timeline.js` into that of a trace: the heap above the backend, with labelled marks.
+"use strict";
+
+const MARK_ROWS = 5;
+const MARK_ROW_PIXELS = 19;
+const MARK_FONT_PIXELS = 13;
+const LABEL_LENGTH_MAX = 32;
+// More repeats than this get only ticks, because their lines would hide the curves.
+const MARK_LINES_MAX = 6;
+// Only the marks with the largest effects may lie on the lines of others.
+const CROSSING_MARKS_MAX = 10;
+const TRACE_MARGIN = { l: 78, r: 12 };
+
+const textRuler = document.createElement("canvas").getContext("2d");
+const asPlotText = (text) => text.replaceAll("&", "&amp;").replaceAll("<", "&lt;");
+
+/** Give the marks between two times a row each, largest effect first; leave out those that do not fit. */
+function placeMarks({ marks, points }, [start, end]) {
+  const chart = byId("chart");
+  const width = chart.clientWidth - TRACE_MARGIN.l - TRACE_MARGIN.r;
+  const pixelOf = (time) => (width * (time - start)) / (end - start);
+  textRuler.font = `${MARK_FONT_PIXELS}px ${getComputedStyle(chart).fontFamily}`;
+  const placed = [];
+  for (const mark of marks) {
+    const times = mark.points.map((place) => points[place].time).filter((time) => start <= time && time <= end);
+    if (!times.length) continue;
+    const text = mark.label.length > LABEL_LENGTH_MAX ? `${mark.label.slice(0, LABEL_LENGTH_MAX - 1)}…` : mark.label;
+    const length = textRuler.measureText(text).width + 6;
+    const [first, last] = [pixelOf(times[0]), pixelOf(times.at(-1))];
+    // A mark of the user names the stage before it, and one of the server names what follows.
+    const sides = (mark.isOwn ? [first - length, first] : [first, first - length]).filter(
+      (left) => left >= -TRACE_MARGIN.l && left + length <= width + TRACE_MARGIN.r,
+    );
+    const options = [...Array(MARK_ROWS).keys()].flatMap((row) =>
+      sides.map((left) => ({ row, left, first, textEnd: left + length, right: Math.max(left + length, last) })),
+    );
+    const overlap = (a, b) => a.row === b.row && a.left < b.right + 12 && b.left < a.right + 12;
+    const crosses = (a, b) => a.row > b.row && b.left + 2 < a.first && a.first < b.textEnd - 2;
+    const free = options.filter((option) => !placed.some((other) => overlap(option, other)));
+    const clear = free.find((option) => !placed.some((other) => crosses(option, other) || crosses(other, option)));
+    const chosen = clear ?? (placed.length < CROSSING_MARKS_MAX && free[0]);
+    if (chosen) placed.push({ ...chosen, text, times, colour: themed(mark.isOwn ? "accent" : "ink") });
+  }
+  return placed;
+}
+
+/** Return a mark's lines. A horizontal line joins its repeats to the label. */
+function markShapes({ row, times, colour: color }) {
+  const level = row * MARK_ROW_PIXELS + 4;
+  const above = { type: "line", yref: "paper", ysizemode: "pixel", yanchor: 1, line: { color, width: 1 } };
+  const dotted = { color, width: 1, dash: "2px,3px" };
+  const lines = (times.length > MARK_LINES_MAX ? [] : times).flatMap((x) => [
+    { type: "line", yref: "paper", x0: x, x1: x, y0: 0, y1: 1, line: dotted },
+    { ...above, x0: x, x1: x, y0: 0, y1: level, line: dotted },
+  ]);
+  const ticks = times.map((x, n) => ({ ...above, x0: x, x1: x, y0: level - 4, y1: level + (n ? 0 : 14) }));
+  return [...lines, ...ticks, { ...above, x0: times[0], x1: times.at(-1), y0: level, y1: level }];
+}
+
+/** Return the part of the layout that depends on the zoom and the width. */
+function markLayout(track, range) {
+  const placed = placeMarks(track, range);
+  const rows = 1 + Math.max(-1, ...placed.map(({ row }) => row));
+  return {
+    margin: { ...TRACE_MARGIN, t: rows * MARK_ROW_PIXELS + 10, b: 0 },
+    shapes: [cursor(track, selectedPoint()), ...placed.flatMap(markShapes)],
+    annotations: placed.map(({ text, times, row, left, first, colour }) => ({
+      text: asPlotText(text),
+      x: times[0],
+      xanchor: left < first ? "right" : "left",
+      xshift: left < first ? -2 : 2,
+      y: 1,
+      yref: "paper",
+      yanchor: "bottom",
+      yshift: row * MARK_ROW_PIXELS + 5,
+      showarrow: false,
+      borderpad: 0,
+      borderwidth: 0,
+      bgcolor: themed("card"),
+      font: { size: MARK_FONT_PIXELS, color: colour },
+    })),
+  };
+}
+
+/** Return the backend's sizes, for a panel below the stack. */
+function lineTraces(track, unit) {
+  return [...track.lines].reverse().map(({ name, sizes, style: [colour, dash] }) => ({
+    x: track.points.map(({ time }) => time),
+    y: sizes.map((bytes) => bytes / unit),
+    text: sizes.map(size),
+    name,
+    yaxis: "y3",
+    mode: "lines",
+    line: dash === "area" ? { color: colour, width: 0 } : { color: colour, width: 2.5, dash },
+    ...(dash === "area" && { fill: "tozeroy", fillcolor: `${colour}99` }),
+    hovertemplate: `${name}: %{text}<extra></extra>`,
+  }));
+}
+
+/** Return the track with only the selected part, which then fills the chart. */
+function narrowed(track) {
+  const { part } = selection;
+  const only = (point) => ({ ...point, parts: { [part.id]: point.parts[part.id] }, total: bytesOf(point, part) });
+  return part ? { ...track, points: track.points.map(only) } : track;
+}
+
+/** Add the backend's panel, the legend and the marks. */
+function addTracePanels(track, traces, layout) {
+  const [unit, ticksuffix] = unitOf(Math.max(...track.lines.flatMap(({ sizes }) => sizes)), true);
+  const visible = visibleParts(track.points, peakOf(track.points).total).map(({ label }) => label);
+  for (const trace of traces) trace.showlegend = visible.includes(trace.name);
+  traces.push(...lineTraces(track, unit));
+  const { yaxis, xaxis } = layout;
+  const shown = byId("chart").layout;
+  if (shown?.uirevision === layout.uirevision) xaxis.range = shown.xaxis.range;
+  Object.assign(layout, markLayout(track, xaxis.range), {
+    height: 520,
+    font: { ...layout.font, size: 12 },
+    xaxis: { ...xaxis, anchor: "y3" },
+    yaxis: { ...yaxis, domain: [0.42, 1], title: { text: selection.part?.label ?? "Python heap", standoff: 8 } },
+    yaxis3: { ...yaxis, domain: [0, 0.35], nticks: 4, ticksuffix, title: { text: "Backend", standoff: 8 } },
+    showlegend: true,
+    legend: { orientation: "h", y: -0.1, traceorder: "normal", itemclick: false, itemdoubleclick: false },
+  });
+}
+
+/** Place the marks again after a zoom or a resize. */
+function followZoom(chart, track) {
+  chart.removeAllListeners("plotly_relayout");
+  chart.on("plotly_relayout", (change) => {
+    if (change.shapes) return;
+    const whole = change["xaxis.autorange"] && [0, track.points.at(-1).time];
+    const range = whole || chart.layout.xaxis.range;
+    Plotly.relayout(chart, { ...markLayout(track, range), "xaxis.range": range });
+  });
+}
+
+/** Let a row of the ledger select its part. */
+function makeSelectable(row, part) {
+  const name = row.firstChild;
+  name.append(element("button", { id: `part-${part.id}`, ariaPressed: part === selection.part }, ...name.childNodes));
+  row.onclick = () => {
+    selection.part = part === selection.part ? null : part;
+    showReport();
+    byId(`part-${part.id}`).focus({ preventScroll: true });
+    byId("chart").scrollIntoView({ block: "nearest" });
+  };
+}

@@ -1,0 +1,135 @@
+"""The marks of a trace come in order, and their legend has the right sizes."""
+
+import io
+import re
+import sys
+from collections import Counter
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+import miniet
+from miniet.client import SlowClient
+from miniet.embedded import trace_table
+from miniet.memory.samples import Label, Sample
+from miniet.memory.turns import Turn
+from miniet.pb import rpc_pb2
+from miniet.quantities import parse_size
+from miniet.units import MIB
+
+pytestmark = [pytest.mark.traced, pytest.mark.extended]
+
+
+def size_after(words, trace):
+    """Return the size that follows a pattern in the printed trace."""
+    found = re.search(rf"{words}([\d.]+ \w+)", " ".join(str(trace).split()))
+    assert found, trace
+    return parse_size(found[1])
+
+
+def test_each_event_is_marked_in_order_with_its_effect(monkeypatch):
+    with (
+        miniet.Server(process=True, snapshot_catchup_entries=1) as etcd,
+        SlowClient(etcd.endpoint) as slow,
+        etcd.trace_memory() as trace,
+    ):
+        client = etcd.client()
+        with slow.watch("key"):
+            for _ in range(40):
+                client.put("key", bytes(MIB // 4))
+            trace.mark("compaction")
+        slow.status()
+        client.compact(client.put("key"))
+        client.defragment()
+        keys = ((bytes(10_000) + b"%d" % n, b"") for n in range(10))
+        client.put_together(keys, lease=client.lease(600))
+        trace.mark("attached")
+        etcd.advance(600)
+        for _ in range(60):
+            client.put("key")
+
+    assert re.findall(r"(?m)^\w: [^(]+(?= \()", str(trace)) == [
+        "1: watcher falls behind",
+        "A: compaction",
+        "2: watcher closes",
+        "3: compaction",
+        "4: defragmentation",
+        "B: attached",
+        "5: lease expiry",
+        "6: log truncation",
+    ]
+    assert "marks1A234B56" in str(trace).replace(" ", "")
+    for words in (
+        r"behind \(up to ",
+        r"closes \(watchers -",
+        "in use -",
+        r"defragmentation \(backend size -",
+        r"truncation \(raft log -",
+    ):
+        assert size_after(words, trace) == pytest.approx(10 * MIB, rel=0.1), words
+    assert size_after(r"\(leases -", trace) == pytest.approx(100_000, rel=0.1)
+    for encoding in ("utf-8", "ascii"):
+        monkeypatch.setattr(sys, "stdout", io.TextIOWrapper(io.BytesIO(), encoding))
+        assert max(map(len, str(trace).splitlines())) <= 80
+        assert str(trace).isascii() == (encoding == "ascii")
+
+
+@given(
+    st.lists(st.tuples(st.sampled_from([0, 0.01, 5]), st.integers(0, 20)), min_size=1)
+)
+def test_printed_marks_keep_their_order_and_none_is_missing(events):
+    points, turns, time_s = [], {}, 0
+    for pause_s, number in events:
+        time_s += pause_s
+        turns[label := Label(str(number), is_own=number > 8)] = Turn()
+        points.append(Sample(time_s, {}, True, Counter([label])))
+    row, symbols = trace_table._marks(points, turns), trace_table._symbols(turns)
+    happened = (symbols[label] for point in points for label in point.marks)
+    assert len(row) <= 30
+    assert set(row) - {" "} == set(symbols.values())
+    assert all(symbol in happened for symbol in row.replace(" ", ""))
+
+
+def test_concurrent_ranges_are_held_at_once():
+    request = rpc_pb2.RangeRequest(key=b"a", range_end=b"b")
+    with miniet.Server(process=True) as etcd:
+        etcd.load({f"a{n}": bytes(MIB) for n in range(10)})
+        client = etcd.client()
+        with etcd.trace_memory() as trace:
+            for call in [client.begin_range(request) for _ in range(4)]:
+                call.result()
+    assert trace.peak_bytes > 15 * MIB
+    assert size_after("up to ", trace) == pytest.approx(trace.peak_bytes, rel=0.15)
+
+
+def test_open_backup_is_marked_with_the_growth_of_the_backend():
+    with miniet.Server() as etcd, SlowClient(etcd.endpoint) as slow:
+        etcd.load({str(n): bytes(MIB) for n in range(5)})
+        with etcd.trace_memory() as trace:
+            backup = slow.snapshot()
+            next(backup)
+            for _ in range(6):
+                etcd.client().compact(etcd.client().put("0", bytes(MIB)))
+            list(backup)
+    grown = size_after(r"backup begins \(backend size \+", trace)
+    assert grown == pytest.approx(6 * MIB, rel=0.2)
+    assert "backup ends" in str(trace)
+
+
+def test_snapshot_send_is_marked_with_the_growth_of_the_log():
+    settings = {"snapshot_count": 5, "snapshot_catchup_entries": 2, "clock": "frozen"}
+    with miniet.Cluster(**settings) as cluster:
+        leader = cluster.leader
+        follower = next(m for m in cluster.members if m is not leader)
+        follower.stop()
+        for _ in range(20):
+            leader.load({"key": ""})
+        with leader.trace_memory() as trace:
+            follower.start()
+            trace.mark("started")
+            leader.load({str(n): bytes(MIB // 4) for n in range(12)})
+            cluster.advance(31)
+    grown = size_after(r"snapshot send holds the log \(raft log \+", trace)
+    assert grown == pytest.approx(3 * MIB, rel=0.1)
+    assert "snapshot send releases the log" in str(trace)
