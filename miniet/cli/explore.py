@@ -24,7 +24,11 @@ def command(*, port: int, opens: bool) -> None:
     prints the page's URL on stdout, and deletes the server's data when it ends.
     """
     try:
-        with suppress(KeyboardInterrupt), exit_on_signals(), exploring() as explorer:
+        with (
+            suppress(KeyboardInterrupt),
+            exit_on_signals(),
+            exploring(owns_process=True) as explorer,
+        ):
             try:
                 server = ExploreServer(explorer, port=port)
             except OSError as error:

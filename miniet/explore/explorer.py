@@ -1,5 +1,6 @@
 """`Explorer`: what the page shows, and the actions that change it."""
 
+import gc
 import threading
 from collections import deque
 from collections.abc import Iterator
@@ -268,9 +269,11 @@ def _place(fields: Fields) -> tuple[str, int]:
 
 
 @contextmanager
-def exploring() -> Iterator[Explorer]:
+def exploring(*, owns_process: bool = False) -> Iterator[Explorer]:
     """Run an explorer in a temporary directory, and delete that afterwards."""
     _import_untraced()
+    if owns_process:
+        gc.freeze()  # the collection before each measurement can skip the modules
     with TemporaryDirectory(prefix="miniet-explore-") as directory:
         sandbox = Sandbox(Path(directory, "data"))
         sandbox.start()
