@@ -25,6 +25,7 @@ if TYPE_CHECKING:
     from miniet.doctor.api import diagnose
     from miniet.embedded.async_server import AsyncServer
     from miniet.embedded.server import Server
+    from miniet.embedded.trace import MemoryTrace
     from miniet.errors import DataError, InvariantError, MinietError, RequestError
     from miniet.inspection.model import Inspection
     from miniet.memory.capture import Capture
@@ -52,6 +53,7 @@ __all__ = [
     "Inspection",
     "InvariantError",
     "Member",
+    "MemoryTrace",
     "MinietError",
     "NotRunningError",
     "RequestError",
@@ -79,6 +81,7 @@ _MODULES = {
     ),
     "miniet.embedded.async_server": ("AsyncServer",),
     "miniet.embedded.server": ("Server",),
+    "miniet.embedded.trace": ("MemoryTrace",),
     "miniet.server.rpc.statistics": ("ServerStatistics",),
 }
 _MODULE_OF = {name: module for module, names in _MODULES.items() for name in names}

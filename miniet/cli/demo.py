@@ -3,10 +3,13 @@
 import os
 import shutil
 import sys
+import time
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
 from math import isnan
 from pathlib import Path
 from textwrap import indent
+from typing import cast
 
 import click
 
@@ -14,18 +17,23 @@ from miniet.cli.html_report import html_option, save_report
 from miniet.cli.lab import progress_line
 from miniet.cli.reading import give_up
 from miniet.cli.signals import exit_on_signals
+from miniet.cluster.member import Member
 from miniet.commands import quote
 from miniet.compiled import INTERPRETED_VARIABLE, is_compiled
 from miniet.demo import five_structures
+from miniet.embedded.trace import MemoryTrace
 from miniet.errors import MinietError
 from miniet.lab import LabError, Options
 from miniet.lab.runner import Lab
 from miniet.lab.scenarios import case_study
+from miniet.lab.subject import Subject
 from miniet.lab.target import Setup
 from miniet.report import text
+from miniet.report.html.page import Page
 from miniet.units import number
 
 _SCALES = (1.0, 0.5, 0.2, 0.1, 0.05)
+_PAUSE_SHARE = 0.05
 _PUTTING = "overwriting one key of 1 MiB"
 
 
@@ -41,7 +49,7 @@ def command(scale: float | None, html_path: Path | None) -> None:
     """Measure why etcd uses 2 GB for one key, and what frees it.
 
     Overwrites one key of 1 MiB under tracemalloc, with default flags and with the fix.
-    Then grows and frees each of the five structures; --html draws that over time.
+    Then grows and frees each of the five structures; --html draws both over time.
     """
     if scale and isnan(scale):
         raise click.BadParameter("it is not a number.", param_hint="'--scale'")
@@ -57,22 +65,59 @@ def command(scale: float | None, html_path: Path | None) -> None:
         ):
             lab = Lab(Options(scale=scale or _largest_scale(), progress=progress))
             tracing = pool.submit(five_structures.measure)
-            default = Setup("Default flags", is_traced=True)
-            fixed = Setup("With the fix", case_study.fix_flags(lab))
+            default = Setup("Default flags", is_traced=True, has_timeline=False)
+            fixed = Setup("With the fix", case_study.fix_flags(lab), has_timeline=False)
+            traces = {}
             with lab.running:
                 for subject in lab.subjects([default, fixed]):
-                    case_study.run_workload(lab, subject, text=_PUTTING)
+                    if html_path and subject.name == default.name:
+                        traces["case study"] = _trace_case_study(lab, subject)
+                    else:
+                        case_study.run_workload(lab, subject, text=_PUTTING)
             progress.begin("Tracing the five structures", None)
-            trace = tracing.result()
+            results = tracing.result()
     except (MinietError, OSError) as error:
         give_up(error)
     click.echo(err=True)
     click.echo(text.write(case_study.summary(lab.variants)))
     click.echo("Each structure in miniet, measured (the backend by its file size)")
-    click.echo(indent(five_structures.table(trace.timeline), "  "))
+    click.echo(indent(five_structures.table(results), "  "))
     click.echo(f"\nNext, watch it happen: {_program()} explore --open")
     if html_path:
-        save_report(trace._page(), html_path)
+        traces |= {result.name: result.trace for result in results}
+        save_report(_page(traces), html_path)
+
+
+def _trace_case_study(lab: Lab, subject: Subject) -> MemoryTrace:
+    """Run the workload with pauses, which keep its stages apart in the chart."""
+
+    def pause(stage: str) -> None:
+        if stage == "loaded":
+            trace.mark(
+                f"{number(lab.scaled(case_study.PUTS))} puts of 1 MiB to one key"
+            )
+        time.sleep(_PAUSE_SHARE * (time.monotonic() - began_s))
+
+    with cast(Member, subject.members[0]).trace_memory() as trace:
+        began_s = time.monotonic()
+        case_study.run_workload(lab, subject, text=_PUTTING, after_stage=pause)
+    return trace
+
+
+def _page(traces: dict[str, MemoryTrace]) -> Page:
+    """Return a page with a chart for each trace."""
+    pages = {name: trace._page() for name, trace in traces.items()}
+    return replace(
+        next(iter(pages.values())),
+        headline="What frees etcd's memory, and what does not",
+        tracks=[replace(page.tracks[0], name=name) for name, page in pages.items()],
+        flames=[
+            replace(flame, title=f"{name}: {flame.title.lower()}")
+            for name, page in pages.items()
+            for flame in page.flames[:1]
+        ],
+        details=(),
+    )
 
 
 def _program() -> str:

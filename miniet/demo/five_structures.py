@@ -1,87 +1,134 @@
 """Grow each of etcd's five structures and a range response, and free each again.
 
 This is the table of `miniet demo`. Copy the file, change a load, and run it.
+Each load yields a label when its structure has grown, and another when it is freed.
 """
 
-from typing import Any
+from collections.abc import Iterator
+from dataclasses import dataclass
 
-import miniet
+from miniet import MemoryTrace, Server
 from miniet.client import SlowClient
 from miniet.pb import rpc_pb2
 
-VALUE = bytes(100_000)
-# A name, its column in `trace.timeline`, and the marks after it grew and was freed.
-ROWS = [
-    ("raft log", "raft log", "80 puts of 100 kB", "20 more puts: truncation"),
-    ("backend", "backend size", "80 puts of 100 kB", "compact, defragment"),
-    ("keyIndex", "keyIndex", "1,000 keys", "delete, compact"),
-    ("lease heap", "leases", "300 leases", "expiry"),
-    ("watchers", "watchers", "80 unread events", "closing the stream"),
-    ("range", "connections, requests", "a range of 80 values", "reading it"),
+PUTS = 50
+VALUE_KB = 100
+KEYS = 1_000
+LEASES = 300
+
+PUTS_PER_TXN = 100
+VALUE = bytes(1000 * VALUE_KB)
+CATCHUP_ENTRIES = PUTS  # the log keeps this many entries when it is truncated
+
+
+def overwrite(etcd: Server) -> str:
+    for _ in range(PUTS):
+        etcd.client().put("key", VALUE)
+    return f"{PUTS:,} puts of {VALUE_KB} kB"
+
+
+def raft_log(etcd: Server) -> Iterator[str]:
+    yield overwrite(etcd)
+    count = CATCHUP_ENTRIES + 100  # etcd 3.6 truncates its log every 100 entries
+    for _ in range(count):
+        etcd.client().put("key", "")
+    yield f"{count:,} tiny puts: truncation"
+
+
+def backend(etcd: Server) -> Iterator[str]:
+    yield overwrite(etcd)
+    etcd.compact()
+    etcd.client().defragment()
+    yield "compact, defragment"
+
+
+def key_index(etcd: Server) -> Iterator[str]:
+    pairs = [(b"/keys/%d" % n, b"") for n in range(KEYS)]
+    for first in range(0, KEYS, PUTS_PER_TXN):
+        etcd.client().put_together(pairs[first : first + PUTS_PER_TXN])
+    yield f"{KEYS:,} keys"
+    etcd.delete("/keys/", prefix=True)
+    etcd.client().put("key", "")  # a compaction keeps the deletes of its own revision
+    etcd.compact()
+    yield "delete, compact"
+
+
+def lease_heap(etcd: Server) -> Iterator[str]:
+    ttl_s = 60
+    etcd.client().grant_all(ttl_s, range(1, LEASES + 1))
+    yield f"{LEASES:,} leases"
+    etcd.advance(ttl_s)
+    yield "expiry"
+
+
+def watchers(etcd: Server) -> Iterator[str]:
+    with SlowClient(etcd.endpoint) as slow:
+        with slow.watch("key"):
+            overwrite(etcd)
+            yield f"{PUTS:,} unread events"  # a stream queues about 128 at most
+        slow.status()  # the server has seen the stream's end when this returns
+        yield "closing the stream"
+
+
+def range_response(etcd: Server) -> Iterator[str]:
+    etcd.load({f"a{n}": VALUE for n in range(PUTS)})
+    with SlowClient(etcd.endpoint) as slow:
+        read = slow.send_range(rpc_pb2.RangeRequest(key=b"a", range_end=b"b"))
+        slow.wait_for_range()
+        yield f"a range of {PUTS:,} values"
+        read()
+        yield "reading it"
+
+
+# Each structure's name, its load, and the row of the trace that shows it.
+STRUCTURES = [
+    ("raft log", raft_log, "raft log"),
+    ("backend", backend, "backend size"),
+    ("keyIndex", key_index, "keyIndex"),
+    ("lease heap", lease_heap, "leases"),
+    ("watchers", watchers, "watchers"),
+    ("range", range_response, "connections, requests"),
 ]
 
 
-def run(etcd: miniet.Server) -> Any:
-    """Run the loads, with a mark after each; return the trace."""
-    client = etcd.client()
-    with SlowClient(etcd.endpoint) as slow, etcd.trace_memory() as trace:
-        for _ in range(80):
-            client.put("key", VALUE)
-        trace.mark("80 puts of 100 kB")
-        for _ in range(20):  # etcd 3.6 truncates its log every 100 entries
-            revision = client.put("key")
-        trace.mark("20 more puts: truncation")
-        client.compact(revision)
-        client.defragment()
-        trace.mark("compact, defragment")
-
-        for batch in range(10):
-            client.put_together((b"/keys/%d/%d" % (batch, n), b"") for n in range(100))
-        trace.mark("1,000 keys")
-        client.delete("/keys/", prefix=True)
-        client.compact(client.put("key"))
-        trace.mark("delete, compact")
-
-        client.grant_all(60, range(1, 301))
-        trace.mark("300 leases")
-        etcd.advance(60)
-        trace.mark("expiry")
-
-        with slow.watch("/values/", prefix=True):
-            for n in range(80):
-                client.put(f"/values/{n}", VALUE)
-            trace.mark("80 unread events")
-        slow.status()  # the server has seen the stream's end when this returns
-        trace.mark("closing the stream")
-
-        request = rpc_pb2.RangeRequest(key=b"/values/", range_end=b"/values0")
-        read = slow.send_range(request)
-        slow.wait_for_range()
-        trace.mark("a range of 80 values")
-        read()
-        trace.mark("reading it")
-    return trace
+@dataclass
+class Result:
+    name: str
+    changes: list[tuple[str, int]]  # each label, and the change in bytes before it
+    trace: MemoryTrace
 
 
-def table(timeline: dict[str, list[Any]]) -> str:
-    """Return each row's change up to its first mark, and from there to its second."""
-    labels = {label for row in ROWS for label in row[2:]}
-    marks = (text.split("; ") for text in timeline["mark"])
-    at = {m: place for place, found in enumerate(marks) for m in found if m in labels}
-    lines = [f"{'Structure':12}{'Grows with':22}{'MiB':>6}   {'Freed by':26}{'MiB':>6}"]
-    for name, column, grown, freed in ROWS:
-        start = max(place for place in (0, *at.values()) if place < at[grown])
-        a, b, c = (timeline[column][n] / 2**20 for n in (start, at[grown], at[freed]))
-        lines.append(f"{name:12}{grown:22}{b - a:+6.2f}   {freed:26}{c - b:+6.2f}")
+def measure() -> list[Result]:
+    """Trace each load on an empty server."""
+    results = []
+    with Server(
+        process=True, clock="frozen", snapshot_catchup_entries=CATCHUP_ENTRIES
+    ) as etcd:
+        for name, load, row in STRUCTURES:
+            etcd.reset()
+            with etcd.trace_memory() as trace:
+                stages = [(label, trace.mark(label)[row]) for label in load(etcd)]
+            changes, before = [], trace.timeline[row][0]
+            for label, size in stages:
+                changes.append((label, size - before))
+                before = size
+            results.append(Result(name, changes, trace))
+    return results
+
+
+def table(results: list[Result]) -> str:
+    lines = [
+        f"{'Structure':10}  {'Grows with':25}{'MiB':>7}  {'Freed by':25}{'MiB':>7}"
+    ]
+    for result in results:
+        cells = (f"{label:25}{size / 2**20:+7.2f}" for label, size in result.changes)
+        lines.append(f"{result.name:10}  {'  '.join(cells)}")
+    lines.append(
+        f"This server has --snapshot-catchup-entries={CATCHUP_ENTRIES}; "
+        "etcd's default is 5,000."
+    )
     return "\n".join(lines)
 
 
-def measure() -> Any:
-    """Trace the loads on a new server, in a process of its own."""
-    with miniet.Server(process=True, snapshot_catchup_entries=1) as etcd:
-        return run(etcd)
-
-
 if __name__ == "__main__":
-    trace = measure()
-    print(table(trace.timeline), trace, sep="\n\n")  # noqa: T201
+    print(table(measure()))  # noqa: T201

@@ -71,6 +71,7 @@ class Subject:
         self._context = context
         self._records = [Record(member, context.prefix) for member in self.members]
         self._connections = ExitStack()
+        self._has_timeline = setup.has_timeline
         self._samples: list[Capture] = []
         self._timeline = Timeline(
             self.read,
@@ -291,11 +292,13 @@ class Subject:
 
     def _advance(self, steps: int = 1) -> None:
         self._context.progress.advance(steps)
-        self._timeline.step()
+        if self._has_timeline:
+            self._timeline.step()
 
     def _work(self, text: str, work: Callable[[], None]) -> None:
         self.begin(text)
-        self.sample()
+        if self._has_timeline:
+            self.sample()
         work()
 
 

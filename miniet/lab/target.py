@@ -49,6 +49,8 @@ class Setup:
     """Members of the cluster; the lab sets it."""
     is_traced: bool = field(default=False, kw_only=True)
     """Whether to trace Python's memory, which makes puts much slower."""
+    has_timeline: bool = field(default=True, kw_only=True)
+    """Whether to take captures between the stages."""
 
     profile = moved_attribute("profile", "emulate")
 

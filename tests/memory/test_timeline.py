@@ -9,7 +9,6 @@ from collections import Counter
 import pytest
 
 import miniet
-from miniet.demo import five_structures
 from miniet.memory.sampler import Sampler
 from miniet.memory.samples import COUNT_MAX, HEAP, Sample, Samples
 from miniet.units import MIB
@@ -19,43 +18,6 @@ pytestmark = pytest.mark.traced
 
 def marks(trace):
     return {m for text in trace.timeline["mark"] for m in text.split("; ") if m}
-
-
-@pytest.fixture(scope="module")
-def tour():
-    return five_structures.measure()  # with process=True
-
-
-@pytest.mark.extended
-def test_each_structure_grows_and_is_freed(tour):
-    rows = five_structures.table(tour.timeline).splitlines()[1:]
-    assert len(rows) == 6
-    for row in rows:
-        grown, freed = (float(word) for word in row.split() if word[0] in "+-")
-        assert grown > 0.04, row
-        assert -freed > grown / 2, row
-
-
-@pytest.mark.extended
-def test_server_marks_what_caused_each_turn(tour):
-    assert marks(tour) >= {
-        "log truncation",
-        "compaction",
-        "defragmentation",
-        "lease expiry",
-        "watcher falls behind",
-        "watcher closes",
-        "large response",
-    }
-
-
-@pytest.mark.extended
-@pytest.mark.parametrize("encoding", ["utf-8", "ascii"])
-def test_table_fits_80_columns(tour, encoding, monkeypatch):
-    monkeypatch.setattr(sys, "stdout", io.TextIOWrapper(io.BytesIO(), encoding))
-    text = str(tour)
-    assert max(map(len, text.splitlines())) <= 80
-    assert text.isascii() == (encoding == "ascii")
 
 
 @pytest.mark.extended

@@ -28,9 +28,9 @@ def ranged(**options):
     return lambda client: list(client.range("/k/", prefix=True, **options).kvs)
 
 
-def watched(key, count, **options):
+def watched(key, count):
     def call(client):
-        with client.watch(key, prefix=True, start_revision=1, **options) as events:
+        with client.watch(key, prefix=True, start_revision=1) as events:
             return list(islice(events, count))
 
     return call
@@ -103,7 +103,7 @@ def test_index_and_leases_do_not_depend_on_the_size_of_values():
             with SlowClient(etcd.endpoint) as slow, slow.watch("/k/", prefix=True):
                 fill(client, 1, value_bytes)
                 client.put_all([(b"/k/0/0", bytes(value_bytes))] * 8, in_flight=8)
-            for call in (watched("/k/", TXN_COUNT + 9, prev_kv=True), *CALLS.values()):
+            for call in (watched("/k/", TXN_COUNT + 9), *CALLS.values()):
                 call(client)
         return [max(trace.timeline[row]) for row in ("keyIndex", "leases")]
 

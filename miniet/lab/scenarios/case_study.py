@@ -7,7 +7,7 @@ resident until the kernel needs it (MADV_FREE, Go 1.12 to 1.15).
 With `--members 3` it runs only the default settings and reports each member.
 """
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from itertools import pairwise
 
 from miniet.lab.charts import PREDICTED, bar_charts
@@ -114,6 +114,7 @@ def run_workload(
     subject: Subject,
     known: Mapping[str, int] | None = None,
     text: str = "putting",
+    after_stage: Callable[[str], None] = lambda name: None,
 ) -> Capture:
     """Put, compact and defragment, with a stage after each; return the last capture."""
     key, puts = subject.key(_KEY), lab.scaled(PUTS)
@@ -121,9 +122,12 @@ def run_workload(
     pairs = ((key, _value(number)) for number in range(puts))
     subject.put_all(pairs, total=puts, in_flight=4, text=text)
     subject.stage("loaded", known=known)
+    after_stage("loaded")
     subject.compact()
     subject.stage("compacted", known=known)
+    after_stage("compacted")
     subject.defragment()
+    after_stage("defragmented")
     return subject.stage("defragmented", known=known)
 
 

@@ -1,0 +1,41 @@
+"""The demo's file stays right when a reader changes its loads."""
+
+import re
+import runpy
+from pathlib import Path
+
+import pytest
+
+from miniet.demo import five_structures
+
+pytestmark = [pytest.mark.traced, pytest.mark.extended]
+
+
+@pytest.mark.timeout(300)
+@pytest.mark.parametrize("factor", [0.5, 2])
+def test_each_structure_grows_with_its_load_and_is_freed(factor, tmp_path, capsys):
+    text, count = re.subn(
+        r"(?m)^(PUTS|KEYS|LEASES) = (\w+)",
+        lambda found: f"{found[1]} = {round(int(found[2]) * factor)}",
+        Path(five_structures.__file__).read_text().replace('"expiry"', '"renamed"'),
+    )
+    assert count == 3
+    (copy := tmp_path / "copy.py").write_text(text)
+    loads = runpy.run_path(str(copy), run_name="__main__")
+    _, *rows, setting = capsys.readouterr().out.splitlines()
+
+    values = loads["PUTS"], len(loads["VALUE"])
+    items = [
+        values,
+        values,
+        (loads["KEYS"], 230),
+        (loads["LEASES"], 230),
+        values,
+        values,
+    ]
+    for row, (count, item_bytes) in zip(rows, items, strict=True):
+        grown, freed = (float(word) for word in row.split() if word[0] in "+-")
+        assert f" {count:,} " in row
+        assert grown == pytest.approx(count * item_bytes / 2**20, rel=0.25), row
+        assert -freed > grown / 2, row
+    assert f"--snapshot-catchup-entries={loads['CATCHUP_ENTRIES']};" in setting
