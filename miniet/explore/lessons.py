@@ -254,7 +254,8 @@ _INDEX = Lesson(
             "Compaction drops closed generations",
             "The first generation of `foo` is gone, with its three backend records. "
             "`bar` keeps revision 3, which is old but still its current value.\n\n"
-            "Without compaction, the keyIndex grows with every write and every delete.",
+            "Without compaction, the keyIndex grows with every write and every delete. "
+            "At 17 bytes a revision, these few are too small to see in the traced size.",
             "index",
         ),
         Step(
