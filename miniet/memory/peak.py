@@ -17,7 +17,7 @@ Sizes = Mapping[Component, int]
 # A new peak must exceed the last one by the largest of these three margins, so the
 # result is too low by at most that much.
 _MARGIN_SHARE = 0.03
-_MARGIN_BYTES_PER_BLOCK = 3
+_MARGIN_BYTES_PER_BLOCK = 2
 _MARGIN_BYTES_MIN = 16 * 1024
 
 

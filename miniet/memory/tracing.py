@@ -146,6 +146,15 @@ def with_details(traced: Traced, traces: list[stacks.Trace] | None) -> Traced:
     )
 
 
+def claim_free_pairs() -> None:
+    """Fill Python's free list of 2,000 pairs, about 110 kB, before a reading.
+
+    Dead pairs would count for their last user. An empty list would instead get the
+    reading's untraced pairs, and hide those that the server creates next.
+    """
+    list(zip(bytes(2000), bytes(2000), strict=True))
+
+
 def _check_tracing() -> None:
     if not tracemalloc.is_tracing():
         raise TracingError(

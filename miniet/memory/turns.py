@@ -68,7 +68,7 @@ class Turns:
         self._last = statistics
         self._is_behind = False
         self._spans: Set[Label] = frozenset()
-        self._request_bytes = self._request_bytes_max = 0
+        self._request_bytes = self._request_bytes_max = self._detached_bytes = 0
         self._delivered_bytes = 0  # of the backlog of a watcher that is still behind
 
     def add(self, label: Label, count: int = 1) -> None:
@@ -112,6 +112,7 @@ class Turns:
         is_compacting = last.store.compaction_count or COMPACTION in marks
         if marks or is_compacting or self._is_behind or changes[IN_USE] < 0:
             self._attribute(marks, changes, bool(is_compacting))
+        self._step_leases(marks, changes, now.store.put_total > last.store.put_total)
         for label in self._spans:
             row = _SPANS[label][1]
             self.by_label[label].changes[row] += max(changes[row], 0)
@@ -122,6 +123,16 @@ class Turns:
         self._note_size(RESPONSE, self._request_bytes_max)
         self._note_size(BEHIND, now.watch.held_event_bytes)
         return marks
+
+    def _step_leases(
+        self, marks: Counter[Label], changes: Mapping[str, int], has_puts: bool
+    ) -> None:
+        """Credit the end of a lease with its keys, which go in the steps before."""
+        row, label = Component.LEASE.label, EXPIRY if EXPIRY in marks else REVOCATION
+        change_bytes = changes[row] + (0 if has_puts else self._detached_bytes)
+        self._detached_bytes = 0 if label in marks else min(change_bytes, 0)
+        if label in marks:
+            self.by_label[label].changes[row] += change_bytes
 
     def _step_backlog(self, watch: Any, has_closed: bool) -> list[Label]:
         if not self._is_behind:
@@ -148,7 +159,6 @@ class Turns:
         for label, row in (
             (TRUNCATION, Component.RAFT.label),
             (DEFRAGMENTATION, FILE),
-            (EXPIRY if EXPIRY in marks else REVOCATION, Component.LEASE.label),
             (CLOSE, watchers),
         ):
             if label in marks:

@@ -14,7 +14,6 @@ from miniet.client import SlowClient
 from miniet.embedded import trace_table
 from miniet.memory.samples import Label, Sample
 from miniet.memory.turns import Turn
-from miniet.pb import rpc_pb2
 from miniet.quantities import parse_size
 from miniet.units import MIB
 
@@ -92,12 +91,11 @@ def test_printed_marks_keep_their_order_and_none_is_missing(events):
 
 
 def test_concurrent_ranges_are_held_at_once():
-    request = rpc_pb2.RangeRequest(key=b"a", range_end=b"b")
     with miniet.Server(process=True) as etcd:
         etcd.load({f"a{n}": bytes(MIB) for n in range(10)})
         client = etcd.client()
         with etcd.trace_memory() as trace:
-            for call in [client.begin_range(request) for _ in range(4)]:
+            for call in [client.begin_range(b"a", b"b") for _ in range(4)]:
                 call.result()
     assert trace.peak_bytes > 15 * MIB
     assert size_after("up to ", trace) == pytest.approx(trace.peak_bytes, rel=0.15)

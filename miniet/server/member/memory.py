@@ -274,6 +274,7 @@ class MemoryReader:
         try:
             traced = None
             if tracing.is_tracing():
+                tracing.claim_free_pairs()
                 traced = read_traced()
                 traced = replace(traced, peak_bytes=max(peak_bytes, traced.total_bytes))
         except (TracingError, OSError) as error:
