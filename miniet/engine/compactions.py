@@ -51,7 +51,7 @@ class Compactions:
             answer(StoppedError())
 
     def step(self) -> bool:
-        """Run one batch; return True if there is more to do."""
+        """Run one step; return True if there is more to do."""
         # The periodic commit runs on a thread; one per batch would block the loop.
         is_more = self._store.step_compaction(self._batch_limit, commit=False)
         # Do not wait for later compactions: new ones may keep arriving.

@@ -614,7 +614,7 @@ class Engine:
             self._proposals.propose_own(LeaseCheckpointRequest(checkpoints))
 
     def step_compaction(self) -> bool:
-        """Run one batch of a compaction; return True if there is more to do."""
+        """Run one step of a compaction; return True if there is more to do."""
         return self._compactions.step()
 
     def step_auto_compaction(self) -> None:
@@ -703,6 +703,11 @@ class Engine:
     def hand_over_proposals(self) -> None:
         """Append the waiting proposals to the unstable log now, not in `ready`."""
         self._proposals.hand_over()
+
+    @property
+    def holds_entries(self) -> bool:
+        """Whether a `hold` may keep committed entries from being applied."""
+        return self._holds_wal or self._holds_apply
 
     def hold(self, *, wal: bool, apply: bool, commit: bool) -> None:
         """Stop writes before the WAL, before the apply, or before a periodic commit."""

@@ -5,6 +5,9 @@ First the job compacts the index, which also returns the revisions that must sta
 all others. Writes may happen between any two steps, because they only add revisions
 above the compaction revision.
 
+etcd visits the records in batches, and pauses after each full one. A batch of large
+values takes several steps here, with no pause between them.
+
 Two marks in bucket `meta` survive a crash: `scheduledCompactRev` is written when the
 compaction is accepted, `finishedCompactRev` when it is done. If the first is above the
 second at start-up, the store runs the compaction again.
@@ -26,7 +29,7 @@ _KEYS_PER_ITEM: Final = 2
 """Compacting this many index keys, at 1 to 5 microseconds each, counts as one item."""
 
 _HASH_SPEEDUP: Final = 4
-"""A batch that hashes values may read this many times the bytes of another step."""
+"""A step that hashes values may read this many times the bytes of another step."""
 
 
 def write_mark(tx: BatchTx, mark: bytes, revision: int) -> None:
@@ -45,15 +48,18 @@ class CompactionJob:
         when the compaction ends. None: it is not computed.
     hashed_from: revision of the compaction before, which this hash starts from.
     deleted_count: backend records deleted so far.
+    is_pause_due: whether the last step completed a full batch.
     """
 
     __slots__ = (
+        "_batch_left",
         "_index_position",
         "_keep",
         "_start",
         "deleted_count",
         "hash",
         "hashed_from",
+        "is_pause_due",
         "revision",
     )
 
@@ -68,6 +74,8 @@ class CompactionJob:
         self.hash = None if hashed_from is None else EMPTY_HASH
         self.hashed_from = -1 if hashed_from is None else hashed_from
         self.deleted_count = 0
+        self.is_pause_due = False
+        self._batch_left = 0  # records that the current batch has yet to visit
         self._keep: set[bytes] = set()
         self._index_position: bytes | None = b""  # next key; None: the index is done
         self._start = revision_key(0, 0)  # next backend record to visit
@@ -102,11 +110,13 @@ class CompactionJob:
             )
 
     def step_records(self, tx: BatchTx, limit: int) -> bool:
-        """Visit the next `limit` backend records; delete those not in `keep`.
+        """Begin or continue a batch of `limit` records; delete those not in `keep`.
 
         Returns:
             False if there are no more records to visit.
         """
+        self._batch_left = self._batch_left or limit
+        limit = min(limit, self._batch_left)
         end = revision_key(self.revision + 1, 0)
         if self.hash is None:
             views = tx.keys(KEY_BUCKET, self._start, end, limit)
@@ -125,6 +135,8 @@ class CompactionJob:
         self.deleted_count += len(doomed)
         if len(keys) < limit:
             return False
+        self._batch_left -= len(keys)
+        self.is_pause_due = not self._batch_left
         main, sub, _ = parse_revision_key(keys[-1])
         self._start = revision_key(main, sub + 1)
         return True

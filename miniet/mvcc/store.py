@@ -196,9 +196,14 @@ class Store(KeySpace):
 
     @property
     def is_compacting_index(self) -> bool:
-        """Whether the next `step_compaction` works in memory, and so needs no pause."""
+        """Whether the next `step_compaction` works on the index."""
         jobs = self._compactions
         return bool(jobs) and not jobs[0].is_index_done and not self._is_pinned(jobs[0])
+
+    @property
+    def is_compaction_pause_due(self) -> bool:
+        """Whether the last `step_compaction` completed a full batch."""
+        return bool(self._compactions) and self._compactions[0].is_pause_due
 
     def _is_pinned(self, job: CompactionJob) -> bool:
         return bool(self._pins) and min(self._pins) < job.revision
@@ -206,12 +211,12 @@ class Store(KeySpace):
     def step_compaction(self, batch_limit: int = 1000, *, commit: bool = True) -> bool:
         """Do one step of the oldest compaction: compact index keys or delete records.
 
-        etcd pauses 10 ms between batches; here the caller must do that. A compaction
-        makes no progress while a `PinnedTxn` from before it is open.
+        etcd pauses between batches; here the caller does, if `is_compaction_pause_due`.
+        A compaction makes no progress while a `PinnedTxn` from before it is open.
 
         Args:
-            batch_limit: most backend records to visit.
-            commit: commit each full batch, as etcd does. After a crash the compaction
+            batch_limit: backend records in a batch.
+            commit: commit the deletions if more follow. After a crash the compaction
                 starts again, so a caller that commits periodically can pass False.
         Returns:
             True if there is more to do.

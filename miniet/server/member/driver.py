@@ -100,6 +100,7 @@ class Driver:
         """The other members; None for a member alone."""
         self._work = asyncio.Event()
         self._compaction = asyncio.Event()
+        self._pauses_begun = self._pauses_ended = 0  # between batches of a compaction
         self._unsynced = asyncio.Event()
         self.may_catch_up = asyncio.Event()
         """A test clears it to keep the unsynced watchers from getting their events."""
@@ -350,6 +351,29 @@ class Driver:
                 raise StoppedError
             await sleep(_APPLIED_POLL_S)
             await self.wait_idle()
+
+    async def wait_caught_up(self) -> None:
+        """Wait for the entries that raft has committed, unless they are held."""
+        index = self.engine.raft_status().hard_state.commit
+        while self.engine.applied_index < index and not self.engine.holds_entries:
+            self.check_running()
+            await sleep(_APPLIED_POLL_S)
+
+    async def wait_compaction_batch(self) -> None:
+        """Wait until the compactions accepted so far pause or end.
+
+        etcd locks its backend for a whole batch, so a defragmentation or a backup
+        cannot overtake one. They wait neither for a pause nor for later compactions.
+        """
+        store = self.engine.store
+        revision, pauses = store.compact_revision, self._pauses_ended
+        while (
+            store.compaction_pending
+            and store.finished_compact_revision < revision
+            and self._pauses_begun == pauses
+        ):
+            self.check_running()
+            await sleep(_APPLIED_POLL_S)
 
     async def hash_kv(self, revision: int) -> KvHash:
         """Hash the history up to a revision; 0: the current revision.
@@ -617,23 +641,30 @@ class Driver:
             if not self.engine.store.compaction_pending:
                 continue  # a turn has set the event during the last compaction
             begun_s = monotonic()
-            await self.wait_idle()
-            was_in_index = self.engine.store.is_compacting_index
-            while self._compact_batch():
-                # As in etcd, a pause follows a batch of deletions; none precedes it.
-                if was_in_index or self.engine.store.is_compacting_index:
-                    await self._wait_turn()
-                else:
+            while await self._compact_batch():
+                if self.engine.store.is_compaction_pause_due:
+                    self._pauses_begun += 1
                     await sleep(self._compaction_pause_s)
-                await self.wait_idle()
-                was_in_index = self.engine.store.is_compacting_index
+                    self._pauses_ended += 1
+                else:
+                    await self._wait_turn()
             total_ms = (monotonic() - begun_s) * 1000
             self._durations.compaction_total_ms.observe(total_ms)
             self._durations.compacted_unix_s = time()
 
-    def _compact_batch(self) -> bool:
-        begun_s = monotonic()
-        is_more = self.engine.step_compaction()
+    async def _compact_batch(self) -> bool:
+        """Run steps until a batch or a compaction ends; return True if more follow."""
+        store = self.engine.store
+        begun_s, finished = monotonic(), store.finished_compact_revision
+        while True:
+            await self.wait_idle()
+            if store.is_compacting_index:
+                begun_s = monotonic()  # etcd's metric leaves out the index
+            is_more = self.engine.step_compaction()
+            has_ended = not is_more or store.finished_compact_revision != finished
+            if has_ended or store.is_compaction_pause_due:
+                break
+            await self._wait_turn()
         batch_ms = (monotonic() - begun_s) * 1000
         self._durations.compaction_batch_ms.observe(batch_ms)
         return is_more

@@ -165,6 +165,9 @@ class MaintenanceService(Service):
         self, call: Call, request: rpc_pb2.DefragmentRequest
     ) -> rpc_pb2.DefragmentResponse:
         """Return free pages to the file system; the response has no header."""
+        # Another member may have acknowledged a compaction that is still queued here.
+        await self._driver.wait_caught_up()
+        await self._driver.wait_compaction_batch()
         while not await self._try_defragment():
             await sleep(_BUSY_PAUSE_S)
         return rpc_pb2.DefragmentResponse()
@@ -228,6 +231,7 @@ class MaintenanceService(Service):
 
     async def _read_tx(self, call: Call) -> ReadTx:
         """Open a read transaction with all applied changes; a thread may use it."""
+        await self._driver.wait_compaction_batch()
         await self._driver.wait_idle()
         self._check_root_of_file(call)  # again: the wait may have revoked the role
         self._backend.commit()
