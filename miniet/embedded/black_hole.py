@@ -5,6 +5,7 @@ from collections.abc import Callable, Iterable
 from typing import Any
 
 from miniet.server.transport.clients import Clients
+from miniet.server.transport.closing import close_when_sent
 
 
 class BlackHole:
@@ -49,6 +50,10 @@ class _Gap:
     def __getattr__(self, name: str) -> Any:
         return getattr(self._transport, name)
 
+    def get_extra_info(self, name: str) -> Any:
+        # Hide the socket: shutting it down would bypass the gap.
+        return None if name == "socket" else self._transport.get_extra_info(name)
+
     def write(self, data: bytes) -> None:
         self._written.append(bytes(data))
 
@@ -76,4 +81,4 @@ class _Gap:
             transport.resume_reading()
         transport.write(b"".join(self._written))
         if self._is_closing:
-            transport.close()
+            close_when_sent(transport)

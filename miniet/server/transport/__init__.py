@@ -4,6 +4,7 @@
     port             accept connections; distinguish gRPC from HTTP/1.1
     tls              load certificates, and reload them when they change
     clients          the open connections: their limit and shutdown
+    closing          closes one connection, with or without TLS
     wire_server      serve the table of methods over gRPC
     wire_protocol    the connection of one gRPC client (uses `miniet.wire`)
     open_call        an open gRPC call, and the table of its states

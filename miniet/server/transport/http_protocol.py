@@ -29,6 +29,7 @@ from miniet.server.http.access import Access, Headers
 from miniet.server.http.messages import Request, Response, Routes, error_response
 from miniet.server.http.not_found import not_found
 from miniet.server.transport.clients import Clients, common_name_of, peer_of
+from miniet.server.transport.closing import close_when_sent
 from miniet.server.transport.http_requests import (
     BadRequestError,
     ReceivedRequest,
@@ -128,7 +129,7 @@ class HttpProtocol(asyncio.Protocol):
             # No other request waits, or the connection would not have been read.
             self._is_last = True
             return True
-        self._transport.close()
+        close_when_sent(self._transport)
         return False
 
     def pause_writing(self) -> None:
@@ -188,7 +189,7 @@ class HttpProtocol(asyncio.Protocol):
         """See `Request.cancel_if_client_leaves`."""
         self._needs_client = True
         if self._has_eof:
-            self._transport.close()
+            close_when_sent(self._transport)
         elif not self._transport.is_closing():
             self._transport.resume_reading()
 
@@ -245,7 +246,7 @@ class HttpProtocol(asyncio.Protocol):
         self._headers = ()
         self._is_last = True
         self._send_whole(response or error_response(status, text), "GET")
-        self._transport.close()
+        close_when_sent(self._transport)
 
     # ---- responses
 
@@ -365,7 +366,7 @@ class HttpProtocol(asyncio.Protocol):
     def _finish(self) -> None:
         """Wait for the next request, or close."""
         if self._is_last:
-            self._transport.close()
+            close_when_sent(self._transport)
         elif self._can_write.is_set():
             self._read_on()
         else:
@@ -403,7 +404,7 @@ class HttpProtocol(asyncio.Protocol):
         """End or finish the current response, and accept no further request."""
         self._is_last = True
         if self._answering is None:
-            self._transport.close()
+            close_when_sent(self._transport)
         elif self._is_endless:
             self.end_streams()
 
@@ -416,7 +417,7 @@ class HttpProtocol(asyncio.Protocol):
 
     def close(self) -> None:
         """Close the connection when everything written has been sent."""
-        self._transport.close()
+        close_when_sent(self._transport)
 
     def abort(self) -> None:
         """Close the connection now."""

@@ -20,6 +20,7 @@ from websockets.typing import Subprotocol
 
 from miniet.server.http.messages import Request, Route
 from miniet.server.transport.clients import Clients
+from miniet.server.transport.closing import close_when_sent
 from miniet.terminal import get_logger
 
 _CLOSE_S_MAX: Final = 30.0
@@ -188,7 +189,7 @@ class WebSocketProtocol(asyncio.Protocol):
 
     def close(self) -> None:
         """Close the connection when everything written has been sent."""
-        self._transport.close()
+        close_when_sent(self._transport)
 
     def abort(self) -> None:
         """Close the connection now."""

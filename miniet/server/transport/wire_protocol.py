@@ -9,6 +9,7 @@ from miniet.server.rpc.calls import MethodCalls
 from miniet.server.rpc.recorders import CallMetrics
 from miniet.server.rpc.rpc_errors import Code
 from miniet.server.transport.clients import Clients, common_name_of, peer_of
+from miniet.server.transport.closing import close_when_sent
 from miniet.server.transport.header_log import IS_READING_CLIENT
 from miniet.server.transport.open_call import OpenCall
 from miniet.server.transport.stream_call import StreamCall
@@ -138,7 +139,7 @@ class ClientProtocol(asyncio.Protocol):
             else:
                 self._context.clients.log_closure(self.peer, event.text)
                 self.flush()
-                self._transport.close()
+                close_when_sent(self._transport)
                 return
         if self._held:
             self._check_held()
@@ -249,7 +250,7 @@ class ClientProtocol(asyncio.Protocol):
     def close(self) -> None:
         """Close the connection when everything written has been sent."""
         self.flush()
-        self._transport.close()
+        close_when_sent(self._transport)
 
     def abort(self) -> None:
         """Close the connection now."""
