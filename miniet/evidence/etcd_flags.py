@@ -17,13 +17,12 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any, Self
 
-import yaml
-
 from miniet.client.endpoint import DEFAULT_PORT, Endpoint
 from miniet.evidence.metrics import Metrics
 from miniet.evidence.model import Configuration, Form, Setting
 from miniet.memory.go_numbers import go_integer
 from miniet.releases import CATCHUP_ENTRIES, QUOTA_BYTES, Release
+from miniet.yaml_loader import load_config
 
 CATCH_UP = "snapshot-catchup-entries"
 """Name of this flag in a capture, for all releases."""
@@ -112,8 +111,8 @@ class Settings:
     def of_file(cls, text: str | None) -> Self:
         """Read a configuration file; nothing is known if it is missing or invalid."""
         try:
-            document = yaml.safe_load(text or "")
-        except yaml.YAMLError:
+            document = load_config(text or "")
+        except ValueError:
             document = None
         return (
             cls.of_document(document) if isinstance(document, dict) else cls({}, False)

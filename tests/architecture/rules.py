@@ -14,7 +14,7 @@ from tests.architecture.sources import ROOT, Import, Module
 Modules = Mapping[str, Module]
 
 LEAVES = {
-    "keys", "quantities", "system",
+    "keys", "quantities", "system", "yaml_loader",
     "steps",
     "errors", "clock", "releases", "version", "protowire", "compiled", "schema",
     "checksum", "deprecated", "commands", "terminal", "units",
@@ -136,7 +136,7 @@ ONLY_IN: dict[str, set[str]] = {
         "server.transport.client_certificates",
         "server.transport.own_certificate",
     },
-    "yaml": {"evidence", "server.settings.config_file"},
+    "yaml": {"evidence", "yaml_loader"},
 }
 
 # Of the standard library: the core and the engine neither reach out nor wait.

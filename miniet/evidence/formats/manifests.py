@@ -70,7 +70,7 @@ def load_yaml(text: str) -> list[Any]:
         ValueError: the text is a manifest or configuration file, but cannot be read.
     """
     keys = "|".join(["image", "containers", "etcd", *_HELM_KEYS, *DISTINCTIVE])
-    if not re.search(rf"(?m)^[ \t-]*[\"']?(?:{keys})[\"']? *:", text):
+    if not re.search(rf"(?m)^[ \t-]*[\"']?(?:{keys})[\"']?[ \t]*:", text):
         return []
     if len(text) > YAML_BYTES_MAX:
         raise ValueError(

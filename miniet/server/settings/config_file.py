@@ -11,10 +11,9 @@ import re
 from collections.abc import Callable, Collection, Iterator, Mapping
 from typing import Any
 
-import yaml
-
 from miniet.server.errors import ConfigError
 from miniet.server.settings.flag import BOOL, DURATION, INT, UINT, UINT32, Kind
+from miniet.yaml_loader import load_config
 
 _TLS = (
     "auto-tls",
@@ -106,13 +105,12 @@ def read_file(
 def _load(path: str) -> dict[Any, Any]:
     try:
         with open(path, "rb") as file:
-            document = yaml.safe_load(file)
+            document = load_config(file)
     except OSError as error:
         text = (error.strerror or str(error)).lower()
         raise ConfigError(f"open {path}: {text}") from error
-    except (yaml.YAMLError, ValueError, RecursionError) as error:
-        text = " ".join(str(error).split())
-        raise ConfigError(f"{path} is not YAML: {text}") from error
+    except ValueError as error:
+        raise ConfigError(f"{path} is not YAML: {error}") from error
     if not isinstance(document, dict | None):
         raise ConfigError(
             f"{path} must be a YAML mapping, with one `name: value` line per setting"

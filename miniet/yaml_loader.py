@@ -1,0 +1,31 @@
+"""Parses etcd's configuration file, for the server and for the doctor."""
+
+from typing import IO, Any
+
+import yaml
+from yaml.composer import Composer
+
+
+def load_config(source: str | IO[bytes]) -> Any:
+    """Return the YAML document in `source`.
+
+    Raises:
+        ValueError: it is invalid, or nested too deeply.
+    """
+    try:
+        return yaml.load(source, _Loader if yaml.__with_libyaml__ else yaml.SafeLoader)
+    except (yaml.YAMLError, ValueError, RecursionError) as error:
+        raise ValueError(" ".join(str(error).split())) from error
+
+
+if yaml.__with_libyaml__:
+
+    class _Loader(Composer, yaml.CSafeLoader):
+        """Parses with libyaml, which accepts tabs where etcd does; PyYAML does not.
+
+        Python builds the tree, because deep nesting overflows the stack in C.
+        """
+
+        def __init__(self, source: str | IO[bytes]) -> None:
+            yaml.CSafeLoader.__init__(self, source)
+            Composer.__init__(self)
