@@ -147,7 +147,9 @@ def _import_jwt() -> ModuleType:
 
 
 def _missing(package: str) -> ConfigError:
-    return ConfigError(f"--auth-token=jwt needs {package}: pip install 'miniet[jwt]'")
+    return ConfigError(
+        f"--auth-token=jwt needs {package}: pip install --upgrade 'pyjwt[crypto]'"
+    )
 
 
 def _read(path: str | os.PathLike[str] | None) -> bytes:

@@ -159,14 +159,14 @@ def test_public_key_may_be_a_certificate(tmp_path):
 @pytest.mark.parametrize("module", [None, ModuleType("jwt")])
 def test_missing_pyjwt_names_the_extra(keys, monkeypatch, module):
     monkeypatch.setitem(sys.modules, "jwt", module)
-    with pytest.raises(ConfigError, match=r"PyJWT: pip install 'miniet\[jwt\]'"):
+    with pytest.raises(ConfigError, match=r"PyJWT: pip install .* 'pyjwt\[crypto\]'"):
         tokens(keys, "jwt,sign-method=HS256,priv-key=KEYS/hmac")
 
 
 def test_missing_cryptography_names_the_extra(keys, monkeypatch):
     monkeypatch.setattr(jwt.algorithms, "has_crypto", False)
     monkeypatch.setattr(jwt, "get_algorithm_by_name", jwt.PyJWS().get_algorithm_by_name)
-    with pytest.raises(ConfigError, match=r"cryptography .* 'miniet\[jwt\]'"):
+    with pytest.raises(ConfigError, match=r"cryptography .* 'pyjwt\[crypto\]'"):
         tokens(keys, "jwt,sign-method=RS256,priv-key=KEYS/rsa")
     assert tokens(keys, "jwt,sign-method=HS256,priv-key=KEYS/hmac").assign(
         "a", 1, "", 1
