@@ -53,6 +53,7 @@ class Exchange(asyncio.Protocol):
 
     def __init__(self, host: str, begin: Callable[[Head], TakeBody]) -> None:
         self._host = host
+        self._may_be_rejected = False
         self._can_write = asyncio.Event()
         self._can_write.set()
         self.restart(begin)
@@ -109,10 +110,17 @@ class Exchange(asyncio.Protocol):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)
+        # Until the first byte arrives: miniet rejects a name without a TLS alert.
+        self._may_be_rejected = transport.get_extra_info("sslcontext") is not None
 
     def connection_lost(self, error: Exception | None) -> None:
         self._can_write.set()
         self._keeps_alive = False
+        if self._may_be_rejected and not isinstance(error, ssl.SSLError):
+            error = ConnectionResetError(
+                "the peer closed the connection after the TLS handshake; it may have "
+                "rejected this member's certificate, so check its log"
+            )
         self._fail(
             error or ConnectionResetError("the connection to the peer was closed")
         )
@@ -125,6 +133,7 @@ class Exchange(asyncio.Protocol):
         self._can_write.set()
 
     def data_received(self, data: bytes) -> None:
+        self._may_be_rejected = False
         if self.head.cancelled() or self.done.done():
             self._keeps_alive = False
             return  # nobody waits for more; the caller will close the connection

@@ -18,6 +18,7 @@ from typing import Any
 from miniet.server.errors import ConfigError
 
 _DER = 2  # _ssl.ENCODING_DER
+_FAILED = "client certificate authentication failed"
 
 
 def import_x509(flag: str) -> Any:
@@ -79,13 +80,13 @@ class ClientCheck:
             return
         names = shown.get("subjectAltName", ())
         subject = dict(part[0] for part in shown.get("subject", ()))
-        if (
-            self._hostnames
-            and not any(is_for(names, hostname) for hostname in self._hostnames)
-        ) or (
-            self._common_names and subject.get("commonName") not in self._common_names
-        ):
-            raise PermissionError("client certificate authentication failed")
+        if self._hostnames and not any(is_for(names, each) for each in self._hostnames):
+            raise PermissionError(f"{_FAILED}: it is for no allowed hostname")
+        name = subject.get("commonName", "")
+        if self._common_names and name not in self._common_names:
+            raise PermissionError(
+                f"{_FAILED}: common name {name!r} is not in --peer-cert-allowed-cn"
+            )
 
 
 async def check_address(certificate: Any, host: str) -> None:
