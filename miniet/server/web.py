@@ -59,7 +59,7 @@ class Web:
         self._access = Access(config.cors, config.allowed_hosts, rejects_names)
         self._status_routes = self._client_routes = pages.routes()
         if config.enable_grpc_gateway:
-            gateway = Gateway(calls, config.receive_bytes_max)
+            gateway = Gateway(calls, config.receive_bytes_max, config.max_txn_ops)
             self._client_routes = {**self._status_routes, **gateway.routes()}
 
     def serve(self, clients: Clients, *, only_status: bool) -> HttpProtocol:

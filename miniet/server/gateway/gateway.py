@@ -45,7 +45,7 @@ _EXPIRED: Final = (Code.DEADLINE_EXCEEDED, "context deadline exceeded")
 _JSON_FACTOR: Final = 2
 
 # A thread parses larger request bodies, so that other clients are served
-# meanwhile: 4 MiB of `{}` in a list take 15 seconds, and 116 MiB.
+# meanwhile: 4 MiB of `{}` in nested txns take 15 seconds, and 116 MiB.
 _LARGE_BYTES: Final = 32 * 1024
 
 BACKUP_UNREAD_S_MAX: Final = 300.0
@@ -121,11 +121,16 @@ class Gateway:
     Args:
         calls: the calls of each method, by gRPC path; shared with the gRPC transport.
         receive_bytes_max: largest message accepted from a client.
+        txn_ops_max: as for `read_all`.
     """
 
     def __init__(
-        self, calls: Mapping[str, MethodCalls], receive_bytes_max: int
+        self,
+        calls: Mapping[str, MethodCalls],
+        receive_bytes_max: int,
+        txn_ops_max: int | None = None,
     ) -> None:
+        self._unary = partial(_unary, txn_ops_max=txn_ops_max)
         self._calls = calls
         self._workers = Workers(1)
         self._pacer = Pacer()
@@ -145,7 +150,7 @@ class Gateway:
                 continue
             is_unary = calls.method.kind is Kind.UNARY
             handler = partial(
-                _unary if is_unary else _stream, calls, self._workers, self._pacer
+                self._unary if is_unary else _stream, calls, self._workers, self._pacer
             )
             error_response = _error_response if is_unary else _stream_error_response
             route = replace(
@@ -187,10 +192,11 @@ async def _unary(
     pacer: Pacer,
     call: GatewayCall,
     request: Request,
+    txn_ops_max: int | None,
 ) -> Response:
     _check_method(request)
     method = cast("UnaryMethod[Any, Any]", calls.method)
-    message = await _only_message(calls, workers, call, request)
+    message = await _only_message(calls, workers, call, request, txn_ops_max)
     with _Counted(calls, call) as observer:
         handling = method.handler(call, calls.parse(message, observer))
         if call.deadline_s is None:  # even a timeout that never ends takes its time
@@ -205,7 +211,11 @@ async def _unary(
 
 
 async def _only_message(
-    calls: MethodCalls, workers: Workers, call: GatewayCall, request: Request
+    calls: MethodCalls,
+    workers: Workers,
+    call: GatewayCall,
+    request: Request,
+    txn_ops_max: int | None = None,
 ) -> bytes:
     """Return the request of a method that takes one.
 
@@ -219,6 +229,7 @@ async def _only_message(
         request.body,
         calls.method.request_type,
         calls.release.reads_protojson,
+        txn_ops_max,
     )
     try:
         return cast(bytes, await _convert(workers, len(request.body), read))

@@ -28,7 +28,10 @@ class MalformedJsonError(Exception):
 
 
 def read_first(
-    body: bytes, message_type: type[Message], is_protojson: bool = True
+    body: bytes,
+    message_type: type[Message],
+    is_protojson: bool = True,
+    txn_ops_max: int | None = None,
 ) -> bytes:
     """Encode the message that a body begins with; an empty body is an empty message.
 
@@ -37,16 +40,20 @@ def read_first(
     Raises:
         MalformedJsonError: the body does not begin with such a message.
     """
-    return next(read_all(body, message_type, is_protojson), b"")
+    return next(read_all(body, message_type, is_protojson, txn_ops_max), b"")
 
 
 def read_all(
-    body: bytes, message_type: type[Message], is_protojson: bool = True
+    body: bytes,
+    message_type: type[Message],
+    is_protojson: bool = True,
+    txn_ops_max: int | None = None,
 ) -> Iterator[bytes]:
     """Encode each message of a body with any number of them, one after another.
 
     Args:
         is_protojson: see `Release.reads_protojson`. Its forms are always accepted.
+        txn_ops_max: a longer list in a txn keeps only enough parts to be rejected.
     Raises:
         MalformedJsonError: at the first that is malformed.
     """
@@ -62,7 +69,7 @@ def read_all(
             message = message_type(**_take_bytes(document, message_type.DESCRIPTOR))
             if document:
                 descriptor = cast(Descriptor, message.DESCRIPTOR)
-                _clean_bytes(document, descriptor, is_protojson)
+                _prepare(document, descriptor, is_protojson, txn_ops_max)
                 ParseDict(document, message, ignore_unknown_fields=True)
             yield message.SerializeToString()
     except (ValueError, RecursionError, ParseError) as error:
@@ -107,8 +114,15 @@ def _without_duplicates(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
 _DECODER: Final = json.JSONDecoder(object_pairs_hook=_without_duplicates)
 
 
-def _clean_bytes(document: object, descriptor: Descriptor, is_protojson: bool) -> None:
-    """Check all base64 and remove its line breaks; `json_format` would accept any text.
+def _prepare(
+    document: object,
+    descriptor: Descriptor,
+    is_protojson: bool,
+    txn_ops_max: int | None,
+) -> None:
+    """Shorten overlong txns, check all base64 and remove its line breaks.
+
+    `json_format` is slow, and would accept any text as base64.
 
     Raises:
         ParseError: the value of a `bytes` field is not base64.
@@ -122,8 +136,11 @@ def _clean_bytes(document: object, descriptor: Descriptor, is_protojson: bool) -
         if field is None:
             continue
         if field.message_type is not None:
-            for each in value if isinstance(value, list) else (value,):
-                _clean_bytes(each, field.message_type, is_protojson)
+            parts = value if isinstance(value, list) else [value]
+            if txn_ops_max is not None and descriptor.name == "TxnRequest":
+                del parts[txn_ops_max + 1 :]
+            for each in parts:
+                _prepare(each, field.message_type, is_protojson, txn_ops_max)
         elif field.type == FieldDescriptor.TYPE_BYTES and isinstance(value, str):
             document[name] = _base64_digits(value, is_protojson)
             if document[name] is None:

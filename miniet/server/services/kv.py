@@ -29,8 +29,8 @@ from miniet.server.services.convert import (
 from miniet.server.services.large_responses import is_large, response_steps
 from miniet.server.services.service import Service
 
-# A thread reads larger txns, so that other clients are served meanwhile: a txn of 2 MiB
-# can have a million empty comparisons, which take 3 seconds.
+# A thread reads larger txns, so that other clients are served meanwhile: nested txns of
+# 2 MiB can have a million empty comparisons, which take 3 seconds.
 _LARGE_TXN_BYTES: Final = 64 * 1024
 
 
@@ -137,7 +137,7 @@ class KvService(Service):
         if len(body) < _LARGE_TXN_BYTES:
             record = txn_request(request)
         else:
-            record = await self._workers.do(partial(txn_request, request))
+            record = await self._workers.do(partial(self._decode_large, request))
         self._engine.check_quota(quota.txn_cost_bytes(record, self._counts_nested))
         validation.check_txn(record, self._txn_ops_max)
         result: TxnResult
@@ -153,6 +153,10 @@ class KvService(Service):
             identity = self._callers.identity(call)
             result = await self._driver.propose(RequestKind.TXN, body, record, identity)
         return await self._encode_large(result) if is_large(result) else result
+
+    def _decode_large(self, request: rpc_pb2.TxnRequest) -> TxnRequest:
+        _drop_excess(request, self._txn_ops_max)
+        return txn_request(request)
 
     async def _authorize_early(self, call: Call, record: TxnRequest) -> None:
         """Keep a txn out of the log if some members would deny it and others not.
@@ -178,3 +182,12 @@ class KvService(Service):
             RequestKind.COMPACTION, request.SerializeToString()
         )
         return rpc_pb2.CompactionResponse(header=self._header(result.revision))
+
+
+def _drop_excess(request: rpc_pb2.TxnRequest, count_max: int) -> None:
+    """Shorten overlong lists before decoding; `check_txn` still rejects them."""
+    for parts in (request.compare, request.success, request.failure):
+        del parts[count_max + 1 :]
+    for operation in (*request.success, *request.failure):
+        if operation.HasField("request_txn"):
+            _drop_excess(operation.request_txn, count_max)

@@ -1,18 +1,22 @@
 """What a call of the service KV does to other calls."""
 
 import asyncio
+import json
 
 import pytest
 
 from miniet import AsyncServer
 from miniet.engine.errors import TooManyOperationsError
 from miniet.pb import rpc_pb2
+from miniet.server.gateway.json_reader import read_first
 from miniet.server.services.kv import KvService
 from tests.support.small_steps import small_steps
 
 
 def test_others_are_served_while_a_large_txn_is_read() -> None:
-    txn = rpc_pb2.TxnRequest(compare=100_000 * [rpc_pb2.Compare()])
+    txn = rpc_pb2.TxnRequest(compare=100 * [rpc_pb2.Compare()])
+    for count in (100, 30):
+        txn = rpc_pb2.TxnRequest(success=count * [{"request_txn": txn}])
 
     async def rounds() -> int:
         """Count the rounds of the event loop until the txn is refused."""
@@ -28,6 +32,24 @@ def test_others_are_served_while_a_large_txn_is_read() -> None:
             return count
 
     assert asyncio.run(rounds()) > 10
+
+
+@pytest.mark.parametrize("is_nested", [False, True])
+@pytest.mark.parametrize("name", ["compare", "success", "failure"])
+def test_overlong_txn_is_rejected_without_decoding_all_parts(name, is_nested):
+    def txn(count):
+        inner = {name: count * [{}]}
+        return {"failure": [{"request_txn": inner}]} if is_nested else inner
+
+    async def main():
+        async with AsyncServer() as server:
+            with pytest.raises(TooManyOperationsError, match="129"):
+                await KvService(server._driver, 128).txn(None, request)
+
+    request = rpc_pb2.TxnRequest(**txn(40_000))
+    asyncio.run(main())
+    encoded = read_first(json.dumps(txn(1000)).encode(), type(request), txn_ops_max=128)
+    assert encoded == rpc_pb2.TxnRequest(**txn(129)).SerializeToString()
 
 
 EVERYTHING = {"key": b"\0", "range_end": b"\0"}
