@@ -14,9 +14,9 @@
 #
 # Longer checks. Pass options as in `make oracle ARGS="--seconds 60"`; try ARGS=--help.
 #
-#   make oracle    miniet and etcd 3.4 to 3.7 agree on the API tests, extreme flag values
-#                  and 10 minutes of random commands; the compaction properties hold for
-#                  20 times as many new examples
+#   make oracle    miniet and etcd 3.4 to 3.7 agree on the API tests, extreme flag values,
+#                  maintenance procedures and 10 minutes of random commands; the compaction
+#                  properties hold for 20 times as many new examples
 #   make simulate  histories stay linearizable under seeded disk, clock and network faults;
 #                  --cluster adds members, --liveness checks that pending work finishes
 #   make crash     200 kills lose no acknowledged write; bit flips in the file headers
@@ -141,7 +141,7 @@ protos: $(INSTALLED)
 oracle: $(INSTALLED)
 	@tests/conformance/api/install_etcd
 	@$(BIN)/$(PYTEST) -m slow tests/conformance/api tests/conformance/commands/test_check.py \
-		tests/conformance/test_extreme_settings.py
+		tests/conformance/test_extreme_settings.py tests/conformance/etcdctl/test_procedures.py
 	@$(BIN)/$(PYTEST) --hypothesis-profile=thorough --timeout 2400 tests/property/compaction
 	@$(BIN)/python -m tests.conformance.api.lockstep --seconds 600 $(ARGS)
 

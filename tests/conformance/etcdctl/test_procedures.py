@@ -1,0 +1,282 @@
+"""Maintenance and recovery procedures end as they do on etcd.
+
+They use etcdctl with its default flags, and never wait between two commands.
+"""
+
+import json
+import random
+import re
+import shutil
+import subprocess
+from contextlib import suppress
+from dataclasses import dataclass
+from itertools import islice
+
+import pytest
+
+from miniet import Cluster
+from miniet.client import ClientError
+from miniet.cluster.cluster import MINIET, Address
+from miniet.cluster.ports import free_ports
+from tests.support.binaries import find_binary
+
+pytestmark = pytest.mark.etcd
+
+MIB = 2**20
+BATCH_LIMIT = 1000
+
+
+@dataclass(frozen=True)
+class Load:
+    puts: int
+    keys: int
+    value_bytes: int
+    puts_per_txn: int = 1
+
+    def pairs(self):
+        draw = random.Random(1)
+        for number in range(self.puts):
+            yield b"/app/%d" % (number % self.keys), draw.randbytes(self.value_bytes)
+
+
+LARGE = Load(puts=300, keys=3, value_bytes=MIB // 4)
+SMALL = Load(puts=20_000, keys=1000, value_bytes=400, puts_per_txn=100)
+
+
+class Operator:
+    """Runs commands on one cluster, and records what must equal etcd's results."""
+
+    def __init__(self, command, release, directory, size):
+        self.command, self.release, self.directory = command, release, directory
+        self.addresses = [Address(f"m{n}", *free_ports(2)) for n in range(size)]
+        self.cluster = None
+        self.results = []
+        self.sizes = []
+        directory.mkdir()
+
+    def start(self, *flags):
+        self.cluster = Cluster(
+            len(self.addresses),
+            self.directory,
+            command=self.command,
+            addresses=self.addresses,
+            has_gates=False,
+            # A busy machine must not cause an election.
+            flags=["--unsafe-no-fsync", "--election-timeout=2000", *flags],
+        )
+        self.cluster.start()
+
+    def stop(self):
+        if self.cluster:
+            self.cluster.stop()
+
+    def run(self, line, *arguments, stdin=b"", fails=False):
+        """Run a command and check its exit status; return its output."""
+        name, *words = line.split()
+        # 3.4 has no etcdutl; its etcdctl does that work.
+        tool = find_binary(name, self.release) or find_binary("etcdctl", self.release)
+        done = subprocess.run(
+            [tool, *words, *map(str, arguments)],
+            env={"ETCDCTL_ENDPOINTS": self.cluster.endpoints[0]},
+            cwd=self.directory,
+            input=stdin,
+            capture_output=True,
+            check=False,
+            timeout=120,
+        )
+        assert done.returncode == int(fails), (self.command, line, done.stderr)
+        return done.stdout.decode()
+
+    def write(self, load):
+        pairs = load.pairs()
+        with self.cluster.members[0].client() as client:
+            while batch := list(islice(pairs, load.puts_per_txn)):
+                revision = client.put_together(batch)
+        return revision
+
+    def revision(self):
+        (member,) = json.loads(self.run("etcdctl endpoint status -w json"))
+        return member["Status"]["header"]["revision"]
+
+    def db_sizes(self):
+        members = json.loads(self.run("etcdctl endpoint status --cluster -w json"))
+        return [member["Status"]["dbSize"] for member in members]
+
+    def record_state(self):
+        """Record the keys, the kinds of alarms and the number of members."""
+        self.results += [
+            self.run("etcdctl get / --prefix --keys-only").split(),
+            set(re.findall(r"alarm:(\w+)", self.run("etcdctl alarm list"))),
+            len(self.run("etcdctl member list").splitlines()),
+        ]
+
+    def defragment(self):
+        self.run("etcdctl defrag --cluster")
+        self.sizes = self.db_sizes()
+
+    def finish_compaction(self):
+        for member in self.cluster.members:
+            with member.client() as client:
+                client.compact(client.put("/app/0"), physical=True)
+
+
+def case_study(operator, load):
+    operator.start(f"--quota-backend-bytes={6 * 2**30}")
+    for key, value in load.pairs():
+        operator.run("etcdctl put", key.decode(), stdin=value)
+    operator.run("etcdctl compact", load.puts + 1)
+    operator.defragment()
+
+
+def drop_history(operator, load):
+    operator.start()
+    revision = operator.write(load)
+    operator.run("etcdctl compact", revision)
+    operator.defragment()
+    operator.run("etcdctl get /app/0 --rev", revision - 1, fails=True)
+    operator.run("etcdctl compact", revision, fails=True)
+
+
+def drop_history_in_two_parts(operator, load):
+    operator.start()
+    revision = operator.write(load)
+    operator.run("etcdctl compact", revision // 2)
+    operator.run("etcdctl compact", revision)
+    operator.defragment()
+
+
+def delete_everything(operator, load):
+    operator.start()
+    operator.write(load)
+    operator.results.append(operator.run("etcdctl del /app/ --prefix"))
+    operator.run("etcdctl compact", operator.revision())
+    operator.defragment()
+
+
+def exceed_quota(operator, load):
+    operator.start(f"--quota-backend-bytes={load.puts * load.value_bytes // 2}")
+    with suppress(ClientError):
+        operator.write(load)
+        operator.write(load)  # the quota sees a write only after its commit
+    operator.run("etcdctl put /new 1", fails=True)
+    operator.record_state()
+
+
+def recover_from_full_quota(operator, load):
+    exceed_quota(operator, load)
+    operator.run("etcdctl compact", operator.revision())
+    operator.defragment()
+    operator.run("etcdctl alarm disarm")
+    operator.run("etcdctl put /new 1")
+
+
+def raise_quota(operator, load):
+    exceed_quota(operator, load)
+    operator.stop()
+    operator.start()
+    operator.run("etcdctl put /new 1", fails=True)
+    operator.run("etcdctl alarm disarm")
+    operator.run("etcdctl put /new 1")
+
+
+def restart_after_compaction(operator, load):
+    operator.start()
+    operator.run("etcdctl compact", operator.write(load))
+    operator.cluster.restart()
+    operator.defragment()
+
+
+def restore_backup(operator, load, *flags):
+    operator.start()
+    operator.run("etcdctl compact", operator.write(load))
+    operator.run("etcdctl snapshot save backup.db")
+    status = json.loads(operator.run("etcdutl snapshot status backup.db -w json"))
+    operator.run("etcdctl put /lost 1")
+    operator.stop()
+    peers = ",".join(f"{each.name}={each.peer_url}" for each in operator.addresses)
+    for each in operator.addresses:
+        shutil.rmtree(operator.directory / each.name)
+        operator.run(
+            f"etcdutl snapshot restore backup.db --name {each.name}",
+            f"--data-dir={each.name}",
+            f"--initial-cluster={peers}",
+            f"--initial-advertise-peer-urls={each.peer_url}",
+            *flags,
+        )
+    operator.start()
+    operator.results += [status["revision"], operator.revision()]
+    operator.defragment()
+
+
+def restore_backup_at_higher_revision(operator, load):
+    if operator.release == "3.4":
+        pytest.skip("etcdctl 3.4.23 has no --bump-revision")
+    restore_backup(operator, load, "--bump-revision=1000000", "--mark-compacted")
+    operator.run("etcdctl get /app/0 --rev", 1_000_000, fails=True)
+
+
+def continue_with_one_member(operator, load):
+    operator.start()
+    revision = operator.write(load)
+    operator.stop()
+    survivors = operator.directory / "survivors"
+    shutil.move(operator.directory / "m0", survivors / "m0")
+    operator.directory, operator.addresses = survivors, operator.addresses[:1]
+    operator.start("--force-new-cluster")
+    operator.run("etcdctl compact", revision)
+    operator.defragment()
+
+
+def compare(procedure, load, release, size, directory):
+    """Run a procedure on etcd and on miniet; return miniet's DB sizes."""
+    etcd = find_binary("etcd", release)
+    if not (etcd and find_binary("etcdctl", release)):
+        pytest.skip(f"needs etcd and etcdctl {release}")
+    theirs = Operator([etcd], release, directory / "etcd", size)
+    ours = Operator([*MINIET, f"--emulate={release}"], release, directory / "us", size)
+    for operator in (theirs, ours):
+        try:
+            procedure(operator, load)
+            operator.record_state()
+            if load.puts > BATCH_LIMIT:
+                # On etcd too, the defragmentation ran between two batches, and timing
+                # decided which. Only the sizes after a second one are comparable.
+                operator.finish_compaction()
+                operator.defragment()
+        finally:
+            operator.stop()
+    shutil.rmtree(directory)  # up to 1 GiB
+    assert ours.results == theirs.results
+    # LMDB and bbolt fill their pages differently.
+    assert ours.sizes == pytest.approx(theirs.sizes, abs=MIB / 5)
+    return ours.sizes
+
+
+def test_case_study_leaves_one_value_on_each_member(tmp_path):
+    load = Load(puts=60, keys=1, value_bytes=MIB)
+    sizes = compare(case_study, load, "3.6", 3, tmp_path)
+    assert sizes == pytest.approx([MIB] * 3, rel=0.1)
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize("load", [LARGE, SMALL], ids=["large", "small"])
+@pytest.mark.parametrize(
+    "procedure",
+    [
+        drop_history,
+        drop_history_in_two_parts,
+        delete_everything,
+        recover_from_full_quota,
+        raise_quota,
+        restart_after_compaction,
+        restore_backup,
+        restore_backup_at_higher_revision,
+        continue_with_one_member,
+    ],
+)
+@pytest.mark.parametrize(
+    ("release", "size"), [("3.6", 3), ("3.4", 1), ("3.5", 1), ("3.7", 1)]
+)
+def test_procedure_ends_as_on_etcd(procedure, load, release, size, tmp_path):
+    compare(procedure, load, release, size, tmp_path)
