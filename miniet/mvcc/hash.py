@@ -24,10 +24,18 @@ from miniet.steps import Steps, finish
 EMPTY_HASH: Final = crc32c(KEY_BUCKET)
 """Hash of a history without records."""
 
+_IN_PLACE_RECORDS_MAX: Final = 256
+"""Many small records hash faster as one copy. A step has few records if they are large,
+and copying values of 1 MiB takes twice as long as hashing them."""
+
 
 def add_records(crc: int, records: list[Record]) -> int:
-    """Return the hash `crc` with more records; this copies them once."""
-    return crc32c(b"".join(chain.from_iterable(records)), crc)
+    """Return the hash `crc` with one step's records added."""
+    if len(records) > _IN_PLACE_RECORDS_MAX:
+        return crc32c(b"".join(chain.from_iterable(records)), crc)
+    for key, value in records:
+        crc = crc32c(value, crc32c(key, crc))
+    return crc
 
 
 @dataclass(frozen=True, slots=True)

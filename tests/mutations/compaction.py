@@ -195,7 +195,12 @@ FUNCTIONS = {
 _BELOW_ALL_RECORDS = "the first record has revision 2"
 _PACING = "it changes only the size of a step"
 _TRACING = "it only marks a point at which a trace measures"
+_PAUSES = "it only moves the pauses, which unit/server/services checks"
 HARMLESS = {
+    "__init__: self.is_pause_due = True": _PAUSES,
+    "__init__: self._batch_left = 1": _PAUSES,
+    "step_records: without self._batch_left -= len(keys)": _PAUSES,
+    "step_records: without self.is_pause_due = not self._batch_left": _PAUSES,
     "step_records: without checkpoint()": _TRACING,
     "step_compaction: without checkpoint()": _TRACING,
     "__init__: self.hashed_from = -2 if hashed_from is None else hashed_from": (

@@ -1,7 +1,7 @@
 """The service `etcdserverpb.Maintenance`."""
 
 import hashlib
-from asyncio.tasks import sleep
+from asyncio.tasks import shield, sleep
 from collections.abc import Iterator
 from itertools import islice
 
@@ -165,15 +165,16 @@ class MaintenanceService(Service):
         self, call: Call, request: rpc_pb2.DefragmentRequest
     ) -> rpc_pb2.DefragmentResponse:
         """Return free pages to the file system; the response has no header."""
-        # Another member may have acknowledged a compaction that is still queued here.
-        await self._driver.wait_caught_up()
-        await self._driver.wait_compaction_batch()
-        while not await self._try_defragment():
+        # As in etcd, it still runs if the client times out behind a compaction.
+        while not await shield(self._try_defragment()):
             await sleep(_BUSY_PAUSE_S)
         return rpc_pb2.DefragmentResponse()
 
     async def _try_defragment(self) -> bool:
         """Defragment; return False if a snapshot or hash still reads the file."""
+        # Another member may have acknowledged a compaction that is still queued here.
+        await self._driver.wait_caught_up()
+        await self._driver.wait_compaction_batch()
         begun_s = monotonic()
         try:
             await self._driver.run_exclusive(self._backend.defragment_steps())

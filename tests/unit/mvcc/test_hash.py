@@ -1,6 +1,7 @@
 import pytest
 
 from miniet.mvcc import CompactedError, FutureRevisionError, Store
+from miniet.mvcc.hash import add_records
 from tests.support.memory_backend import MemoryBackend
 from tests.support.stores import (
     compact,
@@ -113,3 +114,11 @@ def test_prepared_hash_is_of_the_moment_of_its_read_transaction(revision: int) -
     store.backend.commit()
     assert job.result(job.run(tx)) == expected
     tx.close()
+
+
+def test_hash_does_not_depend_on_the_size_of_the_steps():
+    records = [(memoryview(b"%d" % n), memoryview(bytes(n))) for n in range(1000)]
+    crc = 0
+    for record in records:
+        crc = add_records(crc, [record])
+    assert add_records(0, records) == crc

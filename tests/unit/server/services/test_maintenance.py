@@ -11,6 +11,7 @@ from miniet.engine.requests import RequestKind
 from miniet.pb import rpc_pb2
 from miniet.server.rpc.recorders import Durations
 from miniet.server.services.maintenance import MaintenanceService
+from tests.support.raft_member import wait_until
 from tests.support.small_steps import small_steps
 
 PUTS = 40
@@ -129,5 +130,28 @@ def test_wait_behind_a_long_read_ends(end):
                     await defragmenting
             else:
                 assert await defragmenting == PUTS
+
+    asyncio.run(main())
+
+
+def test_defragmentation_outlasts_its_client():
+    async def main():
+        async with overwritten() as rig:
+            with rig.store.pin():
+                await rig.compact((await rig.put()).revision)
+                defragmenting = asyncio.create_task(rig.defragment())
+                await rig.put()
+                assert defragmenting.cancel()
+            await wait_until(lambda: rig.store.backend.size_bytes < 200_000)
+
+    asyncio.run(main())
+
+
+def test_backup_waits_for_a_batch():
+    async def main():
+        async with overwritten() as rig:
+            await rig.compact()
+            with await rig.service._read_tx(None):
+                assert rig.store.compaction_deleted_total == PUTS - 1
 
     asyncio.run(main())
