@@ -103,7 +103,7 @@ def command() -> None:
     type=click.Choice(["on", "off"]),
     help=(
         "Start or stop tracemalloc in a miniet server. Tracing attributes Python "
-        "memory to components, and makes puts several times slower."
+        "memory to components, and makes puts much slower."
     ),
 )
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON line per report.")

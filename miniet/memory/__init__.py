@@ -4,7 +4,7 @@
   exact for miniet, and mean the same in Python and Go, so predictions use only them.
 - `Traced`: Python allocations from tracemalloc, attributed to the component whose
   package made them. `attribution` has the rule and its exceptions. Tracing is off by
-  default: it makes puts several times slower and adds at least 60 bytes per block.
+  default: it makes puts much slower and adds at least 60 bytes per block.
 - `ProcessMemory`: RSS, peak RSS and resident database pages, from the OS.
 
 `compare` diffs two captures; `miniet.doctor.ledger` splits RSS into parts.

@@ -228,7 +228,7 @@ class Node:
     async def set_tracing(self, on: bool) -> None:
         """Switch tracemalloc on or off; do nothing if it is already so.
 
-        Tracing covers the whole process and makes puts several times slower. A server
+        Tracing covers the whole process and makes puts much slower. A server
         that switched tracing on switches it off when it stops.
 
         Raises:

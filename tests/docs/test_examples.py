@@ -126,6 +126,29 @@ def test_doctor(tmp_path):
     assert_shows(rows.sub("", printed), rows.sub("", DOCTOR.output))
 
 
+@pytest.mark.etcd
+@pytest.mark.skipif(find_binary("etcdctl", "3.6") is None, reason="no etcdctl 3.6")
+def test_case_study_under_miniet_trace(tmp_path):
+    (script,) = (b.text for b in blocks(ROOT / "README.md") if "miniet trace" in b.text)
+    script = script.replace("1000", "40").replace("1001", "41")
+    # A network namespace has the default port free.
+    shell = ["unshare", "--map-root-user", "--net", "sh", "-ec"]
+    if subprocess.run(["env", *shell, "ip link"], capture_output=True).returncode:
+        shell = shell[3:]
+        script = script.replace(" -- ", " --listen-client-urls=http://127.0.0.1:0 -- ")
+    else:
+        script = f"ip link set lo up; {script}"
+        script = script.replace("compact", "--endpoints=localhost:2379 compact")
+    programs = map(os.path.dirname, (sys.executable, find_binary("etcdctl", "3.6")))
+    path = os.pathsep.join([*programs, os.environ["PATH"]])
+    printed = subprocess.check_output(
+        [*shell, script], cwd=tmp_path, env={"PATH": path}, text=True
+    )
+    assert re.search(r"(?m)^raft log +\+40.0 MiB", printed)
+    assert re.search(r"(?m)^backend size +\+1\.\d MiB +\+4\d\.\d MiB", printed)
+    assert (tmp_path / "trace.html").exists()
+
+
 @pytest.mark.extended
 def test_tracing_a_running_server(tmp_path):
     with miniet.Cluster(1) as served:  # runs `miniet serve`

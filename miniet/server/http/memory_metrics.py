@@ -78,7 +78,7 @@ class MemoryCollector(Collector):
             )
         yield GaugeMetricFamily(
             "miniet_memory_tracing",
-            "1 if tracemalloc is on, which makes requests several times slower.",
+            "1 if tracemalloc is on, which makes requests much slower.",
             value=gauges.is_tracing,
         )
         if gauges.traced is not None:

@@ -524,5 +524,5 @@ class Settings:
         "memory-trace",
         BOOL,
         "false",
-        "Enable tracemalloc at startup; puts become several times slower.",
+        "Enable tracemalloc at startup; puts become much slower.",
     )
