@@ -2,7 +2,7 @@
 
 import threading
 from collections import deque
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from typing import Any, NamedTuple, Self
 
 import grpc
@@ -56,14 +56,20 @@ class WatchStream:
         self._timeout_s = timeout_s
         self._events: deque[Event] = deque()
         self.watcher_count = len(requests)
-        # grpcio sends the requests on a thread of its own, which ends after the last
-        # request; the watch stream continues. So 1,000 streams do not need 1,000
-        # threads.
+        ended = threading.Event()
+
+        def send() -> Iterator[rpc_pb2.WatchRequest]:
+            yield from requests
+            # Returning half-closes the stream, and etcd's grpc-proxy then ends it.
+            ended.wait()
+
         self._call: Any = channel.stream_stream(
             "/etcdserverpb.Watch/Watch",
             request_serializer=rpc_pb2.WatchRequest.SerializeToString,
             response_deserializer=rpc_pb2.WatchResponse.FromString,
-        )(iter(requests), metadata=metadata)
+        )(send(), metadata=metadata)
+        if not self._call.add_callback(ended.set):
+            ended.set()
 
     def __enter__(self) -> Self:
         return self

@@ -1,0 +1,48 @@
+"""The sending side of a `WatchStream` stays open exactly as long as the stream."""
+
+import subprocess
+import threading
+from contextlib import suppress
+
+import pytest
+
+from miniet.client import ClientError, EtcdClient
+from miniet.cluster.ports import free_ports
+from tests.support.binaries import find_binary
+from tests.support.served import wait_until
+
+
+@pytest.mark.etcd
+def test_watch_works_through_the_grpc_proxy(etcd, tmp_path):
+    binary = find_binary("etcd", "3.6") or pytest.skip("needs etcd 3.6")
+    front = f"127.0.0.1:{free_ports(1)[0]}"
+    command = [binary, "grpc-proxy", "start", f"--endpoints={etcd.endpoint}"]
+    command += [f"--listen-addr={front}", f"--advertise-client-url={front}"]
+
+    def put():
+        with suppress(ClientError), EtcdClient(front) as client:
+            return client.put("a", "1")
+
+    with subprocess.Popen(command, cwd=tmp_path, stderr=subprocess.DEVNULL) as proxy:
+        try:
+            wait_until(put, "the proxy serves")
+            with EtcdClient(front) as client, client.watch("b", start_revision=2) as b:
+                for value in (b"1", b"2"):
+                    client.put("b", value)
+                    assert next(b).value == value
+        finally:
+            proxy.kill()
+
+
+@pytest.mark.parametrize("ending", ["cancel", "close", "disconnect", "forget"])
+def test_ended_watch_leaves_no_thread(etcd, ending):
+    before = {*threading.enumerate()}
+    with EtcdClient(etcd.endpoint) as client:
+        streams = [client.watch("a")]
+        {
+            "cancel": lambda: streams[0].cancel(),
+            "close": client.close,
+            "disconnect": etcd.drop_connections,
+            "forget": streams.clear,
+        }[ending]()
+        wait_until(lambda: {*threading.enumerate()} <= before, "its threads end")
