@@ -5,12 +5,14 @@ variable, and never reach the cluster that the user's etcdctl would connect to.
 """
 
 import re
+from collections.abc import Iterator
 
 from miniet.commands import Placeholder, command
 from miniet.keys import prefix_range
 from miniet.testing.api import (
     Compact,
     Compare,
+    CompareTarget,
     Defragment,
     DeleteRange,
     Grant,
@@ -18,6 +20,7 @@ from miniet.testing.api import (
     History,
     MeasureSpace,
     OpenWatcher,
+    Operation,
     Put,
     Range,
     ReadEvents,
@@ -32,6 +35,7 @@ from miniet.testing.api import (
     Watch,
     padded_number,
 )
+from miniet.testing.generator import operations_of
 from miniet.testing.model import Model
 
 ENDPOINT_VARIABLE = "TEST_ENDPOINT"
@@ -65,7 +69,12 @@ _FLAGS = {
     "keys_only": "--keys-only",
     "serializable": "--consistency=s",
     "ignore_lease": "--ignore-lease",
+    "ignore_value": "--ignore-value",
 }
+_OPERATORS = "=", ">", "<", "!="
+"""In the order of `CompareResult`."""
+_COMMENT = "# Send "
+_EXPANSION = re.compile(r'"\$[^"]*"')
 _PLAIN_WORD = re.compile(rb"[\w/][\w/.-]*")
 
 
@@ -80,7 +89,7 @@ def commands(history: History) -> list[str]:
     """
     model, lines, indent = Model(), [], ""
     for count, request in enumerate(history, 1):
-        before, text = model.revision, line(request)
+        before, (text, remark) = model.revision, _closest_line(request, model)
         if isinstance(request, StreamRequest) and not indent:
             lines.append("{ exec 3>&1 >&2  # descriptor 3 is the input of the watch")
             indent = "  "
@@ -97,8 +106,35 @@ def commands(history: History) -> list[str]:
             text += "" if isinstance(request, HashKV) else f"  # error: {outcome.value}"
         elif model.revision > before:
             text += f"  # revision {model.revision}"
-        lines.append(indent + text)
+        lines.append(indent + text + remark)
     return [*lines, f"}} | {_ETCDCTL} watch --interactive"] if indent else lines
+
+
+def _closest_line(request: Request, model: Model) -> tuple[str, str]:
+    """Return a line that has the request's effect on the keys, and a closing remark.
+
+    etcdctl lacks nested txns, and comparisons of ranges or leases. For such a txn, the
+    model decides the comparisons, and the command has only the operations that run.
+    """
+    text = line(request)
+    if isinstance(request, Grant) and request.lease_id in model.leases:
+        return f"{_COMMENT}{request!r}", ""  # etcdctl would grant another lease
+    may_write = not all(isinstance(each, Range) for each in operations_of(request))
+    if isinstance(request, Txn) and may_write and text.startswith(_COMMENT):
+        simplified = line(Txn(success=tuple(_chosen_operations(request, model))))
+        if not simplified.startswith(_COMMENT):
+            return simplified, f"  # simplified from {request!r}"
+    return text, ""
+
+
+def _chosen_operations(txn: Txn, model: Model) -> Iterator[Operation]:
+    for each in txn.success if model.txn(Txn(txn.compare)).succeeded else txn.failure:
+        if isinstance(each, Txn):
+            yield from _chosen_operations(each, model)
+        elif isinstance(each, Range):  # its revision can still fail the txn
+            yield Range(each.key, each.range_end, revision=each.revision)
+        else:
+            yield each
 
 
 def line(request: Request) -> str:
@@ -126,10 +162,10 @@ def line(request: Request) -> str:
             case ReadEvents():
                 return "sleep 1  # read the events"
             case Txn():
-                return f"printf '{_txn_input(request)}' | {_ETCDCTL} txn"
+                return f"{_txn_input(request)} | {_ETCDCTL} txn"
         return f"{_ETCDCTL} {_arguments(request)}"
     except _InexpressibleError:
-        return f"# Send {request!r}"
+        return f"{_COMMENT}{request!r}"
 
 
 def _txn_input(txn: Txn) -> str:
@@ -139,15 +175,17 @@ def _txn_input(txn: Txn) -> str:
         map(_arguments, txn.failure),
     )
     text = "".join(rf"{each}\n" for section in sections for each in (*section, ""))
-    if "$" in text:
-        raise _InexpressibleError  # the shell does not expand the txn's text
-    return text
+    # The shell expands nothing in single quotes, so those words become arguments.
+    template = _EXPANSION.sub("%s", text)
+    return " ".join([f"printf '{template}'", *_EXPANSION.findall(text)])
 
 
 def _condition(compare: Compare) -> str:
-    if compare != Compare(compare.key):
+    if compare.range_end or compare.target == CompareTarget.LEASE:
         raise _InexpressibleError
-    return f'version("{_word(compare.key)}") = "0"'
+    target, operand = CompareTarget(compare.target).name.lower(), compare.operand
+    value = _word(operand) if isinstance(operand, bytes) else operand
+    return f'{target}("{_word(compare.key)}") {_OPERATORS[compare.result]} "{value}"'
 
 
 def _arguments(request: Request) -> str:
@@ -156,7 +194,7 @@ def _arguments(request: Request) -> str:
     words, fields = [_VERBS[type(request)]], request.given()
     if key := fields.pop("key", None):
         words += _interval(key, fields.pop("range_end", b""))
-    if isinstance(request, Put):
+    if isinstance(request, Put) and not request.ignore_value:
         value = fields.pop("value", b"")
         words.append(_word(value) if value else '""')
     elif isinstance(request, Compact):

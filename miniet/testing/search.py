@@ -194,8 +194,12 @@ class Search:
     def reason(self, checked: Property) -> str | None:
         """Return why a property is not supported or inconclusive, or its issues."""
         if self.status(checked) in ("held", "violated", "accepted"):
-            numbers = sorted(each.number for each in self._causes(checked) if each)
-            return ", ".join(f"etcd issue {number}" for number in numbers) or None
+            causes = self._causes(checked)
+            causes = {each for each in causes if not self.is_accepted(each)} or causes
+            names = sorted(f"etcd issue {each.number}" for each in causes if each)
+            if names and None in causes:
+                names.append("an unknown bug")
+            return ", ".join(names) or None
         reasons = self.undecided | self.unsupported
         return reasons.get(checked, TOO_FEW)
 

@@ -25,8 +25,11 @@ from miniet.schema import KEY_BUCKET
 from miniet.testing import remote, search, servers
 from miniet.testing.api import (
     Compact,
+    Compare,
+    CompareTarget,
     Defragment,
     DeleteRange,
+    Grant,
     HashKV,
     MeasureSpace,
     OpenWatcher,
@@ -34,13 +37,15 @@ from miniet.testing.api import (
     Range,
     ReadEvents,
     Restart,
+    Revoke,
     StopReading,
     StreamRequest,
     Txn,
     Watch,
 )
-from miniet.testing.etcdctl import PREAMBLE, commands, line
-from miniet.testing.generator import random_history
+from miniet.testing.etcdctl import PREAMBLE, commands
+from miniet.testing.generator import Generator, random_history
+from miniet.testing.known_issues import LOST_DELETION
 from miniet.testing.model import Model
 from miniet.testing.properties import Property, Violation
 from miniet.testing.remote import EmbeddedHost
@@ -174,6 +179,22 @@ def test_accepted_bug_is_listed_once_and_does_not_fail(histories, embedded):
     histories.append(LOST_EVENT)
     result = check("--accept", 22376)
     assert (result.exit_code, "pass --accept=18089." in result.stdout) == (1, True)
+
+
+@pytest.mark.parametrize(
+    ("accepted", "issues", "status", "reason"),
+    [
+        ([18089], [LOST_DELETION], "accepted", "etcd issue 18089"),
+        ([18089], [LOST_DELETION, None], "violated", None),
+        ([], [LOST_DELETION, None], "violated", "etcd issue 18089, an unknown bug"),
+    ],
+)
+def test_row_names_only_the_causes_of_its_status(accepted, issues, status, reason):
+    found, watches = Search(["etcd"], accepted), Property.WATCHES
+    found.findings = [
+        Finding(Violation(watches, LOST_EVENT, [], [], issue=each)) for each in issues
+    ]
+    assert (found.status(watches), found.reason(watches)) == (status, reason)
 
 
 RESTARTED = [PUT, Compact(2), Restart()]
@@ -641,15 +662,42 @@ def test_early_progress_of_etcd_3_4_is_found_and_reproduces(histories):
 
 @pytest.mark.etcd
 @pytest.mark.extended
-def test_commands_do_what_their_requests_do():
-    history = without(random_history(Random(3), 40), (*WATCHES, Restart))
-    history = [each for each in history if not line(each).startswith("# Send")]
-    history += [Put(b"1".zfill(125_000), b"v"), LARGE, MeasureSpace()]
+@pytest.mark.parametrize(
+    ("release", "seed"),
+    [
+        ("3.4", 3),
+        *(
+            pytest.param(release, seed, marks=pytest.mark.slow)
+            for seed, release in enumerate(["3.4", "3.5", "3.6", "3.7"] * 4, 100)
+        ),
+    ],
+)
+def test_commands_leave_the_same_keys_and_revision_as_their_requests(release, seed):
+    generator, random = (
+        # From 3.5 on, a compaction can lose a key that one txn wrote twice.
+        Generator(restarts=False, all_fields=True, double_writes=release == "3.4"),
+        Random(seed),
+    )
+    for _ in range(60):
+        generator.step(random.randrange)
+    generator.free_space()
+    is_large = Compare(b"a", target=CompareTarget.VALUE, operand=LARGE.value)
+    history = without(generator.history, (Watch, Range, HashKV))
+    history += [Grant(7), Put(b"x", b"v", 7), Grant(7), Txn(success=(LARGE,))]
+    history += [Txn((is_large,), (Put(b"y", b"v", 7),)), Revoke(7)]
+    history += [Put(b"a", ignore_value=True), Put(b"1".zfill(125_000), b"v")]
     model = Model()
     for request in history:
         model.apply(request)
-    _, found = run_commands([*PREAMBLE, *commands(history)], "3.4")
+    _, found = run_commands([*PREAMBLE, *commands(history)], release)
     assert found.header.revision == model.revision
-    assert [(kv.key, kv.value, kv.version) for kv in found.kvs] == [
-        (pair.key, pair.value, pair.version) for pair in model.pairs(model.revision)
+    assert [(kv.key, kv.value, kv.version, kv.mod_revision) for kv in found.kvs] == [
+        (p.key, p.value, p.version, p.revision) for p in model.pairs(model.revision)
     ]
+
+
+def test_every_generated_write_is_printed_as_a_command():
+    generated = [random_history(Random(seed), 30) for seed in range(30)]
+    for history in [*generated, wide_history(Random(0))]:
+        comments = [each for each in commands(history) if each.lstrip()[0] == "#"]
+        assert not [each for each in comments if "Put(" in each or "Delete" in each]

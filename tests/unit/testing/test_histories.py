@@ -528,7 +528,7 @@ def test_long_counterexample_is_cut_but_shows_the_first_difference():
         Put(b"a", b"1\nreboot"),
         Range(b"a", count_only=True),
         Txn(success=(Txn(),)),
-        Txn((Compare(b"a", operand=2),)),
+        Txn((Compare(b"a", b"c"),)),
     ],
 )
 def test_request_without_a_plain_command_is_a_comment(request_):
