@@ -281,6 +281,10 @@ class AsyncServer(Node):
         self._check_running()
         return self._faults.holding_catch_up()
 
+    async def _catch_up_one_revision(self) -> None:
+        self._check_running()
+        await self._faults.catch_up_one_revision()
+
     async def drop_connections(self) -> None:
         """Drop all client connections once; see `Server.drop_connections`."""
         self._check_running()

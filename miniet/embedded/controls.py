@@ -278,6 +278,10 @@ class Controls(ABC):
         """Create watchers of past revisions, but send them no events."""
         return self._link().within("_holding_catch_up")
 
+    def _catch_up_one_revision(self) -> None:
+        """During `_holding_catch_up`, send one response of a backlog."""
+        self._link().call("_catch_up_one_revision")
+
     def drop_connections(self) -> None:
         """Drop all client connections once; open calls fail with UNAVAILABLE."""
         self._link().call("drop_connections")

@@ -1,6 +1,7 @@
 """Faults that a test injects into one run of an embedded server."""
 
 import asyncio
+from asyncio.tasks import sleep
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping
 from contextlib import asynccontextmanager, closing, suppress
 from dataclasses import replace
@@ -41,6 +42,8 @@ _MESSAGES = {
     Code.NOT_FOUND: "etcdserver: requested lease not found",
     Code.DATA_LOSS: "etcdserver: corrupt cluster",
 }
+
+_POLL_S = 0.001
 
 
 class Faults:
@@ -197,6 +200,23 @@ class Faults:
             yield
         finally:
             self._driver.may_catch_up.set()
+
+    async def catch_up_one_revision(self) -> None:
+        """During `holding_catch_up`, send one response of a backlog."""
+        watch, gate = self._driver.engine.watch, self._driver.may_catch_up
+
+        def positions() -> list[int]:
+            return [watcher.min_revision for watcher in watch.places.unsynced]
+
+        passes, before = watch._passes, positions()
+        usual, passes.batch_revisions_max = passes.batch_revisions_max, 1
+        try:
+            while before and positions() == before and not gate.is_set():
+                gate.set()  # admits only the pass that is already waiting
+                gate.clear()
+                await sleep(_POLL_S)
+        finally:
+            passes.batch_revisions_max = usual
 
     def cancel_watches(self, reason: str) -> int:
         """Cancel all watchers, and return their number; their streams stay open."""

@@ -4,6 +4,7 @@ import asyncio
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager
+from functools import partial
 from random import Random
 from typing import TYPE_CHECKING, Any
 
@@ -41,8 +42,9 @@ def check_cache(
 
     Some writes happen during a plain reconnection. Others happen during `cannot_resume`
     and `compacted_before_watch`, and are compacted there. Each outage occurs at least
-    once. After it, and after every other write, the client must be watching, and the
-    cache must equal the server. The same history always gets the same outages.
+    once. Finally, the connection drops between two responses of a backlog. After each
+    outage, and after every other write, the client must be watching, and the cache must
+    equal the server. The same history always gets the same outages.
 
     It blocks. For a cache on an event loop, call it with `asyncio.to_thread`.
 
@@ -102,6 +104,7 @@ class _Check:
         self._timeout_s = timeout_s
         self._remote = Remote(EmbeddedHost(server))
         self._writes = deque(each for each in history if isinstance(each, _WRITES))
+        self._puts = _plain_puts(history)
         self._fillers = _fillers(history)
         self._random = Random(repr(history))
         self._steps: list[str] = []
@@ -120,7 +123,9 @@ class _Check:
                 self._follow()
                 outage()
             if not self._writes:
-                return
+                break
+        if self._puts:
+            self._cut_in_backlog(self._puts[-1])
 
     def _follow(self) -> None:
         for write in self._take(self._random.choice([0, 1, 2, 4])):
@@ -138,6 +143,21 @@ class _Check:
                 self._write(self._random.choice(write_counts), self._revision() + 1)
             if is_cut_twice:
                 self._steps.append("its Watch is created, and cut before any event")
+            self._steps.append("it can reconnect; nothing was compacted meanwhile")
+
+    def _cut_in_backlog(self, put: Put) -> None:
+        """Change a key and change it back; cut the client off between the events."""
+        value, delete = self._server.dump(put.key).get(put.key), DeleteRange(put.key)
+        writes = (put, delete) if value is None else (delete, Put(put.key, value))
+        with self._compared():
+            self._steps.append("backlog: the client is cut off")
+            with self._outage(partial(cut_after_created, in_backlog=True)):
+                for write in writes:
+                    self._send(write, "; added to the history")
+            self._steps.append(
+                "its Watch gets only the first event, with the header revision "
+                f"{self._revision()}, and is cut again"
+            )
             self._steps.append("it can reconnect; nothing was compacted meanwhile")
 
     def _cannot_resume(self) -> None:
@@ -235,10 +255,14 @@ def _fillers(history: History) -> list[Put]:
     A cache that has its own keys or values gets only those. Any other must also cope
     with a compaction of writes that it does not watch, as by another application.
     """
+    puts = _plain_puts(history)
+    return [Put(UNUSED_KEY)] if has_default_data(puts) else puts
+
+
+def _plain_puts(history: History) -> list[Put]:
     operations = (each for request in history for each in operations_of(request))
     puts = [each for each in operations if isinstance(each, Put)]
-    puts = [Put(each.key, each.value) for each in puts if not each.ignore_value]
-    return [Put(UNUSED_KEY)] if has_default_data(puts) else puts
+    return [Put(each.key, each.value) for each in puts if not each.ignore_value]
 
 
 def _encoded(cache: Mapping[Any, Any]) -> dict[bytes, bytes]:

@@ -101,11 +101,19 @@ def compacted_before_watch(
 
 @contextmanager
 def cut_after_created(
-    server: "Server", endpoint: "SecondEndpoint", *, timeout_s: float | None = None
+    server: "Server",
+    endpoint: "SecondEndpoint",
+    *,
+    timeout_s: float | None = None,
+    in_backlog: bool = False,
 ) -> Iterator[None]:
     """Hold the client's next Watch during the block; then cut it off once more.
 
     By then, it has the `created` response, but no event of the block's writes.
+
+    Args:
+        in_backlog: it also has the first revision of those writes, in a response whose
+            header has the last. etcd splits a backlog like this after 1,000 revisions.
     """
     with ExitStack() as stack:
         with compacted_before_watch(server, endpoint, timeout_s=timeout_s):
@@ -113,6 +121,8 @@ def cut_after_created(
             stack.enter_context(server._holding_catch_up())
         cause = "its connection was dropped"
         _await_watch(lambda: _watcher_count(server) > 0, cause, timeout_s)
+        if in_backlog:
+            server._catch_up_one_revision()
         pause(_DELIVERY_S)
         stack.enter_context(_cut_off(server, endpoint, timeout_s))
 

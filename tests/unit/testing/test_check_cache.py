@@ -78,7 +78,10 @@ class Resuming(threading.Thread):
                     self.data.pop(event.kv.key, None)
                 else:
                     self.data[event.kv.key] = event.kv.value
-                self.revision = event.kv.mod_revision
+                self.revision = self.position(response, event)
+
+    def position(self, response, event):
+        return event.kv.mod_revision
 
     def load(self, found):
         self.data = {kv.key: kv.value for kv in found.kvs}
@@ -188,6 +191,13 @@ class ResumesFromCreated(Resuming):
             self.revision = max(self.revision, self.created)
 
 
+class ResumesFromTheHeader(Resuming):
+    """It is right unless a backlog takes several responses."""
+
+    def position(self, response, event):
+        return response.header.revision
+
+
 @contextmanager
 def running(kind, endpoint):
     cache = kind(endpoint)
@@ -243,6 +253,7 @@ def test_correct_cache_passes(etcd, second, kind):
         EndsIfTheListFails,
         EmptiesItselfWhenCutOff,
         ResumesFromCreated,
+        ResumesFromTheHeader,
     ],
 )
 def test_faulty_cache_fails(etcd, second, kind, monkeypatch):
@@ -325,6 +336,27 @@ def test_second_cut_comes_between_created_and_the_first_event(etcd, second):
         assert outages.eventually(lambda: cache.data == {b"/app/a": b"1"})
     assert seen
     assert not any(seen)  # the last watcher, too, was created before the event
+
+
+def test_cut_in_a_backlog_comes_after_its_first_revision(etcd, second, monkeypatch):
+    class Recording(Resuming):
+        def position(self, response, event):
+            seen.append((len(response.events), response.header.revision))
+            return super().position(response, event)
+
+    seen = []
+    send = etcd._catch_up_one_revision
+
+    def deliver():
+        send()
+        assert outages.eventually(lambda: seen)
+
+    monkeypatch.setattr(etcd, "_catch_up_one_revision", deliver)
+    with running(Recording, second.endpoint) as cache:
+        with outages.cut_after_created(etcd, second, in_backlog=True):
+            etcd.load({"/app/a": "1", "/app/b": "2", "/app/c": "3"})
+        assert outages.eventually(lambda: cache.revision == 4)
+    assert seen == [(1, 4), (2, 4), (2, 4)]
 
 
 @pytest.mark.parametrize(
