@@ -18,6 +18,7 @@ pytest.register_assert_rewrite(
 # Hypothesis bounds what it tries; this is only against an endless loop.
 _LIMIT_S = 3600.0
 _SHRINKING = "hypothesis.internal.conjecture.engine.MAX_SHRINKING_SECONDS"
+_LAW_SHRINKING_S = 45
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
@@ -28,20 +29,27 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
 
 @pytest.hookimpl(wrapper=True)
 def pytest_pyfunc_call(pyfuncitem: pytest.Function):
-    """Replace a traceback and Hypothesis's example with a counterexample."""
-    from tests.property.reports import SHRINKING_S, TRACE, Counterexample, traced_report
+    """Replace a traceback with a counterexample."""
+    from tests.property.reports import (
+        SHRINKING_S,
+        TRACE,
+        Counterexample,
+        drawn_example,
+        traced_report,
+    )
 
     TRACE.reports.clear()
     is_ours = pyfuncitem.path.parent.name == "compaction"
+    limit_s = _LAW_SHRINKING_S if "laws" in pyfuncitem.path.name else SHRINKING_S
     if not is_ours or pyfuncitem.config.getoption("fulltrace"):
         return (yield)
     TRACE.entries.clear()
     try:
         # Hypothesis would ask for a bug report when the time for shrinking is over.
-        with patch(_SHRINKING, SHRINKING_S), with_reporter(lambda text: None):
+        with patch(_SHRINKING, limit_s), with_reporter(lambda text: None):
             return (yield)
     except Counterexample as found:
-        report = str(found)
+        report = "\n".join([str(found), *drawn_example(found)])
     except (Exception, pytest.fail.Exception) as error:
         if not TRACE.entries:
             raise

@@ -4,7 +4,9 @@ A test that plays a history calls `require`. A test that drives a `Store` notes 
 does in `TRACE`; `conftest.py` prints the trace of Hypothesis's smallest example.
 """
 
+import re
 import traceback
+from contextlib import contextmanager
 from itertools import groupby
 from pathlib import Path
 
@@ -19,6 +21,11 @@ SHRINKING_S = 10
 """For each failing test; one bug fails many."""
 _COLUMNS_MAX = 160
 _ROOT = Path(__file__).parents[2]
+_EXAMPLE = re.compile(r"(Falsifying|Failing) [\w ]+: \w")
+_REDUNDANT = re.compile(
+    r"(Falsifying|Failing) [\w ]+:$|state = \w+\(\)$|state\.\w+\(|\s*You can reproduce"
+)
+"""A state machine's steps, which the trace shows, and the blob for a replay."""
 
 
 class Counterexample(AssertionError):
@@ -63,6 +70,17 @@ class Trace:
     def compact(self, revision):
         self.entries.append((Compact(revision), None))
 
+    @contextmanager
+    def reading(self, request, remark=None):
+        """Add a read only if its check fails: the others change nothing."""
+        try:
+            yield
+        except Exception:
+            if remark:
+                self.note(remark)
+            self.entries.append((request, None))
+            raise
+
     def note(self, text):
         """Add what only a test can do, such as one step of a compaction."""
         self.entries.append((None, f"# {text}"))
@@ -96,14 +114,15 @@ def _line(request, detail):
     return _cut(line(request)) + (f"  # revision {detail}" if detail else "")
 
 
-def _cut(text):
-    return text if len(text) <= _COLUMNS_MAX else f"{text[:_COLUMNS_MAX]}..."
+def _cut(text, columns=_COLUMNS_MAX):
+    return text if len(text) <= columns else f"{text[:columns]}..."
 
 
 def traced_report(test_name, error):
     """Return the report for an error at the end of `TRACE`."""
     sentence = test_name.removeprefix("test_").replace("_", " ").capitalize()
     frames = traceback.extract_tb(error.__traceback__)
+    frames = [each for each in frames if each.filename != __file__]
     check = [each for each in frames if "tests/property/" in each.filename][-1]
     # pytest's lines with a plus sign explain subexpressions with whole objects.
     details = [
@@ -114,8 +133,21 @@ def traced_report(test_name, error):
         TRACE.lines(),
         [check.line, f"at {_place(check)}"],
         [describe_error(error), *map(_cut, details)],
-        ["Pass --full-trace for the traceback and Hypothesis's example."],
+        [*drawn_example(error), "Pass --full-trace for the traceback and uncut lines."],
     )
+
+
+def drawn_example(error):
+    """Return Hypothesis's arguments, one per line, and the test's own `note`s."""
+    lines = []
+    for note in getattr(error, "__notes__", ()):
+        if _EXAMPLE.match(note):
+            note = re.sub(r"  # or any other generated value", "", note)
+            note = re.sub(r"\n {4}( +|(?=[])}]))", " ", note)
+            lines += [_cut(each, 3 * _COLUMNS_MAX) for each in note.splitlines()]
+        elif not _REDUNDANT.match(note):
+            lines += note.splitlines()
+    return lines
 
 
 def describe_error(error):

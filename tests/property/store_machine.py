@@ -170,7 +170,12 @@ class StoreMachine(RuleBasedStateMachine):
 
     def check_range(self, view, request, model):
         expected = outcome(partial(model.range, request))
-        assert outcome(partial(view.range, query(request))) == expected
+        is_long = model is not self.model
+        remark = (
+            f"In the long read from revision {model.revision}:" if is_long else None
+        )
+        with TRACE.reading(request, remark):
+            assert outcome(partial(view.range, query(request))) == expected
 
     @rule(key=KEYS, lease=st.sampled_from(LEASE_IDS))
     def revoke_lease(self, key, lease):
