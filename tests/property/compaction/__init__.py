@@ -1,5 +1,6 @@
-"""What a compaction guarantees, for any history. Start with `test_basics.py`.
+"""What a compaction guarantees, for any history.
 
+Start with `test_memory_laws.py`, on a server, and `test_basics.py`, on a store.
 Each further file has one subject; `test_reach.py` maps every RPC and every kind of
 state to the tests that reach it.
 

@@ -2,6 +2,7 @@
 
 import asyncio
 import gc
+import sys
 from contextlib import aclosing, suppress
 from itertools import count
 from types import SimpleNamespace
@@ -27,6 +28,7 @@ from miniet.testing.api import (
     Txn,
     Watch,
 )
+from tests.property.compaction.footprint import POOLS, handles
 from tests.property.compaction.rigs import PATIENCE_S
 from tests.property.reports import TRACE
 from tests.support.small_steps import small_steps
@@ -84,6 +86,12 @@ class Rig:
         self.methods = {path: each.method for path, each in server._calls.items()}
         self.client = LocalClient(self.methods.values())
         self.keys = [b"%03d" % number for number in range(key_count)]
+        self.first_files = self.files()
+
+    def files(self):
+        directory = self.server._member.backend.path.parent
+        found = handles(directory) if sys.platform == "linux" else {}
+        return {name: found[name] for name in found if name not in POOLS}
 
     async def ask(self, method, request):
         """Make a call to its end; for a watch, to its last event."""
@@ -116,6 +124,7 @@ class Rig:
                 await asyncio.sleep(0.002)
             await self.ask(*call(Defragment()))
         assert self.server.statistics().store.index_revision_count == 1
+        assert self.files() == self.first_files
 
     def leftovers(self):
         found = self.server.statistics()

@@ -18,6 +18,7 @@ CALLERS = "only_root_compacts_and_authentication_survives_it"
 WAITERS = "waiting_contender_wins_or_gets_an_error_after_a_compaction"
 RESUMES = "compaction_resumes_after_a_crash_at_any_step_with_the_same_result"
 INTERLEAVED = "any_interleaving_matches_the_model"
+LEFTOVERS = "ended_work_leaves_nothing_behind"
 REACH = {
     # Each RPC that reads revisions, or requests, refuses or follows a compaction.
     "KV/Range": [ENGINE, SERVER, VIEWS, LONG_READS],
@@ -32,7 +33,7 @@ REACH = {
     "Lease/LeaseTimeToLive": [VIEWS],
     "Lease/LeaseLeases": [VIEWS],
     "Maintenance/Alarm": ["only_the_corrupt_alarm_stops_a_compaction"],
-    "Maintenance/Status": [VIEWS, "defragmentation_shrinks_only_the_file"],
+    "Maintenance/Status": [VIEWS, "defragmented_file_follows_the_live_data"],
     "Maintenance/Defragment": [SERVER, VIEWS, INTERLEAVED],
     "Maintenance/Hash": [VIEWS],
     "Maintenance/HashKV": [ENGINE, SERVER, MEMBER, VIEWS, LONG_READS],
@@ -51,7 +52,9 @@ REACH = {
     "leases and their keys": [ENGINE, MEMBER, VIEWS],
     "users and roles": [CALLERS],
     "members and alarms": [ENGINE, "only_the_corrupt_alarm_stops_a_compaction"],
-    "WAL and raft snapshots": [ENGINE, SERVER],
+    "WAL and raft snapshots": [ENGINE, SERVER, LEFTOVERS],
+    "raft log": ["compaction_and_defragmentation_free_nothing_of_the_raft_log"],
+    "open files and mappings": [LEFTOVERS],
     "snapshot files": [VIEWS],
     "synced, unsynced and victim watchers": [ENGINE, MEMBER, SERVER],
     "open reads": [LONG_READS, "only_a_read_from_before_the_compaction_delays_it"],

@@ -1,0 +1,223 @@
+"""The laws of memory: what each structure keeps, and what frees it, for any history.
+
+    pytest tests/property/compaction/test_memory_laws.py
+
+Hypothesis draws a `history` of puts, deletes, txns, leases, watches and compactions.
+`check_history` sends it to a real server. Make a law false, and Hypothesis prints the
+smallest history that breaks it.
+
+This file uses only miniet's public API, so you can copy it and add your own laws.
+"""
+
+import gc
+import time
+from mmap import PAGESIZE
+
+import pytest
+from hypothesis import Phase, given, settings
+from hypothesis import strategies as st
+
+import miniet
+from miniet.testing import check_history, histories
+
+pytestmark = [pytest.mark.extended, pytest.mark.traced]
+
+KIB, MIB = 1024, 1024 * 1024
+# Keys and values are large, so that a single one too many breaks a law.
+KEYS = st.sampled_from([digit.zfill(8 * KIB) for digit in "1234"])
+VALUES = st.just("1".zfill(64 * KIB))
+HISTORIES = histories(keys=KEYS, values=VALUES, restarts=False)
+
+law = settings(
+    max_examples=settings().max_examples // 10,  # 10 by default
+    deadline=None,
+    phases=[Phase.generate, Phase.shrink],
+    report_multiple_bugs=False,
+)
+
+
+# ---- the raft log
+
+
+@law
+@given(HISTORIES, st.integers(1, 20))
+def test_compaction_and_defragmentation_free_nothing_of_the_raft_log(history, count):
+    with miniet.Server(snapshot_count=count, snapshot_catchup_entries=2) as etcd:
+        check_history(history, etcd)
+        revision = etcd.client().put("last")
+        before = raft_log(etcd)
+
+        etcd.compact(revision)
+        etcd.client().defragment()
+
+        after = raft_log(etcd)
+        assert after.last_index == before.last_index + 1  # a compaction is an entry
+        if after.last_index - before.snapshot_index > count:
+            assert after.entry_count == 2  # like any entry, it can trigger a truncation
+        else:
+            assert after.entry_count == before.entry_count + 1
+            assert after.entry_payload_bytes > before.entry_payload_bytes
+
+
+@law
+@given(HISTORIES, st.integers(1, 5), st.integers(1, 5))
+def test_raft_log_stays_within_its_settings(history, count, catchup):
+    with miniet.Server(snapshot_count=count, snapshot_catchup_entries=catchup) as etcd:
+        etcd.set_tracing(True)
+
+        def check_length(position):
+            assert raft_log(etcd).entry_count <= count + catchup
+
+        check_history(history, etcd, after=check_length)
+
+        # The truncated entries have left the heap.
+        log = raft_log(etcd)
+        kept_bytes = log.entry_payload_bytes + log.snapshot_payload_bytes
+        assert heap(etcd)["raft log"] <= kept_bytes + 4 * KIB
+
+
+@law
+@given(HISTORIES, st.sampled_from(["3.4", "3.5", "3.6", "3.7"]))
+def test_raft_log_is_truncated_every_100_entries_from_etcd_3_6_on(history, release):
+    with miniet.Server(emulate=release, snapshot_catchup_entries=5) as etcd:
+        check_history(history, etcd)
+
+        etcd.client().put_all([(b"busy", b"")] * 110)
+
+        log = raft_log(etcd)
+        if release in ("3.4", "3.5"):
+            assert log.first_index == 1  # they wait for `snapshot_count` entries
+        else:
+            assert log.entry_count <= 100 + 5
+
+
+@law
+@given(HISTORIES, st.integers(1, 10))
+def test_raft_log_stays_within_the_byte_limit_that_only_miniet_has(history, count):
+    with miniet.Server(max_raft_log_bytes=2 * MIB) as etcd:
+        check_history(history, etcd)
+
+        etcd.client().put_all([(b"large", bytes(MIB))] * count)
+
+        assert raft_log(etcd).entry_payload_bytes <= 2 * MIB
+
+
+# ---- the keyIndex
+
+
+@law
+@given(HISTORIES, st.integers(1, 50))
+def test_compacted_key_index_follows_the_live_keys_not_the_history(history, rewrites):
+    with miniet.Server() as etcd:
+        etcd.set_tracing(True)
+        check_history(history, etcd)
+        etcd.client().put_all([(b"busy", b"")] * rewrites)
+
+        etcd.compact()
+
+        keys = etcd.dump()
+        assert etcd.statistics().store.index_revision_count == len(keys)
+        assert heap(etcd)["keyIndex"] <= sum(len(key) + 300 for key in keys) + 4 * KIB
+
+
+# ---- the backend's file
+
+
+@law
+@given(HISTORIES)
+def test_compaction_frees_pages_but_never_shrinks_the_file(history):
+    with miniet.Server() as etcd:
+        check_history(history, etcd)
+        etcd.client().put("last")
+        before = etcd.client().status()
+
+        etcd.compact()
+
+        after = etcd.client().status()
+        assert after.dbSizeInUse <= space_for(etcd.dump())
+        assert after.dbSize >= before.dbSize
+
+
+@law
+@given(HISTORIES, st.integers(1, 200))
+def test_defragmented_file_follows_the_live_data(history, count):
+    with miniet.Server() as etcd:
+        check_history(history, etcd)
+        # Only every fourth put survives, so the compaction leaves pages partly empty.
+        for n in range(count):
+            etcd.load({key: bytes(300) for key in (f"kept/{n}", "x", "y", "z")})
+
+        etcd.compact()
+        etcd.client().defragment()
+
+        assert etcd.client().status().dbSize <= space_for(etcd.dump())
+
+
+# ---- leases and watchers
+
+
+@law
+@given(HISTORIES, st.lists(KEYS), st.booleans())
+def test_ended_leases_leave_nothing_behind(history, keys, revoke):
+    with miniet.Server() as etcd:
+        etcd.set_tracing(True)
+        check_history(history, etcd)
+        client = etcd.client()
+        for key in keys:
+            client.put(key, lease=client.lease(ttl_s=60))
+
+        if revoke:
+            client.revoke_all(client.leases())
+        etcd.advance(24 * 60 * 60)  # a day later, every lease has expired
+
+        leases = etcd.statistics().lease
+        assert leases.lease_count == leases.attached_key_count == 0
+        assert leases.heap_element_count == 0
+        assert heap(etcd)["leases"] <= 4 * KIB
+
+
+@law
+@given(HISTORIES, KEYS, st.booleans())
+def test_closed_watches_leave_nothing_behind(history, key, prefix):
+    with miniet.Server() as etcd:
+        etcd.set_tracing(True)
+        client = etcd.client()
+
+        with client.watch(key, prefix=prefix), client.watch("", prefix=True):
+            check_history(history, etcd)  # nobody reads the events
+        wait_until(lambda: etcd.statistics().watch.stream_count == 0)
+
+        watches = etcd.statistics().watch
+        assert watches.watcher_count == watches.held_event_count == 0
+        assert heap(etcd)["watchers"] <= 4 * KIB
+
+
+# ---- helpers
+
+
+def raft_log(etcd):
+    """Return the counts of the raft log in memory."""
+    etcd.client().get("any")  # a read waits for a truncation that is due
+    return etcd.statistics().raft.storage
+
+
+def heap(etcd):
+    """Return the bytes that tracemalloc attributes to each structure."""
+    gc.collect()
+    sizes = etcd.capture().traced.bytes_by_component
+    return {component.label: size for component, size in sizes.items()}
+
+
+def space_for(data):
+    """Return the most bytes that a file needs for these key-value pairs."""
+    records = [len(key) + len(value) + 100 for key, value in data.items()]
+    # A large record has pages of its own, and may leave the last one nearly empty.
+    large_count = sum(size > PAGESIZE / 2 for size in records)
+    return sum(records) + (large_count + 16) * PAGESIZE
+
+
+def wait_until(is_true):
+    deadline_s = time.monotonic() + 15
+    while not is_true():
+        assert time.monotonic() < deadline_s
+        time.sleep(0.001)
