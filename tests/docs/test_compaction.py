@@ -32,10 +32,21 @@ def test_cache_that_lists_again_passes(etcd):
 
 @pytest.mark.extended
 def test_readme_example_passes_a_correct_cache(etcd):
-    [example] = (b.text for b in blocks(ROOT / "README.md") if "def test_" in b.text)
+    [example] = (
+        b.text for b in blocks(ROOT / "README.md") if "def test_cache" in b.text
+    )
     names = {"__name__": "readme", "my_cache": partial(running, Resuming)}
     exec(example.replace("max_examples=10", "max_examples=2"), names)
     names["test_cache"](etcd)
+
+
+@pytest.mark.extended
+def test_readme_law_holds():
+    [law] = (b.text for b in blocks(ROOT / "README.md") if "check_history" in b.text)
+    names = {"__name__": "readme"}
+    exec(law.replace("deadline=None", "deadline=None, max_examples=10"), names)
+    [test] = (names[name] for name in names if name.startswith("test_"))
+    test()
 
 
 @pytest.mark.slow

@@ -18,7 +18,7 @@ pytest.register_assert_rewrite(
 # Hypothesis bounds what it tries; this is only against an endless loop.
 _LIMIT_S = 3600.0
 _SHRINKING = "hypothesis.internal.conjecture.engine.MAX_SHRINKING_SECONDS"
-_LAW_SHRINKING_S = 45
+_LAW_SHRINKING_S = 40  # a traced server takes half a second per attempt
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:

@@ -3,8 +3,8 @@
     pytest tests/property/compaction/test_memory_laws.py
 
 Hypothesis draws a `history` of puts, deletes, txns, leases, watches and compactions.
-`check_history` sends it to a real server. Make a law false, and Hypothesis prints the
-smallest history that breaks it.
+`check_history` sends it to a real server. Make a law false, and Hypothesis prints a
+short history that breaks it.
 
 This file uses only miniet's public API, so you can copy it and add your own laws.
 """
@@ -26,7 +26,7 @@ KIB, MIB = 1024, 1024 * 1024
 # Keys and values are large, so that a single one too many breaks a law.
 KEYS = st.sampled_from([digit.zfill(8 * KIB) for digit in "1234"])
 VALUES = st.just("1".zfill(64 * KIB))
-HISTORIES = histories(keys=KEYS, values=VALUES, restarts=False)
+HISTORIES = histories(min_steps=5, keys=KEYS, values=VALUES, restarts=False)
 
 law = settings(
     max_examples=settings().max_examples // 10,  # 10 by default
@@ -115,6 +115,7 @@ def test_compacted_key_index_follows_the_live_keys_not_the_history(history, rewr
 
         etcd.compact()
 
+        # With many deleted keys, add their slots: a Python dict keeps its capacity.
         keys = etcd.dump()
         assert etcd.statistics().store.index_revision_count == len(keys)
         assert heap(etcd)["keyIndex"] <= sum(len(key) + 300 for key in keys) + 4 * KIB
