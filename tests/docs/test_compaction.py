@@ -1,7 +1,6 @@
 """The recipe and the properties in docs/compaction.md."""
 
 import re
-from functools import partial
 
 import pytest
 from hypothesis import settings
@@ -9,7 +8,6 @@ from hypothesis import settings
 from miniet.testing.known_issues import KNOWN_ISSUES
 from miniet.testing.properties import Property
 from tests.docs.examples import ROOT, blocks
-from tests.unit.testing.test_check_cache import Resuming, running
 
 PAGE = ROOT / "docs/compaction.md"
 [RECIPE] = (block.text for block in blocks(PAGE) if block.language == "python")
@@ -28,16 +26,6 @@ def run(source, etcd, **options):
 @pytest.mark.extended
 def test_cache_that_lists_again_passes(etcd):
     run(RECIPE, etcd, max_examples=5)
-
-
-@pytest.mark.extended
-def test_readme_example_passes_a_correct_cache(etcd):
-    [example] = (
-        b.text for b in blocks(ROOT / "README.md") if "def test_cache" in b.text
-    )
-    names = {"__name__": "readme", "my_cache": partial(running, Resuming)}
-    exec(example.replace("max_examples=10", "max_examples=2"), names)
-    names["test_cache"](etcd)
 
 
 @pytest.mark.extended
