@@ -255,7 +255,7 @@ _INDEX = Lesson(
             "The first generation of `foo` is gone, with its three backend records. "
             "`bar` keeps revision 3, which is old but still its current value.\n\n"
             "Without compaction, the keyIndex grows with every write and every delete. "
-            "At 17 bytes a revision, these few are too small to see in the traced size.",
+            "At 17 bytes a revision, the traced size hardly shows these few.",
             "index",
         ),
         Step(
