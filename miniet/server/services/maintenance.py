@@ -1,9 +1,10 @@
 """The service `etcdserverpb.Maintenance`."""
 
 import hashlib
-from asyncio.tasks import shield, sleep
-from collections.abc import Iterator
+from asyncio.tasks import Task, create_task, sleep, wait
+from collections.abc import Coroutine, Iterator
 from itertools import islice
+from typing import Any
 
 from miniet.backend import (
     Backend,
@@ -166,7 +167,7 @@ class MaintenanceService(Service):
     ) -> rpc_pb2.DefragmentResponse:
         """Return free pages to the file system; the response has no header."""
         # As in etcd, it still runs if the client times out behind a compaction.
-        while not await shield(self._try_defragment()):
+        while not await _detached(self._try_defragment()):
             await sleep(_BUSY_PAUSE_S)
         return rpc_pb2.DefragmentResponse()
 
@@ -237,6 +238,20 @@ class MaintenanceService(Service):
         self._check_root_of_file(call)  # again: the wait may have revoked the role
         self._backend.commit()
         return self._backend.read_tx()
+
+
+async def _detached(work: Coroutine[Any, Any, bool]) -> bool:
+    """Await work that goes on if the caller is cancelled."""
+    task = create_task(work)
+    task.add_done_callback(_retrieve_error)
+    await wait([task])
+    return task.result()
+
+
+def _retrieve_error(task: "Task[bool]") -> None:
+    """Keep asyncio from logging an error that no client waits for, such as a stop."""
+    if not task.cancelled():
+        task.exception()
 
 
 def _snapshot_responses(file: BoltSnapshot, version: str) -> Iterator[bytes]:
