@@ -11,6 +11,7 @@ from miniet.memory.turns import Turn
 from miniet.terminal import escape
 
 _WIDTH, _SHAPE_WIDTH = 80, 30
+_OWN_MARKS_MAX = 15
 _BARS, _ASCII_BARS = "▁▂▃▄▅▆▇█", "_.:-=+*#"
 
 
@@ -96,9 +97,10 @@ def _shape(points: Sequence[Sample], sizes: Sequence[int], bars: str) -> str:
 
 
 def _symbols(turns: Mapping[Label, Turn]) -> dict[Label, str]:
-    """Number the server's marks, and give capitals to as many of the user's as fit."""
+    """Number the server's marks, and give capitals to the user's, or to every n-th."""
     servers = [label for label in turns if not label.is_own]
-    own = [label for label in turns if label.is_own][: _SHAPE_WIDTH - len(servers)]
+    own = [label for label in turns if label.is_own]
+    own = own[:: len(own) // (_OWN_MARKS_MAX + 1) + 1]
     symbols = dict(zip(servers, f"123456789{ascii_lowercase}", strict=False))
     symbols |= zip(own, ascii_uppercase, strict=False)
     return {label: symbols[label] for label in turns if label in symbols}

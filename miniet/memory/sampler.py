@@ -175,9 +175,9 @@ class Sampler:
         latest_s = self.samples.all[-1].time_s if self.samples.all else 0.0
         return max(monotonic() - self._began_s - self._paused_s, latest_s)
 
-    def _walk(self) -> Walk:
+    def _walk(self, *, is_exempt: bool = False) -> Walk:
         began_s, began_cpu_s = monotonic(), time.thread_time()
-        is_exempt = tracemalloc.get_traced_memory()[0] >= self.peak.record_bytes
+        is_exempt |= tracemalloc.get_traced_memory()[0] >= self.peak.record_bytes
         walk = self.peak.walk()
         self._paused_s += monotonic() - began_s
         self._spent_s += 0 if is_exempt else time.thread_time() - began_cpu_s
@@ -211,7 +211,9 @@ class Sampler:
             or (is_wanted and self._has_time())
             or (is_peak and not self._continue_peak(nearest, estimate, fall_bytes))
         ):
-            sample = self._measured(counts, self._walk(), is_usual=is_tick)
+            sample = self._measured(
+                counts, self._walk(is_exempt=is_mark), is_usual=is_tick
+            )
         else:
             sizes = {c: estimate[c] + nearest.offsets[c] for c in _COMPONENTS}
             # A response that was measured while it was built is now counted.
