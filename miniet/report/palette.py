@@ -46,7 +46,7 @@ PART_OF = {
 
 LINE_STYLES = {
     "backend size": ("#737F91", "solid"),
-    "backend size in use": ("#C2478C", "dash"),
+    "backend size in use": ("#E0529F", "dash"),
     "mapped backend": (COLOURS[Part.MAPPED_FILE], "area"),
 }
 """How a trace draws the backend's three sizes."""

@@ -56,7 +56,7 @@ def with_timeline(
 
 
 def _by_effect(samples: Samples, turns: Mapping[Label, Turn]) -> list[Label]:
-    """Sort the marks; that of a user has the effect of the stage before it."""
+    """Sort the marks; the effect of a user's is the growth in the stage before it."""
     effects = {
         label: max([turn.size_bytes_max, *map(abs, turn.changes.values())])
         for label, turn in turns.items()
@@ -65,7 +65,7 @@ def _by_effect(samples: Samples, turns: Mapping[Label, Turn]) -> list[Label]:
     for sample in samples.all:
         for label in sample.marks:
             if label.is_own:
-                changes = (abs(n - last.get(row, 0)) for row, n in sample.sizes.items())
+                changes = (n - last.get(row, 0) for row, n in sample.sizes.items())
                 effects[label] += max(changes)
                 last = sample.sizes
     return sorted(turns, key=effects.__getitem__, reverse=True)

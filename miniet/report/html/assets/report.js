@@ -40,7 +40,7 @@ function jumps({ points, events, marks, isRelative }, selected) {
     const count = found.length > 1 ? ` ×${found.length}` : "";
     if (found.length) targets.push([`${glyph} ${label}${count}`, found]);
   }
-  for (const mark of [...marks].sort((a, b) => a.points[0] - b.points[0])) {
+  for (const mark of [...marks].sort((a, b) => a.isOwn - b.isOwn || a.points[0] - b.points[0])) {
     targets.push([mark.text, mark.points.map((place) => points[place])]);
   }
   targets.push(["Peak", [peakOf(points)]]);

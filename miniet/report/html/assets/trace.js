@@ -92,7 +92,7 @@ function lineTraces(track, unit) {
     yaxis: "y3",
     mode: "lines",
     line: dash === "area" ? { color: colour, width: 0 } : { color: colour, width: 2.5, dash },
-    ...(dash === "area" && { fill: "tozeroy", fillcolor: `${colour}99` }),
+    ...(dash === "area" && { fill: "tozeroy", fillcolor: `${colour}55` }),
     hovertemplate: `${name}: %{text}<extra></extra>`,
   }));
 }
