@@ -6,7 +6,10 @@ import subprocess
 import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
+from math import inf
 from pathlib import Path
+
+import click
 
 from miniet.cli.signals import without_ctrl_c
 from miniet.system import adopt_orphans
@@ -20,21 +23,28 @@ def run(
 ) -> int:
     """Run a program, and return its exit status as a shell reports it.
 
-    Call this inside `exit_on_signals`. A signal is passed on to the program; one that
-    then does not end in time, or before a second Ctrl-C, is killed.
+    Call this inside `exit_on_signals`. Ctrl-C on the terminal is left to the program,
+    and a second one kills it. After any other signal, it has a few seconds to end.
     """
     program = _Program(words, environment)
+
+    def is_running() -> bool:
+        return program.is_running() and may_go_on()
+
     try:
         with suppress(KeyboardInterrupt, SystemExit):
-            try:
-                while program.is_running() and may_go_on():
-                    time.sleep(POLL_S)
-            except KeyboardInterrupt:
-                if not _is_in_foreground():  # else the terminal has sent it to all
-                    program.send(signal.SIGINT)
-                _wait_while(program.is_running)
-            except SystemExit:
-                pass
+            with suppress(SystemExit):
+                try:
+                    _wait_while(is_running, inf)
+                except KeyboardInterrupt:
+                    if not (is_from_terminal := _is_in_foreground()):
+                        program.send(signal.SIGINT)
+                    _wait_while(is_running)
+                    if is_from_terminal and is_running():
+                        click.echo(
+                            "miniet: press Ctrl-C again to kill the command", err=True
+                        )
+                        _wait_while(is_running, inf)
             program.send(signal.SIGTERM)
             _wait_while(program.pids)
     finally:
@@ -87,8 +97,8 @@ def _children(pid: int) -> set[int]:
     return found
 
 
-def _wait_while(is_left: Callable[[], object]) -> None:
-    deadline_s = time.monotonic() + _GRACE_S
+def _wait_while(is_left: Callable[[], object], timeout_s: float = _GRACE_S) -> None:
+    deadline_s = time.monotonic() + timeout_s
     while is_left() and time.monotonic() < deadline_s:
         time.sleep(POLL_S)
 

@@ -95,7 +95,11 @@ def command(html_path: Path | None, flags: Sequence[str], program: list[str]) ->
         give_up(error)
     try:
         click.echo(trace)
-    finally:  # Ctrl-C also ends the reader of a pipe
+    except OSError as error:
+        os.dup2(os.open(os.devnull, os.O_WRONLY), 1)  # Python flushes again at exit
+        if not isinstance(error, BrokenPipeError):  # Ctrl-C also ends a pipe's reader
+            give_up(error)
+    finally:
         if html_path:
             save_report(trace._page(), html_path)
     raise SystemExit(status)

@@ -33,12 +33,13 @@ class EtcdCosts:
     range_bytes: what etcd would load for one range, if that is far more than it
         returns; else 0.
     history_bytes: what etcd would load in one pass for a watcher that is behind.
+    queued_bytes: the part of that history which miniet has held too.
     """
 
     def __init__(self, member: BuiltMember, release: Release) -> None:
         self._store, self._backend = member.engine.store, member.backend
         self._release, self._random = release, Random(0)
-        self.range_bytes = self.history_bytes = 0
+        self.range_bytes = self.history_bytes = self.queued_bytes = 0
         self._history = range(0)
 
     def on_range(self, query: RangeQuery, at: int) -> None:
@@ -88,7 +89,10 @@ class EtcdCosts:
         )
         costs = (
             (self.range_bytes, "load {} of values that a range omits"),
-            (self.history_bytes, "load {} of history for a watcher"),
+            (
+                self.history_bytes - self.queued_bytes,
+                "load {} more history for a watcher",
+            ),
             (unread_bytes, "hold {} more for slow watchers"),
             (client_bytes, "need {} for the connections and watchers"),
         )

@@ -15,7 +15,7 @@ from miniet.embedded import trace_table
 from miniet.embedded.trace_table import Row
 from miniet.memory import stacks
 from miniet.memory.capture import Capture
-from miniet.memory.compare import Growth, compare, line_growth
+from miniet.memory.compare import Growth, compare, line_growth, untraced_bytes
 from miniet.memory.components import Component
 from miniet.memory.samples import BACKEND_ROWS, HEAP, Label, Samples
 from miniet.memory.trace_end import TraceEnd
@@ -203,7 +203,8 @@ class MemoryTrace:
         before, after = (end.capture for end in self._ends())
         diff = diff_page(before, after, stacks.with_source(self._peak_lines()))
         table, notes = self._table(), self._notes()
-        return with_timeline(diff, self._samples, self._turns, table, notes)
+        older = [c for c, n in untraced_bytes(before).items() if n > KIB]
+        return with_timeline(diff, self._samples, self._turns, table, notes, older)
 
     async def _mark_when_idle(self, label: str) -> dict[str, int]:
         """Serve the `mark` of a blocking `Server`, which can wait for the server."""

@@ -16,7 +16,7 @@ from miniet.memory.process import read_mapped_bytes
 from miniet.memory.sampler import TICK_S, Sampler
 from miniet.memory.samples import Label
 from miniet.memory.trace_end import TraceEnd
-from miniet.memory.turns import BACKUP, SNAPSHOT_SEND
+from miniet.memory.turns import BACKUP, BEHIND, SNAPSHOT_SEND
 from miniet.server.member.tracing import LATE_IMPORTS
 from miniet.server.rpc.statistics import ServerStatistics
 from miniet.server.rpc.workers import in_thread
@@ -110,6 +110,8 @@ class Block:
         sampler.add_capture(end.sizes, end_s)
         trace._end, trace._highest = end, sampler.peak.lines()
         trace._samples, trace._turns = sampler.samples, sampler.turns.by_label
+        if behind := trace._turns.get(BEHIND):
+            self._costs.queued_bytes = behind.size_bytes_max
         trace._server_notes = self._costs.notes(
             trace._start.sizes, sampler.busiest, end.sizes
         )

@@ -51,6 +51,7 @@ _MAPPED_PAUSE_FACTOR = 50
 
 # Iterating over an enum allocates, which is slow under tracing.
 _COMPONENTS = tuple(Component)
+_TRANSIENT = (Component.BACKEND, Component.ENGINE, Component.SERVER)
 _NOTHING = dict.fromkeys(_COMPONENTS, 0)
 
 
@@ -216,10 +217,11 @@ class Sampler:
             )
         else:
             sizes = {c: estimate[c] + nearest.offsets[c] for c in _COMPONENTS}
-            # A response that was measured while it was built is now counted.
-            if fall_bytes >= tolerance_bytes:
-                built_bytes = max(nearest.offsets[Component.SERVER], 0)
-                sizes[Component.SERVER] -= min(fall_bytes, built_bytes)
+            # The walk saw temporary objects, such as a response that was being built.
+            for component in _TRANSIENT if fall_bytes >= tolerance_bytes else ():
+                gone_bytes = min(fall_bytes, max(nearest.offsets[component], 0))
+                sizes[component] -= gone_bytes
+                fall_bytes -= gone_bytes
             sample = self._sample_of(counts, sizes, is_measured=False)
         self._add(sample, statistics)
 

@@ -67,6 +67,7 @@ class Turns:
         self.by_label: dict[Label, Turn] = {}
         self._last = statistics
         self._is_behind = False
+        self._freeing_commit = -1
         self._spans: Set[Label] = frozenset()
         self._request_bytes = self._request_bytes_max = self._detached_bytes = 0
         self._delivered_bytes = 0  # of the backlog of a watcher that is still behind
@@ -110,7 +111,12 @@ class Turns:
         for label, count in marks.items():
             self.add(label, count)
         is_compacting = last.store.compaction_count or COMPACTION in marks
-        if marks or is_compacting or self._is_behind or changes[IN_USE] < 0:
+        if is_compacting:  # the running commit or the next one frees its last pages
+            self._freeing_commit = now.backend.commit_count + 1
+        is_freeing = last.backend.commit_count <= self._freeing_commit
+        if is_freeing and changes[IN_USE] < 0 and COMPACTION in self.by_label:
+            self.by_label[COMPACTION].changes[IN_USE] += changes[IN_USE]
+        if marks or is_compacting or self._is_behind:
             self._attribute(marks, changes, bool(is_compacting))
         self._step_leases(marks, changes, now.store.put_total > last.store.put_total)
         for label in self._spans:
@@ -155,20 +161,21 @@ class Turns:
                     changes[row] if change_bytes is None else change_bytes
                 )
 
-        watchers = Component.WATCH.label
+        watchers, connections = Component.WATCH.label, Component.SERVER.label
         for label, row in (
             (TRUNCATION, Component.RAFT.label),
             (DEFRAGMENTATION, FILE),
             (CLOSE, watchers),
+            (CLOSE, connections),
         ):
             if label in marks:
                 credit(label, row)
         if is_compacting:
             credit(COMPACTION, Component.MVCC.label)
-        if changes[IN_USE] < 0:  # at the commit, which can follow the compaction's end
-            credit(COMPACTION, IN_USE)
         if CLOSE not in marks and (self._is_behind or CAUGHT_UP in marks):
-            self._delivered_bytes += min(changes[watchers], 0)
+            # Events that have only moved to their connection are not freed.
+            moved_bytes = max(changes[connections], 0)
+            self._delivered_bytes += min(changes[watchers] + moved_bytes, 0)
         if not self._is_behind:
             if CAUGHT_UP in marks:
                 credit(CAUGHT_UP, watchers, self._delivered_bytes)

@@ -35,7 +35,7 @@ palette of Okabe and Ito; overhead has muted tones that differ in lightness."""
 PART_OF = {
     Component.RAFT: Part.RAFT_LOG,
     Component.MVCC: Part.INDEX,
-    Component.BACKEND: Part.MAPPED_FILE,
+    Component.BACKEND: Part.SLOW_PEER,
     Component.LEASE: Part.LEASES,
     Component.WATCH: Part.WATCHERS,
     Component.WAL: Part.BUFFERS,

@@ -90,6 +90,27 @@ def test_printed_marks_keep_their_order_and_none_is_missing(events):
     assert all(symbol in happened for symbol in row.replace(" ", ""))
 
 
+def test_compaction_is_marked_before_its_frees_and_gets_no_credit_for_later_ones():
+    with miniet.Server(process=True) as etcd:
+        client = etcd.client()
+        leases = client.grant_all(600, range(1, 401))
+        with etcd.trace_memory() as trace:
+            client.put_together((b"/k/%d" % n, b"") for n in range(100))
+            client.delete("/k/", prefix=True)
+            revision = client.put("last")
+            before = trace.mark("deleted")
+            client.compact(revision)
+            after = trace.mark("compacted")
+            client.put("last")
+            trace.mark("committed")
+            client.revoke_all(leases)
+    at_mark = trace.timeline["keyIndex"][trace.timeline["mark"].index("compaction")]
+    assert at_mark > 0.9 * before["keyIndex"] > after["keyIndex"]
+    row = "backend size in use"
+    assert trace.timeline[row][-1] < after[row]
+    assert size_after(f"{row} -(?=[^(]*\\))", trace) == before[row] - after[row]
+
+
 def test_concurrent_ranges_are_held_at_once():
     with miniet.Server(process=True) as etcd:
         etcd.load({f"a{n}": bytes(MIB) for n in range(10)})

@@ -1,6 +1,6 @@
 """Build the report of a trace: its timeline, above the flame graphs of its diff."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
 
 from miniet.doctor.ledger import Ledger
@@ -20,14 +20,16 @@ def with_timeline(
     turns: Mapping[Label, Turn],
     table: Sequence[Sequence[str]],
     notes: Sequence[str],
+    older: Collection[Component],
 ) -> Page:
     """Add a trace's chart and table to the page of its diff.
 
     Args:
         table: the header and the rows, as the trace prints them.
         notes: the lines below the table, without those of the marks.
+        older: the components that hold memory from before the tracing.
     """
-    points = [Point(each.time_s, _ledger(each)) for each in samples.all]
+    points = [Point(each.time_s, _ledger(each, older)) for each in samples.all]
     track = Track(
         "Python heap",
         Timeline(points=points, summary=" ".join(notes)),
@@ -49,8 +51,7 @@ def with_timeline(
         diff,
         headline=f"Memory trace of {samples.all[-1].time_s:,.1f} s",
         tracks=[track],
-        part_labels={part: component.label for component, part in PART_OF.items()}
-        | {PART_OF[Component.BACKEND]: "backend's Python objects"},
+        part_labels={part: component.label for component, part in PART_OF.items()},
         details=[sheet, *diff.details],
     )
 
@@ -71,11 +72,15 @@ def _by_effect(samples: Samples, turns: Mapping[Label, Turn]) -> list[Label]:
     return sorted(turns, key=effects.__getitem__, reverse=True)
 
 
-def _ledger(sample: Sample) -> Ledger:
+def _ledger(sample: Sample, older: Collection[Component]) -> Ledger:
     how = (
         (Method.MEASURED, "tracemalloc")
         if sample.is_measured
         else (Method.COUNTED, "between measurements")
     )
-    entries = (Entry(PART_OF[c], sample.sizes[c.label], *how) for c in Component)
+    partly = Method.COUNTED, "includes memory older than the tracing"
+    entries = (
+        Entry(PART_OF[c], sample.sizes[c.label], *(partly if c in older else how))
+        for c in Component
+    )
     return Ledger(entries=sorted(entries, key=lambda entry: -entry.size_bytes))

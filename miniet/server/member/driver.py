@@ -655,6 +655,7 @@ class Driver:
     async def _compact_batch(self) -> bool:
         """Run steps until a batch or a compaction ends; return True if more follow."""
         store = self.engine.store
+        checkpoint()  # a trace marks the compaction before it has freed anything
         begun_s, finished = monotonic(), store.finished_compact_revision
         while True:
             await self.wait_idle()

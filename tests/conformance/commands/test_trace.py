@@ -109,6 +109,14 @@ def test_command_reads_the_terminal_and_handles_its_ctrl_c():
     os.close(terminal)
 
 
+def test_closed_pipe_changes_neither_the_status_nor_the_report():
+    with tracing("--html=t.html", "--", "cat", stdin=subprocess.PIPE) as process:
+        process.stdout.close()
+        process.stdin.close()
+        assert process.wait() == 0
+    assert Path("t.html").exists()
+
+
 def test_without_a_command_it_traces_until_ctrl_c():
     with tracing("-data-dir", "data") as process:
         process.send_signal(signal.SIGINT)
