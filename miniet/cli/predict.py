@@ -35,13 +35,13 @@ from miniet.predict import (
     Profile,
     Workload,
     limit_of,
-    memory_limit,
     predict_capture,
     profile_of,
     under_release,
 )
 from miniet.predict.raft_log import CATCH_UP, SNAPSHOT_COUNT, WriteRate
 from miniet.predict.workload import SIZES
+from miniet.predict.workload_limit import workload_limit
 from miniet.quantities import parse_size
 from miniet.releases import CATCHUP_ENTRIES, DEFAULT_RELEASE
 from miniet.report import text
@@ -265,6 +265,7 @@ def command(
             subject = _read_counts(counts_file, emulate, flags, peers)
         else:
             subject = _Load.of(workload_file, given, emulate, flags, peers)
+            listing_clients = max(listing_clients, subject.workload.ranges)
         if wants_limit:
             limits = subject.limits(listing_clients, write_rate)
         else:
@@ -395,14 +396,13 @@ class _Load:
             )
 
     def limits(self, listing_clients: int, write_rate: int | None) -> _Limits:
-        *_, last = self.workload.stages(self.profile)
-        limit = memory_limit(
-            last.counts,
+        limit = workload_limit(
+            self.workload,
             self.profile,
+            self.flags,
             listing_clients=listing_clients,
-            flags=self.flags,
             peer_count=self.peer_count,
-            write_rate=_write_rate(write_rate, last.counts),
+            writes_per_s=write_rate,
         )
         return limit, None
 

@@ -18,6 +18,7 @@ themselves are known, `simulation` follows them one by one instead.
     simulation    requests -> RSS, with Go's `collector` and bbolt's `bolt_file`
     raft_log      its length under given flags, and the lowest safe flags
     limit         the container memory limit that a member needs
+    workload_limit   the same for all stages of a workload
     captured      the model for a `Capture`, in which some counts may be unknown
     planned_member, workload   the counts that a workload would produce
 """

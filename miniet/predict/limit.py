@@ -85,7 +85,7 @@ class Term(StrEnum):
     PINNED = "pinned"
     """Files on tmpfs and locked pages."""
     PEAK = "peak"
-    """The excess of the observed peak over all other terms."""
+    """What the observed peak or the advised fixes need beyond all other terms."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -110,6 +110,8 @@ class Observed:
     """Whether to assume that writes continue until the raft log is full."""
     advised_flags: Mapping[str, int] | None = None
     """The result of `advise_flags`, if the caller knows more than the counts."""
+    batch_bytes: int = 0
+    """Pages that a defragmentation copies at a time, if more than the counts show."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -306,7 +308,8 @@ class _Member:
             Situation.LOAD: self.load,
             Situation.RESTART: self._live(replayed) + fitted.SEGMENT_BYTES // 2,
             Situation.DEFRAGMENTATION: self.defragmentation(
-                self.counts.index_revision_count
+                self.counts.index_revision_count,
+                self.observed.batch_bytes if self.observed else 0,
             ),
             Situation.LISTING: self.load + listing_clients * self._listing_bytes(),
         }
@@ -319,12 +322,12 @@ class _Member:
         for situation, live in sizes.items():
             yield Need(situation=situation, live_bytes=round(live))
 
-    def defragmentation(self, pairs: int) -> int:
+    def defragmentation(self, pairs: int, least_bytes: int = 0) -> int:
         """Return the need while a defragmentation copies `pairs` pairs in batches."""
         all_pairs = max(1, self.counts.index_revision_count)
         batch = min(pairs, fitted.BATCH_OPERATIONS)
         copied = self.counts.backend_in_use_bytes * min(1.0, batch / all_pairs)
-        return round(self.load + DEFRAGMENTED_COPIES * copied)
+        return round(self.load + DEFRAGMENTED_COPIES * max(copied, least_bytes))
 
     def longest_log(self) -> Need | None:
         """Return the need under load with the longest log.
@@ -344,10 +347,10 @@ class _Member:
         can_set = self.observed is None or self.observed.can_set_go_limit
         if not (can_set and self.profile.go.has_memory_limit):
             return self.limit_without_go_limit(peak_bytes), None
-        go_limit = _rounded(MARGIN * peak_bytes)
+        go_limit = rounded_limit(MARGIN * peak_bytes)
         limit = self._container_limit(go_limit)
         # If the observed peak raises the limit, Go may use that room too.
-        return limit, limit - _rounded(sum(self._beside_go.values()))
+        return limit, limit - rounded_limit(sum(self._beside_go.values()))
 
     def limit_without_go_limit(self, peak_bytes: int) -> int:
         """Return the container's limit if garbage may grow as far as GOGC allows."""
@@ -358,12 +361,12 @@ class _Member:
         limit, go_limit = self.limits(peak_bytes)
         state = min(self.load, self._live(0))
         go_bytes = (
-            _rounded(MARGIN * peak_bytes)
+            rounded_limit(MARGIN * peak_bytes)
             if go_limit
             else peak_bytes * self._heap_factor
         )
         beside = sum(self._beside_go.values())
-        modelled = _rounded(go_bytes + beside)
+        modelled = rounded_limit(go_bytes + beside)
         terms = {
             Term.STATE: state,
             Term.RAFT_LOG: self.load - state,
@@ -389,7 +392,7 @@ class _Member:
 
     def _container_limit(self, go_bytes: float) -> int:
         peak = self.observed.peak_resident_bytes if self.observed else 0
-        return _rounded(max(go_bytes + sum(self._beside_go.values()), peak))
+        return rounded_limit(max(go_bytes + sum(self._beside_go.values()), peak))
 
     def _live(self, entries: int) -> int:
         """Return live heap, stacks and the runtime's tables for a log of `entries`."""
@@ -436,5 +439,6 @@ def _savings(member: _Member, listing_clients: int, limit: int) -> Iterator[Savi
         yield Saving(flags=flags, saved_bytes=saved)
 
 
-def _rounded(size: float) -> int:
+def rounded_limit(size: float) -> int:
+    """Round a size up to the next limit."""
     return -(-round(size) // STEP_BYTES) * STEP_BYTES

@@ -26,6 +26,9 @@ SNAPSHOT_COUNT_MIN = 100
 """Every raft snapshot forces a backend commit and an fsync."""
 RESTART_S = 30
 """How long a restarted follower is away, without the time to read its database."""
+RESTART_READS_WAL = (
+    "A restart loads up to --snapshot-count entries, however few the log keeps."
+)
 _USEFUL_SNAPSHOT_COUNT = 1_000
 """A lower count saves little if the log keeps 5,000 catch-up entries anyway."""
 _CATCH_UP_ALONE = 10
@@ -90,7 +93,8 @@ class LogLength:
                 f"{counted(spare, 'entry', 'entries')} of this log."
             )
         if flag:
-            return f"{text} To keep fewer, lower --{flag}."
+            both = f"--{flag} together with --{SNAPSHOT_COUNT}"
+            return f"{text} To keep fewer, lower {both}. {RESTART_READS_WAL}"
         return f"{text} etcd {self.release.name} has no flag to keep fewer."
 
     def with_flags(self, flags: Mapping[str, int]) -> Self:
