@@ -230,6 +230,8 @@ class Configuration:
     """The pod status shows that the last termination was an OOM kill."""
     is_saved_state: bool = False
     """A source is the output of kubectl or docker, so editing it changes nothing."""
+    has_memory_volume: bool = False
+    """The manifest may keep the data or the WAL on a volume in memory."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -17,6 +17,7 @@ from miniet.evidence.formats.settings import (
     read_flags,
     settings_part,
     with_limit,
+    with_mounts,
 )
 from miniet.evidence.model import Evidence
 
@@ -270,7 +271,7 @@ def _docker_run(
     words: list[str], name: str, shared: Mapping[str, str]
 ) -> Iterator[Evidence]:
     """Read Docker's options up to the image, and etcd's flags after it."""
-    limit, variables, unread = "", {}, []
+    limit, variables, unread, mounts = "", {}, [], []
     left = deque(words)
     while left and (found := _DOCKER_OPTION.fullmatch(left[0])):
         left.popleft()
@@ -283,6 +284,10 @@ def _docker_run(
         elif option in ("e", "env"):
             key, equals, text = value.partition("=")
             variables[key] = text if equals else shared.get(key, "$")
+        elif option == "tmpfs":
+            mounts.append(value)
+        elif option == "mount" and "type=tmpfs" in value:
+            mounts += re.findall(r"(?:target|dst|destination)=([^,]+)", value)
         elif option == "env-file":
             unread.append("--env-file")
     words = [*left]
@@ -298,4 +303,4 @@ def _docker_run(
         part = part.with_notes(
             f"{name}: Docker's options from {image} on were not read."
         )
-    yield with_limit(part, limit, Sizes.DOCKER)
+    yield with_limit(with_mounts(part, mounts), limit, Sizes.DOCKER)

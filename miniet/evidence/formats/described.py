@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 from typing import Any
 
-from miniet.evidence.formats.manifests import parse_manifest
+from miniet.evidence.formats.volumes import parse_with_volumes
 from miniet.evidence.model import Configuration, Evidence, Identity, Kind
 
 _CONTAINER = re.compile(
@@ -14,6 +14,7 @@ _CONTAINER = re.compile(
     r"((?:\1 +(?:Container ID|Image|Port|Command|State|Last State):.*\n)(?:\1 .*\n)*)"
 )
 _INIT_CONTAINERS = re.compile(r"(?m)^(?:Init|Ephemeral) Containers: *\n(?: .*\n)*")
+_MEMORY_VOLUME = re.compile(r"(?m)^ +(\S+): *\n +Type:.*\n +Medium: +Memory")
 _KILLED = re.compile(r"(?m)^ *(?:Last )?State: +Terminated *\n *Reason: +OOMKilled")
 _KILLED_ROW = re.compile(
     r"(?m)^ *(?:([a-z\d-]+) +)?([a-z\d][a-z\d.-]*) +0/1 +OOMKilled +(\d+)"
@@ -29,7 +30,7 @@ def parse_described(text: str, name: str) -> list[Evidence]:
     parts: list[Evidence] = []
     if "State:" in text or "Image:" in text:
         for pod in re.split(r"(?m)^(?=Name: )", f"{text}\n"):
-            parts += parse_manifest(_pod(pod), name)
+            parts += parse_with_volumes(_pod(pod), name)
     if parts or "OOMKilled" not in text:
         return parts
     if _KILLED.search(text) and not re.search(r"(?m)^ *(?:Name|Image): ", text):
@@ -62,6 +63,10 @@ def _pod(text: str) -> dict[str, Any]:
         "spec": {
             "nodeName": _first(r"^Node: +([\w.-]+)", text),
             "containers": containers,
+            "volumes": [
+                {"name": name, "emptyDir": {"medium": "Memory"}}
+                for name in _MEMORY_VOLUME.findall(text)
+            ],
         },
         "status": {"containerStatuses": containers},
     }
@@ -81,6 +86,10 @@ def _containers(text: str) -> Iterator[dict[str, Any]]:
             "env": [
                 {"name": key, "valueFrom" if value[0] in "(<" else "value": value}
                 for key, value in variables
+            ],
+            "volumeMounts": [
+                {"name": volume, "mountPath": path}
+                for path, volume in re.findall(r"(?m)^ +(/\S*) from (\S+)", block)
             ],
             "envFrom": [],  # references are not resolved in this output
             "resources": {"limits": {"memory": limit}},

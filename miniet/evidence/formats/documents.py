@@ -12,6 +12,7 @@ from miniet.evidence.errors import ForeignError, LimitError
 from miniet.evidence.formats import alarms, commands, manifests, signs, status
 from miniet.evidence.formats.described import parse_described
 from miniet.evidence.formats.scrapes import parse_scrapes
+from miniet.evidence.formats.volumes import parse_with_volumes
 from miniet.evidence.history import query_range, recording
 from miniet.evidence.logfiles.digest import read_log
 from miniet.evidence.model import FORMAT, Evidence, HeapProfile, Identity, Kind, Origin
@@ -181,7 +182,7 @@ def _parse(raw: str, name: str, *, is_named: bool) -> list[Evidence]:
     if invalid and text.lstrip().startswith(("{", "[")):
         raise ValueError(invalid)
     for document in manifests.load_yaml(text):
-        parts += manifests.parse_manifest(document, name, is_named=is_named)
+        parts += parse_with_volumes(document, name, is_named=is_named)
     if (
         parts
         or "containers:" in text
@@ -234,5 +235,5 @@ def _parse_json(document: Any, name: str) -> list[Evidence]:
     return (
         status.parse_status_json(document, name)
         or alarms.parse_alarm_json(document, name)
-        or manifests.parse_manifest(document, name)
+        or parse_with_volumes(document, name)
     )

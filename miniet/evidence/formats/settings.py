@@ -4,6 +4,7 @@ import re
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from enum import Enum
+from pathlib import PurePosixPath
 
 from miniet.evidence.etcd_flags import GO_VARIABLES, TUNING, Settings, is_valid
 from miniet.evidence.model import Evidence, Identity, Kind
@@ -92,6 +93,20 @@ def settings_part(
         configuration=settings.configuration(name, runtime),
         notes=tuple(notes),
     )
+
+
+def with_mounts(part: Evidence, paths: Iterable[str]) -> Evidence:
+    """Record whether a mount in memory holds the data. An unknown directory may."""
+    settings = part.configuration.settings
+    mounts = {PurePosixPath(path.partition(":")[0]) for path in paths}
+    data, wal = (
+        PurePosixPath(settings[flag].value if flag in settings else "")
+        for flag in ("data-dir", "wal-dir")
+    )
+    if data.is_absolute():
+        mounts &= {wal, *wal.parents, *(data / "member/wal/file").parents}
+    configuration = replace(part.configuration, has_memory_volume=bool(mounts))
+    return replace(part, configuration=configuration)
 
 
 def with_limit(part: Evidence, text: str, sizes: Sizes) -> Evidence:
