@@ -47,6 +47,7 @@ _V2_COPIES = 2
 _UNBOUNDED = 1 << 60
 _GUESS_BYTES = 16 * MIB
 """Replayed entries may all be small, so their guessed size is never a finding."""
+_FORCED_COLLECTION_S = 120
 _PROFILE = "heap profile"
 _LOG = "raft_payload_bytes"
 
@@ -95,6 +96,8 @@ def split_heap(facts: Facts) -> Heap:
     if rest > max(NOISE_BYTES, NOISE_SHARE * live):
         least = SUSPECT_SHARE * rest
         rooms = [room for room in _rooms(facts, claims) if room.size_bytes >= least]
+        if _is_replay_garbage(facts, rest) and not any(r.is_shown for r in rooms):
+            return Heap(list(claims.values()))
     suspects = tuple(Suspect(room.part, min(rest, room.size_bytes)) for room in rooms)
     owner = _owner(rooms, rest)
     if facts.has_new_log_flags and rooms and rooms[0].part is Part.RAFT_LOG:
@@ -189,6 +192,18 @@ def _python_model(facts: Facts) -> dict[str, int]:
 def _has_all_writes(facts: Facts) -> bool:
     """Return whether the raft log was never truncated, and nothing was replayed."""
     return not facts.is_restarted and facts.log_count >= facts.applied_count - 1
+
+
+def _is_replay_garbage(facts: Facts, rest: int) -> bool:
+    """Return whether Go's last collection counted entries that the log has dropped.
+
+    A startup loads the whole WAL since the last snapshot, and then truncates the log.
+    Go reports those entries as live until it collects again.
+    """
+    counts = facts.counts
+    is_truncated = counts.raft_first_index <= counts.raft_snapshot_index
+    is_stale = 0 < facts.uptime_s < _FORCED_COLLECTION_S and facts.written_bytes < rest
+    return facts.is_restarted and facts.is_log_read and is_truncated and is_stale
 
 
 def _raft_log(facts: Facts) -> Entry:

@@ -1,7 +1,7 @@
 """Rules about the container: its limit, past kills, and memory outside the process."""
 
 from collections.abc import Iterator
-from math import ceil, inf
+from math import inf
 
 from miniet.doctor.case import Case, NotKnownError
 from miniet.doctor.container import Charge
@@ -15,7 +15,7 @@ from miniet.doctor.thresholds import (
     PINNED_BYTES_MIN,
 )
 from miniet.doctor.usage import is_large
-from miniet.predict.limit import CACHE_BYTES, STEP_BYTES
+from miniet.predict.limit import CACHE_BYTES, rounded_limit
 from miniet.units import MIB, counted, rough_size, size
 
 RAISE_LIMIT = by_hand("Raise the memory limit until the cause is fixed.")
@@ -83,14 +83,12 @@ def startup_limit_bytes(case: Case) -> int:
     facts = case.facts
     heap = facts.heap_factor * highest_bytes(case) + facts.batch_bytes
     needed = heap + facts.release.program_bytes + CACHE_BYTES
-    return ceil(max(needed, killed_bytes(case) / LIMIT_SHARE) / STEP_BYTES) * STEP_BYTES
+    return rounded_limit(max(needed, killed_bytes(case) / LIMIT_SHARE))
 
 
 def _startup_heap(case: Case) -> float:
     """Return the heap of a startup, with the garbage from decoding its files."""
-    live, facts = highest_bytes(case), case.facts
-    go_limit = inf if facts.go_limit_bytes is None else facts.go_limit_bytes
-    return max(live, min(facts.heap_factor * live, go_limit))
+    return case.facts.with_garbage(highest_bytes(case), case.facts.heap_factor)
 
 
 def _cannot_start(case: Case, limit: int, used: int) -> Finding:

@@ -112,6 +112,7 @@ class Diagnosis:
     observed_limit: MemoryLimit | None = None
     """The limit for the workload that a running member has had so far."""
     limit_after_remedies: ReducedLimit | None = None
+    """A prediction, not advice: diagnose again before you lower a limit."""
     startup_limit_bytes: int | None = None
     """The limit under which a data directory starts."""
     listing_clients: int = 1
@@ -128,6 +129,8 @@ class Diagnosis:
     source: Source = Source.SERVER
     time_s: float = 0.0
     timeline: Timeline = field(default_factory=Timeline)
+    limit_during_fixes: MemoryLimit | None = None
+    """Covers the load so far and all advised steps; None if `limits` is the advice."""
 
     def __repr__(self) -> str:
         subject = f"<Diagnosis of {self.product or 'etcd'}"
@@ -148,6 +151,7 @@ class Diagnosis:
             "ledger": to_json(self.ledger),
             "memory_limits": to_json(self.limits),
             "memory_limit_for_observed_workload": to_json(self.observed_limit),
+            "memory_limit_during_fixes": to_json(self.limit_during_fixes),
             "memory_limit_after_remedies": to_json(self.limit_after_remedies),
             "memory_limit_for_startup_bytes": self.startup_limit_bytes,
             "notes": list(self.notes),
@@ -202,6 +206,7 @@ def diagnose(
         limits=advice.worst_case,
         observed_limit=advice.observed,
         limit_after_remedies=advice.after_remedies,
+        limit_during_fixes=advice.with_fixes,
         startup_limit_bytes=advice.startup_bytes,
         listing_clients=listing_clients,
         knows_recent_writes=advice.knows_recent_writes,

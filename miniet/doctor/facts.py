@@ -4,6 +4,7 @@ from collections import Counter
 from collections.abc import Sequence
 from dataclasses import replace
 from functools import cached_property
+from math import inf
 
 from miniet.doctor import rates
 from miniet.doctor.heap_owners import PART_OF, Attribution, attribute
@@ -196,6 +197,11 @@ class Facts(Traffic):
         """RSS per live byte that is a part's own fault, and not that of GOGC."""
         return min(self.heap_factor, DEFAULT_HEAP_FACTOR)
 
+    def with_garbage(self, live_bytes: float, heap_factor: float) -> float:
+        """Return the size that a heap can reach under the present GOMEMLIMIT."""
+        go_limit = inf if self.go_limit_bytes is None else self.go_limit_bytes
+        return max(live_bytes, min(heap_factor * live_bytes, go_limit))
+
     @cached_property
     def live_heap_bytes(self) -> int:
         """The live heap at the last collection, from the goal of the next; 0: unknown.
@@ -267,6 +273,13 @@ class Facts(Traffic):
         """The member's files on a file system in memory."""
         process = self.evidence.process
         return (process and process.tmpfs_bytes) or 0
+
+    @property
+    def has_unmeasured_tmpfs(self) -> bool:
+        """Whether only a manifest shows that the member's files are in memory."""
+        process = self.evidence.process
+        is_measured = process is not None and process.tmpfs_bytes is not None
+        return self.evidence.configuration.has_memory_volume and not is_measured
 
     @property
     def has_unlimited_wal_on_tmpfs(self) -> bool:
@@ -462,6 +475,11 @@ class Facts(Traffic):
         """The pages that a startup or a defragmentation holds at a time."""
         records = min(self.counts.index_revision_count, BATCH_OPERATIONS)
         return round(_PAGE_FACTOR * records * self.mean_record_bytes)
+
+    def live_batch_bytes(self, count: float = BATCH_OPERATIONS) -> int:
+        """Return the same after a compaction, for a batch of `count` keys."""
+        share = count / max(1, count, self.counts.key_count)
+        return round(share * self.live_data_bytes)
 
     @property
     def old_revision_count(self) -> int:

@@ -2,8 +2,9 @@
 
 Both cover a restart, a defragmentation and, in a cluster, a snapshot send, and neither
 is below the observed peak or an OOM kill. The worst case adds a raft log full of the
-newest writes, and clients that list all keys. A lower limit is given only together with
-the findings that must be fixed first.
+newest writes, and clients that list all keys. The advised limit also covers the
+advised steps. The limit after the fixes is a prediction: it can raise the advised
+limit, but never lowers it.
 """
 
 from collections.abc import Mapping, Sequence
@@ -32,14 +33,16 @@ from miniet.doctor.raft_findings import (
     knows_entry_bytes,
     mean_entry_bytes,
 )
+from miniet.doctor.retention import HOUR_S, kept_s, retained_batch_bytes, retention_s
 from miniet.doctor.setting_forms import can_configure
-from miniet.doctor.thresholds import LIMIT_SHARE, RECENT_S, WORTH_SHARE
+from miniet.doctor.step_memory import steps_bytes, with_precondition
+from miniet.doctor.thresholds import LIMIT_SHARE, RECENT_S
 from miniet.evidence.traffic import ALLOCATION_FACTOR
 from miniet.memory.capture import Capture, Source
 from miniet.memory.go_numbers import go_integer
 from miniet.predict import MemoryLimit, limit_of, under_release
 from miniet.predict.calibration import SEGMENT_BYTES
-from miniet.predict.limit import LEARNT_ENTRIES, Observed
+from miniet.predict.limit import LEARNT_ENTRIES, Observed, rounded_limit
 from miniet.predict.raft_log import CATCH_UP, SNAPSHOT_COUNT, LogLength, Replication
 from miniet.releases import CURRENT, release_of
 from miniet.units import MIB, rough_size, size
@@ -58,6 +61,7 @@ _FREED_BY = {
     "history": Part.MAPPED_FILE,
     **{each.kind: part for part, each in OPERATIONS.items() if not each.is_routine},
 }
+LIMIT_KINDS = ("memory-limit", "oom-kill", "limit-too-low")
 _LIMIT_SUFFICES = by_hand(
     "The present limit is well above the usage at the kill. Unless it was raised since "
     "then, check whether the node ran out of memory."
@@ -68,6 +72,10 @@ _UNLIMITED_WAL = (
     "the WAL on tmpfs, which grows without bound because max-wals is 0; set it to "
     f"{_MAX_WALS}, or move the WAL to a disk"
 )
+_MEMORY_VOLUME = (
+    "the size of the files on a volume in memory, which count against the limit; run "
+    "`miniet doctor` on the member's host, or move the data to a disk"
+)
 _OPEN_WALS = 2
 """The file that etcd writes, and the one that it has preallocated."""
 _PURGE_INTERVAL_S = 30
@@ -76,7 +84,7 @@ _PURGE_INTERVAL_S = 30
 
 @dataclass(frozen=True, slots=True)
 class ReducedLimit:
-    """A limit that holds only after some findings are fixed."""
+    """A prediction of the limit after some fixes. Diagnose again before setting it."""
 
     limit_bytes: int
     go_limit_bytes: int | None
@@ -96,7 +104,7 @@ class Sizing:
     replication: Replication | None = None
     """Replaces that of the moment, such as by the highest rate of a whole period."""
     least_bytes: int = 0
-    """The lowest limit that agrees with the findings about the present one."""
+    """The lowest limit that agrees with the findings and their steps."""
 
     def worst_case(self) -> list[MemoryLimit]:
         """Return the limit without any fix; for files, one for each release that fits.
@@ -138,18 +146,31 @@ class Sizing:
         observed = replace(self._measurements(), entry_bytes=mean, fills_log=False)
         return self._limit(self._capture(facts.log_length), observed, 0)
 
-    def after_remedies(self, present: MemoryLimit) -> ReducedLimit | None:
-        """Return the limit after the fixes, if it is clearly below `present`."""
-        case, facts, ledger = self.case, self.case.facts, self.case.ledger
-        sure = (f for f in self.findings if f.confidence is not Confidence.POSSIBLE)
-        fixed = {_FREED_BY[f.kind]: f.kind for f in sure if f.kind in _FREED_BY}
-        if not fixed or not case.is_running:
-            return None
-        if facts.has_large_reads and Part.RANGES not in fixed and not ledger.spike:
+    def after_remedies(self) -> ReducedLimit | None:
+        """Return `predicted` if there are fixes, and nothing that it has to omit."""
+        case, fixed, limit = self.case, self._fixed(), self.predicted()
+        hides_ranges = Part.RANGES not in fixed and not case.ledger.spike
+        if case.facts.has_large_reads and hides_ranges:
             return None  # their peak is hidden in the heap that the fixes would free
+        if not fixed or limit.lacks_write_rate:
+            return None
+        return ReducedLimit(limit.limit_bytes, limit.go_limit_bytes, [*fixed.values()])
+
+    def later_bytes(self) -> int:
+        """Return the limit once the fixes or a new retention apply; 0 without them."""
+        retention, uptime_s = retention_s(self.case), self.case.facts.uptime_s
+        is_filling = retention and 0 < uptime_s < kept_s(self.case, retention)
+        return self.predicted().limit_bytes if is_filling or self._fixed() else 0
+
+    def predicted(self) -> MemoryLimit:
+        """Return the worst case after the fixes, with the retained history."""
+        case, facts, ledger = self.case, self.case.facts, self.case.ledger
+        fixed, retention = self._fixed(), retention_s(case)
+        if any("retention" in each.command.lower() for each in self.findings):
+            retention = max(retention or 0, HOUR_S)
         length = facts.log_length.with_flags(self._flags_of_findings())
         capture, observed = self._capture(length), self._measurements()
-        if Part.MAPPED_FILE in fixed:
+        if Part.MAPPED_FILE in fixed and retention:
             counts = replace(
                 capture.counts,
                 backend_in_use_bytes=facts.live_data_bytes,
@@ -170,13 +191,13 @@ class Sizing:
             entry_bytes=max(observed.entry_bytes, each),
             spike_bytes=spike_bytes,
             peak_resident_bytes=0,
+            batch_bytes=retained_batch_bytes(case, retention) if retention else 0,
         )
-        limit = self._limit(capture, observed, self.listing_clients)
-        if limit.lacks_write_rate:
-            return None
-        if limit.limit_bytes > WORTH_SHARE * present.limit_bytes:
-            return None
-        return ReducedLimit(limit.limit_bytes, limit.go_limit_bytes, [*fixed.values()])
+        return self._limit(capture, observed, self.listing_clients)
+
+    def _fixed(self) -> dict[Part, str]:
+        sure = (f for f in self.findings if f.confidence is not Confidence.POSSIBLE)
+        return {_FREED_BY[f.kind]: f.kind for f in sure if f.kind in _FREED_BY}
 
     def _flags_of_findings(self) -> Mapping[str, int]:
         return next((each.flags for each in self.findings if each.flags), {})
@@ -244,20 +265,14 @@ class Advice:
     withheld: str = ""
     """Why there is no limit, as a note."""
     startup_bytes: int | None = None
+    with_fixes: MemoryLimit | None = None
 
 
 def advise(period: Period, findings: Sequence[Finding], listing_clients: int) -> Advice:
     """Return the limits that cover every moment of a period."""
     case, facts = period.present, period.present.facts
-    if case.is_running and case.ledger.resident_bytes:
-        if not facts.knows_release:
-            source = "miniet does not know" if facts.version else "no source shows"
-            return Advice(findings, withheld=f"the etcd release, which {source}")
-        if facts.was_oom_killed and not (killed_bytes(case) or period.kills):
-            missing = "the size at the OOM kill; pass --memory-limit or the kernel log"
-            return Advice(findings, withheld=missing)
-        if facts.has_unlimited_wal_on_tmpfs:
-            return Advice(findings, withheld=_UNLIMITED_WAL)
+    if reason := _unknown_fact(period):
+        return Advice(_raising_first(case, findings, None), withheld=reason)
     logs = [each.cause.full_log_bytes for each in period.episodes if each.cause]
     full_log, least = max(logs, default=0), _least_bytes(period, findings)
     sizings = [
@@ -269,18 +284,79 @@ def advise(period: Period, findings: Sequence[Finding], listing_clients: int) ->
         key=lambda pair: [limit.limit_bytes for limit in pair[1]],
     )
     is_recent = bool(full_log or sizing.case.facts.recent_entry_bytes)
-    if not limits or not case.is_running:
-        startup = startup_limit_bytes(case) if _has_wal(case) else None
+    if not limits:
+        return Advice(findings, startup_bytes=_startup_bytes(case, 0))
+    steps = steps_bytes(facts, findings, Sizing(case, findings).observed_workload())
+    if not case.is_running:
+        startup = _startup_bytes(case, steps)
+        if startup:
+            findings = _raising_first(case, findings, steps)
         limits = [] if unmeasured_load(case) else limits
         return Advice(
             findings, limits, knows_recent_writes=is_recent, startup_bytes=startup
         )
+    least = max(least, steps, *(each.later_bytes() for each in sizings))
+    limits = replace(sizing, least_bytes=least).worst_case()
     observed = max((each.observed_workload() for each in sizings), key=_size)
-    reduced = _after_remedies(period, sizings, limits[0])
-    findings = _in_agreement(case, findings, observed)
+    raised = (replace(each, least_bytes=least) for each in sizings)
+    needed = max((each.observed_workload() for each in raised), key=_size)
+    findings = _in_agreement(case, findings, needed)
+    is_too_low = any(each.kind in LIMIT_KINDS for each in findings)
+    findings = _raising_first(case, findings, steps, is_too_low * needed.limit_bytes)
     if all(map(unmeasured_load, period.peaks)):
         return Advice(findings, withheld=unmeasured_load(case))
-    return Advice(findings, limits, observed, reduced, is_recent)
+    reduced = _after_remedies(period, sizings)
+    # With new flags, the raft log never reaches the length of the worst case.
+    advised = needed if is_too_low or any(each.flags for each in findings) else None
+    return Advice(findings, limits, observed, reduced, is_recent, with_fixes=advised)
+
+
+def _unknown_fact(period: Period) -> str:
+    """Name what even a limit for the present state would have to guess."""
+    case, facts = period.present, period.present.facts
+    if facts.has_unmeasured_tmpfs:
+        return _MEMORY_VOLUME
+    if not (case.is_running and case.ledger.resident_bytes):
+        return ""
+    if not facts.knows_release:
+        source = "miniet does not know" if facts.version else "no source shows"
+        return f"the etcd release, which {source}"
+    if facts.was_oom_killed and not (killed_bytes(case) or period.kills):
+        return "the size at the OOM kill; pass --memory-limit or the kernel log"
+    return _UNLIMITED_WAL * facts.has_unlimited_wal_on_tmpfs
+
+
+def _startup_bytes(case: Case, steps: int) -> int | None:
+    if not _has_wal(case):
+        return None
+    return max(startup_limit_bytes(case), rounded_limit(steps))
+
+
+def _raising_first(
+    case: Case, findings: Sequence[Finding], needed: int | None, advised: int = 0
+) -> Sequence[Finding]:
+    """Make a higher limit the precondition of steps that may exceed the present one.
+
+    Args:
+        needed: the peak of the steps; None if it is unknown.
+        advised: the limit that a finding already asks for.
+    """
+    present = case.ledger.limit_bytes
+    if case.is_miniet or (not present and case.facts.own_cgroup):
+        return findings
+    if needed is None:
+        text = "The fixes briefly need more memory, so first raise a tight limit."
+        return with_precondition(findings, text) if present else findings
+    if needed <= (present or highest_bytes(case)):
+        return findings
+    action = (
+        "raise the memory limit to" if present else "check that any memory limit is"
+    )
+    least = rounded_limit(max(needed, advised)) // MIB
+    text = (
+        f"The fixes briefly need more memory, so first {action} at least {least} MiB."
+    )
+    return with_precondition(findings, text)
 
 
 def withheld_note(reason: str) -> str:
@@ -323,11 +399,9 @@ def _least_bytes(period: Period, findings: Sequence[Finding]) -> int:
     return int(most / LIMIT_SHARE) + 1
 
 
-def _after_remedies(
-    period: Period, sizings: Sequence[Sizing], present: MemoryLimit
-) -> ReducedLimit | None:
-    """Return a lower limit if the fixes cover every peak and each kill's cause."""
-    limits = [sizing.after_remedies(present) for sizing in sizings]
+def _after_remedies(period: Period, sizings: Sequence[Sizing]) -> ReducedLimit | None:
+    """Return the prediction if the fixes cover every peak and each kill's cause."""
+    limits = [sizing.after_remedies() for sizing in sizings]
     if None in limits or (period.present.facts.was_oom_killed and not period.kills):
         return None
     limit = max(filter(None, limits), key=_size)

@@ -107,8 +107,6 @@ BEHIND_ENTRIES = 5_000
 
 LIMIT_SHARE = 0.85
 """Above this share of a limit, one ordinary burst can reach it."""
-WORTH_SHARE = 0.8
-"""A limit after the fixes is advised only below this share of the present advice."""
 CACHE_BYTES_MIN = 128 * MIB
 """Page cache beyond RSS is reported from two WAL files on; one is always in use."""
 JUST_RESTARTED_S = 3600

@@ -7,7 +7,6 @@ does. So memory that the model cannot see, such as a leak, stays in the predicti
 
 from collections import Counter
 from collections.abc import Iterator, Sequence
-from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import cached_property
 
@@ -21,6 +20,7 @@ from miniet.doctor.operations import OPERATIONS
 from miniet.doctor.parts import Entry, Method, Part
 from miniet.doctor.raft_findings import entry_bytes, knows_entry_bytes
 from miniet.doctor.remedies import change_settings
+from miniet.doctor.retention import HOUR_S, kept_s, retained_batch_bytes, retention_s
 from miniet.evidence.model import Form
 from miniet.evidence.traffic import DELETE_TOTAL, PUT_TOTAL
 from miniet.memory.counts import Counts
@@ -32,18 +32,17 @@ from miniet.predict.limit import LEARNT_ENTRIES, Observed, Situation
 from miniet.predict.planned_member import pair_bytes, request_bytes
 from miniet.predict.raft_log import (
     CATCH_UP,
+    RESTART_READS_WAL,
     SNAPSHOT_COUNT,
     SNAPSHOT_COUNT_MIN,
     LogLength,
     WriteRate,
 )
-from miniet.quantities import format_seconds, parse_seconds
+from miniet.quantities import format_seconds
 from miniet.releases import CATCHUP_ENTRIES, MAX_REQUEST_BYTES, QUOTA_BYTES, release_of
 from miniet.units import duration, size
 
-_HOUR_S = 3600
-_WEEK_S = 7 * 24 * _HOUR_S
-_APISERVER_INTERVAL_S = 300
+_WEEK_S = 7 * 24 * HOUR_S
 _RECALCULATED = (Part.RAFT_LOG, *OPERATIONS)
 
 
@@ -97,7 +96,7 @@ def present_scenario(case: Case, release: str = "") -> Scenario:
         release=target.name,
         value_bytes=_write_bytes(case),
         writes_per_s=_writes_per_s(case),
-        retention_s=_retention_s(case),
+        retention_s=retention_s(case),
         data_bytes=facts.live_data_bytes,
         snapshot_count=target.snapshot_count if is_default else facts.snapshot_count,
         catch_up_count=facts.catch_up_count if has_catch_up else CATCHUP_ENTRIES,
@@ -146,16 +145,6 @@ def _write_rate(case: Case, scenario: Scenario) -> WriteRate | None:
     return WriteRate(typed, typed * scenario.value_bytes)
 
 
-def _retention_s(case: Case) -> float | None:
-    if case.evidence.context.has_apiserver_compaction:
-        return _APISERVER_INTERVAL_S
-    if case.facts.setting("auto-compaction-mode") != "revision":
-        with suppress(ValueError):
-            text = case.facts.setting("auto-compaction-retention")
-            return parse_seconds(text, _HOUR_S) or None
-    return None
-
-
 def _is_compacted(case: Case) -> bool:
     """Return whether compactions are regular, or one happened between the samples."""
     revisions = {
@@ -194,11 +183,7 @@ class _Projection:
         scenario, now = self.scenario, self.facts.counts
         old, history = self.facts.old_revision_count, self.facts.history_bytes
         if scenario.retention_s and scenario.writes_per_s is not None:
-            # Compaction runs once per retention period; etcd's runs at least hourly.
-            interval_s = scenario.retention_s
-            if not self.case.evidence.context.has_apiserver_compaction:
-                interval_s = min(interval_s, _HOUR_S)
-            old = round(scenario.writes_per_s * (scenario.retention_s + interval_s))
+            old = round(scenario.writes_per_s * kept_s(self.case, scenario.retention_s))
             history = round(old * pair_bytes(self.put_bytes))
         return replace(
             now,
@@ -228,6 +213,10 @@ class _Projection:
     @cached_property
     def limit(self) -> MemoryLimit:
         """The container limit that the scenario needs."""
+        case, scenario, batch = self.case, self.scenario, 0
+        load = scenario.writes_per_s, scenario.value_bytes
+        if scenario.retention_s and load == (_writes_per_s(case), _write_bytes(case)):
+            batch = retained_batch_bytes(case, scenario.retention_s)
         return memory_limit(
             self.counts,
             self.profile,
@@ -242,6 +231,7 @@ class _Projection:
                 entry_bytes=self.entry_bytes,
                 data_bytes=self.scenario.data_bytes,
                 pinned_bytes=pinned_bytes(self.facts),
+                batch_bytes=batch,
             ),
             peer_count=max(self.facts.peer_count, self.facts.has_peers),
             write_rate=_write_rate(self.case, self.scenario),
@@ -281,7 +271,7 @@ class _Projection:
             )
         if scenario.writes_per_s is None or not scenario.retention_s:
             yield "Set both write rate and retention to predict the history size."
-        elif scenario.retention_s == _retention_s(self.case):
+        elif scenario.retention_s == retention_s(self.case):
             yield "Compaction is assumed to run with the retention shown."
         quota = go_integer(facts.setting("quota-backend-bytes")) or QUOTA_BYTES
         stored = self.counts.backend_size_bytes
@@ -302,6 +292,10 @@ class _Projection:
             yield f"If nothing compacts it, the backend reaches its quota in {left}."
         if facts.has_unlimited_wal_on_tmpfs:
             yield "No limit is enough: with max-wals=0, the WAL on tmpfs only grows."
+        if facts.has_unmeasured_tmpfs:
+            yield "The data files are on a volume in memory; add them to any limit."
+        if scenario.catch_up_count < facts.catch_up_count:
+            yield RESTART_READS_WAL
         if stored < facts.counts.backend_size_bytes / 2:
             yield "The backend shrinks only when it is defragmented."
         if scenario.value_bytes > MAX_REQUEST_BYTES:

@@ -1,7 +1,7 @@
 """Present the diagnoses of several members side by side."""
 
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from pathlib import PurePath
 
 from miniet.doctor.diagnosis import Diagnosis
@@ -9,6 +9,7 @@ from miniet.doctor.finding import Finding
 from miniet.doctor.parts import Part
 from miniet.evidence.model import Evidence
 from miniet.report.doctor_page import (
+    diagnose_again,
     finding_blocks,
     folded,
     headline,
@@ -269,13 +270,7 @@ def shared_limit(members: Sequence[MemberReport]) -> Iterator[Block]:
 def _brief_limits(members: Sequence[MemberReport]) -> Iterator[Block]:
     """Yield one limit for each cluster: its highest, because leadership can move."""
     for cluster in clusters_of(members):
-        # Findings have other numbers here, and a fix may concern only one member.
-        limits = (
-            one_limit(
-                m.evidence.capture, replace(m.diagnosis, limit_after_remedies=None)
-            )
-            for m in cluster
-        )
+        limits = (one_limit(m.evidence.capture, m.diagnosis) for m in cluster)
         if text := max(limits)[1]:
             yield Paragraph(f"For {', '.join(m.name for m in cluster)}: {text}")
 
@@ -296,7 +291,8 @@ def _limit_blocks(cluster: Sequence[MemberReport]) -> Iterator[Block]:
             f" Give {others} the same limit, because client load and leadership can "
             "move to any member."
         )
-    yield Paragraph(" ".join([f"On {most.name}: {text}", *missing_terms(limit)]))
+    more = [*missing_terms(limit), diagnose_again(most.diagnosis)]
+    yield Paragraph(" ".join([f"On {most.name}: {text}", *more]).strip())
     yield terms_sheet(limit, most.diagnosis.observed_limit)
 
 

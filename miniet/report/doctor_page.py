@@ -5,7 +5,7 @@ from collections.abc import Iterator, Sequence
 from miniet.doctor.diagnosis import Diagnosis
 from miniet.doctor.finding import Confidence, Finding, How, Severity
 from miniet.doctor.ledger import Ledger
-from miniet.doctor.limit import limit_text
+from miniet.doctor.limit import LIMIT_KINDS, limit_text
 from miniet.doctor.parts import Part, rough_part
 from miniet.doctor.thresholds import NOISE_BYTES
 from miniet.memory.capture import Capture, Source
@@ -13,6 +13,7 @@ from miniet.predict.limit import MemoryLimit, Term
 from miniet.predict.prediction import Prediction
 from miniet.report.document import Bar, BarChart, Block, Document, Heading, Paragraph
 from miniet.report.limit import (
+    flags_text,
     largest_term,
     limit_verdict,
     missing_terms,
@@ -31,7 +32,10 @@ _BRIEF_SHARE = 0.05
 """Smaller parts of the ledger share one bar."""
 _OF_CONTAINER = ("page-cache", "tmpfs", "locked-pages")
 """Findings that only the container's usage shows."""
-_OF_LIMIT = ("memory-limit", "oom-kill", "limit-too-low")
+_DIAGNOSE_AGAIN = (
+    "After the fixes, run `miniet doctor` again under the usual load before you lower "
+    "the limit."
+)
 _MOSTLY_MAPPED = (
     "Most of RSS is the backend in the page cache. The kernel reclaims that "
     "under pressure, so it does not cause an OOM kill."
@@ -231,45 +235,42 @@ def _wholes(capture: Capture | None) -> Iterator[int]:
 def one_limit(capture: Capture, diagnosis: Diagnosis) -> tuple[int, str]:
     """Return the limit to act on, with its sentences; (0, "") if none can be given.
 
-    That is the limit for the load so far if the present one is too low, or else the
-    limit after the fixes, or else the worst case. A stopped member gets the limit for
-    its startup, unless the worst case costs little more.
+    That is the limit for the load so far and the fixes, or else the worst case. A
+    stopped member gets the limit for its startup, unless the worst case costs little
+    more.
     """
     startup = diagnosis.startup_limit_bytes
     if not diagnosis.limits:
         return (startup, _to_start(startup)) if startup else (0, "")
-    limit, reduced = diagnosis.limits[0], diagnosis.limit_after_remedies
+    limit = diagnosis.limits[0]
     observed, scope = diagnosis.observed_limit, _WORST_CASE
-    is_too_low = any(each.kind in _OF_LIMIT for each in diagnosis.findings)
-    if startup and (is_too_low or limit.limit_bytes > 2 * startup):
+    is_too_low = any(each.kind in LIMIT_KINDS for each in diagnosis.findings)
+    if startup and (is_too_low or not startup <= limit.limit_bytes <= 2 * startup):
         more = "--verbose shows the limit for a full raft log."
         return startup, f"{_to_start(startup)} {more}"
     if "raft_entry_count" in capture.unseen and capture.source is not Source.SERVER:
         scope = f"for this data on etcd {limit.profile}"
     elif capture.source is not Source.SERVER:
         scope = f"for this data and a full raft log on etcd {limit.profile}"
-    elif observed and is_too_low:
-        is_filling = observed.log_entry_count < limit.log_entry_count
-        scope = (
-            "for the load so far" + ", but the raft log is not full yet" * is_filling
-        )
-        limit = observed
-    elif reduced:
-        advised = limit_text(reduced.limit_bytes, reduced.go_limit_bytes)
-        return reduced.limit_bytes, (
-            f"Memory limit: {advised}, but only after {_fixes(diagnosis)} taken "
-            f"effect{_for_etcd(capture)}. --verbose shows the limit until then."
-        )
+    elif needed := diagnosis.limit_during_fixes:
+        scope = "for the load so far"
+        if diagnose_again(diagnosis):
+            scope += " and the fixes"
+        is_shortened = any(each.flags for each in diagnosis.findings)
+        if needed.log_entry_count < limit.log_entry_count and not is_shortened:
+            scope += ", but the raft log is not full yet"
+        limit = needed
     least = "at least " * bool(limit.unknown or limit.lacks_write_rate)
     advised = limit_text(limit.limit_bytes, limit.go_limit_bytes)
     sentences = (
         f"Memory limit: {least}{advised}, {scope}{_for_etcd(capture)}.",
-        "" if limit is observed else _present_limit(diagnosis),
+        _present_limit(diagnosis, limit),
         _load_so_far(limit, observed),
         *missing_terms(limit),
         _FULL_LOG_OF_MEAN
         * (_adds_log(limit, observed) and not diagnosis.knows_recent_writes),
         "--verbose explains it.",
+        diagnose_again(diagnosis),
     )
     return limit.limit_bytes, " ".join(filter(None, sentences))
 
@@ -299,7 +300,7 @@ def limit_blocks(capture: Capture, diagnosis: Diagnosis) -> list[Block]:
         ):
             blocks.append(Paragraph(_FILLED_LOG))
         if startup := diagnosis.startup_limit_bytes:
-            blocks.append(Paragraph(f"Startup alone needs {startup // MIB} MiB."))
+            blocks.append(Paragraph(f"Startup needs {startup // MIB} MiB."))
         return blocks
     limit, observed = diagnosis.limits[0], diagnosis.observed_limit
     first = [
@@ -309,14 +310,15 @@ def limit_blocks(capture: Capture, diagnosis: Diagnosis) -> list[Block]:
         limit_verdict(
             limit, listing_clients=diagnosis.listing_clients, observed=observed
         ),
-        _present_limit(diagnosis),
+        _during_fixes(diagnosis),
+        _present_limit(diagnosis, limit),
         *missing_terms(limit),
     ]
     last = [
         (_FULL_LOG if diagnosis.knows_recent_writes else _FULL_LOG_OF_MEAN)
         * _adds_log(limit, observed),
         _largest_term(diagnosis),
-        _reduced_limit(diagnosis),
+        diagnose_again(diagnosis),
         _NO_GROWTH * (not diagnosis.findings and not diagnosis.ledger.limit_bytes),
     ]
     return [
@@ -351,21 +353,34 @@ def _largest_term(diagnosis: Diagnosis) -> str:
     state = limit.terms.get(Term.STATE, 0)
     if state == max(limit.terms.values()) and 2 * rest > state:
         return "Most of the first term is the unexplained memory."
-    return largest_term(limit, fixed_by=_number_of_raft_finding(diagnosis))
+    return largest_term(limit, fixed_by=_raft_log_fix(diagnosis))
 
 
-def _number_of_raft_finding(diagnosis: Diagnosis) -> str:
+def _raft_log_fix(diagnosis: Diagnosis) -> str:
     for number, finding in enumerate(folded(diagnosis.findings), 1):
         if finding.flags:
             return f"the fix for finding {number}"
-    return ""
+    return "".join(map(flags_text, diagnosis.limits[0].savings[:1]))
 
 
-def _present_limit(diagnosis: Diagnosis) -> str:
+def _during_fixes(diagnosis: Diagnosis) -> str:
+    needed = diagnosis.limit_during_fixes
+    if needed is None or needed == diagnosis.observed_limit:
+        return ""
+    advised = limit_text(needed.limit_bytes, needed.go_limit_bytes)
+    return (
+        f"The fixes need {advised}: that covers their steps, and then a full raft log "
+        "and a defragmentation with all retained history."
+    )
+
+
+def _present_limit(diagnosis: Diagnosis, advised: MemoryLimit) -> str:
     """Compare the present limit with the advice. One that is too low is a finding."""
     present, observed = diagnosis.ledger.limit_bytes, diagnosis.observed_limit
-    if not present or not observed or present >= diagnosis.limits[0].limit_bytes:
+    if not present or not observed or present >= advised.limit_bytes:
         return ""
+    if advised is diagnosis.limit_during_fixes:
+        return f"The present limit is only {size(present)}."
     if present >= observed.limit_bytes:
         return (
             f"The present limit of {size(present)} covers the observed workload only."
@@ -375,27 +390,9 @@ def _present_limit(diagnosis: Diagnosis) -> str:
     return ""
 
 
-def _reduced_limit(diagnosis: Diagnosis) -> str:
-    reduced = diagnosis.limit_after_remedies
-    if reduced is None:
-        return ""
-    return (
-        f"Only after {_fixes(diagnosis)} taken effect can you lower the limit to "
-        f"{limit_text(reduced.limit_bytes, reduced.go_limit_bytes)}."
-    )
-
-
-def _fixes(diagnosis: Diagnosis) -> str:
-    """Name the findings on which the lower limit depends."""
-    assert diagnosis.limit_after_remedies is not None
-    numbers = [
-        str(number)
-        for number, finding in enumerate(folded(diagnosis.findings), 1)
-        if finding.kind in diagnosis.limit_after_remedies.depends_on
-    ]
-    if len(numbers) > 1:
-        return f"the fixes for findings {' and '.join(numbers)} have"
-    return f"the fix for finding {numbers[0]} has"
+def diagnose_again(diagnosis: Diagnosis) -> str:
+    """Return the way to a lower limit; empty if no fix frees memory."""
+    return _DIAGNOSE_AGAIN * any(each.at_stake_bytes for each in diagnosis.findings)
 
 
 def _title(capture: Capture, where: str) -> str:

@@ -21,7 +21,7 @@ _TERMS = {
     Term.PROGRAM: "program",
     Term.CACHE: "minimum page cache",
     Term.PINNED: "files on tmpfs and locked pages",
-    Term.PEAK: "reserve for the observed peak RSS",
+    Term.PEAK: "reserve for the peak RSS and the fixes",
 }
 _SMALLER_OPERATION = {
     Situation.RESTART: "lower --snapshot-count or write smaller values",
@@ -98,7 +98,8 @@ def largest_term(limit: MemoryLimit, *, fixed_by: str = "") -> str:
     """Name the largest term that a change reduces, and that change; may be empty.
 
     Args:
-        fixed_by: the place in the report that already has the raft log flags.
+        fixed_by: the raft log flags, or their place in the report. With it, the text
+            has no lower limit.
     """
     reducible = (*_SMALLER_TERM, Term.OPERATION)
     term = max(reducible, key=lambda each: limit.terms.get(each, 0))
@@ -162,8 +163,13 @@ def _lowered(limit: MemoryLimit, saved_bytes: int) -> str:
     return least + limit_text(limit.limit_bytes - saved_bytes, go_limit)
 
 
+def flags_text(saving: Saving) -> str:
+    """Return the flags as on a command line."""
+    return " ".join(f"--{name}={value}" for name, value in saving.flags.items())
+
+
 def _saving(limit: MemoryLimit, saving: Saving) -> str:
-    flags = " ".join(f"--{name}={value}" for name, value in saving.flags.items())
+    flags = flags_text(saving)
     text = (
         f"With {flags}, once new writes have truncated the raft log, the limit can "
         f"be {_lowered(limit, saving.saved_bytes)}."

@@ -187,12 +187,15 @@ def _limit_advice(case: Case, scenario: Scenario, outcome: Outcome) -> Iterator[
     if seen > outcome.limit.limit_bytes:
         yield (
             "Do not lower the memory limit yet: the member has already used "
-            f"{size(seen)}, which exceeds the limit for this scenario. Apply the "
-            "advice below only after you fix the cause of that usage."
+            f"{size(seen)}, which exceeds the limit for this scenario."
         )
     verdict = limit_verdict(outcome.limit, listing_clients=scenario.list_count)
     yield f"In this scenario only, {verdict[0].lower()}{verdict[1:]}"
     yield "That includes the full raft log, whichever value you changed."
+    yield (
+        "It is a prediction, and omits the restart that applies the settings. Lower "
+        "the limit only after a new diagnosis under the usual load."
+    )
     yield from missing_terms(outcome.limit)
 
 

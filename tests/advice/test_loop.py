@@ -147,3 +147,24 @@ def test_transaction_is_not_blamed_on_its_first_key(tmp_path):
     assert [share.name for share in wal.by_key] == ["/single/key"]
     assert [share.name for share in wal.by_prefix] == ["/single/"]
     assert wal.batches[0].size_bytes > 20 * 4000  # the memory limit covers it
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("release", ["3.5", "3.6", "3.7"])
+def test_replayed_wal_is_explained_after_the_advised_restart(release, tmp_path):
+    def findings():
+        evidence = collect(patient.endpoint, interval_s=0, pprof=False)
+        return miniet.diagnose(evidence).findings
+
+    def write(count, value):
+        with patient.client() as client:
+            client.compact(client.put_all([(b"/key", value)] * count, in_flight=8))
+
+    require(release)
+    with Patient(release, tmp_path) as patient:
+        for _ in range(10):
+            write(500, bytes(30_000))
+        patient.restart(findings()[0].command.split())
+        for count in (1, 1200):
+            write(count, b"small")
+            assert "unexplained" not in [each.kind for each in findings()]

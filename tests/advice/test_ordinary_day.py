@@ -93,6 +93,7 @@ def test_no_member_is_killed_under_the_advised_limit(release, tmp_path):
         diagnosis = miniet.diagnose(leader.client_url)
         [finding] = (each for each in diagnosis.findings if each.kind == "raft-log")
         advice = diagnosis.limit_after_remedies
+        assert advice.limit_bytes <= diagnosis.limit_during_fixes.limit_bytes
         full_log_s = sum(finding.flags.values()) // WRITES_PER_S + 15
 
         cluster.restart_all(

@@ -64,7 +64,7 @@ def test_replayed_entries_of_unknown_size_are_only_a_suspect():
 def test_short_report_says_if_its_limit_is_mostly_for_a_log_that_is_not_full():
     loaded = {"puts": 220, "put_bytes": 110 * MIB, "wal": 110 * MIB, "keys": 220}
     evidence = scraped("3.5.33", **loaded, live=120, db=120)
-    diagnosis = replace(miniet.diagnose(evidence), limit_after_remedies=None)
+    diagnosis = replace(miniet.diagnose(evidence), limit_during_fixes=None)
     limit, text = one_limit(evidence.capture, diagnosis)
     so_far = diagnosis.observed_limit.limit_bytes
     assert limit > 20 * so_far

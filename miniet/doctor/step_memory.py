@@ -1,0 +1,61 @@
+"""The memory that the advised restarts and defragmentations need.
+
+They run before any fix has taken effect: on the present WAL, and under the present
+GOMEMLIMIT. So they can need more than the member has ever used.
+"""
+
+import re
+from collections.abc import Sequence
+from dataclasses import replace
+
+from miniet.doctor.facts import DEFAULT_HEAP_FACTOR, Facts
+from miniet.doctor.finding import Finding, How
+from miniet.predict.limit import DEFRAGMENTED_COPIES, MemoryLimit, Situation, Term
+
+_RESTART = re.compile(r"(?:Res|S)tart (?:the server|one member|all stopped)")
+_DEFRAGMENT = re.compile(r"\bdefrag(?:ment)?\b")
+
+
+def steps_bytes(facts: Facts, findings: Sequence[Finding], load: MemoryLimit) -> int:
+    """Return the peak of unreclaimable memory; 0 if no step adds to the load."""
+    needs = {need.situation: need.live_bytes for need in load.needs}
+    held, batch, peak = needs[Situation.LOAD], facts.batch_bytes, 0
+    # Large writes that have left the raft log may still be in the WAL.
+    count = min(facts.applied_count, facts.snapshot_count)
+    wal = facts.log_heap_bytes(facts.log_payload_bytes(count), count)
+    replayed = max(needs[Situation.RESTART], load.terms.get(Term.STATE, 0) + wal)
+    for finding in findings:
+        if _restarts(finding):
+            held = max(held, replayed)
+            peak = max(peak, held + batch)
+        if any("compact" in step.arguments for step in finding.steps):
+            batch = facts.live_batch_bytes()
+        if _defragments(finding):
+            peak = max(peak, held + DEFRAGMENTED_COPIES * batch)
+    resets_gogc = any(finding.kind == "gogc" for finding in findings)
+    factor = DEFAULT_HEAP_FACTOR if resets_gogc else facts.heap_factor
+    beside = load.unreclaimable_bytes - load.largest.live_bytes
+    return peak and round(facts.with_garbage(peak, factor)) + beside
+
+
+def with_precondition(findings: Sequence[Finding], sentence: str) -> list[Finding]:
+    """Put a sentence before the steps of the first finding that needs more memory."""
+    changed = list(findings)
+    for number, finding in enumerate(findings):
+        if _restarts(finding) or _defragments(finding):
+            first, *others = finding.steps
+            text = f"{sentence} {first.precondition}".strip()
+            steps = [replace(first, precondition=text), *others]
+            changed[number] = replace(finding, steps=steps)
+            break
+    return changed
+
+
+def _restarts(finding: Finding) -> bool:
+    return any(
+        s.how is How.START_WITH or _RESTART.search(s.text) for s in finding.steps
+    )
+
+
+def _defragments(finding: Finding) -> bool:
+    return any(_DEFRAGMENT.search(step.text) for step in finding.steps)

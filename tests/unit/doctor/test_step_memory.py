@@ -1,0 +1,134 @@
+"""The advised limit covers the advised steps, or is withheld."""
+
+import json
+import re
+from dataclasses import replace
+
+import pytest
+
+import miniet
+from miniet.doctor.case import Case
+from miniet.doctor.what_if import present_scenario, what_if
+from miniet.report.doctor_page import one_limit
+from miniet.units import MIB
+from tests.unit.doctor.members import configured, page, read, scraped
+from tests.unit.doctor.test_claims import limited
+
+RAISE = r"first raise the memory limit to at least (\d+) MiB"
+RESTART_MIB = 603
+"""Measured on etcd 3.6.14 for `long_wal`, which runs in 340 MiB."""
+DEFRAGMENTATION_MIB = 417
+"""Measured on etcd 3.6.14 for 2,000 retained values of 100 KiB."""
+
+
+def writes(count, each, **values):
+    sizes = dict.fromkeys(("put_bytes", "wal", "received"), count * each)
+    return scraped(keys=20, puts=count, **sizes, **values)
+
+
+def long_wal():
+    return writes(9500, 32_000, live=170, compacted=9501, dropped=9480)
+
+
+def advised_mib(evidence):
+    return one_limit(evidence.capture, miniet.diagnose(evidence))[0] // MIB
+
+
+@pytest.mark.parametrize("limit", [300, 352, 448, 600])
+def test_limit_is_raised_before_a_restart_that_exceeds_it(limit):
+    evidence = limited(long_wal(), limit)
+    before, _ = page(evidence, is_brief=True).split("--snapshot-count=")
+    assert RESTART_MIB < int(re.search(RAISE, before)[1]) <= advised_mib(evidence)
+
+
+def test_sufficient_limit_is_not_raised():
+    assert "need more memory" not in page(limited(long_wal(), 1024))
+
+
+def test_gomemlimit_bounds_the_garbage_of_a_restart():
+    evidence = configured(limited(long_wal(), 600), {"GOMEMLIMIT": "500MiB"})
+    assert "need more memory" not in page(evidence)
+
+
+def test_unknown_limit_is_checked_before_the_restart():
+    assert "first check that any memory limit is at least" in page(long_wal())
+
+
+def test_limit_is_raised_before_a_defragmentation():
+    in_use = {"etcd_mvcc_db_total_size_in_use_in_bytes": 200 * MIB}
+    evidence = limited(scraped(db=900, series=in_use), 256)
+    before, _ = page(evidence, is_brief=True).split(" defrag ")
+    assert int(re.search(RAISE, before)[1]) > DEFRAGMENTATION_MIB
+
+
+@pytest.mark.parametrize("is_brief", [True, False])
+def test_report_has_no_limit_below_the_present_usage(is_brief):
+    evidence = long_wal()
+    text = page(evidence, is_brief=is_brief)
+    limits = map(int, re.findall(r"(\d+) MiB, with GOMEMLIMIT", text))
+    assert min(limits) * MIB >= evidence.capture.process.resident_bytes
+    assert "again under the usual load before you lower the limit" in text
+
+
+def test_predictions_cover_the_history_of_the_advised_retention():
+    evidence = writes(2000, 100 << 10, live=215, db=200, uptime_s=7200)
+    predicted = miniet.diagnose(evidence).limit_after_remedies.limit_bytes // MIB
+    assert DEFRAGMENTATION_MIB < predicted <= advised_mib(evidence)
+    case = Case(capture=evidence.capture, collected=evidence)
+    fixes = {"retention_s": 3600, "snapshot_count": 100, "catch_up_count": 100}
+    outcome = what_if(case, replace(present_scenario(case), **fixes))
+    assert outcome.limit.limit_bytes > DEFRAGMENTATION_MIB * MIB
+
+
+def test_early_second_diagnosis_covers_the_history_still_to_come():
+    flags = {"snapshot-count": "100", "snapshot-catchup-entries": "100"}
+    evidence = writes(200, 100 << 10, live=28, db=20, uptime_s=720)
+    evidence = configured(evidence, flags | {"auto-compaction-retention": "1h"})
+    assert advised_mib(evidence) > DEFRAGMENTATION_MIB
+
+
+COMMAND = ["etcd", "--data-dir=/var/etcd/data", "--wal-dir=/wal"]
+CONTAINER = {"name": "etcd", "image": "etcd:v3.6.14", "command": COMMAND}
+SPEC = {
+    "containers": [CONTAINER | {"volumeMounts": [{"name": "v", "mountPath": "PATH"}]}],
+    "volumes": [{"name": "v", "emptyDir": {"medium": "Memory"}}],
+}
+DESCRIBED = f"""\
+Name: etcd-0
+Containers:
+  etcd:
+    Image: etcd:v3.6.14
+    Command:
+      {" ".join(COMMAND)}
+    Mounts:
+      PATH from v (rw)
+Volumes:
+  v:
+    Type:       EmptyDir
+    Medium:     Memory
+"""
+MOUNT = {"type": "tmpfs", "target": "PATH"}
+DEPLOYMENTS = {
+    "pod": {"kind": "Pod", "spec": SPEC},
+    "stateful-set": {"kind": "StatefulSet", "spec": {"template": {"spec": SPEC}}},
+    "described": DESCRIBED,
+    "compose": f"services:\n db:\n  image: etcd\n  command: {COMMAND}\n  tmpfs: PATH",
+    "compose-volume": {"services": {"db": CONTAINER | {"volumes": [MOUNT]}}},
+    "inspect": [
+        {"Path": "etcd", "Args": COMMAND[1:], "HostConfig": {"Tmpfs": {"PATH": ""}}}
+    ],
+    "run": f"docker run --tmpfs PATH:size=1g etcd {' '.join(COMMAND)}",
+    "run-mount": f"docker run --mount type=tmpfs,dst=PATH etcd {' '.join(COMMAND)}",
+}
+
+
+@pytest.mark.parametrize("form", DEPLOYMENTS)
+@pytest.mark.parametrize(
+    ("path", "is_withheld"), [("/var/etcd/", True), ("/wal", True), ("/var/e", False)]
+)
+def test_no_limit_for_data_on_a_volume_in_memory(form, path, is_withheld):
+    file = DEPLOYMENTS[form]
+    text = (file if isinstance(file, str) else json.dumps(file)).replace("PATH", path)
+    report = page(replace(long_wal(), configuration=read(text).configuration))
+    assert ("on a volume in memory" in report) == is_withheld
+    assert ("GOMEMLIMIT=" in report) != is_withheld
