@@ -5,16 +5,16 @@ import re
 import subprocess
 import sys
 import time
-from collections.abc import Mapping
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import asdict, replace
 from pathlib import Path
 
 from benchmarks.workloads.http2 import TIMEOUT_S
 from miniet.doctor.finding import Finding, How
-from miniet.doctor.limit import ReducedLimit
 from miniet.predict import MemoryLimit
+from miniet.report.doctor_page import one_limit
 
-from .cgroup import memory_limit
+from .cgroup import memory_limit, tighten
 from .client import PASSWORD
 from .fixes import fix_client, run_fixed_client
 from .generate import RUN_ERRORS, write_json
@@ -24,12 +24,17 @@ from .restarts import Visits
 from .score import KINDS, Followed, Trial
 from .servers import ServerError
 from .truth import Reading, read
+from .views import load_evidence
 
 ADVICE_FILE = "advice.json"
 _ENDED_BY_RESTART = ("watch-leak", "connection-leak", "watch-backlog")
 _FIRST_REQUESTS = 30
 """What a member has served when it is diagnosed right after a restart."""
 _RESTART = re.compile(r"Restart (the server|one member)")
+_RAISE = re.compile(r"(?i)raise the memory limit")
+_LIMIT = re.compile(r"limit(?::| to)\D*(\d+) MiB(?:, with GOMEMLIMIT=(\w+))?")
+_TIGHT_SHARES = (0.65, 0.9)
+"""The member's peak as a share of its limit. The doctor warns from 0.85 on."""
 
 
 def can_follow(plan: Plan) -> bool:
@@ -41,6 +46,7 @@ def follow_advice(seed: int, folder: Path) -> str:
     """Run one incident and its remedies, save the result, return a progress line."""
     plan = plan_incident(seed)
     folder.mkdir(parents=True, exist_ok=True)
+    trials = [_under_tight_limit(plan, folder)]
     with run_incident(plan) as incident:
         before = Visits(incident, folder)
         before.diagnose("before-advice")
@@ -57,12 +63,7 @@ def follow_advice(seed: int, folder: Path) -> str:
         if after.reports:
             after.diagnose("advice-followed")
         incident.stop()
-        limits = [(limit, {}) for limit in diagnosis.limits[:1]]
-        if reduced := diagnosis.limit_after_remedies:
-            # If a client had to change, the higher limit must hold without that change.
-            limits = [(reduced, operator.fixed), *(limits if operator.fixed else [])]
-        trials = [_try_limit(incident, limit, fixed) for limit, fixed in limits]
-        if limit := after.lowest_limit([each.kind for each in diagnosis.findings]):
+        if limit := after.lowest_limit():
             trial = _try_limit(incident, limit, operator.fixed)
             trials.append(replace(trial, restart="advised"))
     trials += _after_plain_restart(plan, folder)
@@ -70,6 +71,32 @@ def follow_advice(seed: int, folder: Path) -> str:
     result = replace(result, trials=trials, new_problems=problems)
     write_json(folder / ADVICE_FILE, asdict(result))
     return "; ".join(result.row())
+
+
+def _under_tight_limit(plan: Plan, folder: Path) -> Trial:
+    """Follow a whole report from top to bottom. Only the report changes the limit."""
+    with run_incident(replace(plan, limit_bytes=0)) as incident:
+        incident.plan, member = replace(plan, is_restarted=False), incident.member
+        visits, operator = Visits(incident, folder), _Operator(incident)
+        share = plan.random("limit").uniform(*_TIGHT_SHARES)
+        operator.limits.append(tighten(member, share))
+        visits.diagnose("tight-limit")
+        diagnosis = visits.reports["tight-limit, host"]
+        capture = load_evidence(folder / "tight-limit", "host").capture
+        _, last_paragraph = one_limit(capture, diagnosis)
+
+        def stages() -> Iterator[str]:
+            for finding in diagnosis.findings:
+                yield f"the steps for {finding.kind}"
+                operator.follow(finding, last_paragraph)
+            yield "the restart with the advised limit"
+            operator.set_limit(last_paragraph)
+            incident.restart()
+            yield from _ordinary_day(incident, operator.fixed)
+
+        failure = _failure(stages(), member.cgroup.is_oom_killed)
+    *earlier, limit = operator.limits
+    return Trial(limit, bool(operator.fixed), failure, earlier=earlier)
 
 
 def _after_plain_restart(plan: Plan, folder: Path) -> list[Trial]:
@@ -93,10 +120,12 @@ def _after_plain_restart(plan: Plan, folder: Path) -> list[Trial]:
 class _Operator:
     """Carries out steps. Settings and restarts apply to the diagnosed member."""
 
-    def __init__(self, incident: Incident, visits: Visits) -> None:
+    def __init__(self, incident: Incident, visits: Visits | None = None) -> None:
         self._incident, self._visits = incident, visits
         self.fixed: dict[Planted, str] = {}
         """The clients that were changed, each with the sentence that advised it."""
+        self.limits: list[int] = []
+        """The member's memory limits so far; empty if the operator manages none."""
 
     def measure(self, finding: Finding, result: Followed) -> Followed:
         """Follow a finding and measure what that frees, on the basis of its promise."""
@@ -130,10 +159,23 @@ class _Operator:
             rss_drop=before.rss - after.rss,
         )
 
-    def follow(self, finding: Finding) -> None:
+    def set_limit(self, text: str, least: int = 0) -> None:
+        """Set the first limit in a text. Its GOMEMLIMIT applies at the next start."""
+        member, found = self._incident.member, _LIMIT.search(text)
+        if not found:
+            raise ServerError("the report has no memory limit")
+        self.limits.append(max(least, int(found[1]) * MIB))
+        member.cgroup.set_limit(self.limits[-1])
+        if found[2]:
+            member.environment["GOMEMLIMIT"] = found[2]
+
+    def follow(self, finding: Finding, last_paragraph: str = "") -> None:
         """Run commands and apply settings exactly as printed."""
         incident, planted = self._incident, self._subject(finding)
         for step in finding.steps:
+            text = f"{step.precondition} {step.text}"
+            if self.limits and _RAISE.search(text):
+                self.set_limit(f"{text} {last_paragraph}", self.limits[-1])
             if step.how is How.START_WITH:
                 for word in step.arguments:
                     if word.startswith("--"):
@@ -152,7 +194,8 @@ class _Operator:
     def _restart(self) -> None:
         self._incident.restart()
         self._incident.background.run(_FIRST_REQUESTS)
-        self._visits.diagnose("advised-restart")
+        if self._visits:
+            self._visits.diagnose("advised-restart")
 
     def _subject(self, finding: Finding) -> Planted | None:
         planted = self._incident.plan.planted
@@ -192,29 +235,44 @@ class _Operator:
 
 
 def _try_limit(
-    incident: Incident,
-    advised: MemoryLimit | ReducedLimit,
-    fixed: Mapping[Planted, str],
+    incident: Incident, advised: MemoryLimit, fixed: Mapping[Planted, str]
 ) -> Trial:
-    """Start the stopped member under a limit, run its load again, and restart it."""
-    limit, go_limit = advised.limit_bytes, advised.go_limit_bytes
-    incident.member.environment["GOMEMLIMIT"] = str(go_limit or "off")
-    stage, failure = "startup", ""
-    with memory_limit(incident.member, limit) as is_oom_killed:
-        try:
-            incident.start()
-            for planted in incident.plan.planted:
-                stage = planted.cause
-                if planted in fixed:
-                    run_fixed_client(incident, planted, fixed[planted])
-                else:
-                    incident.run_load(planted)
-            stage = "background"
-            incident.background.run(1500)
-            stage = "the restart"
-            incident.restart()
-            incident.background.run(500)
-        except RUN_ERRORS as error:
-            failure = f"{'OOM-killed' if is_oom_killed() else repr(error)} in {stage}"
+    """Start the stopped member under a limit, and put it through an ordinary day."""
+
+    def stages() -> Iterator[str]:
+        yield "startup"
+        incident.start()
+        yield from _ordinary_day(incident, fixed)
+
+    incident.member.environment["GOMEMLIMIT"] = str(advised.go_limit_bytes or "off")
+    with memory_limit(incident.member, advised.limit_bytes) as is_oom_killed:
+        failure = _failure(stages(), is_oom_killed)
     incident.client.disconnect()
-    return Trial(limit, bool(fixed), failure)
+    return Trial(advised.limit_bytes, bool(fixed), failure)
+
+
+def _ordinary_day(incident: Incident, fixed: Mapping[Planted, str]) -> Iterator[str]:
+    """Resume the load, defragment and restart. Yield each stage's name before it."""
+    for planted in incident.plan.planted:
+        yield planted.cause
+        if planted in fixed:
+            run_fixed_client(incident, planted, fixed[planted])
+        else:
+            incident.run_load(planted)
+    yield "background"
+    incident.background.run(1500)
+    yield "the defragmentation"
+    incident.client.send([("Maintenance/Defragment", b"")])
+    yield "the restart"
+    incident.restart()
+    incident.background.run(500)
+
+
+def _failure(stages: Iterator[str], is_oom_killed: Callable[[], bool]) -> str:
+    """Run the stages, and return what went wrong; empty if nothing did."""
+    begun = []
+    try:
+        begun.extend(stages)
+    except RUN_ERRORS as error:
+        return f"{'OOM-killed' if is_oom_killed() else repr(error)} in {begun[-1]}"
+    return "OOM-killed before a restart" * is_oom_killed()

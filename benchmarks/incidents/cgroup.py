@@ -30,6 +30,20 @@ def memory_limit(member: Member, size: int) -> Iterator[Callable[[], bool]]:
             member.kill()
 
 
+def tighten(member: Member, share: float) -> int:
+    """Limit a running member so that its peak so far is `share` of the limit."""
+    cgroup = member.cgroup
+    evict(member.data_dir)  # without fsync, dirty pages have piled up
+    member.command.append("--unsafe-no-fsync=false")
+    name = "memory.usage_in_bytes" if cgroup.is_v1 else "memory.current"
+    cache = cgroup.stat("active_file") + cgroup.stat("inactive_file")
+    now = int((cgroup.path / name).read_text()) - cache
+    past = member.status_bytes("VmHWM") - member.status_bytes("VmRSS")
+    limit = round((now + past) / share)
+    cgroup.set_limit(limit)
+    return limit
+
+
 def evict(folder: Path) -> None:
     """Drop files from the page cache, so that their next reader is charged for them."""
     for path in filter(Path.is_file, folder.rglob("*")):

@@ -6,7 +6,6 @@ from pathlib import Path
 import miniet
 from miniet.doctor.diagnosis import Diagnosis
 from miniet.doctor.finding import Finding, How
-from miniet.doctor.limit import ReducedLimit
 from miniet.predict import MemoryLimit
 
 from .incident import Incident
@@ -37,17 +36,9 @@ class Visits:
         """The kinds of finding in any report."""
         return {f.kind for report in self.reports.values() for f in report.findings}
 
-    def lowest_limit(
-        self, fixed: Collection[str] = ()
-    ) -> MemoryLimit | ReducedLimit | None:
-        """Return the lowest limit that needs no fix but those of the kinds `fixed`."""
-        limits: list[MemoryLimit | ReducedLimit] = []
-        for report in self.reports.values():
-            limits += report.limits[:1]
-            reduced = report.limit_after_remedies
-            is_applied = not any(map(_changes_settings, report.findings))
-            if reduced and is_applied and set(reduced.depends_on) <= set(fixed):
-                limits.append(reduced)
+    def lowest_limit(self) -> MemoryLimit | None:
+        """Return the lowest limit of any report."""
+        limits = [each.limits[0] for each in self.reports.values() if each.limits]
         return min(limits, key=lambda limit: limit.limit_bytes, default=None)
 
     def new_problems(

@@ -144,11 +144,14 @@ class Trial:
     failure: str
     restart: str = ""
     """`plain` or `advised` if the limit is from a report after such a restart."""
+    earlier: Sequence[int] = ()
+    """The tight limit at the diagnosis, and those that the steps have set."""
 
     def __str__(self) -> str:
         load = "fixed clients" if self.has_fixed_clients else "same load"
         load += f", after the {self.restart} restart" * bool(self.restart)
-        return f"{self.limit // MIB} MiB, {load}: {self.failure or 'survived'}"
+        limits = " > ".join(str(each // MIB) for each in (*self.earlier, self.limit))
+        return f"{limits} MiB, {load}: {self.failure or 'survived'}"
 
 
 @dataclass(frozen=True)
