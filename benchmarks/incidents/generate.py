@@ -5,6 +5,7 @@ import os
 import sys
 from dataclasses import asdict
 from pathlib import Path
+from subprocess import TimeoutExpired
 
 from benchmarks.workloads.http2 import CallError
 
@@ -14,7 +15,7 @@ from .servers import ServerError
 from .views import save_evidence
 
 ATTEMPTS = 4
-RUN_ERRORS = (OSError, CallError, ServerError)
+RUN_ERRORS = (OSError, CallError, ServerError, TimeoutExpired)
 TRUTH_FILE = "truth.json"
 
 
