@@ -58,11 +58,26 @@ def _fragmentation(load: Load) -> None:
     load.background.compact()
 
 
-def _many_keys(load: Load) -> None:
-    """Small records that are never deleted."""
+def _key_shape(load: Load) -> tuple[int, int, int]:
+    """Draw the median value size, the transactions and the tenants of `_many_keys`."""
     median = log_uniform(load.rng, 30, 120)
     count = load.size // (330 + 2 * median) // _BATCH
-    tenants = 20 if load.variant == "per-tenant" else 1
+    return median, count, 20 if load.variant == "per-tenant" else 1
+
+
+def key_batches(load: Load) -> list[bytes]:
+    """Return prefixes that cover `_many_keys`, with at most 1,000 keys each."""
+    _, count, tenants = _key_shape(load)
+    return [
+        load.prefix + b"team-%d/%011d" % (tenant, tens)
+        for tenant in range(tenants)
+        for tens in range(count // 10 + 1)
+    ]
+
+
+def _many_keys(load: Load) -> None:
+    """Small records that are never deleted."""
+    median, count, tenants = _key_shape(load)
 
     def batch(number: int) -> Call:
         keys = [

@@ -6,7 +6,7 @@ import urllib.request
 from benchmarks.workloads.http2 import TIMEOUT_S
 from miniet.pb import rpc_pb2 as pb
 
-from .causes import LEAKED_LEASES
+from .causes import LEAKED_LEASES, key_batches
 from .client import delete_prefix, get
 from .incident import Incident
 from .operations import list_shape
@@ -34,7 +34,7 @@ def fix_client(incident: Incident, planted: Planted) -> None:
         incident.write_until_snapshot()  # the last snapshot is a copy of the v2 store
     elif cause in IN_BACKEND:
         if cause == "many-keys":
-            client.send([delete_prefix(incident.prefix_of(planted))])
+            client.send(map(delete_prefix, key_batches(incident.load_of(planted))))
         incident.background.compact()
         client.send([("Maintenance/Defragment", b"")])
 

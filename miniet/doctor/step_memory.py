@@ -12,6 +12,8 @@ from miniet.doctor.facts import DEFAULT_HEAP_FACTOR, Facts
 from miniet.doctor.finding import Finding, How
 from miniet.predict.limit import DEFRAGMENTED_COPIES, MemoryLimit, Situation, Term
 
+_TOMBSTONE_BYTES = 128
+"""A deleted key's new arrays of two generations and two revisions, until compaction."""
 _RESTART = re.compile(r"(?:Res|S)tart (?:the server|one member|all stopped)")
 _DEFRAGMENT = re.compile(r"\bdefrag(?:ment)?\b")
 
@@ -30,6 +32,8 @@ def steps_bytes(facts: Facts, findings: Sequence[Finding], load: MemoryLimit) ->
             peak = max(peak, held + batch)
         if any("compact" in step.arguments for step in finding.steps):
             batch = facts.live_batch_bytes()
+        if finding.kind == "keys":
+            held += _TOMBSTONE_BYTES * facts.counts.key_count
         if _defragments(finding):
             peak = max(peak, held + DEFRAGMENTED_COPIES * batch)
     resets_gogc = any(finding.kind == "gogc" for finding in findings)

@@ -183,7 +183,8 @@ def many_keys(case: Case) -> Finding | None:
         steps=[
             run(case.ctl.miniet("keys")),
             by_hand(
-                "Delete the keys that are no longer needed, then compact and "
+                "Delete the keys that are no longer needed, at most 1,000 in each "
+                "request, because a delete loads its whole range. Then compact and "
                 "defragment. If all keys are needed, provide this memory."
             ),
         ],

@@ -61,6 +61,12 @@ def test_limit_is_raised_before_a_defragmentation():
     assert int(re.search(RAISE, before)[1]) > DEFRAGMENTATION_MIB
 
 
+def test_many_keys_are_deleted_in_batches_under_a_raised_limit():
+    evidence = scraped(keys=1_000_000, puts=1_000_000, live=230, db=200)
+    before, _ = page(limited(evidence, 640)).split("at most 1,000 in each request")
+    assert re.search(RAISE, before)
+
+
 @pytest.mark.parametrize("is_brief", [True, False])
 def test_report_has_no_limit_below_the_present_usage(is_brief):
     evidence = long_wal()
