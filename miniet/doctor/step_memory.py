@@ -1,4 +1,4 @@
-"""The memory that the advised restarts and defragmentations need.
+"""The memory that the advised restarts, deletes and defragmentations need.
 
 They run before any fix has taken effect: on the present WAL, and under the present
 GOMEMLIMIT. So they can need more than the member has ever used.
@@ -36,6 +36,9 @@ def steps_bytes(facts: Facts, findings: Sequence[Finding], load: MemoryLimit) ->
             held += _TOMBSTONE_BYTES * facts.counts.key_count
         if _defragments(finding):
             peak = max(peak, held + DEFRAGMENTED_COPIES * batch)
+        if finding.kind == "v2-store" and finding.at_stake_bytes:
+            # The raft snapshot that frees the old copy first encodes the store again.
+            peak = max(peak, held + finding.at_stake_bytes)
     resets_gogc = any(finding.kind == "gogc" for finding in findings)
     factor = DEFAULT_HEAP_FACTOR if resets_gogc else facts.heap_factor
     beside = load.unreclaimable_bytes - load.largest.live_bytes
@@ -46,7 +49,7 @@ def with_precondition(findings: Sequence[Finding], sentence: str) -> list[Findin
     """Put a sentence before the steps of the first finding that needs more memory."""
     changed = list(findings)
     for number, finding in enumerate(findings):
-        if _restarts(finding) or _defragments(finding):
+        if _restarts(finding) or _defragments(finding) or finding.kind == "v2-store":
             first, *others = finding.steps
             text = f"{sentence} {first.precondition}".strip()
             steps = [replace(first, precondition=text), *others]

@@ -11,7 +11,7 @@ from miniet.doctor.case import Case
 from miniet.doctor.what_if import present_scenario, what_if
 from miniet.report.doctor_page import one_limit
 from miniet.units import MIB
-from tests.unit.doctor.members import configured, page, read, scraped
+from tests.unit.doctor.members import configured, page, profiled, read, scraped
 from tests.unit.doctor.test_claims import limited
 
 RAISE = r"first raise the memory limit to at least (\d+) MiB"
@@ -65,6 +65,13 @@ def test_many_keys_are_deleted_in_batches_under_a_raised_limit():
     evidence = scraped(keys=1_000_000, puts=1_000_000, live=230, db=200)
     before, _ = page(limited(evidence, 640)).split("at most 1,000 in each request")
     assert re.search(RAISE, before)
+
+
+def test_limit_covers_a_raft_snapshot_of_the_v2_store():
+    frame = "go.etcd.io/etcd/server/v3/etcdserver/api/v2store.newKV"
+    evidence = profiled(scraped("3.5.33", live=200, v2_writes=5000), 190, frame)
+    before, _ = page(limited(evidence, 416)).split("delete the v2 keys")
+    assert int(re.search(RAISE, before)[1]) > 4 * 190
 
 
 @pytest.mark.parametrize("is_brief", [True, False])
