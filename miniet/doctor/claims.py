@@ -96,7 +96,8 @@ def split_heap(facts: Facts) -> Heap:
     if rest > max(NOISE_BYTES, NOISE_SHARE * live):
         least = SUSPECT_SHARE * rest
         rooms = [room for room in _rooms(facts, claims) if room.size_bytes >= least]
-        if _is_replay_garbage(facts, rest) and not any(r.is_shown for r in rooms):
+        rivals = [r for r in rooms if r.is_shown or not facts.has_new_log_flags]
+        if not rivals and _is_replay_garbage(facts, rest):
             return Heap(list(claims.values()))
     suspects = tuple(Suspect(room.part, min(rest, room.size_bytes)) for room in rooms)
     owner = _owner(rooms, rest)
