@@ -42,7 +42,7 @@ _MOSTLY_MAPPED = (
 )
 _FULL_LOG = "The worst case assumes that writes like the recent ones fill the raft log."
 _FULL_LOG_OF_MEAN = (
-    "The worst case assumes a full raft log of entries of the present mean size, and "
+    "The limit assumes a full raft log of entries of the present mean size, and "
     "is too low if large writes continue."
 )
 _NO_BYTE_LIMIT = (
@@ -268,7 +268,10 @@ def one_limit(capture: Capture, diagnosis: Diagnosis) -> tuple[int, str]:
         _load_so_far(limit, observed),
         *missing_terms(limit),
         _FULL_LOG_OF_MEAN
-        * (_adds_log(limit, observed) and not diagnosis.knows_recent_writes),
+        * (
+            _adds_log(diagnosis.limits[0], observed)
+            and not diagnosis.knows_recent_writes
+        ),
         "--verbose explains it.",
         diagnose_again(diagnosis),
     )
