@@ -58,7 +58,8 @@ def test_commands_and_flags_exist(page):
         words = line.split()
         command = known.get(" ".join(words[:3])) or known.get(" ".join(words[:2]))
         assert command, line
-        flags = {name for param in command.params for name in param.opts}
+        served = known["miniet serve"].params if command.name == "trace" else []
+        flags = {name for param in command.params + served for name in param.opts}
         used = {word.partition("=")[0] for word in words if word.startswith("--")}
         assert used <= flags | {"--", "--help", "--version"}, line
     for target in re.findall(r"(?m)^make ([\w-]+)", code):

@@ -90,7 +90,7 @@ def test_help_of_the_group_names_every_command() -> None:
 
 def test_help_lists_the_main_commands_first() -> None:
     names = re.findall(r"^  ([a-z]+)  ", invoke("--help").output, re.MULTILINE)
-    assert names[:4] == ["demo", "explore", "serve", "doctor"]
+    assert names[:5] == ["demo", "trace", "explore", "serve", "doctor"]
     assert sorted(names) == sorted(COMMANDS)
 
 
