@@ -61,6 +61,7 @@ _FREED_BY = {
     "history": Part.MAPPED_FILE,
     **{each.kind: part for part, each in OPERATIONS.items() if not each.is_routine},
 }
+RAISE_FIRST = "The fixes briefly need more memory, so first"
 LIMIT_KINDS = ("memory-limit", "oom-kill", "limit-too-low")
 _LIMIT_SUFFICES = by_hand(
     "The present limit is well above the usage at the kill. Unless it was raised since "
@@ -345,7 +346,7 @@ def _raising_first(
     if case.is_miniet or (not present and case.facts.own_cgroup):
         return findings
     if needed is None:
-        text = "The fixes briefly need more memory, so first raise a tight limit."
+        text = f"{RAISE_FIRST} raise a tight limit."
         return with_precondition(findings, text) if present else findings
     if needed <= (present or highest_bytes(case)):
         return findings
@@ -353,9 +354,7 @@ def _raising_first(
         "raise the memory limit to" if present else "check that any memory limit is"
     )
     least = rounded_limit(max(needed, advised)) // MIB
-    text = (
-        f"The fixes briefly need more memory, so first {action} at least {least} MiB."
-    )
+    text = f"{RAISE_FIRST} {action} at least {least} MiB."
     return with_precondition(findings, text)
 
 

@@ -6,6 +6,7 @@ from pathlib import PurePath
 
 from miniet.doctor.diagnosis import Diagnosis
 from miniet.doctor.finding import Finding
+from miniet.doctor.limit import RAISE_FIRST
 from miniet.doctor.parts import Part
 from miniet.evidence.model import Evidence
 from miniet.report.doctor_page import (
@@ -170,6 +171,20 @@ def differences(members: Sequence[MemberReport]) -> Iterator[str]:
         yield "Several members are leaders, so they may belong to different clusters."
     for cluster in clusters:
         yield from _outlier(cluster)
+    if len(members) > 1:
+        yield from _limits_to_raise(members)
+
+
+def _limits_to_raise(members: Sequence[MemberReport]) -> Iterator[str]:
+    """Yield each member's need, because a finding shows only one member's steps."""
+    names: dict[str, list[str]] = {}
+    for member in members:
+        for step in (s for finding in member.diagnosis.findings for s in finding.steps):
+            if step.precondition.startswith(RAISE_FIRST):
+                sentence = step.precondition.partition(".")[0]
+                names.setdefault(sentence, []).append(member.name)
+    for sentence, found in names.items():
+        yield f"On {', '.join(found)}: {sentence}."
 
 
 def _outlier(members: Sequence[MemberReport]) -> Iterator[str]:

@@ -9,7 +9,9 @@ import pytest
 import miniet
 from miniet.doctor.case import Case
 from miniet.doctor.what_if import present_scenario, what_if
+from miniet.report.cluster_page import MemberReport, cluster_page
 from miniet.report.doctor_page import one_limit
+from miniet.report.text import write
 from miniet.units import MIB
 from tests.unit.doctor.members import configured, page, profiled, read, scraped
 from tests.unit.doctor.test_claims import limited
@@ -39,6 +41,13 @@ def test_limit_is_raised_before_a_restart_that_exceeds_it(limit):
     evidence = limited(long_wal(), limit)
     before, _ = page(evidence, is_brief=True).split("--snapshot-count=")
     assert RESTART_MIB < int(re.search(RAISE, before)[1]) <= advised_mib(evidence)
+
+
+def test_cluster_report_first_raises_the_limit_of_a_member_that_it_does_not_show():
+    members = [limited(long_wal(), limit) for limit in (2048, 600)]
+    reports = [MemberReport(each, miniet.diagnose(each)) for each in members]
+    before, _ = write(cluster_page(reports, is_brief=True)).split("--snapshot-count=")
+    assert int(re.search(RAISE, " ".join(before.split()))[1]) > RESTART_MIB
 
 
 def test_sufficient_limit_is_not_raised():
