@@ -24,6 +24,7 @@ from miniet.backend.extents import Extents
 from miniet.backend.files import (
     DAMAGE,
     close_locked,
+    close_replaced,
     copy_beside,
     map_size_bytes,
     move_into_place,
@@ -471,7 +472,7 @@ class Backend:
         try:
             self._close_environment()
             if self._fd is not None:
-                close_locked(self._fd)
+                close_replaced(self._fd)
             self._fd = fd
             self._open_environment()
             if self._durable:

@@ -5,6 +5,7 @@ import os
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
+from threading import Thread
 from typing import Final
 
 import lmdb
@@ -28,6 +29,8 @@ DAMAGE: Final = (
     lmdb.IncompatibleError,
 )
 """What LMDB raises for a file that is damaged, or not its own."""
+
+_LARGE_FILE_BYTES: Final = 64 << 20
 
 
 def open_locked(path: Path, flags: int = 0) -> int:
@@ -64,6 +67,18 @@ def close_locked(fd: int) -> None:
     """Close the file and drop its lock, even if a forked child has a copy of `fd`."""
     unlock_file(fd)
     os.close(fd)
+
+
+def close_replaced(fd: int) -> None:
+    """Close a file that another has replaced; a large one on a thread.
+
+    The kernel then frees its blocks, which can take a second per GiB. On the event
+    loop, that would cause an election.
+    """
+    if os.fstat(fd).st_size < _LARGE_FILE_BYTES:
+        close_locked(fd)
+    else:
+        Thread(target=close_locked, args=(fd,), name="miniet-close").start()
 
 
 def reader_table(path: Path) -> Path:
