@@ -195,6 +195,11 @@ def glibc() -> Any:
     return library if hasattr(library, "malloc_trim") else None
 
 
+def is_in_memory(path: object) -> bool:
+    """Return whether a path is on tmpfs on any Linux host."""
+    return f"{path}/".startswith(f"{_SHARED_MEMORY}/")
+
+
 def adopt_orphans() -> None:
     """On Linux, become the parent of each descendant whose own parent ends."""
     if _is_linux():

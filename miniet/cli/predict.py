@@ -22,7 +22,7 @@ from miniet.client import Credentials
 from miniet.doctor.case import Case
 from miniet.doctor.diagnosis import diagnose
 from miniet.doctor.ledger import reconciled
-from miniet.doctor.limit import Sizing, unmeasured_load, withheld_note
+from miniet.doctor.limit import MEMORY_VOLUME, Sizing, unmeasured_load, withheld_note
 from miniet.errors import MinietError
 from miniet.evidence import Evidence
 from miniet.evidence.formats.documents import load_json
@@ -458,6 +458,8 @@ class _Captured:
     def why_no_limit(self) -> str:
         """Return the doctor's reason to withhold a limit for future writes, if any."""
         case = Case(capture=self.evidence.capture, collected=self.evidence)
+        if case.facts.has_unmeasured_tmpfs:
+            return withheld_note(MEMORY_VOLUME)
         # Without any raft log, the page already calls the limit a lower bound.
         is_measured = self.capture.product and case.knows("raft_entry_count")
         reason = unmeasured_load(case) if is_measured else ""

@@ -61,7 +61,7 @@ _FREED_BY = {
     "history": Part.MAPPED_FILE,
     **{each.kind: part for part, each in OPERATIONS.items() if not each.is_routine},
 }
-RAISE_FIRST = "The fixes briefly need more memory, so first"
+RAISE_FIRST = "The fixes need more memory, so first"
 LIMIT_KINDS = ("memory-limit", "oom-kill", "limit-too-low")
 _LIMIT_SUFFICES = by_hand(
     "The present limit is well above the usage at the kill. Unless it was raised since "
@@ -73,9 +73,9 @@ _UNLIMITED_WAL = (
     "the WAL on tmpfs, which grows without bound because max-wals is 0; set it to "
     f"{_MAX_WALS}, or move the WAL to a disk"
 )
-_MEMORY_VOLUME = (
+MEMORY_VOLUME = (
     "the size of the files on a volume in memory, which count against the limit; run "
-    "`miniet doctor` on the member's host, or move the data to a disk"
+    "`miniet doctor` on the running member's host, or move the data to a disk"
 )
 _OPEN_WALS = 2
 """The file that etcd writes, and the one that it has preallocated."""
@@ -316,7 +316,7 @@ def _unknown_fact(period: Period) -> str:
     """Name what even a limit for the present state would have to guess."""
     case, facts = period.present, period.present.facts
     if facts.has_unmeasured_tmpfs:
-        return _MEMORY_VOLUME
+        return MEMORY_VOLUME
     if not (case.is_running and case.ledger.resident_bytes):
         return ""
     if not facts.knows_release:

@@ -14,10 +14,19 @@ from miniet.datadir.reader import read_without_database
 from miniet.datadir.revisions import RevisionCounter, lease_set
 from miniet.errors import MinietError
 from miniet.evidence.key_sizes import KeyTally, Totals, prefix_of
-from miniet.evidence.model import Evidence, Identity, KeyFacts, Kind, Origin, WalFacts
+from miniet.evidence.model import (
+    Configuration,
+    Evidence,
+    Identity,
+    KeyFacts,
+    Kind,
+    Origin,
+    WalFacts,
+)
 from miniet.evidence.options import Options
 from miniet.protowire import LENGTH_DELIMITED, read_varint
 from miniet.schema import KEY_BUCKET, LEASE_BUCKET
+from miniet.system import is_in_memory
 from miniet.wal.segment import list_segments
 from miniet.wal.sizes import entry_heads
 
@@ -81,6 +90,9 @@ def read_data(path: Path, options: Options) -> Evidence:
         capture=capture,
         origins=(Origin(Kind.DATA, str(path), place.backend.stat().st_mtime),),
         identity=Identity.of(capture),
+        configuration=Configuration(
+            has_memory_volume=bool(place.log and is_in_memory(place.log.resolve()))
+        ),
         wal=wal,
         keys=keys,
     )

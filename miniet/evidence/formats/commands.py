@@ -20,6 +20,7 @@ from miniet.evidence.formats.settings import (
     with_mounts,
 )
 from miniet.evidence.model import Evidence
+from miniet.system import is_in_memory
 
 UNIT = re.compile(r"(?<![\w.-])etcd\d?(?:-member|@[\w.-]*)?\.service\b")
 COMMAND = re.compile(r"(?:^|[\s/\\=\"'])etcd(?:\.exe)?[ \t]+(--?[a-z].*)", re.MULTILINE)
@@ -286,6 +287,8 @@ def _docker_run(
             variables[key] = text if equals else shared.get(key, "$")
         elif option == "tmpfs":
             mounts.append(value)
+        elif option in ("v", "volume") and is_in_memory(value.partition(":")[0]):
+            mounts.append(value.partition(":")[2])
         elif option == "mount" and "type=tmpfs" in value:
             mounts += re.findall(r"(?:target|dst|destination)=([^,]+)", value)
         elif option == "env-file":

@@ -8,6 +8,7 @@ from pathlib import PurePosixPath
 
 from miniet.evidence.etcd_flags import GO_VARIABLES, TUNING, Settings, is_valid
 from miniet.evidence.model import Evidence, Identity, Kind
+from miniet.system import is_in_memory
 from miniet.units import MIB
 
 _PROGRAM = re.compile(r"(?:^|[/\\])etcd(?:\.exe)?$")
@@ -83,6 +84,7 @@ def settings_part(
     )
     runtime = {key: value for key, value in runtime.items() if key not in unknown}
     found = IMAGE.search(image)
+    directories = (settings.values.get(flag, "") for flag in ("data-dir", "wal-dir"))
     return replace(
         Evidence.part(Kind.SETTINGS, name),
         identity=Identity(
@@ -90,7 +92,10 @@ def settings_part(
             version=(found and found[1]) or "",
             client_urls=tuple(settings.urls("advertise-client-urls")),
         ),
-        configuration=settings.configuration(name, runtime),
+        configuration=replace(
+            settings.configuration(name, runtime),
+            has_memory_volume=any(map(is_in_memory, directories)),
+        ),
         notes=tuple(notes),
     )
 
@@ -105,8 +110,8 @@ def with_mounts(part: Evidence, paths: Iterable[str]) -> Evidence:
     )
     if data.is_absolute():
         mounts &= {wal, *wal.parents, *(data / "member/wal/file").parents}
-    configuration = replace(part.configuration, has_memory_volume=bool(mounts))
-    return replace(part, configuration=configuration)
+    configuration = replace(part.configuration, has_memory_volume=True)
+    return replace(part, configuration=configuration) if mounts else part
 
 
 def with_limit(part: Evidence, text: str, sizes: Sizes) -> Evidence:

@@ -133,6 +133,15 @@ MOUNT = {"type": "tmpfs", "target": "PATH"}
 DEPLOYMENTS = {
     "pod": {"kind": "Pod", "spec": SPEC},
     "stateful-set": {"kind": "StatefulSet", "spec": {"template": {"spec": SPEC}}},
+    "host-path": {
+        "kind": "Pod",
+        "spec": SPEC | {"volumes": [{"name": "v", "hostPath": {"path": "/dev/shm/e"}}]},
+    },
+    "compose-named": {
+        "services": {"db": CONTAINER | {"volumes": ["ram:PATH"]}},
+        "volumes": {"ram": {"driver_opts": {"type": "tmpfs"}}},
+    },
+    "run-bind": f"docker run -v /dev/shm:PATH etcd {' '.join(COMMAND)}",
     "described": DESCRIBED,
     "compose": f"services:\n db:\n  image: etcd\n  command: {COMMAND}\n  tmpfs: PATH",
     "compose-volume": {"services": {"db": CONTAINER | {"volumes": [MOUNT]}}},
