@@ -50,6 +50,10 @@ from miniet.report.forecast import Forecast, forecast_page
 from miniet.report.limit import limit_page
 from miniet.report.pages import file_notes
 
+_ONE_SOURCE = (
+    "choose only one of --counts, --server, --data and the workload options, such as "
+    "--puts; with --limit, the raft log's flags apply to any of them"
+)
 _LOG_FLAGS = {"snapshot_count": SNAPSHOT_COUNT, "catch_up": CATCH_UP}
 """etcd's flags, by the field of a workload."""
 _HELP = {
@@ -246,11 +250,7 @@ def command(
     try:
         sources = (counts_file, server, path, given or workload_file)
         if sum(map(bool, sources)) > 1:
-            raise ValueError(
-                "choose only one of --counts, --server, --data and the workload "
-                "options, such as --puts; with --limit, the raft log's flags apply to "
-                "any of them"
-            )
+            raise ValueError(_ONE_SOURCE)
         subject: _Load | _Captured
         if source := drop_userinfo(server) if server else path:
             # For a limit, read what `miniet doctor` reads.
