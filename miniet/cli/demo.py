@@ -33,7 +33,7 @@ from miniet.report.html.page import Page
 from miniet.units import number
 
 _SCALES = (1.0, 0.5, 0.2, 0.1, 0.05)
-_PAUSE_SHARE = 0.05
+_PAUSE_SHARE = 0.12
 _PUTTING = "overwriting one key of 1 MiB"
 
 
