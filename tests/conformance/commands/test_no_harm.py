@@ -18,7 +18,7 @@ from tests.support.view import get_json, viewing
 
 pytestmark = pytest.mark.etcd
 
-NOT_DIAGNOSTIC = {"serve", "cluster", "lab", "explore", "check", "demo"}
+NOT_DIAGNOSTIC = {"serve", "cluster", "lab", "explore", "check", "demo", "trace"}
 OTHER_RELEASES = [
     pytest.param(v, marks=pytest.mark.slow) for v in ("3.4", "3.5", "3.7")
 ]
