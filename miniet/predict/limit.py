@@ -130,7 +130,7 @@ class Saving:
     flags: Mapping[str, int]
     """Values by flag name; the names have no leading dashes."""
     saved_bytes: int
-    """How much lower the limit is with these flags."""
+    """How much lower the limit is with these flags; 0 if `Term.PEAK` keeps it up."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -247,7 +247,7 @@ def memory_limit(
         compacting_saved_bytes=saved_with(
             Situation.DEFRAGMENTATION, member.defragmentation(counts.key_count)
         ),
-        savings=tuple(_savings(member, listing_clients, limit)),
+        savings=tuple(_savings(member, listing_clients, peak)),
         unknown=unknown,
         terms=member.terms(peak),
         log_entry_count=member.log_count,
@@ -421,7 +421,7 @@ class _Member:
         return counts.key_count * (fitted.READ_COPIES * payload + extra)
 
 
-def _savings(member: _Member, listing_clients: int, limit: int) -> Iterator[Saving]:
+def _savings(member: _Member, listing_clients: int, peak: int) -> Iterator[Saving]:
     """Yield the flags that keep the raft log shorter, if they save enough."""
     counts = member.counts
     flags = member.observed.advised_flags if member.observed else None
@@ -433,9 +433,10 @@ def _savings(member: _Member, listing_clients: int, limit: int) -> Iterator[Savi
             member.profile.release.catch_up_flag,
         )
     thrifty = replace(member, length=member.length.with_flags(flags))
-    peak = max(need.live_bytes for need in thrifty.needs(listing_clients))
-    saved = limit - thrifty.limits(peak)[0]
-    if flags and saved >= SAVED_SHARE_MIN * limit:
+    lower_peak = max(need.live_bytes for need in thrifty.needs(listing_clients))
+    limit = member.limits(peak)[0]
+    saved = limit - thrifty.limits(lower_peak)[0]
+    if flags and max(saved, peak - lower_peak) >= SAVED_SHARE_MIN * limit:
         yield Saving(flags=flags, saved_bytes=saved)
 
 

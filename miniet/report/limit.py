@@ -21,7 +21,7 @@ _TERMS = {
     Term.PROGRAM: "program",
     Term.CACHE: "minimum page cache",
     Term.PINNED: "files on tmpfs and locked pages",
-    Term.PEAK: "reserve for the peak RSS and the fixes",
+    Term.PEAK: "reserve for peak RSS and the doctor's fixes",
 }
 _SMALLER_OPERATION = {
     Situation.RESTART: "lower --snapshot-count or write smaller values",
@@ -170,10 +170,16 @@ def flags_text(saving: Saving) -> str:
 
 def _saving(limit: MemoryLimit, saving: Saving) -> str:
     flags = flags_text(saving)
-    text = (
-        f"With {flags}, once new writes have truncated the raft log, the limit can "
-        f"be {_lowered(limit, saving.saved_bytes)}."
-    )
+    if saving.saved_bytes:
+        text = (
+            f"With {flags}, once new writes have truncated the raft log, the limit can "
+            f"be {_lowered(limit, saving.saved_bytes)}."
+        )
+    else:
+        text = (
+            f"With {flags}, new writes shorten the raft log. Calculate the limit again "
+            "after that."
+        )
     if not limit.has_peers and len(saving.flags.keys() - {SNAPSHOT_COUNT}) > 0:
         text += " A cluster needs more catch-up entries than this single member."
     return text

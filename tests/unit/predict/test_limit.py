@@ -6,7 +6,7 @@ import pytest
 
 from miniet.memory.counts import Counts
 from miniet.predict import MemoryLimit, Workload, memory_limit, profile_of
-from miniet.predict.limit import Situation
+from miniet.predict.limit import Observed, Situation
 
 MIB = 2**20
 
@@ -106,6 +106,14 @@ def test_savings_are_those_of_a_limit_with_these_flags() -> None:
     )
     assert limit.limit_bytes - changed.limit_bytes == saving.saved_bytes > 500 * MIB
     assert changed.savings == ()
+
+
+def test_flags_are_still_named_if_a_peak_keeps_the_limit_high() -> None:
+    observed = Observed(other_bytes=10 * MIB, entry_bytes=20_000, data_bytes=MIB)
+    plain = memory_limit(CYCLED, profile_of("3.6"), observed=observed)
+    observed = replace(observed, peak_resident_bytes=plain.limit_bytes + 64 * MIB)
+    raised = memory_limit(CYCLED, profile_of("3.6"), observed=observed)
+    assert raised.savings == (replace(plain.savings[0], saved_bytes=0),)
 
 
 def test_history_makes_a_defragmentation_dear() -> None:
