@@ -52,6 +52,7 @@ _MAPPED_PAUSE_FACTOR = 50
 # Iterating over an enum allocates, which is slow under tracing.
 _COMPONENTS = tuple(Component)
 _TRANSIENT = (Component.BACKEND, Component.ENGINE, Component.SERVER)
+_TRANSIENT_FIRST = tuple(dict.fromkeys((*_TRANSIENT, *_COMPONENTS)))
 _NOTHING = dict.fromkeys(_COMPONENTS, 0)
 
 
@@ -216,14 +217,28 @@ class Sampler:
                 counts, self._walk(is_exempt=is_mark), is_usual=is_tick
             )
         else:
-            sizes = {c: estimate[c] + nearest.offsets[c] for c in _COMPONENTS}
-            # The walk saw temporary objects, such as a response that was being built.
-            for component in _TRANSIENT if fall_bytes >= tolerance_bytes else ():
-                gone_bytes = min(fall_bytes, max(nearest.offsets[component], 0))
-                sizes[component] -= gone_bytes
-                fall_bytes -= gone_bytes
+            sizes = self._continued(estimate, nearest, fall_bytes >= tolerance_bytes)
             sample = self._sample_of(counts, sizes, is_measured=False)
         self._add(sample, statistics)
+
+    def _continued(
+        self, estimate: Sizes, nearest: _Measurement, is_lower: bool
+    ) -> Sizes:
+        """Continue the latest walk by the counts, without its temporary objects.
+
+        Args:
+            nearest: the walk that explains the traced size best.
+            is_lower: whether even that walk saw temporary objects, such as a response.
+        """
+        offsets = dict(self._latest.offsets)
+        fall_bytes = self._latest.unexplained_bytes - _unexplained_bytes(estimate)
+        floors = [(c, nearest.offsets[c]) for c in _TRANSIENT_FIRST]
+        floors += [(c, 0) for c in _TRANSIENT if is_lower]
+        for component, floor in floors:
+            gone_bytes = max(min(fall_bytes, offsets[component] - floor), 0)
+            offsets[component] -= gone_bytes
+            fall_bytes -= gone_bytes
+        return {c: estimate[c] + offsets[c] for c in _COMPONENTS}
 
     def _continue_peak(
         self, last: _Measurement, estimate: Sizes, fall_bytes: int
@@ -240,10 +255,8 @@ class Sampler:
     def _read_mapped(self, statistics: Any) -> None:
         """Update the resident size, which takes the kernel a few milliseconds."""
         backend = statistics.backend
-        turns = backend.defragment_count, statistics.store.finished_compact_revision
-        state = *turns, backend.commit_count, backend.read_bytes_total
-        is_due = state != self._mapped_state and monotonic() >= self._mapped_due_s
-        if is_due or turns != self._mapped_state[:2]:
+        state = backend.defragment_count, statistics.store.finished_compact_revision
+        if state != self._mapped_state or monotonic() >= self._mapped_due_s:
             began_s = time.thread_time()
             self._mapped_bytes, self._mapped_state = self._server.mapped_bytes(), state
             pause_s = _MAPPED_PAUSE_FACTOR * (time.thread_time() - began_s)

@@ -10,8 +10,9 @@ import pytest
 
 import miniet
 from miniet.memory.sampler import Sampler
-from miniet.memory.samples import COUNT_MAX, HEAP, Sample, Samples
+from miniet.memory.samples import COUNT_MAX, HEAP, MAPPED, Sample, Samples
 from miniet.units import MIB
+from tests.support.served import wait_until
 
 pytestmark = pytest.mark.traced
 
@@ -38,6 +39,40 @@ def test_large_response_is_counted_once(monkeypatch):
             client.range("/large/", prefix=True)
     highest = max(trace.timeline["connections, requests"])
     assert highest == pytest.approx(trace.peak_bytes, rel=0.1)
+
+
+@pytest.mark.extended
+def test_points_between_measurements_keep_what_the_last_one_found(monkeypatch):
+    # Of a compaction, only the first batch of reads is measured. That walk also finds
+    # the index's empty dict, which the counts omit.
+    def has_time(self, factor=1):
+        is_reading = self._server.statistics().backend.read_bytes_total > read_bytes
+        return is_reading and next(walks, False)
+
+    with miniet.Server() as etcd:
+        etcd.set_tracing(True)
+        client, read_bytes, walks = etcd.client(), 0, iter([])
+        monkeypatch.setattr(Sampler, "_has_time", has_time)
+        with etcd.trace_memory() as trace:
+            etcd.load({f"/jobs/{n}": "" for n in range(6000)})
+            client.delete("/jobs/", prefix=True)
+            read_bytes = etcd.statistics().backend.read_bytes_total
+            walks = iter([True])
+            client.compact(client.put("last"))
+    sizes, is_measured = trace.timeline["keyIndex"], trace.timeline["is_measured"]
+    compaction = trace.timeline["mark"].index("compaction")
+    assert min(sizes[is_measured.index(True, compaction + 1) :]) > 0.8 * sizes[-1]
+
+
+@pytest.mark.extended
+def test_pages_that_a_backup_maps_appear_before_the_end(tmp_path):
+    with miniet.Server() as etcd:
+        etcd.load({f"/large/{n}": bytes(MIB) for n in range(10)})
+        etcd.client().defragment()
+        with etcd.trace_memory() as trace:
+            etcd.save(tmp_path / "backup.db")
+            samples = trace._block._sampler.samples
+            wait_until(lambda: samples.all[-1].sizes[MAPPED] > 9 * MIB, "it is sampled")
 
 
 @pytest.mark.extended
