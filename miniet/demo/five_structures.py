@@ -32,7 +32,7 @@ def raft_log(etcd: Server) -> Iterator[str]:
     count = CATCHUP_ENTRIES + 100  # etcd 3.6 truncates its log every 100 entries
     for _ in range(count):
         etcd.client().put("key", "")
-    yield f"{count:,} tiny puts: truncation"
+    yield f"{count:,} puts: truncation"
 
 
 def backend(etcd: Server) -> Iterator[str]:
@@ -65,7 +65,8 @@ def watchers(etcd: Server) -> Iterator[str]:
     with SlowClient(etcd.endpoint) as slow:
         with slow.watch("key"):
             overwrite(etcd)
-            yield f"{PUTS:,} unread events"  # a stream queues about 128 at most
+            # The first events have left the server, and a stream queues about 128.
+            yield f"{etcd.statistics().watch.held_event_count:,} unread events"
         slow.status()  # the server has seen the stream's end when this returns
         yield "closing the stream"
 
@@ -118,10 +119,10 @@ def measure() -> list[Result]:
 
 def table(results: list[Result]) -> str:
     lines = [
-        f"{'Structure':10}  {'Grows with':25}{'MiB':>7}  {'Freed by':25}{'MiB':>7}"
+        f"{'Structure':10}  {'Grows with':23}{'KiB':>9}  {'Freed by':23}{'KiB':>9}"
     ]
     for result in results:
-        cells = (f"{label:25}{size / 2**20:+7.2f}" for label, size in result.changes)
+        cells = (f"{label:23}{size / 1024:+9,.0f}" for label, size in result.changes)
         lines.append(f"{result.name:10}  {'  '.join(cells)}")
     lines.append(
         f"This server has --snapshot-catchup-entries={CATCHUP_ENTRIES}; "

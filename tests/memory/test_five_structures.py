@@ -12,7 +12,7 @@ pytestmark = [pytest.mark.traced, pytest.mark.extended]
 
 
 @pytest.mark.timeout(300)
-@pytest.mark.parametrize("factor", [0.5, 2])
+@pytest.mark.parametrize("factor", [0.5, 2, 4])
 def test_each_structure_grows_with_its_load_and_is_freed(factor, tmp_path, capsys):
     text, count = re.subn(
         r"(?m)^(PUTS|KEYS|LEASES) = (\w+)",
@@ -25,17 +25,13 @@ def test_each_structure_grows_with_its_load_and_is_freed(factor, tmp_path, capsy
     _, *rows, setting = capsys.readouterr().out.splitlines()
 
     values = loads["PUTS"], len(loads["VALUE"])
-    items = [
-        values,
-        values,
-        (loads["KEYS"], 230),
-        (loads["LEASES"], 230),
-        values,
-        values,
-    ]
+    keys, leases = (loads["KEYS"], 230), (loads["LEASES"], 230)
+    queued = int(re.search(r"(\d+) unread events", rows[4])[1])
+    assert queued == pytest.approx(min(loads["PUTS"], 128), abs=3)
+    items = [values, values, keys, leases, (queued, values[1]), values]
     for row, (count, item_bytes) in zip(rows, items, strict=True):
-        grown, freed = (float(word) for word in row.split() if word[0] in "+-")
+        grown, freed = map(int, re.findall(r"[+-]\d+", row.replace(",", "")))
         assert f" {count:,} " in row
-        assert grown == pytest.approx(count * item_bytes / 2**20, rel=0.25), row
+        assert grown == pytest.approx(count * item_bytes / 1024, rel=0.25), row
         assert -freed > grown / 2, row
     assert f"--snapshot-catchup-entries={loads['CATCHUP_ENTRIES']};" in setting
