@@ -21,7 +21,7 @@ from miniet.memory.samples import BACKEND_ROWS, HEAP, Label, Samples
 from miniet.memory.trace_end import TraceEnd
 from miniet.memory.traced import Traced
 from miniet.memory.turns import TRUNCATION, Turn
-from miniet.units import KIB, signed_size, size
+from miniet.units import KIB, counted, signed_size, size
 
 if TYPE_CHECKING:
     from miniet.embedded.trace_block import Block
@@ -328,6 +328,11 @@ class MemoryTrace:
         truncated = self._count_growth("raft_first_index")
         if changes and component is Component.RAFT and TRUNCATION in self._turns:
             changes[0] += f" ({truncated:,} truncated)"
+        deleted = self._count_growth("index_key_count") - self._count_growth(
+            "key_count"
+        )
+        if changes and component is Component.MVCC and deleted > 0:
+            changes[-1] += f" ({counted(deleted, 'deleted key')} not yet compacted)"
         return ", ".join(changes)
 
 

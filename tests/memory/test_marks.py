@@ -152,3 +152,11 @@ def test_snapshot_send_is_marked_with_the_growth_of_the_log():
     grown = size_after(r"snapshot send holds the log \(raft log \+", trace)
     assert grown == pytest.approx(3 * MIB, rel=0.1)
     assert "snapshot send releases the log" in str(trace)
+
+
+def test_contents_name_the_deleted_keys_that_the_index_keeps():
+    with miniet.Server() as etcd, etcd.trace_memory() as trace:
+        etcd.load({f"/jobs/{n}": "" for n in range(30)})
+        etcd.delete("/jobs/1", prefix=True)
+    text = " ".join(str(trace).split())
+    assert "+30 keys, +41 revisions (11 deleted keys not yet compacted)" in text
