@@ -76,6 +76,8 @@ def test_crowded_marks_appear_on_zoom_and_a_small_row_can_fill_the_chart(
             size = 1_000_000 if n == 23 else 10
             etcd.client().put("key", bytes(size), lease=etcd.client().lease(600))
             trace.mark(f"the end of stage number {n}")
+            if n == 30:
+                etcd.client().revoke_all(etcd.client().leases()[:2])
     trace.save_report(tmp_path / "trace.html")
     page.goto((tmp_path / "trace.html").as_uri())
     labels = page.locator("#chart .annotation-text")
@@ -91,7 +93,9 @@ def test_crowded_marks_appear_on_zoom_and_a_small_row_can_fill_the_chart(
     page.evaluate("zoom => { Plotly.relayout('chart', zoom) }", zoom)
     expect(labels.get_by_text(hidden, exact=True)).to_be_visible()
 
-    page.get_by_role("button", name="leases").click()
+    page.evaluate("() => { Plotly.relayout('chart', {'xaxis.autorange': true}) }")
+    page.get_by_role("row", name="leases").get_by_role("button").click()
+    expect(labels.first).to_have_text("lease revocation x2")
     top_kib = page.evaluate("byId('chart').layout.yaxis.range[1]")
     assert top_kib * 1024 == pytest.approx(max(trace.timeline["leases"]), rel=0.1)
 

@@ -62,6 +62,7 @@ def track_json(track: Track) -> dict[str, Any]:
                 "isOwn": mark.is_own,
                 "text": escape(mark.text),
                 "points": mark.points,
+                "rows": mark.rows,
             }
             for mark in track.marks
         ],

@@ -42,6 +42,8 @@ class Mark:
     is_own: bool
     points: Sequence[int]
     """Indexes of the timeline's points."""
+    rows: Sequence[str] = ()
+    """The rows that it changed."""
 
 
 @dataclass(frozen=True, slots=True)

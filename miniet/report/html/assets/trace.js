@@ -9,19 +9,23 @@ const LABEL_LENGTH_MAX = 32;
 const MARK_LINES_MAX = 6;
 // Only the marks with the largest effects may lie on the lines of others.
 const CROSSING_MARKS_MAX = 10;
-const TRACE_MARGIN = { l: 78, r: 12 };
+const TRACE_MARGIN = { l: 88, r: 12 };
 
 const textRuler = document.createElement("canvas").getContext("2d");
 const asPlotText = (text) => text.replaceAll("&", "&amp;").replaceAll("<", "&lt;");
 
-/** Give the marks between two times a row each, largest effect first; leave out those that do not fit. */
+/**
+ * Give the marks between two times a row each; leave out those that do not fit.
+ * Those that changed the selected part come first, and then those with the largest effect.
+ */
 function placeMarks({ marks, points }, [start, end]) {
   const chart = byId("chart");
   const width = chart.clientWidth - TRACE_MARGIN.l - TRACE_MARGIN.r;
   const pixelOf = (time) => (width * (time - start)) / (end - start);
   textRuler.font = `${MARK_FONT_PIXELS}px ${getComputedStyle(chart).fontFamily}`;
   const placed = [];
-  for (const mark of marks) {
+  const changesSelected = ({ rows }) => rows.includes(selection.part?.label);
+  for (const mark of [...marks].sort((a, b) => changesSelected(b) - changesSelected(a))) {
     const times = mark.points.map((place) => points[place].time).filter((time) => start <= time && time <= end);
     if (!times.length) continue;
     const text = mark.label.length > LABEL_LENGTH_MAX ? `${mark.label.slice(0, LABEL_LENGTH_MAX - 1)}…` : mark.label;
