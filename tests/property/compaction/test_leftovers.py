@@ -270,7 +270,8 @@ WORK = {
 
 @pytest.fixture
 def directory(tmp_path, monkeypatch):
-    """For all files. The WAL has small segments, and old files are purged soon."""
+    """For all files. Small ones are treated as large, and old ones are purged soon."""
+    monkeypatch.setattr("miniet.backend.files._LARGE_FILE_BYTES", 0)
     monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
     monkeypatch.setattr(driver, "_PURGE_PERIOD_S", driver._PURGE_PERIOD_S / 600)
     with small_segments(SEGMENT_BYTES):

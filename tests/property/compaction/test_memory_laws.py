@@ -106,18 +106,21 @@ def test_raft_log_stays_within_the_byte_limit_that_only_miniet_has(history, coun
 
 
 @law
-@given(HISTORIES, st.integers(1, 50))
-def test_compacted_key_index_follows_the_live_keys_not_the_history(history, rewrites):
+@given(HISTORIES, st.integers(1, 50), st.booleans())
+def test_key_index_follows_the_retained_revisions(history, rewrites, delete):
     with miniet.Server() as etcd:
         etcd.set_tracing(True)
         check_history(history, etcd)
-        etcd.client().put_all([(b"busy", b"")] * rewrites)
-
-        etcd.compact()
-
-        # With many deleted keys, add their slots: a Python dict keeps its capacity.
+        for _ in range(rewrites):
+            revision = etcd.client().put("busy")
         keys = etcd.dump()
-        assert etcd.statistics().store.index_revision_count == len(keys)
+        later_count = etcd.delete("busy") if delete else 0
+
+        etcd.compact(revision)
+
+        # Each key of that revision keeps one revision, and each later change another.
+        assert etcd.statistics().store.index_revision_count == len(keys) + later_count
+        # With many deleted keys, add their slots: a Python dict keeps its capacity.
         assert heap(etcd)["keyIndex"] <= sum(len(key) + 300 for key in keys) + 4 * KIB
 
 
@@ -169,7 +172,9 @@ def test_ended_leases_leave_nothing_behind(history, keys, revoke):
 
         if revoke:
             client.revoke_all(client.leases())
-        etcd.advance(24 * 60 * 60)  # a day later, every lease has expired
+            etcd.advance(1)  # the heap is checked twice per second
+        else:
+            etcd.advance(24 * 60 * 60)  # a day later, every lease has expired
 
         leases = etcd.statistics().lease
         assert leases.lease_count == leases.attached_key_count == 0
@@ -184,7 +189,11 @@ def test_closed_watches_leave_nothing_behind(history, key, prefix):
         etcd.set_tracing(True)
         client = etcd.client()
 
-        with client.watch(key, prefix=prefix), client.watch("", prefix=True):
+        with (
+            client.watch(key, prefix=prefix),
+            client.watch(key, prefix=prefix),  # shares its entry with the first
+            client.watch("", prefix=True),
+        ):
             check_history(history, etcd)  # nobody reads the events
         wait_until(lambda: etcd.statistics().watch.stream_count == 0)
 
