@@ -304,7 +304,8 @@ class Machine:
 
         def before_commit() -> None:
             save()
-            backend._txn = cast(Any, _Committing(backend._txn, self.disk))
+            if backend._txn is not None:  # `close` also calls this during a commit
+                backend._txn = cast(Any, _Committing(backend._txn, self.disk))
 
         backend.before_commit = before_commit
         applier = built.engine._applier
