@@ -16,6 +16,8 @@ def _protect_other_files(
     context: click.Context, option: click.Parameter, path: Path | None
 ) -> Path | None:
     """Keep `doctor --html backup.db etcd.log` from overwriting the backup."""
+    if path and path.is_dir():  # click lets an empty name pass
+        raise click.BadParameter("the file name is empty.")
     if path and path.is_file() and path.suffix.lower() not in (".html", ".htm"):
         with path.open("rb") as file:
             if file.read(len(_DOCTYPE)) not in (b"", _DOCTYPE):
@@ -40,7 +42,7 @@ def save_report(page: Page, path: Path) -> None:
     try:
         path.write_text(write_page(page), "utf-8")
     except OSError as error:
-        give_up(error)
+        give_up(OSError(error.errno, error.strerror, str(path)))
     if warning := chart_warning(page):
         click.echo(f"\n{warning}", err=True, nl=False)
     click.echo(f"\nFull report: {escape(str(path))}", err=True)
