@@ -18,6 +18,7 @@ from weakref import WeakSet
 try:
     import fcntl
     import resource
+    import termios
 except ImportError:
     IS_UNIX = False
 else:
@@ -206,6 +207,20 @@ def adopt_orphans() -> None:
         import ctypes
 
         ctypes.CDLL(None).prctl(_PR_SET_CHILD_SUBREAPER, ctypes.c_ulong(1), 0, 0, 0)
+
+
+def terminal_settings() -> list[Any] | None:
+    """Return the terminal's settings; None unless this process is in its foreground."""
+    with suppress(OSError, termios.error), open("/dev/tty") as terminal:
+        if os.tcgetpgrp(terminal.fileno()) == os.getpgrp():
+            return termios.tcgetattr(terminal)
+    return None
+
+
+def restore_terminal(settings: list[Any]) -> None:
+    """Apply the result of `terminal_settings`."""
+    with suppress(OSError, termios.error), open("/dev/tty") as terminal:
+        termios.tcsetattr(terminal, termios.TCSANOW, settings)
 
 
 def green_library() -> str | None:

@@ -11,11 +11,12 @@ from pathlib import Path
 
 import click
 
-from miniet.cli.signals import without_ctrl_c
-from miniet.system import adopt_orphans
+from miniet.cli.signals import recording_signals
+from miniet.system import adopt_orphans, restore_terminal, terminal_settings
 
 POLL_S = 0.05
 _GRACE_S = 5.0
+_SECOND_CTRL_C_S = 3.0
 
 
 def run(
@@ -23,35 +24,50 @@ def run(
 ) -> int:
     """Run a program, and return its exit status as a shell reports it.
 
-    Call this inside `exit_on_signals`. Ctrl-C on the terminal is left to the program,
-    and a second one kills it. After any other signal, it has a few seconds to end.
+    Ctrl-C on the terminal is left to the program, and two in a row kill it. After any
+    other signal, it has a few seconds to end.
     """
-    program = _Program(words, environment)
+    settings = terminal_settings()
+    with recording_signals() as received:
+        program = _Program(words, environment)
+        try:
+            _supervise(program, may_go_on, received)
+        finally:
+            _wait_while(lambda: program.send(signal.SIGKILL))
+        code = program.process.wait()
+    if code < 0 and settings and terminal_settings():
+        # A shell does the same after a signal: the program may have turned echo off.
+        restore_terminal(settings)
+    return code if code >= 0 else 128 - code
 
-    def is_running() -> bool:
+
+def _supervise(
+    program: "_Program", may_go_on: Callable[[], bool], received: list[int]
+) -> None:
+    """Return when the program has ended, or must be killed."""
+
+    def wait(timeout_s: float) -> bool:
+        """Wait for the program's end or a signal; return whether it still runs."""
+        _wait_while(
+            lambda: program.is_running() and may_go_on() and not received, timeout_s
+        )
         return program.is_running() and may_go_on()
 
-    try:
-        with suppress(KeyboardInterrupt, SystemExit):
-            with suppress(SystemExit):
-                try:
-                    _wait_while(is_running, inf)
-                except KeyboardInterrupt:
-                    if not (is_from_terminal := _is_in_foreground()):
-                        program.send(signal.SIGINT)
-                    _wait_while(is_running)
-                    if is_from_terminal and is_running():
-                        click.echo(
-                            "miniet: press Ctrl-C again to kill the command", err=True
-                        )
-                        _wait_while(is_running, inf)
-            program.send(signal.SIGTERM)
-            _wait_while(program.pids)
-    finally:
-        with without_ctrl_c():
-            _wait_while(lambda: program.send(signal.SIGKILL))
-    code = program.process.wait()
-    return code if code >= 0 else 128 - code
+    has_explained = False
+    while wait(inf) and received.pop(0) == signal.SIGINT:
+        if terminal_settings() is None:  # the terminal has not sent it to the program
+            program.send(signal.SIGINT)
+            wait(_GRACE_S)
+            break
+        is_running = wait(_SECOND_CTRL_C_S)
+        if signal.SIGINT in received:
+            return
+        if is_running and not has_explained:
+            click.echo("miniet: press Ctrl-C twice to kill the command", err=True)
+            has_explained = True
+    received.clear()
+    program.send(signal.SIGTERM)
+    _wait_while(lambda: program.pids() and signal.SIGINT not in received)
 
 
 class _Program:
@@ -101,11 +117,3 @@ def _wait_while(is_left: Callable[[], object], timeout_s: float = _GRACE_S) -> N
     deadline_s = time.monotonic() + timeout_s
     while is_left() and time.monotonic() < deadline_s:
         time.sleep(POLL_S)
-
-
-def _is_in_foreground() -> bool:
-    try:
-        with open("/dev/tty") as terminal:
-            return os.tcgetpgrp(terminal.fileno()) == os.getpgrp()
-    except OSError:
-        return False

@@ -4,10 +4,11 @@ import os
 import signal
 import sys
 import threading
-from collections.abc import Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from traceback import walk_stack
 from types import FrameType
+from typing import Any
 
 _FATAL = ("SIGTERM", "SIGHUP", "SIGQUIT", "SIGUSR1", "SIGUSR2", "SIGXCPU")
 """Signals that end a process by default. Of these, Windows has only SIGTERM."""
@@ -45,13 +46,7 @@ def exit_on_signals() -> Iterator[None]:
     def send_later(number: int) -> None:
         threading.Timer(_RESEND_S, os.kill, (os.getpid(), number)).start()
 
-    numbers = [getattr(signal, name) for name in _FATAL if hasattr(signal, name)]
-    # Keep ignored signals ignored: `nohup` sets this.
-    before = {
-        number: signal.signal(number, leave)
-        for number in numbers
-        if signal.getsignal(number) is not signal.SIG_IGN
-    }
+    before = _set_handler(_FATAL, leave)
     hook, sys.unraisablehook = sys.unraisablehook, resend
     try:
         yield
@@ -59,6 +54,30 @@ def exit_on_signals() -> Iterator[None]:
         sys.unraisablehook = hook
         for number, handler in before.items():
             signal.signal(number, handler)
+
+
+@contextmanager
+def recording_signals() -> Iterator[list[int]]:
+    """Append Ctrl-C, SIGTERM and similar signals to a list, so that none interrupts."""
+    received: list[int] = []
+    before = _set_handler(("SIGINT", *_FATAL), lambda n, _: received.append(n))
+    try:
+        yield received
+    finally:
+        for number, handler in before.items():
+            signal.signal(number, handler)
+
+
+def _set_handler(
+    names: Iterable[str], handler: Callable[[int, FrameType | None], None]
+) -> dict[int, Any]:
+    """Return the earlier handlers. Ignored signals stay ignored, as under `nohup`."""
+    numbers = [getattr(signal, name) for name in names if hasattr(signal, name)]
+    return {
+        number: signal.signal(number, handler)
+        for number in numbers
+        if signal.getsignal(number) is not signal.SIG_IGN
+    }
 
 
 @contextmanager

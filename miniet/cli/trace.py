@@ -23,6 +23,7 @@ from miniet.cli.signals import exit_on_signals
 from miniet.client.endpoint import DEFAULT_PORT
 from miniet.compiled import INTERPRETED_VARIABLE
 from miniet.embedded.server import Server
+from miniet.embedded.trace import MemoryTrace
 from miniet.errors import MinietError
 from miniet.server.errors import ConfigError, StartError
 from miniet.server.settings.command_line import QUESTIONS, read_config, split_arguments
@@ -87,8 +88,7 @@ def command(html_path: Path | None, flags: Sequence[str], program: list[str]) ->
         ):
             if _DEFAULT_URLS.isdisjoint(etcd.client_urls):
                 environment["ETCDCTL_ENDPOINTS"] = etcd.url
-            with etcd.trace_memory() as trace:
-                status = _run(etcd, program, environment)
+            trace, status = _trace(etcd, program, environment)
             if not etcd._link().call("had_clients"):
                 _report(f"no client connected to {etcd.url}")
     except (MinietError, OSError, RuntimeError) as error:
@@ -97,22 +97,42 @@ def command(html_path: Path | None, flags: Sequence[str], program: list[str]) ->
         click.echo(trace)
     except OSError as error:
         os.dup2(os.open(os.devnull, os.O_WRONLY), 1)  # Python flushes again at exit
-        if not isinstance(error, BrokenPipeError):  # Ctrl-C also ends a pipe's reader
+        if not isinstance(error, BrokenPipeError):
             give_up(error)
+        with suppress(OSError):  # Ctrl-C also ends a pipe's reader, such as tee
+            click.echo(trace, err=True)
     finally:
         if html_path:
             save_report(trace._page(), html_path)
     raise SystemExit(status)
 
 
+def _trace(
+    etcd: Server, program: list[str], environment: dict[str, str]
+) -> tuple[MemoryTrace, int]:
+    """Return the trace and the exit status, also after a signal."""
+    trace, status = None, None if program else 0
+    try:
+        with etcd.trace_memory() as trace:
+            if status := _run(etcd, program, environment):
+                raise SystemExit(status)  # a failed block ends without a long wait
+            if etcd.statistics().store.compaction_count:
+                _report("waiting for the compaction; Ctrl-C ends the trace now")
+    except (KeyboardInterrupt, SystemExit):
+        if status is None or trace is None or trace._end is None:
+            raise
+    assert trace is not None
+    assert status is not None
+    return trace, status
+
+
 def _run(etcd: Server, program: list[str], environment: dict[str, str]) -> int:
     if program:
         _report(f"tracing {etcd.url} while {program[0]} runs")
         return foreground.run(program, environment, lambda: etcd.is_running)
-    with suppress(KeyboardInterrupt, SystemExit):
-        _report(f"tracing {etcd.url} until Ctrl-C")
-        while etcd.is_running:
-            time.sleep(foreground.POLL_S)
+    _report(f"tracing {etcd.url} until Ctrl-C")
+    while etcd.is_running:
+        time.sleep(foreground.POLL_S)
     return 0
 
 

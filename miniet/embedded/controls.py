@@ -6,7 +6,7 @@ arguments and its result must be picklable.
 
 from abc import ABC, abstractmethod
 from collections.abc import Iterator, Mapping
-from contextlib import AbstractContextManager, ExitStack, contextmanager
+from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
 from functools import cached_property, partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal, cast, overload
@@ -354,6 +354,9 @@ class Controls(ABC):
             )
             try:
                 yield trace
+                # Wait inside the block, so that Ctrl-C meanwhile keeps the trace.
+                with suppress(NotRunningError):
+                    link.call("call_block", block, "_settle_end")
             finally:
                 trace._remote_mark = None
 

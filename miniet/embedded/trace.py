@@ -210,6 +210,9 @@ class MemoryTrace:
         """Serve the `mark` of a blocking `Server`, which can wait for the server."""
         return await self._running_block().settle_and_mark(label)
 
+    async def _settle_end(self) -> None:
+        await self._running_block().settle_end()
+
     def _running_block(self) -> "Block":
         if self._block is None:
             raise RuntimeError("this trace has ended; call mark() inside its block")
@@ -264,7 +267,7 @@ class MemoryTrace:
         if contents := ", ".join(filter(None, map(self._contents, Component))):
             notes.append(f"Contents: {contents}.")
         if any(name == Component.BACKEND.label for name, *_ in self._table()):
-            notes.append("The row backend is Python objects, such as a batch of reads.")
+            notes.append("`backend` counts Python objects; `backend size` is the file.")
         notes += self._server_notes
         if (count := sum(point.is_measured for point in points)) < len(points):
             notes.append(
@@ -300,7 +303,7 @@ class MemoryTrace:
         if self._end is None:
             raise RuntimeError(
                 "the trace is incomplete: its with block is still running, or the "
-                "server or its tracing stopped inside the block"
+                "server was stopped or paused, or the last measurement was interrupted"
             )
         return self._start, self._end
 

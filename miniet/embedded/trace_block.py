@@ -56,13 +56,15 @@ async def trace_memory(server: "AsyncServer") -> AsyncIterator[MemoryTrace]:
             trace = await block.begin(hooks)
             try:
                 yield trace
+                await block.settle_end()
             except GeneratorExit:
                 raise
             except BaseException as error:
                 with suppress(Exception):  # the block's own error matters more
-                    await block.end(_STALL_S_MAX if isinstance(error, Exception) else 0)
+                    await block.settle_end(_STALL_S_MAX * isinstance(error, Exception))
+                    await block.end()
                 raise
-            await block.end(_WAIT_S_MAX)
+            await block.end()
     finally:
         if block.is_running:
             await reader.set_tracing(False, holder=block)
@@ -80,6 +82,7 @@ class Block:
         self._backups = next(each for each in methods if each.method == "Snapshot")
         self._revoked_before = self._member.engine.lessor.revoked_total
         self._lagged_at: list[str] = []
+        self._has_settled = False
 
     async def begin(self, hooks: ExitStack) -> MemoryTrace:
         """Measure the start, and sample the server until `hooks` is closed."""
@@ -95,10 +98,17 @@ class Block:
         hooks.callback(self._member.engine.store.read_observers.remove, self._costs)
         return self._trace
 
-    async def end(self, wait_s_max: float) -> None:
+    async def settle_end(self, wait_s_max: float = _WAIT_S_MAX) -> None:
+        """Wait before the end, unless a blocking caller has already done so."""
+        if not self._has_settled:
+            await self.settle("the end", wait_s_max)
+            self._has_settled = True
+
+    async def end(self) -> None:
         """Measure the end, and complete the trace."""
         trace, sampler = self._trace, self._sampler
-        await self.settle("the end", wait_s_max)
+        self._check_running()
+        self._holds.commit()
         sampler.tick()
         self._hooks.close()
         end_s, end = sampler.elapsed_s(), await self._read_end()

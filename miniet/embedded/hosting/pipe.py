@@ -19,6 +19,7 @@ from typing import Any
 
 HEADER = struct.Struct("!QQ")
 _READ_BYTES = 1 << 16
+_ATOMIC_BYTES = 512
 
 
 class _Pickler(pickle.Pickler):
@@ -61,8 +62,10 @@ class Pipe:
         with self._sending:
             try:
                 self._socket.sendall(message, getattr(socket, "MSG_NOSIGNAL", 0))
-            except BaseException:  # no message can follow half of one
-                self.close()
+            except BaseException as error:
+                # No message can follow half of one. Ctrl-C never splits a short one.
+                if isinstance(error, OSError) or len(message) > _ATOMIC_BYTES:
+                    self.close()
                 raise
 
     def ask(

@@ -7,6 +7,7 @@ import signal
 import socket
 import subprocess
 import sys
+import termios
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -22,6 +23,12 @@ from miniet.client import EtcdClient
 EtcdClient(os.environ["ETCDCTL_ENDPOINTS"]).put("key", bytes(1 << 20))
 print(sys.argv[1:], input())
 sys.exit(7)
+"""
+COMPACT = """
+import os
+from miniet.client import EtcdClient
+client = EtcdClient(os.environ["ETCDCTL_ENDPOINTS"])
+client.compact(max(client.put("key") for _ in range(5)), physical=False)
 """
 
 
@@ -71,6 +78,7 @@ def test_settings_of_another_etcd_reach_neither_the_server_nor_the_command():
     [
         (["--listen-client-urls=http://127.0.0.1:{port}"], "cannot listen"),
         (["--html", "missing/t.html"], "cannot write missing/t.html"),
+        (["--html="], "the file name is empty"),
         (["--", "no-such-program"], "no-such-program: command not found"),
         (["sh"], "usage: miniet trace [FLAGS] -- COMMAND"),
     ],
@@ -109,10 +117,43 @@ def test_command_reads_the_terminal_and_handles_its_ctrl_c():
     os.close(terminal)
 
 
+def test_only_two_ctrl_cs_in_a_row_kill_the_command_and_the_terminal_is_restored():
+    script = (
+        "trap 'sleep 0.3; echo alive' INT; stty -echo; echo ready; "
+        "while :; do sleep 1; done"
+    )
+    keyboard, terminal = pty.openpty()
+    before = termios.tcgetattr(terminal)
+    options = {"launcher": ("setsid", "--ctty"), "stdin": terminal}
+    with tracing("--", "sh", "-c", script, **options) as process:
+        assert process.stdout.readline() == "ready\n"
+        os.write(keyboard, b"\x03")
+        assert "press Ctrl-C twice" in process.stderr.readline()
+        os.write(keyboard, b"\x03")
+        assert [process.stdout.readline() for _ in range(2)] == ["alive\n"] * 2
+        os.write(keyboard, b"\x03")
+        assert "Python heap" in process.stdout.read()
+        assert process.wait() == 128 + signal.SIGKILL
+    assert termios.tcgetattr(terminal) == before
+    os.close(keyboard)
+    os.close(terminal)
+
+
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
+def test_signal_ends_the_wait_for_a_compaction_and_keeps_the_trace(number):
+    slow = "--compaction-batch-limit=1", "--compaction-sleep-interval=1h"
+    with tracing(*slow, "--", sys.executable, "-c", COMPACT) as process:
+        assert "waiting for the compaction" in process.stderr.readline()
+        process.send_signal(number)
+        assert "or finished compacting" in " ".join(process.stdout.read().split())
+        assert process.wait() == 0
+
+
 def test_closed_pipe_changes_neither_the_status_nor_the_report():
     with tracing("--html=t.html", "--", "cat", stdin=subprocess.PIPE) as process:
         process.stdout.close()
         process.stdin.close()
+        assert "Python heap" in process.stderr.read()
         assert process.wait() == 0
     assert Path("t.html").exists()
 
