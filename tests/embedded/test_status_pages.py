@@ -1,5 +1,6 @@
 """`/health`, `/version` and `/metrics` over real HTTP, on both kinds of URL."""
 
+import asyncio
 import http.client
 import json
 import socket
@@ -17,6 +18,7 @@ from prometheus_client.parser import text_string_to_metric_families
 import miniet
 from miniet.pb import rpc_pb2
 from miniet.server.http import health
+from miniet.server.member.memory import MemoryReader
 from miniet.server.rpc.recorders import Durations, Histogram
 from tests.support.api_client import ApiClient
 
@@ -365,3 +367,30 @@ def test_pages_go_with_the_server(earlier_threads, long_grace_s, etcd) -> None:
                 pass
     with pytest.raises(ConnectionError):
         socket.create_connection(etcd.address)
+
+
+def test_scrapes_that_wait_share_the_next_reading(monkeypatch):
+    readings, gauges = [], MemoryReader.gauges
+
+    async def counted_gauges(reader):
+        readings.append(reader)
+        return await gauges(reader)
+
+    async def scrape_concurrently():
+        async with miniet.AsyncServer() as server:
+            streams = [
+                await asyncio.open_connection(server.host, server.port)
+                for _ in range(50)
+            ]
+            for _, writer in streams:
+                writer.write(b"GET /metrics HTTP/1.0\r\n\r\n")
+            pages = [await reader.read() for reader, _ in streams]
+            for _, writer in streams:
+                writer.close()
+                await writer.wait_closed()
+            return pages
+
+    monkeypatch.setattr(MemoryReader, "gauges", counted_gauges)
+    pages = asyncio.run(scrape_concurrently())
+    assert all(b"etcd_server_has_leader 1" in page for page in pages)
+    assert len(readings) < 10

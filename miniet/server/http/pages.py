@@ -77,6 +77,8 @@ class StatusPages:
         self._metrics: MetricsPage | None = None
         # One scrape at a time, so that many at once do not block the event loop.
         self._scraping = asyncio.Lock()
+        # The scrapes that wait share the next page; the first of them adds it here.
+        self._next_page: list[Response] = []
 
     def routes(self) -> Routes:
         """Return the route of each path."""
@@ -97,8 +99,12 @@ class StatusPages:
                 self._call_metrics,
                 extensive=self._extensive,
             )
+        page = self._next_page
         async with self._scraping:
-            return self._metrics.make(await self._memory.gauges())
+            if not page:
+                self._next_page = []  # a later scrape needs a later reading
+                page.append(self._metrics.make(await self._memory.gauges()))
+            return page[0]
 
     async def _capture(self, request: Request) -> Response:
         if self._engine.auth.is_enabled:
