@@ -202,7 +202,7 @@ def _is_replay_garbage(facts: Facts, rest: int) -> bool:
     Go reports those entries as live until it collects again.
     """
     counts = facts.counts
-    is_truncated = counts.raft_first_index <= counts.raft_snapshot_index
+    is_truncated = counts.raft_first_index != counts.raft_snapshot_index + 1
     is_stale = 0 < facts.uptime_s < _FORCED_COLLECTION_S and facts.written_bytes < rest
     return facts.is_restarted and facts.is_log_read and is_truncated and is_stale
 
@@ -353,7 +353,7 @@ def _profiled(facts: Facts, claims: dict[Part, Entry]) -> list[Entry]:
     is_newer = 0 < -excess <= allocated_since + NOISE_BYTES and _has_all_writes(facts)
     # A guessed first entry can hide whole batches of writes, which the profile shows.
     is_read = facts.is_log_read and (excess <= NOISE_BYTES or facts.is_exact(_LOG))
-    if part_beyond or is_newer or is_read:
+    if part_beyond or is_newer or is_read or _is_replay_garbage(facts, excess):
         entries[Part.RAFT_LOG] = log
     found = list(entries.values())
     return fit(found, go.heap_alloc_bytes) if go and go.heap_alloc_bytes else found

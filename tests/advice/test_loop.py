@@ -7,6 +7,7 @@ import pytest
 
 import miniet
 from miniet.client import ClientError
+from miniet.doctor.parts import Part
 from miniet.evidence import collect
 from miniet.pb.rpc_pb2 import HashRequest, HashResponse
 from miniet.units import size
@@ -168,3 +169,16 @@ def test_replayed_wal_is_explained_after_the_advised_restart(release, tmp_path):
         for count in (1, 1200):
             write(count, b"small")
             assert "unexplained" not in [each.kind for each in findings()]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("release", ["3.6", "3.7"])
+def test_replayed_wal_in_a_heap_profile_is_not_the_raft_log(release, tmp_path):
+    require(release)
+    with Patient(release, tmp_path, "--snapshot-catchup-entries=100") as patient:
+        with patient.client() as client:
+            client.put_all([(b"/key", bytes(100_000))] * 2000, in_flight=8)
+        patient.restart([])
+        ledger = miniet.diagnose(collect(patient.endpoint, interval_s=0)).ledger
+    assert ledger.size(Part.RAFT_LOG) < 300 * 100_000
+    assert ledger.size(Part.UNEXPLAINED) < 300 * 100_000
