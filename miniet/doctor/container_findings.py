@@ -81,7 +81,7 @@ def near_limit(case: Case) -> Finding | None:
 def startup_limit_bytes(case: Case) -> int:
     """Return the memory limit under which a stopped member starts."""
     facts = case.facts
-    heap = facts.heap_factor * highest_bytes(case) + facts.batch_bytes
+    heap = facts.heap_factor * highest_bytes(case) + facts.batch_bytes_max
     needed = heap + facts.release.program_bytes + CACHE_BYTES
     return rounded_limit(max(needed, killed_bytes(case) / LIMIT_SHARE))
 

@@ -33,6 +33,7 @@ from miniet.predict.calibration import (
     SEGMENT_BYTES,
 )
 from miniet.predict.go_model import parse_go_limit, parse_gogc
+from miniet.predict.planned_member import pair_bytes
 from miniet.predict.raft_log import CATCH_UP, LogLength, Replication
 from miniet.releases import CATCHUP_ENTRIES, MAX_REQUEST_BYTES, release_of
 
@@ -472,14 +473,35 @@ class Facts(Traffic):
 
     @property
     def batch_bytes(self) -> int:
-        """The pages that a startup or a defragmentation holds at a time."""
+        """The pages that a startup or a defragmentation holds at a time, on average."""
         records = min(self.counts.index_revision_count, BATCH_OPERATIONS)
         return round(_PAGE_FACTOR * records * self.mean_record_bytes)
 
+    @property
+    def batch_bytes_max(self) -> int:
+        """The same if the largest values are adjacent, as after a bulk load."""
+        largest = self._largest_pages_bytes(BATCH_OPERATIONS, with_history=True)
+        largest = min(largest, self.counts.backend_in_use_bytes)
+        return max(self.batch_bytes, self.live_batch_bytes(), largest)
+
     def live_batch_bytes(self, count: float = BATCH_OPERATIONS) -> int:
-        """Return the same after a compaction, for a batch of `count` keys."""
+        """Return that maximum after a compaction, for a batch of `count` keys."""
         share = count / max(1, count, self.counts.key_count)
-        return round(share * self.live_data_bytes)
+        largest = self._largest_pages_bytes(count, with_history=False)
+        live = self.live_data_bytes
+        return max(round(share * live), min(largest, live))
+
+    def _largest_pages_bytes(self, count: float, *, with_history: bool) -> int:
+        """Add up `count` records of the prefixes with the largest mean size."""
+        keys, pages = self.evidence.keys, 0.0
+        prefixes = [row.counts for row in keys.prefixes.rows] if keys else []
+        groups = [(p.key_bytes + p.value_bytes, p.key_count) for p in prefixes]
+        if with_history:
+            groups += [(p.old_revision_bytes, p.old_revision_count) for p in prefixes]
+        for mean, n in sorted(((size / n, n) for size, n in groups if n), reverse=True):
+            pages += min(n, count) * pair_bytes(mean)
+            count -= min(n, count)
+        return round(pages)
 
     @property
     def old_revision_count(self) -> int:

@@ -192,7 +192,9 @@ class Sizing:
             entry_bytes=max(observed.entry_bytes, each),
             spike_bytes=spike_bytes,
             peak_resident_bytes=0,
-            batch_bytes=retained_batch_bytes(case, retention) if retention else 0,
+            batch_bytes=retained_batch_bytes(case, retention)
+            if retention
+            else observed.batch_bytes,
         )
         return self._limit(capture, observed, self.listing_clients)
 
@@ -238,6 +240,7 @@ class Sizing:
                 ledger.peak_bytes or ledger.resident_bytes or 0, self.least_bytes
             ),
             pinned_bytes=pinned_bytes(facts),
+            batch_bytes=facts.batch_bytes_max,
             can_set_go_limit=can_configure(case.evidence.context, "GOMEMLIMIT"),
             advised_flags=self._flags_of_findings()
             or advised_flags(case, self.replication),

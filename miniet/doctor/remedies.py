@@ -26,6 +26,10 @@ from miniet.units import MIB, counted
 
 ALL_SERVE = "`etcdctl get any-key` succeeds on every member"
 """What to wait for: this read needs a quorum, and works under any alarm."""
+_MEMORY_VOLUME = (
+    "The data is on a volume in memory, which a new container or pod loses. Run "
+    "`etcdctl snapshot save` first, and be ready to restore it."
+)
 _SLOW_DISK_BYTES_PER_S = 2 * MIB
 _TIMEOUT_MINUTES_MIN = 5
 _AUTO_COMPACTION = {
@@ -189,7 +193,9 @@ def change_settings(case: Case, settings: Settings) -> list[Step]:
         settings: by flag name (`snapshot-count`) or runtime variable (`GOGC`).
     """
     evidence = case.evidence
-    *steps, last = setting_steps(evidence.configuration, settings, evidence.context)
+    *steps, last = _backup_first(
+        case, setting_steps(evidence.configuration, settings, evidence.context)
+    )
     if last.how is How.BY_HAND:
         return [*steps, last]
     restarting = _restart_order(case) or "Restart the server to apply the change."
@@ -198,7 +204,16 @@ def change_settings(case: Case, settings: Settings) -> list[Step]:
 
 def restart(case: Case) -> list[Step]:
     """Restart the members with unchanged settings."""
-    return [by_hand(_restart_order(case) or "Restart the server.")]
+    return _backup_first(case, [by_hand(_restart_order(case) or "Restart the server.")])
+
+
+def _backup_first(case: Case, steps: Sequence[Step]) -> list[Step]:
+    """Warn before the steps of a restart if that can erase the member's data."""
+    first, *others = steps
+    if case.evidence.configuration.has_memory_volume:
+        text = f"{_MEMORY_VOLUME} {first.precondition}".strip()
+        first = replace(first, precondition=text)
+    return [first, *others]
 
 
 def remove_member(case: Case, member: Member, *, precondition: str = "") -> list[Step]:

@@ -21,7 +21,7 @@ _DEFRAGMENT = re.compile(r"\bdefrag(?:ment)?\b")
 def steps_bytes(facts: Facts, findings: Sequence[Finding], load: MemoryLimit) -> int:
     """Return the peak of unreclaimable memory; 0 if no step adds to the load."""
     needs = {need.situation: need.live_bytes for need in load.needs}
-    held, batch, peak = needs[Situation.LOAD], facts.batch_bytes, 0
+    held, batch, peak = needs[Situation.LOAD], facts.batch_bytes_max, 0
     # Large writes that have left the raft log may still be in the WAL.
     count = min(facts.applied_count, facts.snapshot_count)
     wal = facts.log_heap_bytes(facts.log_payload_bytes(count), count)

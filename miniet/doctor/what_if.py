@@ -213,7 +213,8 @@ class _Projection:
     @cached_property
     def limit(self) -> MemoryLimit:
         """The container limit that the scenario needs."""
-        case, scenario, batch = self.case, self.scenario, 0
+        case, scenario = self.case, self.scenario
+        batch = min(self.facts.live_batch_bytes(), scenario.data_bytes)
         load = scenario.writes_per_s, scenario.value_bytes
         if scenario.retention_s and load == (_writes_per_s(case), _write_bytes(case)):
             batch = retained_batch_bytes(case, scenario.retention_s)

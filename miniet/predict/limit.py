@@ -235,6 +235,7 @@ def memory_limit(
         rest = [need.live_bytes for need in needs if need.situation is not situation]
         return limit - member.limits(min(peak, max(live_bytes, *rest)))[0]
 
+    live_batch_bytes = min(observed.batch_bytes, observed.data_bytes) if observed else 0
     return MemoryLimit(
         profile=profile.name,
         needs=needs,
@@ -245,7 +246,8 @@ def memory_limit(
         longest_log=member.longest_log(),
         paging_saved_bytes=saved_with(Situation.LISTING, 0),
         compacting_saved_bytes=saved_with(
-            Situation.DEFRAGMENTATION, member.defragmentation(counts.key_count)
+            Situation.DEFRAGMENTATION,
+            member.defragmentation(counts.key_count, live_batch_bytes),
         ),
         savings=tuple(_savings(member, listing_clients, peak)),
         unknown=unknown,

@@ -9,6 +9,9 @@ import pytest
 import miniet
 from miniet.doctor.case import Case
 from miniet.doctor.what_if import present_scenario, what_if
+from miniet.evidence.model import KeyFacts
+from miniet.memory.prefix_table import PrefixRow, PrefixTable
+from miniet.memory.prefixes import PrefixCounts
 from miniet.report.cluster_page import MemberReport, cluster_page
 from miniet.report.doctor_page import one_limit
 from miniet.report.text import write
@@ -68,6 +71,27 @@ def test_limit_is_raised_before_a_defragmentation():
     evidence = limited(scraped(db=900, series=in_use), 256)
     before, _ = page(evidence, is_brief=True).split(" defrag ")
     assert int(re.search(RAISE, before)[1]) > DEFRAGMENTATION_MIB
+
+
+@pytest.mark.parametrize("small_count", [1000, 300_000])
+def test_limit_covers_a_defragmentation_of_adjacent_large_values(small_count):
+    """etcd 3.6.14 was killed under 336 MiB, which the mean revision gave."""
+    large = PrefixCounts(key_count=1200, value_bytes=1200 * 200_000)
+    old = {"old_revision_count": 300_000 - small_count}
+    small = PrefixCounts(key_count=small_count, value_bytes=500 * small_count, **old)
+    keys = KeyFacts(
+        live_bytes=large.value_bytes + small.value_bytes,
+        history_bytes=500 * small.old_revision_count,
+        is_exact=True,
+        is_complete=True,
+        prefixes=PrefixTable(
+            rows=[PrefixRow(prefix="/a/", counts=each) for each in (small, large)],
+            total=PrefixCounts(),
+        ),
+    )
+    evidence = scraped(keys=1200 + small_count, puts=301_200, live=40, db=430)
+    limit = miniet.diagnose(replace(evidence, keys=keys)).limits[0]
+    assert limit.limit_bytes - limit.compacting_saved_bytes > 2 * large.value_bytes
 
 
 def test_many_keys_are_deleted_in_batches_under_a_raised_limit():
@@ -162,4 +186,6 @@ def test_no_limit_for_data_on_a_volume_in_memory(form, path, is_withheld):
     text = (file if isinstance(file, str) else json.dumps(file)).replace("PATH", path)
     report = page(replace(long_wal(), configuration=read(text).configuration))
     assert ("on a volume in memory" in report) == is_withheld
+    before_restart = report.partition("--snapshot-count=")[0]
+    assert ("a new container or pod loses" in before_restart) == is_withheld
     assert ("GOMEMLIMIT=" in report) != is_withheld
