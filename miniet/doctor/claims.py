@@ -202,7 +202,7 @@ def _is_replay_garbage(facts: Facts, rest: int) -> bool:
     Go reports those entries as live until it collects again.
     """
     counts = facts.counts
-    is_truncated = counts.raft_first_index != counts.raft_snapshot_index + 1
+    is_truncated = counts.raft_first_index <= counts.raft_snapshot_index
     is_stale = 0 < facts.uptime_s < _FORCED_COLLECTION_S and facts.written_bytes < rest
     return facts.is_restarted and facts.is_log_read and is_truncated and is_stale
 

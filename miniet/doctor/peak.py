@@ -63,16 +63,25 @@ def spike_of(facts: Facts, heap: Heap) -> Spike | None:
     size = round(peak - needed)
     log = total(entry for entry in heap.entries if entry.part is Part.RAFT_LOG)
     writes = facts.heap_factor * max(0, ALLOCATION_FACTOR * facts.written_bytes - log)
+    replayed = facts.heap_factor * _dropped_at_startup_bytes(facts)
     # A startup's decoded records are live until they are indexed, so Go's goal rises.
     startup = facts.heap_factor * (lasting + facts.batch_bytes) - needed
     suspects = [
         Suspect(part, min(size, round(most)))
         for part, most in _upper_bounds(
-            facts, size, writes, facts.is_restarted * startup
+            facts, size, max(writes, replayed), facts.is_restarted * startup
         )
         if most >= SUSPECT_SHARE * size
     ]
     return Spike(size, suspects, min(size, round(writes)))
+
+
+def _dropped_at_startup_bytes(facts: Facts) -> int:
+    """Return the most that a recent startup read from the WAL, and then truncated."""
+    if not facts.has_replayed_log:
+        return 0
+    count = min(max(facts.counts.raft_first_index - 1, 0), facts.snapshot_count)
+    return facts.log_heap_bytes(count * facts.recent_entry_bytes, count)
 
 
 def _upper_bounds(

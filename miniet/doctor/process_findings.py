@@ -21,7 +21,7 @@ from miniet.units import counted, duration, rough_size, size
 
 _SPIKE_CAUSES = {
     Part.INDEX: "rebuilding the keyIndex at startup",
-    Part.RAFT_LOG: "a burst of writes",
+    Part.RAFT_LOG: "a burst of writes, or their replay at startup",
     Part.WATCH_BACKLOG: "watchers that caught up",
     **{part: operation.name for part, operation in OPERATIONS.items()},
 }

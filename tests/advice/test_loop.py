@@ -182,3 +182,4 @@ def test_replayed_wal_in_a_heap_profile_is_not_the_raft_log(release, tmp_path):
         ledger = miniet.diagnose(collect(patient.endpoint, interval_s=0)).ledger
     assert ledger.size(Part.RAFT_LOG) < 300 * 100_000
     assert ledger.size(Part.UNEXPLAINED) < 300 * 100_000
+    assert ledger.spike.suspects[0].part is Part.RAFT_LOG

@@ -12,6 +12,7 @@ from miniet.doctor.what_if import present_scenario, what_if
 from miniet.evidence.model import KeyFacts
 from miniet.memory.prefix_table import PrefixRow, PrefixTable
 from miniet.memory.prefixes import PrefixCounts
+from miniet.predict.limit import Situation
 from miniet.report.cluster_page import MemberReport, cluster_page
 from miniet.report.doctor_page import one_limit
 from miniet.report.text import write
@@ -90,8 +91,10 @@ def test_limit_covers_a_defragmentation_of_adjacent_large_values(small_count):
         ),
     )
     evidence = scraped(keys=1200 + small_count, puts=301_200, live=40, db=430)
-    limit = miniet.diagnose(replace(evidence, keys=keys)).limits[0]
+    limit = miniet.diagnose(replace(evidence, keys=keys)).observed_limit
     assert limit.limit_bytes - limit.compacting_saved_bytes > 2 * large.value_bytes
+    needs = {need.situation: need.live_bytes for need in limit.needs}
+    assert needs[Situation.DEFRAGMENTATION] > 2 * large.value_bytes
 
 
 def test_many_keys_are_deleted_in_batches_under_a_raised_limit():
