@@ -74,6 +74,8 @@ def run(lab: Lab) -> None:
                 subject.restart()
                 if count == AT_ONCE[0]:
                     subject.stage(_BEFORE, known=_known(reply), collect=True)
+                else:  # the startup's garbage must not count as growth
+                    subject.read(collect=True)
             _ask(subject, count, options)
             subject.stage(name, known=_known(reply, 0 if options else count))
 
