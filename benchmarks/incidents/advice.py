@@ -61,6 +61,10 @@ def follow_advice(seed: int, folder: Path) -> str:
         for finding in diagnosis.findings[1:]:
             operator.follow(finding)
         if after.reports:
+            # The report says to diagnose again under the usual load.
+            for planted in plan.planted:
+                if planted.cause in IN_BACKEND and planted not in operator.fixed:
+                    incident.run_load(planted)
             after.diagnose("advice-followed")
         incident.stop()
         if limit := after.lowest_limit():
