@@ -11,12 +11,14 @@ unseen       all other counts: events in streams, responses in flight, ...
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field, fields
+from math import inf
 
 from miniet.client.errors import ClientError
 from miniet.evidence.endpoint.etcd_server import EtcdServer, EtcdView
 from miniet.evidence.endpoint.raft_log import LogRule, log_on_disk
 from miniet.evidence.endpoint.samples import lease_keys, mean_key_bytes
 from miniet.evidence.etcd_flags import CATCH_UP
+from miniet.evidence.node.host import read_cgroup
 from miniet.evidence.traffic import (
     DELETE_TOTAL,
     FROM_WAL,
@@ -163,9 +165,18 @@ def _add_index(seen: SeenCounts, server: EtcdView, *, samples: bool) -> None:
         seen.add({"index_key_bytes": 0})
     elif samples and isinstance(server, EtcdServer):
         value_bytes = seen.values.get("backend_in_use_bytes", 0) / keys
-        mean = mean_key_bytes(server.client, keys, value_bytes)
+        mean = mean_key_bytes(server.client, keys, value_bytes, _visits_max(server))
         if mean is not None:
             seen.add({"index_key_bytes": round(mean * keys)}, "a sample of keys")
+
+
+def _visits_max(server: EtcdServer) -> float:
+    """Return how many keys ranges can count without exceeding the memory limit."""
+    each_bytes = server.release.range_garbage_per_key_bytes
+    cgroup = read_cgroup(server.process.pid) if server.process and each_bytes else None
+    if cgroup is None or cgroup.limit_bytes is None:
+        return inf
+    return (cgroup.limit_bytes - (cgroup.anonymous_bytes or 0)) / each_bytes
 
 
 def _add_leases(seen: SeenCounts, server: EtcdView, *, samples: bool) -> None:

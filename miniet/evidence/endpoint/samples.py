@@ -1,6 +1,7 @@
 """Reads a few keys and leases of a real etcd, to estimate the sizes of all."""
 
 from collections.abc import Sequence
+from math import inf
 from typing import Any
 
 from miniet.client.errors import ClientError
@@ -19,7 +20,7 @@ _LEASES_MAX = 16
 
 
 def mean_key_bytes(
-    client: EtcdClient, key_count: int, value_bytes: float
+    client: EtcdClient, key_count: int, value_bytes: float, visits_max: float = inf
 ) -> float | None:
     """Estimate the mean length of the keys; None if they cannot be read.
 
@@ -30,9 +31,12 @@ def mean_key_bytes(
 
     Args:
         value_bytes: approximate size of a value.
+        visits_max: the keys that etcd has the memory to count, in all requests.
     """
     limit = round(min(_KEYS_MAX, max(1, _BYTES_MAX / max(1, value_bytes))))
     rounds = round(min(_ROUNDS_MAX, max(1, _VISITS_MAX / max(1, key_count))))
+    if rounds * key_count > visits_max:
+        return None
     groups: list[tuple[int, float]] = []
     start = b"\0"
     for _ in range(rounds):

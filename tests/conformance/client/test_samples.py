@@ -3,7 +3,12 @@
 import pytest
 
 from miniet.client import EtcdClient
+from miniet.evidence import collect
+from miniet.evidence.endpoint import etcd_counts
 from miniet.evidence.endpoint.samples import lease_keys, mean_key_bytes
+from miniet.evidence.model import Cgroup
+from tests.support.binaries import find_binary
+from tests.support.real_etcd import RealEtcd
 
 
 @pytest.fixture
@@ -31,3 +36,20 @@ def test_some_leases_stand_for_all(client: EtcdClient) -> None:
             "attached_key_bytes": 40 * 19,
         }
         client.revoke_all(leases)
+
+
+@pytest.mark.etcd
+@pytest.mark.parametrize(("room_mib", "is_sampled"), [(10, False), (100, True)])
+def test_old_etcd_near_its_limit_is_not_sampled(
+    room_mib, is_sampled, tmp_path, monkeypatch
+):
+    if not (binary := find_binary("etcd", "3.4")):
+        pytest.skip("needs etcd 3.4")
+    cgroup = Cgroup(version=2, path="/", limit_bytes=room_mib << 20, anonymous_bytes=0)
+    monkeypatch.setattr(etcd_counts, "read_cgroup", lambda pid: cgroup)
+    with RealEtcd(tmp_path / "data", "--unsafe-no-fsync", binary=binary) as etcd:
+        with EtcdClient(etcd.client_url) as client:
+            for batch in range(200):
+                client.put_together((b"%d/%d" % (n, batch), b"") for n in range(100))
+        capture = collect(etcd.client_url, interval_s=0).capture
+    assert ("index_key_bytes" in capture.estimated) == is_sampled
