@@ -75,7 +75,6 @@ REFUSED = {
 """etcd does not serve, and miniet refuses."""
 
 ONLY_MINIET = {
-    f"--auto-compaction-retention={INT_MAX} --auto-compaction-mode=periodic",
     "--auto-compaction-retention=1ns --auto-compaction-mode=periodic",
     "--max-learners=-1",
     *(f"--max-raft-log-bytes={value}" for value in (0, INT_MAX, UINT_MAX)),
@@ -84,6 +83,12 @@ ONLY_MINIET = {
     f"--watch-progress-notify-interval={LONGEST}",
 }
 """etcd does not serve, mostly because of an overflow. miniet's releases do."""
+
+RACY_ON_ETCD = {
+    f"--auto-compaction-retention={value} --auto-compaction-mode=periodic"
+    for value in ("-1s", INT_MAX)  # the second overflows to minus one hour
+}
+"""etcd's compactor then runs immediately, and crashes some startups. miniet serves."""
 
 
 def use(endpoint, case):
@@ -132,6 +137,8 @@ def test_miniet_serves_or_names_the_flag(tmp_path, case):
 @pytest.mark.skipif(ETCD is None, reason="needs etcd 3.6")
 @pytest.mark.parametrize("case", CASES)
 def test_etcd_serves_all_but_the_listed_cases(tmp_path, case):
+    if case in RACY_ON_ETCD:
+        pytest.skip("etcd's result varies")
     serves = False
     etcd = RealEtcd(tmp_path / "data", *case.split(), binary=ETCD)
     with suppress(NotReady, CallRefused), etcd:

@@ -164,7 +164,9 @@ def exceed_quota(operator, load):
 
 def recover_from_full_quota(operator, load):
     exceed_quota(operator, load)
-    operator.run("etcdctl compact", operator.revision())
+    # Between two batches, a defragmentation can leave etcd itself above its quota.
+    flags = ["--physical"] * (load.puts > BATCH_LIMIT)
+    operator.run("etcdctl compact", operator.revision(), *flags)
     operator.defragment()
     operator.run("etcdctl alarm disarm")
     operator.run("etcdctl put /new 1")
