@@ -8,6 +8,7 @@ import base64
 import errno
 import socket
 from contextlib import contextmanager, suppress
+from ipaddress import IPv4Address
 from pathlib import Path
 from unittest.mock import patch
 
@@ -329,6 +330,8 @@ def leader_changes(rig, count):
 
 
 def member_that_never_starts(rig, count):
-    members = rig.client.add_learner(f"http://127.0.0.1:{rig.unused_port}")
+    # As in etcd, the same URL within one second would get the removed member's ID.
+    host = IPv4Address("127.0.0.0") + rig.new_number()
+    members = rig.client.add_learner(f"http://{host}:{rig.unused_port}")
     rig.write(count)
     rig.client.remove_member(next(each.ID for each in members if each.isLearner))
