@@ -181,7 +181,8 @@ def judge(sources: list[Path], truth: dict) -> str:
     # etcd logs only slow unary requests, so the log cannot name the other clients.
     if truth["cause"] == "large-ranges" and len(sources) > 1:
         text = " ".join(cause.evidence)
-        is_logged = truth["release"] != "3.4"  # its log has no client addresses
+        # etcd 3.5 and later log the client, but only of a request above 300 ms.
+        is_logged = any(b'"request stats"' in each.read_bytes() for each in sources)
         if truth["prefix"] not in text or (is_logged and "127.0.0.1" not in text):
             return "MISS: no client and prefix"
     # A member at its limit may stop responding before the kill, so the time is a range.
