@@ -331,9 +331,8 @@ class MemoryTrace:
         truncated = self._count_growth("raft_first_index")
         if changes and component is Component.RAFT and TRUNCATION in self._turns:
             changes[0] += f" ({truncated:,} truncated)"
-        deleted = self._count_growth("index_key_count") - self._count_growth(
-            "key_count"
-        )
+        indexed, live = map(self._count_growth, ("index_key_count", "key_count"))
+        deleted = indexed - live
         if changes and component is Component.MVCC and deleted > 0:
             changes[-1] += f" ({counted(deleted, 'deleted key')} not yet compacted)"
         return ", ".join(changes)
