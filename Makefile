@@ -64,6 +64,9 @@ COMPILED_TREE := .venv-compiled/tree
 # Compile a copy: setuptools leaves its own files beside the sources, and .venv
 # may be installed from them at the same time.
 COMPILED_SOURCE := .venv-compiled/source
+# Leave out the bytecode, which tests may be rewriting meanwhile.
+COPY_SOURCE := tar -cf - --exclude=__pycache__ miniet setup.py pyproject.toml README.md LICENSE NOTICE \
+	| tar -xf - -C
 # The tests of the compiled modules, and of the API that they serve.
 COMPILED_SUITES := \
 	$(addprefix tests/unit/,auth backend engine inspection lease mvcc peer raft server \
@@ -95,7 +98,7 @@ test-all: test
 # The first step of the compiled build, on a copy. It needs no C compiler.
 translate: $(INSTALLED)
 	@copy=$$(mktemp -d) && trap 'rm -rf "$$copy"' EXIT && \
-		cp -Rp miniet setup.py pyproject.toml README.md LICENSE NOTICE "$$copy" && cd "$$copy" && \
+		$(COPY_SOURCE) "$$copy" && cd "$$copy" && \
 		MINIET_COMPILE=1 "$(CURDIR)/$(BIN)/python" -c 'import runpy, setuptools; \
 			setuptools.setup = lambda ext_modules: print("mypyc translated the core"); \
 			runpy.run_path("setup.py")'
@@ -233,7 +236,7 @@ $(WHEELS)/built: setup.py pyproject.toml $(shell find miniet -type f ! -name '*.
 	@"$(PYTHON)" -m venv .venv-compiled
 	@rm -rf $(COMPILED_SOURCE) $(WHEELS)
 	@mkdir $(COMPILED_SOURCE)
-	@cp -Rp miniet setup.py pyproject.toml README.md LICENSE NOTICE $(COMPILED_SOURCE)
+	@$(COPY_SOURCE) $(COMPILED_SOURCE)
 	@MINIET_COMPILE=1 MINIET_OPTIMIZE=$(OPTIMIZE) $(COMPILED_PIP) wheel --no-deps \
 		--wheel-dir $(WHEELS) ./$(COMPILED_SOURCE)
 	@rm -rf $(COMPILED_SOURCE)
