@@ -492,7 +492,7 @@ class Facts(Traffic):
         return max(round(share * live), min(largest, live))
 
     def _largest_pages_bytes(self, count: float, *, with_history: bool) -> int:
-        """Add up `count` records of the prefixes with the largest mean size."""
+        """Estimate the pages of the `count` largest records, from prefixes' means."""
         keys, pages = self.evidence.keys, 0.0
         prefixes = [row.counts for row in keys.prefixes.rows] if keys else []
         groups = [(p.key_bytes + p.value_bytes, p.key_count) for p in prefixes]

@@ -77,7 +77,7 @@ def spike_of(facts: Facts, heap: Heap) -> Spike | None:
 
 
 def _dropped_at_startup_bytes(facts: Facts) -> int:
-    """Return the most that a recent startup read from the WAL, and then truncated."""
+    """Return an upper bound for the entries that startup loaded and then truncated."""
     if not facts.has_replayed_log:
         return 0
     count = min(max(facts.counts.raft_first_index - 1, 0), facts.snapshot_count)

@@ -130,7 +130,7 @@ class Saving:
     flags: Mapping[str, int]
     """Values by flag name; the names have no leading dashes."""
     saved_bytes: int
-    """How much lower the limit is with these flags; 0 if `Term.PEAK` keeps it up."""
+    """How much these flags lower the limit; 0 if the peak RSS or the fixes set it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

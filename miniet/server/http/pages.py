@@ -77,7 +77,7 @@ class StatusPages:
         self._metrics: MetricsPage | None = None
         # One scrape at a time, so that many at once do not block the event loop.
         self._scraping = asyncio.Lock()
-        # The scrapes that wait share the next page; the first of them adds it here.
+        # Queued scrapes share one /metrics response, which the first stores here.
         self._next_page: list[Response] = []
 
     def routes(self) -> Routes:
