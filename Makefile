@@ -215,7 +215,7 @@ $(RUNNABLE): pyproject.toml
 	@test -n "$(PYTHON)" || { echo "miniet needs Python 3.11 or later" >&2; exit 1; }
 	@echo "installing miniet into .venv"
 	@test -x $(BIN)/pip || "$(PYTHON)" -m venv .venv
-	@$(PIP) --no-compile --editable .
+	@$(PIP) --no-compile --editable '.[examples]'
 	@touch $@
 
 $(INSTALLED): $(RUNNABLE)

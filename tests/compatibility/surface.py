@@ -185,4 +185,6 @@ def _members(value):
     for name in sorted(_attributes(value) - inherited):
         if not name.startswith("_"):
             member = getattr(value, name, None)
-            yield f"{name}({_signature(member)})" if inspect.isroutine(member) else name
+            # A `cached_property` is a routine too.
+            is_method = inspect.isroutine(member) and callable(member)
+            yield f"{name}({_signature(member)})" if is_method else name
