@@ -1,11 +1,13 @@
 """Take pictures of `miniet explore` and of a trace.
 
-python -m tests.browser.screenshots       # the pictures in docs/
-python -m tests.browser.screenshots DIR   # every lesson step: light, dark and phone
+python -m tests.browser.screenshots           # the pictures in docs/
+python -m tests.browser.screenshots timeline  # only that of the README's `miniet trace`
+python -m tests.browser.screenshots DIR       # every lesson step: light, dark and phone
 
 The page uses the font Inter if it is installed (Debian: fonts-inter).
 """
 
+import os
 import shutil
 import subprocess
 import sys
@@ -19,9 +21,10 @@ from playwright.sync_api import sync_playwright
 from miniet.explore.lessons import LESSONS
 from tests.browser.conftest import OFFLINE_FLAGS
 from tests.browser.explorer_page import DESKTOP, PHONE, ExplorerPage
+from tests.docs.examples import ROOT, blocks
 from tests.support.view import viewing
 
-DOCS = Path(__file__).parents[2] / "docs"
+DOCS = ROOT / "docs"
 PICTURES = {"explorer.png": 3, "rss-graph.png": len(LESSONS["raft-log"].steps)}
 """Steps of the first lesson."""
 SCREENS = {
@@ -43,11 +46,14 @@ def take_pictures(browser, url):
 
 
 def draw_timeline(browser):
+    """Run the README's command, which needs etcdctl and a free port 2379."""
+    (script,) = (b.text for b in blocks(ROOT / "README.md") if "trace.html" in b.text)
+    path = f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"
     with TemporaryDirectory() as directory:
-        report = Path(directory, "demo.html")
         subprocess.run(
-            [sys.executable, "-m", "miniet", "demo", "--html", report], check=True
+            ["sh", "-ec", script], cwd=directory, env={"PATH": path}, check=True
         )
+        report = Path(directory, "trace.html")
         page = browser.new_page(viewport=DESKTOP, device_scale_factor=1.5)
         page.goto(report.as_uri())
         page.locator("#chart").screenshot(path=DOCS / "timeline.png")
@@ -71,7 +77,9 @@ def main():
         browser = playwright.chromium.launch(
             executable_path=shutil.which("chromium"), args=OFFLINE_FLAGS
         )
-        if len(sys.argv) > 1:
+        if sys.argv[1:] == ["timeline"]:
+            draw_timeline(browser)
+        elif len(sys.argv) > 1:
             take_lessons(browser, url, Path(sys.argv[1]))
         else:
             take_pictures(browser, url)

@@ -68,6 +68,28 @@ def test_trace_report_opens_with_a_chart_that_zooms(page, tmp_path):
     page.wait_for_function(f"{span} < {whole_s / 2}")
 
 
+@pytest.mark.parametrize("width", [1280, 390])
+def test_margin_shows_what_the_last_moment_left(page, tmp_path, width):
+    with miniet.Server() as etcd, etcd.trace_memory() as trace:
+        for _ in range(10):
+            etcd.client().put("key", bytes(2**20))
+        etcd.compact()
+        etcd.client().defragment()
+    trace.save_report(tmp_path / "trace.html")
+    page.set_viewport_size({"width": width, "height": 800})
+    page.goto((tmp_path / "trace.html").as_uri())
+    lists = page.locator("#chart .annotation-text", has_text="■")
+    expect(lists).to_contain_text(["10.0 MiB", re.compile(r" 1\.\d MiB")])
+    heap, backend = lists.all_text_contents()
+    if width > 1000:
+        assert re.search("At the end■ raft log 10.0 MiB(■|$)", heap)
+        assert re.search(r"size 1\.\d MiB\s+defragmentation freed 9", backend)
+        assert re.search(r"in use 1\.\d MiB\s+compaction freed 9", backend)
+    chart = page.locator("#chart").bounding_box()
+    for box in (each.bounding_box() for each in lists.all()):
+        assert box["x"] + box["width"] <= chart["x"] + chart["width"]
+
+
 def test_crowded_marks_appear_on_zoom_and_a_small_row_can_fill_the_chart(
     page, tmp_path
 ):

@@ -42,8 +42,8 @@ class Mark:
     is_own: bool
     points: Sequence[int]
     """Indexes of the timeline's points."""
-    rows: Sequence[str] = ()
-    """The rows that it changed."""
+    rows: Mapping[str, int] = field(default_factory=dict)
+    """The change in bytes of each row that it changed."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -40,7 +40,7 @@ def with_timeline(
                 turns[label].describe(label),
                 label.is_own,
                 [n for n, each in enumerate(samples.all) if label in each.marks],
-                [row for row, change in turns[label].changes.items() if change],
+                {row: change for row, change in turns[label].changes.items() if change},
             )
             for label in _by_effect(samples, turns)
         ],

@@ -47,10 +47,11 @@ function areaTraces(track, unit) {
         fgopacity: 0.4,
       };
     }
-    const y = points.map((point) => bytesOf(drawn(point), part) / unit);
+    const sizes = points.map((point) => bytesOf(drawn(point), part));
     return {
       x,
-      y,
+      y: sizes.map((bytes) => bytes / unit),
+      meta: sizes,
       name: part.label,
       stackgroup: "memory",
       mode: "none",

@@ -9,10 +9,15 @@ const LABEL_LENGTH_MAX = 32;
 const MARK_LINES_MAX = 6;
 // Only the marks with the largest effects may lie on the lines of others.
 const CROSSING_MARKS_MAX = 10;
-const TRACE_MARGIN = { l: 88, r: 12 };
+const AXIS_PIXELS = 88;
+// The margin after the end continues each curve for a short way, and then lists the final sizes.
+const END_MARGINS = { wide: { curve: 64, width: 330 }, narrow: { curve: 14, width: 104 } };
+const WIDE_PIXELS_MIN = 720;
+const END_LABELS_MAX = 5;
 
 const textRuler = document.createElement("canvas").getContext("2d");
 const asPlotText = (text) => text.replaceAll("&", "&amp;").replaceAll("<", "&lt;");
+const endMargin = () => END_MARGINS[byId("chart").clientWidth < WIDE_PIXELS_MIN ? "narrow" : "wide"];
 
 /**
  * Give the marks between two times a row each; leave out those that do not fit.
@@ -20,11 +25,11 @@ const asPlotText = (text) => text.replaceAll("&", "&amp;").replaceAll("<", "&lt;
  */
 function placeMarks({ marks, points }, [start, end]) {
   const chart = byId("chart");
-  const width = chart.clientWidth - TRACE_MARGIN.l - TRACE_MARGIN.r;
+  const width = chart.clientWidth - AXIS_PIXELS - endMargin().width;
   const pixelOf = (time) => (width * (time - start)) / (end - start);
   textRuler.font = `${MARK_FONT_PIXELS}px ${getComputedStyle(chart).fontFamily}`;
   const placed = [];
-  const changesSelected = ({ rows }) => rows.includes(selection.part?.label);
+  const changesSelected = ({ rows }) => selection.part?.label in rows;
   for (const mark of [...marks].sort((a, b) => changesSelected(b) - changesSelected(a))) {
     const times = mark.points.map((place) => points[place].time).filter((time) => start <= time && time <= end);
     if (!times.length) continue;
@@ -33,7 +38,7 @@ function placeMarks({ marks, points }, [start, end]) {
     const [first, last] = [pixelOf(times[0]), pixelOf(times.at(-1))];
     // A mark of the user names the stage before it, and one of the server names what follows.
     const sides = (mark.isOwn ? [first - length, first] : [first, first - length]).filter(
-      (left) => left >= -TRACE_MARGIN.l && left + length <= width + TRACE_MARGIN.r,
+      (left) => left >= -AXIS_PIXELS && left + length <= width + endMargin().width,
     );
     const options = [...Array(MARK_ROWS).keys()].flatMap((row) =>
       sides.map((left) => ({ row, left, first, textEnd: left + length, right: Math.max(left + length, last) })),
@@ -61,28 +66,69 @@ function markShapes({ row, times, colour: color }) {
   return [...lines, ...ticks, { ...above, x0: times[0], x1: times.at(-1), y0: level, y1: level }];
 }
 
+/** Return a curve's final size, and the mark that freed most of it, if that was enough to see. */
+function endLabel({ marks }, { name, line, fillcolor, meta: sizes }) {
+  const swatch = `<span style="color:${line?.color ?? fillcolor}">■</span>`;
+  if (endMargin() === END_MARGINS.narrow) return `${swatch} ${size(sizes.at(-1))}`;
+  const label = `${swatch} ${name} <b>${size(sizes.at(-1))}</b>`;
+  const [mark] = marks
+    .filter(({ rows }) => -rows[name] > VISIBLE_SHARE * Math.max(...sizes))
+    .sort((a, b) => a.rows[name] - b.rows[name]);
+  if (!mark) return label;
+  const effect = `${asPlotText(mark.label)} freed ${size(-mark.rows[name])}`;
+  return `${label}<br><span style="font-size:11px;color:${themed("quiet")}">\u2003 ${effect}</span>`;
+}
+
+/** Return the margin after the end. Without it, what happens last would have no width. */
+function endLayout(track, traces) {
+  const { curve, width } = endMargin();
+  const after = { type: "rect", xref: "paper", xsizemode: "pixel", xanchor: 1, x0: 4, x1: curve, line: { width: 0 } };
+  const shapes = [{ ...after, x1: width, yref: "paper", y0: 0, y1: 1, fillcolor: themed("line"), opacity: 0.35 }];
+  const stack = traces.filter(({ stackgroup }) => stackgroup);
+  const lines = traces.filter(({ yaxis }) => yaxis === "y3");
+  let y0 = 0;
+  for (const { y, fillcolor } of stack) {
+    shapes.push({ ...after, y0, y1: y0 + y.at(-1), fillcolor });
+    y0 += y.at(-1);
+  }
+  for (const { y, line, fillcolor } of lines) {
+    const form = fillcolor ? { y0: 0, fillcolor } : { type: "line", y0: y.at(-1), line };
+    shapes.push({ ...after, yref: "y3", y1: y.at(-1), ...form });
+  }
+  const largest = stack.filter(({ showlegend }) => showlegend).sort((a, b) => b.y.at(-1) - a.y.at(-1));
+  const list = (curves) => curves.map((each) => endLabel(track, each)).join("<br>");
+  const note = { xref: "paper", x: 1, xanchor: "left", xshift: curve + 4, yref: "paper", align: "left" };
+  const annotations = [
+    { text: `<b>At the end</b><br>${list(largest.slice(0, END_LABELS_MAX))}`, y: 0.99, yanchor: "top" },
+    { text: list(lines.reverse()), y: 0.01, yanchor: "bottom" },
+  ].map((each) => ({ ...note, ...each, showarrow: false, font: { color: themed("ink") } }));
+  return { shapes, annotations };
+}
+
 /** Return the part of the layout that depends on the zoom and the width. */
-function markLayout(track, range) {
+function markLayout(track, traces, range) {
   const placed = placeMarks(track, range);
   const rows = 1 + Math.max(-1, ...placed.map(({ row }) => row));
+  const end = endLayout(track, traces);
+  const labels = placed.map(({ text, times, row, left, first, colour }) => ({
+    text: asPlotText(text),
+    x: times[0],
+    xanchor: left < first ? "right" : "left",
+    xshift: left < first ? -2 : 2,
+    y: 1,
+    yref: "paper",
+    yanchor: "bottom",
+    yshift: row * MARK_ROW_PIXELS + 5,
+    showarrow: false,
+    borderpad: 0,
+    borderwidth: 0,
+    bgcolor: themed("card"),
+    font: { size: MARK_FONT_PIXELS, color: colour },
+  }));
   return {
-    margin: { ...TRACE_MARGIN, t: rows * MARK_ROW_PIXELS + 10, b: 0 },
-    shapes: [cursor(track, selectedPoint()), ...placed.flatMap(markShapes)],
-    annotations: placed.map(({ text, times, row, left, first, colour }) => ({
-      text: asPlotText(text),
-      x: times[0],
-      xanchor: left < first ? "right" : "left",
-      xshift: left < first ? -2 : 2,
-      y: 1,
-      yref: "paper",
-      yanchor: "bottom",
-      yshift: row * MARK_ROW_PIXELS + 5,
-      showarrow: false,
-      borderpad: 0,
-      borderwidth: 0,
-      bgcolor: themed("card"),
-      font: { size: MARK_FONT_PIXELS, color: colour },
-    })),
+    margin: { l: AXIS_PIXELS, r: endMargin().width, t: rows * MARK_ROW_PIXELS + 10, b: 0 },
+    shapes: [cursor(track, selectedPoint()), ...placed.flatMap(markShapes), ...end.shapes],
+    annotations: [...labels, ...end.annotations],
   };
 }
 
@@ -92,6 +138,7 @@ function lineTraces(track, unit) {
     x: track.points.map(({ time }) => time),
     y: sizes.map((bytes) => bytes / unit),
     text: sizes.map(size),
+    meta: sizes,
     name,
     yaxis: "y3",
     mode: "lines",
@@ -117,7 +164,7 @@ function addTracePanels(track, traces, layout) {
   const { yaxis, xaxis } = layout;
   const shown = byId("chart").layout;
   if (shown?.uirevision === layout.uirevision) xaxis.range = shown.xaxis.range;
-  Object.assign(layout, markLayout(track, xaxis.range), {
+  Object.assign(layout, markLayout(track, traces, xaxis.range), {
     height: 520,
     font: { ...layout.font, size: 12 },
     xaxis: { ...xaxis, anchor: "y3" },
@@ -135,7 +182,7 @@ function followZoom(chart, track) {
     if (change.shapes) return;
     const whole = change["xaxis.autorange"] && [0, track.points.at(-1).time];
     const range = whole || chart.layout.xaxis.range;
-    Plotly.relayout(chart, { ...markLayout(track, range), "xaxis.range": range });
+    Plotly.relayout(chart, { ...markLayout(track, chart.data, range), "xaxis.range": range });
   });
 }
 
