@@ -1,7 +1,7 @@
 """`check_cache`: compares a user's cache with the server, across compactions."""
 
 import asyncio
-from collections import deque
+from collections import defaultdict, deque
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from functools import partial
@@ -42,9 +42,14 @@ def check_cache(
 
     Some writes happen during a plain reconnection. Others happen during `cannot_resume`
     and `compacted_before_watch`, and are compacted there. Each outage occurs at least
-    once. Finally, the connection drops between two responses of a backlog. After each
-    outage, and after every other write, the client must be watching, and the cache must
-    equal the server. The same history always gets the same outages.
+    once. If the writes allow it, the connection also drops between two responses of a
+    backlog. After each outage, and after every other write, the client must be
+    watching, and the cache must equal the server. The same history always gets the same
+    outages.
+
+    An outage with too few writes repeats some of the history's puts, or puts the key
+    `-` if the history has no keys or values of your own. A key is deleted only if the
+    history deletes it.
 
     It blocks. For a cache on an event loop, call it with `asyncio.to_thread`.
 
@@ -104,7 +109,7 @@ class _Check:
         self._timeout_s = timeout_s
         self._remote = Remote(EmbeddedHost(server))
         self._writes = deque(each for each in history if isinstance(each, _WRITES))
-        self._puts = _plain_puts(history)
+        self._changes_by_key: dict[bytes, History] = defaultdict(list)
         self._fillers = _fillers(history)
         self._random = Random(repr(history))
         self._steps: list[str] = []
@@ -116,7 +121,10 @@ class _Check:
         with self._explained():
             wait_for_watcher(self._server, self._endpoint, self._timeout_s)
         # A bug in resuming can fail any outage, but is clearest without a compaction.
-        self._reconnect(write_counts=[1])
+        if count := _first_backlog_length([*self._writes]):
+            self._cut_in_backlog(self._take(count))
+        else:
+            self._reconnect(write_counts=[1])
         self.has_reconnected = True
         while True:
             for outage in outages:
@@ -124,8 +132,10 @@ class _Check:
                 outage()
             if not self._writes:
                 break
-        if self._puts:
-            self._cut_in_backlog(self._puts[-1])
+        # Repeating a key's last two changes leaves it with the same value.
+        changes = max(self._changes_by_key.values(), key=len, default=[])
+        if len(changes) >= 2:
+            self._cut_in_backlog(changes[-2:], "; added to the history")
 
     def _follow(self) -> None:
         for write in self._take(self._random.choice([0, 1, 2, 4])):
@@ -145,17 +155,15 @@ class _Check:
                 self._steps.append("its Watch is created, and cut before any event")
             self._steps.append("it can reconnect; nothing was compacted meanwhile")
 
-    def _cut_in_backlog(self, put: Put) -> None:
-        """Change a key and change it back; cut the client off between the events."""
-        value, delete = self._server.dump(put.key).get(put.key), DeleteRange(put.key)
-        writes = (put, delete) if value is None else (delete, Put(put.key, value))
+    def _cut_in_backlog(self, writes: History, note: str = "") -> None:
+        """Send writes, and cut the client off after their first revision."""
         with self._compared():
             self._steps.append("backlog: the client is cut off")
             with self._outage(partial(cut_after_created, in_backlog=True)):
                 for write in writes:
-                    self._send(write, "; added to the history")
+                    self._send(write, note)
             self._steps.append(
-                "its Watch gets only the first event, with the header revision "
+                "its Watch gets only the first revision, with the header revision "
                 f"{self._revision()}, and is cut again"
             )
             self._steps.append("it can reconnect; nothing was compacted meanwhile")
@@ -199,7 +207,13 @@ class _Check:
         return [self._writes.popleft() for _ in range(min(count, len(self._writes)))]
 
     def _send(self, write: Request, note: str = "") -> None:
+        before = self._server.dump(b"")
         self._remote.send(write)
+        after = self._server.dump(b"")
+        for key in sorted(before.keys() - after.keys() - {UNUSED_KEY}):
+            self._changes_by_key[key].append(DeleteRange(key))
+        for key, value in sorted(after.items() - before.items()):
+            self._changes_by_key[key].append(Put(key, value))
         self._steps.append(f"{write!r:.200}  # revision {self._revision()}{note}")
 
     def _revision(self) -> int:
@@ -247,6 +261,24 @@ class _Check:
                 "at a compacted revision"
             )
         return faults
+
+
+def _first_backlog_length(writes: History) -> int:
+    """Return how many of the first writes must form a backlog, or 0.
+
+    If no key has a second value, a lost put shows only if it creates its key. The
+    backlog must then end with a new key, so it cannot wait until all keys exist.
+    """
+    puts = {*_plain_puts(writes)}
+    if len(puts) > len({put.key for put in puts}):
+        return 0
+    earlier: set[Put] = set()
+    for count, write in enumerate(writes, 1):
+        new = {*_plain_puts([write])} - earlier
+        if earlier and new:
+            return count
+        earlier |= new
+    return 0
 
 
 def _fillers(history: History) -> list[Put]:

@@ -9,7 +9,7 @@ from random import Random
 from types import SimpleNamespace
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import Phase, given, settings
 from hypothesis import strategies as st
 
 from miniet.client import ClientError, EtcdClient
@@ -23,7 +23,7 @@ from miniet.testing import (
     histories,
     outages,
 )
-from miniet.testing.api import Compact, Put
+from miniet.testing.api import Compact, DeleteRange, Grant, Put, Revoke, Txn
 from miniet.testing.generator import Generator, operations_of
 
 KEYS = st.integers(0, 99).map("node-{}".format)
@@ -263,6 +263,70 @@ def test_faulty_cache_fails(etcd, second, kind, monkeypatch):
     with pytest.raises(AssertionError, match="The last steps"):
         check(kind, etcd, second, range(30))
     assert not crashes  # or it has failed for another reason than its bug
+
+
+def on_any_key(writes):
+    """Draw the writes for a key and a value, with the events that they can cause."""
+    keys = st.sampled_from([b"/app/x", b"/app/y", b"/app/z"])
+    return st.builds(writes, keys, st.sampled_from([b"on", b"off"]))
+
+
+WRITES = {
+    "put": on_any_key(lambda k, v: ([Put(k, v)], {(k, v)})),
+    "txn put": on_any_key(lambda k, v: ([Txn((), (Put(k, v),))], {(k, v)})),
+    "leased put": on_any_key(lambda k, v: ([Grant(1), Put(k, v, 1)], {(k, v)})),
+    "delete": on_any_key(lambda k, v: ([DeleteRange(k)], {(k, None)})),
+    "txn delete": on_any_key(lambda k, v: ([Txn((), (DeleteRange(k),))], {(k, None)})),
+    "revoke": on_any_key(
+        lambda k, v: ([Grant(2), Put(k, v, 2), Revoke(2)], {(k, v), (k, None)})
+    ),
+    "unused branch": on_any_key(lambda k, v: ([Txn((), (), (DeleteRange(k),))], set())),
+    "no effect": st.just(([DeleteRange(b"/app/none"), Grant(3), Revoke(3)], set())),
+}
+SOME_KINDS = st.lists(st.sampled_from([*WRITES]), min_size=1, max_size=3).flatmap(
+    lambda kinds: st.lists(st.one_of(*map(WRITES.get, kinds)), min_size=2, max_size=8)
+)
+
+
+@pytest.mark.extended
+@settings(max_examples=settings().max_examples // 10, phases=[Phase.generate])
+@given(steps=SOME_KINDS)
+def test_cache_sees_only_the_events_of_its_history(etcd_server, second, steps):
+    class Recording(Resuming):
+        def position(self, response, event):
+            is_put = event.type == event.PUT
+            seen.add((event.kv.key, event.kv.value if is_put else None))
+            return super().position(response, event)
+
+        def load(self, found):
+            old = self.data
+            super().load(found)
+            seen.update((key, self.data.get(key)) for key in old | self.data)
+
+    seen, history = set(), [write for writes, _ in steps for write in writes]
+    etcd_server.reset()
+    with running(Recording, second.endpoint) as cache:
+        check_cache(history, etcd_server, second, lambda: cache.data)
+    assert seen <= {event for _, events in steps for event in events}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "history",
+    [
+        [Put(b"/app/x", b"on"), Put(b"/app/x", b"off"), Put(b"/app/y", b"on")],
+        [Put(b"/app/x", b"on"), Put(b"/app/x", b"on"), Put(b"/app/y", b"on")],
+        [Put(b"/app/x", b"on"), DeleteRange(b"/app/x")],
+        [Grant(1), Put(b"/app/x", b"on", 1), Revoke(1)],
+    ],
+    ids=["second value", "second key", "delete", "revoke"],
+)
+def test_any_two_changes_expose_resuming_from_the_header(etcd, second, history):
+    with (
+        running(ResumesFromTheHeader, second.endpoint) as cache,
+        pytest.raises(AssertionError, match="backlog: the client is cut off"),
+    ):
+        check_cache(history, etcd, second, lambda: cache.data, timeout_s=5)
 
 
 def test_history_without_writes_still_has_the_compactions(etcd, second):
