@@ -29,6 +29,10 @@ _new_key: Callable[[], Any] = pytest.StashKey if _HAS_STASH else object
 _MEASURE: pytest.StashKey[Callable[[miniet.Server], None]] = _new_key()
 _BINARY: pytest.StashKey[str] = _new_key()
 _CREATED: pytest.StashKey[list[miniet.Server | miniet.Cluster]] = _new_key()
+_API_MODULES = tuple(
+    f"miniet.{name}" for name in ("client", "cluster", "embedded", "keys", "testing")
+)
+_API_ERRORS = AssertionError, OSError, TypeError, ValueError
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -178,8 +182,10 @@ def pytest_runtest_makereport(
     item: pytest.Item, call: pytest.CallInfo[None]
 ) -> Generator[None, Any, None]:
     """Skip a test that needs miniet but has a real etcd; add logs to a failure."""
-    report = (yield).get_result()
     error = call.excinfo and call.excinfo.value
+    if error and not item.config.getoption("fulltrace", False):
+        _hide_internals(error)
+    report = (yield).get_result()
     if _binary(item.config) and error and (reason := _unsupported(error)):
         path, line, _ = item.reportinfo()
         report.outcome = "skipped"
@@ -188,6 +194,35 @@ def pytest_runtest_makereport(
         from miniet.cluster.logs import log_ends
 
         report.sections += log_ends(_fixture_values(item))
+
+
+def _hide_internals(error: BaseException) -> None:
+    """End a traceback at the user's call, unless the error may be a bug in miniet.
+
+    `__tracebackhide__` cannot hide the standard library's frames between ours.
+    """
+    if isinstance(error, BaseExceptionGroup):
+        for each in error.exceptions:
+            _hide_internals(each)
+    entry, caller, modules = error.__traceback__, None, []
+    while entry:
+        module = str(entry.tb_frame.f_globals.get("__name__"))
+        if module.startswith("miniet."):
+            modules.append(module)
+        elif module.partition(".")[0] not in sys.stdlib_module_names:
+            caller, modules = entry, []
+        entry = entry.tb_next
+    if not (caller and modules and modules[0].startswith(_API_MODULES)):
+        return
+    if isinstance(error, miniet.MinietError):
+        is_deliberate = not isinstance(error, miniet.InvariantError)
+    else:
+        is_from_api = modules[-1].startswith(_API_MODULES)
+        is_deliberate = is_from_api and isinstance(error, _API_ERRORS)
+    if is_deliberate:
+        caller.tb_next = None
+        if error.__cause__:  # such as grpcio's error, which the message repeats
+            error.__cause__ = None
 
 
 def _fixture_values(item: pytest.Item) -> list[object]:

@@ -79,12 +79,18 @@ class RootClient:
 
     async def compact(self, revision: int | None, serializable: bool) -> int:
         """Compact up to a revision, by default the current one, and return it."""
+        is_current = revision is None
         if revision is None:
             read = rpc_pb2.RangeRequest(key=b"\0", serializable=serializable)
             now = await self.call("KV/Range", read)
             revision = int(now.header.revision)
         request = rpc_pb2.CompactionRequest(revision=revision, physical=True)
-        await self.call("KV/Compact", request)
+        try:
+            await self.call("KV/Compact", request)
+        except RequestError as error:
+            if is_current and "has been compacted" in str(error):
+                error.add_note("nothing was written since the last compaction")
+            raise
         return revision
 
     async def can_log_in(self, name: str, password: str) -> bool:

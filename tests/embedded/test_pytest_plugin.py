@@ -212,3 +212,68 @@ def test_pytest_6_runs_other_tests_and_refuses_the_fixtures(project, pytester):
         result = pytester.runpytest_subprocess("-rN")
     result.assert_outcomes(passed=1, errors=5)
     assert result.stdout.str().count("need pytest 7.0 or later") == 5
+
+
+MISTAKES = """
+import asyncio
+
+import miniet
+from miniet.testing import check_history
+from miniet.testing.api import Put
+
+def test_control(etcd):
+    etcd.compact(99)
+
+def test_child_process(etcd_factory):
+    etcd_factory(process=True).compact(99)
+
+def test_client(etcd):
+    etcd.client().get("a", revision=99)
+
+def test_block(etcd):
+    with etcd.failing("Get"):
+        pass
+
+def test_argument(etcd):
+    etcd.load({"a": 1})
+
+def test_setting():
+    miniet.Server(snapshot_cont=1)
+
+def test_bug(etcd, monkeypatch):
+    monkeypatch.setattr(etcd._server._root, "_local", None)
+    etcd.dump()
+
+def test_callback(etcd):
+    check_history([Put(b"a")], etcd, after=lambda position: int("mine"))
+
+def test_async_server():
+    async def main():
+        async with miniet.AsyncServer() as etcd:
+            await etcd.compact(99)
+
+    asyncio.run(main())
+"""
+
+
+@pytest.mark.extended
+def test_error_ends_at_the_users_line(project, pytester):
+    pytester.makepyfile(MISTAKES)
+    result = pytester.runpytest_subprocess("-k", "not test_bug and not callback")
+    result.assert_outcomes(failed=7)
+    result.stdout.fnmatch_lines([">*etcd.compact(99)", "E*is a future revision"])
+    result.stdout.no_re_match_line(r".*/(miniet|grpc|concurrent)/.*\.py:\d")
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize(
+    ("options", "line"),
+    [
+        (["-k", "test_bug"], "*miniet/embedded/data.py:*"),
+        (["-k", "control", "--full-trace"], "*miniet/embedded/data.py:*"),
+        (["-k", "callback"], "position = 0"),
+    ],
+)
+def test_traceback_stays_whole_where_it_is_needed(project, pytester, options, line):
+    pytester.makepyfile(MISTAKES)
+    pytester.runpytest_subprocess(*options).stdout.fnmatch_lines([line])
