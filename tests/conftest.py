@@ -5,7 +5,9 @@ Profiles of hypothesis, chosen with `--hypothesis-profile`:
 - `default`: the same examples in every run, so that a run that failed fails again,
   here and elsewhere. New ones are drawn when a test changes.
 - `thorough`: other examples in each run, twenty times as many. For a night, or
-  before a release; `--hypothesis-seed` draws those of an earlier run again.
+  before a release.
+
+With either, `--hypothesis-seed=N` draws the examples of that seed.
 
 A failure prints the steps that lead to it, made as short as can be, and a line that
 repeats it.
@@ -27,7 +29,10 @@ from miniet.compiled import INTERPRETED_VARIABLE, is_compiled
 # Tests fork beside open channels, and no forked child uses gRPC.
 os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
 
+LAWS = "tests/property/compaction/test_memory_laws.py"
+"""Its markers are set here, so that a copy of the file runs in any project."""
 EXTENDED_SUITES = (
+    LAWS,
     "tests/advice/",
     "tests/browser/",
     "tests/conformance/client/test_collector.py",
@@ -36,14 +41,24 @@ EXTENDED_SUITES = (
     "tests/conformance/hostile/",
     "tests/embedded/test_cluster.py",
     "tests/embedded/test_fork.py",
+    "tests/embedded/test_lab.py::TestRunningServer",
     "tests/embedded/test_lab_",
+    "tests/embedded/test_selected_calls.py",
+    "tests/embedded/test_status_pages.py",
     "tests/monitoring/",
     "tests/property/test_member_power.py",
+    "tests/property/test_requests.py",
     "tests/property/test_wal_power.py",
     "tests/soak/",
     "tests/unit/backend/test_model.py",
+    "tests/unit/testing/test_check_cache.py",
 )
-"""All their tests have the marker `extended`."""
+"""Their tests have the marker `extended`, except for `QUICK_TESTS`."""
+QUICK_TESTS = (
+    f"{LAWS}::test_compaction_",
+    f"{LAWS}::test_raft_log_stays_within_its_settings",
+    "tests/unit/testing/test_check_cache.py::test_history_without_writes",
+)
 
 # Machines under test differ in speed: no deadline, and no complaint of slowness.
 _UNHURRIED = settings(
@@ -73,7 +88,13 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     )
 
 
+@pytest.hookimpl(trylast=True)  # after Hypothesis has loaded the profile
 def pytest_configure(config: pytest.Config) -> None:
+    if config.getoption("--hypothesis-seed", None) is not None:
+        settings.register_profile("seeded", settings(), derandomize=False)
+        settings.load_profile("seeded")
+        # A few tests fix their own examples.
+        config.addinivalue_line("filterwarnings", "ignore:The --hypothesis-seed")
     # Else all of them might pass, and nothing that was compiled have run.
     if config.getoption("--compiled") and not is_compiled():
         raise pytest.UsageError("--compiled, but the miniet here is not")
@@ -84,7 +105,10 @@ def pytest_collection_modifyitems(
     config: pytest.Config, items: list[pytest.Item]
 ) -> None:
     for item in items:
-        if item.nodeid.startswith(EXTENDED_SUITES):
+        if item.nodeid.startswith(LAWS):
+            item.add_marker("traced")
+        is_quick = item.nodeid.startswith(QUICK_TESTS)
+        if item.nodeid.startswith(EXTENDED_SUITES) and not is_quick:
             item.add_marker("extended")
     if not config.getoption("--compiled"):
         left_out = {item for item in items if item.get_closest_marker("compiled")}

@@ -88,8 +88,15 @@ def padded_number(value: bytes) -> int | None:
 
 
 def _source(value: object) -> str:
-    if isinstance(value, bytes) and (number := padded_number(value)):
+    """Return an expression for a value, with long repetitions as products."""
+    if not isinstance(value, bytes):
+        return repr(value)
+    if number := padded_number(value):
         return f"b'{number}'.zfill({len(value)})"
+    if run := re.search(rb"(?s)(.{1,8}?)\1{63,}+", value):
+        product = f"{run[1]!r} * {len(run[0]) // len(run[1])}"
+        terms = repr(value[: run.start()]), product, repr(value[run.end() :])
+        return " + ".join(term for term in terms if term != "b''")
     return repr(value)
 
 

@@ -234,6 +234,11 @@ class Generator:
             self._read_events()
         return self.history
 
+    @property
+    def is_compacted(self) -> bool:
+        """Whether the history is compacted up to its current revision."""
+        return self._model.compact_revision == self._model.revision
+
     def extend(self, requests: History) -> None:
         """Append given requests."""
         for request in requests:

@@ -25,7 +25,7 @@ def histories(
     keys: st.SearchStrategy[str | bytes] | None = None,
     values: st.SearchStrategy[str | bytes] | None = None,
 ) -> History:
-    """Draw a list of requests for an empty server.
+    """Draw a list of requests for an empty server. It leaves a revision to compact.
 
     Args:
         min_steps, max_steps: a step is a request, with the reads that check it.
@@ -69,7 +69,10 @@ def histories(
         generator.put()  # `check_cache` repeats the puts of a history
     # As elements of a list, whole steps can be deleted when Hypothesis shrinks.
     draw(st.lists(_step(generator), min_size=min_steps, max_size=max_steps))
-    return generator.finish()
+    generator.finish()
+    if generator.is_compacted:
+        generator.put()
+    return generator.history
 
 
 @st.composite

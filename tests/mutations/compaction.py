@@ -166,6 +166,48 @@ ETCD_BUGS = (
         old="min(self._pins)",
         new="max(self._pins)",
     ),
+    _bug(
+        name="mvcc/dropped-revisions-keep-their-bytes",
+        breaks="a compaction frees no memory of a key with a long history",
+        file="miniet/mvcc/packed.py",
+        old="# Make new `bytes`:",
+        new="globals()['kept'] = revisions  #",
+    ),
+    _bug(
+        name="mvcc/restore-keeps-the-first-lease",
+        breaks="after a restart, a key belongs to its earlier lease",
+        file="miniet/mvcc/restore.py",
+        old="leases[key] = lease\n    elif",
+        new="leases.setdefault(key, lease)\n    elif",
+    ),
+    _bug(
+        name="mvcc/bulk-restore-keeps-the-first-lease",
+        breaks="the same, in a long run of puts",
+        file="miniet/mvcc/restore.py",
+        old="leases[key] = lease\n            else",
+        new="leases.setdefault(key, lease)\n            else",
+    ),
+    _bug(
+        name="mvcc/bulk-restore-keeps-a-removed-lease",
+        breaks="after a restart, a key that was put without a lease has one again",
+        file="miniet/mvcc/restore.py",
+        old="leases.pop(key, None)\n    return True",
+        new="pass\n    return True",
+    ),
+    _bug(
+        name="watch/catch-up-ignores-a-filter",
+        breaks="watchers with different filters get the same events",
+        file="miniet/watch/catch_up.py",
+        old="watcher.no_delete,",
+        new="False,",
+    ),
+    _bug(
+        name="watch/catch-up-ignores-the-range-end",
+        breaks="watchers with different ranges get the same events",
+        file="miniet/watch/catch_up.py",
+        old="watcher.range_end,",
+        new="b'',",
+    ),
 )
 
 FUNCTIONS = {

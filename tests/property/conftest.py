@@ -4,6 +4,7 @@ from pathlib import Path
 from unittest.mock import patch
 
 import pytest
+from hypothesis import Verbosity, settings
 from hypothesis.reporting import with_reporter
 
 pytest.register_assert_rewrite(
@@ -41,7 +42,8 @@ def pytest_pyfunc_call(pyfuncitem: pytest.Function):
     TRACE.reports.clear()
     is_ours = pyfuncitem.path.parent.name == "compaction"
     limit_s = _LAW_SHRINKING_S if "laws" in pyfuncitem.path.name else SHRINKING_S
-    if not is_ours or pyfuncitem.config.getoption("fulltrace"):
+    is_verbose = settings().verbosity in (Verbosity.verbose, Verbosity.debug)
+    if not is_ours or is_verbose or pyfuncitem.config.getoption("fulltrace"):
         return (yield)
     TRACE.entries.clear()
     try:

@@ -1,5 +1,7 @@
 """Engines and servers for these tests."""
 
+from miniet.testing import histories
+from miniet.testing.api import Put
 from miniet.testing.model import Model
 from tests.property.engine_target import EngineTarget
 from tests.property.reports import TRACE
@@ -15,6 +17,17 @@ def model_after(history):
     for request in history:
         model.apply(request)
     return model
+
+
+def any_histories(**options):
+    """Like `histories`, but a history may also end fully compacted."""
+    return histories(**options).map(_without_put_after_compaction)
+
+
+def _without_put_after_compaction(history):
+    model = model_after(history[:-1])
+    is_compacted = model.compact_revision == model.revision
+    return history[:-1] if is_compacted and isinstance(history[-1], Put) else history
 
 
 def on_engine(setup):

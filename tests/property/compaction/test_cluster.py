@@ -14,7 +14,6 @@ from miniet.pb import rpc_pb2
 from miniet.server.member import data_checks
 from miniet.server.member.data_checks import DataChecks
 from miniet.server.member.peer_answers import PeerAnswers
-from miniet.testing import histories
 from miniet.testing.api import (
     Compact,
     Defragment,
@@ -26,7 +25,7 @@ from miniet.testing.generator import read_back
 from miniet.testing.model import Model
 from tests.property import server_views as views
 from tests.property.cluster_target import ClusterTarget
-from tests.property.compaction.rigs import has_compacted
+from tests.property.compaction.rigs import any_histories, has_compacted
 from tests.property.engine_target import ALL, SETUPS, Setup
 from tests.property.machines import effort
 from tests.property.reports import TRACE, require
@@ -42,7 +41,7 @@ from tests.support.stores import (
 @pytest.mark.extended
 @effort(30, shrink=False)
 @given(
-    histories(min_steps=12, watchers=True, all_fields=True),
+    any_histories(min_steps=12, watchers=True, all_fields=True),
     SETUPS,
     st.sampled_from(["follower", "follower", "learner"]),
     st.lists(st.sampled_from([12, 5, 2, 30]), min_size=2, max_size=4),

@@ -13,13 +13,24 @@ from miniet.directories import TemporaryDirectory
 from miniet.pb import rpc_pb2
 from miniet.releases import release_of
 from miniet.testing import histories, remote
-from miniet.testing.api import Compact, DeleteRange, Done, Grant, HashKV, Put, Restart
+from miniet.testing.api import (
+    Compact,
+    DeleteRange,
+    Done,
+    Grant,
+    HashKV,
+    Put,
+    Range,
+    Restart,
+    Revoke,
+)
 from miniet.testing.generator import read_back
 from miniet.testing.properties import UndecidedError, play
 from miniet.testing.remote import EmbeddedHost, Remote
 from tests.property import server_views as views
 from tests.property.compaction.rigs import (
     PATIENCE_S,
+    any_histories,
     has_compacted,
     model_after,
     on_engine,
@@ -30,11 +41,27 @@ from tests.property.reports import TRACE, require
 from tests.support.retained import retained_names
 from tests.support.served import eventually
 
+MOVES = st.lists(
+    st.builds(Put, st.sampled_from([b"a", b"b"]), lease=st.sampled_from([0, 8, 9])),
+    min_size=2,
+    max_size=12,  # a startup reads 8 or more consecutive puts in bulk
+)
+
+
+@st.composite
+def lease_changes(draw):
+    """Move keys between leases and restart; a revocation then shows who owns them."""
+    restart = Restart(kill=draw(st.booleans()))
+    end = [Revoke(8), Range(b"a", b"c"), Revoke(9), Range(b"a", b"c")]
+    return [Grant(8), Grant(9), *draw(MOVES), restart, *end]
+
 
 @effort(120, shrink=False)
-@given(histories(min_steps=8, watchers=True, all_fields=True), SETUPS)
-def test_engine_keeps_every_property(history, setup):
-    require(history + read_back(history), on_engine(setup), setup)
+@given(
+    any_histories(min_steps=8, watchers=True, all_fields=True), lease_changes(), SETUPS
+)
+def test_engine_keeps_every_property(history, ending, setup):
+    require(history + read_back(history) + ending, on_engine(setup), setup)
 
 
 class Settled(Remote):
@@ -64,7 +91,7 @@ class Settled(Remote):
 @pytest.mark.extended
 @effort(12, shrink=False)
 @given(
-    histories(min_steps=20, watchers=True, all_fields=True),
+    any_histories(min_steps=20, watchers=True, all_fields=True),
     st.sampled_from(["3.6", "3.5", "3.7"]),
 )
 def test_server_keeps_every_property(history, release):

@@ -6,6 +6,9 @@ Hypothesis draws a `history` of puts, deletes, txns, leases, watches and compact
 `check_history` sends it to a real server. Make a law false, and Hypothesis prints a
 short history that breaks it.
 
+Each law plays the same ten histories in every run. Add `--hypothesis-seed=N` for ten
+others, or `--hypothesis-profile=thorough` for 200 new ones.
+
 This file uses only miniet's public API, so you can copy it and add your own laws.
 """
 
@@ -13,25 +16,31 @@ import gc
 import time
 from mmap import PAGESIZE
 
-import pytest
-from hypothesis import Phase, given, settings
+from hypothesis import Phase, example, given, settings
 from hypothesis import strategies as st
 
 import miniet
 from miniet.testing import check_history, histories
 
-pytestmark = [pytest.mark.extended, pytest.mark.traced]
+
+class Padded(str):
+    """A number with leading zeros, which a failure prints as a short expression."""
+
+    def __repr__(self):
+        return f"{self.lstrip('0')!r}.zfill({len(self)})"
+
 
 KIB, MIB = 1024, 1024 * 1024
 # Keys and values are large, so that a single one too many breaks a law.
-KEYS = st.sampled_from([digit.zfill(8 * KIB) for digit in "1234"])
-VALUES = st.just("1".zfill(64 * KIB))
+KEYS = st.sampled_from([Padded(digit.zfill(8 * KIB)) for digit in "1234"])
+VALUES = st.just(Padded("1".zfill(64 * KIB)))
 HISTORIES = histories(min_steps=5, keys=KEYS, values=VALUES, restarts=False)
 
 law = settings(
     max_examples=settings().max_examples // 10,  # 10 by default
     deadline=None,
-    phases=[Phase.generate, Phase.shrink],
+    phases=[Phase.explicit, Phase.generate, Phase.shrink],
+    print_blob=False,
     report_multiple_bugs=False,
 )
 
@@ -44,10 +53,9 @@ law = settings(
 def test_compaction_and_defragmentation_free_nothing_of_the_raft_log(history, count):
     with miniet.Server(snapshot_count=count, snapshot_catchup_entries=2) as etcd:
         check_history(history, etcd)
-        revision = etcd.client().put("last")
         before = raft_log(etcd)
 
-        etcd.compact(revision)
+        etcd.compact()
         etcd.client().defragment()
 
         after = raft_log(etcd)
@@ -107,12 +115,14 @@ def test_raft_log_stays_within_the_byte_limit_that_only_miniet_has(history, coun
 
 @law
 @given(HISTORIES, st.integers(1, 50), st.booleans())
+@example([], 500, False)  # a revision takes only 17 bytes, so a leak needs many to show
+@example([], 500, True)
 def test_key_index_follows_the_retained_revisions(history, rewrites, delete):
     with miniet.Server() as etcd:
         etcd.set_tracing(True)
         check_history(history, etcd)
-        for _ in range(rewrites):
-            revision = etcd.client().put("busy")
+        etcd.client().put_all([(b"busy", b"")] * rewrites)
+        revision = etcd.statistics().store.current_revision
         keys = etcd.dump()
         later_count = etcd.delete("busy") if delete else 0
 
@@ -132,7 +142,6 @@ def test_key_index_follows_the_retained_revisions(history, rewrites, delete):
 def test_compaction_frees_pages_but_never_shrinks_the_file(history):
     with miniet.Server() as etcd:
         check_history(history, etcd)
-        etcd.client().put("last")
         before = etcd.client().status()
 
         etcd.compact()
@@ -161,7 +170,8 @@ def test_defragmented_file_follows_the_live_data(history, count):
 
 
 @law
-@given(HISTORIES, st.lists(KEYS), st.booleans())
+@given(HISTORIES, st.lists(KEYS, max_size=50), st.booleans())
+@example([], ["key"] * 50, False)
 def test_ended_leases_leave_nothing_behind(history, keys, revoke):
     with miniet.Server() as etcd:
         etcd.set_tracing(True)
@@ -179,7 +189,8 @@ def test_ended_leases_leave_nothing_behind(history, keys, revoke):
         leases = etcd.statistics().lease
         assert leases.lease_count == leases.attached_key_count == 0
         assert leases.heap_element_count == 0
-        assert heap(etcd)["leases"] <= 4 * KIB
+        # A Python dict keeps its capacity, so the slots of the leases remain.
+        assert heap(etcd)["leases"] <= 4 * KIB + 64 * len(keys)
 
 
 @law

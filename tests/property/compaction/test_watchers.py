@@ -43,20 +43,46 @@ def test_watcher_from_the_compact_revision_gets_its_deletions_after_a_crash(case
         check_watch_from_the_compact_revision(restarted.finished())
 
 
-@effort(40)
-@given(st.integers(1, 12), st.integers(0, 12), st.integers(1, 3), st.integers(0, 3))
-@example(12, 0, 1, 1)
+OPTIONS = st.sampled_from(
+    [
+        {},
+        {"no_put": True},
+        {"no_delete": True},
+        {"prev_kv": True},
+        {"key": b"b"},
+        {"range_end": b""},
+        {"start_revision": 4},
+    ]
+)
+"""Watchers that catch up together share their events, unless one option differs."""
+
+
+@effort(80)
+@given(
+    st.integers(1, 12),
+    st.integers(0, 12) | st.just(12),
+    st.integers(1, 3),
+    st.integers(0, 3),
+    st.lists(OPTIONS, min_size=1, max_size=5).flatmap(
+        lambda others: st.permutations([{}, *others])
+    ),
+)
+@example(12, 0, 1, 1, [{}, {}])
 def test_watcher_of_a_slow_client_gets_every_event_or_is_canceled(
-    count, back, capacity, turns
+    count, back, capacity, turns, watchers
 ):
     rig = Rig(
         release=ETCD_3_6, buffer_responses_max=capacity, watch_batch_revisions_max=2
     )
-    TRACE.begin(f"{count} puts, and two watchers on a stream of {capacity} responses")
-    revision = max(rig.put_many(b"a", count) - back, 1)
+    TRACE.begin(f"{count} txns, and a stream of {capacity} responses")
+    for number in range(count):
+        rig.write({b"a": b"%d" % number, b"b": None if number % 2 else b"v"})
+    revision = max(rig.model.revision - back, 1)
     client = rig.client()
-    for _ in range(2):
-        client.create(b"a", start_revision=2)
+    for changed in watchers:
+        options = {"key": b"a", "range_end": b"c", "start_revision": 2} | changed
+        TRACE.note(f"Watch with {options}.")
+        client.create(**options)
     for _ in range(turns):
         rig.watch.step_unsynced()
     TRACE.compact(revision)
@@ -66,6 +92,10 @@ def test_watcher_of_a_slow_client_gets_every_event_or_is_canceled(
     TRACE.note("Only now read the stream.")
     client.drain()
     client.check_complete()
+    for heard in client.heard.values():
+        for change in heard.changes:
+            is_known = heard.request.prev_kv and change.revision > revision
+            assert change.previous == (rig.value_before(change) if is_known else None)
 
 
 @pytest.mark.parametrize("release", [ETCD_3_4, ETCD_3_6], ids=["3.4", "3.6"])

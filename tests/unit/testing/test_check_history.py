@@ -5,6 +5,7 @@ from random import Random
 
 import pytest
 from hypothesis import given, settings
+from hypothesis import strategies as st
 
 from miniet.releases import CURRENT
 from miniet.testing import Model, check_history, histories
@@ -152,6 +153,45 @@ def test_histories_can_leave_out_double_writes(history):
         model.apply(request)
     places = [(each.key, each.revision) for each in model.changes()]
     assert len(places) == len({*places})
+
+
+@given(histories(min_steps=0, max_steps=4, watchers=True))
+def test_histories_leave_a_revision_to_compact(history):
+    model = Model()
+    for request in history:
+        model.apply(request)
+    assert model.compact_revision < model.revision
+
+
+@pytest.mark.extended
+@settings(max_examples=settings().max_examples // 10)
+@given(history=histories(min_steps=5, watchers=True, all_fields=True))
+def test_helpers_work_after_any_history(etcd_server, tmp_path_factory, history):
+    etcd = etcd_server
+    etcd.reset()
+    check_history(history, etcd)
+    data = etcd.dump()
+    with etcd.memory_budget("1 MiB"):
+        assert etcd.compact() == etcd.inspect().compact_revision
+    etcd.capture()
+    etcd.cancel_watches()
+    etcd.drop_connections()
+    with etcd.no_space():
+        etcd.save(tmp_path_factory.mktemp("history") / "snapshot")
+    etcd.restart()
+    assert etcd.dump() == data
+    with etcd.hold("apply") as held:
+        held.put("held", "")
+    etcd.load(data, lease=etcd.client().lease(60))
+    etcd.advance(60)
+    assert etcd.delete("", prefix=True) == 1
+
+
+@given(st.binary(max_size=8), st.binary(min_size=1, max_size=8), st.binary(max_size=8))
+def test_repetitive_key_prints_as_a_short_expression(before, unit, after):
+    put = Put(before + unit * 8000 + after)
+    assert len(repr(put)) < 200
+    assert eval(repr(put)) == put
 
 
 def test_right_error_text_with_a_wrong_code_is_a_violation(etcd):
