@@ -19,6 +19,7 @@ from miniet.doctor.thresholds import (
     NOISE_BYTES,
     RECENT_S,
 )
+from miniet.evidence.endpoint.etcd_counts import ASSUMED_KEY_BYTES
 from miniet.evidence.metrics import STARTED, MetricSample
 from miniet.evidence.model import Cgroup, Evidence, KeySize, RequestGroup
 from miniet.evidence.traffic import FROM_WAL, Traffic
@@ -41,8 +42,6 @@ DEFAULT_HEAP_FACTOR = 2.0
 """With the default GOGC, the heap grows to twice its live size."""
 _RECENT_ENTRIES = 500
 """Enough to average out single large writes, and a tenth of the shortest usual log."""
-_TYPICAL_KEY_BYTES = 48
-"""Such as /registry/pods/NAMESPACE/NAME."""
 _RECORD_BYTES = 50
 """What bbolt and the KeyValue message add to each stored key and value."""
 _PAGE_FACTOR = 1.3
@@ -152,10 +151,10 @@ class Facts(Traffic):
         counts = self.capture.counts
         leased = min(counts.lease_count, counts.key_count)
         typical = {
-            "index_key_bytes": _TYPICAL_KEY_BYTES * counts.index_key_count,
+            "index_key_bytes": ASSUMED_KEY_BYTES * counts.index_key_count,
             "keyed_lease_count": leased,
             "attached_key_count": leased,
-            "attached_key_bytes": _TYPICAL_KEY_BYTES * leased,
+            "attached_key_bytes": ASSUMED_KEY_BYTES * leased,
         }
         missing = {name: n for name, n in typical.items() if not self.knows(name)}
         return replace(counts, **missing)

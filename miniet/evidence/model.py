@@ -457,6 +457,18 @@ class Evidence:
         capture = Capture(label="", time_s=0.0, product="", counts=Counts())
         return cls(capture=capture, origins=(Origin(kind, name, time_s),))
 
+    def with_keys(self, keys: KeyFacts | None) -> Self:
+        """Return a copy with scanned keys, whose length replaces an assumed one."""
+        capture = self.capture
+        if keys and keys.is_complete and "index_key_bytes" in capture.estimated:
+            size = keys.prefixes.total.key_bytes
+            capture = replace(
+                capture,
+                counts=replace(capture.counts, index_key_bytes=size),
+                estimated={**capture.estimated, "index_key_bytes": "the live keys"},
+            )
+        return replace(self, capture=capture, keys=keys)
+
     def with_notes(self, *notes: str) -> Self:
         """Return a copy with further notes."""
         return replace(self, notes=tuple(dict.fromkeys((*self.notes, *notes))))

@@ -57,7 +57,7 @@ class MemberHistory:
             self._has_drifted |= appended > _DRIFT_SHARE * scan.wal.entry_count
         old, new = then.backend_in_use_bytes, now.backend_in_use_bytes
         if abs(new - old) <= _DRIFT_SHARE * old:
-            return replace(evidence, keys=scan.keys)
+            return evidence.with_keys(scan.keys)
         self._has_drifted = True
         return evidence.with_notes(_OUTDATED_SCAN) if scan.keys else evidence
 

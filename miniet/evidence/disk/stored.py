@@ -98,6 +98,17 @@ def read_data(path: Path, options: Options) -> Evidence:
     )
 
 
+def read_lease_ids(backend: Path) -> list[int] | None:
+    """List the leases in a running server's backend; None if it cannot be read."""
+    try:
+        with closing(open_tree_file(backend)) as file:
+            pairs = file.pairs(LEASE_BUCKET)
+            ids = [int.from_bytes(key, "big", signed=True) for key, _ in pairs]
+            return None if file.damage_count else ids
+    except (OSError, ValueError, MinietError):
+        return None
+
+
 def read_keys(backend: Path, options: Options) -> KeyFacts | None:
     """Count the keys in a running server's backend; None if it cannot be read."""
     tally, done = KeyTally(), 0

@@ -7,5 +7,6 @@ etcd_counts   its counts, derived with raft_log and samples
 go_heap       its Go heap, from the metrics and the profile
 health        alarms, leader and members
 key_pages     keys by prefix, in the ranges that `key_walk` plans
+small_scan    the same for the doctor, within a fixed cost
 pages         the HTTP client
 """

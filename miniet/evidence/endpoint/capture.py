@@ -33,8 +33,8 @@ def read_capture(
         collect: make a real etcd with --enable-pprof collect its garbage first, so
             that `go` shows the live heap; the process is read right after that.
         new_peak: reset the peaks of RSS and of traced bytes after this capture.
-        samples: read some keys and leases of a real etcd, to estimate the sizes of all.
-            This takes a little of its memory, and may delay its writes by 50 ms.
+        samples: for a real etcd, assume a typical key length, and read the keys of some
+            leases to estimate those of all.
     Raises:
         ClientError: the server does not respond, or `pid` is another process.
     """

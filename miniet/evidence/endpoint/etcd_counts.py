@@ -9,16 +9,16 @@ estimated    connections and the raft log otherwise (`raft_log`, `traffic`);
 unseen       all other counts: events in streams, responses in flight, ...
 """
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field, fields
 from math import inf
 
 from miniet.client.errors import ClientError
 from miniet.evidence.endpoint.etcd_server import EtcdServer, EtcdView
 from miniet.evidence.endpoint.raft_log import LogRule, log_on_disk
-from miniet.evidence.endpoint.samples import lease_keys, mean_key_bytes
+from miniet.evidence.endpoint.samples import lease_keys
 from miniet.evidence.etcd_flags import CATCH_UP
-from miniet.evidence.node.host import read_cgroup
 from miniet.evidence.traffic import (
     DELETE_TOTAL,
     FROM_WAL,
@@ -31,6 +31,12 @@ from miniet.memory.counts import Counts
 from miniet.memory.go_memory import GoMemory
 from miniet.memory.process import connection_count
 
+ASSUMED_KEY_BYTES = 48
+"""Such as /registry/pods/NAMESPACE/NAME."""
+_LISTED_MAX = 50_000
+"""The leases, or keys of leases, that etcd lists in about 30 ms."""
+_OBJECTS_PER_ITEM = 3
+"""A lease, and a key in the keyIndex, each take at least this many heap objects."""
 _MVCC = "etcd_debugging_mvcc_"
 _EMPTY_FILES = 17
 """Files that an etcd without clients has open."""
@@ -72,19 +78,25 @@ class SeenCounts:
 
 
 def count(
-    server: EtcdView, go: GoMemory | None, *, peer_count: int = 0, samples: bool
+    server: EtcdView,
+    go: GoMemory | None,
+    *,
+    peer_count: int = 0,
+    samples: bool,
+    is_bounded: bool = False,
 ) -> SeenCounts:
     """Find out the counts of an etcd.
 
     Args:
         go: the server's heap; its profile shows the log's size if nothing else does.
         peer_count: number of other members in the cluster.
-        samples: read some keys and leases, to estimate the sizes of all.
+        samples: assume a key length, and read some leases to estimate the keys of all.
+        is_bounded: request the list of leases only if it is known to be short.
     """
     seen = SeenCounts()
     _add_told(seen, server)
     _add_index(seen, server, samples=samples)
-    _add_leases(seen, server, samples=samples)
+    _add_leases(seen, server, samples=samples, is_bounded=is_bounded)
     _add_connections(seen, server, peer_count)
     _add_log(seen, server, go.bytes_by_component if go else None)
     return seen
@@ -163,25 +175,37 @@ def _add_index(seen: SeenCounts, server: EtcdView, *, samples: bool) -> None:
     )
     if not keys:
         seen.add({"index_key_bytes": 0})
-    elif samples and isinstance(server, EtcdServer):
-        value_bytes = seen.values.get("backend_in_use_bytes", 0) / keys
-        mean = mean_key_bytes(server.client, keys, value_bytes, _visits_max(server))
-        if mean is not None:
-            seen.add({"index_key_bytes": round(mean * keys)}, "a sample of keys")
+    elif samples:
+        basis = f"an assumed key length of {ASSUMED_KEY_BYTES} bytes"
+        seen.add({"index_key_bytes": ASSUMED_KEY_BYTES * keys}, basis)
 
 
-def _visits_max(server: EtcdServer) -> float:
-    """Return how many keys ranges can count without exceeding the memory limit."""
-    each_bytes = server.release.range_garbage_per_key_bytes
-    cgroup = read_cgroup(server.process.pid) if server.process and each_bytes else None
-    if cgroup is None or cgroup.limit_bytes is None:
-        return inf
-    return (cgroup.limit_bytes - (cgroup.anonymous_bytes or 0)) / each_bytes
+def heap_items_max(server: EtcdView) -> float:
+    """Return the most leases, or keys in the keyIndex, that Go's heap can contain."""
+    return (server.metrics.get("go_memstats_heap_objects") or inf) / _OBJECTS_PER_ITEM
 
 
-def _add_leases(seen: SeenCounts, server: EtcdView, *, samples: bool) -> None:
+def _lease_ids(server: EtcdServer, is_bounded: bool) -> Sequence[int] | None:
+    """List the leases, which etcd cannot paginate; None if that is not possible."""
+    most = min(server.applied_index, heap_items_max(server))
+    if most <= _LISTED_MAX or not is_bounded:
+        with suppress(ClientError):  # this user may not list leases
+            return server.client.leases()
+    if server.process is None or (snap := server.process.snap_directory) is None:
+        return None
+    from miniet.evidence.disk.stored import read_lease_ids
+
+    return read_lease_ids(snap / "db")
+
+
+def _add_leases(
+    seen: SeenCounts, server: EtcdView, *, samples: bool, is_bounded: bool
+) -> None:
     """Count the leases, and read the keys of some leases."""
-    if not isinstance(server, EtcdServer):
+    if (
+        not isinstance(server, EtcdServer)
+        or (leases := _lease_ids(server, is_bounded)) is None
+    ):
         granted = server.metrics.get("etcd_debugging_lease_granted_total")
         revoked = server.metrics.get("etcd_debugging_lease_revoked_total")
         if granted is not None and revoked is not None:
@@ -191,12 +215,10 @@ def _add_leases(seen: SeenCounts, server: EtcdView, *, samples: bool) -> None:
                 "the numbers of leases granted and revoked since startup",
             )
         return
-    try:
-        leases = server.client.leases()
-    except ClientError:  # this user may not list leases
-        return
     seen.add({"lease_count": len(leases), "lease_heap_element_count": len(leases)})
-    if samples or not leases:
+    # One lease may have all keys.
+    has_few_keys = seen.values.get("key_count", inf) <= _LISTED_MAX
+    if (samples and has_few_keys) or not leases:
         keys = lease_keys(server.client, leases)
         seen.add(keys or {}, "a sample of leases" if leases else "")
 

@@ -35,13 +35,20 @@ def read_etcd(
 
 
 def capture_etcd(
-    server: EtcdServer, go: GoMemory | None, *, label: str = "", samples: bool = True
+    server: EtcdServer,
+    go: GoMemory | None,
+    *,
+    label: str = "",
+    samples: bool = True,
+    is_bounded: bool = False,
 ) -> Capture:
     """Capture a server right after its heap was read: a collection frees pages."""
     memory = _memory(server)
     health = read_health(server.client, server.status, server.metrics.sample)
     peer_count = max(len(health.members) - 1, 0)
-    seen = count(server, go, peer_count=peer_count, samples=samples)
+    seen = count(
+        server, go, peer_count=peer_count, samples=samples, is_bounded=is_bounded
+    )
     return Capture(
         label=label,
         time_s=time.time(),

@@ -13,7 +13,6 @@ made it count many keys, the next request waits a hundred times as long as that 
 took.
 """
 
-import math
 import random
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -25,20 +24,22 @@ from typing import Any
 from miniet.client.errors import ClientError
 from miniet.client.etcd import EtcdClient
 from miniet.evidence.endpoint.key_walk import KeyWalk
+from miniet.memory.go_numbers import go_integer
 from miniet.memory.prefixes import PrefixTally
 from miniet.pb import kv_pb2, rpc_pb2
-from miniet.releases import Release
+from miniet.releases import MAX_REQUEST_BYTES, Release
 
 PAGE_KEYS_MAX = 1000
 PAGE_KEYS_MIN = 10
-"""Size of the first page. It is small because etcd before 3.7 reads all values of a
-page, however large they are."""
 SAMPLE_KEYS = 32
 """One of this many neighbouring keys is read with its value."""
 HOT_FACTOR = 8
 """A key with this many times the median version of its neighbours is always read."""
-SAMPLES_TOGETHER = 16
-"""Samples per request: 24 MiB at most, if every value has the largest size."""
+LOADED_VALUES_MAX = 32
+"""The values that one request may make etcd load. Before 3.7, it loads those of a
+keys-only page and of the next key."""
+SAMPLES_TOGETHER = LOADED_VALUES_MAX // 2
+"""Samples per request. etcd holds each twice: decoded, and in the response."""
 QUICK_S = 0.005
 """Pages grow while answers take at most this time, and shrink if they take longer."""
 COUNTED_KEYS = 10_000
@@ -75,18 +76,63 @@ class KeyReading:
     request_count: int = 0
     compacted_count: int = 0
     """Compactions after which the remaining keys were read at a later revision."""
-    is_complete: bool = True
-    """False if the time budget ended the reading."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Budget:
-    """Limits on the load and the duration of a reading."""
+def pair_bytes_max(flags: Mapping[str, str]) -> int:
+    """Return the largest key-value pair to expect. Data may predate a lowered flag."""
+    return max(go_integer(flags.get("max-request-bytes", "")) or 0, MAX_REQUEST_BYTES)
 
-    seconds: float = math.inf
-    retry_count: int = RETRIES_MAX
-    page_keys_min: int = PAGE_KEYS_MIN
-    page_keys_max: int = PAGE_KEYS_MAX
+
+class KeyCounter:
+    """Adds keys from range responses to a tally, and estimates their history.
+
+    Args:
+        compact_revision: see `KeyReader`.
+        has_leases: whether the responses show the lease of every key.
+    """
+
+    def __init__(
+        self, tally: PrefixTally, compact_revision: int | None, has_leases: bool = True
+    ) -> None:
+        self._tally = tally
+        self._compact_revision = compact_revision
+        self._has_leases = has_leases
+        is_known = compact_revision is not None
+        self.unseen = _UNSEEN if is_known else (*_UNSEEN, *_HISTORY)
+        self.estimated = dict.fromkeys(_HISTORY if is_known else (), _VERSIONS)
+
+    def add(self, run: Sequence[Any], sample: Any) -> None:
+        """Count the keys of a run, each with the value size and lease of the sample."""
+        size = len(sample.value)
+        self._tally.note_value(sample.key, size, sample.version)
+        if old := self._old_revisions(sample):
+            self._tally.note_history(sample.key, size, old)
+        for pair in run:
+            row = self._tally.row(pair.key)
+            old = self._old_revisions(pair)
+            row.key_count += 1
+            row.key_bytes += len(pair.key)
+            row.value_bytes += size
+            row.leased_key_count += bool((pair if self._has_leases else sample).lease)
+            row.old_revision_count += old
+            row.old_revision_bytes += old * (len(pair.key) + size)
+
+    def _old_revisions(self, pair: kv_pb2.KeyValue) -> int:
+        """Estimate how many earlier versions of a key still exist.
+
+        A compaction keeps the newest version at its revision and deletes the older
+        ones. If it came between the first and the last version, assume that the
+        versions were written at equal intervals.
+        """
+        earlier = pair.version - 1
+        compacted = self._compact_revision
+        if not earlier or compacted is None or pair.mod_revision <= compacted:
+            return 0
+        if pair.create_revision >= compacted:
+            return earlier
+        since = pair.mod_revision - compacted
+        span = pair.mod_revision - pair.create_revision
+        return 1 + round((earlier - 1) * since / span)
 
 
 class KeyReader:
@@ -101,7 +147,6 @@ class KeyReader:
         compact_revision: int | None,
         on_keys: Callable[[int], None] = lambda count: None,
         sleep: Callable[[float], None] = time.sleep,
-        budget: Budget | None = None,
     ) -> None:
         """Prepare the reading.
 
@@ -112,24 +157,18 @@ class KeyReader:
             on_keys: called after each page with the number of keys so far.
         """
         self._client = client
-        self._tally = tally
-        self._compact_revision = compact_revision
         self._on_keys = on_keys
         self._sleep = sleep
         self._walk = KeyWalk()
         self._random = random.Random(0)
-        self._budget = budget or Budget()
-        self._ends_s = time.monotonic() + self._budget.seconds
-        self._page_keys = self._budget.page_keys_min
-        self._tells_leases = release.reads_values_for_keys
+        loads_values = release.reads_values_for_keys
+        self._page_keys = PAGE_KEYS_MIN
+        self._page_keys_max = LOADED_VALUES_MAX - 1 if loads_values else PAGE_KEYS_MAX
+        self._counter = counter = KeyCounter(tally, compact_revision, loads_values)
         estimated = {"value_bytes": _SAMPLED}
-        if not self._tells_leases:
+        if not loads_values:
             estimated["leased_key_count"] = _SAMPLED
-        if compact_revision is None:
-            self._reading = KeyReading((*_UNSEEN, *_HISTORY), estimated)
-        else:
-            estimated |= dict.fromkeys(_HISTORY, _VERSIONS)
-            self._reading = KeyReading(_UNSEEN, estimated)
+        self._reading = KeyReading(counter.unseen, estimated | counter.estimated)
 
     def read(self) -> KeyReading:
         """Read all keys and add them to the tally.
@@ -138,7 +177,7 @@ class KeyReader:
             ClientError: the server refused, or could not be reached for too long.
         """
         walk, reading = self._walk, self._reading
-        while not walk.is_done and time.monotonic() < self._ends_s:
+        while not walk.is_done:
             limit = self._page_keys
             range_end = walk.range_end(limit)
             answer = self._keys(limit, range_end)
@@ -148,10 +187,9 @@ class KeyReader:
             reading.key_count += len(answer.kvs)
             runs = [*self._runs(answer.kvs)]
             for run, sample in zip(runs, self._samples(runs), strict=True):
-                self._count(run, sample)
+                self._counter.add(run, sample)
             self._on_keys(reading.key_count)
             walk.advance([pair.key for pair in answer.kvs], range_end, answer.count)
-        reading.is_complete = walk.is_done
         return reading
 
     def _keys(self, limit: int, range_end: bytes) -> Any:
@@ -170,7 +208,7 @@ class KeyReader:
     def _ask(self, call: Callable[[int], Any]) -> Any:
         """Call with the revision of the first answer; None if it was compacted."""
         reading = self._reading
-        for attempt in range(self._budget.retry_count + 1):
+        for attempt in range(RETRIES_MAX + 1):
             reading.request_count += 1
             started = time.perf_counter()
             try:
@@ -181,7 +219,7 @@ class KeyReader:
                     reading.compacted_count += 1
                     self._walk.forget_counts()
                     return None
-                if error.code not in _LOST or attempt == self._budget.retry_count:
+                if error.code not in _LOST or attempt == RETRIES_MAX:
                     raise
                 self._sleep(RETRY_S)
             else:
@@ -194,11 +232,9 @@ class KeyReader:
         """Wait before the next request, and choose the size of the next page."""
         is_quick = took_s <= QUICK_S
         size = 2 * self._page_keys if is_quick else self._page_keys // 2
-        budget = self._budget
-        self._page_keys = max(budget.page_keys_min, min(budget.page_keys_max, size))
+        self._page_keys = max(PAGE_KEYS_MIN, min(self._page_keys_max, size))
         is_slow = counted > COUNTED_KEYS
-        longest_s = min(REST_S_MAX, budget.seconds / 8)
-        self._sleep(min(longest_s, REST * took_s) if is_slow else took_s)
+        self._sleep(min(REST_S_MAX, REST * took_s) if is_slow else took_s)
 
     def _runs(self, pairs: Sequence[Any]) -> Iterator[list[Any]]:
         """Split a page into runs of at most `SAMPLE_KEYS` keys with equal prefixes."""
@@ -238,36 +274,3 @@ class KeyReader:
             return self._client.txn(request)
 
         return self._ask(call)
-
-    def _count(self, run: Sequence[Any], sample: Any) -> None:
-        """Count the keys of a run, each with the value size and lease of the sample."""
-        size = len(sample.value)
-        self._tally.note_value(sample.key, size, sample.version)
-        if old := self._old_revisions(sample):
-            self._tally.note_history(sample.key, size, old)
-        for pair in run:
-            row = self._tally.row(pair.key)
-            old = self._old_revisions(pair)
-            row.key_count += 1
-            row.key_bytes += len(pair.key)
-            row.value_bytes += size
-            row.leased_key_count += bool((pair if self._tells_leases else sample).lease)
-            row.old_revision_count += old
-            row.old_revision_bytes += old * (len(pair.key) + size)
-
-    def _old_revisions(self, pair: kv_pb2.KeyValue) -> int:
-        """Estimate how many earlier versions of a key still exist.
-
-        A compaction keeps the newest version at its revision and deletes the older
-        ones. If it came between the first and the last version, assume that the
-        versions were written at equal intervals.
-        """
-        earlier = pair.version - 1
-        compacted = self._compact_revision
-        if not earlier or compacted is None or pair.mod_revision <= compacted:
-            return 0
-        if pair.create_revision >= compacted:
-            return earlier
-        since = pair.mod_revision - compacted
-        span = pair.mod_revision - pair.create_revision
-        return 1 + round((earlier - 1) * since / span)

@@ -2,7 +2,7 @@
 
 Collection only reads and forces no garbage collection. Memory and rates are measured
 before keys are scanned. Keys come from the backend file where possible, which costs
-the server nothing; otherwise from a paced scan with a time budget.
+the server nothing; otherwise from the API, if the store is small.
 """
 
 import re
@@ -20,12 +20,11 @@ from miniet.evidence.endpoint.etcd_reader import capture_etcd
 from miniet.evidence.endpoint.etcd_server import EtcdServer, scrape
 from miniet.evidence.endpoint.go_heap import go_memory, read_profile
 from miniet.evidence.endpoint.health import is_refused_by_learner
-from miniet.evidence.endpoint.key_pages import Budget, KeyReader
 from miniet.evidence.endpoint.pages import Pages
+from miniet.evidence.endpoint.small_scan import COST_BYTES, scan_keys
 from miniet.evidence.errors import ForeignError
 from miniet.evidence.formats.scrapes import parse_scrapes
 from miniet.evidence.formats.status import status_of
-from miniet.evidence.key_sizes import KeyTally
 from miniet.evidence.metrics import Metrics, MetricSample
 from miniet.evidence.model import (
     Context,
@@ -41,15 +40,9 @@ from miniet.evidence.options import Options
 
 FILE_SCAN_BYTES_MAX = 2 << 30
 FILE_SCAN_REVISIONS_MAX = 1_000_000
-API_SCAN_KEYS_MAX = 100_000
-API_SCAN_S = 8.0
 INTERRUPTED = (
     "The member stopped responding while it was read, so this report may be incomplete."
 )
-_PAGE_BYTES = 4 << 20
-"""Values that a page of the scan should make the server load."""
-_PAGE_KEYS_MAX = 128
-_NEAR_LIMIT = 0.9
 _FALLBACK_TIMEOUT_S = 5.0
 _NO_SERVICE = (
     "UNAVAILABLE",
@@ -107,7 +100,7 @@ def _read_member(client: EtcdClient, options: Options) -> Evidence:
                 server, status=client.status(), metrics=Metrics(samples[1])
             )
         heap = read_profile(server.pages) if options.pprof else None
-        capture = capture_etcd(server, go_memory(server.metrics, heap))
+        capture = capture_etcd(server, go_memory(server.metrics, heap), is_bounded=True)
     status = status_of(
         url, MessageToDict(server.status, preserving_proto_field_name=True)
     )
@@ -130,7 +123,7 @@ def _read_member(client: EtcdClient, options: Options) -> Evidence:
     if not options.keys:
         return evidence
     evidence = _with_files(evidence, server, options)
-    return evidence if evidence.keys else _with_key_scan(evidence, server, options)
+    return evidence if evidence.keys else _with_key_scan(evidence, server)
 
 
 def _read_pages(endpoint: Endpoint, options: Options, error: ClientError) -> Evidence:
@@ -217,66 +210,28 @@ def _with_files(evidence: Evidence, server: EtcdServer, options: Options) -> Evi
         counts.backend_in_use_bytes <= FILE_SCAN_BYTES_MAX
         and counts.index_revision_count <= FILE_SCAN_REVISIONS_MAX
     ):
-        evidence = replace(evidence, keys=read_keys(snap / "db", options))
+        evidence = evidence.with_keys(read_keys(snap / "db", options))
     return evidence
 
 
-def _with_key_scan(
-    evidence: Evidence, server: EtcdServer, options: Options
-) -> Evidence:
+def _with_key_scan(evidence: Evidence, server: EtcdServer) -> Evidence:
     """Add key sizes from the API, unless the scan could hurt the server."""
-    capture, counts = evidence.capture, evidence.capture.counts
-    if reason := _reason_not_to_scan(evidence):
-        return evidence.with_notes(f"Keys were not scanned: {reason}.")
-    mean_bytes = max(counts.backend_in_use_bytes // max(counts.key_count, 1), 1)
-    is_known = "compact_revision" not in capture.unseen
-    tally = KeyTally()
-    reader = KeyReader(
-        server.client,
-        tally,
-        release=server.release,
-        compact_revision=counts.compact_revision if is_known else None,
-        on_keys=lambda done: options.on_progress(done, counts.key_count),
-        budget=Budget(
-            seconds=API_SCAN_S,
-            retry_count=0,
-            page_keys_min=min(max(_PAGE_BYTES // mean_bytes, 4), _PAGE_KEYS_MAX // 2),
-            page_keys_max=_PAGE_KEYS_MAX,
-        ),
-    )
     try:
-        reading = reader.read()
+        keys = scan_keys(server, evidence.capture) if _has_room(evidence) else None
     except ClientError as error:
         return evidence.with_notes(f"Keys were not scanned: {error}.")
-    if not reading.is_complete:
+    if keys is None or not keys.is_complete:
         evidence = evidence.with_notes(
-            f"Only the first {reading.key_count:,} of {counts.key_count:,} keys were "
-            "scanned. Run `miniet keys` to scan all keys."
+            f"Keys were {'only partly' if keys else 'not'} scanned, to limit the load "
+            "on the server. For sizes by prefix, run `miniet keys` on a snapshot file "
+            "or on the endpoint."
         )
-    keys = tally.facts(
-        is_complete=reading.is_complete,
-        unseen=reading.unseen,
-        estimated=reading.estimated,
-    )
-    return replace(evidence, keys=keys)
+    return evidence.with_keys(keys)
 
 
-def _reason_not_to_scan(evidence: Evidence) -> str:
-    capture = evidence.capture
-    if "key_count" in capture.unseen:
-        return "the key count is unknown; run `miniet keys` to scan them"
-    if capture.counts.key_count > API_SCAN_KEYS_MAX:
-        return (
-            f"the server has more than {API_SCAN_KEYS_MAX:,} keys; run `miniet keys` "
-            "to scan them"
-        )
+def _has_room(evidence: Evidence) -> bool:
+    """Return False if a scan could take the member to its memory limit."""
     cgroup = evidence.process.cgroup if evidence.process else None
-    used = capture.process.anonymous_bytes if capture.process else None
-    if (
-        used
-        and cgroup
-        and cgroup.limit_bytes
-        and used > _NEAR_LIMIT * cgroup.limit_bytes
-    ):
-        return "the server is close to its memory limit"
-    return ""
+    if cgroup is None or cgroup.limit_bytes is None:
+        return True
+    return (cgroup.anonymous_bytes or 0) + COST_BYTES <= cgroup.limit_bytes

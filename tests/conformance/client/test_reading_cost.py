@@ -1,0 +1,84 @@
+"""What a reading from another host costs a real etcd, on generated stores."""
+
+import random
+import re
+from contextlib import contextmanager
+from itertools import product
+from pathlib import Path
+from urllib.request import urlopen
+
+import pytest
+
+from miniet.client import EtcdClient
+from miniet.evidence import collect
+from miniet.evidence.metrics import Metrics
+from miniet.units import MIB
+from tests.support.binaries import find_binary
+from tests.support.real_etcd import RealEtcd
+
+pytestmark = pytest.mark.etcd
+
+FAST = ("--heartbeat-interval=10", "--election-timeout=100", "--unsafe-no-fsync")
+LAYOUTS = ("first", "last", "adjacent", "rare", "small", "many", "deleted")
+RELEASES = ("3.4", "3.5", "3.6", "3.7")
+IN_CI = {("3.4", "many"), ("3.5", "last"), ("3.6", "first"), ("3.7", "small")}
+
+
+def value_sizes(layout, rng):
+    if layout in ("many", "deleted"):
+        return [1] * 100_000
+    if layout == "small":  # just small enough to be read whole
+        return [rng.randint(1, 1000) for _ in range(9000)]
+    count = rng.choice((20, 60, 300, 3000))
+    sizes = [int(rng.lognormvariate(6, 1)) for _ in range(count)]
+    at = {"first": 0, "last": count}.get(layout, rng.randrange(count))
+    for _ in range(8 if layout == "rare" else 60):
+        place = rng.randrange(count) if layout == "rare" else at
+        sizes.insert(place, rng.randint(900_000, 1_570_000))
+    return sizes
+
+
+@contextmanager
+def filled(folder, release, layout, seed=0):
+    if not (binary := find_binary("etcd", release)):
+        pytest.skip(f"needs etcd {release}")
+    sizes = value_sizes(layout, random.Random(f"{release} {layout} {seed}"))
+    pairs = [(b"/app/%06d" % n, bytes(size)) for n, size in enumerate(sizes)]
+    step = 100 if max(sizes) < 10_000 else 1
+    with RealEtcd(folder / "data", *FAST, binary=binary) as etcd:
+        with EtcdClient(etcd.client_url, timeout_s=60) as client:
+            for at in range(0, len(pairs), step):
+                client.put_together(pairs[at : at + step])
+            if layout == "deleted":
+                client.delete(pairs[200][0], b"\0")
+            client.defragment()  # commits the backend, and unmaps its pages
+        yield etcd
+
+
+def used_bytes(etcd):
+    """Return all allocations so far, even if collected, plus the mapped pages."""
+    status = Path(f"/proc/{etcd.pid}/status").read_text()
+    mapped_kib = sum(map(int, re.findall(r"Rss(?:File|Shmem):\s+(\d+)", status)))
+    with urlopen(f"{etcd.client_url}/metrics") as page:
+        total = Metrics(page.read().decode()).get("go_memstats_alloc_bytes_total")
+    return total + mapped_kib * 1024
+
+
+@pytest.mark.parametrize(
+    ("release", "layout"),
+    [
+        pytest.param(*case, marks=() if case in IN_CI else pytest.mark.slow)
+        for case in product(RELEASES, LAYOUTS)
+    ],
+)
+def test_reading_adds_at_most_32_mib(release, layout, tmp_path):
+    with filled(tmp_path, release, layout) as etcd:
+        used_bytes(etcd)  # the first scrape maps more of the program
+        before = used_bytes(etcd)
+        evidence = collect(etcd.client_url, remote=True, interval_s=0.01)
+        added = used_bytes(etcd) - before
+    assert added <= (32 if evidence.keys else 8) * MIB
+    is_complete = bool(evidence.keys and evidence.keys.is_complete)
+    assert is_complete == (layout == "small")
+    assert is_complete != any("`miniet keys`" in note for note in evidence.notes)
+    assert is_complete != ("48 bytes" in evidence.capture.estimated["index_key_bytes"])
