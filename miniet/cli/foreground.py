@@ -13,6 +13,7 @@ import click
 
 from miniet.cli.signals import recording_signals
 from miniet.system import adopt_orphans, restore_terminal, terminal_settings
+from miniet.units import counted
 
 POLL_S = 0.05
 _GRACE_S = 5.0
@@ -66,6 +67,9 @@ def _supervise(
             click.echo("miniet: press Ctrl-C twice to kill the command", err=True)
             has_explained = True
     received.clear()
+    if not program.is_running() and (left := program.pids()):
+        processes = counted(len(left), "process", "processes")
+        click.echo(f"miniet: ending {processes} that the command left behind", err=True)
     program.send(signal.SIGTERM)
     _wait_while(lambda: program.pids() and signal.SIGINT not in received)
 

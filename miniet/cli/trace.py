@@ -20,6 +20,7 @@ from miniet.cli import INHERITED_VARIABLES, foreground
 from miniet.cli.html_report import html_option, save_report
 from miniet.cli.reading import give_up
 from miniet.cli.signals import exit_on_signals
+from miniet.cli.trace_data import isolated
 from miniet.client.endpoint import DEFAULT_PORT
 from miniet.compiled import INTERPRETED_VARIABLE
 from miniet.embedded.server import Server
@@ -35,6 +36,17 @@ _KEPT_VARIABLES = {
     for name in ("API", "COMMAND_TIMEOUT", "DEBUG", "DIAL_TIMEOUT", "HEX", "WRITE_OUT")
 }
 """etcdctl's variables that select neither a server nor a login."""
+_TLS_VARIABLES = {
+    f"ETCDCTL_{name}"
+    for name in (
+        "CACERT",
+        "CERT",
+        "KEY",
+        "INSECURE_SKIP_TLS_VERIFY",
+        "INSECURE_TRANSPORT",
+    )
+}
+"""These make etcdctl use TLS, so they are kept only if the server does."""
 _DEFAULT_URLS = {
     f"http://{host}:{DEFAULT_PORT}"
     for host in ("localhost", "127.0.0.1", "0.0.0.0", "[::]")
@@ -64,7 +76,8 @@ def command(html_path: Path | None, flags: Sequence[str], program: list[str]) ->
     """Trace a throwaway server's memory while COMMAND runs, or until Ctrl-C.
 
     The server takes the flags of `miniet serve`, and listens on localhost:2379 by
-    default. Without --data-dir, its data is temporary. The exit status is COMMAND's.
+    default. Without --data-dir, its data is temporary; a real etcd's directory is
+    copied first. The exit status is COMMAND's.
 
     \b
     miniet trace --html trace.html -- sh load.sh
@@ -73,7 +86,6 @@ def command(html_path: Path | None, flags: Sequence[str], program: list[str]) ->
         name: value
         for name, value in os.environ.items()
         if name in INHERITED_VARIABLES or not name.startswith("GRPC_")
-        if name in _KEPT_VARIABLES or not name.startswith("ETCDCTL_")
     }
     os.environ[INTERPRETED_VARIABLE] = "1"  # compiled code cannot be traced
     # A script's background jobs start with SIGINT ignored.
@@ -84,10 +96,11 @@ def command(html_path: Path | None, flags: Sequence[str], program: list[str]) ->
         urls = ",".join(config.listen_client_urls)
         with (
             exit_on_signals(),
+            isolated(config, _report, has_program=bool(program)) as config,
             Server(config=config, listen_client_urls=urls, process=True) as etcd,
         ):
-            if _DEFAULT_URLS.isdisjoint(etcd.client_urls):
-                environment["ETCDCTL_ENDPOINTS"] = etcd.url
+            if program:
+                _redirect_etcdctl(environment, etcd)
             trace, status = _trace(etcd, program, environment)
             if not etcd._link().call("had_clients"):
                 _report(f"no client connected to {etcd.url}")
@@ -105,6 +118,22 @@ def command(html_path: Path | None, flags: Sequence[str], program: list[str]) ->
         if html_path:
             save_report(trace._page(), html_path)
     raise SystemExit(status)
+
+
+def _redirect_etcdctl(environment: dict[str, str], etcd: Server) -> None:
+    """Make etcdctl's variables fit the traced server, and report each change."""
+    kept = _KEPT_VARIABLES | (_TLS_VARIABLES if etcd.config.https_urls else set())
+    names = {name for name in environment if name.startswith("ETCDCTL_")}
+    if removed := sorted(names - kept):
+        _report(f"removed {', '.join(removed)} from the command's environment")
+    for name in removed:
+        del environment[name]
+    if _DEFAULT_URLS.isdisjoint(etcd.client_urls):
+        environment["ETCDCTL_ENDPOINTS"] = etcd.url
+        _report(
+            f"set ETCDCTL_ENDPOINTS={etcd.url}; a script that passes --endpoints to "
+            "etcdctl must unset it"
+        )
 
 
 def _trace(

@@ -21,6 +21,7 @@ from miniet.embedded.own_clients import OwnClients
 from miniet.embedded.security import Users
 from miniet.errors import MinietError
 from miniet.server.errors import NotRunningError, StartError
+from miniet.terminal import get_logger
 
 if TYPE_CHECKING:
     from miniet.client import EtcdClient
@@ -220,6 +221,14 @@ class Member(Controls):
                 self.kill()
             raise StartError(f"{self.name} {problem}: {self.last_words()}")
         self._clients.disconnect()
+        self._repeat_conversion_warning()
+
+    def _repeat_conversion_warning(self) -> None:
+        """Show the user a warning that would otherwise stay in the member's log."""
+        if any(self.data_dir.glob("member/snap/db.bbolt*")):
+            for line in self.log_path.read_text(errors="replace").splitlines():
+                if "db.bbolt" in line:
+                    get_logger(__name__).warning("%s: %s", self.name, line)
 
     def stop(self) -> None:
         """Shut the member down gracefully (SIGTERM), if it is running."""

@@ -39,6 +39,8 @@ def take_over(
     storage: MemoryStorage,
     config: Config,
     check_peer_port: Callable[[], None] = lambda: None,
+    *,
+    is_copy: bool = False,
 ) -> None:
     """Convert the backend if it is a bbolt file; else do nothing.
 
@@ -46,6 +48,7 @@ def take_over(
         storage: the log of this directory.
         check_peer_port: raises if the peer port cannot open; called before the
             conversion if the member has peers.
+        is_copy: the directory is a temporary copy, so no warning is needed.
     Raises:
         DataError: miniet cannot start on this directory, or not as this release.
     """
@@ -66,8 +69,9 @@ def take_over(
     kept = import_bolt_file(
         database, {MEMBERS_BUCKET: members}, sync=not config.unsafe_no_fsync
     )
-    logger.info(
-        "converted etcd's database to LMDB path=%s cluster-version=%s bytes=%d "
+    (logger.info if is_copy else logger.warning)(
+        "converted etcd's database to LMDB; etcd can no longer open this directory, so "
+        "restore a snapshot to return to etcd path=%s cluster-version=%s bytes=%d "
         "new-bytes=%d original=%s",
         database,
         version or "unknown",

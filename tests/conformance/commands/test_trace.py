@@ -13,6 +13,9 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.binaries import find_binary
+from tests.support.tls_files import HTTPS, Files
+
 pytestmark = [pytest.mark.traced, pytest.mark.extended]
 
 TRACE = [sys.executable, "-m", "miniet", "trace"]
@@ -23,6 +26,12 @@ from miniet.client import EtcdClient
 EtcdClient(os.environ["ETCDCTL_ENDPOINTS"]).put("key", bytes(1 << 20))
 print(sys.argv[1:], input())
 sys.exit(7)
+"""
+IS_ADVERTISED = """
+import os
+from miniet.client import EtcdClient
+url = os.environ["ETCDCTL_ENDPOINTS"]
+assert EtcdClient(url).members()[0].clientURLs == [url]
 """
 COMPACT = """
 import os
@@ -48,7 +57,7 @@ def tracing(*words, launcher=("setsid",), **options):
     command = [*launcher, *TRACE, FREE_PORT, *words]
     with subprocess.Popen(command, **pipes, **options) as process:
         try:
-            assert "tracing http://127.0.0.1:" in process.stderr.readline()
+            assert any("tracing http://127.0.0.1:" in line for line in process.stderr)
             yield process
         finally:
             process.kill()
@@ -65,12 +74,61 @@ def test_failed_command_keeps_its_input_its_status_and_its_trace():
 
 def test_settings_of_another_etcd_reach_neither_the_server_nor_the_command():
     names = "ETCDCTL_ENDPOINTS ETCDCTL_USER ETCDCTL_DISCOVERY_SRV ETCD_DATA_DIR"
+    names += " ETCDCTL_CACERT"
     inherited = dict.fromkeys(names.split(), "other") | {"ETCDCTL_API": "3"}
     done = trace("--", "env", env=inherited | {"PATH": os.environ["PATH"]})
     seen = dict(re.findall(r"(?m)^((?:ETCDCTL|GRPC|MINIET)_\w+)=(.*)", done.stdout))
     assert f"no client connected to {seen.pop('ETCDCTL_ENDPOINTS')}" in done.stderr
     assert seen == {"ETCDCTL_API": "3"}
     assert os.listdir() == []
+    removed = "ETCDCTL_CACERT, ETCDCTL_DISCOVERY_SRV, ETCDCTL_ENDPOINTS, ETCDCTL_USER"
+    assert f"miniet: removed {removed} from" in done.stderr
+    assert "miniet: set ETCDCTL_ENDPOINTS=http://127.0.0.1:" in done.stderr
+    assert "left behind" not in done.stderr
+
+
+@pytest.mark.etcd
+def test_etcdctl_keeps_its_certificates_for_a_server_with_tls(tmp_path):
+    if not (etcdctl := find_binary("etcdctl", "3.6")):
+        pytest.skip("needs etcdctl 3.6")
+    files = Files(tmp_path / "tls")
+    paths = {"CACERT": files.ca, "CERT": files.client_cert, "KEY": files.client_key}
+    done = trace(
+        f"--listen-client-urls={HTTPS[0]}",
+        f"--cert-file={files.cert}",
+        f"--key-file={files.key}",
+        f"--trusted-ca-file={files.ca}",
+        *("--client-cert-auth", "--", etcdctl, "put", "a", "b"),
+        env={f"ETCDCTL_{name}": path for name, path in paths.items()},
+    )
+    assert done.stdout.startswith("OK\n"), done.stderr
+
+
+def test_leftover_processes_are_counted():
+    done = trace("--", "sh", "-c", "sleep 600 & sleep 600 &")
+    assert "ending 2 processes that the command left behind" in done.stderr
+
+
+def test_config_file_selects_neither_directories_nor_the_advertised_url():
+    Path("etcd.yaml").write_text(
+        "data-dir: data\nwal-dir: wal\nlisten-client-urls: http://127.0.0.1:0\n"
+        "advertise-client-urls: http://127.0.0.1:1\n"
+    )
+    done = trace("--config-file=etcd.yaml", "--", sys.executable, "-c", IS_ADVERTISED)
+    assert (done.returncode, os.listdir()) == (0, ["etcd.yaml"]), done.stderr
+    assert "ignoring --advertise-client-urls" in done.stderr
+
+
+def test_command_does_not_run_if_another_server_has_the_port_on_ipv6():
+    try:
+        taken = socket.create_server(("::1", 0), family=socket.AF_INET6)
+    except OSError:
+        pytest.skip("needs IPv6")
+    with taken:
+        url = f"http://127.0.0.1:{taken.getsockname()[1]}"
+        done = trace(f"--listen-client-urls={url}", "--", "touch", "ran")
+    assert (done.returncode, os.listdir()) == (2, [])
+    assert "cannot listen" in done.stderr
 
 
 @pytest.mark.parametrize(
@@ -80,6 +138,13 @@ def test_settings_of_another_etcd_reach_neither_the_server_nor_the_command():
         (["--html", "missing/t.html"], "cannot write missing/t.html"),
         (["--html="], "the file name is empty"),
         (["--", "no-such-program"], "no-such-program: command not found"),
+        (
+            [
+                "--initial-cluster=default=http://localhost:2380,b=http://127.0.0.1:{port}"
+            ],
+            "would also change the other members",
+        ),
+        (["--version"], "run `miniet --version`"),
         (["sh"], "usage: miniet trace [FLAGS] -- COMMAND"),
     ],
 )
