@@ -18,8 +18,15 @@ from miniet.cli.reading import (
 from miniet.cli.target import choose_endpoint, is_path, progress, read_files
 from miniet.client import Credentials, EtcdClient
 from miniet.errors import MinietError
-from miniet.evidence import read_capture
-from miniet.evidence.endpoint.key_pages import KeyReader, KeyReading
+from miniet.evidence.endpoint.capture import own_capture
+from miniet.evidence.endpoint.etcd_reader import capture_etcd
+from miniet.evidence.endpoint.etcd_server import EtcdServer
+from miniet.evidence.endpoint.key_pages import (
+    LOADED_VALUES_MAX,
+    KeyReader,
+    KeyReading,
+    pair_bytes_max,
+)
 from miniet.evidence.key_sizes import KeyTally
 from miniet.evidence.model import KeyFacts
 from miniet.memory.capture import Capture, Source
@@ -169,10 +176,14 @@ def _fetch(endpoint: str, credentials: Credentials, tally: PrefixTally) -> _Answ
 
 def _ask(endpoint: str, credentials: Credentials, tally: PrefixTally) -> _Answer:
     """Read the keys of a server page by page, and count them."""
-    capture = read_capture(endpoint, credentials=credentials, samples=False)
+    with EtcdClient(endpoint, credentials=credentials) as client:
+        server = EtcdServer.open(client, None)
+        capture = own_capture(client) or capture_etcd(
+            server, None, samples=False, is_bounded=True
+        )
     counts = capture.counts
     is_known = "compact_revision" not in capture.unseen
-    _say(_cost(capture))
+    _say(_cost(capture, pair_bytes_max(server.settings.values)))
     started = time.monotonic()
     with (
         EtcdClient(endpoint, credentials=credentials) as client,
@@ -195,17 +206,21 @@ def _ask(endpoint: str, credentials: Credentials, tally: PrefixTally) -> _Answer
     )
 
 
-def _cost(capture: Capture) -> str:
-    """Say what reading the keys will cost the server."""
+def _cost(capture: Capture, pair_bytes: int) -> str:
+    """Describe the most that the scan can cost the server, and the cheaper way."""
     count = capture.counts.key_count
     keys = "the keys" if "key_count" in capture.unseen else counted(count, "key")
     said = f"Reading {keys} in small pages"
     if count * _KEY_S > 5:
         said += f"; this takes about {duration(count * _KEY_S)}"
-    if release_of(capture.profile).reads_values_for_keys:
-        held = size(capture.counts.backend_in_use_bytes)
-        said += f". The server also reads their values from its backend, up to {held}"
-    return f"{said}."
+    total = capture.counts.backend_in_use_bytes or capture.counts.backend_size_bytes
+    at_once = min(LOADED_VALUES_MAX * pair_bytes, 2 * total)  # decoded and encoded
+    return (
+        f"{said}. At worst, the server holds {size(at_once)} for one request, reads "
+        f"{size(total)} of its backend, and doubles its heap with garbage. If it has "
+        "little memory to spare, run this command on a file from `etcdctl snapshot "
+        "save`, or with --exact."
+    )
 
 
 def _reading_notes(reading: KeyReading, took_s: float) -> Iterator[str]:

@@ -150,8 +150,10 @@ def leases(case: Case) -> Finding | None:
         case.require("lease_count")
         return None
     count, idle = counts.lease_count, 0
-    if case.knows("keyed_lease_count"):
-        idle = count - case.counts.keyed_lease_count
+    has_bound = case.facts.is_exact("lease_count") and case.knows("key_count")
+    if case.knows("keyed_lease_count") or has_bound:
+        idle = count - counts.keyed_lease_count
+    least = "" if case.knows("keyed_lease_count") else "At least "
     is_idle = idle > count / 2
     inspect = case.ctl("lease", "timetolive", "{}", "--keys").stages[0]
     sample = (
@@ -164,7 +166,7 @@ def leases(case: Case) -> Finding | None:
         f"Leases{' without keys' if is_idle else ''} take {usage.amount}",
         evidence=(
             f"The member holds {counted(count, 'lease')}." if count else "",
-            f"{number(idle)} of them have no key." if idle else "",
+            f"{least}{number(idle)} of them have no key." if idle else "",
         ),
         steps=[
             run(sample, precondition="Show the TTL and keys of ten leases:"),

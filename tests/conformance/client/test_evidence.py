@@ -15,7 +15,6 @@ from miniet.cli.group import main
 from miniet.client import ClientError, Credentials, EtcdClient
 from miniet.cluster.ports import free_ports
 from miniet.evidence import Evidence, EvidenceError, collect, collect_members
-from miniet.evidence.endpoint import live
 from miniet.evidence.endpoint.pages import Pages
 from tests.support.binaries import find_binary
 from tests.support.real_etcd import ETCD, RealEtcd
@@ -89,13 +88,6 @@ def test_remote_view_finds_the_hot_key(etcd):
     assert (evidence.process, evidence.wal, evidence.heap) == (None, None, None)
     assert evidence.keys.hottest[0].key == evidence.keys.largest[0].key == HOT
     assert evidence.keys.history_bytes == pytest.approx(40 * 120_000, rel=0.05)
-
-
-def test_scan_stops_at_its_budget(etcd, monkeypatch):
-    monkeypatch.setattr(live, "API_SCAN_S", 0)
-    evidence = collect(etcd.client_url, remote=True, interval_s=0)
-    assert not evidence.keys.is_complete
-    assert "0 of 301 keys" in evidence.notes[0]
 
 
 def test_metrics_port(etcd):

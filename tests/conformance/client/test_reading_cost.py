@@ -8,10 +8,12 @@ from pathlib import Path
 from urllib.request import urlopen
 
 import pytest
+from click.testing import CliRunner
 
+from miniet.cli.group import main
 from miniet.client import EtcdClient
 from miniet.evidence import collect
-from miniet.evidence.metrics import Metrics
+from miniet.evidence.endpoint import key_pages
 from miniet.units import MIB
 from tests.support.binaries import find_binary
 from tests.support.real_etcd import RealEtcd
@@ -27,12 +29,14 @@ IN_CI = {("3.4", "many"), ("3.5", "last"), ("3.6", "first"), ("3.7", "small")}
 def value_sizes(layout, rng):
     if layout in ("many", "deleted"):
         return [1] * 100_000
+    if layout == "few":
+        return [100] * 100
     if layout == "small":  # just small enough to be read whole
         return [rng.randint(1, 1000) for _ in range(9000)]
     count = rng.choice((20, 60, 300, 3000))
     sizes = [int(rng.lognormvariate(6, 1)) for _ in range(count)]
     at = {"first": 0, "last": count}.get(layout, rng.randrange(count))
-    for _ in range(8 if layout == "rare" else 60):
+    for _ in range(8 if layout == "rare" else 80):
         place = rng.randrange(count) if layout == "rare" else at
         sizes.insert(place, rng.randint(900_000, 1_570_000))
     return sizes
@@ -59,9 +63,12 @@ def used_bytes(etcd):
     """Return all allocations so far, even if collected, plus the mapped pages."""
     status = Path(f"/proc/{etcd.pid}/status").read_text()
     mapped_kib = sum(map(int, re.findall(r"Rss(?:File|Shmem):\s+(\d+)", status)))
+    return metric(etcd, "go_memstats_alloc_bytes_total") + mapped_kib * 1024
+
+
+def metric(etcd, name):
     with urlopen(f"{etcd.client_url}/metrics") as page:
-        total = Metrics(page.read().decode()).get("go_memstats_alloc_bytes_total")
-    return total + mapped_kib * 1024
+        return float(re.search(rf"(?m)^{name} (\S+)", page.read().decode())[1])
 
 
 @pytest.mark.parametrize(
@@ -82,3 +89,32 @@ def test_reading_adds_at_most_32_mib(release, layout, tmp_path):
     assert is_complete == (layout == "small")
     assert is_complete != any("`miniet keys`" in note for note in evidence.notes)
     assert is_complete != ("48 bytes" in evidence.capture.estimated["index_key_bytes"])
+
+
+def test_hot_key_is_named_although_its_history_is_large(tmp_path):
+    with filled(tmp_path, "3.6", "few") as etcd:
+        with EtcdClient(etcd.client_url) as client:
+            for _ in range(20):
+                client.put("/a/hot", bytes(MIB))
+            client.defragment()
+        keys = collect(etcd.client_url, remote=True, interval_s=0).keys
+    assert keys.is_complete
+    assert (keys.hottest[0].key, keys.hottest[0].old_revision_count) == ("/a/hot", 19)
+
+
+def test_keys_command_stays_within_the_worst_case_that_it_states(tmp_path, monkeypatch):
+    added, send = [], EtcdClient.range
+
+    def measured(*arguments, **options):
+        before = metric(etcd, "go_memstats_alloc_bytes_total")
+        response = send(*arguments, **options)
+        added.append(metric(etcd, "go_memstats_alloc_bytes_total") - before)
+        return response
+
+    monkeypatch.setattr(key_pages, "QUICK_S", 60)  # pages grow as on an idle machine
+    with filled(tmp_path, "3.6", "first") as etcd:
+        monkeypatch.setattr(EtcdClient, "range", measured)
+        result = CliRunner().invoke(main, ["keys", etcd.client_url])
+    assert "holds 48.0 MiB for one request" in result.stderr
+    assert "snapshot save" in result.stderr
+    assert 16 * MIB < max(added) <= 48 * MIB

@@ -54,7 +54,7 @@ def check(counts: Counts, *, rel: float) -> None:
     expected = LARGE_PUTS * LARGE_BYTES + 1_000 * 30
     assert counts.raft_payload_bytes == pytest.approx(expected, rel=rel)
     assert counts.raft_entry_count == pytest.approx(314, abs=8)
-    assert counts.index_key_bytes == 24 * 1_000
+    assert counts.index_key_bytes == 48 * 1_000  # assumed
 
 
 def test_counts_are_those_of_the_load(etcd: RealEtcd) -> None:

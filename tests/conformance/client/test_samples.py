@@ -1,12 +1,11 @@
-"""Lengths of keys and keys of leases, estimated from a few."""
+"""The keys of leases, estimated from a few leases."""
 
 import pytest
 
 from miniet.client import EtcdClient
 from miniet.evidence import collect
 from miniet.evidence.endpoint import etcd_counts
-from miniet.evidence.endpoint.samples import lease_keys, mean_key_bytes
-from miniet.evidence.model import Cgroup
+from miniet.evidence.endpoint.samples import lease_keys
 from tests.support.binaries import find_binary
 from tests.support.real_etcd import RealEtcd
 
@@ -14,16 +13,6 @@ from tests.support.real_etcd import RealEtcd
 @pytest.fixture
 def client(endpoint: str) -> EtcdClient:
     return EtcdClient(endpoint)
-
-
-def test_groups_of_keys_count_by_their_size(client: EtcdClient) -> None:
-    with client:
-        client.put_together((b"a/%02d" % n, b"") for n in range(100))
-        client.put_together((b"b/%046d" % n, b"") for n in range(50))
-        client.put_together((b"c/%098d" % n, b"") for n in range(50))
-        assert mean_key_bytes(client, 200, 10) == (100 * 4 + 50 * 48 + 50 * 100) / 200
-        client.delete(b"\0", b"\0")
-        assert mean_key_bytes(client, 0, 0) is None
 
 
 def test_some_leases_stand_for_all(client: EtcdClient) -> None:
@@ -39,17 +28,19 @@ def test_some_leases_stand_for_all(client: EtcdClient) -> None:
 
 
 @pytest.mark.etcd
-@pytest.mark.parametrize(("room_mib", "is_sampled"), [(10, False), (100, True)])
-def test_old_etcd_near_its_limit_is_not_sampled(
-    room_mib, is_sampled, tmp_path, monkeypatch
-):
-    if not (binary := find_binary("etcd", "3.4")):
-        pytest.skip("needs etcd 3.4")
-    cgroup = Cgroup(version=2, path="/", limit_bytes=room_mib << 20, anonymous_bytes=0)
-    monkeypatch.setattr(etcd_counts, "read_cgroup", lambda pid: cgroup)
+def test_many_leases_or_keys_are_not_listed(tmp_path, monkeypatch):
+    if not (binary := find_binary("etcd", "3.6")):
+        pytest.skip("needs etcd 3.6")
+    monkeypatch.setattr(etcd_counts, "_LISTED_MAX", 10)
     with RealEtcd(tmp_path / "data", "--unsafe-no-fsync", binary=binary) as etcd:
         with EtcdClient(etcd.client_url) as client:
-            for batch in range(200):
-                client.put_together((b"%d/%d" % (n, batch), b"") for n in range(100))
-        capture = collect(etcd.client_url, interval_s=0).capture
-    assert ("index_key_bytes" in capture.estimated) == is_sampled
+            lease, *_ = client.grant_all(3600, [0] * 20)
+            client.put_all(((b"%d" % n, b"") for n in range(20)), lease=lease)
+            client.defragment()  # commits the backend
+        for remote in (False, True, True):
+            evidence = collect(etcd.client_url, remote=remote, interval_s=0)
+            assert evidence.capture.counts.lease_count == 20
+            assert ("lease_count" in evidence.capture.estimated) == remote
+    calls = evidence.metrics[-1].by_label("grpc_server_started_total", "grpc_method")
+    assert calls["LeaseGrant"] == 20
+    assert not any(map(calls.get, ("LeaseLeases", "LeaseTimeToLive")))
