@@ -154,10 +154,10 @@ class MemoryLimit:
     """The need under load once the raft log has its full length, if later entries have
     the size of the present ones. `limit_bytes` includes it only if it is based on
     measurements. None if the log has had its full length already."""
-    paging_saved_bytes: int
-    """How much lower the limit is if clients read their lists in pages, not at once."""
-    compacting_saved_bytes: int
-    """How much lower the limit is if history is compacted before a defragmentation."""
+    paging_saved_bytes: int = 0
+    """Always 0: what pagination saves depends on the clients' pages."""
+    compacting_saved_bytes: int = 0
+    """Always 0: a defragmentation may begin before a compaction has finished."""
     savings: tuple[Saving, ...] = ()
     unknown: tuple[str, ...] = ()
     """Components that are not known: the limit is a lower bound."""
@@ -229,13 +229,6 @@ def memory_limit(
     needs = tuple(member.needs(listing_clients))
     peak = max(need.live_bytes for need in needs)
     limit, go_limit = member.limits(peak)
-
-    def saved_with(situation: Situation, live_bytes: int) -> int:
-        """Return how much lower the limit is if `situation` needs only `live_bytes`."""
-        rest = [need.live_bytes for need in needs if need.situation is not situation]
-        return limit - member.limits(min(peak, max(live_bytes, *rest)))[0]
-
-    live_batch_bytes = min(observed.batch_bytes, observed.data_bytes) if observed else 0
     return MemoryLimit(
         profile=profile.name,
         needs=needs,
@@ -244,11 +237,6 @@ def memory_limit(
         without_go_limit_bytes=max(limit, member.limit_without_go_limit(peak)),
         file_bytes=counts.backend_size_bytes,
         longest_log=member.longest_log(),
-        paging_saved_bytes=saved_with(Situation.LISTING, 0),
-        compacting_saved_bytes=saved_with(
-            Situation.DEFRAGMENTATION,
-            member.defragmentation(counts.key_count, live_batch_bytes),
-        ),
         savings=tuple(_savings(member, listing_clients, peak)),
         unknown=unknown,
         terms=member.terms(peak),

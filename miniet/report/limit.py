@@ -6,7 +6,7 @@ from dataclasses import replace
 from miniet.doctor.limit import limit_text
 from miniet.memory.components import GoComponent
 from miniet.predict import MemoryLimit
-from miniet.predict.limit import CACHE_BYTES, Saving, Situation, Term
+from miniet.predict.limit import CACHE_BYTES, STEP_BYTES, Saving, Situation, Term
 from miniet.predict.raft_log import SNAPSHOT_COUNT
 from miniet.releases import release_of
 from miniet.report.document import Block, Command, Document, Paragraph
@@ -264,17 +264,17 @@ def _name(situation: Situation, listing_clients: int) -> str:
 
 
 def _remarks(limit: MemoryLimit) -> Iterator[str]:
-    comma = "," if limit.go_limit_bytes else ""
-    if limit.compacting_saved_bytes:
+    is_notable = limit.terms.get(Term.OPERATION, 0) >= STEP_BYTES
+    if is_notable and limit.largest.situation is Situation.DEFRAGMENTATION:
         yield (
-            f"The limit can be {_lowered(limit, limit.compacting_saved_bytes)}{comma} "
-            "if you always compact before you defragment."
+            "A defragmentation also copies any history, so first run `etcdctl compact "
+            "--physical`. Without that flag, etcdctl returns before the history is "
+            "deleted."
         )
-    if limit.paging_saved_bytes:
+    if is_notable and limit.largest.situation is Situation.LISTING:
         streams = release_of(limit.profile).streams_ranges
         yield (
-            f"The limit can be {_lowered(limit, limit.paging_saved_bytes)}{comma} if "
-            "clients paginate lists (a few hundred keys per "
+            "The member needs less if clients paginate lists (a few MiB per "
             f"page){STREAMED if streams else ''}."
         )
     for saving in limit.savings:

@@ -121,6 +121,5 @@ def test_history_makes_a_defragmentation_dear() -> None:
     load = Workload(puts=1_000, value_size=MIB)
     dear, cheap = (limit_after(replace(load, compact=done)) for done in (False, True))
     assert dear.largest.situation is Situation.DEFRAGMENTATION
-    saved = dear.limit_bytes - dear.compacting_saved_bytes
-    assert saved == pytest.approx(cheap.limit_bytes, rel=0.02)
-    assert cheap.compacting_saved_bytes == 0
+    assert dear.limit_bytes > 2 * cheap.limit_bytes
+    assert dear.compacting_saved_bytes == dear.paging_saved_bytes == 0

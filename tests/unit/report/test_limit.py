@@ -55,7 +55,7 @@ def test_flags_that_make_it_smaller_have_the_names_of_the_release() -> None:
 
 
 def test_pages_are_advised_where_lists_decide() -> None:
-    assert "keys per page) or use RangeStream." in words("3.7", listing_clients=9)
+    assert "per page) or use RangeStream." in words("3.7", listing_clients=9)
     assert "keys per page)." in words("3.6", listing_clients=9)
     assert "keys per page" not in words("3.6", listing_clients=0)
 
@@ -78,8 +78,8 @@ def test_smaller_limits_are_exact_and_come_with_their_gomemlimit() -> None:
         f"with GOMEMLIMIT={shorter.go_limit_bytes // MIB}MiB."
     ) in words("3.5.13")
 
-    paged = memory_limit(LOADED, profile_of("3.6"), listing_clients=0)
-    assert (
-        f"The limit can be {paged.limit_bytes // MIB} MiB, "
-        f"with GOMEMLIMIT={paged.go_limit_bytes // MIB}MiB, if clients paginate"
-    ) in words("3.6", listing_clients=9)
+
+def test_hint_to_paginate_names_no_lower_limit() -> None:
+    text = words("3.6", listing_clients=9)
+    assert "needs less if clients paginate" in text
+    assert "The limit can be" not in text
