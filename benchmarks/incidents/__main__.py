@@ -26,6 +26,7 @@ from .generate import RUN_ERRORS, TRUTH_FILE, generate
 from .plan import MIB, RELEASES, plan_incident
 from .score import (
     KINDS,
+    LIMIT_FACTOR,
     PROMISE_FACTOR,
     RECORDED_SEEDS,
     Claim,
@@ -224,7 +225,10 @@ def _check_advice(seeds: Sequence[int], options: argparse.Namespace) -> bool:
     print(f"Survived under the advised limits: {survived}")
     alarmed = Rate.of((bool(each.new_problems) for each in results.values()), at_most=0)
     print(f"New problems after an advised restart: {alarmed}")
-    return kept.is_met and survived.is_met and alarmed.is_met
+    trials = [trial for each in results.values() for trial in each.trials]
+    excessive = Rate.of((trial.is_excessive for trial in trials), at_most=0)
+    print(f"Limits above {LIMIT_FACTOR}x the highest RSS: {excessive}")
+    return all(rate.is_met for rate in (kept, survived, alarmed, excessive))
 
 
 def main() -> bool:

@@ -30,7 +30,6 @@ ADVICE_FILE = "advice.json"
 _ENDED_BY_RESTART = ("watch-leak", "connection-leak", "watch-backlog")
 _FIRST_REQUESTS = 30
 """What a member has served when it is diagnosed right after a restart."""
-_RESTART = re.compile(r"Restart (the server|one member)")
 _RAISE = re.compile(r"(?i)raise the memory limit")
 _LIMIT = re.compile(r"limit(?::| to)\D*(\d+) MiB(?:, with GOMEMLIMIT=(\w+))?")
 _TIGHT_SHARES = (0.65, 0.9)
@@ -69,7 +68,7 @@ def follow_advice(seed: int, folder: Path) -> str:
         incident.stop()
         if limit := after.lowest_limit():
             trial = _try_limit(incident, limit, operator.fixed)
-            trials.append(replace(trial, restart="advised"))
+            trials.append(replace(trial, restart="advised", demanded=after.demanded))
     trials += _after_plain_restart(plan, folder)
     problems = list(after.new_problems(before.kinds, has_worked=result.is_promise_kept))
     result = replace(result, trials=trials, new_problems=problems)
@@ -100,7 +99,14 @@ def _under_tight_limit(plan: Plan, folder: Path) -> Trial:
 
         failure = _failure(stages(), member.cgroup.is_oom_killed)
     *earlier, limit = operator.limits
-    return Trial(limit, bool(operator.fixed), failure, earlier=earlier)
+    return Trial(
+        limit,
+        bool(operator.fixed),
+        failure,
+        earlier=earlier,
+        demanded=visits.demanded,
+        peak=member.peak_bytes,
+    )
 
 
 def _after_plain_restart(plan: Plan, folder: Path) -> list[Trial]:
@@ -118,7 +124,9 @@ def _after_plain_restart(plan: Plan, folder: Path) -> list[Trial]:
         incident.stop()
         limit = visits.lowest_limit()
         trials = [_try_limit(incident, limit, {})] if limit else []
-    return [replace(trial, restart="plain") for trial in trials]
+    return [
+        replace(trial, restart="plain", demanded=visits.demanded) for trial in trials
+    ]
 
 
 class _Operator:
@@ -189,7 +197,7 @@ class _Operator:
                 self._restart()
             elif step.how is not How.BY_HAND:
                 self._paste(step.text)
-            elif _RESTART.match(step.text):
+            elif step.restarts:
                 self._restart()
             elif planted and planted not in self.fixed:
                 fix_client(incident, planted)
@@ -252,7 +260,9 @@ def _try_limit(
     with memory_limit(incident.member, advised.limit_bytes) as is_oom_killed:
         failure = _failure(stages(), is_oom_killed)
     incident.client.disconnect()
-    return Trial(advised.limit_bytes, bool(fixed), failure)
+    return Trial(
+        advised.limit_bytes, bool(fixed), failure, peak=incident.member.peak_bytes
+    )
 
 
 def _ordinary_day(incident: Incident, fixed: Mapping[Planted, str]) -> Iterator[str]:

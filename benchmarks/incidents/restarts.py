@@ -7,6 +7,7 @@ import miniet
 from miniet.doctor.diagnosis import Diagnosis
 from miniet.doctor.finding import Finding, How
 from miniet.predict import MemoryLimit
+from miniet.report.doctor_page import one_limit
 
 from .incident import Incident
 from .views import credentials_for, load_evidence, save_evidence
@@ -21,15 +22,19 @@ class Visits:
     def __init__(self, incident: Incident, folder: Path) -> None:
         self._incident, self._folder = incident, folder
         self.reports: dict[str, Diagnosis] = {}
+        self.demanded = 0
+        """The highest limit that any report has printed."""
 
     def diagnose(self, moment: str) -> None:
         """Save the evidence in a folder named `moment`, and diagnose each view."""
         save_evidence(self._incident, self._folder / moment, _VIEWS)
         for view in _VIEWS:
-            self.reports[f"{moment}, {view}"] = miniet.diagnose(
-                load_evidence(self._folder / moment, view),
-                credentials=credentials_for(self._incident),
+            evidence = load_evidence(self._folder / moment, view)
+            report = miniet.diagnose(
+                evidence, credentials=credentials_for(self._incident)
             )
+            self.reports[f"{moment}, {view}"] = report
+            self.demanded = max(self.demanded, one_limit(evidence.capture, report)[0])
 
     @property
     def kinds(self) -> set[str]:

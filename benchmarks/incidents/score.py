@@ -35,6 +35,8 @@ UNDECIDED = {"unexplained", "freed-heap", "no-evidence"}
 RANKED_FIRST_PERCENT = {"host": 95, "files": 90, "scrape-and-log": 85, "remote": 80}
 WRONG_PERCENT = 2
 PROMISE_FACTOR = 1.5
+LIMIT_FACTOR = 3
+"""An advised limit may be this many times the highest RSS."""
 MEASURED_SHARE, MEASURED_BYTES = 0.15, 8 * MIB
 """A size that the report calls measured is wrong if its error exceeds both."""
 RECORDED_SEEDS = (*range(2000, 2015), *range(2016, 2041))
@@ -146,12 +148,23 @@ class Trial:
     """`plain` or `advised` if the limit is from a report after such a restart."""
     earlier: Sequence[int] = ()
     """The tight limit at the diagnosis, and those that the steps have set."""
+    demanded: int = 0
+    """The highest limit that the report printed; `limit` may be its worst case."""
+    peak: int = 0
+    """The member's highest RSS, before and during the trial."""
+
+    @property
+    def is_excessive(self) -> bool:
+        """The report demanded far more than the member ever used."""
+        return self.demanded > LIMIT_FACTOR * self.peak
 
     def __str__(self) -> str:
         load = "fixed clients" if self.has_fixed_clients else "same load"
         load += f", after the {self.restart} restart" * bool(self.restart)
         limits = " > ".join(str(each // MIB) for each in (*self.earlier, self.limit))
-        return f"{limits} MiB, {load}: {self.failure or 'survived'}"
+        use = f"peak {self.peak // MIB} MiB"
+        use += f", but {self.demanded // MIB} MiB DEMANDED" * self.is_excessive
+        return f"{limits} MiB, {load}: {self.failure or 'survived'}, {use}"
 
 
 @dataclass(frozen=True)

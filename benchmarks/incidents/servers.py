@@ -61,6 +61,8 @@ class Member:
         self.log = folder / f"{name}.log"
         self.environment: dict[str, str] = {}
         self.cgroup: Cgroup | None = None
+        self.peak_bytes = 0
+        """The highest RSS of the processes that were stopped or killed."""
         self.command = [
             binary,
             f"--name={name}",
@@ -90,13 +92,19 @@ class Member:
 
     def stop(self) -> None:
         """Shut down cleanly: without fsync, a kill can lose the end of the WAL."""
+        self._note_peak()
         self.process.terminate()
         self.process.wait(TIMEOUT_S)
 
     def kill(self) -> None:
         """End the process immediately."""
+        self._note_peak()
         self.process.kill()
         self.process.wait()
+
+    def _note_peak(self) -> None:
+        if self.process.poll() is None:
+            self.peak_bytes = max(self.peak_bytes, self.status_bytes("VmHWM"))
 
     def get(self, path: str) -> bytes:
         """Fetch a page from the client port."""

@@ -17,7 +17,6 @@ _FILE_VIEWS = {
     "scrape-and-log": (_SCRAPE, _LOG),
     "scrape": (_SCRAPE,),
 }
-# In the order of collection: the remote view's key scan disturbs the server most.
 _LIVE_VIEWS = {
     "host": {},
     "host-no-pprof": {"pprof": False},

@@ -25,6 +25,7 @@ from miniet.doctor.period import Period
 from miniet.doctor.period_findings import over_time
 from miniet.doctor.raft_findings import raft_log
 from miniet.doctor.release_findings import release_leak
+from miniet.doctor.retention import growth_note
 from miniet.doctor.thresholds import LARGE_VALUE_BYTES, POSSIBLE_WEIGHT
 from miniet.doctor.timeline import Timeline
 from miniet.evidence.model import Distribution, Evidence
@@ -196,6 +197,8 @@ def diagnose(
         background += key_notes
     notes = [*_context(case, findings), *background, *key_notes]
     notes = [*dict.fromkeys(notes), *period.notes(), *evidence.notes]
+    if growth := growth_note(case, findings):
+        notes.insert(0, growth)
     if reason := advice.withheld:
         notes.insert(0, withheld_note(reason))
     return Diagnosis(

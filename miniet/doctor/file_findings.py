@@ -87,4 +87,5 @@ def _recover(case: Case) -> list[Step]:
     health = case.capture.health
     is_alone = health is not None and len(health.voters) == 1
     ways = [_RESTORE] if is_alone else [_REJOIN, _RESTORE]
-    return [by_hand(text) for text in (confirm, _SET_ASIDE, *ways, "Start the server.")]
+    start = by_hand("Start the server.", restarts=True)
+    return [*map(by_hand, (confirm, _SET_ASIDE, *ways)), start]

@@ -57,6 +57,13 @@ class Step:
     side_effect: str = ""
     place: str = ""
     """For a setting, the sentence that introduces it: `In /etc/etcd.yaml, set:`."""
+    restarts: bool = False
+    """Whether a member starts, and so reads its WAL. New settings imply that."""
+    defragments: bool = False
+
+    def __post_init__(self) -> None:
+        if self.how is How.START_WITH:
+            object.__setattr__(self, "restarts", True)
 
 
 def run(
@@ -76,9 +83,11 @@ def run_at_server(command: ShellCommand | str, **details: str) -> Step:
     return replace(run(command, **details), how=How.RUN_AT_SERVER)
 
 
-def by_hand(sentence: str) -> Step:
+def by_hand(
+    sentence: str, *, restarts: bool = False, defragments: bool = False
+) -> Step:
     """Return a step that the reader does by hand."""
-    return Step(How.BY_HAND, sentence)
+    return Step(How.BY_HAND, sentence, restarts=restarts, defragments=defragments)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

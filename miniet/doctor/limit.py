@@ -3,8 +3,8 @@
 Both cover a restart, a defragmentation and, in a cluster, a snapshot send, and neither
 is below the observed peak or an OOM kill. The worst case adds a raft log full of the
 newest writes, and clients that list all keys. The advised limit also covers the
-advised steps. The limit after the fixes is a prediction: it can raise the advised
-limit, but never lowers it.
+advised steps, but extends no write rate into the future. Only the predicted limit after
+the fixes does that.
 """
 
 from collections.abc import Mapping, Sequence
@@ -33,7 +33,11 @@ from miniet.doctor.raft_findings import (
     knows_entry_bytes,
     mean_entry_bytes,
 )
-from miniet.doctor.retention import HOUR_S, kept_s, retained_batch_bytes, retention_s
+from miniet.doctor.retention import (
+    advised_retention_s,
+    kept_s,
+    retained_batch_bytes,
+)
 from miniet.doctor.setting_forms import can_configure
 from miniet.doctor.step_memory import steps_bytes, with_precondition
 from miniet.doctor.thresholds import LIMIT_SHARE, RECENT_S
@@ -149,7 +153,8 @@ class Sizing:
 
     def after_remedies(self) -> ReducedLimit | None:
         """Return `predicted` if there are fixes, and nothing that it has to omit."""
-        case, fixed, limit = self.case, self._fixed(), self.predicted()
+        case, fixed = self.case, self._fixed()
+        limit = self.predicted(advised_retention_s(case, self.findings))
         hides_ranges = Part.RANGES not in fixed and not case.ledger.spike
         if case.facts.has_large_reads and hides_ranges:
             return None  # their peak is hidden in the heap that the fixes would free
@@ -158,17 +163,17 @@ class Sizing:
         return ReducedLimit(limit.limit_bytes, limit.go_limit_bytes, [*fixed.values()])
 
     def later_bytes(self) -> int:
-        """Return the limit once the fixes or a new retention apply; 0 without them."""
-        retention, uptime_s = retention_s(self.case), self.case.facts.uptime_s
-        is_filling = retention and 0 < uptime_s < kept_s(self.case, retention)
-        return self.predicted().limit_bytes if is_filling or self._fixed() else 0
+        """Return the limit once the fixes apply to the writes so far; else 0."""
+        case, retention = self.case, advised_retention_s(self.case, self.findings)
+        has_filled = retention and case.facts.uptime_s >= kept_s(case, retention)
+        if not self._fixed():
+            return 0
+        return self.predicted(retention if has_filled else None).limit_bytes
 
-    def predicted(self) -> MemoryLimit:
-        """Return the worst case after the fixes, with the retained history."""
+    def predicted(self, retention: float | None) -> MemoryLimit:
+        """Return the worst case after the fixes; None keeps the present history."""
         case, facts, ledger = self.case, self.case.facts, self.case.ledger
-        fixed, retention = self._fixed(), retention_s(case)
-        if any("retention" in each.command.lower() for each in self.findings):
-            retention = max(retention or 0, HOUR_S)
+        fixed = self._fixed()
         length = facts.log_length.with_flags(self._flags_of_findings())
         capture, observed = self._capture(length), self._measurements()
         if Part.MAPPED_FILE in fixed and retention:

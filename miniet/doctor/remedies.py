@@ -15,7 +15,7 @@ import time
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 
-from miniet.commands import command
+from miniet.commands import Etcdctl, command
 from miniet.doctor.case import Case
 from miniet.doctor.finding import How, Step, by_hand, run, run_at_server
 from miniet.doctor.setting_forms import Settings, setting_steps
@@ -151,7 +151,7 @@ def start_with(case: Case, *changes: Change | None) -> list[Step]:
                 "Start all stopped members with these changes. Only then restart the "
                 f"running members with them. {order}"
             )
-    return [*steps, by_hand(start)]
+    return [*steps, by_hand(start, restarts=True)]
 
 
 def defragment(case: Case) -> list[Step]:
@@ -162,15 +162,14 @@ def defragment(case: Case) -> list[Step]:
     if files.damages:
         return [by_hand("Do not defragment damaged files; recover the member first.")]
     tool = "etcdctl" if case.release.minor < 5 else "etcdutl"
-    return [
-        run_at_server(
-            command(tool, "defrag", f"--data-dir={files.data_dir}"),
-            precondition=(
-                "Keep the member stopped, and run this command as the owner of the "
-                "data directory."
-            ),
-        )
-    ]
+    step = run_at_server(
+        command(tool, "defrag", f"--data-dir={files.data_dir}"),
+        precondition=(
+            "Keep the member stopped, and run this command as the owner of the data "
+            "directory."
+        ),
+    )
+    return [replace(step, defragments=True)]
 
 
 def make_room(case: Case) -> list[Step]:
@@ -204,7 +203,8 @@ def change_settings(case: Case, settings: Settings) -> list[Step]:
 
 def restart(case: Case) -> list[Step]:
     """Restart the members with unchanged settings."""
-    return _backup_first(case, [by_hand(_restart_order(case) or "Restart the server.")])
+    text = _restart_order(case) or "Restart the server."
+    return _backup_first(case, [by_hand(text, restarts=True)])
 
 
 def _backup_first(case: Case, steps: Sequence[Step]) -> list[Step]:
@@ -300,20 +300,23 @@ def defragment_online(case: Case) -> list[Step]:
         "A member blocks requests while it is defragmented, and needs disk space for "
         "a second copy of its data."
     )
-    words = ("defrag", timeout_flag(case))
+
+    def step(ctl: Etcdctl, member: str = "") -> Step:
+        words = ctl("defrag", timeout_flag(case))
+        return replace(run(words, member=member, side_effect=effect), defragments=True)
+
     voters, check = _voters(case), _no_backup(case)
     endpoints = [endpoint_of(case, member) for member in voters]
     if _is_alone(case):
-        steps = [run(case.ctl(*words), side_effect=effect)]
+        steps = [step(case.ctl)]
     elif voters and all(endpoints):
         steps = []
         for member, endpoint in zip(voters, endpoints, strict=True):
-            ctl = case.ctl.at(endpoint)
-            steps.append(run(ctl(*words), member=member.label, side_effect=effect))
+            steps.append(step(case.ctl.at(endpoint), member.label))
             if member is not voters[-1]:
                 steps.append(_caught_up(case, member))
     else:
-        steps = [run(case.ctl(*words), side_effect=effect)]
+        steps = [step(case.ctl)]
         check += (
             " Run this command with each member's endpoint, one at a time, "
             f"{_leader_last(case)}. Each time, first wait until {ALL_SERVE}."

@@ -1,13 +1,17 @@
 """The history that periodic compaction retains."""
 
+from collections.abc import Sequence
 from contextlib import suppress
 
 from miniet.doctor.case import Case
+from miniet.doctor.finding import Finding
+from miniet.doctor.thresholds import WASTE_BYTES_MIN
 from miniet.memory.go_numbers import go_integer
 from miniet.predict.calibration import BATCH_OPERATIONS
 from miniet.predict.planned_member import pair_bytes
 from miniet.quantities import parse_seconds
 from miniet.releases import QUOTA_BYTES
+from miniet.units import duration, rough_size, size
 
 HOUR_S = 3600
 APISERVER_INTERVAL_S = 300
@@ -24,6 +28,14 @@ def retention_s(case: Case) -> float | None:
     return None
 
 
+def advised_retention_s(case: Case, findings: Sequence[Finding]) -> float | None:
+    """Return the retention once the findings' steps are done."""
+    retention = retention_s(case)
+    if any("retention" in each.command.lower() for each in findings):
+        return max(retention or 0, HOUR_S)
+    return retention
+
+
 def kept_s(case: Case, retention: float) -> float:
     """Return the age of the oldest revision right before a compaction."""
     # Compaction runs once per retention period; etcd's runs at least hourly.
@@ -37,9 +49,46 @@ def retained_batch_bytes(case: Case, retention: float) -> int:
     This takes the mean rate since startup, because the load may have paused.
     """
     facts = case.facts
-    periods = kept_s(case, retention) / facts.uptime_s if facts.uptime_s else 1
-    old = min(periods * facts.counts.put_total, BATCH_OPERATIONS)
+    old = min(_retained_puts(case, retention), BATCH_OPERATIONS)
     live = facts.live_batch_bytes(BATCH_OPERATIONS - old)
     pages = live + round(old * pair_bytes(facts.mean_put_bytes))
-    quota = go_integer(facts.setting("quota-backend-bytes")) or QUOTA_BYTES
+    quota = _quota_bytes(case)
     return min(pages, quota) if quota > 0 else pages
+
+
+def growth_note(case: Case, findings: Sequence[Finding]) -> str:
+    """Describe history that is still to come, which no advised limit covers."""
+    facts, retention = case.facts, advised_retention_s(case, findings)
+    if not (retention and facts.uptime_s):
+        return ""
+    # Only a put that replaces a value adds to the history.
+    rewrites = max(
+        facts.counts.put_total - facts.counts.key_count, facts.old_revision_count
+    )
+    share = min(1, rewrites / max(1, facts.counts.put_total))
+    history = share * _retained_puts(case, retention) * pair_bytes(facts.mean_put_bytes)
+    if history < 2 * facts.history_bytes + WASTE_BYTES_MIN:
+        return ""
+    period, quota = duration(kept_s(case, retention)), _quota_bytes(case)
+    start = "If writes continue at their mean rate since startup, history"
+    if 0 < quota <= facts.live_data_bytes + history:
+        return (
+            f"{start} fills the quota of {size(quota)} within the {period} that "
+            "compaction retains. In that case, write less or compact sooner."
+        )
+    if facts.uptime_s >= kept_s(case, retention):
+        return ""
+    return (
+        f"{start} grows to about {rough_size(history)} in {period}. A defragmentation "
+        "then needs more memory, so diagnose again before one."
+    )
+
+
+def _retained_puts(case: Case, retention: float) -> float:
+    uptime_s = case.facts.uptime_s
+    periods = kept_s(case, retention) / uptime_s if uptime_s else 1
+    return periods * case.facts.counts.put_total
+
+
+def _quota_bytes(case: Case) -> int:
+    return go_integer(case.facts.setting("quota-backend-bytes")) or QUOTA_BYTES

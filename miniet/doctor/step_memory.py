@@ -4,18 +4,15 @@ They run before any fix has taken effect: on the present WAL, and under the pres
 GOMEMLIMIT. So they can need more than the member has ever used.
 """
 
-import re
 from collections.abc import Sequence
 from dataclasses import replace
 
 from miniet.doctor.facts import DEFAULT_HEAP_FACTOR, Facts
-from miniet.doctor.finding import Finding, How
+from miniet.doctor.finding import Finding
 from miniet.predict.limit import DEFRAGMENTED_COPIES, MemoryLimit, Situation, Term
 
 _TOMBSTONE_BYTES = 128
 """A deleted key's new arrays of two generations and two revisions, until compaction."""
-_RESTART = re.compile(r"(?:Res|S)tart (?:the server|one member|all stopped)")
-_DEFRAGMENT = re.compile(r"\bdefrag(?:ment)?\b")
 
 
 def steps_bytes(facts: Facts, findings: Sequence[Finding], load: MemoryLimit) -> int:
@@ -59,10 +56,8 @@ def with_precondition(findings: Sequence[Finding], sentence: str) -> list[Findin
 
 
 def _restarts(finding: Finding) -> bool:
-    return any(
-        s.how is How.START_WITH or _RESTART.search(s.text) for s in finding.steps
-    )
+    return any(step.restarts for step in finding.steps)
 
 
 def _defragments(finding: Finding) -> bool:
-    return any(_DEFRAGMENT.search(step.text) for step in finding.steps)
+    return any(step.defragments for step in finding.steps)

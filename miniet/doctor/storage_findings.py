@@ -185,7 +185,8 @@ def many_keys(case: Case) -> Finding | None:
             by_hand(
                 "Delete the keys that are no longer needed, at most 1,000 in each "
                 "request, because a delete loads its whole range. Then compact and "
-                "defragment. If all keys are needed, provide this memory."
+                "defragment. If all keys are needed, provide this memory.",
+                defragments=True,
             ),
         ],
         condition="if all keys are deleted",
@@ -317,8 +318,9 @@ def _resident_part(case: Case, file_bytes: int) -> str:
 
 
 def _live_index_bytes(case: Case) -> int:
-    counts = case.facts.counts
-    return _KEY_BYTES * counts.key_count + counts.index_key_bytes
+    # Through `case.counts`, the finding states an assumed key length.
+    counts = case.counts if case.knows("index_key_bytes") else case.facts.counts
+    return _KEY_BYTES * case.facts.counts.key_count + counts.index_key_bytes
 
 
 def _drop_history(case: Case) -> list[Step]:
@@ -327,7 +329,8 @@ def _drop_history(case: Case) -> list[Step]:
             by_hand(
                 "Fix the client that rewrites these keys. kube-apiserver already "
                 "compacts regularly; defragment after its next compaction has "
-                "removed these revisions."
+                "removed these revisions.",
+                defragments=True,
             )
         ]
     return drop_history(case)

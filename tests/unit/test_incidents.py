@@ -242,3 +242,10 @@ def test_rounding_does_not_meet_a_target():
 )
 def test_measured_size_may_be_off_by_a_share_or_a_few_mib(size, truth, expected):
     assert is_near(size << 20, truth << 20, truth << 20) == expected
+
+
+def test_limit_above_three_times_the_peak_is_excessive():
+    trials = [
+        Trial(MIB, False, "", demanded=n * MIB, peak=100 * MIB) for n in (300, 301)
+    ]
+    assert [trial.is_excessive for trial in trials] == [False, True]

@@ -8,6 +8,8 @@ import pytest
 
 import miniet
 from miniet.doctor.case import Case
+from miniet.doctor.finding import by_hand
+from miniet.doctor.step_memory import with_precondition
 from miniet.doctor.what_if import present_scenario, what_if
 from miniet.evidence.model import KeyFacts
 from miniet.memory.prefix_table import PrefixRow, PrefixTable
@@ -129,11 +131,29 @@ def test_predictions_cover_the_history_of_the_advised_retention():
     assert outcome.limit.limit_bytes > DEFRAGMENTATION_MIB * MIB
 
 
-def test_early_second_diagnosis_covers_the_history_still_to_come():
+def test_early_second_diagnosis_warns_of_the_history_still_to_come():
     flags = {"snapshot-count": "100", "snapshot-catchup-entries": "100"}
     evidence = writes(200, 100 << 10, live=28, db=20, uptime_s=720)
     evidence = configured(evidence, flags | {"auto-compaction-retention": "1h"})
-    assert advised_mib(evidence) > DEFRAGMENTATION_MIB
+    assert advised_mib(evidence) < DEFRAGMENTATION_MIB
+    assert re.search(
+        r"history grows to about [12]\d0 MiB", page(evidence, is_brief=True)
+    )
+
+
+@pytest.mark.parametrize("uptime_s", [5, 60, 600, 3000, 7200, 86_400])
+def test_burst_is_not_extended_to_the_retention(uptime_s):
+    evidence = limited(writes(125, MIB, live=135, db=126, uptime_s=uptime_s), 400)
+    assert advised_mib(evidence) * MIB < 3 * evidence.capture.process.resident_bytes
+    assert ("fills the quota" in page(evidence, is_brief=True)) == (uptime_s <= 60)
+
+
+@pytest.mark.parametrize("effect", ["restarts", "defragments"])
+def test_steps_are_recognized_by_their_effects_and_not_their_words(effect):
+    finding = miniet.diagnose(long_wal()).findings[0]
+    steps = by_hand("Restart the server; defragment."), by_hand("Go.", **{effect: True})
+    found = with_precondition([replace(finding, steps=[s]) for s in steps], "First.")
+    assert [each.steps[0].precondition for each in found] == ["", "First."]
 
 
 COMMAND = ["etcd", "--data-dir=/var/etcd/data", "--wal-dir=/wal"]
