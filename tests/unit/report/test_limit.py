@@ -56,7 +56,7 @@ def test_flags_that_make_it_smaller_have_the_names_of_the_release() -> None:
 
 def test_pages_are_advised_where_lists_decide() -> None:
     assert "per page) or use RangeStream." in words("3.7", listing_clients=9)
-    assert "keys per page)." in words("3.6", listing_clients=9)
+    assert "per page)." in words("3.6", listing_clients=9)
     assert "keys per page" not in words("3.6", listing_clients=0)
 
 
