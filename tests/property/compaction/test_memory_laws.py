@@ -142,6 +142,7 @@ def test_key_index_follows_the_retained_revisions(history, rewrites, delete):
 def test_compaction_frees_pages_but_never_shrinks_the_file(history):
     with miniet.Server() as etcd:
         check_history(history, etcd)
+        etcd.client().put("last")  # tombstones at the compact revision would stay
         before = etcd.client().status()
 
         etcd.compact()
