@@ -58,7 +58,8 @@ class WatchableStore(WatchRegistry):
         store: source of the history; `notify` becomes its `on_changes`.
         rng: for the jitter of progress ticks and the balance of interval trees.
         release: has the rules for progress requests and negative start revisions.
-        buffer_responses_max: most responses that may wait in one stream.
+        buffer_responses_max: most responses that may wait in one stream; by default
+            the release's: 128, or 1,024 up to etcd 3.4.9.
         watch_batch_revisions_max: most distinct revisions in one response of history.
         watchers_per_sync_max: most unsynced watchers served in one pass.
         fragment_bytes: size from which a response is split, if the client wants that.
@@ -74,7 +75,7 @@ class WatchableStore(WatchRegistry):
         rng: Random,
         release: Release = BASE_RELEASE,
         *,
-        buffer_responses_max: int = 128,
+        buffer_responses_max: int | None = None,
         watch_batch_revisions_max: int = 1000,
         watchers_per_sync_max: int = 16_384,
         fragment_bytes: int = 2_097_152,
@@ -87,7 +88,7 @@ class WatchableStore(WatchRegistry):
             clock,
             rng,
             release,
-            buffer_responses_max,
+            buffer_responses_max or release.watch_channel_slots,
             fragment_bytes,
             progress_interval_s,
         )

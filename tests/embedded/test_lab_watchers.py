@@ -25,6 +25,6 @@ def test_costs_are_fitted_and_a_backlog_is_bounded(target: str) -> None:
     backlog = variants[BACKLOG]
     lagging, caught_up = (counts_of(backlog, n) for n in ("lagging", "caught up"))
     assert lagging.slow_watcher_count == watchers.SLOW
-    assert lagging.pending_event_count <= watchers.SLOW * watchers.CHANNEL
-    assert lagging.held_event_count < 2 * watchers.CHANNEL
+    assert lagging.pending_event_count <= watchers.SLOW * 128
+    assert lagging.held_event_count < 2 * 128
     assert caught_up.pending_event_count == 0

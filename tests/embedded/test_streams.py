@@ -8,6 +8,7 @@ import grpc
 import pytest
 
 import miniet
+from miniet.client import SlowClient
 from miniet.errors import InvariantError
 from miniet.pb import rpc_pb2
 from miniet.server.services.watch import WatchSource
@@ -159,3 +160,14 @@ def test_call_of_two_requests_where_one_is_due_is_refused_or_answered_once(
         with suppress(grpc.RpcError):
             assert len(list(call)) == 1
         assert etcd.statistics().store.current_revision <= 2
+
+
+@pytest.mark.parametrize(("release", "count"), [("3.4.9", 1024), ("3.4.10", 128)])
+def test_stalled_watch_queues_as_many_responses_as_its_release(release, count):
+    with (
+        miniet.Server(emulate=release) as etcd,
+        SlowClient(etcd.endpoint) as slow,
+        slow.watch("key"),
+    ):
+        etcd.client().put_all((b"key", bytes(10_000)) for _ in range(count + 200))
+        assert etcd.capture().counts.pending_response_count == count

@@ -19,6 +19,7 @@ from miniet.lab.target import Setup
 from miniet.memory.components import COUNTERPARTS, Component
 from miniet.predict import profile_of
 from miniet.predict.process import stacks
+from miniet.releases import release_of
 from miniet.report.run import Chart, Series, Stage, Table, Variant
 from miniet.units import counted, number, rough_size, size
 
@@ -42,8 +43,6 @@ EVENT_KEYS = 100
 HISTORY_EVENTS = 1_000
 PASSES_S = 4.0
 """Wait for history: etcd sends `HISTORY_EVENTS` events of it every 100 ms."""
-CHANNEL = 128
-"""Responses that wait for a stream's client in etcd, from 3.4.10 on."""
 PUBLISHED = ("etcd's documentation", 17_000, 18_000, 350)
 MEASURED = ("etcd 3.4.23, heap and stacks", 119_000, 28_000, 470)
 """Costs fitted to the heap and stacks of a real etcd under 29 loads. Each watcher had
@@ -115,16 +114,17 @@ def _fall_behind(lab: Lab, subject: Subject) -> None:
     streams = [subject.connect().watch([watcher_of(key, end)]) for _ in range(SLOW)]
     for stream in streams:
         stream.wait_created()
-    subject.stage("watching", collect=True, known=known)
+    watching = subject.stage("watching", collect=True, known=known)
+    slots = release_of(watching.profile).watch_channel_slots
     begun = subject.revision() + 1
     keys = [subject.key(f"e-{n:03d}") for n in range(EVENT_KEYS)]
     value = bytes(EVENT_BYTES)
     pairs = ((keys[n % EVENT_KEYS], value) for n in range(count))
     subject.put_all(pairs, total=count)
     waiting = {
-        "pending_response_count": SLOW * CHANNEL,
-        "held_event_count": CHANNEL,
-        "held_event_bytes": CHANNEL * (EVENT_BYTES + len(keys[0])),
+        "pending_response_count": SLOW * slots,
+        "held_event_count": slots,
+        "held_event_bytes": slots * (EVENT_BYTES + len(keys[0])),
     }
     subject.stage("lagging", collect=True, known=known | waiting)
     subject.read(new_peak=True)
