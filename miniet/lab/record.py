@@ -87,6 +87,8 @@ class Record:
 def _with_known(capture: Capture, known: Mapping[str, int]) -> Capture:
     """Replace missing and estimated counts by those that follow from the load."""
     doubtful = {*capture.unseen, *capture.estimated}
+    if "index_key_count" in doubtful:  # etcd shows no deleted keys, nor their lengths
+        doubtful.add("index_key_bytes")
     added = {name: value for name, value in known.items() if name in doubtful}
     if not added:
         return capture

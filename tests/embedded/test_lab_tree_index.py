@@ -24,6 +24,8 @@ def test_keys_go_when_deleted_and_compacted_and_live_ones_keep_arrays_in_go(
         assert counts_of(shape, "loaded").index_key_count == KEYS
         assert counts_of(shape, "deleted").index_key_count == KEYS
         assert counts_of(shape, "compacted").index_key_count == 0
+        live, deleted = (counts_of(shape, name) for name in ("loaded", "deleted"))
+        assert deleted.index_key_bytes == live.index_key_bytes > 0
     assert history.name == HISTORY
     predicted = [
         cost_of(history, name, [Component.MVCC]).per(KEYS).predicted or 0
