@@ -28,6 +28,7 @@ EPHEMERAL_PORT_MIN = 32_768
 """The system takes ports from here on for connections, and for servers on port 0."""
 _LINUX_FLOCK = struct.Struct("hhqqi4x")
 _MACOS_OPEN_MAX = 10_240
+_MADV_POPULATE_READ = 22
 _PR_SET_CHILD_SUBREAPER = 36
 _SHARED_MEMORY = "/dev/shm"
 _NOT_SUPPORTED = (
@@ -188,12 +189,36 @@ def peak_resident_bytes() -> int | None:
 
 
 @cache
-def glibc() -> Any:
-    """Return the C library if it has glibc's allocator controls, or else None."""
+def _libc() -> Any:
     import ctypes
 
-    library = ctypes.CDLL(None) if _is_linux() else None
-    return library if hasattr(library, "malloc_trim") else None
+    return ctypes.CDLL(None) if _is_linux() else None
+
+
+def glibc() -> Any:
+    """Return the C library if it has glibc's allocator controls, or else None."""
+    return _libc() if hasattr(_libc(), "malloc_trim") else None
+
+
+def map_address(path: os.PathLike[str]) -> int | None:
+    """Return where this process has mapped a file; None if that is unknown."""
+    name = os.fsencode(os.path.realpath(path)).replace(b"\n", rb"\012")
+    with suppress(OSError), open("/proc/self/maps", "rb") as maps:
+        for line in maps:
+            if line.endswith(b" %b\n" % name):
+                return int(line.partition(b"-")[0], 16)
+    return None
+
+
+def populate(address: int, size_bytes: int) -> bool:
+    """Make mapped pages resident, without holding the GIL.
+
+    Return False before Linux 5.14, on other systems, and if the pages are not mapped.
+    """
+    import ctypes
+
+    pages = ctypes.c_void_p(address), ctypes.c_size_t(size_bytes)
+    return _is_linux() and _libc().madvise(*pages, _MADV_POPULATE_READ) == 0
 
 
 def is_in_memory(path: object) -> bool:
@@ -206,7 +231,7 @@ def adopt_orphans() -> None:
     if _is_linux():
         import ctypes
 
-        ctypes.CDLL(None).prctl(_PR_SET_CHILD_SUBREAPER, ctypes.c_ulong(1), 0, 0, 0)
+        _libc().prctl(_PR_SET_CHILD_SUBREAPER, ctypes.c_ulong(1), 0, 0, 0)
 
 
 def terminal_settings() -> list[Any] | None:

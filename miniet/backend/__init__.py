@@ -33,9 +33,8 @@ Memory. Python's heap holds one `ReadTx` per open read and, while a commit runs,
 records appended in the meantime, up to 16 MiB plus one record. Uncommitted
 pages are on LMDB's native heap, which tracemalloc does not see: 4 KiB or more for each
 changed leaf and for the branches above it; `uncommitted_bytes` counts the keys and
-values written to them. Committed pages are in the page cache. A page that was read is
-also in the process's resident set, as part of the memory map, until the kernel needs
-the memory.
+values written to them. Committed pages are in the page cache. `mapped_file` explains
+when they count in RSS.
 
 Differences from etcd.
 - Large values are committed before the timer (`Committer.is_due`).

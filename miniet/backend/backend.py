@@ -401,7 +401,7 @@ class Backend:
         """Start counting `read_bytes_total` from 0.
 
         The server calls this after it has restored its state. Those reads must not
-        count: etcd has the whole file in memory after opening it anyway.
+        count: it has preloaded the whole file anyway.
         """
         self._read_bytes_before = self._batch_tx.read_bytes
 

@@ -8,6 +8,7 @@ key-value pair that was written then. LMDB maintains the trees; etcd uses bbolt.
     commit       in the file, and the OS's page cache     not until its page is mapped
     get          still there, and its pages are mapped    yes, once its bytes are used
     delete       in free pages, after the next commit     resident pages stay resident
+    preload      mapped, like all pages, free or not      yes
 
 A mapped page that the process has used is *resident*. It counts in RSS until the kernel
 needs the memory or the file is unmapped; tracemalloc never sees it. A put reads the
@@ -28,6 +29,10 @@ from pathlib import Path
 import lmdb
 
 from miniet.schema import BUCKETS
+from miniet.system import map_address, populate
+
+# While the kernel maps a chunk, other threads may have to wait to allocate memory.
+_PRELOAD_CHUNK_BYTES = 4 << 20
 
 
 def map_file(path: Path, map_bytes: int, *, sync: bool) -> lmdb.Environment:
@@ -47,6 +52,24 @@ def map_file(path: Path, map_bytes: int, *, sync: bool) -> lmdb.Environment:
         metasync=sync,
         lib_version=0,
     )
+
+
+def preload(path: Path) -> None:
+    """Make a whole mapped file resident, as etcd does by mapping it with MAP_POPULATE.
+
+    A server does this at startup, after a defragmentation and after a leader's
+    snapshot. RSS grows by the file's size, and later reads do not wait for the disk.
+
+    LMDB cannot pass that flag, so this calls `madvise` on LMDB's map, where available.
+    It may wait for the disk: once raft is running, call it on another thread.
+    """
+    address = map_address(path)
+    if address is None:
+        return
+    size_bytes = path.stat().st_size
+    for start in range(0, size_bytes, _PRELOAD_CHUNK_BYTES):
+        if not populate(address + start, min(_PRELOAD_CHUNK_BYTES, size_bytes - start)):
+            return
 
 
 def begin(env: lmdb.Environment) -> "lmdb.Transaction[memoryview]":

@@ -224,8 +224,7 @@ class Backend:
     free_bytes: int
     """Pages that new writes reuse and that defragmentation releases."""
     resident_bytes: int | None
-    """Pages that count toward miniet's RSS; None if unknown. etcd makes more pages
-    resident, which `size.etcd_bytes` includes."""
+    """Pages that count toward miniet's RSS; None if unknown."""
     uncommitted_count: int
     """Puts and deletes in the open transaction, in all buckets."""
     uncommitted_bytes: int

@@ -21,8 +21,7 @@ def test_file_is_resident_once_read_and_after_a_start(target: str) -> None:
     assert mapped(variant, "read") > 0.9
     assert mapped(variant, "restarted") > 0.9
     assert mapped(variant, "compacted") > 0.9
-    # bbolt maps its new file with all its pages, LMDB without.
-    assert (mapped(variant, "defragmented") > 0.9) == (target != MINIET)
+    assert mapped(variant, "defragmented") > 0.9
     before, after = (stage_of(variant, n) for n in ("compacted", "defragmented"))
     peak = after.capture.process and after.capture.process.peak_resident_bytes
     resident = before.capture.process and before.capture.process.resident_bytes

@@ -144,12 +144,7 @@ def _of_restarts(variant: Variant) -> Iterator[str]:
     first, again = (stage_of(variant, n) for n in ("restarted", "restarted again"))
     if _share(first) is None:
         return
-    is_etcd = first.capture.product.startswith("etcd")
-    why = (
-        "bbolt preloads the whole file with MAP_POPULATE"
-        if is_etcd
-        else "LMDB does not preload the file, but rebuilding the keyIndex reads it all"
-    )
+    why = "Startup preloads the whole file, in etcd with MAP_POPULATE"
     ends = f"{_resident(first)}, and after the second restart {_resident(again)}"
     if min(_share(first) or 0, _share(again) or 0) >= MOST_SHARE:
         yield f"A restart makes the backend resident: {ends}. {why}."

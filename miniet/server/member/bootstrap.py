@@ -24,6 +24,7 @@ from google.protobuf.message import DecodeError
 
 from miniet.auth import Tokens
 from miniet.backend import Backend
+from miniet.backend.mapped_file import preload
 from miniet.clock import Clock
 from miniet.directories import TemporaryDirectory, make_directory, sync_directory
 from miniet.engine import Engine, EngineConfig
@@ -58,6 +59,7 @@ from miniet.wal import (
 
 logger = get_logger(__name__)
 
+_EMPTY_BACKEND_BYTES_MAX = 64 << 10
 _RESTORE = "restore the whole data directory from a single backup"
 
 _LMDB_OVERHEAD_BYTES = 12 * mmap.PAGESIZE
@@ -200,6 +202,8 @@ def _restore(
     """Load a member's state, or bootstrap a new one; close the member on failure."""
     storage, log, backend = member.engine.raft_storage, member.log, member.backend
     try:
+        if backend.size_bytes > _EMPTY_BACKEND_BYTES_MAX:
+            preload(backend.path)
         member.engine.restore()
         _check_membership(member.engine, storage, backend)
         # Last, because it cannot be undone. Raft must then read the new log.

@@ -8,6 +8,7 @@ import asyncio
 import json
 from asyncio.tasks import sleep
 from collections.abc import Coroutine, Iterable, Iterator, Mapping, Sequence
+from functools import partial
 from http import HTTPStatus
 from itertools import chain
 from pathlib import Path
@@ -18,6 +19,7 @@ from miniet.backend import (
     BoltSnapshot,
     ReadTx,
 )
+from miniet.backend.mapped_file import preload
 from miniet.engine.versions import check_peer_version
 from miniet.errors import DataError
 from miniet.raft import Message, MessageType, Snapshot
@@ -125,6 +127,7 @@ class ClusterMember(PeerAnswers):
     async def install(self, snapshot: Snapshot) -> None:
         """Replace the state by the database that came with a snapshot."""
         await self._received.install(snapshot.index)
+        self.spawn(in_thread(partial(preload, self._backend.path)))
         self._engine.begin_install(snapshot)
         logger.info("applied snapshot index=%d", snapshot.index)
 

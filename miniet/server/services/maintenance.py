@@ -3,6 +3,7 @@
 import hashlib
 from asyncio.tasks import Task, create_task, sleep, wait
 from collections.abc import Coroutine, Iterator
+from functools import partial
 from itertools import islice
 from typing import Any
 
@@ -13,6 +14,7 @@ from miniet.backend import (
     ReadTx,
 )
 from miniet.backend.hash import hash_buckets_steps
+from miniet.backend.mapped_file import preload
 from miniet.clock import monotonic
 from miniet.engine.alarms import alarm_name
 from miniet.engine.request_codec import encode_body
@@ -181,6 +183,7 @@ class MaintenanceService(Service):
             await self._driver.run_exclusive(self._backend.defragment_steps())
         except BackendBusyError:
             return False
+        await in_thread(partial(preload, self._backend.path))
         self._durations.backend_defrag_s.observe(monotonic() - begun_s)
         return True
 

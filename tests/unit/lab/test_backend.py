@@ -76,10 +76,10 @@ def test_loading_that_brought_the_file_in_is_said_to_have_done_so() -> None:
     assert "After the keys were written, 118.0 MiB of 118.0 MiB are resident" in text
 
 
-def test_start_that_maps_all_of_it_is_explained_by_the_product() -> None:
+def test_start_that_maps_all_of_it_is_explained() -> None:
     assert "A restart makes the backend resident" in verdict(run())
     assert "MAP_POPULATE" in verdict(run())
-    assert "LMDB does not preload" in verdict(run("miniet 1"))
+    assert "preloads the whole file" in verdict(run("miniet 1"))
 
 
 def test_start_that_maps_nothing_is_not_said_to() -> None:

@@ -1,0 +1,83 @@
+"""A server makes its whole backend resident whenever etcd does."""
+
+import mmap
+
+import pytest
+
+import miniet
+from miniet import system
+from miniet.backend import mapped_file
+from tests.support.served import wait_until
+
+MIB = 2**20
+VALUES = 10
+
+
+@pytest.fixture(autouse=True)
+def _needs_madvise():
+    with mmap.mmap(-1, mmap.PAGESIZE) as page:
+        try:
+            page.madvise(22)  # MADV_POPULATE_READ
+        except OSError:
+            pytest.skip("needs Linux 5.14")
+
+
+def fill(server):
+    for _ in range(VALUES):
+        server.client().put("key", bytes(MIB))
+
+
+def resident_mib(server):
+    return server.inspect().backend.resident_bytes / MIB
+
+
+@pytest.mark.parametrize("directory", [None, "my data"])
+def test_defragmentation_and_restart_preload_even_free_pages(tmp_path, directory):
+    with miniet.Server(directory and tmp_path / directory) as etcd:
+        fill(etcd)
+        etcd.client().defragment()
+        assert resident_mib(etcd) >= VALUES
+        etcd.compact()
+        etcd.restart()
+        assert resident_mib(etcd) >= VALUES
+
+
+def test_server_works_where_the_kernel_refuses(monkeypatch):
+    monkeypatch.setattr(system, "_MADV_POPULATE_READ", -1)
+    with miniet.Server() as etcd:
+        fill(etcd)
+        etcd.client().defragment()
+        assert resident_mib(etcd) < VALUES / 2
+        etcd.restart()
+        assert etcd.client().get("key") == bytes(MIB)
+
+
+@pytest.mark.patching
+def test_writes_continue_while_the_preload_waits_for_the_disk(monkeypatch):
+    with miniet.Server() as etcd:
+        client = etcd.client()
+        monkeypatch.setattr(mapped_file, "populate", lambda *_: client.put("k", "v"))
+        client.defragment()
+        assert client.get("k") == b"v"
+
+
+@pytest.mark.patching
+def test_readers_of_a_data_directory_do_not_preload(tmp_path, monkeypatch):
+    with miniet.Server(tmp_path / "data") as etcd:
+        fill(etcd)
+    calls = []
+    monkeypatch.setattr(mapped_file, "populate", lambda *args: calls.append(args))
+    miniet.diagnose(str(tmp_path / "data"))
+    assert not calls
+    with miniet.Server(tmp_path / "data"):
+        assert calls
+
+
+@pytest.mark.extended
+def test_follower_preloads_the_snapshot_of_its_leader():
+    with miniet.Cluster(3, snapshot_count=2, snapshot_catchup_entries=2) as cluster:
+        follower = next(m for m in cluster.members if m is not cluster.leader)
+        follower.stop()
+        fill(cluster.leader)
+        follower.start()
+        wait_until(lambda: resident_mib(follower) >= VALUES, "the preload")
