@@ -28,6 +28,7 @@
 #   make mutants   a test fails for each bug planted in the core
 #   make compaction-mutants   the compaction properties alone catch planted bugs
 #   make lessons   the explorer's lessons, sliders and random histories hold on etcd; 1 h
+#   make article   the lab commands in the README and the manual show the article's claims
 #   make embedded  the fixtures work in both modes and on real etcds, and leak nothing
 #   make installs  miniet installs beside each Python client, and at its lowest versions
 #   make clients   third-party test suites pass as they do on etcd
@@ -78,7 +79,7 @@ COMPILED_SUITES := \
 
 ARGS ?=
 
-.PHONY: docs demo test test-all translate test-compiled compiler lint bench bench-large wheel large protos clean oracle mutants compaction-mutants soak simulate watches hostile advice incidents incidents-over-time failures crash lessons cluster installs embedded clients
+.PHONY: docs demo test test-all translate test-compiled compiler lint bench bench-large wheel large protos clean oracle mutants compaction-mutants soak simulate watches hostile advice incidents incidents-over-time failures crash lessons article cluster installs embedded clients
 
 demo: $(RUNNABLE)
 	@$(BIN)/python -m miniet.cli.demo $(ARGS)
@@ -197,6 +198,9 @@ crash: $(INSTALLED)
 
 lessons: $(INSTALLED)
 	@$(BIN)/python -m pytest -s -m 'slow or extended' tests/conformance/lessons $(ARGS)
+
+article: $(INSTALLED)
+	@$(BIN)/python -m pytest -m slow tests/docs/test_tables.py $(ARGS)
 
 installs: $(INSTALLED)
 	@$(BIN)/python -m tests.clients.install $(ARGS)

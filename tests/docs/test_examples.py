@@ -61,7 +61,7 @@ def words(text):
 
 
 def assert_shows(printed, shown):
-    for excerpt in shown.split("[...]\n"):
+    for excerpt in shown.split("[...]"):
         assert words(excerpt) in words(printed)
 
 

@@ -78,7 +78,7 @@ def test_architecture_lists_every_package():
 
 
 def test_every_experiment_is_listed():
-    named = re.findall(r"(?m)^\| `([\w-]+)` \|", read("docs/etcd-memory.md"))
+    named = re.findall(r"\| `miniet lab run ([\w-]+)", read("docs/etcd-memory.md"))
     assert set(named) == set(SCENARIOS)
 
 

@@ -1,0 +1,96 @@
+"""Follow the README from top to bottom, scaled down, in this clone.
+
+    python3 -m tests.docs.readme
+
+CI does so before it installs the development tools, which would hide a missing package.
+So this module needs only the standard library. Servers get free ports.
+"""
+
+import os
+import re
+import subprocess
+import sys
+from contextlib import contextmanager
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+from tests.docs.examples import ROOT, blocks, commands
+from tests.support.binaries import find_binary
+
+SMALLER = {
+    "make demo": "make demo ARGS=--scale=0.01",
+    "seq 1000": "seq 10",
+    "compact 1001": "compact 11",
+    "deadline=None": "deadline=None, max_examples=3",
+    "test_memory_laws.py": "test_memory_laws.py -k nothing_of_the_raft_log",
+    "check compaction": "check compaction --seed=1 --histories=1",
+    "miniet trace": "miniet trace --listen-client-urls=http://127.0.0.1:0",
+}
+
+
+def run(script):
+    """Run a script in the activated .venv; exit if it fails or lacks a package."""
+    done = subprocess.run(
+        ["sh", "-ec", script],
+        cwd=ROOT,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        text=True,
+        timeout=900,
+    )
+    # One history is too few for a verdict.
+    is_short = "--histories=1" in script and "inconclusive" in done.stdout.lower()
+    if done.returncode != (2 if is_short else 0) or "pip install" in done.stdout:
+        sys.exit(f"README: this fails:\n{script}\n{done.stdout}")
+    sys.stdout.write(f"README: ok: {script.splitlines()[0]}\n")
+
+
+@contextmanager
+def serving(scratch):
+    """Run the README's standalone server, and yield its endpoint."""
+    line = re.search(r"`(miniet serve --.*?)`", (ROOT / "README.md").read_text("utf-8"))
+    words = line[1].split()
+    words += [f"--{n}-client-urls=http://127.0.0.1:0" for n in ("listen", "advertise")]
+    with subprocess.Popen(
+        words, cwd=scratch, stderr=subprocess.PIPE, text=True
+    ) as server:
+        try:
+            found = (re.search(r"client_urls=http://(\S+)", n) for n in server.stderr)
+            yield next(filter(None, found))[1]
+        finally:
+            server.terminate()
+
+
+def scripts(scratch):
+    """Yield the shell script of each example; Python code is saved in `scratch`."""
+    changes = SMALLER | {n: str(scratch / n) for n in ("trace.html", "test_law.py")}
+    for block in blocks(ROOT / "README.md"):
+        text = block.text
+        if block.language == "console":
+            text = "\n".join(command.line for command in commands(block))
+        for old, new in changes.items():
+            text = text.replace(old, new)
+        if block.language == "python":
+            file = scratch / ("test_law.py" if "def test_" in text else "example.py")
+            file.write_text(text)
+            yield f"python {file}"
+        elif block.language in ("sh", "console"):
+            yield from re.split(r"\n(?! )", text.strip())
+
+
+def main():
+    etcdctl = find_binary("etcdctl", "3.6")
+    path = [ROOT / ".venv/bin", *os.get_exec_path()]
+    path += [Path(etcdctl).parent] if etcdctl else []
+    os.environ["PATH"] = os.pathsep.join(map(str, path))
+    with TemporaryDirectory() as scratch:
+        for script in scripts(Path(scratch)):
+            if "localhost:2379" in script:
+                with serving(scratch) as endpoint:
+                    run(script.replace("localhost:2379", endpoint))
+            else:
+                run(script)
+
+
+if __name__ == "__main__":
+    main()
