@@ -18,7 +18,7 @@ from miniet.doctor import storage_findings as storage
 from miniet.doctor.case import Case, NotKnownError
 from miniet.doctor.finding import Confidence, Finding, How, Severity
 from miniet.doctor.ledger import Ledger
-from miniet.doctor.limit import ReducedLimit, advise, withheld_note
+from miniet.doctor.limit import ReducedLimit, advise, unscanned_note, withheld_note
 from miniet.doctor.operation_findings import operation_finding
 from miniet.doctor.operations import OPERATIONS
 from miniet.doctor.period import Period
@@ -197,8 +197,8 @@ def diagnose(
         background += key_notes
     notes = [*_context(case, findings), *background, *key_notes]
     notes = [*dict.fromkeys(notes), *period.notes(), *evidence.notes]
-    if growth := growth_note(case, findings):
-        notes.insert(0, growth)
+    uncovered = growth_note(case, findings), unscanned_note(case, advice.observed)
+    notes = [*filter(None, uncovered), *notes]
     if reason := advice.withheld:
         notes.insert(0, withheld_note(reason))
     return Diagnosis(

@@ -46,7 +46,12 @@ from miniet.memory.capture import Capture, Source
 from miniet.memory.go_numbers import go_integer
 from miniet.predict import MemoryLimit, limit_of, under_release
 from miniet.predict.calibration import SEGMENT_BYTES
-from miniet.predict.limit import LEARNT_ENTRIES, Observed, rounded_limit
+from miniet.predict.limit import (
+    DEFRAGMENTED_COPIES,
+    LEARNT_ENTRIES,
+    Observed,
+    rounded_limit,
+)
 from miniet.predict.raft_log import CATCH_UP, SNAPSHOT_COUNT, LogLength, Replication
 from miniet.releases import CURRENT, release_of
 from miniet.units import MIB, rough_size, size
@@ -369,6 +374,21 @@ def _raising_first(
 def withheld_note(reason: str) -> str:
     """Return the sentence that takes the place of a limit."""
     return f"No memory limit is advised, because it depends on {reason}."
+
+
+def unscanned_note(case: Case, limit: MemoryLimit | None) -> str:
+    """Warn if values whose sizes an endpoint did not show could exceed a limit."""
+    facts = case.facts
+    if limit is None or facts.has_key_sizes or not case.evidence.endpoint:
+        return ""
+    unseen = facts.counts.backend_in_use_bytes - facts.batch_bytes_max
+    more = DEFRAGMENTED_COPIES * unseen
+    if limit.unreclaimable_bytes + more <= limit.limit_bytes:
+        return ""
+    return (
+        "The limit assumes evenly mixed value sizes. If large values were written in "
+        f"a row, a defragmentation needs up to {rough_size(more)} more."
+    )
 
 
 def unmeasured_load(case: Case) -> str:
