@@ -212,7 +212,7 @@ def _cost(capture: Capture, pair_bytes: int) -> str:
     keys = "the keys" if "key_count" in capture.unseen else counted(count, "key")
     said = f"Reading {keys} in small pages"
     if count * _KEY_S > 5:
-        said += f"; this takes about {duration(count * _KEY_S)}"
+        said += f"; this takes about {duration(count * _KEY_S)} or longer"
     total = capture.counts.backend_in_use_bytes or capture.counts.backend_size_bytes
     at_once = min(LOADED_VALUES_MAX * pair_bytes, 2 * total)  # decoded and encoded
     return (

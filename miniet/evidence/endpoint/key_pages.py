@@ -30,7 +30,6 @@ from miniet.pb import kv_pb2, rpc_pb2
 from miniet.releases import MAX_REQUEST_BYTES, Release
 
 PAGE_KEYS_MAX = 1000
-PAGE_KEYS_MIN = 10
 SAMPLE_KEYS = 32
 """One of this many neighbouring keys is read with its value."""
 HOT_FACTOR = 8
@@ -38,6 +37,7 @@ HOT_FACTOR = 8
 LOADED_VALUES_MAX = 32
 """The values that one request may make etcd load. Before 3.7, it loads those of a
 keys-only page and of the next key."""
+PAGE_KEYS_MIN = LOADED_VALUES_MAX - 1
 SAMPLES_TOGETHER = LOADED_VALUES_MAX // 2
 """Samples per request. etcd holds each twice: decoded, and in the response."""
 QUICK_S = 0.005
@@ -163,7 +163,7 @@ class KeyReader:
         self._random = random.Random(0)
         loads_values = release.reads_values_for_keys
         self._page_keys = PAGE_KEYS_MIN
-        self._page_keys_max = LOADED_VALUES_MAX - 1 if loads_values else PAGE_KEYS_MAX
+        self._page_keys_max = PAGE_KEYS_MIN if loads_values else PAGE_KEYS_MAX
         self._counter = counter = KeyCounter(tally, compact_revision, loads_values)
         estimated = {"value_bytes": _SAMPLED}
         if not loads_values:
