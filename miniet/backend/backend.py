@@ -43,7 +43,7 @@ from miniet.deprecated import warn
 from miniet.directories import sync_directory
 from miniet.errors import DataError, InvariantError, MinietError
 from miniet.schema import BUCKETS
-from miniet.steps import Steps, finish
+from miniet.steps import Steps, checkpoint, finish
 from miniet.units import size
 
 
@@ -106,7 +106,8 @@ class Backend:
         self._commit_due_s = float("-inf")
 
         self._commit_count = 0
-        self._defragment_count = 0
+        self.defragment_count = 0
+        self.reclaimed_bytes_total = 0  # by defragmentations
         self._last_commit_operation_count = 0
         self._last_commit_bytes = 0
         # Size right after the file was opened.
@@ -356,14 +357,24 @@ class Backend:
         meta = read_meta(self._fd, str(self._path))
         used = META_PAGE_COUNT + meta.free_list.page_count + meta.main.page_count
         for database in self._databases.values():
-            stat = self._txn.stat(database)
-            used += stat["branch_pages"] + stat["leaf_pages"] + stat["overflow_pages"]
+            used += _page_count(self._txn, database)
         self._page_size_bytes = meta.page_size_bytes
         self._size_bytes = meta.size_bytes
         self._size_in_use_bytes = used * meta.page_size_bytes
         self._map_size_bytes = self._env.info()["map_size"]
 
+    def bucket_bytes(self, bucket: bytes) -> int | None:
+        """Return a bucket's size with its uncommitted changes; None during a commit."""
+        if self._txn is None:
+            return None
+        return _page_count(self._txn, self._databases[bucket]) * self._page_size_bytes
+
     # Maintenance
+
+    @property
+    def size_in_use_bytes(self) -> int:
+        """The part of `size_bytes` that holds data."""
+        return self._size_in_use_bytes
 
     @property
     def size_bytes(self) -> int:
@@ -425,7 +436,7 @@ class Backend:
             last_commit_bytes=self._last_commit_bytes,
             open_read_tx_count=len(self._open_read_txs),
             commit_count=self._commit_count,
-            defragment_count=self._defragment_count,
+            defragment_count=self.defragment_count,
             map_size_bytes=self._map_size_bytes,
             page_size_bytes=self._page_size_bytes,
         )
@@ -450,8 +461,11 @@ class Backend:
         fd = yield from replace_file_steps(
             self._path, self._env, self._databases, sync=self._durable
         )
+        self.defragment_count += 1
+        checkpoint()  # the pages of the old file are still mapped
+        before_bytes = self._size_bytes
         self._switch_to(fd)
-        self._defragment_count += 1
+        self.reclaimed_bytes_total += before_bytes - self._size_bytes
 
     def replace(self, path: Path) -> None:
         """Discard all data and use the file at `path`, which gets this file's name.
@@ -538,3 +552,8 @@ class Backend:
 
     def _closed_error(self) -> MinietError:
         return BackendClosedError(f"{self._path} is not open")
+
+
+def _page_count(txn: "lmdb.Transaction[memoryview]", database: lmdb._Database) -> int:
+    stat = txn.stat(database)
+    return stat["branch_pages"] + stat["leaf_pages"] + stat["overflow_pages"]

@@ -325,7 +325,8 @@ class AsyncServer(Node):
         """Trace the server's allocations in a block; see `Server.trace_memory`."""
         from miniet.embedded.trace_block import trace_memory
 
-        return trace_memory(self)
+        is_alone = not self._clients.are_local
+        return trace_memory(self, self._faults.holds, has_own_process=is_alone)
 
     @asynccontextmanager
     async def memory_budget(self, limit: str | int) -> AsyncIterator[None]:

@@ -3,28 +3,27 @@
 import os
 import tracemalloc
 from base64 import b64encode
-from collections import Counter
 from collections.abc import Callable
 from dataclasses import replace
 from functools import cached_property
 from html import escape
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Protocol
 
 from miniet.embedded import trace_table
 from miniet.embedded.trace_table import Row
 from miniet.memory import stacks
 from miniet.memory.capture import Capture
-from miniet.memory.compare import Growth, compare, line_growth, untraced_bytes
+from miniet.memory.compare import Growth, compare, untraced_bytes
 from miniet.memory.components import Component
-from miniet.memory.samples import BACKEND_ROWS, HEAP, Label, Samples
+from miniet.memory.marks import TRUNCATION, Mark
+from miniet.memory.peak import Peak
+from miniet.memory.samples import BACKEND_ROWS, HEAP, HEAP_ROWS, Samples
 from miniet.memory.trace_end import TraceEnd
 from miniet.memory.traced import Traced
-from miniet.memory.turns import TRUNCATION, Turn
 from miniet.units import KIB, counted, signed_size, size
 
 if TYPE_CHECKING:
-    from miniet.embedded.trace_block import Block
     from miniet.report.html.page import Page
 
 _COUNTS = {
@@ -50,6 +49,14 @@ _ESTIMATE_NOTE = (
 )
 
 
+class Block(Protocol):
+    """The running block of a trace, in the server's process."""
+
+    def mark(self, label: str) -> dict[str, int]: ...
+    async def settle_and_mark(self, label: str) -> dict[str, int]: ...
+    async def settle_end(self) -> None: ...
+
+
 class MemoryTrace:
     """How the server's memory rose and fell during a block, and why.
 
@@ -65,9 +72,9 @@ class MemoryTrace:
     def __init__(self, start: TraceEnd) -> None:
         self._start = start
         self._end: TraceEnd | None = None
-        self._highest: stacks.Lines = {}
+        self._peak: Peak
         self._samples = Samples()
-        self._turns: dict[Label, Turn] = {}
+        self._marks: list[Mark] = []
         self._server_notes: list[str] = []
         # Set while the block runs.
         self._block: Block | None = None
@@ -101,17 +108,14 @@ class MemoryTrace:
 
     @property
     def peak_bytes(self) -> int:
-        """The highest growth of the server's Python heap during the block.
-
-        It is an upper bound if any component is `estimated`.
-        """
+        """The highest growth of the server's Python heap during the block."""
         return sum(self.peak_by_component.values())
 
     @property
     def peak_by_component(self) -> dict[Component, int]:
         """Growth of each component at the moment of the peak, largest first."""
-        sizes = {c: _total({c: lines}) for c, lines in self._peak_lines().items()}
-        return dict(sorted(sizes.items(), key=lambda item: -item[1]))
+        self._ends()
+        return self._peak.growth()
 
     @cached_property
     def snapshots(self) -> tuple[tracemalloc.Snapshot, tracemalloc.Snapshot]:
@@ -128,7 +132,8 @@ class MemoryTrace:
 
         The columns are `time_s`, each row of the table, `is_measured` and `mark`. Sizes
         are in bytes, and include what the server held before the block. Where
-        `is_measured` is false, the counts fill in between two measurements.
+        `is_measured` is false, the counts fill in between two measurements, or for
+        memory that is older than the tracing.
         """
         self._ends()
         return self._samples.columns()
@@ -178,7 +183,7 @@ class MemoryTrace:
             return "<MemoryTrace, incomplete>"
         table = self._table(is_ascii=trace_table.needs_ascii())
         return trace_table.write(
-            table, [*trace_table.legend(self._turns), *self._notes()]
+            table, [*trace_table.legend(self._marks), *self._notes()]
         )
 
     def _repr_html_(self) -> str | None:
@@ -201,10 +206,10 @@ class MemoryTrace:
         from miniet.report.html.trace import with_timeline
 
         before, after = (end.capture for end in self._ends())
-        diff = diff_page(before, after, stacks.with_source(self._peak_lines()))
+        diff = diff_page(before, after, self._peak)
         table, notes = self._table(), self._notes()
         older = [c for c, n in untraced_bytes(before).items() if n > KIB]
-        return with_timeline(diff, self._samples, self._turns, table, notes, older)
+        return with_timeline(diff, self._samples, self._marks, table, notes, older)
 
     async def _mark_when_idle(self, label: str) -> dict[str, int]:
         """Serve the `mark` of a blocking `Server`, which can wait for the server."""
@@ -213,7 +218,7 @@ class MemoryTrace:
     async def _settle_end(self) -> None:
         await self._running_block().settle_end()
 
-    def _running_block(self) -> "Block":
+    def _running_block(self) -> Block:
         if self._block is None:
             raise RuntimeError("this trace has ended; call mark() inside its block")
         return self._block
@@ -231,16 +236,20 @@ class MemoryTrace:
         def row(name: str, group: list[Component]) -> Row:
             about, sizes = "~ " if estimated & {*group} else "", series(group)
             growth = signed_size(sum(grown.get(c, 0) for c in group))
-            return Row(name, about + growth, about + signed_size(rise(sizes)), sizes)
+            rows = [HEAP] if name == HEAP else [c.label for c in group]
+            roughly = "~ " if any(map(self._peak.is_estimate, rows)) else about
+            return Row(name, about + growth, roughly + signed_size(rise(sizes)), sizes)
 
         weight = {c: max(abs(grown.get(c, 0)), rise(series([c]))) for c in Component}
         noise_bytes = max(KIB, min(sum(weight.values()) // 100, _NOTICED_BYTES))
         ordered = sorted(Component, key=weight.__getitem__, reverse=True)
-        turned = sum((-turn.changes for turn in self._turns.values()), Counter[str]())
+        marked = {mark.component for mark in self._marks}
         shown = [
             c
             for c in ordered
-            if self._contents(c) or weight[c] >= noise_bytes or turned[c.label] >= KIB
+            if self._contents(c)
+            or weight[c] >= (KIB if c in marked else noise_bytes)
+            or self._peak.is_estimate(c.label)
         ]
         others = [c for c in ordered if c not in shown and weight[c]]
         rows = [row(component.label, [component]) for component in shown]
@@ -256,7 +265,7 @@ class MemoryTrace:
                 rows.append(
                     Row(name, signed_size(growth), signed_size(rise(sizes)), sizes)
                 )
-        return trace_table.cells(rows, samples, self._turns, is_ascii=is_ascii)
+        return trace_table.cells(rows, samples, self._marks, is_ascii=is_ascii)
 
     @property
     def _is_near_zero(self) -> bool:
@@ -269,11 +278,19 @@ class MemoryTrace:
         if any(name == Component.BACKEND.label for name, *_ in self._table()):
             notes.append("`backend` counts Python objects; `backend size` is the file.")
         notes += self._server_notes
-        if (count := sum(point.is_measured for point in points)) < len(points):
+        if (count := sum(point.is_walked for point in points)) < len(points):
             notes.append(
                 f"tracemalloc measured {count} of {len(points)} points; the server's "
                 "counts fill in the rest."
             )
+        if any(map(self._peak.is_estimate, (*HEAP_ROWS, HEAP))):
+            notes.append(
+                "~ Maximum: an estimate, because it fell between measurements."
+            )
+            if (rise_bytes := self._peak.unattributed_bytes) >= _NOTICED_BYTES:
+                notes[-1] += (
+                    f" Up to {size(rise_bytes)} of the process was not attributed."
+                )
         notes += [
             f"~ {each.component.label}: measured "
             f"{signed_size(each.after_bytes - each.before_bytes)}, less about "
@@ -311,13 +328,6 @@ class MemoryTrace:
     def _growth(self) -> Growth:
         return compare(*(end.sizes for end in self._ends()))
 
-    def _peak_lines(self) -> stacks.Lines:
-        """Return the growth of each line at the peak, which may be at either end."""
-        start, end = (_traced(each.sizes).lines for each in self._ends())
-        highest = max(start, end, self._highest, key=_total)
-        grown = {c: line_growth(start[c], highest[c]) for c in Component}
-        return {component: lines for component, lines in grown.items() if lines}
-
     def _count_growth(self, count: str) -> int:
         before, after = (end.sizes.counts for end in self._ends())
         return int(getattr(after, count) - getattr(before, count))
@@ -329,7 +339,8 @@ class MemoryTrace:
             if (growth := self._count_growth(count))
         ]
         truncated = self._count_growth("raft_first_index")
-        if changes and component is Component.RAFT and TRUNCATION in self._turns:
+        is_marked = any(m.name == TRUNCATION and not m.is_own for m in self._marks)
+        if changes and component is Component.RAFT and is_marked:
             changes[0] += f" ({truncated:,} truncated)"
         indexed, live = map(self._count_growth, ("index_key_count", "key_count"))
         deleted = indexed - live
@@ -342,7 +353,3 @@ def _traced(capture: Capture) -> Traced:
     if capture.traced is None:
         raise RuntimeError("the capture was taken while tracing was off")
     return capture.traced
-
-
-def _total(lines: stacks.Lines) -> int:
-    return sum(line.bytes for found in lines.values() for line in found)

@@ -6,24 +6,18 @@ from asyncio.tasks import sleep
 from collections.abc import AsyncIterator
 from contextlib import ExitStack, asynccontextmanager, suppress
 from importlib import import_module
-from typing import TYPE_CHECKING
 
 from miniet import steps
 from miniet.embedded.etcd_reads import EtcdCosts
+from miniet.embedded.holds import Holds
 from miniet.embedded.trace import MemoryTrace
+from miniet.embedded.trace_counters import Counters
 from miniet.errors import RequestError
-from miniet.memory.process import read_mapped_bytes
 from miniet.memory.sampler import TICK_S, Sampler
-from miniet.memory.samples import Label
 from miniet.memory.trace_end import TraceEnd
-from miniet.memory.turns import BACKUP, BEHIND, SNAPSHOT_SEND
 from miniet.server.member.tracing import LATE_IMPORTS
-from miniet.server.rpc.statistics import ServerStatistics
+from miniet.server.node import Node
 from miniet.server.rpc.workers import in_thread
-from miniet.units import MIB
-
-if TYPE_CHECKING:
-    from miniet.embedded.async_server import AsyncServer
 
 _LATE_IMPORTS = (*LATE_IMPORTS, "miniet.embedded.budget")
 """Modules that a server imports on first use. They are no part of a block's growth."""
@@ -44,11 +38,13 @@ async def import_ahead(has_clients: bool) -> None:
 
 
 @asynccontextmanager
-async def trace_memory(server: "AsyncServer") -> AsyncIterator[MemoryTrace]:
+async def trace_memory(
+    server: Node, holds: Holds, *, has_own_process: bool
+) -> AsyncIterator[MemoryTrace]:
     """Trace a block. Run this in the server's process; the trace can be pickled."""
-    await import_ahead(server._clients.are_local)
+    await import_ahead(not has_own_process)
     server._check_running()
-    block, reader = Block(server), server._memory_reader()
+    block, reader = Block(server, holds, has_own_process), server._memory_reader()
     await block.settle("the start")
     try:
         await reader.set_tracing(True, holder=block)
@@ -71,29 +67,32 @@ async def trace_memory(server: "AsyncServer") -> AsyncIterator[MemoryTrace]:
 
 
 class Block:
-    """A running trace of one run of a server; it is also the `Sampled` server."""
+    """A running trace of one run of a server."""
 
-    def __init__(self, server: "AsyncServer") -> None:
+    def __init__(self, server: Node, holds: Holds, has_own_process: bool) -> None:
         self._server, self._member = server, server._member
-        self._driver, self._holds = server._driver, server._faults.holds
+        self._driver, self._holds = server._driver, holds
+        self._has_own_process = has_own_process
         self._loop = asyncio.get_running_loop()
         self._costs = EtcdCosts(self._member, server.config.release)
-        methods = self._member.call_metrics.methods
-        self._backups = next(each for each in methods if each.method == "Snapshot")
-        self._revoked_before = self._member.engine.lessor.revoked_total
         self._lagged_at: list[str] = []
         self._has_settled = False
 
     async def begin(self, hooks: ExitStack) -> MemoryTrace:
         """Measure the start, and sample the server until `hooks` is closed."""
         start = await self._read_end()
-        self._trace, self._sampler = MemoryTrace(start), Sampler(self, start.sizes)
+        self._counters = Counters(
+            self._member,
+            self._server._grpc.clients,
+            has_own_process=self._has_own_process,
+        )
+        self._sampler = Sampler(self._counters, start.sizes)
+        self._trace = MemoryTrace(start)
         self._trace._block, self._hooks = self, hooks
         hooks.callback(setattr, self._trace, "_block", None)
-        hooks.callback(delattr, self, "_sampler")  # it refers back to this block
         hooks.callback(asyncio.create_task(self._tick()).cancel)
-        steps.add_observer(self._sampler.check)
-        hooks.callback(steps.remove_observer, self._sampler.check)
+        steps.add_observer(self._check)
+        hooks.callback(steps.remove_observer, self._check)
         self._member.engine.store.read_observers.append(self._costs)
         hooks.callback(self._member.engine.store.read_observers.remove, self._costs)
         return self._trace
@@ -117,14 +116,13 @@ class Block:
             raise RuntimeError(
                 "tracing was turned off inside trace_memory(); end the block first"
             )
-        sampler.add_capture(end.sizes, end_s)
-        trace._end, trace._highest = end, sampler.peak.lines()
-        trace._samples, trace._turns = sampler.samples, sampler.turns.by_label
-        if behind := trace._turns.get(BEHIND):
-            self._costs.queued_bytes = behind.size_bytes_max
-        trace._server_notes = self._costs.notes(
-            trace._start.sizes, sampler.busiest, end.sizes
-        )
+        self._counters.poll()
+        sampler.end(end.sizes, end_s)
+        trace._end, trace._peak = end, sampler.peak
+        trace._samples, trace._marks = sampler.samples, [*sampler.marks.values()]
+        for mark in trace._marks:
+            if not mark.is_own:
+                self._counters.add_effect(mark)
         trace._server_notes += [
             f"At {moment}, the member had not caught up with its leader or finished "
             "compacting, so it may hold memory that it frees later."
@@ -139,7 +137,7 @@ class Block:
         self._check_running()
         self._holds.commit()
         _collect_garbage()
-        return self._sampler.mark(Label(label, is_own=True))
+        return self._sampler.tick(label)
 
     async def settle_and_mark(self, label: str) -> dict[str, int]:
         """Wait for the member, and then `mark`."""
@@ -180,10 +178,15 @@ class Block:
         end.sizes = await reader.capture(read_traced=end.read_traced)
         return end
 
+    def _check(self) -> None:
+        if self.is_running:
+            self._sampler.check()
+
     async def _tick(self) -> None:
         while True:
             await sleep(TICK_S)
-            self._sampler.tick()
+            if self.is_running:
+                self._sampler.tick()
 
     def _check_running(self) -> None:
         self._server._check_running()
@@ -196,34 +199,6 @@ class Block:
     def is_running(self) -> bool:
         """Whether the server has neither stopped nor restarted."""
         return self._server.is_running and self._server._member is self._member
-
-    def statistics(self) -> ServerStatistics | None:
-        return self._member.statistics() if self.is_running else None
-
-    def pulse(self) -> object:
-        engine = self._member.engine
-        return (
-            engine.raft_storage.first_index(),
-            engine.store.compact_revision,
-            engine.store.finished_compact_revision,
-            self._member.call_metrics.response_in_flight_bytes // MIB,
-            self._backups.started,
-            # The first revocation, and ever fewer of the later ones.
-            (engine.lessor.revoked_total - self._revoked_before).bit_length(),
-        )
-
-    def spans(self) -> set[Label]:
-        is_open = {
-            BACKUP: self._backups.started > sum(self._backups.handled),
-            SNAPSHOT_SEND: self._member.engine.is_log_held,
-        }
-        return {label for label in is_open if is_open[label]}
-
-    def connection_count(self) -> int:
-        return len(self._server._grpc.clients.connections())
-
-    def mapped_bytes(self) -> int | None:
-        return read_mapped_bytes(self._member.backend.path)
 
 
 def _collect_garbage() -> None:

@@ -1,13 +1,13 @@
 """The text of a trace: each row's shape over time, and the marks below the shapes."""
 
 import sys
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from string import ascii_lowercase, ascii_uppercase
 from textwrap import wrap
 
-from miniet.memory.samples import Label, Sample, Samples
-from miniet.memory.turns import Turn
+from miniet.memory.marks import Mark
+from miniet.memory.samples import Sample, Samples
 from miniet.terminal import escape
 
 _WIDTH, _SHAPE_WIDTH = 80, 30
@@ -29,7 +29,7 @@ class Row:
 def cells(
     rows: Sequence[Row],
     samples: Samples,
-    turns: Mapping[Label, Turn],
+    marks: Sequence[Mark],
     *,
     is_ascii: bool,
 ) -> list[tuple[str, str, str, str]]:
@@ -40,14 +40,14 @@ def cells(
         ("Component", "Growth", "Maximum", f"Size over {points[-1].time_s:.2f} s"),
         *((r.name, r.growth, r.maximum, _shape(points, r.sizes, bars)) for r in rows),
     ]
-    return [*table, ("marks", "", "", _marks(points, turns))] if turns else table
+    return [*table, ("marks", "", "", _marks(points, marks))] if marks else table
 
 
-def legend(turns: Mapping[Label, Turn]) -> list[str]:
+def legend(marks: Sequence[Mark]) -> list[str]:
     """Return a line for each mark, in the order of their first occurrence."""
-    symbols = _symbols(turns)
-    lines = [f"{symbols[label]}: {turns[label].describe(label)}" for label in symbols]
-    if more_count := len(turns) - len(symbols):
+    symbols = _symbols(marks)
+    lines = [f"{symbols[mark]}: {mark.describe()}" for mark in symbols]
+    if more_count := len(marks) - len(symbols):
         lines.append(f"{more_count:,} more of your marks are in trace.timeline.")
     return lines
 
@@ -96,24 +96,24 @@ def _shape(points: Sequence[Sample], sizes: Sequence[int], bars: str) -> str:
     return shape
 
 
-def _symbols(turns: Mapping[Label, Turn]) -> dict[Label, str]:
+def _symbols(marks: Sequence[Mark]) -> dict[Mark, str]:
     """Number the server's marks, and give capitals to the user's, or to every n-th."""
-    servers = [label for label in turns if not label.is_own]
-    own = [label for label in turns if label.is_own]
+    servers = [mark for mark in marks if not mark.is_own]
+    own = [mark for mark in marks if mark.is_own]
     own = own[:: len(own) // (_OWN_MARKS_MAX + 1) + 1]
     symbols = dict(zip(servers, f"123456789{ascii_lowercase}", strict=False))
     symbols |= zip(own, ascii_uppercase, strict=False)
-    return {label: symbols[label] for label in turns if label in symbols}
+    return {mark: symbols[mark] for mark in marks if mark in symbols}
 
 
-def _marks(points: Sequence[Sample], turns: Mapping[Label, Turn]) -> str:
+def _marks(points: Sequence[Sample], marks: Sequence[Mark]) -> str:
     """Put the symbols in order, near their columns; only repeats may be left out."""
-    symbols = _symbols(turns)
+    symbols = _symbols(marks)
     wanted = dict.fromkeys(
-        (place, symbols[label])
+        (place, symbols[mark])
         for place, point in zip(_places(points), points, strict=True)
-        for label in point.marks
-        if label in symbols
+        for mark in point.marks
+        if mark in symbols
     )
     line, missing = "", set(symbols.values())
     for place, symbol in wanted:

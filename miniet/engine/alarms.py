@@ -23,6 +23,7 @@ class Alarms:
         self._active: dict[tuple[int, int], None] = {}
         # Invariant: the kinds in `_active`. Kept because every write checks two kinds.
         self._kinds: frozenset[int] = frozenset()
+        self.nospace_total = 0  # NOSPACE alarms raised since startup
 
     def restore(self) -> None:
         """Load the alarms from the backend at start-up.
@@ -59,6 +60,8 @@ class Alarms:
         if request.action == AlarmAction.ACTIVATE:
             if alarm not in self._active:
                 self._active[alarm] = None
+                if request.alarm == AlarmType.NOSPACE:
+                    self.nospace_total += 1
                 self._backend.batch_tx.put(ALARM_BUCKET, _encode(alarm), b"")
             return [alarm]
         if request.action == AlarmAction.DEACTIVATE and alarm in self._active:

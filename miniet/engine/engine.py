@@ -686,6 +686,11 @@ class Engine:
         return self._raft.unstable_entries
 
     @property
+    def log_snapshots(self) -> LogSnapshots:
+        """The rules and the totals of the raft log's truncation; only read them."""
+        return self._snapshots
+
+    @property
     def is_log_held(self) -> bool:
         """Whether a snapshot send keeps the raft log from being truncated."""
         return self._snapshots.is_held()
@@ -740,7 +745,7 @@ class Engine:
         if self._applied_index > self._snapshots.disk_index:
             self.make_snapshot()
             if self._applied_index >= self._raft_storage.first_index():
-                self._raft_storage.compact(self._applied_index)
+                self._snapshots.truncate(self._applied_index)
 
     def statistics(self) -> EngineStatistics:
         """Return the current counts of all components."""

@@ -28,6 +28,7 @@ class LogSnapshots:
     """Takes snapshots of the applied state, and drops old entries.
 
     disk_index: index of the last snapshot that was taken for the disk, 0 for none.
+    truncations_total, truncated_entries_total, truncated_bytes_total: since startup.
     """
 
     def __init__(
@@ -53,6 +54,8 @@ class LogSnapshots:
         self._storage = storage
         self._membership = membership
         self.disk_index = storage.first_index() - 1
+        self.truncations_total = 0
+        self.truncated_entries_total = self.truncated_bytes_total = 0
 
     def count_applied(self, entries: list[Entry]) -> None:
         """Count entries that are about to be applied."""
@@ -115,7 +118,7 @@ class LogSnapshots:
             return
         first_kept = self._rule.first_kept(snapshot.index)
         if first_kept > self._storage.first_index():
-            self._storage.compact(first_kept - 1)
+            self.truncate(first_kept - 1)
 
     def enforce_limit(self) -> None:
         """Drop the oldest entries until the log fits into `log_bytes_max`.
@@ -131,4 +134,14 @@ class LogSnapshots:
             for member_id, sent_index in self._sent_indexes.items():
                 index = min(index, max(sent_index, self._peers.match_index(member_id)))
         if index >= storage.first_index():
-            storage.compact(index)
+            self.truncate(index)
+
+    def truncate(self, index: int) -> None:
+        """Drop the entries up to and including `index`, and count them."""
+        storage = self._storage
+        first_index, before_bytes = storage.first_index(), storage.payload_bytes
+        storage.compact(index)
+        if index > 1:  # etcd drops entry 1 even if it keeps all catch-up entries
+            self.truncations_total += 1
+            self.truncated_entries_total += index + 1 - first_index
+            self.truncated_bytes_total += before_bytes - storage.payload_bytes

@@ -87,7 +87,7 @@ class Lessor:
         self._granted_total = 0
         self.revoked_total = 0
         self._renewed_total = 0
-        self._expired_total = 0
+        self.expired_total = 0
         self._is_primary = False
         # Incremented by `demote`, so that work in steps can notice one.
         self._demotions_total = 0
@@ -198,7 +198,7 @@ class Lessor:
         self._store.delete(lease_id)
         self.revoked_total += 1
         if self._is_primary and lease.has_expired(self._now_s()):
-            self._expired_total += 1
+            self.expired_total += 1
 
     def checkpoint(self, lease_id: int, remaining_ttl_s: int) -> None:
         """Record the remaining TTL of a lease; 0 = the whole TTL.
@@ -458,6 +458,16 @@ class Lessor:
 
     # ---- statistics
 
+    @property
+    def lease_count(self) -> int:
+        """The number of leases."""
+        return len(self._leases)
+
+    @property
+    def attached_key_bytes(self) -> int:
+        """The total length of the keys that have a lease."""
+        return self._attached_key_bytes
+
     def statistics(self) -> LeaseStatistics:
         """Return counts and totals. Cost: O(1)."""
         return LeaseStatistics(
@@ -473,7 +483,7 @@ class Lessor:
             granted_total=self._granted_total,
             revoked_total=self.revoked_total,
             renewed_total=self._renewed_total,
-            expired_total=self._expired_total,
+            expired_total=self.expired_total,
         )
 
     def __repr__(self) -> str:

@@ -13,7 +13,7 @@ made, and let no other component append to your containers.
 
 The keyIndex holds no values, so the values that pass through `mvcc` count for their
 holder: the request, or the watchers that read the history. The modules that only encode
-and decode them are skipped, like a library.
+and decode them are skipped, like a library. A decoded request counts for the server.
 
 Shared payload is attributed once, to the component that made it. `SHARED` names the
 component that keeps it, and the count that shows it:
@@ -61,6 +61,7 @@ _FOLDERS: dict[str, Component | None] = {
     **dict.fromkeys(_CODECS),
     f"{_MVCC}range_query.py": Component.SERVER,
     f"{_MVCC}hash.py": Component.SERVER,
+    f"{ROOT.joinpath('miniet', 'engine', 'request_codec.py')}": Component.SERVER,
     f"{_MVCC}history.py": Component.WATCH,
     **{
         f"{ROOT.joinpath('miniet', package)}{sep}": component

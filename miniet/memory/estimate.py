@@ -19,13 +19,19 @@ _ITEM_BYTES_MAX = 400
 # Bytes per item, by field of `Counts`. Slots in hash tables are mostly left out,
 # because the tables do not shrink when items are removed.
 _ITEM_BYTES: Mapping[Component, Mapping[str, int]] = {
-    Component.RAFT: {"raft_entry_count": 137, "raft_payload_bytes": 1},
+    Component.RAFT: {
+        "raft_entry_count": 137,
+        "raft_payload_bytes": 1,
+        "raft_unstable_count": 137,
+        "raft_unstable_payload_bytes": 1,
+    },
     Component.MVCC: {
         # A key with one generation takes 175 bytes, and each closed generation 140.
         "index_key_count": 175 - 140,
         "index_generation_count": 140,
         "index_key_bytes": 1,
         "index_revision_count": _REVISION_BYTES,
+        "compaction_keep_count": 100,
     },
     Component.LEASE: {
         "lease_count": 90,
@@ -42,12 +48,22 @@ _ITEM_BYTES: Mapping[Component, Mapping[str, int]] = {
         "held_event_count": 340,
         "held_event_bytes": 1,
     },
+    Component.WAL: {"wal_pending_bytes": 1},
     Component.SERVER: {
         "connection_count": 5000,
         "stream_count": 3000,
         "response_in_flight_bytes": 1,
     },
 }
+
+# Payload is exact. The share of a hash table varies, and leases have several tables.
+_ERROR_SHARES = {Component.RAFT: 0.05, Component.LEASE: 1.0}
+_ITEM_ERRORS = [
+    (component, name, round(size * _ERROR_SHARES.get(component, 0.2)))
+    for component, items in _ITEM_BYTES.items()
+    for name, size in items.items()
+    if size > 1
+]
 
 _EMPTY = dict.fromkeys(Component, 0)
 
@@ -65,6 +81,14 @@ def estimated_bytes(counts: Counts) -> dict[Component, int]:
         for name, size in items.items():
             sizes[component] += size * getattr(counts, name)
     return sizes
+
+
+def error_bytes_max(before: Counts, after: Counts) -> dict[Component, int]:
+    """Return how far the change of `estimated_bytes` can be from the true change."""
+    errors = _EMPTY.copy()
+    for component, name, size in _ITEM_ERRORS:
+        errors[component] += size * abs(getattr(after, name) - getattr(before, name))
+    return errors
 
 
 def allocated_bytes_max(component: Component, before: Counts, after: Counts) -> int:

@@ -1,85 +1,94 @@
-"""`Peak`: walk the heap, and keep the walk in which the components held the most.
+"""`Peak`: what is known about the highest size of each component, and of their sum.
 
 tracemalloc's own peak is one number for the whole process. It includes the caller's
 copy of a response, and does not show who held the memory.
 """
 
-import tracemalloc
 from collections.abc import Mapping
-from dataclasses import dataclass, replace
-from itertools import chain
+from dataclasses import replace
 
+from miniet.memory.compare import line_growth
 from miniet.memory.components import Component
-from miniet.memory.stacks import Lines, attribute, current_traces, sizes_by_stack
+from miniet.memory.samples import HEAP, Sample
+from miniet.memory.stacks import Lines
+from miniet.units import KIB
 
-Sizes = Mapping[Component, int]
+Bounds = Mapping[str, tuple[int, int]]
+"""The least and the most bytes of each row of the heap."""
+Tolerance = tuple[float, int]
+"""A share of a row's rise, or a number of bytes if that is more."""
 
-# A new peak must exceed the last one by the largest of these three margins, so the
-# result is too low by at most that much.
-_MARGIN_SHARE = 0.03
-_MARGIN_BYTES_PER_BLOCK = 2
-_MARGIN_BYTES_MIN = 16 * 1024
-
-
-@dataclass(frozen=True, slots=True)
-class Walk:
-    """What each source line and each component held at one moment."""
-
-    lines: Lines
-    held: Sizes
+REQUIRED: Tolerance = 0.08, 80 * KIB
+"""A maximum that is less certain than this is an estimate."""
+DESIRED: Tolerance = 0.03, 16 * KIB
 
 
 class Peak:
-    """The highest size of all servers in the process. Tracing must be on.
+    """Each row's true maximum lies between its `least` and its `most`.
 
-    record_bytes: a traced size that exceeds all earlier ones by the margin.
+    sample: the sample with the largest heap.
+    unattributed_bytes: the largest rise that has made a maximum an estimate.
     """
 
-    def __init__(self, start: Sizes) -> None:
-        self._start_bytes = self._peak_bytes = sum(start.values())
-        self.record_bytes = self._block_count = self._low_bytes = self._rise_bytes = 0
-        self.add(Walk({}, start), start)
+    def __init__(self, start: Sample, lines: Lines) -> None:
+        self.sample = self._start = start
+        self.least, self.most = dict(start.sizes), dict(start.sizes)
+        self.unattributed_bytes = 0
+        self._start_lines = self._lines = lines
+        # For each component, its largest measured size and the lines of that moment.
+        self._largest = {c: (start.sizes[c.label], lines[c]) for c in Component}
+
+    def is_in_doubt(self, bounds: Bounds, tolerance: Tolerance) -> bool:
+        """Return whether these bounds would make a maximum too uncertain."""
+        return any(self._is_wide(row, *bounds[row], tolerance) for row in bounds)
+
+    def is_estimate(self, row: str) -> bool:
+        """Return whether the maximum of a row is an estimate."""
+        return self._is_wide(row, self.least[row], self.most[row], REQUIRED)
+
+    def rise_bytes(self, row: str) -> int:
+        """Return by how much a row has certainly exceeded its size at the start."""
+        return self.least[row] - self._start.sizes[row]
+
+    def add(self, sample: Sample, bounds: Bounds, lines: Lines) -> None:
+        """Note a sample; `lines` is empty unless it was measured."""
+        for row, (least, most) in bounds.items():
+            self.least[row] = max(self.least[row], least)
+            self.most[row] = max(self.most[row], most)
+        if sample.sizes[HEAP] >= self.sample.sizes[HEAP]:
+            self.sample, self._lines = sample, lines
+        for component, found in lines.items():
+            if sample.sizes[component.label] > self._largest[component][0]:
+                self._largest[component] = sample.sizes[component.label], found
+
+    def growth(self) -> dict[Component, int]:
+        """Return the growth of each component that had changed at the peak."""
+        start, peak = self._start.sizes, self.sample.sizes
+        grown = [(c, peak[c.label] - start[c.label]) for c in Component]
+        return {c: n for c, n in sorted(grown, key=lambda item: -item[1]) if n}
+
+    @property
+    def is_scaled(self) -> bool:
+        """Whether the peak fell between two measurements; see `lines`."""
+        return not self._lines
 
     def lines(self) -> Lines:
-        """Return what each line of each component held at the peak."""
-        held, walked = self._held, self._walk.held
-        return {
-            c: tuple(
-                replace(x, bytes=x.bytes * held[c] // (walked[c] or 1)) for x in lines
+        """Return the growth of each line at the peak, or scaled to the peak."""
+        if not self.is_scaled:
+            return {
+                c: line_growth(self._start_lines[c], self._lines[c]) for c in Component
+            }
+        scaled = {}
+        for c, grown in self.growth().items():
+            changed = line_growth(self._start_lines[c], self._largest[c][1])
+            lines = [line for line in changed if line.bytes > 0]
+            total = sum(line.bytes for line in lines)
+            scaled[c] = tuple(
+                replace(x, bytes=x.bytes * grown // total, blocks=0) for x in lines
             )
-            for c, lines in self._walk.lines.items()
-        }
+        return scaled
 
-    def may_be_exceeded(self, traced_bytes: int) -> bool:
-        """Note the process's traced size, and return whether it allows a new peak."""
-        if traced_bytes < self._low_bytes:
-            self._low_bytes = traced_bytes
-        return traced_bytes >= self._low_bytes + self._rise_bytes
-
-    def walk(self) -> Walk:
-        """Attribute every traced block."""
-        lines, _, other_count = attribute(sizes_by_stack(current_traces()))
-        held = {c: sum(line.bytes for line in found) for c, found in lines.items()}
-        self._block_count = other_count + sum(x.blocks for x in chain(*lines.values()))
-        self.add(walk := Walk(lines, held), held)
-        return walk
-
-    def add(self, walk: Walk, held: Sizes, unknown_bytes: int = 0) -> None:
-        """Note the present sizes, which may continue an earlier walk by the counts.
-
-        Args:
-            unknown_bytes: what the components may hold besides.
-        """
-        held_bytes = sum(held.values())
-        if held_bytes >= self._peak_bytes:
-            self._walk, self._held, self._peak_bytes = walk, held, held_bytes
-        self.margin_bytes = max(
-            round(_MARGIN_SHARE * (self._peak_bytes - self._start_bytes)),
-            _MARGIN_BYTES_PER_BLOCK * self._block_count,
-            _MARGIN_BYTES_MIN,
-        )
-        # A new peak needs this rise above the process's lowest size from now on.
-        self._low_bytes = tracemalloc.get_traced_memory()[0]
-        room_bytes = self.margin_bytes - unknown_bytes
-        self._rise_bytes = self._peak_bytes - held_bytes + room_bytes
-        self.record_bytes = max(self.record_bytes, self._low_bytes + room_bytes)
+    def _is_wide(self, row: str, least: int, most: int, tolerance: Tolerance) -> bool:
+        share, size_bytes = tolerance
+        least = max(least, self.least[row])
+        return most - least > max(share * (least - self._start.sizes[row]), size_bytes)

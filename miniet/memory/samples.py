@@ -7,9 +7,10 @@ and cannot afford a capture for every point.
 from collections import Counter
 from dataclasses import dataclass, field
 from itertools import groupby
-from typing import Any, NamedTuple
+from typing import Any
 
 from miniet.memory.components import Component
+from miniet.memory.marks import Mark
 
 FILE, IN_USE, MAPPED = "backend size", "backend size in use", "mapped backend"
 BACKEND_ROWS = (FILE, IN_USE, MAPPED)
@@ -19,14 +20,7 @@ HEAP_ROWS = tuple(component.label for component in Component)
 
 COUNT_MAX = 600
 _INTERVAL_COUNT = 64
-_STAGES_MAX = 200
-
-
-class Label(NamedTuple):
-    """The name of a mark. The user's marks never count as the server's."""
-
-    text: str
-    is_own: bool = False
+_OWN_MARKS_MAX = 200
 
 
 @dataclass(slots=True)
@@ -38,11 +32,11 @@ class Sample:
     sizes: dict[str, int]
     """Bytes by row. `MAPPED` is missing if the operating system does not report it."""
     is_measured: bool
-    """False if the heap's rows continue an earlier measurement by the counts."""
-    marks: Counter[Label] = field(default_factory=Counter)
+    """Whether tracemalloc alone gave the sizes of the heap's rows."""
+    marks: Counter[Mark] = field(default_factory=Counter)
     """What happened since the sample before, and how often."""
-    is_stage: bool = False
-    """Whether the user asked for it with `MemoryTrace.mark`."""
+    is_walked: bool = False
+    """Whether it measured all but the memory that is older than the tracing."""
 
 
 class Samples:
@@ -59,7 +53,8 @@ class Samples:
             and not last[1].marks
             and last[0].sizes == last[1].sizes == sample.sizes
         ):
-            sample.is_measured |= self.all.pop().is_measured
+            sample.is_measured |= last[1].is_measured
+            sample.is_walked |= self.all.pop().is_walked
         self.all.append(sample)
         if len(self.all) > COUNT_MAX:
             self._thin(merges_all=False)
@@ -76,34 +71,33 @@ class Samples:
             "time_s": [sample.time_s for sample in self.all],
             **{row: self.series(row) for row in self.all[0].sizes},
             "is_measured": [sample.is_measured for sample in self.all],
-            "mark": ["; ".join(m.text for m in each.marks) for each in self.all],
+            "mark": ["; ".join(m.name for m in each.marks) for each in self.all],
         }
 
     def _thin(self, *, merges_all: bool) -> None:
-        """Keep each row's maximum, the user's stages and each interval's outline."""
+        """Keep each row's maximum, the user's marks and each interval's outline."""
         samples, places = self.all, range(len(self.all))
         kept = {max(places, key=self.series(r).__getitem__) for r in samples[0].sizes}
-        stages = [place for place in places if samples[place].is_stage]
-        stages = stages[:: len(stages) // _STAGES_MAX + 1]
-        kept |= {0, *stages}
+        named = [n for n in places if any(mark.is_own for mark in samples[n].marks)]
+        named = named[:: len(named) // _OWN_MARKS_MAX + 1]
+        kept |= {0, *named}
         interval_s = samples[-1].time_s / _INTERVAL_COUNT or 1.0
         for _, group in groupby(places, lambda n: samples[n].time_s // interval_s):
             inside = [*group]
             by_size = sorted(inside, key=lambda place: samples[place].sizes[HEAP])
             kept |= {by_size[0], by_size[-1], inside[-1]}
-            marked = [n for n in inside if samples[n].marks and n not in stages]
+            marked = [n for n in inside if samples[n].marks and n not in named]
             for place in self._merge_marks(marked, merges_all):
                 kept |= {max(place - 1, 0), place}  # both ends of the turn
         self.all = [samples[place] for place in sorted(kept)]
 
     def _merge_marks(self, places: list[int], merges_all: bool) -> list[int]:
         """Move repeated marks, or all, to the first; return who still has marks."""
-        firsts: dict[Label | None, Sample] = {}
+        firsts: dict[Mark | None, Sample] = {}
         for place in places:
             sample = self.all[place]
             marks, sample.marks = sample.marks, Counter()
-            for label, count in marks.items():
-                first = firsts.setdefault(None if merges_all else label, sample)
-                first.marks[label] += count
-            sample.is_stage &= bool(sample.marks)
+            for mark, count in marks.items():
+                first = firsts.setdefault(None if merges_all else mark, sample)
+                first.marks[mark] += count
         return [place for place in places if self.all[place].marks]

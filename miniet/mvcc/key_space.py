@@ -61,6 +61,7 @@ class KeySpace:
         # The compact revision that each open `PinnedTxn` saw, oldest first.
         self._pins: list[int] = []
         self.range_total = 0
+        self.copied_bytes_total = 0
         self.put_total = 0
         self.delete_total = 0
         self.txn_total = 0
@@ -68,6 +69,10 @@ class KeySpace:
         self._is_writing = False
         self.is_poisoned = False
         self._clear()
+
+    def count_copied(self, size_bytes: int) -> None:
+        """Count values that a range has copied from the backend to the heap."""
+        self.copied_bytes_total += size_bytes
 
     def _clear(self) -> None:
         self.index = TreeIndex(keeps_deletes=self.keeps_deletes)

@@ -152,9 +152,10 @@ class RangeReader:
         at: main revision to read at; it must not be compacted between steps.
         keys_are_in_index: serve a keys-only query from the index. Its pairs then have
             no lease, unless they are sorted by value.
+        count_copied: gets the size of each batch that is copied to the heap.
     """
 
-    __slots__ = ("_at", "_index", "_is_in_index", "_query", "_tx")
+    __slots__ = ("_at", "_count_copied", "_index", "_is_in_index", "_query", "_tx")
 
     def __init__(
         self,
@@ -163,7 +164,9 @@ class RangeReader:
         tx: ReadTx,
         at: int,
         keys_are_in_index: bool,
+        count_copied: Callable[[int], None],
     ) -> None:
+        self._count_copied = count_copied
         self._query = query
         self._index = index
         self._tx = tx
@@ -296,17 +299,23 @@ class RangeReader:
         views = read_pairs(self._tx, keys[: step_items()], step_bytes())
         if len(views) == len(keys):
             return views
-        pairs = _copies(views)
+        pairs = self._copies(views)
         del keys[: len(pairs)]
         yield step_items()  # this step is full
-        yield from self._take_steps(keys, lambda more: pairs.extend(_copies(more)))
+        yield from self._take_steps(keys, lambda more: pairs.extend(self._copies(more)))
         return pairs
 
     def _with_values(self, entries: list[KeyIndex]) -> Steps[list[_Row]]:
         values: list[bytes] = []
         keys = self._backend_keys(entries)
-        yield from self._take_steps(keys, lambda views: values.extend(_values(views)))
+        yield from self._take_steps(
+            keys, lambda views: values.extend(_values(self._copies(views)))
+        )
         return list(zip(values, entries, strict=True))
+
+    def _copies(self, views: list[memoryview]) -> list[bytes]:
+        self._count_copied(sum(map(len, views)))
+        return list(map(memoryview.tobytes, views))
 
     def _take_steps(
         self, keys: list[BackendKey], take: Callable[[list[memoryview]], None]
@@ -344,10 +353,5 @@ def passes_filters(query: RangeQuery, found: Found | None) -> bool:
     )
 
 
-def _copies(pairs: list[memoryview]) -> list[bytes]:
-    return list(map(memoryview.tobytes, pairs))
-
-
-def _values(pairs: list[memoryview]) -> list[bytes]:
-    decoded = map(decode_key_value, map(memoryview.tobytes, pairs))
-    return [value for _, _, _, _, value, _ in decoded]
+def _values(pairs: list[bytes]) -> list[bytes]:
+    return [value for _, _, _, _, value, _ in map(decode_key_value, pairs)]

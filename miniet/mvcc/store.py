@@ -94,6 +94,7 @@ class Store(KeySpace):
     ) -> None:
         super().__init__(backend, lessor, release)
         self._keeps_hashes = release.keeps_compaction_hashes
+        self.compactions_total = 0
         self.compaction_deleted_total = 0
         self.reset()
 
@@ -188,6 +189,7 @@ class Store(KeySpace):
         self.backend.commit()
         hashed_from = before if self._keeps_hashes else None
         self._compactions.append(CompactionJob(revision, hashed_from))
+        self.compactions_total += 1
 
     @property
     def compaction_pending(self) -> bool:
@@ -234,6 +236,7 @@ class Store(KeySpace):
         deleted_before = job.deleted_count
         is_full = job.step_records(self.batch_tx, batch_limit)
         self.compaction_deleted_total += job.deleted_count - deleted_before
+        checkpoint()  # a trace measures the pages that this step has freed
         if is_full:
             if commit:
                 self.backend.commit()

@@ -78,7 +78,12 @@ class ReadTxn:
             for observer in store.read_observers:
                 observer.on_range(query, at)
         return RangeReader(
-            query, store.index, store.batch_tx, at, store.keys_are_in_index
+            query,
+            store.index,
+            store.batch_tx,
+            at,
+            store.keys_are_in_index,
+            store.count_copied,
         ).steps(current, counts)
 
     def _begin_range(self, revision: int, current: int) -> int:

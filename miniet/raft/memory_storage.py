@@ -219,6 +219,11 @@ class MemoryStorage:
         self._snapshot = Snapshot()
         self.apply_snapshot(self._snapshot)
 
+    @property
+    def payload_bytes(self) -> int:
+        """The total size of the entries' data."""
+        return self._payload_bytes
+
     def statistics(self) -> StorageStatistics:
         """Return the counts and sizes of what the storage keeps. Cost: O(1)."""
         return StorageStatistics(

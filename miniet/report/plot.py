@@ -133,8 +133,8 @@ def trace_png(samples: Samples) -> bytes:
         backend.set(ylabel="Backend, MiB", xlabel="time, s", ylim=(0, None))
         marks: dict[str, list[float]] = {}
         for sample in samples.all:
-            for label in sample.marks:
-                marks.setdefault(label.text, []).append(sample.time_s)
+            for mark in sample.marks:
+                marks.setdefault(mark.name, []).append(sample.time_s)
         named = [*marks.items()][:_MARKS_MAX]
         levels = _mark_stages(heap, [(at[0], escape(label)) for label, at in named])
         canvas.set_figheight(canvas.get_figheight() + 0.15 * levels)

@@ -86,6 +86,11 @@ class WatchRegistry(ABC):
         """The synced watchers, unsynced watchers and victims; do not change them."""
         return self._places
 
+    @property
+    def undelivered(self) -> Undelivered:
+        """The counts of the events that wait; do not change them."""
+        return self._undelivered
+
     # Streams
 
     def streams(self) -> list[WatchStream]:
@@ -188,7 +193,7 @@ class WatchRegistry(ABC):
         slow = unsynced + places.victim_count
         return WatchStatistics(
             stream_count=len(self._ticks),
-            watcher_count=synced + slow,
+            watcher_count=places.watcher_count,
             range_watcher_count=places.range_watcher_count,
             watched_key_count=places.synced.key_count,
             watcher_key_bytes=places.key_bytes,

@@ -27,6 +27,7 @@ class WatcherPlaces:
 
     __slots__ = (
         "_undelivered",
+        "closed_total",
         "compacted_count",
         "key_bytes",
         "parked",
@@ -37,6 +38,7 @@ class WatcherPlaces:
         "unsynced_count",
         "victim_count",
         "victims",
+        "watcher_count",
     )
 
     def __init__(self, rng: Random, undelivered: Undelivered) -> None:
@@ -48,6 +50,8 @@ class WatcherPlaces:
         self.resumable: dict[Outbox, None] = {}
         self.unsynced_count = 0  # includes the parked watchers
         self.victim_count = 0
+        self.watcher_count = 0  # synced, unsynced and victims
+        self.closed_total = 0
         # Watchers whose history is compacted, and whose clients have not canceled them.
         self.compacted_count = 0
         # Number of watchers of a range, and total length of all watchers' keys and
@@ -120,6 +124,7 @@ class WatcherPlaces:
     def _enter(self, watcher: Watcher, batch: EventBatch | None) -> None:
         state = watcher.state
         if state is WatcherState.CANCELED:
+            self.closed_total += 1
             return
         if state is WatcherState.COMPACTED:
             self.compacted_count += 1
@@ -162,6 +167,7 @@ class WatcherPlaces:
             self.resumable.pop(watcher.outbox, None)
 
     def _count(self, watcher: Watcher, step: int) -> None:
+        self.watcher_count += step
         self.key_bytes += step * (len(watcher.key) + len(watcher.range_end))
         if watcher.range_end:
             self.range_watcher_count += step

@@ -8,12 +8,12 @@ from collections import Counter
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from miniet.memory.turns import Turn
 
 import miniet
 from miniet.client import SlowClient
 from miniet.embedded import trace_table
 from miniet.memory.samples import Label, Sample
-from miniet.memory.turns import Turn
 from miniet.quantities import parse_size
 from miniet.units import MIB
 

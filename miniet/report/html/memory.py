@@ -1,12 +1,12 @@
 """Build the pages of a capture and of a diff, with their flame graphs."""
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable
 
 from miniet.doctor.ledger import Ledger
 from miniet.memory.capture import Capture
 from miniet.memory.compare import compare
-from miniet.memory.components import Component
-from miniet.memory.traced import Line
+from miniet.memory.peak import Peak
+from miniet.memory.stacks import with_source
 from miniet.predict.prediction import Prediction
 from miniet.report.document import Document
 from miniet.report.html.flame import Flame, grown, growth_flames
@@ -24,18 +24,16 @@ def memory_page(
     return _page(capture_page(capture, prediction, ledger), flames)
 
 
-def diff_page(
-    before: Capture,
-    after: Capture,
-    peak: Mapping[Component, Sequence[Line]] | None = None,
-) -> Page:
+def diff_page(before: Capture, after: Capture, peak: Peak | None = None) -> Page:
     """Return the report of two captures; it opens on the largest change.
 
     Args:
-        peak: the growth of each line at the highest moment between the captures.
+        peak: the highest moment between the captures.
     """
     flames = [*growth_flames(compare(before, after))]
-    flames.append(grown("Allocated at peak", peak or {}))
+    if peak:
+        scaled = " (scaled from other measurements)" if peak.is_scaled else ""
+        flames.append(grown(f"Allocated at peak{scaled}", with_source(peak.lines())))
     flames.sort(key=lambda flame: -flame.total_bytes)
     return _page(growth_page(before, after), flames)
 

@@ -43,7 +43,7 @@ class Mark:
     points: Sequence[int]
     """Indexes of the timeline's points."""
     rows: Mapping[str, int] = field(default_factory=dict)
-    """The change in bytes of each row that it changed."""
+    """The change in bytes of each row that it changed; 0 if unknown."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,15 +1,16 @@
 """Build the report of a trace: its timeline, above the flame graphs of its diff."""
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import replace
 
 from miniet.doctor.ledger import Ledger
 from miniet.doctor.parts import Entry, Method
 from miniet.doctor.timeline import Point, Timeline
 from miniet.memory.components import Component
-from miniet.memory.samples import BACKEND_ROWS, Label, Sample, Samples
-from miniet.memory.turns import Turn
-from miniet.report.html.page import Mark, Page, Track
+from miniet.memory.marks import Mark
+from miniet.memory.samples import BACKEND_ROWS, Sample, Samples
+from miniet.report.html import page
+from miniet.report.html.page import Page, Track
 from miniet.report.palette import PART_OF
 from miniet.report.sheet import Column, Sheet
 
@@ -17,7 +18,7 @@ from miniet.report.sheet import Column, Sheet
 def with_timeline(
     diff: Page,
     samples: Samples,
-    turns: Mapping[Label, Turn],
+    marks: Sequence[Mark],
     table: Sequence[Sequence[str]],
     notes: Sequence[str],
     older: Collection[Component],
@@ -35,14 +36,14 @@ def with_timeline(
         Timeline(points=points, summary=" ".join(notes)),
         lines={r: samples.series(r) for r in BACKEND_ROWS if r in samples.all[0].sizes},
         marks=[
-            Mark(
-                turns[label].title(label),
-                turns[label].describe(label),
-                label.is_own,
-                [n for n, each in enumerate(samples.all) if label in each.marks],
-                {row: change for row, change in turns[label].changes.items() if change},
+            page.Mark(
+                mark.title,
+                mark.describe(),
+                mark.is_own,
+                [n for n, each in enumerate(samples.all) if mark in each.marks],
+                ({mark.component.label: 0} if mark.component else {}) | mark.changes,
             )
-            for label in _by_effect(samples, turns)
+            for mark in _by_effect(samples, marks)
         ],
     )
     header, *rows = (row[:-1] for row in table if row[1])  # the chart has the shapes
@@ -57,29 +58,32 @@ def with_timeline(
     )
 
 
-def _by_effect(samples: Samples, turns: Mapping[Label, Turn]) -> list[Label]:
-    """Sort the marks; the effect of a user's is the growth in the stage before it."""
-    effects = {
-        label: max([turn.size_bytes_max, *map(abs, turn.changes.values())])
-        for label, turn in turns.items()
-    }
+def _by_effect(samples: Samples, marks: Sequence[Mark]) -> list[Mark]:
+    """Sort the marks; the effect of a user's is the growth since the one before."""
+    effects = dict.fromkeys(marks, 0)
+    for mark in marks:
+        if mark.changes:
+            effects[mark] = max(map(abs, mark.changes.values()))
+        elif mark.component:
+            sizes = samples.series(mark.component.label)
+            effects[mark] = max(sizes) - min(sizes)
     last = samples.all[0].sizes
     for sample in samples.all:
-        for label in sample.marks:
-            if label.is_own:
+        for mark in sample.marks:
+            if mark.is_own:
                 changes = (n - last.get(row, 0) for row, n in sample.sizes.items())
-                effects[label] += max(changes)
+                effects[mark] += max(changes)
                 last = sample.sizes
-    return sorted(turns, key=effects.__getitem__, reverse=True)
+    return sorted(marks, key=effects.__getitem__, reverse=True)
 
 
 def _ledger(sample: Sample, older: Collection[Component]) -> Ledger:
     how = (
         (Method.MEASURED, "tracemalloc")
-        if sample.is_measured
-        else (Method.COUNTED, "between measurements")
+        if sample.is_walked
+        else (Method.ESTIMATED, "between measurements")
     )
-    partly = Method.COUNTED, "includes memory older than the tracing"
+    partly = Method.ESTIMATED, "includes memory older than the tracing"
     entries = (
         Entry(PART_OF[c], sample.sizes[c.label], *(partly if c in older else how))
         for c in Component

@@ -7,7 +7,7 @@ from collections.abc import (
     Callable,
     Mapping,
 )
-from contextlib import aclosing
+from contextlib import aclosing, nullcontext
 from dataclasses import replace
 from functools import partial
 from http import HTTPStatus
@@ -28,7 +28,7 @@ from miniet.server.rpc.calls import MethodCalls
 from miniet.server.rpc.local_calls import LocalStream
 from miniet.server.rpc.method import Kind, StreamMethod, UnaryMethod
 from miniet.server.rpc.pacer import Pacer
-from miniet.server.rpc.recorders import CallObserver
+from miniet.server.rpc.recorders import LARGE_RESPONSE_BYTES, CallObserver
 from miniet.server.rpc.rpc_errors import CallError, Code, Status
 from miniet.server.rpc.workers import Workers
 from miniet.terminal import get_logger
@@ -206,7 +206,9 @@ async def _unary(
                 result = await handling
         # No await before this: the result may refer to memory of the backend.
         encoded = calls.encode(result)
-    body = await pacer.run(json_steps(method.response_type, encoded))
+        is_large = len(encoded) >= LARGE_RESPONSE_BYTES
+        with calls.holding(encoded) if is_large else nullcontext():
+            body = await pacer.run(json_steps(method.response_type, encoded))
     return Response(body, _JSON, headers=_HEADERS)
 
 

@@ -4,7 +4,8 @@ It checks the size of requests and parses them, encodes results, and counts call
 messages.
 """
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from typing import Any
 
 from google.protobuf.message import DecodeError
@@ -32,6 +33,7 @@ class MethodCalls:
         "_counters",
         "_encode",
         "_parse",
+        "_request_count",
         "_request_kind",
         "is_unary",
         "method",
@@ -51,6 +53,7 @@ class MethodCalls:
         self._counters = CallCounters(service, name, method.kind.value)
         self.is_unary = method.kind is Kind.UNARY
         self._request_kind = "unary" if self.is_unary else "stream"
+        self._request_count = 0 if method.is_endless else 1
         self._parse: Callable[[bytes], Any] = method.parse
         self._encode: Callable[[Any], Any] = method.encode
         self._bytes_max = bytes_max
@@ -59,9 +62,11 @@ class MethodCalls:
 
     def begin(self, metadata: Mapping[str, str]) -> float:
         """Count the start of a call; return the start time, which `end` needs."""
+        checkpoint()  # the server may be idle until now
         self._counters.started += 1
         call_metrics = self._call_metrics
         call_metrics.calls_in_flight += 1
+        call_metrics.requests_in_flight += self._request_count
         version = metadata.get("client-api-version", "unknown")
         call_metrics.count_request(self._request_kind, version)
         return monotonic()
@@ -70,6 +75,16 @@ class MethodCalls:
         """Count the end of a call."""
         self._counters.end(code, monotonic() - begun_s)
         self._call_metrics.calls_in_flight -= 1
+        self._call_metrics.requests_in_flight -= self._request_count
+
+    @contextmanager
+    def holding(self, response: bytes) -> Iterator[None]:
+        """Count a large response as in flight while the gateway converts it."""
+        self._call_metrics.hold(len(response))
+        try:
+            yield
+        finally:
+            self._call_metrics.let_go(len(response))
 
     def observer(self, metadata: Mapping[str, str]) -> CallObserver | None:
         """Return the observer of a call that has just arrived, if it has one."""

@@ -24,6 +24,7 @@ from miniet.steps import checkpoint
 LARGE_RESPONSE_BYTES: Final = 64 * 1024
 """Responses of this size or more are counted until their call ends."""
 
+_MARKED_RESPONSE_BYTES: Final = 1024 * 1024
 _VERSIONS_MAX: Final = 100
 _VERSION_LENGTH_MAX: Final = 32
 
@@ -301,6 +302,12 @@ class CallMetrics:
     observe: Callable[[str, Mapping[str, str]], CallObserver | None] | None = None
     """If set, gets the path and the metadata of each call that arrives."""
 
+    requests_in_flight: int = 0
+    """Calls that await their response, without watches and other endless calls."""
+
+    marked_responses_total: int = 0
+    """Responses of 1 MiB or more, which a trace marks."""
+
     def observer_of(
         self, path: str, metadata: Mapping[str, str]
     ) -> CallObserver | None:
@@ -327,6 +334,8 @@ class CallMetrics:
         self.response_in_flight_bytes = held_bytes
         if held_bytes > self.response_in_flight_bytes_max:
             self.response_in_flight_bytes_max = held_bytes
+        if response_bytes >= _MARKED_RESPONSE_BYTES:
+            self.marked_responses_total += 1
         checkpoint()
 
     def let_go(self, response_bytes: int) -> None:

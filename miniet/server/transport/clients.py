@@ -80,6 +80,11 @@ class Clients:
         self._log_lines = TokenBucket(LOG_LINES_BURST, 1.0)
         self._unlogged_count = 0
 
+    @property
+    def count(self) -> int:
+        """The number of open connections."""
+        return len(self._open)
+
     def connections(self) -> list[Client]:
         """Return the open connections."""
         return list(self._open)

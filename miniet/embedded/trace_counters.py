@@ -1,0 +1,216 @@
+"""`Counters`: the counters of a traced member, read at every checkpoint."""
+
+from collections import Counter
+from collections.abc import Mapping
+from operator import sub
+
+from miniet.memory import marks
+from miniet.memory.components import Component
+from miniet.memory.counts import Counts
+from miniet.memory.estimate import estimated_bytes
+from miniet.memory.process import read_mapped_bytes
+from miniet.memory.samples import FILE, IN_USE
+from miniet.schema import KEY_BUCKET
+from miniet.server.member.bootstrap import BuiltMember
+from miniet.server.transport.clients import Clients
+from miniet.units import KIB, counted, signed_size, size
+
+_BEHIND_BYTES = 512 * KIB
+_RECORD_SHARE, _RECORD_BYTES, _RECORD_COUNT = 0.03, 32 * KIB, 32
+"""A level gets a new sample when it exceeds its last sampled record by this much."""
+
+
+class Counters:
+    """The events and the highest levels of a member; it is the `Sampled` server.
+
+    events: the total of each mark. A new object replaces it at each event.
+    first, highest: each level at the start of the trace, and its maximum since then.
+    is_idle: whether no request and no background work is in progress.
+    """
+
+    def __init__(
+        self, member: BuiltMember, clients: Clients, *, has_own_process: bool
+    ) -> None:
+        self.has_own_process = has_own_process
+        self._member, self._engine, self._clients = member, member.engine, clients
+        methods = member.call_metrics.methods
+        self._backups = next(each for each in methods if each.method == "Snapshot")
+        self._freed_before = self._freed()
+        self.first = self._levels = self._read_levels()
+        self.highest, self._due = dict(self._levels), dict(self._levels)
+        # Whether a watcher is behind, a backup is open, and the log is held.
+        self._states = False, False, False
+        self._changes = Counter[str]()
+        self._grown_bytes = Counter[str]()
+        self._deleted_total = self._engine.store.compaction_deleted_total
+        self._keys_bytes = 0
+        self.events: Mapping[str, int] = self._read_events()
+        self.is_idle = True
+
+    def poll(self) -> bool:
+        """Read the counters; return whether a level has reached a new record."""
+        engine, levels, is_record = self._engine, self._read_levels(), False
+        if levels != self._levels:
+            is_record = self._note_levels(levels)
+        states = self._is_behind(), self._has_backup(), engine.is_log_held
+        if states != self._states:
+            self._note_states(states)
+        if engine.store.compaction_pending:
+            self._follow_compaction()
+        if (events := self._read_events()) != self.events:
+            self.events = events
+        self.is_idle = not (
+            levels["requests"]
+            or engine.is_applying
+            or engine.store.compaction_pending
+            or engine.watch.has_unsynced
+        )
+        return is_record
+
+    def counts(self) -> Counts:
+        """Return all counts, which takes a hundred times as long as `poll`."""
+        return Counts.of(
+            self._member.statistics(), connection_count=self._clients.count
+        )
+
+    def copied_bytes_total(self) -> int:
+        """Return the bytes that ranges have copied from the backend to the heap."""
+        return self._engine.store.copied_bytes_total
+
+    def streamed_total(self) -> int:
+        """Return how many watch events have moved to their connections."""
+        return self._engine.watch.undelivered.events_total
+
+    def is_reading_history(self) -> bool:
+        """Return whether watchers may hold events that are not yet counted."""
+        return self._engine.watch.has_unsynced
+
+    def mapped_bytes(self) -> int | None:
+        """Return the resident size of the backend, in a few milliseconds."""
+        path = self._member.backend.path
+        if (size_bytes := read_mapped_bytes(path)) is not None:
+            return size_bytes
+        # For a moment, a defragmentation has replaced the file that is still mapped.
+        return read_mapped_bytes(f"{path} (deleted)")
+
+    def add_effect(self, mark: marks.Mark) -> None:
+        """Fill in what the events of a mark have done, where the server counts it."""
+        entries, payload_bytes, revisions, file_bytes = map(
+            sub, self._freed(), self._freed_before
+        )
+        log = Component.RAFT
+        match mark.name:
+            case marks.TRUNCATION:
+                gone = Counts(
+                    raft_entry_count=entries, raft_payload_bytes=payload_bytes
+                )
+                mark.changes[log.label] = -estimated_bytes(gone)[log]
+            case marks.COMPACTION:
+                mark.changes[IN_USE] = self._grown_bytes[mark.name]
+                mark.note = f"{counted(revisions, 'revision')} removed"
+            case marks.DEFRAGMENTATION:
+                mark.changes[FILE] = -file_bytes
+            case marks.BEHIND | marks.RESPONSE:
+                level = "event_bytes" if mark.name == marks.BEHIND else "response_bytes"
+                mark.note = f"up to {size(self.highest[level])} held at once"
+            case marks.BACKUP | marks.LOG_HELD if self._grown_bytes[mark.name] >= KIB:
+                row = FILE if mark.name == marks.BACKUP else log.label
+                mark.note = (
+                    f"{row} {signed_size(self._grown_bytes[mark.name])} meanwhile"
+                )
+            case marks.NOSPACE:
+                mark.note = "the backend reached its quota"
+
+    def _follow_compaction(self) -> None:
+        """Measure its deletes, which have a checkpoint right before and after them."""
+        size_bytes = self._member.backend.bucket_bytes(KEY_BUCKET) or 0
+        deleted = self._engine.store.compaction_deleted_total
+        if deleted != self._deleted_total:
+            self._grown_bytes[marks.COMPACTION] += size_bytes - self._keys_bytes
+        self._deleted_total, self._keys_bytes = deleted, size_bytes
+
+    def _read_levels(self) -> dict[str, int]:
+        engine, calls, backend = (
+            self._engine,
+            self._member.call_metrics,
+            self._member.backend,
+        )
+        return {
+            "log_bytes": engine.raft_storage.payload_bytes,
+            "file_bytes": backend.size_bytes,
+            "in_use_bytes": backend.size_in_use_bytes,
+            "leased_bytes": engine.lessor.attached_key_bytes,
+            "event_bytes": engine.watch.undelivered.held_event_bytes,
+            "response_bytes": calls.response_in_flight_bytes,
+            "connections": self._clients.count,
+            "watchers": engine.watch.places.watcher_count,
+            "leases": engine.lessor.lease_count,
+            "requests": calls.requests_in_flight,
+        }
+
+    def _read_events(self) -> dict[str, int]:
+        """Return the totals, in the order in which one sample lists its marks."""
+        engine, lessor, changes = self._engine, self._engine.lessor, self._changes
+        return {
+            marks.BEHIND: changes.get(marks.BEHIND, 0),
+            marks.CAUGHT_UP: changes.get(marks.CAUGHT_UP, 0),
+            marks.CLOSE: engine.watch.places.closed_total,
+            marks.BACKUP: self._backups.started,
+            marks.BACKUP_END: sum(self._backups.handled),
+            marks.LOG_HELD: changes.get(marks.LOG_HELD, 0),
+            marks.LOG_RELEASED: changes.get(marks.LOG_RELEASED, 0),
+            marks.EXPIRY: lessor.expired_total,
+            marks.REVOCATION: lessor.revoked_total - lessor.expired_total,
+            marks.TRUNCATION: engine.log_snapshots.truncations_total,
+            marks.COMPACTION: engine.store.compactions_total,
+            marks.DEFRAGMENTATION: self._member.backend.defragment_count,
+            marks.RESPONSE: self._member.call_metrics.marked_responses_total,
+            marks.NOSPACE: engine.alarms.nospace_total,
+        }
+
+    def _freed(self) -> tuple[int, int, int, int]:
+        return (
+            self._engine.log_snapshots.truncated_entries_total,
+            self._engine.log_snapshots.truncated_bytes_total,
+            self._engine.store.compaction_deleted_total,
+            self._member.backend.reclaimed_bytes_total,
+        )
+
+    def _note_levels(self, levels: dict[str, int]) -> bool:
+        last, self._levels = self._levels, levels
+        _, has_backup, is_log_held = self._states
+        if has_backup:
+            self._grown_bytes[marks.BACKUP] += levels["file_bytes"] - last["file_bytes"]
+        if is_log_held:
+            grown_bytes = levels["log_bytes"] - last["log_bytes"]
+            self._grown_bytes[marks.LOG_HELD] += max(grown_bytes, 0)
+        is_record = levels["file_bytes"] < last["file_bytes"]
+        for name, level in levels.items():
+            if level > self.highest[name]:
+                self.highest[name] = level
+                if level > self._due[name]:
+                    least = _RECORD_BYTES if name.endswith("_bytes") else _RECORD_COUNT
+                    step = round(_RECORD_SHARE * (level - self.first[name]))
+                    self._due[name], is_record = level + max(step, least), True
+        return is_record
+
+    def _is_behind(self) -> bool:
+        watch, waiting = self._engine.watch, self._engine.watch.undelivered
+        if self._states[0]:
+            return watch.has_victims or waiting.held_event_bytes >= _BEHIND_BYTES // 8
+        # A single large event is no backlog.
+        return watch.has_victims or (
+            waiting.held_event_bytes >= _BEHIND_BYTES and waiting.held_event_count > 1
+        )
+
+    def _has_backup(self) -> bool:
+        return self._backups.started > sum(self._backups.handled)
+
+    def _note_states(self, states: tuple[bool, bool, bool]) -> None:
+        (was_behind, _, was_held), (is_behind, _, is_held) = self._states, states
+        self._states = states
+        has_closed = self._engine.watch.places.closed_total > self.events[marks.CLOSE]
+        self._changes[marks.BEHIND] += is_behind and not was_behind
+        self._changes[marks.CAUGHT_UP] += was_behind and not (is_behind or has_closed)
+        self._changes[marks.LOG_HELD] += is_held and not was_held
+        self._changes[marks.LOG_RELEASED] += was_held and not is_held

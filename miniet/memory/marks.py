@@ -1,0 +1,63 @@
+"""`Mark`: an event of the server, or a point that the user has named, in a trace."""
+
+from dataclasses import dataclass, field
+
+from miniet.memory.components import Component
+from miniet.units import signed_size
+
+TRUNCATION = "log truncation"
+COMPACTION = "compaction"
+DEFRAGMENTATION = "defragmentation"
+EXPIRY = "lease expiry"
+REVOCATION = "lease revocation"
+BEHIND = "watcher falls behind"
+CAUGHT_UP = "watcher catches up"
+CLOSE = "watcher closes"
+RESPONSE = "large response"
+BACKUP = "backup begins"
+BACKUP_END = "backup ends"
+LOG_HELD = "snapshot send holds the log"
+LOG_RELEASED = "snapshot send releases the log"
+NOSPACE = "NOSPACE alarm"
+
+_COMPONENTS = {
+    **dict.fromkeys((TRUNCATION, LOG_HELD, LOG_RELEASED), Component.RAFT),
+    **dict.fromkeys((EXPIRY, REVOCATION), Component.LEASE),
+    **dict.fromkeys((BEHIND, CAUGHT_UP, CLOSE), Component.WATCH),
+    COMPACTION: Component.MVCC,
+    RESPONSE: Component.SERVER,
+}
+
+
+@dataclass(slots=True, eq=False)
+class Mark:
+    """All occurrences of one event, or of one label of the user."""
+
+    name: str
+    is_own: bool = False
+    count: int = 0
+    changes: dict[str, int] = field(default_factory=dict)
+    """The bytes by which it changed each row, where the server counts them."""
+    note: str = ""
+
+    @property
+    def component(self) -> Component | None:
+        """The component whose size this event changes."""
+        return None if self.is_own else _COMPONENTS.get(self.name)
+
+    @property
+    def title(self) -> str:
+        """The name and the count."""
+        # These two describe the backlog of all watchers, so they count no watchers.
+        is_counted = self.is_own or self.name not in (BEHIND, CAUGHT_UP)
+        return self.name + (f" x{self.count:,}" * (is_counted and self.count > 1))
+
+    def describe(self) -> str:
+        """Return the name, the count and the effect."""
+        effects = [f"{row} {signed_size(n)}" for row, n in self.changes.items() if n]
+        effect = (
+            "your mark"
+            if self.is_own
+            else ", ".join(filter(None, (*effects, self.note)))
+        )
+        return f"{self.title} ({effect})" if effect else self.title
