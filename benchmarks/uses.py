@@ -13,6 +13,7 @@ import sys
 import time
 import tracemalloc
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, nullcontext
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -75,12 +76,32 @@ def txns(client, key_count: int) -> None:
         client.put_together((b"/app/%d" % (first + n), b"v") for n in range(100))
 
 
+def kept_gets(client) -> None:
+    txns(client, 5000)
+    client.put("document", bytes(100_000))
+    cache = [client.get("document") for _ in range(1000)]
+    assert len(cache[-1]) == 100_000
+
+
+def concurrent_lists(client) -> None:
+    def list_all(_: int) -> None:
+        with client.sibling(client.endpoint.address, timeout_s=60) as own:
+            for _ in range(3):
+                own.range("/app/", prefix=True)
+
+    puts(client, 200, 20 * 2**20 // 200)
+    with ThreadPoolExecutor(16) as pool:
+        list(pool.map(list_all, range(16)))
+
+
 BLOCKS = {
     "One put and a compaction": lambda client: client.compact(client.put("key")),
     "100 puts of 100 kB": lambda client: puts(client, 100, 100_000),
     "1,000 puts of 100 B": lambda client: puts(client, 1000, 100),
     "10,000 keys in txns": lambda client: txns(client, 10_000),
     "100,000 keys in txns": lambda client: txns(client, 100_000),
+    "5,000 keys, then 1,000 gets of 100 kB into a cache": kept_gets,
+    "16 clients list 20 MiB three times": concurrent_lists,
 }
 
 

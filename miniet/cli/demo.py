@@ -116,7 +116,9 @@ def _page(traces: dict[str, MemoryTrace]) -> Page:
             for name, page in pages.items()
             for flame in page.flames[:1]
         ],
-        details=(),
+        about=(),
+        summary=(),
+        folds=(),
     )
 
 

@@ -152,6 +152,7 @@ def _trace(
             raise
     assert trace is not None
     assert status is not None
+    trace._command = Path(program[0]).name if program else ""
     return trace, status
 
 

@@ -6,6 +6,7 @@ out.
 """
 
 from miniet.datadir.log import writes_of
+from miniet.embedded.etcd_growth import heap_growth
 from miniet.memory.components import GoComponent
 from miniet.memory.counts import Counts
 from miniet.memory.prefix_table import table_of
@@ -13,8 +14,6 @@ from miniet.memory.prefixes import PrefixTally
 from miniet.mvcc.kv import decode_key_value
 from miniet.mvcc.records import scan_records
 from miniet.mvcc.revision import revision_key
-from miniet.predict.go_model import GoModel
-from miniet.predict.profiles import profile_of
 from miniet.quantities import parse_size
 from miniet.raft import NO_LIMIT, EntryType
 from miniet.server.member.bootstrap import BuiltMember
@@ -57,15 +56,9 @@ class Budget:
 
     def growth(self) -> dict[str, int]:
         """Return the estimated growth of RSS in bytes, by component."""
-        model = GoModel.of_flags(profile_of(self._release), {})
         counts = self._counts()
-        before, after = model.step(self._before), model.step(counts)
-        # With the default GOGC=100, the Go heap grows to twice its live objects.
-        growth = {
-            name.label: 2
-            * (after.components[name].likely - before.components[name].likely)
-            for name in _RETAINED
-        }
+        heap = heap_growth(self._release, self._before, counts)
+        growth = {name.label: heap[name] for name in _RETAINED}
         # The file is memory-mapped: its pages join RSS as soon as they are read.
         database = counts.backend_size_bytes - self._before.backend_size_bytes
         return growth | {"backend": database}

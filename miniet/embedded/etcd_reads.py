@@ -1,7 +1,7 @@
-"""`EtcdCosts`: what reads and clients would cost etcd, and do not cost miniet.
+"""`EtcdReads`: what etcd would load for a read, where miniet loads less.
 
-A trace would otherwise make them look cheap. The sizes of reads come from a count
-and a small sample, which is read without mapping the backend's pages.
+The sizes come from a count and a small sample, which is read without mapping the
+backend's pages.
 """
 
 from bisect import bisect_left
@@ -9,41 +9,26 @@ from random import Random
 
 from miniet.backend.extents import Extents
 from miniet.inspection.live_store import record_size
-from miniet.memory.capture import Capture
-from miniet.memory.counts import Counts
 from miniet.mvcc import RangeQuery, SortTarget
-from miniet.mvcc.range_query import passes_filters
 from miniet.mvcc.revision import TOMBSTONE_MARK, revision_key
-from miniet.predict import Profile, profile_of
-from miniet.predict.history import History
-from miniet.predict.live_heap import live_heap
-from miniet.predict.process import stacks
-from miniet.releases import Release
 from miniet.schema import KEY_BUCKET
 from miniet.server.member.bootstrap import BuiltMember
-from miniet.units import MIB, rough_size
+from miniet.units import MIB
 
 _NOTICED_BYTES = 2 * MIB
 _SAMPLED_KEYS, _SAMPLED_REVISIONS = 48, 16
 
 
-class EtcdCosts:
-    """Observes a store, and keeps the largest read of each kind.
+class EtcdReads:
+    """Estimates the reads of one member."""
 
-    range_bytes: what etcd would load for one range, if that is far more than it
-        returns; else 0.
-    history_bytes: what etcd would load in one pass for a watcher that is behind.
-    queued_bytes: the part of that history which miniet has held too.
-    """
-
-    def __init__(self, member: BuiltMember, release: Release) -> None:
+    def __init__(self, member: BuiltMember) -> None:
         self._store, self._backend = member.engine.store, member.backend
-        self._release, self._random = release, Random(0)
-        self.range_bytes = self.history_bytes = self.queued_bytes = 0
+        self._release, self._random = member.engine.config.release, Random(0)
         self._history = range(0)
 
-    def on_range(self, query: RangeQuery, at: int) -> None:
-        """Estimate the values that etcd reads before it filters, sorts and limits."""
+    def range_bytes(self, query: RangeQuery, at: int) -> int:
+        """Return what etcd reads before it filters and limits; 0 if it returns all."""
         is_unlimited = query.has_filter or self._sorts_all(query)
         if query.keys_only:
             is_by_value = query.sort_target == SortTarget.VALUE
@@ -51,57 +36,26 @@ class EtcdCosts:
         else:
             is_wasteful = query.has_filter or (is_unlimited and query.limit > 0)
         if query.count_only or not is_wasteful or self._stored_bytes() < _NOTICED_BYTES:
-            return
+            return 0
         index, extents = self._store.index, self._backend.extents(KEY_BUCKET)
         count = index.key_count_in(query.key, query.range_end)
         if query.limit > 0 and not is_unlimited:
             count = min(count, query.limit + 1)
-        room = 0 if query.keys_only else query.limit if query.limit > 0 else count
-        loaded_bytes = returned_bytes = 0
+        loaded_bytes = 0
         for offset, weight in self._sample(range(count), _SAMPLED_KEYS):
             if found := index.entry_after(query.key, offset).get(at):
-                size_bytes = self._size(extents, found[0], found[1])
-                loaded_bytes += weight * size_bytes
-                # The first keys stand in for those that a sort would select.
-                if room > 0 and passes_filters(query, found):
-                    returned_bytes += min(weight, room) * size_bytes
-                    room -= weight
-        if loaded_bytes > 2 * returned_bytes:
-            loaded_bytes = min(loaded_bytes, self._stored_bytes())
-            self.range_bytes = max(self.range_bytes, loaded_bytes)
+                loaded_bytes += weight * self._size(extents, found[0], found[1])
+        return min(loaded_bytes, self._stored_bytes())
 
-    def on_history(self, first: int, last: int) -> None:
-        """Estimate the history of all keys that etcd reads for an unsynced watcher."""
+    def history_bytes(self, first: int, last: int) -> int:
+        """Return the size of all keys' history; 0 for the rest of the last history."""
         if first in self._history or self._stored_bytes() < _NOTICED_BYTES:
-            return
+            return 0
         self._history = range(max(first, 0), last + 1)
         extents = self._backend.extents(KEY_BUCKET)
         sample = self._sample(self._history, _SAMPLED_REVISIONS)
         total = sum(weight * self._txn_bytes(extents, main) for main, weight in sample)
-        self.history_bytes = max(self.history_bytes, min(total, self._stored_bytes()))
-
-    def notes(self, start: Capture, busiest: Counts, end: Capture) -> list[str]:
-        """Return one line for each cost that miniet has avoided."""
-        unread_bytes = end.past.unread_event_bytes if end.past else 0
-        profile = profile_of(end.profile)
-        client_bytes = _client_bytes(busiest, profile) - _client_bytes(
-            start.counts, profile
-        )
-        costs = (
-            (self.range_bytes, "load {} of values that a range omits"),
-            (
-                self.history_bytes - self.queued_bytes,
-                "load {} more history for a watcher",
-            ),
-            (unread_bytes, "hold {} more for slow watchers"),
-            (client_bytes, "need {} for the connections and watchers"),
-        )
-        return [
-            f"Unlike miniet, etcd {end.profile} would "
-            f"{text.format(f'about {rough_size(size_bytes)}')}."
-            for size_bytes, text in costs
-            if size_bytes >= _NOTICED_BYTES
-        ]
+        return min(total, self._stored_bytes())
 
     def _sorts_all(self, query: RangeQuery) -> bool:
         is_key_order = query.sort_target == SortTarget.KEY and not query.is_descending
@@ -137,16 +91,3 @@ class EtcdCosts:
     def _stored_bytes(self) -> int:
         backend = self._backend.statistics()
         return backend.size_in_use_bytes + backend.uncommitted_bytes
-
-
-def _client_bytes(counts: Counts, profile: Profile) -> int:
-    """Predict the heap and the stacks of an etcd that has only these clients."""
-    clients = Counts(
-        connection_count=counts.connection_count,
-        stream_count=counts.stream_count,
-        watcher_count=counts.watcher_count,
-        range_watcher_count=counts.range_watcher_count,
-        watched_key_count=counts.watched_key_count,
-    )
-    heap = live_heap(clients, profile, History(profile)).values()
-    return sum(part.likely for part in (*heap, stacks(clients, profile)))

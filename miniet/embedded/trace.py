@@ -1,6 +1,7 @@
 """`MemoryTrace`: a server's memory during a block of code, by component."""
 
 import os
+import sys
 import tracemalloc
 from base64 import b64encode
 from collections.abc import Callable
@@ -44,9 +45,9 @@ _UNCERTAIN_BYTES = 32 * KIB
 _NOTICED_BYTES = 256 * KIB
 """A component of this size gets a row, however large the others are."""
 _ESTIMATE_NOTE = (
-    "tracemalloc cannot see frees of memory that is older than the tracing. To measure "
-    "them, call set_tracing(True) before writing."
+    "tracemalloc cannot see frees of memory that is older than the tracing."
 )
+_ESTIMATE_HINT = " To measure them, call set_tracing(True) before writing."
 
 
 class Block(Protocol):
@@ -76,6 +77,9 @@ class MemoryTrace:
         self._samples = Samples()
         self._marks: list[Mark] = []
         self._server_notes: list[str] = []
+        self._summary: list[str] = []
+        # Under `miniet trace`: the name of the command, or "" if there is none.
+        self._command: str | None = None
         # Set while the block runs.
         self._block: Block | None = None
         self._remote_mark: Callable[[str], dict[str, int]] | None = None
@@ -183,7 +187,7 @@ class MemoryTrace:
             return "<MemoryTrace, incomplete>"
         table = self._table(is_ascii=trace_table.needs_ascii())
         return trace_table.write(
-            table, [*trace_table.legend(self._marks), *self._notes()]
+            table, [*trace_table.legend(self._marks), *self._notes()], self._summary
         )
 
     def _repr_html_(self) -> str | None:
@@ -203,13 +207,15 @@ class MemoryTrace:
 
     def _page(self) -> "Page":
         from miniet.report.html.memory import diff_page
-        from miniet.report.html.trace import with_timeline
+        from miniet.report.html.trace import with_summary, with_timeline
 
         before, after = (end.capture for end in self._ends())
         diff = diff_page(before, after, self._peak)
         table, notes = self._table(), self._notes()
         older = [c for c, n in untraced_bytes(before).items() if n > KIB]
-        return with_timeline(diff, self._samples, self._marks, table, notes, older)
+        page = with_timeline(diff, self._samples, self._marks, table, notes, older)
+        program = Path(sys.argv[0]).name if self._command is None else self._command
+        return with_summary(page, self._summary, program, after.profile)
 
     async def _mark_when_idle(self, label: str) -> dict[str, int]:
         """Serve the `mark` of a blocking `Server`, which can wait for the server."""
@@ -224,7 +230,7 @@ class MemoryTrace:
         return self._block
 
     def _table(self, *, is_ascii: bool = False) -> list[tuple[str, str, str, str]]:
-        grown, estimated, samples = self.by_component, self.estimated, self._samples
+        grown, samples = self.by_component, self._samples
 
         def series(group: list[Component]) -> list[int]:
             columns = (samples.series(component.label) for component in group)
@@ -234,11 +240,16 @@ class MemoryTrace:
             return max(sizes) - sizes[0] if sizes else 0
 
         def row(name: str, group: list[Component]) -> Row:
-            about, sizes = "~ " if estimated & {*group} else "", series(group)
-            growth = signed_size(sum(grown.get(c, 0) for c in group))
+            sizes, growth = series(group), sum(grown.get(c, 0) for c in group)
             rows = [HEAP] if name == HEAP else [c.label for c in group]
-            roughly = "~ " if any(map(self._peak.is_estimate, rows)) else about
-            return Row(name, about + growth, roughly + signed_size(rise(sizes)), sizes)
+            return Row(
+                name,
+                "~ " * any(self._has_estimate(r, growth) for r in rows)
+                + signed_size(growth),
+                "~ " * any(map(self._is_estimated_maximum, rows))
+                + signed_size(rise(sizes)),
+                sizes,
+            )
 
         weight = {c: max(abs(grown.get(c, 0)), rise(series([c]))) for c in Component}
         noise_bytes = max(KIB, min(sum(weight.values()) // 100, _NOTICED_BYTES))
@@ -301,7 +312,18 @@ class MemoryTrace:
         if self._is_near_zero:
             total = signed_size(self.total_bytes)
             notes.append(f"~ The rows' sum, {total}, is too small to estimate.")
-        return [*notes, _ESTIMATE_NOTE] if self.estimated else notes
+        if self.estimated:
+            notes.append(_ESTIMATE_NOTE + _ESTIMATE_HINT * (self._command is None))
+        return notes
+
+    def _is_estimated_maximum(self, row: str) -> bool:
+        rise_bytes = self._samples.rise_bytes(row)
+        return self._peak.is_estimate(row) or self._has_estimate(row, rise_bytes)
+
+    def _has_estimate(self, row: str, size_bytes: int) -> bool:
+        """Return whether estimated frees can have changed a figure of this size."""
+        parts = (c for c in self._growth.components if row in (HEAP, c.component.label))
+        return sum(each.untraced_freed_bytes for each in parts) > abs(size_bytes) // 50
 
     def _backend_growth(self) -> dict[str, int | None]:
         """Return the growth of each of `BACKEND_ROWS`; None if it is unavailable."""

@@ -8,11 +8,14 @@ from contextlib import ExitStack, asynccontextmanager, suppress
 from importlib import import_module
 
 from miniet import steps
-from miniet.embedded.etcd_reads import EtcdCosts
 from miniet.embedded.holds import Holds
 from miniet.embedded.trace import MemoryTrace
+from miniet.embedded.trace_activity import Activity
 from miniet.embedded.trace_counters import Counters
+from miniet.embedded.trace_summary import Summary
+from miniet.engine.log_snapshots import truncation_of
 from miniet.errors import RequestError
+from miniet.memory.marks import NOSPACE
 from miniet.memory.sampler import TICK_S, Sampler
 from miniet.memory.trace_end import TraceEnd
 from miniet.server.member.tracing import LATE_IMPORTS
@@ -74,16 +77,17 @@ class Block:
         self._driver, self._holds = server._driver, holds
         self._has_own_process = has_own_process
         self._loop = asyncio.get_running_loop()
-        self._costs = EtcdCosts(self._member, server.config.release)
         self._lagged_at: list[str] = []
         self._has_settled = False
 
     async def begin(self, hooks: ExitStack) -> MemoryTrace:
         """Measure the start, and sample the server until `hooks` is closed."""
         start = await self._read_end()
+        self._activity = activity = Activity(self._member, start.sizes.counts)
         self._counters = Counters(
             self._member,
             self._server._grpc.clients,
+            activity.on_counts,
             has_own_process=self._has_own_process,
         )
         self._sampler = Sampler(self._counters, start.sizes)
@@ -93,8 +97,11 @@ class Block:
         hooks.callback(asyncio.create_task(self._tick()).cancel)
         steps.add_observer(self._check)
         hooks.callback(steps.remove_observer, self._check)
-        self._member.engine.store.read_observers.append(self._costs)
-        hooks.callback(self._member.engine.store.read_observers.remove, self._costs)
+        engine = self._member.engine
+        engine.observers.append(activity)
+        hooks.callback(engine.observers.remove, activity)
+        engine.store.history_observers.append(activity.on_history)
+        hooks.callback(engine.store.history_observers.remove, activity.on_history)
         return self._trace
 
     async def settle_end(self, wait_s_max: float = _WAIT_S_MAX) -> None:
@@ -123,7 +130,18 @@ class Block:
         for mark in trace._marks:
             if not mark.is_own:
                 self._counters.add_effect(mark)
-        trace._server_notes += [
+        rises = {row: sampler.samples.rise_bytes(row) for row in sampler.peak.least}
+        trace._summary = Summary(
+            self._activity,
+            rises,
+            frozenset(filter(trace._is_estimated_maximum, rises)),
+            self._counters.first,
+            self._counters.highest,
+            end.sizes.profile,
+            truncation_of(self._member.engine.config),
+            has_alarm=(NOSPACE, False) in sampler.marks,
+        ).paragraphs()
+        trace._server_notes = [
             f"At {moment}, the member had not caught up with its leader or finished "
             "compacting, so it may hold memory that it frees later."
             for moment in self._lagged_at

@@ -1,7 +1,7 @@
 """`Counters`: the counters of a traced member, read at every checkpoint."""
 
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from operator import sub
 
 from miniet.memory import marks
@@ -13,11 +13,17 @@ from miniet.memory.samples import FILE, IN_USE
 from miniet.schema import KEY_BUCKET
 from miniet.server.member.bootstrap import BuiltMember
 from miniet.server.transport.clients import Clients
+from miniet.server.transport.wire_protocol import ClientProtocol
 from miniet.units import KIB, counted, signed_size, size
 
 _BEHIND_BYTES = 512 * KIB
-_RECORD_SHARE, _RECORD_BYTES, _RECORD_COUNT = 0.03, 32 * KIB, 32
-"""A level gets a new sample when it exceeds its last sampled record by this much."""
+_RECORD_SHARE = 0.03
+_RECORD_STEPS = {
+    **dict.fromkeys(("log_bytes", "in_use_bytes", "leased_bytes"), 32 * KIB),
+    **dict.fromkeys(("event_bytes", "response_bytes"), 32 * KIB),
+    **dict.fromkeys(("connections", "watchers", "leases"), 32),
+}
+"""These levels need a sample when they exceed the last such sample by this much."""
 
 
 class Counters:
@@ -29,29 +35,42 @@ class Counters:
     """
 
     def __init__(
-        self, member: BuiltMember, clients: Clients, *, has_own_process: bool
+        self,
+        member: BuiltMember,
+        clients: Clients,
+        on_counts: Callable[[Counts], None],
+        *,
+        has_own_process: bool,
     ) -> None:
-        self.has_own_process = has_own_process
+        self.has_own_process, self._on_counts = has_own_process, on_counts
         self._member, self._engine, self._clients = member, member.engine, clients
         methods = member.call_metrics.methods
         self._backups = next(each for each in methods if each.method == "Snapshot")
         self._freed_before = self._freed()
         self.first = self._levels = self._read_levels()
-        self.highest, self._due = dict(self._levels), dict(self._levels)
+        self.highest = dict(self._levels)
+        self._due = {name: self.first[name] for name in _RECORD_STEPS}
         # Whether a watcher is behind, a backup is open, and the log is held.
         self._states = False, False, False
         self._changes = Counter[str]()
         self._grown_bytes = Counter[str]()
         self._deleted_total = self._engine.store.compaction_deleted_total
-        self._keys_bytes = 0
+        self._keys_bytes, self._traffic = 0, (0, 0)
         self.events: Mapping[str, int] = self._read_events()
         self.is_idle = True
 
     def poll(self) -> bool:
-        """Read the counters; return whether a level has reached a new record."""
-        engine, levels, is_record = self._engine, self._read_levels(), False
+        """Read the counters; return whether the change of a level needs a sample."""
+        calls = self._member.call_metrics
+        traffic = calls.received_bytes_total, calls.sent_bytes_total
+        # Each operation of a txn is a checkpoint, and the one after the txn is enough.
+        if self._engine.store.is_writing and traffic == self._traffic:
+            self.is_idle = False
+            return False
+        self._traffic = traffic
+        engine, levels, is_due = self._engine, self._read_levels(), False
         if levels != self._levels:
-            is_record = self._note_levels(levels)
+            is_due = self._note_levels(levels)
         states = self._is_behind(), self._has_backup(), engine.is_log_held
         if states != self._states:
             self._note_states(states)
@@ -65,17 +84,34 @@ class Counters:
             or engine.store.compaction_pending
             or engine.watch.has_unsynced
         )
-        return is_record
+        return is_due
+
+    def state(self) -> object:
+        """Return a value that changes whenever an idle member's memory can have."""
+        return self._levels, self.events, self.streamed_total()
 
     def counts(self) -> Counts:
         """Return all counts, which takes a hundred times as long as `poll`."""
-        return Counts.of(
+        counts = Counts.of(
             self._member.statistics(), connection_count=self._clients.count
         )
+        self._on_counts(counts)
+        return counts
 
     def copied_bytes_total(self) -> int:
         """Return the bytes that ranges have copied from the backend to the heap."""
         return self._engine.store.copied_bytes_total
+
+    def arriving_bytes(self) -> int:
+        """Return the size of the event loop's buffer, which belongs to no component."""
+        return self._member.call_metrics.arriving_bytes
+
+    def unsent_bytes(self) -> int:
+        """Return what waits in gRPC streams until their clients read."""
+        wires = (
+            c for c in self._clients.connections() if isinstance(c, ClientProtocol)
+        )
+        return sum(each.connection.unsent_bytes() for each in wires)
 
     def streamed_total(self) -> int:
         """Return how many watch events have moved to their connections."""
@@ -142,6 +178,8 @@ class Counters:
             "leased_bytes": engine.lessor.attached_key_bytes,
             "event_bytes": engine.watch.undelivered.held_event_bytes,
             "response_bytes": calls.response_in_flight_bytes,
+            "keys": len(engine.store.index),
+            "revisions": engine.store.index.revision_count,
             "connections": self._clients.count,
             "watchers": engine.watch.places.watcher_count,
             "leases": engine.lessor.lease_count,
@@ -184,15 +222,17 @@ class Counters:
         if is_log_held:
             grown_bytes = levels["log_bytes"] - last["log_bytes"]
             self._grown_bytes[marks.LOG_HELD] += max(grown_bytes, 0)
-        is_record = levels["file_bytes"] < last["file_bytes"]
+        # Events that move to their connection leave the traced size unchanged.
+        has_moved = last["event_bytes"] - levels["event_bytes"] >= _BEHIND_BYTES // 2
+        is_due = has_moved or levels["file_bytes"] < last["file_bytes"]
         for name, level in levels.items():
             if level > self.highest[name]:
                 self.highest[name] = level
-                if level > self._due[name]:
-                    least = _RECORD_BYTES if name.endswith("_bytes") else _RECORD_COUNT
+                if level > self._due.get(name, level):
+                    least = _RECORD_STEPS[name]
                     step = round(_RECORD_SHARE * (level - self.first[name]))
-                    self._due[name], is_record = level + max(step, least), True
-        return is_record
+                    self._due[name], is_due = level + max(step, least), True
+        return is_due
 
     def _is_behind(self) -> bool:
         watch, waiting = self._engine.watch, self._engine.watch.undelivered

@@ -52,15 +52,25 @@ def legend(marks: Sequence[Mark]) -> list[str]:
     return lines
 
 
-def write(table: Sequence[Sequence[str]], notes: Sequence[str]) -> str:
-    """Return the table and the notes below it, within 80 columns."""
+def write(
+    table: Sequence[Sequence[str]], notes: Sequence[str], summary: Sequence[str]
+) -> str:
+    """Return the table, the notes below it and the summary, within 80 columns."""
     lines = [f"{name:<21}{a:>13}{b:>14}  {shape}" for name, a, b, shape in table]
-    for note in notes:
-        text = escape(note)
+    lines += [*_wrapped(notes), "", *_wrapped(summary)]
+    return "\n".join(line.rstrip() for line in lines)
+
+
+def line_count(paragraphs: Sequence[str]) -> int:
+    """Return how many lines `write` needs for these paragraphs."""
+    return len([*_wrapped(paragraphs)])
+
+
+def _wrapped(paragraphs: Sequence[str]) -> Iterator[str]:
+    for text in map(escape, paragraphs):
         if needs_ascii():
             text = text.encode("ascii", "backslashreplace").decode()
-        lines += wrap(text, _WIDTH, subsequent_indent="  ")
-    return "\n".join(line.rstrip() for line in lines)
+        yield from wrap(text, _WIDTH, subsequent_indent="  ", break_on_hyphens=False)
 
 
 def needs_ascii() -> bool:

@@ -39,7 +39,7 @@ from miniet.engine.leadership import Leadership
 from miniet.engine.lease_expiry import LeaseExpiry
 from miniet.engine.log_snapshots import LogSnapshots
 from miniet.engine.peers import Peers
-from miniet.engine.ports import EngineBackend
+from miniet.engine.ports import EngineBackend, RequestObserver
 from miniet.engine.proposals import Proposals
 from miniet.engine.publication import Publication
 from miniet.engine.queued_revokes import QueuedRevokes
@@ -110,6 +110,7 @@ class Engine:
         self.store = state.store
         self.watch = state.watch
         self.alarms = state.alarms
+        self.observers: list[RequestObserver] = []
         self.membership = state.membership
         self.versions = state.versions
         self.quota = state.quota
@@ -557,6 +558,8 @@ class Engine:
         request_id, request, identity = self._proposals.decode(entry)
         outcome: ApplyResult | RequestError
         self._applying_id = request_id
+        for observer in self.observers:
+            observer.on_apply(request)
         try:
             outcome = yield from self._applier.apply_steps(request, identity)
         except RequestError as error:

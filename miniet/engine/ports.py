@@ -1,8 +1,10 @@
-"""The backend and the network as the engine uses them."""
+"""The backend, the network and the observers, as the engine uses them."""
 
 from collections.abc import Callable
 from typing import Protocol
 
+from miniet.engine.requests import Request, TxnOp
+from miniet.engine.results import OpResult
 from miniet.mvcc.ports import Backend
 
 
@@ -23,6 +25,18 @@ class EngineBackend(Backend, Protocol):
 
     def reset(self) -> None:
         """Delete the content of every bucket."""
+        ...
+
+
+class RequestObserver(Protocol):
+    """Sees the requests of a member; it must change no state."""
+
+    def on_apply(self, request: Request) -> None:
+        """A request of the raft log is about to be applied."""
+        ...
+
+    def on_result(self, request: TxnOp, result: OpResult, range_total: int) -> None:
+        """A request has its result; it arrived at this `range_total` of the store."""
         ...
 
 

@@ -55,8 +55,11 @@ class Sampled(Protocol):
     is_idle: bool
 
     def poll(self) -> bool: ...
+    def state(self) -> object: ...
     def counts(self) -> Counts: ...
     def copied_bytes_total(self) -> int: ...
+    def arriving_bytes(self) -> int: ...
+    def unsent_bytes(self) -> int: ...
     def streamed_total(self) -> int: ...
     def is_reading_history(self) -> bool: ...
     def mapped_bytes(self) -> int | None: ...
@@ -85,6 +88,7 @@ class Sampler:
         first = self._measure(start.counts, start.traced.lines)
         first.time_s, self._idle_offsets = 0.0, dict(self._offsets)
         self.peak = Peak(first, start.traced.lines)
+        self._idle_state: object = None
         self._idle_bytes = self._ebb_bytes = _traced_bytes()
         self._add(first, {}, {})
 
@@ -99,22 +103,7 @@ class Sampler:
         if not (self.is_own_thread and self._sampling.acquire(False)):
             return
         try:
-            server, traced_bytes = self._server, _traced_bytes()
-            if traced_bytes < self._ebb_bytes:  # a free must not hide the next rise
-                self._high_bytes -= self._ebb_bytes - traced_bytes
-                self._ebb_bytes = traced_bytes
-            if (
-                server.poll()
-                or not self._low_bytes < traced_bytes < self._high_bytes
-                or (
-                    server.events is not self._events
-                    and self._new_events() - self._recent
-                )
-                or (
-                    server.is_idle
-                    and abs(traced_bytes - self._idle_bytes) > _STEP_BYTES
-                )
-            ):
+            if self._is_due():
                 self._sample()
         finally:
             self._sampling.release()
@@ -139,6 +128,25 @@ class Sampler:
         """Return the time since the trace began, without the pauses for measuring."""
         latest_s = self.samples.all[-1].time_s if self.samples.all else 0.0
         return max(monotonic() - self._began_s - self._paused_s, latest_s)
+
+    def _is_due(self) -> bool:
+        server, traced_bytes = self._server, _traced_bytes()
+        if server.poll():
+            return True
+        if server.events is not self._events and self._new_events() - self._recent:
+            return True
+        if server.is_idle and not server.has_own_process:
+            moved_bytes = traced_bytes - server.arriving_bytes() - self._idle_bytes
+            if abs(moved_bytes) > _STEP_BYTES:
+                if server.state() != self._idle_state:
+                    return True
+                # The server is as in the last sample, so the calling code has changed.
+                self._other_bytes += moved_bytes
+                self._set_thresholds(self.samples.all[-1])
+        if traced_bytes < self._ebb_bytes:  # a free must not hide the next rise
+            self._high_bytes -= self._ebb_bytes - traced_bytes
+            self._ebb_bytes = traced_bytes
+        return not self._low_bytes < traced_bytes < self._high_bytes
 
     def _new_events(self) -> set[str]:
         events = self._server.events
@@ -201,6 +209,7 @@ class Sampler:
         self._other_bytes = _traced_bytes() - sum(sizes.values())
         self._walked, self._streamed_total = counts, server.streamed_total()
         self._copied_total, self._idle_rise_bytes = server.copied_bytes_total(), 0
+        self._other_bytes -= server.arriving_bytes()
         if server.is_idle:
             self._idle_offsets = dict(self._offsets)
         sample = self._sample_of(counts, sizes)
@@ -235,10 +244,15 @@ class Sampler:
     def _rise_bytes(self, counts: Counts, counted_bytes: int, error_bytes: int) -> int:
         """Fit the offsets to the traced size, and return what remains unattributed."""
         server, offsets = self._server, self._offsets
+        kept = dict.fromkeys(_TEMPORARY, 0)
+        if counts.stream_count and offsets[_SERVER] > 4 * _STEP_BYTES:
+            unsent_bytes = server.unsent_bytes() - counts.response_in_flight_bytes
+            kept[_SERVER] = max(unsent_bytes, 0)
         if server.is_idle:  # the temporary objects of all requests are gone
-            for c in _TEMPORARY[:-1] if not counts.stream_count else _TEMPORARY[:-2]:
-                offsets[c] = min(offsets[c], self._idle_offsets[c])
+            for c in _TEMPORARY:
+                offsets[c] = min(offsets[c], self._idle_offsets[c] + kept[c])
         known_bytes = counted_bytes + sum(offsets.values()) + self._other_bytes
+        known_bytes += server.arriving_bytes()
         rise_bytes = _traced_bytes() - known_bytes - self._idle_rise_bytes
         copied_total = server.copied_bytes_total()
         copied_bytes = min(copied_total - self._copied_total, max(rise_bytes, 0))
@@ -247,7 +261,7 @@ class Sampler:
             offsets[_SERVER] += copied_bytes
             rise_bytes -= copied_bytes
         for c in _TEMPORARY:
-            gone_bytes = max(min(-rise_bytes, offsets[c]), 0)
+            gone_bytes = max(min(-rise_bytes, offsets[c] - kept[c]), 0)
             offsets[c] -= gone_bytes
             rise_bytes += gone_bytes
         # What remains while the server is idle is an error of the estimates, or belongs
@@ -301,12 +315,13 @@ class Sampler:
             for row in rows
         )
         self._high_bytes = traced_bytes + min(
-            max(room_bytes, _STEP_BYTES), _SPIKE_BYTES
+            max(room_bytes, 0) + _STEP_BYTES, _SPIKE_BYTES
         )
         self._low_bytes = traced_bytes - _SPIKE_BYTES
         self._ebb_bytes = traced_bytes - sample.sizes[requests]
+        self._idle_state = self._server.state() if self._server.is_idle else None
         if self._server.is_idle:
-            self._idle_bytes = traced_bytes
+            self._idle_bytes = traced_bytes - self._server.arriving_bytes()
 
 
 def _exact(sample: Sample) -> Bounds:

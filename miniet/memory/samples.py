@@ -65,6 +65,10 @@ class Samples:
         """Return one row's size in each sample."""
         return [sample.sizes.get(row, 0) for sample in self.all]
 
+    def rise_bytes(self, row: str) -> int:
+        """Return one row's maximum, relative to its first size."""
+        return max(self.series(row)) - self.all[0].sizes[row]
+
     def columns(self) -> dict[str, list[Any]]:
         """Return the samples as columns of plain values."""
         return {

@@ -1,30 +1,16 @@
 """`KeySpace`: the part of the store that transactions read and change."""
 
 from collections.abc import Callable, Iterable
-from typing import Protocol
 
 from miniet.errors import InvariantError
 from miniet.mvcc.errors import StorePoisonedError
 from miniet.mvcc.kv import Event
 from miniet.mvcc.ports import Backend, LeaseAttacher
-from miniet.mvcc.range_query import RangeQuery
 from miniet.mvcc.tree_index import TreeIndex
 from miniet.releases import Release
 from miniet.steps import Steps
 
 PrepareChanges = Callable[[int, Iterable[Event]], Steps[Callable[[], None]]]
-
-
-class ReadObserver(Protocol):
-    """Is called before the reads of many records; it must change no state."""
-
-    def on_range(self, query: RangeQuery, at: int) -> None:
-        """A client's range is about to be read at main revision `at`."""
-        ...
-
-    def on_history(self, first: int, last: int) -> None:
-        """The changes of these main revisions are about to be read for watchers."""
-        ...
 
 
 class KeySpace:
@@ -40,6 +26,7 @@ class KeySpace:
     prepare_changes: replaces `on_changes` for a transaction with several events that
         runs in steps. It receives the events before their revision is published, and
         returns a function to call right afterwards.
+    history_observers: get the first and last revision before `Store.read_events`.
     is_loading: `Store.restore_steps` is running; nothing can be read or written.
     keeps_deletes: deletions at `compact_revision` are still there for watchers.
     keys_are_in_index: ranges with `keys_only` do not read the pairs.
@@ -56,7 +43,7 @@ class KeySpace:
         self.lessor = lessor
         self.on_changes: Callable[[int, list[Event]], None] | None = None
         self.prepare_changes: PrepareChanges | None = None
-        self.read_observers: list[ReadObserver] = []
+        self.history_observers: list[Callable[[int, int], None]] = []
         self.is_loading = False
         # The compact revision that each open `PinnedTxn` saw, oldest first.
         self._pins: list[int] = []
@@ -69,6 +56,11 @@ class KeySpace:
         self._is_writing = False
         self.is_poisoned = False
         self._clear()
+
+    @property
+    def is_writing(self) -> bool:
+        """Whether the write transaction is open."""
+        return self._is_writing
 
     def count_copied(self, size_bytes: int) -> None:
         """Count values that a range has copied from the backend to the heap."""

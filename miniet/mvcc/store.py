@@ -163,8 +163,8 @@ class Store(KeySpace):
         The oldest change comes first. Changes below the compact revision may be
         missing. Writes may happen while iterating.
         """
-        for observer in self.read_observers:
-            observer.on_history(from_revision, to_revision)
+        for observer in self.history_observers:
+            observer(from_revision, to_revision)
         yield from stored_events(self.batch_tx, from_revision, to_revision)
 
     # Compaction

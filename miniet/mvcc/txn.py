@@ -74,9 +74,6 @@ class ReadTxn:
         """
         store, current = self._store, self._seen_revision()
         at = self._begin_range(query.revision, current)
-        if counts:
-            for observer in store.read_observers:
-                observer.on_range(query, at)
         return RangeReader(
             query,
             store.index,

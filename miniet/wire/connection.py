@@ -185,6 +185,10 @@ class Connection:
         stream = self._session.streams.get(stream_id)
         return stream.pending_bytes if stream is not None else 0
 
+    def unsent_bytes(self) -> int:
+        """Return the sum of `pending_bytes` over all streams."""
+        return self._session.sender.waiting_bytes()
+
     def ping(self, payload: bytes) -> None:
         """Send a PING with eight bytes, which a living client sends back."""
         self._session.sender.control(frames.ping(payload))

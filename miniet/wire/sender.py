@@ -84,6 +84,10 @@ class Sender:
             and any(stream.send_window > 0 for stream in self._waiting.values())
         )
 
+    def waiting_bytes(self) -> int:
+        """Return the size of the messages that wait in their streams."""
+        return sum(stream.pending_bytes for stream in self._waiting.values())
+
     def control(self, frame: bytes) -> None:
         """Queue a frame to which no window applies."""
         self._out.append(frame)

@@ -13,10 +13,13 @@ import miniet
 from miniet.cli import demo
 from miniet.client import EtcdClient
 from miniet.lab import machine
+from miniet.quantities import parse_size
+from miniet.units import KIB
 from tests.docs.examples import ROOT, blocks, commands
 from tests.support.binaries import find_binary
 from tests.support.real_etcd import RealEtcd
 
+SIZE = re.compile(r"[\d.]+ (?:[KMG]i)?B\b")
 SCRIPTS = {
     f"{page}-{number}": block
     for page in ("README.md", "docs/api.md", "docs/tracing.md")
@@ -65,6 +68,20 @@ def assert_shows(printed, shown):
         assert words(excerpt) in words(printed)
 
 
+def assert_same_sizes(printed, shown):
+    """Compare the sizes above 256 KiB, each with the next line of the same words."""
+    lines = iter(printed.splitlines())
+    for excerpt in (line.rpartition("[...]")[2] for line in shown.splitlines()):
+        expected = [*map(parse_size, SIZE.findall(excerpt))]
+        if max(expected, default=0) > 256 * KIB:
+            line = next(line for line in lines if words(excerpt) in words(line))
+            for size, found in zip(expected, SIZE.findall(line), strict=True):
+                if size > 256 * KIB:
+                    # Estimates for etcd depend on the timing of the backend's commits.
+                    share = 0.5 if "(estimate)" in line else 0.08
+                    assert parse_size(found) == pytest.approx(size, rel=share), line
+
+
 @pytest.mark.parametrize(
     "name",
     [
@@ -77,6 +94,7 @@ def test_script_output(name, tmp_path):
     printed = run(["python", "-W", "error", "-c", script.text], tmp_path)
     if "[...]" in script.output:
         assert_shows(printed, script.output)
+        assert_same_sizes(printed, script.output)
     else:
         assert printed == script.output != ""
 

@@ -2,8 +2,8 @@
 
     python -m tests.memory.histories FIRST_SEED LAST_SEED [exhausted]
 
-The reference runs beside the trace, and walks the heap at every checkpoint. With an
-odd seed, the clients run in another process, as under `miniet trace`.
+The reference runs beside the trace, and walks the heap at every checkpoint at which
+memory has moved. With an odd seed, the clients run in another process.
 """
 
 import random
@@ -58,7 +58,7 @@ class Reference:
     def __init__(self, member, thread):
         self.member, self.thread = member, thread
         self.highest, self.legend, self.caused = Counter(), Counter(), Counter()
-        self.traced_bytes, self.backend, self.cpu_s = 0, None, 0.0
+        self.held_bytes, self.backend, self.cpu_s = 0, None, 0.0
         self.first = self.measure()
 
     def measure(self):
@@ -81,9 +81,10 @@ class Reference:
         if threading.get_ident() != self.thread:
             return
         began_s, member = time.thread_time(), self.member
+        held_bytes = member.engine.watch.statistics().held_event_bytes
         self.legend |= {
             "large response": member.call_metrics.response_in_flight_bytes,
-            "watcher falls behind": member.engine.watch.statistics().held_event_bytes,
+            "watcher falls behind": held_bytes,
         }
         backend = member.backend.statistics()
         backend = backend.size_in_use_bytes, backend.read_bytes_total // (64 * KIB)
@@ -91,8 +92,10 @@ class Reference:
             self.measure_backend()
             self.backend = backend
         # A smaller move cannot change a figure of 1 MiB by more than 3%.
-        if abs(tracemalloc.get_traced_memory()[0] - self.traced_bytes) > 32 * KIB:
+        moved_bytes = abs(tracemalloc.get_traced_memory()[0] - self.traced_bytes)
+        if moved_bytes + abs(held_bytes - self.held_bytes) > 32 * KIB:
             self.measure_heap()
+            self.held_bytes = held_bytes
         self.cpu_s += time.thread_time() - began_s
 
     def watch(self, hooks):

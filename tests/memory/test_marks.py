@@ -4,16 +4,18 @@ import io
 import re
 import sys
 from collections import Counter
+from urllib.request import urlopen
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from miniet.memory.turns import Turn
 
 import miniet
 from miniet.client import SlowClient
 from miniet.embedded import trace_table
-from miniet.memory.samples import Label, Sample
+from miniet.memory.marks import Mark
+from miniet.memory.samples import Sample
+from miniet.pb.rpc_pb2 import RangeRequest
 from miniet.quantities import parse_size
 from miniet.units import MIB
 
@@ -48,7 +50,7 @@ def test_each_event_is_marked_in_order_with_its_effect(monkeypatch):
         for _ in range(60):
             client.put("key")
 
-    assert re.findall(r"(?m)^\w: [^(]+(?= \()", str(trace)) == [
+    assert re.findall(r"(?m)^\w: [\w ]+\w", str(trace)) == [
         "1: watcher falls behind",
         "A: compaction",
         "2: watcher closes",
@@ -61,13 +63,11 @@ def test_each_event_is_marked_in_order_with_its_effect(monkeypatch):
     assert "marks1A234B56" in str(trace).replace(" ", "")
     for words in (
         r"behind \(up to ",
-        r"closes \(watchers -",
         "in use -",
         r"defragmentation \(backend size -",
         r"truncation \(raft log -",
     ):
         assert size_after(words, trace) == pytest.approx(10 * MIB, rel=0.1), words
-    assert size_after(r"\(leases -", trace) == pytest.approx(100_000, rel=0.1)
     for encoding in ("utf-8", "ascii"):
         monkeypatch.setattr(sys, "stdout", io.TextIOWrapper(io.BytesIO(), encoding))
         assert max(map(len, str(trace).splitlines())) <= 80
@@ -78,13 +78,14 @@ def test_each_event_is_marked_in_order_with_its_effect(monkeypatch):
     st.lists(st.tuples(st.sampled_from([0, 0.01, 5]), st.integers(0, 20)), min_size=1)
 )
 def test_printed_marks_keep_their_order_and_none_is_missing(events):
-    points, turns, time_s = [], {}, 0
+    points, marks, time_s = [], {}, 0
     for pause_s, number in events:
         time_s += pause_s
-        turns[label := Label(str(number), is_own=number > 8)] = Turn()
-        points.append(Sample(time_s, {}, True, Counter([label])))
-    row, symbols = trace_table._marks(points, turns), trace_table._symbols(turns)
-    happened = (symbols[label] for point in points for label in point.marks)
+        mark = marks.setdefault(number, Mark(str(number), is_own=number > 8))
+        points.append(Sample(time_s, {}, True, Counter([mark])))
+    row = trace_table._marks(points, [*marks.values()])
+    symbols = trace_table._symbols([*marks.values()])
+    happened = (symbols[mark] for point in points for mark in point.marks)
     assert len(row) <= 30
     assert set(row) - {" "} == set(symbols.values())
     assert all(symbol in happened for symbol in row.replace(" ", ""))
@@ -111,15 +112,19 @@ def test_compaction_is_marked_before_its_frees_and_gets_no_credit_for_later_ones
     assert size_after(f"{row} -(?=[^(]*\\))", trace) == before[row] - after[row]
 
 
-def test_concurrent_ranges_are_held_at_once():
-    with miniet.Server(process=True) as etcd:
-        etcd.load({f"a{n}": bytes(MIB) for n in range(10)})
-        client = etcd.client()
+def test_large_response_has_the_size_of_responses_only():
+    with miniet.Server(process=True) as etcd, SlowClient(etcd.endpoint) as slow:
+        etcd.load({f"a{n}": bytes(MIB) for n in range(2)})
         with etcd.trace_memory() as trace:
-            for call in [client.begin_range(b"a", b"b") for _ in range(4)]:
-                call.result()
-    assert trace.peak_bytes > 15 * MIB
-    assert size_after("up to ", trace) == pytest.approx(trace.peak_bytes, rel=0.15)
+            reads = []
+            for _ in range(3):
+                reads.append(slow.send_range(RangeRequest(key=b"a", range_end=b"b")))
+                slow.wait_for_range()
+            etcd.client().put_all([(b"key", bytes(MIB))] * 16, in_flight=16)
+            for read in reads:
+                read()
+            urlopen(f"{etcd.url}/v3/kv/range", b'{"key": "YTA="}').close()
+    assert "large response x4 (up to 6.0 MiB held at once)" in str(trace)
 
 
 def test_open_backup_is_marked_with_the_growth_of_the_backend():

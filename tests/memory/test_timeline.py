@@ -9,6 +9,7 @@ from collections import Counter
 import pytest
 
 import miniet
+from miniet.memory.marks import Mark
 from miniet.memory.sampler import Sampler
 from miniet.memory.samples import COUNT_MAX, HEAP, MAPPED, Sample, Samples
 from miniet.units import MIB
@@ -22,46 +23,63 @@ def marks(trace):
 
 
 @pytest.mark.extended
-def test_large_response_is_counted_once(monkeypatch):
-    # The worst timing: the last routine measurement falls while the response is built,
-    # and no time is left for another.
-    measured = Sampler._measured
-    monkeypatch.setattr(
-        Sampler,
-        "_measured",
-        lambda self, counts, traced, **_: measured(self, counts, traced, is_usual=True),
-    )
-    monkeypatch.setattr(Sampler, "_has_time", lambda self, factor=1: factor > 1)
+@pytest.mark.parametrize("is_sorted", [False, True])
+def test_range_is_counted_once_without_any_walk(monkeypatch, is_sorted, tmp_path):
+    monkeypatch.setattr(Sampler, "_has_time", lambda self, factor=1: False)
+    by_value = {"limit": 1, "sort_target": "VALUE", "sort_order": "ASCEND"}
     with miniet.Server() as etcd:
-        etcd.load({f"/large/{n}": bytes(MIB) for n in range(60)})
+        etcd.load({f"/large/{n}": bytes(MIB) for n in range(40)})
         client = etcd.client()
         with etcd.trace_memory() as trace:
-            client.range("/large/", prefix=True)
+            client.range("/large/", prefix=True, **by_value if is_sorted else {})
     highest = max(trace.timeline["connections, requests"])
-    assert highest == pytest.approx(trace.peak_bytes, rel=0.1)
+    assert highest == pytest.approx(40 * MIB, rel=0.05)
+    assert trace.peak_bytes == pytest.approx(highest, rel=0.01)
+    trace.save_report(tmp_path / "trace.html")
+    assert "Allocated at peak (scaled" in (tmp_path / "trace.html").read_text()
 
 
 @pytest.mark.extended
-def test_points_between_measurements_keep_what_the_last_one_found(monkeypatch):
-    # Of a compaction, only the first batch of reads is measured. That walk also finds
-    # the index's empty dict, which the counts omit.
-    def has_time(self, factor=1):
-        is_reading = self._server.statistics().backend.read_bytes_total > read_bytes
-        return is_reading and next(walks, False)
+def test_rise_that_no_walk_has_seen_is_reported(monkeypatch):
+    monkeypatch.setattr(Sampler, "_has_time", lambda self, factor=1: False)
+    with miniet.Server() as etcd, etcd.trace_memory() as trace:
+        etcd.client().put("key", bytes(MIB))
+    assert re.search(r"(?m)^connections, requests +\S+ \S+ +~", str(trace))
+    assert re.search(r"(?m)^raft log +\+1.0 MiB +\+1.0 MiB", str(trace))
+    assert "was not attributed" in " ".join(str(trace).split())
 
+
+@pytest.mark.extended
+def test_values_that_the_caller_keeps_need_no_walks(monkeypatch):
     with miniet.Server() as etcd:
-        etcd.set_tracing(True)
-        client, read_bytes, walks = etcd.client(), 0, iter([])
-        monkeypatch.setattr(Sampler, "_has_time", has_time)
+        client = etcd.client()
+        client.put("document", bytes(100_000))
+        monkeypatch.setattr(Sampler, "_has_time", lambda self, factor=1: factor > 1)
         with etcd.trace_memory() as trace:
-            etcd.load({f"/jobs/{n}": "" for n in range(6000)})
-            client.delete("/jobs/", prefix=True)
-            read_bytes = etcd.statistics().backend.read_bytes_total
-            walks = iter([True])
-            client.compact(client.put("last"))
-    sizes, is_measured = trace.timeline["keyIndex"], trace.timeline["is_measured"]
-    compaction = trace.timeline["mark"].index("compaction")
-    assert min(sizes[is_measured.index(True, compaction + 1) :]) > 0.8 * sizes[-1]
+            cache = [client.get("document") for _ in range(200)]
+    assert sum(map(len, cache)) > 20 * trace.peak_bytes
+    assert sum(sample.is_walked for sample in trace._samples.all) < 20
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("is_traced_early", [False, True])
+def test_memory_older_than_the_tracing_is_not_called_measured(is_traced_early):
+    with miniet.Server() as etcd:
+        etcd.set_tracing(is_traced_early)
+        etcd.client().grant_all(600, range(1, 201))
+        with etcd.trace_memory() as trace:
+            pass
+    assert trace.timeline["is_measured"][-1] == is_traced_early
+
+
+@pytest.mark.extended
+def test_pages_mapped_just_before_a_defragmentation_are_in_the_maximum():
+    with miniet.Server(compaction_batch_limit=30) as etcd, etcd.trace_memory() as trace:
+        for _ in range(30):
+            revision = etcd.client().put("key", bytes(MIB))
+        etcd.client().compact(revision, physical=False)
+        etcd.client().defragment()
+    assert max(trace.timeline[MAPPED]) > 28 * MIB > 10 * trace[MAPPED]
 
 
 @pytest.mark.extended
@@ -117,11 +135,11 @@ def test_small_change_of_a_loaded_server_prints_on_an_ascii_terminal(monkeypatch
 
 
 def test_thinning_keeps_the_peak_and_the_marks():
-    samples = Samples()
+    samples, mark = Samples(), Mark("compaction")
     for n in range(10 * COUNT_MAX):
         size_bytes = MIB if n == 777 else n % 13
-        labels = Counter(["compaction"] if n % 100 == 50 else [])
+        labels = Counter([mark] if n % 100 == 50 else [])
         samples.add(Sample(n / 100, {HEAP: size_bytes}, True, labels))
     assert len(samples.all) <= COUNT_MAX
     assert max(samples.series(HEAP)) == MIB
-    assert sum(each.marks["compaction"] for each in samples.all) == COUNT_MAX // 10
+    assert sum(each.marks[mark] for each in samples.all) == COUNT_MAX // 10

@@ -119,7 +119,7 @@ def test_size_of_etcds_read_is_estimated_after_any_other_reads(name):
             for _ in range(5):
                 client.range("/k/7/", prefix=True, keys_only=True)
             CALLS[name](client)
-    noted_mib = float(re.search(r"would load about ([\d.]+)\sMiB", str(trace))[1])
+    noted_mib = float(re.search(r"load\s+about\s+([\d.]+)\s+MiB", str(trace))[1])
     assert noted_mib == pytest.approx(10, rel=0.15)
 
 

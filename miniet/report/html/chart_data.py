@@ -51,7 +51,8 @@ def track_json(track: Track) -> dict[str, Any]:
         "name": escape(track.name),
         "summary": timeline.summary,
         "isRelative": bool(track.milestones or track.lines),
-        "opensAtPeak": any(event.kind in _INCIDENTS for event in timeline.events),
+        "opensAtPeak": bool(track.lines)
+        or any(event.kind in _INCIDENTS for event in timeline.events),
         "lines": [
             {"name": name, "sizes": sizes, "style": LINE_STYLES[name]}
             for name, sizes in track.lines.items()

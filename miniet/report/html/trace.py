@@ -9,8 +9,9 @@ from miniet.doctor.timeline import Point, Timeline
 from miniet.memory.components import Component
 from miniet.memory.marks import Mark
 from miniet.memory.samples import BACKEND_ROWS, Sample, Samples
+from miniet.report.document import Paragraph
 from miniet.report.html import page
-from miniet.report.html.page import Page, Track
+from miniet.report.html.page import Fold, Page, Track
 from miniet.report.palette import PART_OF
 from miniet.report.sheet import Column, Sheet
 
@@ -33,7 +34,7 @@ def with_timeline(
     points = [Point(each.time_s, _ledger(each, older)) for each in samples.all]
     track = Track(
         "Python heap",
-        Timeline(points=points, summary=" ".join(notes)),
+        Timeline(points=points),
         lines={r: samples.series(r) for r in BACKEND_ROWS if r in samples.all[0].sizes},
         marks=[
             page.Mark(
@@ -51,10 +52,27 @@ def with_timeline(
     sheet = Sheet(title="Trace", columns=columns, rows=rows)
     return replace(
         diff,
-        headline=f"Memory trace of {samples.all[-1].time_s:,.1f} s",
         tracks=[track],
         part_labels={part: component.label for component, part in PART_OF.items()},
-        details=[sheet, *diff.details],
+        folds=[
+            Fold("Growth and maximum of each row", [sheet, *map(Paragraph, notes)]),
+            Fold("Source lines, counts and process memory", diff.details),
+        ],
+        details=(),
+    )
+
+
+def with_summary(
+    trace: Page, summary: Sequence[str], program: str, release: str
+) -> Page:
+    """Begin a trace's page with its summary, and name the program and the release."""
+    is_named = program not in ("", "-", "-c", "__main__.py")
+    duration_s = trace.tracks[0].timeline.points[-1].time_s
+    return replace(
+        trace,
+        headline=f"Memory trace of {program}" if is_named else "Memory trace",
+        about=[f"miniet as etcd {release}", f"{duration_s:,.1f} s"],
+        summary=[*map(Paragraph, summary)],
     )
 
 

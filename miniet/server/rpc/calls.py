@@ -62,7 +62,6 @@ class MethodCalls:
 
     def begin(self, metadata: Mapping[str, str]) -> float:
         """Count the start of a call; return the start time, which `end` needs."""
-        checkpoint()  # the server may be idle until now
         self._counters.started += 1
         call_metrics = self._call_metrics
         call_metrics.calls_in_flight += 1

@@ -308,6 +308,15 @@ class CallMetrics:
     marked_responses_total: int = 0
     """Responses of 1 MiB or more, which a trace marks."""
 
+    arriving_bytes: int = 0
+    """During the checkpoint of `arrive`, the size of the new data."""
+
+    def arrive(self, size_bytes: int) -> None:
+        """Let a trace see the server before it parses new data of a client."""
+        self.arriving_bytes = size_bytes
+        checkpoint()
+        self.arriving_bytes = 0
+
     def observer_of(
         self, path: str, metadata: Mapping[str, str]
     ) -> CallObserver | None:

@@ -12,7 +12,7 @@ from miniet.engine.request_codec import (
     read_put,
     txn_request,
 )
-from miniet.engine.requests import PutRequest, RequestKind, TxnRequest
+from miniet.engine.requests import PutRequest, RequestKind, TxnOp, TxnRequest
 from miniet.engine.results import DeleteRangeResult, OpResult, PutResult, TxnResult
 from miniet.errors import RequestError
 from miniet.mvcc import RangeResult, ReadTxn
@@ -84,6 +84,10 @@ class KvService(Service):
         small = self._with_header(encode)
         return lambda result: result if isinstance(result, bytes) else small(result)
 
+    def _observe(self, request: TxnOp, result: OpResult, range_total: int) -> None:
+        for observer in self._engine.observers:
+            observer.on_result(request, result, range_total)
+
     async def _encode_large(self, result: OpResult) -> bytes:
         header = self._headers.encode(result.revision, self._engine.term)
         return await self._driver.run(response_steps(header, result))
@@ -94,15 +98,19 @@ class KvService(Service):
         """Read keys, linearizably unless the request says serializable."""
         query = range_query(request)
         validation.check_range(query)
+        store = self._engine.store
+        range_total = store.range_total
         if not query.serializable:
             await self._driver.read_point()
-        store = self._engine.store
         if not query.range_end and not store.is_loading:
             self._check_read(call, query)
-            return store.read().range(query)
+            result = store.read().range(query)
+            self._observe(query, result, range_total)
+            return result
         result = await self._read(
             call, query, partial(ReadTxn.range_steps, query=query)
         )
+        self._observe(query, result, range_total)
         return await self._encode_large(result) if is_large(result) else result
 
     async def put(self, call: Call, request: tuple[bytes, PutRequest]) -> PutResult:
@@ -128,6 +136,7 @@ class KvService(Service):
             record,
             self._callers.identity(call),
         )
+        self._observe(record, result, self._engine.store.range_total)
         return await self._encode_large(result) if is_large(result) else result
 
     async def txn(self, call: Call, request: rpc_pb2.TxnRequest) -> TxnResult | bytes:
@@ -141,6 +150,7 @@ class KvService(Service):
         self._engine.check_quota(quota.txn_cost_bytes(record, self._counts_nested))
         validation.check_txn(record, self._txn_ops_max)
         result: TxnResult
+        range_total = self._engine.store.range_total
         if txn.is_read_only(record):
             if not txn.is_serializable(record):
                 await self._driver.read_point()
@@ -152,6 +162,7 @@ class KvService(Service):
                 await self._authorize_early(call, record)
             identity = self._callers.identity(call)
             result = await self._driver.propose(RequestKind.TXN, body, record, identity)
+        self._observe(record, result, range_total)
         return await self._encode_large(result) if is_large(result) else result
 
     def _decode_large(self, request: rpc_pb2.TxnRequest) -> TxnRequest:

@@ -114,6 +114,7 @@ class ClientProtocol(asyncio.Protocol):
         self.flush()
 
     def data_received(self, data: bytes) -> None:
+        self._context.call_metrics.arrive(len(data))
         self._is_flush_due = True  # this function flushes at its end
         before = IS_READING_CLIENT.set(True)
         try:

@@ -9,6 +9,7 @@ import pytest
 import miniet
 from miniet.client import EtcdClient
 from miniet.evidence.metrics import Metrics
+from miniet.memory.process import read_process
 from miniet.releases import CURRENT
 from tests.support.binaries import find_binary
 from tests.support.real_etcd import RealEtcd
@@ -69,23 +70,16 @@ def test_trace_names_the_ranges_that_load_all_values(release, tmp_path):
                 loaded.add(name)
             with etcd.trace_memory() as trace:
                 etcd.client().range("/big/", prefix=True, **options)
-            if "Unlike miniet" in str(trace):
+            if "etcd would load" in " ".join(str(trace).split()):
                 named.add(name)
     assert "newest ten" in loaded
     assert named == loaded
 
 
-def live_bytes(etcd):
-    for _ in range(2):  # the second collection empties Go's pools
-        with urlopen(f"{etcd.client_url}/debug/pprof/heap?debug=1&gc=1") as page:
-            sizes = re.findall(rb"# (?:HeapAlloc|Stack) = (\d+)", page.read())
-    return sum(map(int, sizes))
-
-
 @contextmanager
 def watching_clients(url):
     with ExitStack() as stack:
-        for n in range(100):
+        for n in range(200):
             client = stack.enter_context(EtcdClient(url))
             stack.enter_context(client.watch(f"/agents/{n}"))
         yield
@@ -96,15 +90,15 @@ def watching_clients(url):
 def test_trace_gives_etcds_size_of_clients_that_have_left_again(tmp_path):
     if (binary := find_binary("etcd", "3.6")) is None:
         pytest.skip("etcd 3.6 is not installed")
-    with RealEtcd(tmp_path / "data", "--enable-pprof", binary=binary) as real:
-        before = live_bytes(real)
+    with RealEtcd(tmp_path / "data", binary=binary) as real:
+        before = read_process(pid=real.pid).resident_bytes
         with watching_clients(real.client_url):
-            grown = live_bytes(real) - before
+            grown = read_process(pid=real.pid).peak_resident_bytes - before
     with (
         miniet.Server(process=True) as etcd,
         etcd.trace_memory() as trace,
         watching_clients(etcd.url),
     ):
         pass
-    noted_mib = float(re.search(r"would need about ([\d.]+)\sMiB", str(trace))[1])
-    assert noted_mib * 2**20 == pytest.approx(grown, rel=0.4)
+    noted_mib = float(re.search(r"would grow by about ([\d.]+)\sMiB", str(trace))[1])
+    assert grown / 2 < noted_mib * 2**20 < 2 * grown

@@ -26,13 +26,13 @@ function selectPoint(point) {
 function selectTrack(index) {
   selection.track = index;
   selection.part = null;
-  if (selectedTrack().isRelative) selection.point = null;
+  if (selectedTrack().isRelative) selection.point = selectedTrack().opensAtPeak ? peakOf(selectedTrack().points) : null;
   showReport();
   document.dispatchEvent(new Event("trackchange"));
 }
 
 /** Return the buttons below the chart. Each steps through its points in turn. */
-function jumps({ points, events, marks, isRelative }, selected) {
+function jumps({ points, events, marks, lines, isRelative }, selected) {
   const stages = points.filter(({ milestone }) => milestone);
   const targets = stages.map((point, index) => [`${index + 1}: ${point.milestone.name}`, [point]]);
   for (const [kind, { glyph, label }] of Object.entries(EVENTS)) {
@@ -44,6 +44,7 @@ function jumps({ points, events, marks, isRelative }, selected) {
     targets.push([mark.text, mark.points.map((place) => points[place])]);
   }
   targets.push(["Peak", [peakOf(points)]]);
+  if (lines.length) targets.push(["End", [points.at(-1)]]);
   if (!isRelative) targets.push(["Latest", [points.at(-1)]]);
   return targets.map(([label, found]) => ({
     label,

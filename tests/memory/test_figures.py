@@ -1,0 +1,24 @@
+"""Each printed figure of a trace agrees with the reference, or is marked with `~`."""
+
+import pytest
+
+from tests.memory.histories import compare
+
+pytestmark = pytest.mark.traced
+
+
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize(
+    ("seed", "load_count", "is_exhausted"),
+    [
+        (9, 2, False),
+        (11, 3, True),
+        (20, 2, False),
+        pytest.param(5, 8, False, marks=pytest.mark.extended),
+        *(pytest.param(n, 8, n > 17, marks=pytest.mark.slow) for n in range(11, 21)),
+    ],
+)
+def test_figures_match_the_reference(seed, load_count, is_exhausted):
+    trace, figures = compare(seed, is_exhausted=is_exhausted, load_count=load_count)
+    assert [each for each in figures if each.is_wrong] == [], trace
+    assert sum(not each.is_estimate for each in figures) > len(figures) / 2, trace

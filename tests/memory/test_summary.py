@@ -1,0 +1,178 @@
+"""The summary of a trace names what the clients did, in at most eight lines."""
+
+import re
+from contextlib import ExitStack, suppress
+
+import pytest
+
+import miniet
+from miniet.client import ClientError, SlowClient
+from miniet.client.watch import watcher_of
+from miniet.units import KIB, MIB
+
+pytestmark = [pytest.mark.traced, pytest.mark.extended]
+
+
+def summary_of(load, **settings):
+    """Run a load amid ordinary traffic, and return the summary as one line."""
+    with (
+        miniet.Server(**settings) as etcd,
+        etcd.trace_memory() as trace,
+        etcd.client().watch("/config/", prefix=True),
+    ):
+        for n in range(30):
+            etcd.client().put(f"/users/{n % 7}/{n}", bytes(20 * n))
+        load(etcd, etcd.client())
+    lines = str(trace).rpartition("\n\n")[2].splitlines()
+    assert len(lines) <= 8
+    assert all(len(line) <= 80 and line.isprintable() for line in lines)
+    return " ".join(" ".join(lines).split())
+
+
+def fill(client, prefix, count=40):
+    for n in range(count):
+        client.put(f"{prefix}{n}", bytes(100 * KIB))
+
+
+def hot_key(etcd, client):
+    for _ in range(30):
+        client.put("/users/3/state", b"secret".ljust(100 * KIB))
+
+
+def compacted_queue(etcd, client):
+    fill(client, "/queue/")
+    client.delete("/queue/", prefix=True)
+    client.compact(client.put("tick"))
+
+
+def unrelated_keys(etcd, client):
+    for n in range(12):
+        fill(client, f"/team-{n}/", 2)
+
+
+def new_keys(etcd, client):
+    for batch in range(25):
+        client.put_together((b"/log/%d-%0900d" % (batch, n), b"") for n in range(100))
+
+
+def leaked_watchers(etcd, client):
+    with client.watch([watcher_of(b"/jobs/%d" % n, b"") for n in range(400)]) as stream:
+        stream.wait_created()
+
+
+def leaked_leases(etcd, client):
+    leases = client.grant_all(600, range(1, 251))
+    client.attach_all((n, [(b"/locks/%d" % n, b"")]) for n in leases)
+
+
+def slow_watcher(etcd, client):
+    with SlowClient(etcd.endpoint) as slow, slow.watch("/feed/", prefix=True):
+        fill(client, "/feed/")
+
+
+def old_revision(etcd, client):
+    fill(client, "/feed/")
+    client.put("/flag")
+    with client.watch("/flag", start_revision=1) as events:
+        next(events)
+
+
+def sequential_lists(etcd, client):
+    fill(client, "/pods/")
+    for _ in range(5):
+        client.range("/pods/", prefix=True, keys_only=True)
+
+
+@pytest.mark.parametrize(
+    ("load", "expected"),
+    [
+        (hot_key, "99% of the written bytes went to /users/3/state (30 writes of 100"),
+        (compacted_queue, "went to /queue/* (41 writes"),
+        (unrelated_keys, "No key or prefix stands out"),
+        (new_keys, "keys rose by 2,530, mostly under /log/*."),
+        (leaked_watchers, "401 watchers stayed open, mostly on /jobs/*."),
+        (leaked_leases, "250 leases stayed alive, with keys mostly under /locks/*."),
+        (slow_watcher, "Watchers of /feed/* fell behind"),
+        (old_revision, "A watcher of /flag started at an old revision"),
+        (sequential_lists, "A range of /pods/* returned"),
+    ],
+)
+def test_summary_names_the_cause(load, expected):
+    summary = summary_of(load)
+    assert expected in summary
+    assert "secret" not in summary
+
+
+def test_healthy_program_gets_no_blame():
+    def load(etcd, client):
+        for n in range(220):
+            with client.watch(f"/jobs/{n}"):
+                pass
+
+    summary = summary_of(load)
+    assert summary.startswith("miniet's memory grew little")
+    assert "/" not in summary
+
+
+def test_concurrent_ranges_add_up():
+    def load(etcd, client):
+        fill(client, "/pods/")
+        with etcd.hold("apply") as held:  # the reads wait for this write
+            held.put("tick", "")
+            calls = [client.begin_range(b"/pods/", b"/pods0") for _ in range(8)]
+            client.status()
+        for call in calls:
+            call.result()
+
+    summary = summary_of(load)
+    assert "8 concurrent ranges of /pods/*" in summary
+    assert int(re.search(r"about (\d+) MiB, mostly for ranges", summary)[1]) > 64
+
+
+@pytest.mark.parametrize(
+    ("release", "expected"),
+    [
+        ("3.4", "every 100,000 entries to the last 5,000."),
+        ("3.6", "truncates it to the last 5,000 entries."),
+    ],
+)
+def test_summary_gives_the_rule_of_the_emulated_release(release, expected):
+    assert expected in summary_of(hot_key, emulate=release)
+
+
+def test_alarm_is_marked_and_leads_the_summary():
+    with (
+        miniet.Server(quota_backend_bytes=2 * MIB) as etcd,
+        etcd.trace_memory() as trace,
+        suppress(ClientError),
+    ):
+        while True:
+            etcd.client().put("/blob", bytes(200 * KIB))
+    assert "1: NOSPACE alarm (" in str(trace)
+    assert re.search(r"\n\nThe backend grew by .* the NOSPACE alarm", str(trace))
+
+
+def test_many_causes_with_hostile_keys_still_fit():
+    def load(etcd, client):
+        with ExitStack() as stack:
+            slow = stack.enter_context(SlowClient(etcd.endpoint))
+            for start in (b"\x1b[2J\n", b"<script>", b"\xff"):
+                stack.enter_context(slow.watch(key := start * 300))
+                for _ in range(15):
+                    client.put(key, bytes(100 * KIB))
+            leaked_watchers(etcd, client)
+            sequential_lists(etcd, client)
+
+    assert "(estimate)" in summary_of(load, emulate="3.5")
+
+
+def test_report_begins_with_the_summary_as_text(tmp_path):
+    with miniet.Server() as etcd, etcd.trace_memory() as trace:
+        for _ in range(3):
+            etcd.client().put("<img src=x>", bytes(MIB))
+    trace.save_report(tmp_path / "trace.html")
+    page = (tmp_path / "trace.html").read_text()
+    header = re.search(r"(?s)<header.*?</header>", page)[0]
+    assert "went to &lt;img src=x&gt;" in header
+    assert "miniet as etcd 3.6" in header
+    assert "<img src=x>" not in page

@@ -1,0 +1,42 @@
+"""`KeyTally` finds what stands out, in memory that does not grow with the keys."""
+
+import pickle
+import random
+
+import pytest
+
+from miniet.memory.key_tally import KeyTally, Source
+
+LAYOUTS = [b"/jobs/%016x", b"/jobs/%016x/state", b"%016x", b"%016x/state", b"job:%016x"]
+
+
+def add_noise(tally, layout, count):
+    rng = random.Random(count)
+    for _ in range(count):
+        tally.add(layout % rng.getrandbits(64), 10)
+
+
+@pytest.mark.parametrize("layout", LAYOUTS)
+@pytest.mark.parametrize("is_late", [False, True])
+def test_hot_key_is_found_among_many(layout, is_late):
+    tally = KeyTally()
+    add_noise(tally, layout, 3000 * is_late)
+    for count in range(100):
+        tally.add(layout % 7, 10_000)
+        add_noise(tally, layout, count)
+    assert tally.sources() == [Source(layout % 7, False, 100, 1_000_000, not is_late)]
+
+
+@pytest.mark.parametrize(
+    ("layout", "names"),
+    [*zip(LAYOUTS, [[b"/jobs/"], [b"/jobs/"], [], [], [b"job:"]], strict=True)],
+)
+def test_even_keys_have_only_their_common_prefix(layout, names):
+    add_noise(tally := KeyTally(), layout, 3000)
+    assert [source.name for source in tally.sources()] == names
+
+
+@pytest.mark.parametrize("layout", LAYOUTS)
+def test_memory_is_bounded(layout):
+    add_noise(tally := KeyTally(), layout, 20_000)
+    assert len(pickle.dumps(tally)) < 30_000
