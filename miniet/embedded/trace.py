@@ -212,8 +212,14 @@ class MemoryTrace:
         before, after = (end.capture for end in self._ends())
         diff = diff_page(before, after, self._peak)
         table, notes = self._table(), self._notes()
-        older = [c for c, n in untraced_bytes(before).items() if n > KIB]
-        page = with_timeline(diff, self._samples, self._marks, table, notes, older)
+        older = [
+            c
+            for c, n in untraced_bytes(before).items()
+            if n > max(KIB, self._peak.least[c.label] // 20)
+        ]
+        page = with_timeline(
+            diff, self._samples, self._marks, table, notes, older, self._peak
+        )
         program = Path(sys.argv[0]).name if self._command is None else self._command
         return with_summary(page, self._summary, program, after.profile)
 

@@ -146,9 +146,10 @@ class Counters:
                 mark.note = f"{counted(revisions, 'revision')} removed"
             case marks.DEFRAGMENTATION:
                 mark.changes[FILE] = -file_bytes
-            case marks.BEHIND | marks.RESPONSE:
-                level = "event_bytes" if mark.name == marks.BEHIND else "response_bytes"
-                mark.note = f"up to {size(self.highest[level])} held at once"
+            case marks.BEHIND:
+                mark.note = f"up to {size(self.highest['event_bytes'])} held at once"
+            case marks.RESPONSE:
+                mark.note = f"up to {size(self.highest['response_bytes'])} in flight"
             case marks.BACKUP | marks.LOG_HELD if self._grown_bytes[mark.name] >= KIB:
                 row = FILE if mark.name == marks.BACKUP else log.label
                 mark.note = (

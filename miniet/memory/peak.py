@@ -42,6 +42,10 @@ class Peak:
         """Return whether these bounds would make a maximum too uncertain."""
         return any(self._is_wide(row, *bounds[row], tolerance) for row in bounds)
 
+    def has_outgrown_lines(self, sample: Sample) -> bool:
+        """Return whether a component is too large to scale its measured lines to."""
+        return any(self._is_outgrown(c, sample) for c in self._largest)
+
     def is_estimate(self, row: str) -> bool:
         """Return whether the maximum of a row is an estimate."""
         return self._is_wide(row, self.least[row], self.most[row], REQUIRED)
@@ -73,13 +77,18 @@ class Peak:
         return not self._lines
 
     def lines(self) -> Lines:
-        """Return the growth of each line at the peak, or scaled to the peak."""
+        """Return the growth of each line at the peak, or scaled to the peak.
+
+        It leaves out a component that was never measured near that size.
+        """
         if not self.is_scaled:
             return {
                 c: line_growth(self._start_lines[c], self._lines[c]) for c in Component
             }
         scaled = {}
         for c, grown in self.growth().items():
+            if self._is_outgrown(c, self.sample):
+                continue
             changed = line_growth(self._start_lines[c], self._largest[c][1])
             lines = [line for line in changed if line.bytes > 0]
             total = sum(line.bytes for line in lines)
@@ -87,6 +96,11 @@ class Peak:
                 replace(x, bytes=x.bytes * grown // total, blocks=0) for x in lines
             )
         return scaled
+
+    def _is_outgrown(self, component: Component, sample: Sample) -> bool:
+        row, measured_bytes = component.label, self._largest[component][0]
+        grown_bytes = measured_bytes - self._start.sizes[row]
+        return sample.sizes[row] - measured_bytes > max(2 * grown_bytes, 256 * KIB)
 
     def _is_wide(self, row: str, least: int, most: int, tolerance: Tolerance) -> bool:
         share, size_bytes = tolerance

@@ -162,26 +162,25 @@ class Sampler:
         counts, events = self._server.counts(), self._new_events()
         if label or DEFRAGMENTATION in events or monotonic() >= self._mapped_due_s:
             self._read_mapped()
+        if DEFRAGMENTATION in events:  # the next sample has the new file
+            self._mapped_due_s = 0.0
         sample, bounds, rise_bytes = self._continue(counts)
-        least, most = bounds[HEAP]
-        is_stale = is_tick and most - least + self._idle_rise_bytes > _STEP_BYTES
-        is_required = self.peak.is_in_doubt(bounds, REQUIRED)
         lines: stacks.Lines = {}
-        if (
-            label
-            or (is_required and self._has_time(_OVERDRAFT))
-            or (
-                self._has_time()
-                and (is_stale or self.peak.is_in_doubt(bounds, DESIRED))
-            )
-        ):
+        if label or self._wants_walk(sample, bounds, is_tick):
             lines = self._walk(is_exempt=bool(label))
             sample = self._measure(counts, lines)
             bounds = _exact(sample)
-        elif is_required:
+        elif self.peak.is_in_doubt(bounds, REQUIRED):
             self.peak.unattributed_bytes = max(self.peak.unattributed_bytes, rise_bytes)
         self._recent |= events - {DEFRAGMENTATION, RESPONSE}
         self._add(sample, bounds, lines, label)
+
+    def _wants_walk(self, sample: Sample, bounds: Bounds, is_tick: bool) -> bool:
+        peak, (least, most) = self.peak, bounds[HEAP]
+        if peak.is_in_doubt(bounds, REQUIRED) or peak.has_outgrown_lines(sample):
+            return self._has_time(_OVERDRAFT)
+        is_stale = is_tick and most - least + self._idle_rise_bytes > _STEP_BYTES
+        return self._has_time() and (is_stale or peak.is_in_doubt(bounds, DESIRED))
 
     def _read_mapped(self) -> None:
         began_s = thread_time()

@@ -40,6 +40,18 @@ def test_range_is_counted_once_without_any_walk(monkeypatch, is_sorted, tmp_path
 
 
 @pytest.mark.extended
+def test_flame_graph_of_a_range_does_not_scale_the_lines_of_earlier_puts(monkeypatch):
+    monkeypatch.setattr(Sampler, "_has_time", lambda self, factor=1: factor > 1)
+    with miniet.Server() as etcd, etcd.trace_memory() as trace:
+        for n in range(40):
+            etcd.client().put(f"/pods/{n}", bytes(MIB // 4))
+        etcd.client().range(
+            "/pods/", prefix=True, limit=1, sort_target="VALUE", sort_order="ASCEND"
+        )
+    assert trace._peak.lines()["server"][0].file == "miniet/mvcc/range_query.py"
+
+
+@pytest.mark.extended
 def test_rise_that_no_walk_has_seen_is_reported(monkeypatch):
     monkeypatch.setattr(Sampler, "_has_time", lambda self, factor=1: False)
     with miniet.Server() as etcd, etcd.trace_memory() as trace:

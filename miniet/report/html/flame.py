@@ -24,7 +24,8 @@ class Flame:
     title: str
     lines: Mapping[Component, Sequence[Line]]
     estimated_bytes: Mapping[Component, int] = field(default_factory=dict)
-    """Memory that is older than the trace, and so has no line."""
+    """Memory that has no line, for this `reason`."""
+    reason: str = "older than the trace, estimated"
 
     def size_of(self, component: Component) -> int:
         """Return the width of a component's bar, in bytes."""
@@ -103,8 +104,7 @@ class _Bar:
 def _bars(flame: Flame, component: Component) -> Iterator[_Bar]:
     yield _Bar(component, "all", flame.size_of(component), component.label)
     if estimated := flame.estimated_bytes.get(component):
-        name = "older than the trace, estimated"
-        yield _Bar(f"{component}:estimated", component, estimated, name)
+        yield _Bar(f"{component}:estimated", component, estimated, flame.reason)
     by_file: dict[str, list[Line]] = defaultdict(list)
     for line in flame.lines.get(component, ()):
         by_file[line.file].append(line)

@@ -1,6 +1,7 @@
 """Build the pages of a capture and of a diff, with their flame graphs."""
 
 from collections.abc import Iterable
+from dataclasses import replace
 
 from miniet.doctor.ledger import Ledger
 from miniet.memory.capture import Capture
@@ -33,7 +34,9 @@ def diff_page(before: Capture, after: Capture, peak: Peak | None = None) -> Page
     flames = [*growth_flames(compare(before, after))]
     if peak:
         scaled = " (scaled from other measurements)" if peak.is_scaled else ""
-        flames.append(grown(f"Allocated at peak{scaled}", with_source(peak.lines())))
+        flame = grown(f"Allocated at peak{scaled}", with_source(peak.lines()))
+        rest = {c: n for c, n in peak.growth().items() if c not in flame.lines}
+        flames.append(replace(flame, estimated_bytes=rest, reason="lines not measured"))
     flames.sort(key=lambda flame: -flame.total_bytes)
     return _page(growth_page(before, after), flames)
 

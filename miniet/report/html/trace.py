@@ -8,6 +8,7 @@ from miniet.doctor.parts import Entry, Method
 from miniet.doctor.timeline import Point, Timeline
 from miniet.memory.components import Component
 from miniet.memory.marks import Mark
+from miniet.memory.peak import Peak
 from miniet.memory.samples import BACKEND_ROWS, Sample, Samples
 from miniet.report.document import Paragraph
 from miniet.report.html import page
@@ -23,6 +24,7 @@ def with_timeline(
     table: Sequence[Sequence[str]],
     notes: Sequence[str],
     older: Collection[Component],
+    peak: Peak,
 ) -> Page:
     """Add a trace's chart and table to the page of its diff.
 
@@ -31,7 +33,7 @@ def with_timeline(
         notes: the lines below the table, without those of the marks.
         older: the components that hold memory from before the tracing.
     """
-    points = [Point(each.time_s, _ledger(each, older)) for each in samples.all]
+    points = [Point(each.time_s, _ledger(each, older, peak)) for each in samples.all]
     track = Track(
         "Python heap",
         Timeline(points=points),
@@ -95,15 +97,14 @@ def _by_effect(samples: Samples, marks: Sequence[Mark]) -> list[Mark]:
     return sorted(marks, key=effects.__getitem__, reverse=True)
 
 
-def _ledger(sample: Sample, older: Collection[Component]) -> Ledger:
-    how = (
-        (Method.MEASURED, "tracemalloc")
-        if sample.is_walked
-        else (Method.ESTIMATED, "between measurements")
-    )
-    partly = Method.ESTIMATED, "includes memory older than the tracing"
-    entries = (
-        Entry(PART_OF[c], sample.sizes[c.label], *(partly if c in older else how))
-        for c in Component
-    )
+def _ledger(sample: Sample, older: Collection[Component], peak: Peak) -> Ledger:
+    def source(component: Component) -> tuple[Method, str]:
+        if component in older:
+            return Method.ESTIMATED, "includes memory older than the tracing"
+        if sample.is_walked:
+            return Method.MEASURED, "tracemalloc"
+        is_rough = peak.is_estimate(component.label)
+        return Method.ESTIMATED if is_rough else Method.COUNTED, "between measurements"
+
+    entries = (Entry(PART_OF[c], sample.sizes[c.label], *source(c)) for c in Component)
     return Ledger(entries=sorted(entries, key=lambda entry: -entry.size_bytes))
