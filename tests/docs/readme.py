@@ -63,7 +63,7 @@ def serving(scratch):
 
 def scripts(scratch):
     """Yield the shell script of each example; Python code is saved in `scratch`."""
-    changes = SMALLER | {n: str(scratch / n) for n in ("trace.html", "test_law.py")}
+    changes = SMALLER | {"trace.html": str(scratch / "trace.html")}
     for block in blocks(ROOT / "README.md"):
         text = block.text
         if block.language == "console":
@@ -71,9 +71,9 @@ def scripts(scratch):
         for old, new in changes.items():
             text = text.replace(old, new)
         if block.language == "python":
-            file = scratch / ("test_law.py" if "def test_" in text else "example.py")
+            file = scratch / "example.py"
             file.write_text(text)
-            yield f"python {file}"
+            yield f"pytest {file}" if "def test_" in text else f"python {file}"
         elif block.language in ("sh", "console"):
             yield from re.split(r"\n(?! )", text.strip())
 
