@@ -207,7 +207,7 @@ installs: $(INSTALLED)
 
 embedded: $(INSTALLED)
 	@$(BIN)/python -m pytest -m 'slow or not slow' tests/embedded tests/memory/test_trace_accuracy.py \
-		tests/docs/test_testing.py tests/docs/test_compaction.py $(ARGS)
+		tests/memory/test_figures.py tests/docs/test_testing.py tests/docs/test_compaction.py $(ARGS)
 	@$(BIN)/python -m pytest -o etcd_process=true tests/embedded $(ARGS)
 
 clients: $(INSTALLED)

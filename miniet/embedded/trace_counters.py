@@ -17,7 +17,7 @@ from miniet.server.transport.wire_protocol import ClientProtocol
 from miniet.units import KIB, counted, signed_size, size
 
 _BEHIND_BYTES = 512 * KIB
-_RECORD_SHARE = 0.03
+_RECORD_SHARE = 0.02
 _RECORD_STEPS = {
     **dict.fromkeys(("log_bytes", "in_use_bytes", "leased_bytes"), 32 * KIB),
     **dict.fromkeys(("event_bytes", "response_bytes"), 32 * KIB),

@@ -18,7 +18,7 @@ Bounds = Mapping[str, tuple[int, int]]
 Tolerance = tuple[float, int]
 """A share of a row's rise, or a number of bytes if that is more."""
 
-REQUIRED: Tolerance = 0.08, 80 * KIB
+REQUIRED: Tolerance = 0.06, 64 * KIB
 """A maximum that is less certain than this is an estimate."""
 DESIRED: Tolerance = 0.03, 16 * KIB
 

@@ -227,11 +227,14 @@ class Sampler:
         )
         sizes = {c: estimate[c] + self._offsets[c] for c in _ROWS}
         holders = (_WATCH, _SERVER) if server.is_reading_history() else (_SERVER,)
+        unseen = dict.fromkeys(holders, rise_bytes)
+        # A lasting rise can also be a hash table that has been resized.
+        lasting_bytes = max(self._idle_rise_bytes, 0) + rise_bytes * server.is_idle
+        for c in (Component.MVCC, Component.LEASE):
+            if errors[c]:
+                unseen[c] = max(min(lasting_bytes, sizes[c] // 4) - errors[c], 0)
         bounds = {
-            row: (
-                sizes[c] - errors[c],
-                sizes[c] + errors[c] + rise_bytes * (c in holders),
-            )
+            row: (sizes[c] - errors[c], sizes[c] + errors[c] + unseen.get(c, 0))
             for c, row in _ROWS.items()
         }
         total, error = sum(sizes.values()), sum(errors.values())

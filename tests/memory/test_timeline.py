@@ -95,7 +95,8 @@ def test_pages_mapped_just_before_a_defragmentation_are_in_the_maximum():
 
 
 @pytest.mark.extended
-def test_pages_that_a_backup_maps_appear_before_the_end(tmp_path):
+def test_pages_that_a_backup_maps_appear_before_the_end(tmp_path, monkeypatch):
+    monkeypatch.setattr("miniet.system._MADV_POPULATE_READ", -1)  # no preloading
     with miniet.Server() as etcd:
         etcd.load({f"/large/{n}": bytes(MIB) for n in range(10)})
         etcd.client().defragment()

@@ -88,7 +88,8 @@ def effects(tracing):
     return found
 
 
-def test_calls_have_the_same_effects_with_and_without_a_trace():
+def test_calls_have_the_same_effects_with_and_without_a_trace(monkeypatch):
+    monkeypatch.setattr("miniet.system._MADV_POPULATE_READ", -1)  # no preloading
     plain, traced = effects(nullcontext), effects(miniet.Server.trace_memory)
     assert plain["range"][1] > 10 * MIB
     assert [name for name in CALLS if plain[name][0] != traced[name][0]] == []

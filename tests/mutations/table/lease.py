@@ -108,7 +108,7 @@ MUTATIONS = (
     _lessor(
         name="lease/count-expired",
         breaks="leases that ran out are not counted",
-        old="            self._expired_total += 1\n",
+        old="            self.expired_total += 1\n",
         new="            pass\n",
     ),
     _lessor(
