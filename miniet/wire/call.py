@@ -24,6 +24,7 @@ class Call:
     content_length: bytes of DATA that the client announced; None if it did not.
     metadata: all headers but those that begin with a colon, by lower-case name; if a
         name is repeated, its first value, as etcd reads them.
+    names_proto: whether the content type ends in `+proto`; the response repeats that.
     """
 
     path: str
@@ -31,6 +32,7 @@ class Call:
     timeout_s: float | None
     content_length: int | None
     metadata: Mapping[str, str]
+    names_proto: bool = False
 
 
 def timeout_s(text: bytes) -> float:

@@ -21,11 +21,13 @@ _CONNECTION_SPECIFIC: Final = {
     b"connection", b"keep-alive", b"proxy-connection", b"transfer-encoding",
     b"upgrade",
 }  # fmt: skip
+_INVALID_ARGUMENT: Final = 3
 _INTERNAL: Final = 13
+_PROTO_TYPE: Final = b"application/grpc+proto"
 
 
 class HttpRefusalError(CallRefusedError):
-    """The request is not a gRPC call; the answer is only an HTTP status."""
+    """The request is not a valid gRPC call; `status` is an HTTP status."""
 
 
 class HeaderReader:
@@ -43,7 +45,7 @@ class HeaderReader:
         Raises:
             PeerError: the block cannot be decoded, so the table is no longer valid.
             StreamError: the headers are not valid headers of a request.
-            CallRefusedError: the request is valid HTTP/2, but not a valid gRPC call.
+            HttpRefusalError: the request is valid HTTP/2, but not a valid gRPC call.
         """
         known = self._blocks.get(block)
         if known is not None:
@@ -141,7 +143,7 @@ def _call(stream_id: int, pseudo: dict[bytes, bytes], rest: list[Header]) -> Cal
     try:
         seconds = None if timeout is None else timeout_s(timeout)
     except ValueError as error:
-        raise CallRefusedError(_INTERNAL, str(error)) from None
+        raise HttpRefusalError(400, str(error)) from None
     return Call(
         path=pseudo[b":path"].decode("latin-1"),
         encoding=single.get(b"grpc-encoding", b"identity").decode("latin-1"),
@@ -151,6 +153,7 @@ def _call(stream_id: int, pseudo: dict[bytes, bytes], rest: list[Header]) -> Cal
             name.decode("latin-1"): value.decode("latin-1")
             for name, value in reversed(rest)  # the first value of a name wins
         },
+        names_proto=content_type == _PROTO_TYPE,
     )
 
 
@@ -173,21 +176,29 @@ def _string(text: bytes) -> bytes:
 
 
 _STATUS_200: Final = b"\x88"  # an entry of the static table
-RESPONSE_BLOCK: Final = _STATUS_200 + _literal(b"content-type", b"application/grpc")
-"""Headers of every response."""
-TRAILERS_OK: Final = _literal(b"grpc-status", b"0")
-"""Trailers of every call that succeeds."""
+_CONTENT_TYPE: Final = _literal(b"content-type", b"application/grpc")
+RESPONSE_BLOCK: Final = _STATUS_200 + _CONTENT_TYPE
+_PROTO_RESPONSE_BLOCK: Final = _STATUS_200 + _literal(b"content-type", _PROTO_TYPE)
+TRAILERS_OK: Final = _literal(b"grpc-status", b"0") + _literal(b"grpc-message", b"")
+"""Trailers of a successful call. The Erlang client needs the empty message."""
+
+
+def response_block(call: Call) -> bytes:
+    """Return the headers of a call's response."""
+    return _PROTO_RESPONSE_BLOCK if call.names_proto else RESPONSE_BLOCK
 
 
 def trailers(status: int, text: str) -> bytes:
     """Write the trailers of a call that failed."""
     block = _literal(b"grpc-status", b"%d" % status)
-    return block + _literal(b"grpc-message", _percent_encoded(text)) if text else block
+    return block + _literal(b"grpc-message", _percent_encoded(text))
 
 
-def http_refusal(status: int) -> bytes:
-    """Write the headers of a response that consists only of an HTTP status."""
-    return _literal(b":status", b"%d" % status)
+def http_refusal(error: HttpRefusalError) -> bytes:
+    """Write the only header block of the response to an invalid call."""
+    head = _literal(b":status", b"%d" % error.status) + _CONTENT_TYPE
+    code = _INVALID_ARGUMENT if error.status == 415 else _INTERNAL
+    return head + trailers(code, error.text)
 
 
 def _percent_encoded(text: str) -> bytes:

@@ -16,12 +16,7 @@ from miniet.wire.frames import (
     FrameType,
     Setting,
 )
-from miniet.wire.headers import (
-    RESPONSE_BLOCK,
-    HttpRefusalError,
-    http_refusal,
-    trailers,
-)
+from miniet.wire.headers import HttpRefusalError, http_refusal
 from miniet.wire.session import Session
 from miniet.wire.stream import Stream
 
@@ -145,17 +140,7 @@ def _open(session: Session, stream_id: int, block: bytes) -> None:
     try:
         call = session.headers.read_call(stream_id, block)
     except HttpRefusalError as error:
-        session.sender.headers(
-            stream_id, http_refusal(error.status), END_HEADERS | END_STREAM
-        )
-        _tell_to_stop(session, stream_id)
-        return
-    except CallRefusedError as refusal:
-        session.sender.headers(
-            stream_id,
-            RESPONSE_BLOCK + trailers(refusal.status, refusal.text),
-            END_HEADERS | END_STREAM,
-        )
+        session.sender.headers(stream_id, http_refusal(error), END_HEADERS | END_STREAM)
         _tell_to_stop(session, stream_id)
         return
     stream = session.streams[stream_id] = Stream(

@@ -15,7 +15,7 @@ from miniet.wire.frames import (
     WINDOW_MAX,
     FrameType,
 )
-from miniet.wire.headers import RESPONSE_BLOCK, TRAILERS_OK
+from miniet.wire.headers import RESPONSE_BLOCK, TRAILERS_OK, response_block
 from miniet.wire.messages import PREFIX_BYTES, prefix
 from miniet.wire.stream import Stream
 
@@ -97,7 +97,7 @@ class Sender:
         """Send a complete unary response if it fits into one frame and the windows.
 
         Returns:
-            False: it does not fit; nothing was sent.
+            False: it does not fit, or needs other headers; nothing was sent.
         """
         size = len(message)
         length = size + PREFIX_BYTES
@@ -106,6 +106,7 @@ class Sender:
             or length > self.window
             or length > stream.send_window
             or self.is_table_update_due
+            or stream.call.names_proto
         ):
             return False
         self.window -= length
@@ -139,7 +140,7 @@ class Sender:
             )
         if not stream.has_sent_headers:
             stream.has_sent_headers = True
-            self.headers(stream.stream_id, RESPONSE_BLOCK, END_HEADERS)
+            self.headers(stream.stream_id, response_block(stream.call), END_HEADERS)
         length = sum(map(len, messages)) + PREFIX_BYTES * len(messages)
         if length <= _JOINED_BYTES_MAX:
             parts = [b"".join([prefix(len(each)) + each for each in messages])]

@@ -7,7 +7,7 @@ from miniet.wire import frames
 from miniet.wire.errors import ErrorCode, PeerError
 from miniet.wire.events import CallAborted, Event
 from miniet.wire.frames import END_HEADERS, END_STREAM
-from miniet.wire.headers import RESPONSE_BLOCK, TRAILERS_OK, HeaderReader, trailers
+from miniet.wire.headers import TRAILERS_OK, HeaderReader, response_block, trailers
 from miniet.wire.limits import Limits
 from miniet.wire.pings import PingPolicy
 from miniet.wire.receiver import Receiver
@@ -143,7 +143,7 @@ class Session:
             stream.trailers = block
             return
         if not stream.has_sent_headers:
-            block = RESPONSE_BLOCK + block
+            block = response_block(stream.call) + block
         self.finish(stream, block)
 
     def finish(self, stream: Stream, block: bytes) -> None:

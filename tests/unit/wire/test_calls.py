@@ -32,7 +32,7 @@ def test_unary_call_is_answered() -> None:
     response = client.responses[stream_id]
     assert response.headers == {":status": "200", "content-type": "application/grpc"}
     assert response.data == message(b"answer")
-    assert response.trailers == {"grpc-status": "0"}
+    assert response.trailers == {"grpc-status": "0", "grpc-message": ""}
     assert response.is_ended
     assert client.connection.stream_count == 0
 
@@ -56,7 +56,7 @@ def test_response_of_any_size_arrives_whole(size: int) -> None:
     client.pump()
     response = client.responses[stream_id]
     assert response.data == message(bytes(size))
-    assert response.trailers == {"grpc-status": "0"}
+    assert response.trailers == {"grpc-status": "0", "grpc-message": ""}
     assert response.is_ended
 
 
@@ -112,7 +112,7 @@ def test_stream_of_messages_goes_both_ways() -> None:
     client.connection.end(stream_id)
     client.pump()
     assert response.is_ended
-    assert response.trailers == {"grpc-status": "0"}
+    assert response.trailers == {"grpc-status": "0", "grpc-message": ""}
     # The client had not ended its half: it is told not to go on.
     assert response.reset_code == ErrorCode.NO_ERROR
 

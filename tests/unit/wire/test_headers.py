@@ -120,7 +120,7 @@ def test_smaller_table_is_confirmed_by_the_next_response(table_bytes):
     client.connection.respond(1, b"")
     head, _, tail = client.read()
     assert (":status", "200") in decoder.decode(head.payload)
-    assert decoder.decode(tail.payload) == [("grpc-status", "0")]
+    assert decoder.decode(tail.payload) == [("grpc-status", "0"), ("grpc-message", "")]
 
 
 def test_blocks_of_a_reset_stream_update_the_table():

@@ -302,7 +302,7 @@ def test_request_that_is_no_call_gets_an_http_status(
     client = RawClient()
     assert client.send(call(1, b"abc", headers)) == []
     [answer] = client.of_kind(HEADERS)
-    assert client.headers(answer) == {":status": status}
+    assert client.headers(answer)[":status"] == status
     assert answer.flags & END_STREAM
     assert not client.of_kind(GOAWAY)
 
