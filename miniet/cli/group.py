@@ -1,5 +1,7 @@
 """`main`: the group of all commands, as click runs it."""
 
+import os
+import sys
 from importlib import import_module
 
 import click
@@ -43,6 +45,8 @@ class _Commands(click.Group):
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         """Imply `serve` before a server flag, so miniet can replace the etcd binary."""
         own = {"--", *(name for param in self.get_params(ctx) for name in param.opts)}
+        if os.path.basename(sys.argv[0]) == "etcd":  # scripts parse etcd's version line
+            own.remove("--version")
         if args and args[0].startswith("-") and args[0] not in own:
             args = ["serve", *args]
         return super().parse_args(ctx, args)

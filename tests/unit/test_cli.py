@@ -240,6 +240,15 @@ def test_damaged_file_is_told_without_a_traceback(
     assert result.stderr == "miniet: a.wal: checksum differs (offset 8)\n"
 
 
+def test_link_named_etcd_prints_the_etcd_version(tmp_path):
+    link = tmp_path / "etcd"
+    link.symlink_to(Path(sys.executable).with_name("miniet"))
+    output = subprocess.check_output(
+        [link, "--version"], env={"ETCD_EMULATE": "3.5.14"}
+    )
+    assert output.startswith(b"etcd Version: 3.5.14\n")
+
+
 def test_package_runs_as_a_module() -> None:
     line = [sys.executable, "-m", "miniet", "--version"]
     done = subprocess.run(line, capture_output=True, text=True, check=True)
