@@ -1,6 +1,7 @@
 """The service `etcdserverpb.Maintenance`."""
 
 import hashlib
+from asyncio import Lock
 from asyncio.tasks import Task, create_task, sleep, wait
 from collections.abc import Coroutine, Iterator
 from functools import partial
@@ -51,6 +52,7 @@ class MaintenanceService(Service):
         self._backend = backend
         self._durations = durations
         self._is_durable = is_durable
+        self._defragmenting = Lock()
 
     def methods(self) -> list[Method]:
         """Return the rows of this service."""
@@ -168,10 +170,14 @@ class MaintenanceService(Service):
         self, call: Call, request: rpc_pb2.DefragmentRequest
     ) -> rpc_pb2.DefragmentResponse:
         """Return free pages to the file system; the response has no header."""
-        # As in etcd, it still runs if the client times out behind a compaction.
-        while not await _detached(self._try_defragment()):
-            await sleep(_BUSY_PAUSE_S)
+        # As in etcd, it still runs if the client times out behind other work.
+        await _detached(self._defragment_when_free())
         return rpc_pb2.DefragmentResponse()
+
+    async def _defragment_when_free(self) -> None:
+        async with self._defragmenting:  # of many waiting requests, only one polls
+            while not await self._try_defragment():
+                await sleep(_BUSY_PAUSE_S)
 
     async def _try_defragment(self) -> bool:
         """Defragment; return False if a snapshot or hash still reads the file."""
@@ -243,15 +249,15 @@ class MaintenanceService(Service):
         return self._backend.read_tx()
 
 
-async def _detached(work: Coroutine[Any, Any, bool]) -> bool:
+async def _detached(work: Coroutine[Any, Any, None]) -> None:
     """Await work that goes on if the caller is cancelled."""
     task = create_task(work)
     task.add_done_callback(_retrieve_error)
     await wait([task])
-    return task.result()
+    task.result()
 
 
-def _retrieve_error(task: "Task[bool]") -> None:
+def _retrieve_error(task: "Task[None]") -> None:
     """Keep asyncio from logging an error that no client waits for, such as a stop."""
     if not task.cancelled():
         task.exception()

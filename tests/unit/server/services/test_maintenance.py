@@ -147,6 +147,21 @@ def test_defragmentation_outlasts_its_client():
     asyncio.run(main())
 
 
+def test_defragmentation_behind_a_backup_outlasts_its_client():
+    async def main():
+        async with overwritten() as rig:
+            await rig.compact()
+            with await rig.service._read_tx(None):
+                defragmenting = asyncio.create_task(rig.defragment())
+                await rig.put()
+                assert defragmenting.cancel()
+                await rig.put()
+                assert rig.store.backend.size_bytes > 200_000
+            await wait_until(lambda: rig.store.backend.size_bytes < 200_000)
+
+    asyncio.run(main())
+
+
 def test_backup_waits_for_a_batch():
     async def main():
         async with overwritten() as rig:
