@@ -124,6 +124,10 @@ class ClusterPort:
             period_s = self._config.compact_hash_check_time_s
             self._member.spawn(checks.repeat(period_s, checks.of_compactions))
 
+    async def hand_over(self) -> None:
+        """Transfer the leadership, if this member has it, before a stop."""
+        await self._member.hand_over(self._config.heartbeat_interval_ms / 1000)
+
     async def close(self) -> None:
         """End the connections."""
         await self._member.stop()

@@ -161,7 +161,7 @@ class Node:
             raise
 
     async def stop(self) -> None:
-        """End endless calls, finish the others, commit, close the files.
+        """End endless calls, finish the others, hand over leadership, close the files.
 
         Do nothing if the server is not running.
         """
@@ -381,6 +381,7 @@ class Node:
         self._cluster_port: ClusterPort | None = None
         self._driver.start()
         self._to_stop.push_async_callback(self._stop_member)
+        self._to_stop.push_async_callback(self._hand_over)
         if joined is not None or self._member.engine.has_peers:
             port = self._new_cluster_port()
             if joined is not None:
@@ -460,6 +461,10 @@ class Node:
                 self._calls,
             )
         return self._web.serve(clients, only_status=only_status)
+
+    async def _hand_over(self) -> None:
+        if self._cluster_port is not None:
+            await self._cluster_port.hand_over()
 
     async def _stop_member(self) -> None:
         driver, member, memory = self._driver, self._member, self._memory

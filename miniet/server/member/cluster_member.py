@@ -6,6 +6,7 @@ driver ◄── messages, databases ──────────────�
 
 import asyncio
 import json
+import math
 from asyncio.tasks import sleep
 from collections.abc import Coroutine, Iterable, Iterator, Mapping, Sequence
 from functools import partial
@@ -20,6 +21,7 @@ from miniet.backend import (
     ReadTx,
 )
 from miniet.backend.mapped_file import preload
+from miniet.clock import monotonic
 from miniet.engine.versions import check_peer_version
 from miniet.errors import DataError
 from miniet.raft import Message, MessageType, Snapshot
@@ -36,6 +38,7 @@ logger = get_logger(__name__)
 
 _HURRY_PAUSE_S: Final = 0.05
 _HURRY_TRIES: Final = 100
+_TRANSFER_POLL_S: Final = 0.01
 _VERSIONS_PERIOD_S: Final = 4.0
 _VERSION_TIMEOUT_S: Final = 7.0
 
@@ -86,6 +89,7 @@ class ClusterMember(PeerAnswers):
         self._has_leader = asyncio.Event()
         self._checked_versions: set[str] = set()
         self._tasks: set[asyncio.Task[None]] = set()
+        self._kept_proposals: list[Message] | None = None  # during `hand_over`
 
     def start(self, network: Network, *, hurries: bool) -> None:
         """Begin to talk to the other members.
@@ -102,6 +106,45 @@ class ClusterMember(PeerAnswers):
         self.spawn(self._run_versions())
         if hurries:
             self.spawn(self._hurry_election())
+
+    async def hand_over(self, heartbeat_s: float) -> None:
+        """As leader, transfer the leadership to the longest-connected voter.
+
+        Source: etcd v3.6.14 server/etcdserver/server.go (Stop).
+        """
+        engine, driver = self._engine, self._driver
+        successors = self._successors()
+        if not (engine.is_leader and successors) or driver.failed or driver.was_removed:
+            return
+        target, term = min(successors, key=successors.__getitem__), engine.term
+        # Raft drops proposals during a transfer, and their clients would time out.
+        kept = self._kept_proposals = []
+        engine.peers.transfer_leader(target)
+        driver.wake()
+        deadline_s = monotonic() + engine.config.request_timeout_s
+        while target in self._successors() and monotonic() < deadline_s:
+            is_electing = engine.term > term and not engine.leader_id
+            if not (is_electing or engine.raft_status().transferee):
+                break
+            await sleep(_TRANSFER_POLL_S)
+        self._kept_proposals = None
+        if engine.is_leader or not engine.leader_id:
+            logger.warning("leadership transfer failed transferee=%x", target)
+            return
+        logger.info("leadership transfer finished leader=%x", engine.leader_id)
+        for proposal in kept:
+            self._step(proposal)
+        await sleep(heartbeat_s)  # to forward them, and those that are still in transit
+
+    def _successors(self) -> dict[int, float]:
+        """Return since when each other voter is connected; empty without a quorum."""
+        if not self._engine.quorum_checks.has_quorum_since(math.inf):
+            return {}
+        return {
+            voter.member_id: since_s
+            for voter in self._engine.membership.voters
+            if (since_s := self._network.active_since_s(voter.member_id)) is not None
+        }
 
     async def stop(self) -> None:
         """End the work for other members."""
@@ -198,8 +241,10 @@ class ClusterMember(PeerAnswers):
         Raises:
             RaftInvariantError: see `ports.Member`.
         """
+        if self._kept_proposals is not None and message.type == MessageType.PROP:
+            self._kept_proposals.append(message)
         # Raft would replace the log by a snapshot that has no database.
-        if message.type != MessageType.SNAP:
+        elif message.type != MessageType.SNAP:
             self._step(message)
 
     def _step(self, message: Message) -> None:

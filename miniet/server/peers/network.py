@@ -104,8 +104,9 @@ class PeerNetwork:
             stranger.close()
         self._peers.clear()
         self._strangers.clear()
-        await asyncio.gather(*tasks, return_exceptions=True)
+        # First, or a peer that reconnects would be rejected as unknown.
         await self._port.stop(_STOP_GRACE_S)
+        await asyncio.gather(*tasks, return_exceptions=True)
 
     def _spawn(
         self, tasks: set[asyncio.Task[None]], work: Coroutine[Any, Any, None]

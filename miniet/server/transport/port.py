@@ -154,6 +154,10 @@ class PortProtocol(asyncio.Protocol):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)
+        if self._connecting is not None and self._connecting.cancelling():
+            # uvloop is about to close the socket, but would still deliver a request.
+            self._transport.abort()
+            return
         if self._tls is not None:
             try:
                 self._tls.check_client(transport.get_extra_info("ssl_object"))

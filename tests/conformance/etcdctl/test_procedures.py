@@ -8,6 +8,8 @@ import random
 import re
 import shutil
 import subprocess
+import threading
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import dataclass
 from itertools import islice
@@ -15,8 +17,9 @@ from itertools import islice
 import pytest
 
 from miniet import Cluster
-from miniet.client import ClientError
+from miniet.client import ClientError, EtcdClient
 from miniet.cluster.cluster import MINIET, Address
+from miniet.cluster.member import is_miniet
 from miniet.cluster.ports import free_ports
 from tests.support.binaries import find_binary
 
@@ -39,6 +42,7 @@ class Load:
             yield b"/app/%d" % (number % self.keys), draw.randbytes(self.value_bytes)
 
 
+TINY = Load(puts=10, keys=3, value_bytes=100)
 LARGE = Load(puts=300, keys=3, value_bytes=MIB // 4)
 SMALL = Load(puts=20_000, keys=1000, value_bytes=400, puts_per_txn=100)
 
@@ -229,6 +233,58 @@ def continue_with_one_member(operator, load):
     operator.defragment()
 
 
+def write_until(done, endpoint, lease):
+    """Put a leased key and renew its lease; return the revisions and the errors."""
+    revisions, errors = [], []
+    with EtcdClient(endpoint) as client:
+        while not (revisions and done.is_set()) and len(errors) < 3:
+            try:
+                revisions.append(client.put("/roll/leased", lease=lease))
+                assert client.keep_alive(lease)
+            except ClientError as error:
+                errors.append(error)
+    return revisions, errors
+
+
+def rolling_restart(operator, load):
+    operator.start()
+    cluster = operator.cluster
+    operator.run("etcdctl compact", operator.write(load))
+    lease = cluster.client().lease(600)
+    waiting = list(cluster.members)
+    while waiting:
+        # The worst order: the leader first.
+        member = cluster.leader if cluster.leader in waiting else waiting[0]
+        waiting.remove(member)
+        other = next(each for each in cluster.members if each is not member)
+        stopped_id, done = member.raft_status().member_id, threading.Event()
+        with (
+            other.client().watch("/roll/", prefix=True) as events,
+            ThreadPoolExecutor() as threads,
+        ):
+            writing = threads.submit(write_until, done, other.endpoint, lease)
+            try:
+                seen = [next(events).revision]
+                member.stop()
+                assert other.client().status().leader != stopped_id
+                assert "Traceback" not in member.log_path.read_text()
+                other.client().put(f"/roll/{member.name}")
+                member.start()
+            finally:
+                done.set()
+            revisions, errors = writing.result()
+            while seen[-1] < revisions[-1]:
+                seen.append(next(events).revision)
+        assert seen == list(range(revisions[0], revisions[-1] + 1))
+        # etcd drops a proposal that reaches its leader during the transfer.
+        assert len(errors) <= (0 if is_miniet(operator.command) else 1), errors
+    operator.run("etcdctl endpoint health --cluster")
+    operator.record_state()
+    operator.run(f"etcdctl lease revoke {lease:x}")
+    operator.finish_compaction()
+    operator.defragment()
+
+
 def compare(procedure, load, release, size, directory):
     """Run a procedure on etcd and on miniet; return miniet's DB sizes."""
     etcd = find_binary("etcd", release)
@@ -258,6 +314,24 @@ def test_case_study_leaves_one_value_on_each_member(tmp_path):
     load = Load(puts=60, keys=1, value_bytes=MIB)
     sizes = compare(case_study, load, "3.6", 3, tmp_path)
     assert sizes == pytest.approx([MIB] * 3, rel=0.1)
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize("release", ["3.4", "3.6"])
+def test_rolling_restart_ends_as_on_etcd(release, tmp_path):
+    compare(rolling_restart, TINY, release, 3, tmp_path)
+
+
+def test_rolling_restart_fails_no_request(tmp_path):
+    if not find_binary("etcdctl", "3.6"):
+        pytest.skip("needs etcdctl 3.6")
+    operator = Operator(MINIET, "3.6", tmp_path / "us", 3)
+    try:
+        rolling_restart(operator, TINY)
+    finally:
+        operator.stop()
+    assert "/roll/leased" in operator.results[0]
 
 
 @pytest.mark.slow
