@@ -30,6 +30,7 @@ _LINUX_FLOCK = struct.Struct("hhqqi4x")
 _MACOS_OPEN_MAX = 10_240
 _MADV_POPULATE_READ = 22
 _PR_SET_CHILD_SUBREAPER = 36
+_SIOCOUTQNSD = 0x894B
 _SHARED_MEMORY = "/dev/shm"
 _NOT_SUPPORTED = (
     errno.EINVAL,
@@ -280,6 +281,16 @@ def _release_in_child() -> None:
 
 if hasattr(os, "register_at_fork"):  # not on Windows
     os.register_at_fork(after_in_child=_release_in_child)
+
+
+def unsent_bytes(connection: socket.socket) -> int:
+    """Return how much output of a TCP socket the kernel has yet to send; 0: unknown."""
+    if _is_linux():
+        with suppress(OSError):
+            connection.getpeername()  # raises after a reset, which leaves the count
+            count = fcntl.ioctl(connection, _SIOCOUTQNSD, bytes(4))
+            return int.from_bytes(count, sys.byteorder)
+    return 0
 
 
 def reserve_port(port: int) -> socket.socket:

@@ -26,7 +26,7 @@ class BlackHole:
         """Deliver what was held back, as TCP does when a link recovers."""
         self._clients.defer = None
         for gap in self._gaps:
-            gap.bridge()
+            gap.bridge(self._clients)
         for connect in self._arrivals:
             connect()
 
@@ -72,7 +72,7 @@ class _Gap:
     def is_closing(self) -> bool:
         return self._is_closing or self._transport.is_closing()
 
-    def bridge(self) -> None:
+    def bridge(self, clients: Clients) -> None:
         """Return the transport to its client, and carry out what was held back."""
         transport = self._client._transport = self._transport
         if transport.is_closing():
@@ -81,4 +81,4 @@ class _Gap:
             transport.resume_reading()
         transport.write(b"".join(self._written))
         if self._is_closing:
-            close_when_sent(transport)
+            close_when_sent(transport, clients)

@@ -129,7 +129,7 @@ class HttpProtocol(asyncio.Protocol):
             # No other request waits, or the connection would not have been read.
             self._is_last = True
             return True
-        close_when_sent(self._transport)
+        self.close()
         return False
 
     def pause_writing(self) -> None:
@@ -189,7 +189,7 @@ class HttpProtocol(asyncio.Protocol):
         """See `Request.cancel_if_client_leaves`."""
         self._needs_client = True
         if self._has_eof:
-            close_when_sent(self._transport)
+            self.close()
         elif not self._transport.is_closing():
             self._transport.resume_reading()
 
@@ -246,7 +246,7 @@ class HttpProtocol(asyncio.Protocol):
         self._headers = ()
         self._is_last = True
         self._send_whole(response or error_response(status, text), "GET")
-        close_when_sent(self._transport)
+        self.close()
 
     # ---- responses
 
@@ -366,7 +366,7 @@ class HttpProtocol(asyncio.Protocol):
     def _finish(self) -> None:
         """Wait for the next request, or close."""
         if self._is_last:
-            close_when_sent(self._transport)
+            self.close()
         elif self._can_write.is_set():
             self._read_on()
         else:
@@ -404,7 +404,7 @@ class HttpProtocol(asyncio.Protocol):
         """End or finish the current response, and accept no further request."""
         self._is_last = True
         if self._answering is None:
-            close_when_sent(self._transport)
+            self.close()
         elif self._is_endless:
             self.end_streams()
 
@@ -417,7 +417,7 @@ class HttpProtocol(asyncio.Protocol):
 
     def close(self) -> None:
         """Close the connection when everything written has been sent."""
-        close_when_sent(self._transport)
+        close_when_sent(self._transport, self._clients)
 
     def abort(self) -> None:
         """Close the connection now."""

@@ -50,6 +50,11 @@ class AlertingObject(ssl.SSLObject):
         self.incoming.read()  # discard whatever the rejected client still sends
         raise ssl.SSLWantReadError
 
+    def unwrap(self) -> None:
+        # OpenSSL fails on input after a close, and asyncio would then drop its output.
+        self.incoming.read()
+        super().unwrap()
+
 
 class AlertingContext(ssl.SSLContext):
     """Creates `AlertingObject`s; one without an owner behaves like an `SSLObject`."""

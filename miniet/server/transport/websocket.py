@@ -189,7 +189,7 @@ class WebSocketProtocol(asyncio.Protocol):
 
     def close(self) -> None:
         """Close the connection when everything written has been sent."""
-        close_when_sent(self._transport)
+        close_when_sent(self._transport, self._clients)
 
     def abort(self) -> None:
         """Close the connection now."""

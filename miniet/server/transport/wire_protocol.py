@@ -64,6 +64,7 @@ class ClientProtocol(asyncio.Protocol):
         self._held: dict[int, int] = {}
         self._can_write = True
         self._is_flush_due = False
+        self._is_downloading = False  # when a stop began
         self._keepalive: asyncio.TimerHandle | None = None
 
     @property
@@ -139,8 +140,8 @@ class ClientProtocol(asyncio.Protocol):
                     call.abandon(event.status)
             else:
                 self._context.clients.log_closure(self.peer, event.text)
-                self.flush()
-                close_when_sent(self._transport)
+                self._is_downloading = False
+                self.close()
                 return
         if self._held:
             self._check_held()
@@ -220,6 +221,7 @@ class ClientProtocol(asyncio.Protocol):
                     call.drained()
                 if stream_id in self._held:
                     self._let_go(stream_id)
+                self._context.clients.changed()
 
     # ---- keepalive and closing
 
@@ -245,13 +247,24 @@ class ClientProtocol(asyncio.Protocol):
         for call in list(self._calls.values()):
             if call.is_endless:
                 call.stop()
+            elif isinstance(call, StreamCall):
+                self._is_downloading = True
+        self._is_downloading |= bool(self._held)
         self.connection.drain()
         self.flush()
 
     def close(self) -> None:
         """Close the connection when everything written has been sent."""
         self.flush()
-        close_when_sent(self._transport)
+        # A client closes once it has read its last response. Until then it acknowledges
+        # data, and a proxy that failed to forward that would drop the rest.
+        if self._transport.is_closing() or (
+            self._is_downloading and not self.call_count
+        ):
+            return
+        # Trailers may still wait behind a full write buffer.
+        self._transport.write(b"".join(self.connection.take_output(0)[0]))
+        close_when_sent(self._transport, self._context.clients)
 
     def abort(self) -> None:
         """Close the connection now."""
