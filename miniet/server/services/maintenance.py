@@ -175,9 +175,12 @@ class MaintenanceService(Service):
         return rpc_pb2.DefragmentResponse()
 
     async def _defragment_when_free(self) -> None:
-        async with self._defragmenting:  # of many waiting requests, only one polls
+        await self._defragmenting.acquire()  # of many waiting requests, only one polls
+        try:
             while not await self._try_defragment():
                 await sleep(_BUSY_PAUSE_S)
+        finally:
+            self._defragmenting.release()
 
     async def _try_defragment(self) -> bool:
         """Defragment; return False if a snapshot or hash still reads the file."""
