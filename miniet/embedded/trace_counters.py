@@ -117,9 +117,15 @@ class Counters:
         """Return how many watch events have moved to their connections."""
         return self._engine.watch.undelivered.events_total
 
-    def is_reading_history(self) -> bool:
-        """Return whether watchers may hold events that are not yet counted."""
-        return self._engine.watch.has_unsynced
+    def holders(self) -> list[Component]:
+        """Return who can hold large objects that are not counted, likeliest first."""
+        _, has_backup, is_sending_snapshot = self._states
+        is_possible = {
+            Component.WATCH: self._engine.watch.has_unsynced,
+            Component.SERVER: True,
+            Component.BACKEND: has_backup or is_sending_snapshot,
+        }
+        return [component for component in is_possible if is_possible[component]]
 
     def mapped_bytes(self) -> int | None:
         """Return the resident size of the backend, in a few milliseconds."""

@@ -61,7 +61,7 @@ class Sampled(Protocol):
     def arriving_bytes(self) -> int: ...
     def unsent_bytes(self) -> int: ...
     def streamed_total(self) -> int: ...
-    def is_reading_history(self) -> bool: ...
+    def holders(self) -> list[Component]: ...
     def mapped_bytes(self) -> int | None: ...
 
 
@@ -226,7 +226,7 @@ class Sampler:
             counts, sum(estimate.values()), sum(errors.values())
         )
         sizes = {c: estimate[c] + self._offsets[c] for c in _ROWS}
-        holders = (_WATCH, _SERVER) if server.is_reading_history() else (_SERVER,)
+        holders = server.holders()
         unseen = dict.fromkeys(holders, rise_bytes)
         # A lasting rise can also be a hash table that has been resized.
         lasting_bytes = max(self._idle_rise_bytes, 0) + rise_bytes * server.is_idle
@@ -309,7 +309,7 @@ class Sampler:
     def _set_thresholds(self, sample: Sample) -> None:
         """Choose the traced sizes between which no sample is due."""
         peak, traced_bytes, requests = self.peak, _traced_bytes(), _ROWS[_SERVER]
-        rows = [HEAP, requests] + [_ROWS[_WATCH]] * self._server.is_reading_history()
+        rows = [HEAP, *map(_ROWS.__getitem__, self._server.holders())]
         room_bytes = min(
             peak.least[row]
             - sample.sizes[row]
