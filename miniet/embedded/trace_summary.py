@@ -174,7 +174,7 @@ class Summary:
                 f"so etcd would load about {rough_size(replayed.loaded_bytes)} "
                 "of history."
             )
-            rows = dict.fromkeys((_WATCHERS, _REQUESTS), replayed.loaded_bytes)
+            rows = {_WATCHERS: replayed.loaded_bytes, _REQUESTS: backlog_bytes}
             yield _Cause(rows, text, remedy, True)
         if backlog_bytes >= 64 * KIB and not is_replayed:
             names = _names(activity.unread.sources()[:name_count]) or "various keys"

@@ -13,7 +13,8 @@ made, and let no other component append to your containers.
 
 The keyIndex holds no values, so the values that pass through `mvcc` count for their
 holder: the request, or the watchers that read the history. The modules that only encode
-and decode them are skipped, like a library. A decoded request counts for the server.
+and decode them are skipped, like a library. A decoded request counts for the server,
+and so do the temporary views through which a long operation reads the backend.
 
 Shared payload is attributed once, to the component that made it. `SHARED` names the
 component that keeps it, and the count that shows it:
@@ -57,11 +58,16 @@ _PACKAGES = {component.value: component for component in Component} | {
 _MVCC = f"{ROOT.joinpath('miniet', 'mvcc')}{os.sep}"
 _CODECS = (f"{_MVCC}kv.py", f"{_MVCC}bulk.py", f"{_MVCC}records.py")
 _TXN = f"{_MVCC}txn.py"
+_REQUEST_FILES = (
+    "engine/request_codec.py",
+    "backend/read_tx.py",
+    "backend/defragment.py",
+)
 _FOLDERS: dict[str, Component | None] = {
     **dict.fromkeys(_CODECS),
     f"{_MVCC}range_query.py": Component.SERVER,
     f"{_MVCC}hash.py": Component.SERVER,
-    f"{ROOT.joinpath('miniet', 'engine', 'request_codec.py')}": Component.SERVER,
+    **{str(ROOT / "miniet" / file): Component.SERVER for file in _REQUEST_FILES},
     f"{_MVCC}history.py": Component.WATCH,
     **{
         f"{ROOT.joinpath('miniet', package)}{sep}": component
