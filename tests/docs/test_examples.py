@@ -71,7 +71,7 @@ def assert_shows(printed, shown):
 def assert_same_sizes(printed, shown):
     """Compare the sizes above 256 KiB, each with the next line of the same words."""
     lines = iter(printed.splitlines())
-    for excerpt in (line.rpartition("[...]")[2] for line in shown.splitlines()):
+    for excerpt in shown.replace("[...]", "\n").splitlines():
         expected = [*map(parse_size, SIZE.findall(excerpt))]
         if max(expected, default=0) > 256 * KIB:
             line = next(line for line in lines if words(excerpt) in words(line))
