@@ -1,6 +1,6 @@
 """Estimate by how much a real etcd's RSS would grow, for budgets and traces."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 
 from miniet.memory.components import GoComponent
@@ -21,6 +21,7 @@ class Read:
     sent_bytes: int
     counts: Counts
     """What the member held at about that time."""
+    kind: str = "range"
 
 
 def heap_bytes(reads: Iterable[Read]) -> int:
@@ -45,21 +46,22 @@ def peak_growth(
     release: str,
     start: Counts,
     moments: Iterable[Counts],
-    bursts: Iterable[list[Read]],
+    bursts: Mapping[str, list[Read]],
     mapped_bytes: int,
-) -> tuple[int, list[Read]]:
+) -> tuple[int, str]:
     """Return the highest growth at any of these moments, or during a burst of reads.
 
     Args:
         mapped_bytes: the growth of the backend's resident pages on miniet.
     Returns:
-        The bytes, and the burst that causes most of them, if there is one.
+        The bytes, and the name of the burst that causes most of them, or "".
     """
     peaks = []
-    for counts, reads in (
-        *((counts, []) for counts in moments),
-        *((reads[0].counts, reads) for reads in bursts if reads),
+    for counts, name in (
+        *((counts, "") for counts in moments),
+        *((reads[0].counts, name) for name, reads in bursts.items() if reads),
     ):
+        reads = bursts.get(name, [])
         growth = heap_growth(release, start, counts)
         growth[GoComponent.REQUESTS] = max(
             growth[GoComponent.REQUESTS], heap_bytes(reads)
@@ -67,5 +69,5 @@ def peak_growth(
         # A read maps the pages of all values that it loads.
         pages_bytes = max([mapped_bytes, *(read.loaded_bytes for read in reads)])
         total = max(sum(growth.values()) + pages_bytes, 0)
-        peaks.append((total, reads if 2 * heap_bytes(reads) > total else []))
-    return max(peaks, key=lambda peak: peak[0])
+        peaks.append((total, name if 2 * heap_bytes(reads) > total else ""))
+    return max(peaks)

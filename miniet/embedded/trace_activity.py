@@ -45,6 +45,8 @@ class Activity:
     reads: the large reads that would have cost etcd most, and that overlapped.
     history: the most history that etcd would have loaded for a watcher.
     replayed: the same for a watcher that asked for an old revision.
+    replaying_count: the most such watchers that were catching up together.
+    start, counts: those of the first and of the latest sample.
     """
 
     def __init__(self, member: BuiltMember, start: Counts) -> None:
@@ -52,16 +54,20 @@ class Activity:
         self.written, self.watched, self.unread = KeyTally(), KeyTally(), KeyTally()
         self.created = KeyTally(counts_keys=False)
         self.leased = KeyTally(counts_keys=False)
-        self.start = self._counts = start
+        self.start = self.counts = start
         self.records = dict.fromkeys(_RECORDED, start)
         self.reads: list[Read] = []
         self.history = self.replayed = Read(b"", 0, 0, start)
         # Each large read, with the store's number of ranges when it ended.
         self._recent: deque[tuple[int, Read]] = deque(maxlen=_READS_MAX)
-        self._watcher_count, self._event_bytes = (
-            start.watcher_count,
-            start.held_event_bytes,
-        )
+        self._watcher_count = start.watcher_count
+        self._event_bytes = start.held_event_bytes
+        self.replaying_count = self._delete_bytes = 0
+
+    @property
+    def put_bytes(self) -> int:
+        """The part of `written` that is from puts."""
+        return self.written.total - self._delete_bytes
 
     def on_apply(self, request: Request | TxnOp) -> None:
         """Count the writes of a request that is about to be applied."""
@@ -74,6 +80,7 @@ class Activity:
                 self.leased.add(key)
         elif isinstance(request, DeleteRangeRequest):
             self.written.add(request.key, len(request.key))
+            self._delete_bytes += len(request.key)
         elif isinstance(request, TxnRequest):
             for operation in (*request.success, *request.failure):
                 self.on_apply(operation)
@@ -102,7 +109,7 @@ class Activity:
         loaded_bytes = max(loaded_bytes, sent_bytes)
         if loaded_bytes >= LARGE_RESPONSE_BYTES:
             name = _name(request.key, request.range_end)
-            read = Read(name, loaded_bytes, sent_bytes, self._counts)
+            read = Read(name, loaded_bytes, sent_bytes, self.counts, _kind(request))
             reads = [read, *(each for end, each in self._recent if end > range_total)]
             self._recent.append((self._engine.store.range_total, read))
             self.reads = max(reads, self.reads, key=heap_bytes)
@@ -111,10 +118,13 @@ class Activity:
         """Count the history that is about to be read for unsynced watchers."""
         loaded_bytes = self._etcd.history_bytes(first, last)
         unsynced = self._engine.watch.places.unsynced
+        if len(unsynced) > self.replaying_count:
+            count = sum(0 < each.start_revision <= first for each in unsynced)
+            self.replaying_count = max(self.replaying_count, count)
         if unsynced and loaded_bytes > self.replayed.loaded_bytes:
             oldest = min(unsynced, key=lambda watcher: watcher.min_revision)
             name = _name(oldest.key, oldest.range_end)
-            read = Read(name, loaded_bytes, loaded_bytes, self._counts)
+            read = Read(name, loaded_bytes, 0, self.counts)
             if loaded_bytes > self.history.loaded_bytes:
                 self.history = read
             if oldest.min_revision == oldest.start_revision:
@@ -122,7 +132,7 @@ class Activity:
 
     def on_counts(self, counts: Counts) -> None:
         """Note the counts of a sample, and look at the watchers after a large rise."""
-        self._counts = counts
+        self.counts = counts
         for count, record in self.records.items():
             if getattr(counts, count) >= getattr(record, count):
                 self.records[count] = counts
@@ -150,6 +160,16 @@ class Activity:
             for watcher in stream.watchers() if queued else ():
                 if size_bytes := queued[watcher.watch_id]:
                     yield _name(watcher.key, watcher.range_end), size_bytes
+
+
+def _kind(request: RangeQuery | DeleteRangeRequest) -> str:
+    if isinstance(request, DeleteRangeRequest):
+        return "prev_kv delete"
+    if request.keys_only:
+        return "keys-only range"
+    if request.has_filter:
+        return "filtered range"
+    return "sorted range" if request.sort_order else "range"
 
 
 def _name(key: bytes, range_end: bytes) -> bytes:

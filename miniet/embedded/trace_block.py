@@ -11,8 +11,9 @@ from miniet import steps
 from miniet.embedded.holds import Holds
 from miniet.embedded.trace import MemoryTrace
 from miniet.embedded.trace_activity import Activity
+from miniet.embedded.trace_causes import Causes
 from miniet.embedded.trace_counters import Counters
-from miniet.embedded.trace_summary import Summary
+from miniet.embedded.trace_summary import summarize
 from miniet.engine.log_snapshots import truncation_of
 from miniet.errors import RequestError
 from miniet.memory.marks import NOSPACE
@@ -131,16 +132,12 @@ class Block:
             if not mark.is_own:
                 self._counters.add_effect(mark)
         rises = {row: sampler.samples.rise_bytes(row) for row in sampler.peak.least}
-        trace._summary = Summary(
-            self._activity,
-            rises,
-            frozenset(filter(trace._is_estimated_maximum, rises)),
-            self._counters.first,
-            self._counters.highest,
-            end.sizes.profile,
-            truncation_of(self._member.engine.config),
+        rule = truncation_of(self._member.engine.config)
+        trace._summary = summarize(
+            Causes(self._activity, self._counters, rises, end.sizes.profile, rule),
+            [*filter(trace._is_estimated_maximum, rises)],
             has_alarm=(NOSPACE, False) in sampler.marks,
-        ).paragraphs()
+        )
         trace._server_notes = [
             f"At {moment}, the member had not caught up with its leader or finished "
             "compacting, so it may hold memory that it frees later."

@@ -155,7 +155,8 @@ class Counters:
             case marks.BEHIND:
                 mark.note = f"up to {size(self.highest['event_bytes'])} held at once"
             case marks.RESPONSE:
-                mark.note = f"up to {size(self.highest['response_bytes'])} in flight"
+                unsent = size(self.highest["response_bytes"])
+                mark.note = f"up to {unsent} waiting to be sent"
             case marks.BACKUP | marks.LOG_HELD if self._grown_bytes[mark.name] >= KIB:
                 row = FILE if mark.name == marks.BACKUP else log.label
                 mark.note = (

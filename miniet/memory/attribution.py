@@ -58,16 +58,14 @@ _PACKAGES = {component.value: component for component in Component} | {
 _MVCC = f"{ROOT.joinpath('miniet', 'mvcc')}{os.sep}"
 _CODECS = (f"{_MVCC}kv.py", f"{_MVCC}bulk.py", f"{_MVCC}records.py")
 _TXN = f"{_MVCC}txn.py"
-_REQUEST_FILES = (
-    "engine/request_codec.py",
-    "backend/read_tx.py",
-    "backend/defragment.py",
-)
+_BACKEND = f"{ROOT.joinpath('miniet', 'backend')}{os.sep}"
+_SCANS = (f"{_BACKEND}read_tx.py", f"{_BACKEND}defragment.py")
+_OPENER = f"{_BACKEND}backend.py"
 _FOLDERS: dict[str, Component | None] = {
     **dict.fromkeys(_CODECS),
     f"{_MVCC}range_query.py": Component.SERVER,
     f"{_MVCC}hash.py": Component.SERVER,
-    **{str(ROOT / "miniet" / file): Component.SERVER for file in _REQUEST_FILES},
+    str(ROOT / "miniet" / "engine" / "request_codec.py"): Component.SERVER,
     f"{_MVCC}history.py": Component.WATCH,
     **{
         f"{ROOT.joinpath('miniet', package)}{sep}": component
@@ -121,6 +119,8 @@ def owner_of(frames: Sequence[Frame]) -> tuple[Component, Frame] | None:
     Returns:
         The component and the frame that decided; None if no frame is a component's.
     """
+    if frames and frames[0][0] in _SCANS and _OPENER not in dict(frames[:3]):
+        return Component.SERVER, frames[0]  # views, and not an open transaction
     for frame in frames:
         component = component_of(frame[0])
         if frames[0][0] in _CODECS and frame[0] == _TXN:

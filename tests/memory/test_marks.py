@@ -124,7 +124,7 @@ def test_large_response_has_the_size_of_responses_only():
             for read in reads:
                 read()
             urlopen(f"{etcd.url}/v3/kv/range", b'{"key": "YTA="}').close()
-    assert "large response x4 (up to 6.0 MiB in flight)" in str(trace)
+    assert "large response x4 (up to 6.0 MiB waiting to be sent)" in str(trace)
 
 
 def test_open_backup_is_marked_with_the_growth_of_the_backend():

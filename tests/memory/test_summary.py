@@ -8,6 +8,7 @@ import pytest
 import miniet
 from miniet.client import ClientError, SlowClient
 from miniet.client.watch import watcher_of
+from miniet.pb.rpc_pb2 import TxnRequest
 from miniet.units import KIB, MIB
 
 pytestmark = [pytest.mark.traced, pytest.mark.extended]
@@ -43,6 +44,13 @@ def compacted_queue(etcd, client):
     fill(client, "/queue/")
     client.delete("/queue/", prefix=True)
     client.compact(client.put("tick"))
+
+
+def failed_txns(etcd, client):
+    put = {"request_put": {"key": b"/state", "value": bytes(100 * KIB)}}
+    request = TxnRequest(compare=[{"key": b"/state", "version": 7}], success=[put])
+    for _ in range(30):
+        client.txn(request)
 
 
 def unrelated_keys(etcd, client):
@@ -86,21 +94,23 @@ def sequential_lists(etcd, client):
 @pytest.mark.parametrize(
     ("load", "expected"),
     [
-        (hot_key, "99% of the written bytes went to /users/3/state (30 writes of 100"),
+        (hot_key, "99% of the written bytes went to /users/3/state (30 writes, mean"),
         (compacted_queue, "went to /queue/* (41 writes"),
+        (failed_txns, "/state (30 writes, mean 100 KiB). Most were not stored"),
         (unrelated_keys, "No key or prefix stands out"),
         (new_keys, "keys rose by 2,530, mostly under /log/*."),
         (leaked_watchers, "401 watchers stayed open, mostly on /jobs/*."),
         (leaked_leases, "250 leases stayed alive, with keys mostly under /locks/*."),
         (slow_watcher, "Watchers of /feed/* fell behind"),
-        (old_revision, "A watcher of /flag started at an old revision"),
-        (sequential_lists, "A range of /pods/* returned"),
+        (old_revision, "1 watcher of /flag started at an old revision"),
+        (sequential_lists, "A keys-only range of /pods/* returned"),
     ],
 )
 def test_summary_names_the_cause(load, expected):
     summary = summary_of(load)
     assert expected in summary
     assert "secret" not in summary
+    assert ("not stored" in summary) == (load is failed_txns)
 
 
 def test_healthy_program_gets_no_blame():
@@ -132,8 +142,8 @@ def test_concurrent_ranges_add_up():
 @pytest.mark.parametrize(
     ("release", "expected"),
     [
-        ("3.4", "every 100,000 entries to the last 5,000."),
-        ("3.6", "truncates it to the last 5,000 entries."),
+        ("3.4", "every 100,000 entries, and keeps the last 5,000."),
+        ("3.6", "every 100 entries, and keeps the last 5,000."),
     ],
 )
 def test_summary_gives_the_rule_of_the_emulated_release(release, expected):
