@@ -32,6 +32,7 @@ class Counters:
     events: the total of each mark. A new object replaces it at each event.
     first, highest: each level at the start of the trace, and its maximum since then.
     is_idle: whether no request and no background work is in progress.
+    overlapped_bytes: the total size of requests that arrived during other ones.
     """
 
     def __init__(
@@ -55,7 +56,8 @@ class Counters:
         self._changes = Counter[str]()
         self._grown_bytes = Counter[str]()
         self._deleted_total = self._engine.store.compaction_deleted_total
-        self._keys_bytes, self._traffic = 0, (0, 0)
+        self._keys_bytes = self.overlapped_bytes = 0
+        self._traffic = member.call_metrics.received_bytes_total, 0
         self.events: Mapping[str, int] = self._read_events()
         self.is_idle = True
 
@@ -67,6 +69,8 @@ class Counters:
         if self._engine.store.is_writing and traffic == self._traffic:
             self.is_idle = False
             return False
+        if calls.requests_in_flight > 1:
+            self.overlapped_bytes += traffic[0] - self._traffic[0]
         self._traffic = traffic
         engine, levels, is_due = self._engine, self._read_levels(), False
         if levels != self._levels:

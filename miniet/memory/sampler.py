@@ -53,6 +53,7 @@ class Sampled(Protocol):
     has_own_process: bool
     events: Mapping[str, int]
     is_idle: bool
+    overlapped_bytes: int
 
     def poll(self) -> bool: ...
     def state(self) -> object: ...
@@ -90,7 +91,7 @@ class Sampler:
         self.peak = Peak(first, start.traced.lines)
         self._idle_state: object = None
         self._idle_bytes = self._ebb_bytes = _traced_bytes()
-        self._add(first, {}, {})
+        self._add(first, _exact(first), {})
 
     @property
     def is_own_thread(self) -> bool:
@@ -142,7 +143,7 @@ class Sampler:
                     return True
                 # The server is as in the last sample, so the calling code has changed.
                 self._other_bytes += moved_bytes
-                self._set_thresholds(self.samples.all[-1])
+                self._set_thresholds()
         if traced_bytes < self._ebb_bytes:  # a free must not hide the next rise
             self._high_bytes -= self._ebb_bytes - traced_bytes
             self._ebb_bytes = traced_bytes
@@ -208,6 +209,7 @@ class Sampler:
         self._other_bytes = _traced_bytes() - sum(sizes.values())
         self._walked, self._streamed_total = counts, server.streamed_total()
         self._copied_total, self._idle_rise_bytes = server.copied_bytes_total(), 0
+        self._overlapped_bytes = server.overlapped_bytes
         self._other_bytes -= server.arriving_bytes()
         if server.is_idle:
             self._idle_offsets = dict(self._offsets)
@@ -228,6 +230,8 @@ class Sampler:
         sizes = {c: estimate[c] + self._offsets[c] for c in _ROWS}
         holders = server.holders()
         unseen = dict.fromkeys(holders, rise_bytes)
+        hidden_bytes = self._hidden_bytes()
+        unseen[_SERVER] += hidden_bytes
         # A lasting rise can also be a hash table that has been resized.
         lasting_bytes = max(self._idle_rise_bytes, 0) + rise_bytes * server.is_idle
         for c in (Component.MVCC, Component.LEASE):
@@ -238,10 +242,17 @@ class Sampler:
             for c, row in _ROWS.items()
         }
         total, error = sum(sizes.values()), sum(errors.values())
-        bounds[HEAP] = total - error, total + error + rise_bytes
+        bounds[HEAP] = total - error, total + error + rise_bytes + hidden_bytes
         if server.has_own_process:  # otherwise, the rise may be the calling code's
             sizes[holders[0]] += rise_bytes
         return self._sample_of(counts, sizes), bounds, rise_bytes
+
+    def _hidden_bytes(self) -> int:
+        """Return the rise that the calling code can hide by freeing sent requests."""
+        if self._server.is_idle or self._server.has_own_process:
+            self._overlapped_bytes = self._server.overlapped_bytes
+        sent_bytes = self._server.overlapped_bytes - self._overlapped_bytes
+        return min(sent_bytes, max(self._other_bytes + self._idle_rise_bytes, 0))
 
     def _rise_bytes(self, counts: Counts, counted_bytes: int, error_bytes: int) -> int:
         """Fit the offsets to the traced size, and return what remains unattributed."""
@@ -299,20 +310,21 @@ class Sampler:
             self._mark(sample, Mark(label, is_own=True), 1)
         self.samples.add(sample)
         self.peak.add(sample, bounds, lines)
-        self._set_thresholds(sample)
+        self._bounds = bounds
+        self._set_thresholds()
 
     def _mark(self, sample: Sample, new: Mark, count: int) -> None:
         mark = self.marks.setdefault((new.name, new.is_own), new)
         mark.count += count
         sample.marks[mark] += count
 
-    def _set_thresholds(self, sample: Sample) -> None:
+    def _set_thresholds(self) -> None:
         """Choose the traced sizes between which no sample is due."""
         peak, traced_bytes, requests = self.peak, _traced_bytes(), _ROWS[_SERVER]
         rows = [HEAP, *map(_ROWS.__getitem__, self._server.holders())]
         room_bytes = min(
             peak.least[row]
-            - sample.sizes[row]
+            - self._bounds[row][1]
             + round(_STEP_SHARE * peak.rise_bytes(row))
             for row in rows
         )
@@ -320,7 +332,7 @@ class Sampler:
             max(room_bytes, 0) + _STEP_BYTES, _SPIKE_BYTES
         )
         self._low_bytes = traced_bytes - _SPIKE_BYTES
-        self._ebb_bytes = traced_bytes - sample.sizes[requests]
+        self._ebb_bytes = traced_bytes - self._bounds[requests][0]
         self._idle_state = self._server.state() if self._server.is_idle else None
         if self._server.is_idle:
             self._idle_bytes = traced_bytes - self._server.arriving_bytes()
