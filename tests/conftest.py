@@ -25,6 +25,7 @@ from hypothesis import strategies as st
 
 from miniet import pytest_plugin
 from miniet.compiled import INTERPRETED_VARIABLE, is_compiled
+from tests.support.workers import worker_count
 
 # Tests fork beside open channels, and no forked child uses gRPC.
 os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
@@ -86,6 +87,11 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         action="store_true",
         help="miniet is compiled: add the tests of that build",
     )
+
+
+@pytest.hookimpl(optionalhook=True)
+def pytest_xdist_auto_num_workers() -> int:
+    return worker_count()
 
 
 @pytest.hookimpl(trylast=True)  # after Hypothesis has loaded the profile

@@ -12,10 +12,11 @@ import pytest
 
 import miniet
 from miniet.server.node import NEW_EVENT_LOOP
+from tests.support.proc import needs_proc
 from tests.support.served import wait_until
 
 DESCRIPTORS = Path("/proc/self/fd")
-pytestmark = pytest.mark.skipif(not DESCRIPTORS.exists(), reason="needs /proc")
+pytestmark = needs_proc
 
 GET = b"GET /version HTTP/1.1\r\nHost: localhost\r\n\r\n"
 HTTP2 = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\4\0\0\0\0\0"
@@ -124,6 +125,24 @@ def test_stop_closes_idle_connections(serve):
     for client in clients:
         client.close()
     assert count == len(clients)
+
+
+@pytest.mark.parametrize("factory", [None, NEW_EVENT_LOOP], ids=["asyncio", "uvloop"])
+def test_stop_at_any_step_of_an_accept_logs_no_error(factory, caplog):
+    async def main():
+        before = sockets()
+        for rounds in range(6):
+            async with miniet.AsyncServer() as server:
+                with socket.create_connection((server.host, server.port)) as client:
+                    client.sendall(GET)
+                    for _ in range(rounds):
+                        await asyncio.sleep(0)
+                    await server._grpc.stop(1)
+        assert sockets() <= before
+
+    with asyncio.Runner(loop_factory=factory) as runner:
+        runner.run(main())
+    assert not [each for each in caplog.records if each.exc_info]
 
 
 @pytest.mark.parametrize(

@@ -25,16 +25,16 @@ from miniet.pb import rpc_pb2
 from miniet.server.node import NEW_EVENT_LOOP
 from miniet.wire.headers import TRAILERS_OK
 from tests.embedded.test_closing import (
-    DESCRIPTORS,
     WEBSOCKET,
     expect_new_sockets,
     last_call,
     sockets,
 )
 from tests.support import http2
+from tests.support.proc import needs_proc
 from tests.support.wire_clients import answers
 
-pytestmark = pytest.mark.skipif(not DESCRIPTORS.exists(), reason="needs /proc")
+pytestmark = needs_proc
 
 VALUE = random.Random(1).randbytes(2**19)
 COUNTS = {"small": 1, "large": 12}

@@ -3,7 +3,6 @@
 import asyncio
 import json
 import pickle
-import sys
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 
@@ -19,6 +18,7 @@ from miniet.inspection.selection import Selection
 from miniet.memory.components import Component
 from miniet.pb import rpc_pb2
 from miniet.units import KIB, MIB
+from tests.support.proc import needs_proc
 from tests.support.served import wait_until
 
 
@@ -111,7 +111,7 @@ def test_revisions_are_unknown_after_many_entries_without_one(frozen):
     assert [e.revision for e in frozen.inspect("foo").raft_log.entries] == [None, 3]
 
 
-@pytest.mark.skipif(sys.platform != "linux", reason="needs /proc")
+@needs_proc
 def test_large_values_do_not_become_resident(frozen):
     with frozen.hold("commit"):
         frozen.load({f"large/{n}": bytes(MIB) for n in range(20)})

@@ -11,6 +11,7 @@ import pytest
 
 import miniet
 from tests.support.api_client import ApiClient
+from tests.support.proc import needs_proc
 
 NOBODY = ["http://127.0.0.1:0"]
 
@@ -101,7 +102,7 @@ def test_reset_during_a_snapshot_download(frozen):
 
 @pytest.mark.slow
 @pytest.mark.timeout(900)
-@pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")
+@needs_proc
 def test_1000_shuffled_tests_leave_nothing_behind(tmp_path, process):
     shutil.copy(Path(__file__).with_name("shuffled.py"), tmp_path / "test_shuffled.py")
     command = [sys.executable, "-m", "pytest", "-q", "-n2", "-Werror", "--tb=short"]

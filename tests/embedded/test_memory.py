@@ -19,6 +19,7 @@ from miniet.memory.components import Component
 from miniet.memory.counts import Counts
 from tests.support.api_client import ApiClient
 from tests.support.nursery import ForkedServed
+from tests.support.proc import needs_proc
 from tests.support.served import wait_until
 
 KIB, MIB = 1 << 10, 1 << 20
@@ -94,6 +95,7 @@ def fill(client: ApiClient, keys: int) -> None:
 # ---- what a capture says
 
 
+@needs_proc
 def test_capture_holds_counts_process_and_flags(
     etcd: miniet.Server, client: ApiClient
 ) -> None:

@@ -12,6 +12,7 @@ import pytest
 import miniet
 from tests.support.api_client import ApiClient
 from tests.support.http2 import PREFACE, SETTINGS, Wire, frame
+from tests.support.proc import needs_proc
 from tests.support.served import wait_until
 
 GET = b"GET /version HTTP/1.1\r\nHost: x\r\n\r\n"
@@ -42,7 +43,7 @@ def read_all(line: socket.socket) -> bytes:
     return answer
 
 
-@pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")
+@needs_proc
 def test_idle_connection_has_a_tcp_keepalive_timer(etcd, line):
     ports = [f"{etcd.port:04X}", f"{line.getsockname()[1]:04X}"]
 

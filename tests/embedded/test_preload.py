@@ -7,7 +7,10 @@ import pytest
 import miniet
 from miniet import system
 from miniet.backend import mapped_file
+from tests.support.proc import needs_proc
 from tests.support.served import wait_until
+
+pytestmark = needs_proc
 
 MIB = 2**20
 VALUES = 10

@@ -22,6 +22,7 @@ from miniet.raft import MemoryStorage
 from miniet.releases import release_of
 from miniet.server.transport.listening import listen
 from tests.support.api_client import ApiClient
+from tests.support.proc import needs_proc
 from tests.support.served import wait_until
 
 
@@ -476,6 +477,7 @@ def test_guessed_argument_suggests_the_real_one(guess, name):
         miniet.Server(**{guess: "3.5"})
 
 
+@needs_proc
 def test_nothing_is_left_open_after_a_stop() -> None:
     def descriptors() -> int:
         return len(os.listdir("/proc/self/fd"))

@@ -21,6 +21,7 @@ from miniet.server.node import NEW_EVENT_LOOP
 from tests.support.api_client import ApiClient, Refusal
 from tests.support.binaries import find_binary
 from tests.support.http2 import PREFACE, SETTINGS, frame
+from tests.support.proc import needs_proc
 from tests.support.served import wait_until
 from tests.support.tls_files import HTTPS, Files
 
@@ -182,6 +183,7 @@ def test_loop_of_asyncio_itself_does_as_well(files: Files) -> None:
     asyncio.run(scene())
 
 
+@needs_proc
 def test_nothing_is_left_open_by_what_was_refused(files: Files) -> None:
     def descriptors() -> int:
         return len(os.listdir("/proc/self/fd"))

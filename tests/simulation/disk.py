@@ -24,6 +24,10 @@ from pathlib import Path
 from random import Random
 from unittest.mock import patch
 
+import pytest
+
+from tests.support.proc import HAS_PROC
+
 SECTOR_BYTES = 512
 PAGE_BYTES = 4096
 _INTERCEPTED = (
@@ -115,6 +119,8 @@ class SimulatedDisk:
     @contextmanager
     def intercepted(self) -> Iterator[None]:
         """Stand between `os` and the files while the block lasts."""
+        if not HAS_PROC:
+            pytest.skip("the simulated disk needs Linux's /proc")
         self._real = {name: getattr(os, name) for name in _INTERCEPTED}
         with patch.multiple(
             os, **{name: getattr(self, f"_{name}") for name in _INTERCEPTED}

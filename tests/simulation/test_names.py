@@ -13,6 +13,7 @@ from miniet.server.rpc.recorders import Durations
 from miniet.server.settings.config import Config
 from miniet.wal import TornWriteError, Wal, WalContents, WalSnapshot, repair
 from tests.simulation.disk import DiskSpeed, PowerLost, SimulatedDisk
+from tests.support.proc import needs_proc
 
 SEGMENT_BYTES = 4096
 CALLS_OF_A_CUT, CALLS_OF_A_START = 8, 8
@@ -111,6 +112,7 @@ def test_records_that_a_process_wrote_and_was_killed_before_their_sync(
         wal.close()
 
 
+@needs_proc
 def test_a_start_makes_sure_of_the_names_that_an_earlier_one_left(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

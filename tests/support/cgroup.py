@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from itertools import count
 from pathlib import Path
 
+_OWN = Path("/proc/self/cgroup")
 _ROOT = Path("/sys/fs/cgroup")
 _NUMBERS = count()
 
@@ -61,7 +62,7 @@ class Cgroup:
 
 
 def _parent() -> Cgroup:
-    if own := re.search(r":memory:/(.*)", Path("/proc/self/cgroup").read_text()):
+    if own := re.search(r":memory:/(.*)", _OWN.read_text()):
         return Cgroup(_ROOT / "memory" / own[1], is_v1=True)
     # In version 2, a group with processes cannot have limited children.
     return Cgroup(_ROOT, is_v1=False)
@@ -69,7 +70,7 @@ def _parent() -> Cgroup:
 
 def can_create_cgroups() -> bool:
     """Return whether `new_cgroup` is permitted here."""
-    return _ROOT.exists() and os.access(_parent().path, os.W_OK)
+    return _OWN.exists() and _ROOT.exists() and os.access(_parent().path, os.W_OK)
 
 
 @contextmanager

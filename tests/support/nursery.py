@@ -122,7 +122,7 @@ def main() -> None:
     for name in [name for name in os.environ if name.startswith("ETCD_")]:
         del os.environ[name]
     # A thread would not be in the children; grpcio starts none before its first use.
-    assert len(os.listdir("/proc/self/task")) == 1
+    assert len([*Path("/proc/self/task").glob("*")]) <= 1  # none without /proc
     arguments = _serve_commands()
     if arguments is not None:
         miniet.cli.group.main(arguments, prog_name="miniet")

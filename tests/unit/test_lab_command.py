@@ -27,7 +27,7 @@ def lab(out: Path, *words: str) -> Result:
         (["--pid=1"], "--pid requires"),
         (["--target=/no/such/program"], "/no/such/program is not executable"),
         (["--target=http://[", "--yes"], "is not an endpoint"),
-        (["--out=/proc/none"], "/proc/none"),
+        (["--out=/dev/null/none"], "/dev/null/none"),
     ],
 )
 def test_mistake_is_told_in_a_line(words: list[str], said: str, tmp_path: Path) -> None:

@@ -17,6 +17,7 @@ from miniet.cluster.ports import free_ports
 from miniet.evidence import Evidence, EvidenceError, collect, collect_members
 from miniet.evidence.endpoint.pages import Pages
 from tests.support.binaries import find_binary
+from tests.support.proc import needs_proc
 from tests.support.real_etcd import ETCD, RealEtcd
 from tests.support.tls_files import HTTPS
 
@@ -68,6 +69,7 @@ def run(*words, **environment):
     return result.stdout
 
 
+@needs_proc
 def test_host_view(etcd):
     evidence = collect(etcd.client_url, interval_s=0.01)
     assert evidence.process.pid == etcd.pid
@@ -156,6 +158,7 @@ def test_rejected_token_is_renewed(tmp_path):
             )
 
 
+@needs_proc
 def test_cluster_is_read_with_and_without_a_leader(tmp_path):
     servers = {name: RealEtcd(tmp_path / name, binary=BINARY) for name in "ab"}
     peers = ",".join(f"{name}={each.peer_url}" for name, each in servers.items())

@@ -12,6 +12,7 @@ from miniet.cli.group import main
 from miniet.client import EtcdClient
 from miniet.memory.capture import Capture
 from tests.support.nursery import ForkedServed
+from tests.support.proc import needs_proc
 from tests.support.served import Served
 
 MIB = 1 << 20
@@ -45,6 +46,7 @@ def test_prediction_is_made_from_what_a_server_holds(served: Served) -> None:
     assert "live heap at the end: raft log, about 30 MiB" in page.stdout
 
 
+@needs_proc
 def test_page_has_all_three_witnesses_in_80_columns(served: Served) -> None:
     put(served.endpoint, 3)
     page = memory(served.endpoint).stdout

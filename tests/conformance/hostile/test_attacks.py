@@ -3,7 +3,6 @@
 At full size: `python -m tests.conformance.hostile`.
 """
 
-import sys
 import zlib
 from collections.abc import Iterator
 
@@ -12,9 +11,10 @@ import pytest
 from tests.conformance.hostile.assault import FLAGS, assault
 from tests.conformance.hostile.attacks import ATTACKS, Attack
 from tests.support.nursery import ForkedServed
+from tests.support.proc import needs_proc
 from tests.support.served import Served
 
-pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")
+pytestmark = needs_proc
 
 
 @pytest.fixture(scope="module")

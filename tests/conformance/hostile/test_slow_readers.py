@@ -2,7 +2,6 @@
 
 import os
 import signal
-import sys
 from pathlib import Path
 
 import pytest
@@ -14,6 +13,7 @@ from tests.support.api_client import ApiClient
 from tests.support.bystander import anonymous_bytes
 from tests.support.http2 import DATA, Wire, call
 from tests.support.nursery import ForkedServed
+from tests.support.proc import needs_proc
 from tests.support.served import Served
 
 MIB = 1 << 20
@@ -21,7 +21,7 @@ VALUE_BYTES = MIB // 4
 RESPONSES_MAX = 128
 """Responses that wait in a watch stream."""
 
-pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")
+pytestmark = needs_proc
 
 
 @pytest.mark.parametrize("watchers", [1, 5])

@@ -2,7 +2,6 @@
 
 import asyncio
 import gc
-import sys
 from contextlib import aclosing, suppress
 from itertools import count
 from types import SimpleNamespace
@@ -31,6 +30,7 @@ from miniet.testing.api import (
 from tests.property.compaction.footprint import POOLS, handles
 from tests.property.compaction.rigs import PATIENCE_S
 from tests.property.reports import TRACE
+from tests.support.proc import HAS_PROC
 from tests.support.small_steps import small_steps
 
 ALL = b"0", b"\0"
@@ -90,7 +90,7 @@ class Rig:
 
     def files(self):
         directory = self.server._member.backend.path.parent
-        found = handles(directory) if sys.platform == "linux" else {}
+        found = handles(directory) if HAS_PROC else {}
         return {name: found[name] for name in found if name not in POOLS}
 
     async def ask(self, method, request):

@@ -8,7 +8,6 @@ compares the `footprint`. There are three ways to fail:
     a peak      something keeps the size that a large load gave it
 """
 
-import sys
 import tempfile
 from collections import Counter
 from contextlib import closing, contextmanager
@@ -33,6 +32,7 @@ from tests.property.compaction.footprint import (
     stored_bytes,
 )
 from tests.support.api_client import ApiClient
+from tests.support.proc import needs_proc
 from tests.support.served import eventually, wait_until
 from tests.support.server_cluster import ServerCluster
 from tests.support.small_segments import small_segments
@@ -40,7 +40,7 @@ from tests.support.small_segments import small_segments
 pytestmark = [
     pytest.mark.extended,
     pytest.mark.patching,
-    pytest.mark.skipif(sys.platform != "linux", reason="needs /proc"),
+    needs_proc,
 ]
 
 SNAPSHOT_COUNT, CATCHUP_ENTRIES, WALS, SNAPSHOTS = 8, 3, 2, 3

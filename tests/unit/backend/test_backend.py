@@ -37,6 +37,7 @@ from miniet.schema import (
     META_BUCKET,
 )
 from tests.support.invariants import check_invariants
+from tests.support.proc import needs_proc
 from tests.unit.backend.conftest import Opener
 
 
@@ -598,7 +599,7 @@ def test_reset_makes_the_store_as_new(backend: Backend, path: Path) -> None:
     assert contents(backend.batch_tx) == {b"1": b"v"}
 
 
-@pytest.mark.skipif(sys.platform != "linux", reason="reads /proc/self/maps")
+@needs_proc
 def test_a_replaced_file_is_readable_and_mapped_until_its_last_reader_ends(backend):
     def is_old_file_mapped():
         return f"{backend.path} (deleted)" in Path("/proc/self/maps").read_text()

@@ -4,6 +4,7 @@ import pytest
 
 from miniet.lab.errors import LabError
 from miniet.lab.machine import GIB, Need, describe
+from tests.support.proc import needs_proc
 
 HUGE = 1 << 60
 
@@ -11,6 +12,7 @@ HUGE = 1 << 60
 @pytest.mark.parametrize(
     ("need", "what"), [(Need(HUGE, 0), "of memory"), (Need(0, HUGE), "of disk")]
 )
+@needs_proc
 def test_too_small_machine_is_refused_with_the_figures(need: Need, what: str) -> None:
     with pytest.raises(LabError) as refusal:
         need.check()

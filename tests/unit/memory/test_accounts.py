@@ -8,6 +8,7 @@ from miniet.memory import tracing
 from miniet.memory.capture import Capture
 from miniet.memory.process import ProcessMemory, read_process
 from miniet.retired import Account, accounts
+from tests.support.proc import needs_proc
 from tests.unit.memory.captures import capture, go_memory, traced
 
 CAPTURES = {
@@ -91,6 +92,7 @@ def test_a_process_on_another_machine_has_no_accounts() -> None:
 
 
 @pytest.mark.traced
+@needs_proc
 def test_of_this_process_what_was_allocated_is_found() -> None:
     tracing.start()
     try:
