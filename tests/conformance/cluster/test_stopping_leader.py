@@ -1,10 +1,12 @@
 """A leader that stops gracefully hands over, if another member can take over."""
 
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import nullcontext
 
 import pytest
 
 import miniet
+from tests.support.served import wait_until
 
 FINISHED, FAILED = "leadership transfer finished", "leadership transfer failed"
 
@@ -55,6 +57,25 @@ def test_successor_is_the_longest_connected_voter(cluster):
     recent.start()
     leader.stop()
     assert cluster.leader is longest
+
+
+def test_no_put_on_a_follower_fails_during_the_transfer(cluster):
+    leader, followers = roles(cluster)
+
+    def write(client):
+        count = 0
+        while leader.is_running:
+            client.put("key")
+            count += 1
+        return count
+
+    with ThreadPoolExecutor(16) as threads:
+        counts = threads.map(write, [each.client() for each in followers] * 8)
+        try:
+            wait_until(lambda: leader.dump("key"), "the writes have begun")
+        finally:
+            leader.stop()
+    assert cluster.client().range("key").kvs[0].version == sum(counts)
 
 
 def test_partitioned_leader_stops_without_a_successor(cluster):
