@@ -50,8 +50,8 @@ PIP := $(BIN)/python -m pip install --quiet --disable-pip-version-check
 RUNNABLE := .venv/.runnable
 INSTALLED := .venv/.installed
 
-# One worker more than cores, because many tests wait for a server.
-WORKERS ?= $(shell echo $$(($$(getconf _NPROCESSORS_ONLN) + 1)))
+# tests/support/workers.py counts the available CPUs and memory.
+WORKERS ?= auto
 PYTEST := python -m pytest -n $(WORKERS) --maxprocesses 12 --dist worksteal
 QUICK := not (slow or extended or etcd)
 
