@@ -111,7 +111,8 @@ class ClientProtocol(asyncio.Protocol):
         self._can_write = False
 
     def resume_writing(self) -> None:
-        self._can_write = True
+        # On Python 3.13.0, a write to a closing transport makes the event loop spin.
+        self._can_write = not self._transport.is_closing()
         self.flush()
 
     def data_received(self, data: bytes) -> None:
