@@ -26,6 +26,7 @@ from miniet.raft import Entry
 from miniet.watch import WatchCreate
 from tests.support.booked import growth, share
 from tests.support.driven_member import DrivenMember, driven_member
+from tests.support.proc import needs_proc
 
 pytestmark = pytest.mark.traced
 
@@ -243,6 +244,7 @@ def test_calls_are_booked_to_the_server(tmp_path: Path) -> None:
 # ---- exceptions
 
 
+@needs_proc
 def test_pages_of_the_backend_are_in_the_map_and_not_traced(
     member: DrivenMember, tmp_path: Path
 ) -> None:

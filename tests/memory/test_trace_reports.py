@@ -11,6 +11,7 @@ import miniet
 from miniet.memory.compare import compare
 from miniet.report.growth import growth_sheets
 from miniet.units import KIB, MIB, signed_size
+from tests.support.proc import needs_proc
 
 pytestmark = pytest.mark.traced
 
@@ -40,6 +41,7 @@ def test_compaction_frees_pages_but_not_the_file_and_makes_it_resident(trace):
 
 
 @pytest.mark.parametrize("name", BACKEND_ROWS)
+@needs_proc
 def test_backend_row_has_one_value_in_print_in_html_and_by_index(trace, name, tmp_path):
     value = signed_size(trace[name])
     assert re.search(rf"(?m)^{name} +{re.escape(value)} ", str(trace))
