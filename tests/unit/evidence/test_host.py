@@ -2,11 +2,11 @@
 
 import os
 import socket
-import sys
 
 import pytest
 
 from miniet.evidence.node.host import read_cgroup, read_sockets
+from tests.support.proc import needs_proc
 
 V1 = {
     "7/cgroup": "4:memory:/docker/etcd\n0::/",
@@ -64,7 +64,7 @@ def test_limit_includes_ancestors(tmp_path, files, limit):
     assert read_cgroup(8, tmp_path) is None
 
 
-@pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")
+@needs_proc
 def test_client_that_does_not_read_has_a_send_queue():
     with (
         socket.create_server(("127.0.0.1", 0)) as server,
