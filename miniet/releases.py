@@ -403,8 +403,6 @@ class Release:
     limits_range_in_key_order: bool = False
     """Whether a range that asks for ascending keys reads only up to its limit. If not,
     any sort order makes it read all values first."""
-    range_garbage_per_key_bytes: int = 100
-    """What a range with a limit allocates for each key beyond the limit, at most."""
 
     @property
     def is_known(self) -> bool:
@@ -538,7 +536,6 @@ _CHANGES = (
         },
     ),
     _Change({4: 25, 5: 8}, {"go": "1.19"}),
-    _Change({5: 0}, {"range_garbage_per_key_bytes": 0}),
     _Change({5: 0}, {"logs_plaintext_passwords": False}),
     _Change({4: 25, 5: 8}, {"validates_permission_ranges": True}),
     _Change({4: 42, 5: 28, 6: 11}, {"authorizes_nested_txns": True}),
