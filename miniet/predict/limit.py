@@ -365,7 +365,8 @@ class _Member:
             **self._beside_go,
             Term.PEAK: limit - modelled,
         }
-        return {term: size for term, size in terms.items() if size}
+        # The peak varies between readings, so its JSON key must not depend on it.
+        return {term: n for term, n in terms.items() if n or term is Term.PEAK}
 
     @property
     def _heap_factor(self) -> float:

@@ -44,7 +44,7 @@ def test_any_scrape_adds_up_and_gets_a_limit_above_its_peak(version, values):
     assert diagnosis.limits[0].limit_bytes >= ledger.peak_bytes
     for limit in (diagnosis.observed_limit, diagnosis.limits[0]):
         assert sum(limit.terms.values()) == limit.limit_bytes
-        assert min(limit.terms.values()) > 0
+        assert all(n > 0 or (term, n) == ("peak", 0) for term, n in limit.terms.items())
     assert diagnosis.observed_limit.limit_bytes <= diagnosis.limits[0].limit_bytes
 
 
