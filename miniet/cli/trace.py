@@ -177,9 +177,8 @@ def _config(flags: Sequence[str], *, has_program: bool) -> Config:
         raise ConfigError("for the version, run `miniet --version`")
     if urls := given.get("listen-client-urls"):
         pairs.insert(0, ("advertise-client-urls", urls))
-    config, warnings = read_config(pairs, {})
-    if "config-file" in given:  # it may name the directories of a real member
-        config = replace(config, data_dir=given.get("data-dir", ""), wal_dir="")
+    has_file = given.get("config-file")
+    config, warnings = _read_with_file(pairs) if has_file else read_config(pairs, {})
     if has_program and len(config.founders) > 1:
         raise ConfigError(
             "the command would also change the other members of --initial-cluster; "
@@ -195,6 +194,25 @@ def _config(flags: Sequence[str], *, has_program: bool) -> Config:
     return (
         replace(config, advertise_client_urls=None) if has_program or is_own else config
     )
+
+
+def _read_with_file(pairs: list[tuple[str, str]]) -> tuple[Config, list[str]]:
+    """Take directories only from flags: the file may name those of a real member."""
+    given = dict(pairs)
+    data_dir, wal_dir = given.pop("data-dir", ""), given.pop("wal-dir", "")
+    config, warnings = read_config([*given.items()], {})
+    if data_dir or wal_dir:
+        others = "; except for directories, etcd flags"
+        warnings = [each.replace("; etcd flags", others) for each in warnings]
+    ignored = ["data-dir"] if config.data_dir and not data_dir else []
+    if config.wal_dir and not wal_dir:
+        ignored.append("wal-dir")
+    if ignored:
+        warnings.append(
+            f"ignoring {' and '.join(ignored)} in {given['config-file']}; to trace "
+            f"that data, pass --{' and --'.join(ignored)}"
+        )
+    return replace(config, data_dir=data_dir, wal_dir=wal_dir), warnings
 
 
 def _check_before_run(config: Config, program: list[str], report: Path | None) -> None:

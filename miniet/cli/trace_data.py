@@ -1,5 +1,6 @@
 """Keeps `miniet trace` away from a real etcd's files, and from any stored peers."""
 
+import os
 import shutil
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager, suppress
@@ -7,10 +8,11 @@ from dataclasses import replace
 from pathlib import Path
 
 from miniet.backend import BackendDamagedError, is_bolt_file, open_tree_file
-from miniet.datadir.place import Place
+from miniet.datadir.place import Place, has_lost_database
 from miniet.directories import TemporaryDirectory
 from miniet.raft import MemoryStorage
-from miniet.schema import MEMBERS_BUCKET
+from miniet.releases import release_of
+from miniet.schema import CLUSTER_BUCKET, CLUSTER_VERSION_KEY, MEMBERS_BUCKET
 from miniet.server.errors import ConfigError
 from miniet.server.member.bootstrap import has_log, wal_directory_of
 from miniet.server.member.received import finish_install
@@ -27,10 +29,10 @@ from miniet.wal import (
     valid_snapshots,
 )
 
-_USE_SNAPSHOT = (
-    "run `etcdctl snapshot save FILE` and `etcdutl snapshot restore FILE "
-    "--data-dir=NEW`, then trace with --data-dir=NEW"
+_RESTORE = (
+    "`etcdutl snapshot restore FILE --data-dir=NEW`, then trace with --data-dir=NEW"
 )
+_USE_SNAPSHOT = f"run `etcdctl snapshot save FILE` and {_RESTORE}"
 
 
 @contextmanager
@@ -40,16 +42,23 @@ def isolated(
     """Yield the settings to trace with; they name a copy unless the data is miniet's.
 
     Raises:
-        ConfigError: the copy or the program would reach other members, or an etcd is
-            using the files.
+        ConfigError: the copy or the program would reach other members, an etcd is
+            using the files, or the path or the release is wrong.
     """
     data_dir = data_dir_of(None, config)
+    if data_dir is not None:
+        _check_outside_member(Path(data_dir))
+        if os.path.isfile(data_dir):
+            raise ConfigError(f"{data_dir} is a file; for a snapshot, run {_RESTORE}")
     if data_dir is None or not has_log(config, data_dir):
+        if config.wal_dir:  # the server would create it
+            _check_outside_member(Path(config.wal_dir))
         yield config
         return
     root = Path(data_dir)
     database, wal = root / "member/snap/db", wal_directory_of(config, root)
     if (members := _miniet_members(database)) is not None:
+        _check_release(config, database)
         if has_program:
             _check_alone(config, _read_log(wal, database.parent), members)
         yield config
@@ -59,6 +68,7 @@ def isolated(
         raise ConfigError(f"an etcd is using {root}; stop it, or {_USE_SNAPSHOT}")
     log = _read_log(wal, place.snapshots)
     _check_alone(config, log, set())
+    _check_release(config, database)
     with TemporaryDirectory() as copy:
         report(
             f"copying etcd's data ({size(place.total_bytes())}) to {copy}; the trace "
@@ -70,6 +80,38 @@ def isolated(
         take_over(snap / "db", log, config, is_copy=True)
         del log
         yield replace(config, data_dir=copy, wal_dir="")
+
+
+def _check_outside_member(path: Path) -> None:
+    """Refuse a path in a `member` or WAL directory, also through a link."""
+    for full in (Path(os.path.abspath(path)), path.resolve()):
+        for part in (*reversed(full.parents), full):
+            if part.name == "member" and (
+                (part / "snap/db").exists() or has_lost_database(part)
+            ):
+                raise ConfigError(
+                    f"{path} is inside a data directory; use --data-dir={part.parent}"
+                )
+            if any(part.glob("0000*-0000*.wal")):
+                raise ConfigError(
+                    f"{path} belongs to a member's WAL; use --wal-dir={part} with "
+                    "that member's --data-dir"
+                )
+
+
+def _check_release(config: Config, database: Path) -> None:
+    """Refuse a newer release's data; the startup reports any unreadable data."""
+    try:
+        with closing(open_tree_file(database)) as file:
+            version = dict(file.pairs(CLUSTER_BUCKET))[CLUSTER_VERSION_KEY]
+        stored = release_of(version.decode())
+    except (FileNotFoundError, BackendDamagedError, KeyError, ValueError):
+        return
+    if stored.minor > config.release.minor:
+        raise ConfigError(
+            f"{config.data_dir} holds data of etcd {stored.line}; trace it with "
+            f"--emulate={stored.line}"
+        )
 
 
 def _miniet_members(database: Path) -> set[int] | None:

@@ -116,7 +116,19 @@ def test_config_file_selects_neither_directories_nor_the_advertised_url():
     )
     done = trace("--config-file=etcd.yaml", "--", sys.executable, "-c", IS_ADVERTISED)
     assert (done.returncode, os.listdir()) == (0, ["etcd.yaml"]), done.stderr
+    assert "ignoring data-dir and wal-dir in etcd.yaml" in done.stderr
     assert "ignoring --advertise-client-urls" in done.stderr
+
+
+def test_directory_flags_apply_beside_a_config_file():
+    Path("etcd.yaml").write_text(
+        "data-dir: data\nwal-dir: wal\nlisten-client-urls: http://127.0.0.1:0\n"
+    )
+    flags = "--config-file=etcd.yaml", "--data-dir=member", "--wal-dir=log"
+    done = subprocess.run([*TRACE, *flags, "--", "true"], capture_output=True)
+    assert (done.returncode, {*os.listdir()}) == (0, {"etcd.yaml", "member", "log"})
+    assert b"ignor" not in done.stderr
+    assert "except for directories" in trace(*flags, "--name=a", "--", "true").stderr
 
 
 def test_command_does_not_run_if_another_server_has_the_port_on_ipv6():

@@ -83,6 +83,27 @@ def test_a_copy_is_traced_and_removed(release, tmp_path):
     assert (fingerprint(real), os.listdir(scratch)) == (before, [])
 
 
+def test_a_wrong_path_or_release_is_refused_before_any_copy(tmp_path):
+    data, wal = tmp_path / "data", tmp_path / "wal"
+    with etcd_with_keys(data, f"--wal-dir={wal}") as (_, client):
+        (tmp_path / "saved").write_bytes(b"".join(p.blob for p in client.snapshot()))
+    (tmp_path / "link").symlink_to(data / "member/snap")
+    before = fingerprint(data), fingerprint(wal)
+    for flags, ending in {
+        "data/member": f"--data-dir={data}",
+        "data/member/snap/db": f"--data-dir={data}",
+        "link/new": f"--data-dir={data}",
+        "new --wal-dir=data/member/new": f"--data-dir={data}",
+        "wal": f"--wal-dir={wal} with that member's --data-dir",
+        "saved": "restore FILE --data-dir=NEW`, then trace with --data-dir=NEW",
+        "data --wal-dir=wal --emulate=3.5": "trace it with --emulate=3.6",
+    }.items():
+        done = trace("--data-dir", *flags.split(), "--", "true", cwd=tmp_path)
+        (line,) = done.stderr.splitlines()
+        assert (done.returncode, line.endswith(ending)) == (2, True), line
+    assert (fingerprint(data), fingerprint(wal)) == before
+
+
 def test_a_torn_wal_without_its_database_is_copied_too(tmp_path):
     with etcd_with_keys(tmp_path / "data"):
         pass
