@@ -25,6 +25,7 @@ from miniet.evidence.endpoint.key_pages import (
     LOADED_VALUES_MAX,
     KeyReader,
     KeyReading,
+    page_keys_max,
     pair_bytes_max,
 )
 from miniet.evidence.key_sizes import KeyTally
@@ -41,8 +42,9 @@ from miniet.terminal import escape
 from miniet.units import counted, duration, number, size
 
 _OF_LOG = ("log_entry_count", "log_bytes")
-_KEY_S = 250e-6
-"""Seconds to read a key if there are 100,000 or more; most of it is pauses."""
+_KEY_S = 120e-6
+_PAGE_S = 0.012
+"""Seconds that a scan takes per key and per page; most of it is pauses."""
 
 
 @dataclass(slots=True)
@@ -183,7 +185,12 @@ def _ask(endpoint: str, credentials: Credentials, tally: PrefixTally) -> _Answer
         )
     counts = capture.counts
     is_known = "compact_revision" not in capture.unseen
-    _say(_cost(capture, pair_bytes_max(server.settings.values)))
+    release = release_of(capture.profile)
+    total = counts.backend_in_use_bytes or counts.backend_size_bytes
+    at_once = LOADED_VALUES_MAX * pair_bytes_max(server.settings.values)
+    if is_small := 0 < 2 * total <= at_once:  # decoded and encoded
+        at_once = 2 * total
+    _say(_cost(capture, page_keys_max(release, is_small), at_once, total))
     started = time.monotonic()
     with (
         EtcdClient(endpoint, credentials=credentials) as client,
@@ -192,7 +199,8 @@ def _ask(endpoint: str, credentials: Credentials, tally: PrefixTally) -> _Answer
         reader = KeyReader(
             client,
             tally,
-            release=release_of(capture.profile),
+            release=release,
+            is_small=is_small,
             compact_revision=counts.compact_revision if is_known else None,
             on_keys=lambda done: advance(done, counts.key_count),
         )
@@ -206,20 +214,18 @@ def _ask(endpoint: str, credentials: Credentials, tally: PrefixTally) -> _Answer
     )
 
 
-def _cost(capture: Capture, pair_bytes: int) -> str:
+def _cost(capture: Capture, page_keys: int, at_once: int, total: int) -> str:
     """Describe the most that the scan can cost the server, and the cheaper way."""
     count = capture.counts.key_count
     keys = "the keys" if "key_count" in capture.unseen else counted(count, "key")
     said = f"Reading {keys} in small pages"
-    if count * _KEY_S > 5:
-        said += f"; this takes about {duration(count * _KEY_S)} or longer"
-    total = capture.counts.backend_in_use_bytes or capture.counts.backend_size_bytes
-    at_once = min(LOADED_VALUES_MAX * pair_bytes, 2 * total)  # decoded and encoded
+    if (seconds := count * (_KEY_S + _PAGE_S / page_keys)) > 5:
+        said += f"; this takes about {duration(seconds)} or longer"
     return (
         f"{said}. At worst, the server holds {size(at_once)} for one request, reads "
-        f"{size(total)} of its backend, and doubles its heap with garbage. If it has "
-        "little memory to spare, run this command on a file from `etcdctl snapshot "
-        "save`, or with --exact."
+        f"{size(total)} of its backend, and doubles its heap with garbage. A snapshot "
+        "needs less of its memory, and is faster for many keys: run this command on a "
+        "file from `etcdctl snapshot save`, or with --exact."
     )
 
 

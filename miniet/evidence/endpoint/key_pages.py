@@ -83,6 +83,12 @@ def pair_bytes_max(flags: Mapping[str, str]) -> int:
     return max(go_integer(flags.get("max-request-bytes", "")) or 0, MAX_REQUEST_BYTES)
 
 
+def page_keys_max(release: Release, is_small: bool) -> int:
+    """Return the size of the largest safe page; arguments as for `KeyReader`."""
+    is_limited = release.reads_values_for_keys and not is_small
+    return PAGE_KEYS_MIN if is_limited else PAGE_KEYS_MAX
+
+
 class KeyCounter:
     """Adds keys from range responses to a tally, and estimates their history.
 
@@ -145,6 +151,7 @@ class KeyReader:
         *,
         release: Release,
         compact_revision: int | None,
+        is_small: bool = False,
         on_keys: Callable[[int], None] = lambda count: None,
         sleep: Callable[[float], None] = time.sleep,
     ) -> None:
@@ -154,6 +161,8 @@ class KeyReader:
             release: release of the server.
             compact_revision: revision of the last compaction, to estimate how many old
                 versions of a key still exist. 0 or less: no compaction; None: unknown.
+            is_small: one request may load the whole backend, so the number of values
+                needs no limit.
             on_keys: called after each page with the number of keys so far.
         """
         self._client = client
@@ -163,7 +172,8 @@ class KeyReader:
         self._random = random.Random(0)
         loads_values = release.reads_values_for_keys
         self._page_keys = PAGE_KEYS_MIN
-        self._page_keys_max = PAGE_KEYS_MIN if loads_values else PAGE_KEYS_MAX
+        self._page_keys_max = page_keys_max(release, is_small)
+        self._samples_together = SAMPLES_TOGETHER * (2 if is_small else 1)
         self._counter = counter = KeyCounter(tally, compact_revision, loads_values)
         estimated = {"value_bytes": _SAMPLED}
         if not loads_values:
@@ -251,9 +261,10 @@ class KeyReader:
 
         Few requests are better: for each, etcd 3.4 copies its buffers, 50 KB or more.
         """
-        for at in range(0, len(runs), SAMPLES_TOGETHER):
+        for at in range(0, len(runs), self._samples_together):
             chosen = [
-                self._random.choice(run) for run in runs[at : at + SAMPLES_TOGETHER]
+                self._random.choice(run)
+                for run in runs[at : at + self._samples_together]
             ]
             answer = self._ask_whole(chosen) or self._ask_whole(chosen)
             answers = answer.responses if answer is not None else ()

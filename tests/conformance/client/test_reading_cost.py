@@ -118,3 +118,11 @@ def test_keys_command_stays_within_the_worst_case_that_it_states(tmp_path, monke
     assert "holds 48.0 MiB for one request" in result.stderr
     assert "snapshot save" in result.stderr
     assert 16 * MIB < max(added) <= 48 * MIB
+
+
+def test_keys_command_reads_a_small_backend_in_large_pages(tmp_path, monkeypatch):
+    monkeypatch.setattr(key_pages, "QUICK_S", 60)
+    with filled(tmp_path, "3.6", "small") as etcd:
+        result = CliRunner().invoke(main, ["keys", "--json", etcd.client_url])
+    requests = re.search(r"Read 9,000 keys .* with (\S+) requests", result.stdout)[1]
+    assert int(requests.replace(",", "")) < 400  # small pages need over 870
