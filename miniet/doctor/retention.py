@@ -70,11 +70,12 @@ def growth_note(case: Case, findings: Sequence[Finding]) -> str:
     if history < 2 * facts.history_bytes + WASTE_BYTES_MIN:
         return ""
     period, quota = duration(kept_s(case, retention)), _quota_bytes(case)
+    period += f" (the retention of {duration(retention)} plus one compaction interval)"
     start = "If writes continue at their mean rate since startup, history"
     if 0 < quota <= facts.live_data_bytes + history:
         return (
-            f"{start} fills the quota of {size(quota)} within the {period} that "
-            "compaction retains. In that case, write less or compact sooner."
+            f"{start} fills the quota of {size(quota)} within {period}. In that case, "
+            "write less or compact sooner."
         )
     if facts.uptime_s >= kept_s(case, retention):
         return ""

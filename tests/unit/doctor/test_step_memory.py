@@ -155,6 +155,12 @@ def test_burst_is_not_extended_to_the_retention(uptime_s):
     assert ("fills the quota" in page(evidence, is_brief=True)) == (uptime_s <= 60)
 
 
+def test_period_beyond_the_advised_retention_is_explained():
+    evidence = limited(writes(125, MIB, live=135, db=126, uptime_s=5), 400)
+    text = " ".join(page(evidence, is_brief=True).split())
+    assert "2.0 h (the retention of 60 min plus one compaction interval)" in text
+
+
 @pytest.mark.parametrize("effect", ["restarts", "defragments"])
 def test_steps_are_recognized_by_their_effects_and_not_their_words(effect):
     finding = miniet.diagnose(long_wal()).findings[0]
