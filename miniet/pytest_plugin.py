@@ -14,10 +14,12 @@ the fixtures.
 from __future__ import annotations
 
 import os
+import re
 import shutil
 import sys
 from collections.abc import Callable, Generator, Iterator
 from contextlib import ExitStack
+from dataclasses import fields, is_dataclass
 from typing import Any
 
 import pytest
@@ -185,6 +187,7 @@ def pytest_runtest_makereport(
     error = call.excinfo and call.excinfo.value
     if error and not item.config.getoption("fulltrace", False):
         _hide_internals(error)
+        _shorten_statistics(error)
     report = (yield).get_result()
     if _binary(item.config) and error and (reason := _unsupported(error)):
         path, line, _ = item.reportinfo()
@@ -223,6 +226,32 @@ def _hide_internals(error: BaseException) -> None:
         caller.tb_next = None
         if error.__cause__:  # such as grpcio's error, which the message repeats
             error.__cause__ = None
+
+
+def _shorten_statistics(error: BaseException) -> None:
+    """Shorten `where 1 = StoreStatistics(<all fields>).key_count` in an assertion.
+
+    The lines nested below it, which print the statistics again, are removed.
+    """
+    module = sys.modules.get("miniet.server.rpc.statistics")
+    match error:
+        case BaseExceptionGroup():
+            for each in error.exceptions:
+                _shorten_statistics(each)
+        case AssertionError(args=[str(text)]) if module:
+            for kind in _dataclasses(module.ServerStatistics):
+                name, first = kind.__name__, fields(kind)[0].name
+                line = rf"(?m)^( \+ +)(\w.* = {name})\({first}=.*\)(\.\w+)$"
+                text = re.sub(line + r"(\n\1 .*)*", r"\1\2(...)\3", text)
+            error.args = (text,)
+
+
+def _dataclasses(kind: Any) -> Iterator[Any]:
+    """Yield a dataclass, and those among the types of its fields at any depth."""
+    if is_dataclass(kind):
+        yield kind
+        for each in fields(kind):
+            yield from _dataclasses(each.type)
 
 
 def _fixture_values(item: pytest.Item) -> list[object]:

@@ -256,6 +256,27 @@ def test_async_server():
 """
 
 
+FALSE_LAW = """
+from collections import namedtuple
+
+def test_law(etcd):
+    mine = namedtuple("StoreStatistics", "sales")(7)
+    log = etcd.statistics().raft.storage
+    assert etcd.statistics().store.key_count * log.entry_count == mine.sales
+"""
+
+
+@pytest.mark.extended
+def test_assertion_abbreviates_only_our_statistics(project, pytester):
+    pytester.makepyfile(FALSE_LAW)
+    lines = [
+        "E * where 0 = StoreStatistics(...).key_count",
+        "E * and * = StorageStatistics(...).entry_count",
+        "E * and   7 = StoreStatistics(sales=7).sales",
+    ]
+    pytester.runpytest_subprocess().stdout.fnmatch_lines(lines, consecutive=True)
+
+
 @pytest.mark.extended
 def test_error_ends_at_the_users_line(project, pytester):
     pytester.makepyfile(MISTAKES)
