@@ -526,7 +526,9 @@ class EtcdClient:
         elif code == "UNAVAILABLE" and not details.startswith("etcdserver:"):
             reason = _ATTEMPTS.sub("", details)
             message = f"cannot reach {self.endpoint.address}: {reason}"
-            message = why_unreachable(self.endpoint, self.credentials) or message
+            # A plain server logs the probe, so skip it if the client had connected.
+            if self.endpoint.is_tls or "failed to connect" in details:
+                message = why_unreachable(self.endpoint, self.credentials) or message
         elif code == "DEADLINE_EXCEEDED":
             message = (
                 f"{self.endpoint.address} did not respond to the {name} request in time"
