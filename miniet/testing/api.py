@@ -8,6 +8,8 @@ from dataclasses import dataclass, fields
 from enum import Enum, IntEnum
 from typing import Any, TypeAlias
 
+from miniet.keys import to_bytes
+
 
 class Reason(Enum):
     """Why a request changes nothing."""
@@ -103,6 +105,11 @@ def _source(value: object) -> str:
 @dataclass(frozen=True, repr=False)
 class _Request:
     """Prints only the fields that are set, so that a history is easy to read."""
+
+    def __post_init__(self) -> None:
+        for name in ("key", "range_end", "value", "operand"):
+            if isinstance(text := getattr(self, name, None), str):
+                object.__setattr__(self, name, to_bytes(text))
 
     def given(self) -> dict[str, Any]:
         """Return the fields that differ from their defaults."""

@@ -47,9 +47,9 @@ def check_cache(
     watching, and the cache must equal the server. The same history always gets the same
     outages.
 
-    An outage with too few writes repeats some of the history's puts, or puts the key
-    `-` if the history has no keys or values of your own. A key is deleted only if the
-    history deletes it.
+    An outage with too few writes repeats some of the history's puts. It puts the key
+    `-` instead if all keys and values look like the defaults of `histories`, such as
+    `a` and `v1`. A key is deleted only if the history deletes it.
 
     It blocks. For a cache on an event loop, call it with `asyncio.to_thread`.
 
@@ -173,8 +173,21 @@ class _Check:
         with self._server.failing("Range", times=failures), self._compared():
             self._steps.append("cannot_resume: the client is cut off")
             with self._outage(cannot_resume):
+                cached = self._server.dump(b"")
                 self._write_and_compact()
+                self._outdate_a_value(cached)
             self._steps.append("it can reconnect" + "; one Range fails" * failures)
+
+    def _outdate_a_value(self, cached: Mapping[bytes, bytes]) -> None:
+        """Change a cached value with a filler, unless one has changed already."""
+        stored = self._server.dump(b"")
+        kept = cached.keys() & stored.keys()
+        if any(cached[key] != stored[key] for key in kept):
+            return
+        for put in self._fillers:
+            if put.key in kept and put.value != cached[put.key]:
+                self._send(put, "; added to the history")
+                return
 
     def _compacted_before_watch(self) -> None:
         with self._compared():

@@ -134,6 +134,13 @@ class KeepsDeletedKeys(Resuming):
         self.data = old | self.data
 
 
+class KeepsOldValues(Resuming):
+    def load(self, found):
+        old = self.data
+        super().load(found)
+        self.data |= old
+
+
 class IgnoresAnEmptyList(Resuming):
     def load(self, found):
         old = self.data
@@ -327,6 +334,43 @@ def test_any_two_changes_expose_resuming_from_the_header(etcd, second, history):
         pytest.raises(AssertionError, match="backlog: the client is cut off"),
     ):
         check_cache(history, etcd, second, lambda: cache.data, timeout_s=5)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("kind", "puts", "fault"),
+    [
+        (KeepsOldValues, "a=1 a=2", "/app/a is '.' in the cache"),
+        # Only a write outside the prefix shows this bug, also in a pasted history.
+        (WatchesFromItsNewestKey, "a=v1 b=v2 a=v3", "key=b'-'"),
+    ],
+)
+def test_short_history_exposes_a_wrong_list(etcd, second, kind, puts, fault):
+    history = [Put(*f"/app/{each}".encode().split(b"=")) for each in puts.split()]
+    with (
+        running(kind, second.endpoint) as cache,
+        pytest.raises(AssertionError, match=fault),
+    ):
+        check_cache(history, etcd, second, lambda: cache.data, timeout_s=5)
+
+
+def test_history_may_have_text(etcd, second):
+    history = [Put("/app/a", "é"), Txn((), (DeleteRange("/app/b", "/app/c"),))]
+    with running(Resuming, second.endpoint) as cache:
+        check_cache(history, etcd, second, lambda: cache.data)
+    assert cache.data == {b"/app/a": "é".encode()}
+
+
+def test_dropped_connection_is_not_probed_for_tls(etcd, monkeypatch):
+    probes = []
+    monkeypatch.setattr(
+        "miniet.client.etcd.why_unreachable", lambda *to: probes.append(to)
+    )
+    with EtcdClient(etcd.endpoint) as client, client.watch("a") as stream:
+        etcd.drop_connections()
+        with pytest.raises(ClientError, match="cannot reach"):
+            next(stream)
+    assert not probes
 
 
 def test_history_without_writes_still_has_the_compactions(etcd, second):
