@@ -17,6 +17,8 @@ from miniet.server.transport.wire_protocol import ClientProtocol
 from miniet.units import KIB, counted, signed_size, size
 
 _BEHIND_BYTES = 512 * KIB
+_DELETED_KEYS = 256
+"""A step that deletes this many keys has large temporary lists in the keyIndex."""
 _RECORD_SHARE = 0.02
 _RECORD_STEPS = {
     **dict.fromkeys(("log_bytes", "in_use_bytes", "leased_bytes"), 32 * KIB),
@@ -59,16 +61,19 @@ class Counters:
         self._keys_bytes = self.overlapped_bytes = 0
         self._traffic = member.call_metrics.received_bytes_total, 0
         self.events: Mapping[str, int] = self._read_events()
-        self.is_idle = True
+        self.is_idle, self._is_deleting, self._live_count = True, False, 0
 
     def poll(self) -> bool:
         """Read the counters; return whether the change of a level needs a sample."""
         calls = self._member.call_metrics
         traffic = calls.received_bytes_total, calls.sent_bytes_total
+        live_count = self._engine.store.index.live_count
+        self._is_deleting = self._live_count - live_count >= _DELETED_KEYS
+        self._live_count = live_count
         # Each operation of a txn is a checkpoint, and the one after the txn is enough.
         if self._engine.store.is_writing and traffic == self._traffic:
             self.is_idle = False
-            return False
+            return self._is_deleting
         if calls.requests_in_flight > 1:
             self.overlapped_bytes += traffic[0] - self._traffic[0]
         self._traffic = traffic
@@ -88,7 +93,7 @@ class Counters:
             or engine.store.compaction_pending
             or engine.watch.has_unsynced
         )
-        return is_due
+        return is_due or self._is_deleting
 
     def state(self) -> object:
         """Return a value that changes whenever an idle member's memory can have."""
@@ -127,6 +132,7 @@ class Counters:
         is_possible = {
             Component.WATCH: self._engine.watch.has_unsynced,
             Component.SERVER: True,
+            Component.MVCC: self._is_deleting,
             Component.BACKEND: has_backup or is_sending_snapshot,
         }
         return [component for component in is_possible if is_possible[component]]

@@ -235,7 +235,7 @@ class Sampler:
         # A lasting rise can also be a hash table that has been resized.
         lasting_bytes = max(self._idle_rise_bytes, 0) + rise_bytes * server.is_idle
         for c in (Component.MVCC, Component.LEASE):
-            if errors[c]:
+            if errors[c] and c not in holders:
                 unseen[c] = max(min(lasting_bytes, sizes[c] // 4) - errors[c], 0)
         bounds = {
             row: (sizes[c] - errors[c], sizes[c] + errors[c] + unseen.get(c, 0))
