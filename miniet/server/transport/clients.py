@@ -148,10 +148,11 @@ class Clients:
     async def leave(self, grace_s: float) -> None:
         """Close all connections.
 
-        Endless calls end immediately, and the others get `grace_s` seconds; then
-        responses get `grace_s` seconds to be sent.
+        Endless calls end immediately, and the others get `grace_s` seconds to
+        finish and to send their responses.
         """
-        clients = self._open
+        clients, loop = self._open, asyncio.get_running_loop()
+        deadline_s = loop.time() + grace_s
         for client in list(clients):
             client.drain()
         await self._wait(self._is_idle, grace_s)
@@ -160,7 +161,8 @@ class Clients:
             await self._wait(self._is_idle, _ENDING_S_MAX)
         for client in list(clients):
             client.close()
-        await self._wait(lambda: not clients, grace_s)
+        left_s = max(deadline_s - loop.time(), _ENDING_S_MAX)
+        await self._wait(lambda: not clients, left_s)
         for client in list(clients):
             client.abort()
 

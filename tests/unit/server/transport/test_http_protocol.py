@@ -473,7 +473,7 @@ def test_draining_answers_what_was_asked_and_nothing_more() -> None:
         leaving = asyncio.ensure_future(clients.leave(10))
         await asyncio.sleep(1)
         assert (idle.end, busy.end) == ("closed", None)
-        await asyncio.sleep(10)
+        await asyncio.sleep(5)
         assert (busy.statuses, busy.end) == ([b"200"], "closed")
         assert b"Connection: close" in busy.written
         await leaving

@@ -1,0 +1,21 @@
+"""A stop spends its grace period once, whatever a client does."""
+
+import asyncio
+from unittest.mock import Mock
+
+from miniet.server.transport.clients import Clients
+
+
+def test_stalled_client_is_aborted_after_one_grace_period(monkeypatch):
+    async def stop():
+        now_s, stalled, clients = 0.0, Mock(call_count=1), Clients(1)
+        monkeypatch.setattr(asyncio.get_running_loop(), "time", lambda: now_s)
+        clients.admit(stalled)
+        leaving = asyncio.ensure_future(clients.leave(7))
+        while not leaving.done():
+            now_s += 0.01
+            await asyncio.sleep(0)
+        stalled.abort.assert_called_once()
+        return now_s
+
+    assert 7 < asyncio.run(stop()) < 8
