@@ -2,7 +2,7 @@
 
 from collections import Counter, deque
 from collections.abc import Iterator
-from itertools import islice
+from itertools import cycle, islice
 
 from miniet.embedded.etcd_growth import Read, heap_bytes
 from miniet.embedded.etcd_reads import EtcdReads
@@ -38,7 +38,8 @@ class Activity:
     """Observes a member's requests; it scans no store, and its memory is bounded.
 
     written: the bytes of each put and delete in the raft log, even of a failed txn.
-    created, leased: the keys that were new to the keyIndex, and to their lease.
+    created: every eleventh key that was new to the keyIndex.
+    leased: the keys that were new to their lease.
     watched: a sample of the watchers, from about when there were the most.
     unread: the bytes that waited for each watcher, from about when most did.
     records: for each of `_RECORDED`, the counts of the sample in which it was highest.
@@ -53,6 +54,7 @@ class Activity:
         self._engine, self._etcd = member.engine, EtcdReads(member)
         self.written, self.watched, self.unread = KeyTally(), KeyTally(), KeyTally()
         self.created = KeyTally(counts_keys=False)
+        self._is_sampled = cycle([True] + [False] * 10)
         self.leased = KeyTally(counts_keys=False)
         self.start = self.counts = start
         self.records = dict.fromkeys(_RECORDED, start)
@@ -74,7 +76,7 @@ class Activity:
         if isinstance(request, PutRequest):
             key, engine = request.key, self._engine
             self.written.add(key, len(key) + len(request.value))
-            if engine.store.index.entry(key) is None:
+            if engine.store.index.entry(key) is None and next(self._is_sampled):
                 self.created.add(key)
             if request.lease and engine.lessor.lease_of(key) != request.lease:
                 self.leased.add(key)

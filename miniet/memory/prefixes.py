@@ -118,6 +118,8 @@ class PrefixTally:
         self._prefixes_max = prefixes_max
         self._rows: dict[bytes, PrefixCounts] = {}
         """Counts by directory, to find the counts of most keys without a tree walk."""
+        self._closed: PrefixNode | None = None
+        """The closed directory of the last such key; the next is often there too."""
         self._node_count = 0
         self._below_max = [prefixes_max] * (max(1, depth) + 1)
         """Prefixes that a node may have below it before it is closed, by depth."""
@@ -138,6 +140,8 @@ class PrefixTally:
 
     def _find(self, key: bytes) -> PrefixCounts:
         """Walk down the tree to the node of a key; make the node if it is missing."""
+        if self._closed and key.startswith(self._closed.prefix):
+            return self._closed.counts
         node = self.root
         for depth, prefix in enumerate(self._prefixes(key)):
             if node.below is None:
@@ -148,6 +152,8 @@ class PrefixTally:
             return self._find(key)
         if len(node.prefix) > 1 and node.prefix.endswith(b"/"):  # a directory
             self._rows[node.prefix] = node.counts
+            if node.below is None:
+                self._closed = node
         return node.counts
 
     def _prefixes(self, key: bytes) -> Iterator[bytes]:
@@ -196,4 +202,4 @@ class PrefixTally:
             node.counts.add(lower.counts)
             self._rows.pop(lower.prefix, None)
             self._node_count -= 1
-        node.below = None
+        node.below = self._closed = None
