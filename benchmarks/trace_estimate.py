@@ -144,7 +144,7 @@ def main(binary, seed="0"):
         ):
             send(etcd.url, load, seed)
         summary = str(trace).rpartition("\n\n")[2]
-        estimate = parse_size(re.search(r"grow by about (\S+ \S+)", summary)[1])
+        estimate = parse_size(re.search(r"grow by about (\S+ \w+)", summary)[1])
         print(
             f"{load.__name__}: etcd grew by {grown_bytes / MIB:.0f} MiB; "
             f"the estimate is {estimate / grown_bytes:.2f} times that\n{summary}\n",

@@ -223,6 +223,8 @@ def _name(source: Source) -> str:
 
 def _text(name: bytes) -> str:
     text = "all keys" if name == b"*" else key_text(name)
+    if text.isalnum():  # a bare word would read as part of the sentence
+        text = f'"{text}"'
     if len(text) <= _NAME_LENGTH_MAX:
         return text
     return f"{text[: _NAME_LENGTH_MAX - 23]}...{text[-20:]}"

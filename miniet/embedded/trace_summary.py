@@ -90,6 +90,6 @@ def _estimate(causes: Causes) -> tuple[str, str]:
         causes.rises.get(MAPPED, 0),
     )
     if grown_bytes < _WARM_UP_BYTES:
-        return f"{subject} little: {rough_size(_WARM_UP_BYTES)} or so (estimate).", ""
+        return f"{subject} about {rough_size(_WARM_UP_BYTES)} or less (estimate).", ""
     reason = f", mostly for {kind}" if kind else ""
-    return f"{subject} about {rough_size(grown_bytes)}{reason} (estimate).", kind
+    return f"{subject} about {rough_size(grown_bytes)}{reason} (estimated peak).", kind

@@ -78,7 +78,7 @@ def assert_same_sizes(printed, shown):
             for size, found in zip(expected, SIZE.findall(line), strict=True):
                 if size > 256 * KIB:
                     # Estimates for etcd depend on the timing of the backend's commits.
-                    share = 0.5 if "(estimate)" in line else 0.08
+                    share = 0.5 if "(estimated peak)" in line else 0.08
                     assert parse_size(found) == pytest.approx(size, rel=share), line
 
 

@@ -173,7 +173,7 @@ def test_many_causes_with_hostile_keys_still_fit():
             leaked_watchers(etcd, client)
             sequential_lists(etcd, client)
 
-    assert "(estimate)" in summary_of(load, emulate="3.5")
+    assert "(estimated peak)" in summary_of(load, emulate="3.5")
 
 
 def test_report_begins_with_the_summary_as_text(tmp_path):
