@@ -1,5 +1,6 @@
 """The default examples are the same in every run, whichever tests ran before."""
 
+import os
 import shutil
 import subprocess
 import sys
@@ -43,9 +44,10 @@ def test_draw(number):
 def test_seed_chooses_the_examples_and_the_profile_their_number(tmp_path, pytestconfig):
     def examples(*options):
         command = [sys.executable, "-m", "pytest", "-qs", "-Werror", *options, path]
-        output = subprocess.check_output(command, text=True, cwd=tmp_path)
+        output = subprocess.check_output(command, text=True, cwd=tmp_path, env=env)
         return [line for line in output.splitlines() if line.startswith("drawn")]
 
+    env = os.environ | {"PYTHONPATH": str(pytestconfig.rootpath)}
     path = tmp_path / "test_draw.py"
     path.write_text(DRAWING)
     shutil.copy(pytestconfig.rootpath / "tests/conftest.py", tmp_path)
