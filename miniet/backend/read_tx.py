@@ -23,12 +23,14 @@ class Reader:
     later reads other data or ends the process. Copy the bytes that you keep.
     """
 
-    __slots__ = ("_buckets", "_on_error", "_on_missing", "read_bytes")
+    __slots__ = ("_buckets", "_on_error", "_on_missing", "read_bytes", "scanned_count")
 
     def __init__(self, on_error: ErrorHandler) -> None:
         self._on_error = on_error
         self.read_bytes = 0
         """Total length of the returned values."""
+        self.scanned_count = 0
+        """Total number of the pairs that `batch` has returned."""
         self._buckets: Buckets | None = None
         # Called while there is no transaction: it waits for the next one, or raises.
         self._on_missing: Callable[[], None] = lambda: None
@@ -136,6 +138,7 @@ class Reader:
         while pairs and end <= pairs[-1][0].tobytes():
             size_bytes -= len(pairs.pop()[1])
         self.read_bytes += size_bytes
+        self.scanned_count += len(pairs)
         checkpoint()  # the caller may still hold its previous batch
         return pairs, size_bytes
 

@@ -17,8 +17,8 @@ from miniet.server.transport.wire_protocol import ClientProtocol
 from miniet.units import KIB, counted, signed_size, size
 
 _BEHIND_BYTES = 512 * KIB
-_DELETED_KEYS = 256
-"""A step that deletes this many keys has large temporary lists in the keyIndex."""
+_STEP_ITEMS = 256
+"""A step that deletes or scans this many keys has large temporary lists."""
 _RECORD_SHARE = 0.02
 _RECORD_STEPS = {
     **dict.fromkeys(("log_bytes", "in_use_bytes", "leased_bytes"), 32 * KIB),
@@ -61,15 +61,18 @@ class Counters:
         self._keys_bytes = self.overlapped_bytes = 0
         self._traffic = member.call_metrics.received_bytes_total, 0
         self.events: Mapping[str, int] = self._read_events()
-        self.is_idle, self._is_deleting, self._live_count = True, False, 0
+        self.is_idle, self._is_deleting, self._is_scanning = True, False, False
+        self._live_count, self._scanned_count = 0, member.backend.batch_tx.scanned_count
 
     def poll(self) -> bool:
         """Read the counters; return whether the change of a level needs a sample."""
         calls = self._member.call_metrics
         traffic = calls.received_bytes_total, calls.sent_bytes_total
         live_count = self._engine.store.index.live_count
-        self._is_deleting = self._live_count - live_count >= _DELETED_KEYS
-        self._live_count = live_count
+        self._is_deleting = self._live_count - live_count >= _STEP_ITEMS
+        scanned_count = self._member.backend.batch_tx.scanned_count
+        self._is_scanning = scanned_count - self._scanned_count >= _STEP_ITEMS
+        self._live_count, self._scanned_count = live_count, scanned_count
         # Each operation of a txn is a checkpoint, and the one after the txn is enough.
         if self._engine.store.is_writing and traffic == self._traffic:
             self.is_idle = False
@@ -93,7 +96,7 @@ class Counters:
             or engine.store.compaction_pending
             or engine.watch.has_unsynced
         )
-        return is_due or self._is_deleting
+        return is_due or self._is_deleting or self._is_scanning
 
     def state(self) -> object:
         """Return a value that changes whenever an idle member's memory can have."""
@@ -133,7 +136,7 @@ class Counters:
             Component.WATCH: self._engine.watch.has_unsynced,
             Component.SERVER: True,
             Component.MVCC: self._is_deleting,
-            Component.BACKEND: has_backup or is_sending_snapshot,
+            Component.BACKEND: self._is_scanning or has_backup or is_sending_snapshot,
         }
         return [component for component in is_possible if is_possible[component]]
 

@@ -14,7 +14,7 @@ made, and let no other component append to your containers.
 The keyIndex holds no values, so the values that pass through `mvcc` count for their
 holder: the request, or the watchers that read the history. The modules that only encode
 and decode them are skipped, like a library. A decoded request counts for the server,
-and so do the temporary views through which a long operation reads the backend.
+and so do the temporary views through which a defragmentation reads the backend.
 
 Shared payload is attributed once, to the component that made it. `SHARED` names the
 component that keeps it, and the count that shows it:
@@ -58,13 +58,11 @@ _PACKAGES = {component.value: component for component in Component} | {
 _MVCC = f"{ROOT.joinpath('miniet', 'mvcc')}{os.sep}"
 _CODECS = (f"{_MVCC}kv.py", f"{_MVCC}bulk.py", f"{_MVCC}records.py")
 _TXN = f"{_MVCC}txn.py"
-_BACKEND = f"{ROOT.joinpath('miniet', 'backend')}{os.sep}"
-_SCANS = (f"{_BACKEND}read_tx.py", f"{_BACKEND}defragment.py")
-_OPENER = f"{_BACKEND}backend.py"
 _FOLDERS: dict[str, Component | None] = {
     **dict.fromkeys(_CODECS),
     f"{_MVCC}range_query.py": Component.SERVER,
     f"{_MVCC}hash.py": Component.SERVER,
+    str(ROOT / "miniet" / "backend" / "defragment.py"): Component.SERVER,
     str(ROOT / "miniet" / "engine" / "request_codec.py"): Component.SERVER,
     f"{_MVCC}history.py": Component.WATCH,
     **{
@@ -119,8 +117,6 @@ def owner_of(frames: Sequence[Frame]) -> tuple[Component, Frame] | None:
     Returns:
         The component and the frame that decided; None if no frame is a component's.
     """
-    if frames and frames[0][0] in _SCANS and _OPENER not in dict(frames[:3]):
-        return Component.SERVER, frames[0]  # views, and not an open transaction
     for frame in frames:
         component = component_of(frame[0])
         if frames[0][0] in _CODECS and frame[0] == _TXN:
