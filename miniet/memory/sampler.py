@@ -34,6 +34,8 @@ _STEP_SHARE, _STEP_BYTES = 0.02, 32 * KIB
 """A size may exceed its highest sample by this much."""
 _SPIKE_BYTES = 4 * MIB
 """A move of this size gets a sample even if it cannot be a maximum."""
+_VIEW_BYTES_MAX = 1300 * KIB
+"""A scan of the backend holds at most two batches of 1,024 pairs of views."""
 _BUDGET_S, _BUDGET_SHARE = 0.05, 0.03
 """Walks may take this much CPU time, plus this share of the server's own."""
 _OVERDRAFT = 12
@@ -232,6 +234,11 @@ class Sampler:
         unseen = dict.fromkeys(holders, rise_bytes)
         hidden_bytes = self._hidden_bytes()
         unseen[_SERVER] += hidden_bytes
+        if _WATCH in holders and Component.BACKEND in holders:
+            # Freed events can hide a new batch of views, so assume the most.
+            unseen[Component.BACKEND] = max(
+                _VIEW_BYTES_MAX - sizes[Component.BACKEND], 0
+            )
         # A lasting rise can also be a hash table that has been resized.
         lasting_bytes = max(self._idle_rise_bytes, 0) + rise_bytes * server.is_idle
         for c in (Component.MVCC, Component.LEASE):
