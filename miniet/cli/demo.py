@@ -20,7 +20,7 @@ from miniet.cli.signals import exit_on_signals
 from miniet.cluster.member import Member
 from miniet.commands import quote
 from miniet.compiled import INTERPRETED_VARIABLE, is_compiled
-from miniet.demo import five_structures
+from miniet.demo import five_structures, screens
 from miniet.embedded.trace import MemoryTrace
 from miniet.errors import MinietError
 from miniet.lab import LabError, Options
@@ -38,6 +38,12 @@ _PUTTING = "overwriting one key of 1 MiB"
 
 
 @click.command()
+@click.argument(
+    "structure",
+    type=click.Choice([*screens.SCREENS]),
+    required=False,
+    metavar="[STRUCTURE]",
+)
 @click.option(
     "--scale",
     type=click.FloatRange(0, 100, min_open=True),
@@ -45,12 +51,19 @@ _PUTTING = "overwriting one key of 1 MiB"
     help="Workload multiplier. [default: 1, or less on a small machine]",
 )
 @html_option
-def command(scale: float | None, html_path: Path | None) -> None:
+def command(
+    scale: float | None, html_path: Path | None, structure: str | None = None
+) -> None:
     """Measure why etcd uses 2 GB for one key, and what frees it.
 
     Overwrites one key of 1 MiB under tracemalloc, with default flags and with the fix.
     Then grows and frees each of the five structures; --html draws both over time.
+
+    With STRUCTURE, shows only that one, step by step: raft-log, key-index, backend,
+    leases, watchers or range.
     """
+    if structure and (scale or html_path):
+        raise click.UsageError("--scale and --html apply only without STRUCTURE.")
     if scale and isnan(scale):
         raise click.BadParameter("it is not a number.", param_hint="'--scale'")
     if html_path and not html_path.parent.is_dir():
@@ -58,26 +71,32 @@ def command(scale: float | None, html_path: Path | None) -> None:
     if is_compiled():  # compiled code cannot be traced; the servers inherit this
         os.environ[INTERPRETED_VARIABLE] = "1"
     try:
-        with (
-            exit_on_signals(),
-            progress_line(is_brief=True) as progress,
-            ThreadPoolExecutor(1) as pool,
-        ):
-            lab = Lab(Options(scale=scale or _largest_scale(), progress=progress))
-            tracing = pool.submit(five_structures.measure)
-            default = Setup("Default flags", is_traced=True, has_timeline=False)
-            fixed = Setup("With the fix", case_study.fix_flags(lab), has_timeline=False)
-            traces = {}
-            with lab.running:
-                for subject in lab.subjects([default, fixed]):
-                    if html_path and subject.name == default.name:
-                        traces["case study"] = _trace_case_study(lab, subject)
-                    else:
-                        case_study.run_workload(lab, subject, text=_PUTTING)
-            progress.begin("Tracing the five structures", None)
-            results = tracing.result()
+        with exit_on_signals():
+            if structure:
+                click.echo(screens.draw(screens.SCREENS[structure]))
+            else:
+                _run_overview(scale, html_path)
+    except BrokenPipeError:
+        raise  # click exits quietly
     except (MinietError, OSError) as error:
         give_up(error)
+
+
+def _run_overview(scale: float | None, html_path: Path | None) -> None:
+    with progress_line(is_brief=True) as progress, ThreadPoolExecutor(1) as pool:
+        lab = Lab(Options(scale=scale or _largest_scale(), progress=progress))
+        tracing = pool.submit(five_structures.measure)
+        default = Setup("Default flags", is_traced=True, has_timeline=False)
+        fixed = Setup("With the fix", case_study.fix_flags(lab), has_timeline=False)
+        traces = {}
+        with lab.running:
+            for subject in lab.subjects([default, fixed]):
+                if html_path and subject.name == default.name:
+                    traces["case study"] = _trace_case_study(lab, subject)
+                else:
+                    case_study.run_workload(lab, subject, text=_PUTTING)
+        progress.begin("Tracing the five structures", None)
+        results = tracing.result()
     click.echo(err=True)
     click.echo(text.write(case_study.summary(lab.variants)))
     click.echo("Each structure in miniet, measured (the backend by its file size)")

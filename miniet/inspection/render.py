@@ -80,14 +80,15 @@ def _section(section: Section) -> Iterator[str]:
         yield heading
         heading = ""
     yield heading + sizes.rjust(_WIDTH - len(heading))
-    rows = list(_table(section))
+    rows = list(table_lines(section))
     if section.omitted:
         rows.insert(0 if section.is_omitted_first else len(rows), section.omitted)
     for line in (*section.facts, *rows):
         yield _INDENT + line
 
 
-def _table(section: Section) -> Iterator[str]:
+def table_lines(section: Section) -> Iterator[str]:
+    """Yield the rows of a section, in aligned columns."""
     columns = [
         (kind, [escape(cell) for cell in cells])
         for kind, cells in zip(

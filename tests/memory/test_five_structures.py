@@ -25,10 +25,9 @@ def test_each_structure_grows_with_its_load_and_is_freed(factor, tmp_path, capsy
     _, *rows, setting = capsys.readouterr().out.splitlines()
 
     values = loads["PUTS"], len(loads["VALUE"])
-    keys, leases = (loads["KEYS"], 230), (loads["LEASES"], 230)
-    queued = int(re.search(r"(\d+) unread events", rows[4])[1])
-    assert queued == pytest.approx(min(loads["PUTS"], 128), abs=3)
-    items = [values, values, keys, leases, (queued, values[1]), values]
+    keys, leases = (loads["KEYS"], 260), (loads["LEASES"], 230)
+    events, two_ranges = (129, values[1]), (values[0], 2 * values[1])
+    items = [values, values, keys, leases, events, two_ranges]
     for row, (count, item_bytes) in zip(rows, items, strict=True):
         grown, freed = map(int, re.findall(r"[+-]\d+", row.replace(",", "")))
         assert f" {count:,} " in row

@@ -41,6 +41,20 @@ def test_demo_rejects_a_bad_option_before_it_runs(option):
     assert option.partition("=")[0] in result.stderr
 
 
+@pytest.mark.parametrize(
+    ("words", "text"),
+    [
+        ("tree-index", "key-index"),
+        ("leases --scale=2", "only without STRUCTURE"),
+        ("leases --html=report.html", "only without STRUCTURE"),
+    ],
+)
+def test_demo_rejects_a_structure_that_it_cannot_show(words, text):
+    result = invoke("demo", *words.split())
+    assert result.exit_code == 2
+    assert text in result.stderr
+
+
 def test_version_is_one_line() -> None:
     assert invoke("--version").output == f"miniet {__version__} (interpreted)\n"
 
