@@ -118,7 +118,7 @@ ONLY_IN: dict[str, set[str]] = {
     "httptools": {"server"},
     "prometheus_client": {"server", "evidence"},
     "trustme": {"embedded.security"},
-    "google": {"pb", "embedded", "server", "client", "evidence"},
+    "google": {"pb", "embedded", "server", "client", "evidence", "demo.toy_node"},
     "lmdb": {"backend"},
     "crc32c": {"checksum"},
     "sortedcontainers": COMPONENTS,
