@@ -28,7 +28,7 @@
 #   make mutants   a test fails for each bug planted in the core
 #   make compaction-mutants   the compaction properties alone catch planted bugs
 #   make lessons   the explorer's lessons, sliders and random histories hold on etcd; 1 h
-#   make article   the lab commands in the README and the manual show the article's claims
+#   make article   the lab commands in the manual show the article's claims
 #   make embedded  the fixtures work in both modes and on real etcds, and leak nothing
 #   make installs  miniet installs beside each Python client, and at its lowest versions
 #   make clients   third-party test suites pass as they do on etcd

@@ -16,6 +16,7 @@ from tempfile import TemporaryDirectory
 
 from tests.docs.examples import ROOT, blocks, commands
 from tests.support.binaries import find_binary
+from tests.support.toy_node import ToyNode
 
 SMALLER = {
     "make demo": "make demo ARGS=--scale=0.01",
@@ -76,6 +77,9 @@ def scripts(scratch):
             yield f"pytest {file}" if "def test_" in text else f"python {file}"
         elif block.language in ("sh", "console"):
             yield from re.split(r"\n(?! )", text.strip())
+    yield from re.findall(
+        r"`(miniet demo .+?)`", (ROOT / "README.md").read_text("utf-8")
+    )
 
 
 def main():
@@ -88,6 +92,10 @@ def main():
             if "localhost:2379" in script:
                 with serving(scratch) as endpoint:
                     run(script.replace("localhost:2379", endpoint))
+            elif "toy_node" in script:
+                with ToyNode(scratch, script.split()) as node:
+                    run(f"etcdctl --endpoints={node.endpoint} put key value")
+                    node.row(entries=2)
             else:
                 run(script)
 

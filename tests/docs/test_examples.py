@@ -34,7 +34,7 @@ def session(page):
     return [command for block in consoles for command in commands(block)]
 
 
-DEMO, DOCTOR = session("README.md")
+DEMO, TOY_NODE, DOCTOR = session("README.md")
 
 
 def run(arguments, directory, exit_code=0):
@@ -139,9 +139,7 @@ def test_doctor(tmp_path):
         with EtcdClient(endpoint) as client:
             client.put_all((b"/orders/%d" % n, bytes(100 << 10)) for n in range(3_000))
         printed = run(at(endpoint, DOCTOR), tmp_path, exit_code=1)
-    # The ledger's rows after the first depend on when Go last collected garbage.
-    rows = re.compile(r"(?<=%) #+ +measured\n(  .*\n)+")
-    assert_shows(rows.sub("", printed), rows.sub("", DOCTOR.output))
+    assert_shows(printed, DOCTOR.output)
 
 
 @pytest.mark.etcd

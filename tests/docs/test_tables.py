@@ -1,4 +1,4 @@
-"""The commands in the tables of the five structures and of the article's claims."""
+"""The commands in the table of the article's claims."""
 
 import re
 
@@ -19,13 +19,8 @@ SHOWS = {
     "leases": "A lease takes",
     "expensive-range": "etcd needs 2 times the response size",
 }
-COMMANDS = {
-    command
-    for page in ("README.md", "docs/etcd-memory.md")
-    for command in re.findall(
-        r"(?m)^\|.*\| `(miniet .*?)` \|", (ROOT / page).read_text("utf-8")
-    )
-}
+PAGE = (ROOT / "docs/etcd-memory.md").read_text("utf-8")
+COMMANDS = set(re.findall(r"(?m)^\|.*\| `(miniet .*?)` \|", PAGE))
 
 
 def expected(command):

@@ -1,0 +1,189 @@
+"""The toy node as a program: its rows, its errors, its start and its stop."""
+
+import os
+import re
+import signal
+import socket
+import subprocess
+import sys
+
+import pytest
+
+from miniet.client import EtcdClient, SlowClient
+from miniet.units import KIB, MIB
+from tests.docs.examples import ROOT
+from tests.docs.test_examples import TOY_NODE, assert_shows
+from tests.support.api_client import ApiClient, CallRefused, path_of
+from tests.support.binaries import find_binary
+from tests.support.toy_node import COMMAND, ToyNode
+
+SOURCE = (ROOT / "miniet/demo/toy_node.py").read_text("utf-8")
+
+
+@pytest.fixture(scope="module")
+def client(tmp_path_factory):
+    with (
+        ToyNode(tmp_path_factory.mktemp("toy")) as node,
+        ApiClient(node.endpoint) as api,
+    ):
+        yield api
+
+
+def changed_copy(directory, old, new):
+    assert SOURCE.count(old) == 1
+    (copy := directory / "my_node.py").write_text(SOURCE.replace(old, new))
+    return ToyNode(directory, [sys.executable, copy])
+
+
+def test_file_has_at_most_300_lines():
+    assert SOURCE.count("\n") <= 300
+
+
+def test_full_server_is_not_imported():
+    script = "import sys, miniet.demo.toy_node; print(*sys.modules)"
+    modules = subprocess.check_output([sys.executable, "-c", script], text=True)
+    assert not re.findall(r"miniet\.(engine|server|wire|embedded)", modules)
+
+
+@pytest.mark.etcd
+@pytest.mark.parametrize("release", ["3.4", "3.6"])
+def test_experiment_with_etcdctl_leaves_the_values_in_the_log(release, tmp_path):
+    if not (binary := find_binary("etcdctl", release)):
+        pytest.skip(f"no etcdctl {release}")
+
+    def etcdctl(line, value=b""):
+        words = [binary, f"--endpoints={node.endpoint}", *line.split()]
+        return subprocess.check_output(words, input=value).decode()
+
+    with ToyNode(tmp_path) as node:
+        for _ in range(60):
+            etcdctl("put key", os.urandom(MIB))
+        assert node.row(entries=61)["raft log"] == 60 * MIB
+        assert '"revision":61' in etcdctl("endpoint status -w json")
+        etcdctl("compact 61")
+        assert node.row(entries=62)["backend"] >= 60 * MIB
+        etcdctl("defrag")
+        while (row := node.row(entries=62))["backend"] >= 60 * MIB:
+            pass
+    assert (row["raft log"], row["backend"]) == (60 * MIB, pytest.approx(MIB, rel=0.2))
+    assert_shows(node.printed, TOY_NODE.output)
+
+
+@pytest.mark.extended
+def test_each_column_follows_its_structure(tmp_path):
+    with ToyNode(tmp_path) as node, EtcdClient(node.endpoint) as client:
+        client.put_all((b"/k/%d" % n, b"") for n in range(200))
+        row = node.row(entries=201)
+        assert row["keyIndex"] > 30 * KIB > 3 * row["lease heap"]
+        client.grant_all(600, range(1, 201))
+        assert node.row(entries=401)["lease heap"] > 30 * KIB
+        with SlowClient(node.endpoint) as slow, slow.watch("key") as events:
+            revisions = [client.put("key", bytes(100 * KIB)) for _ in range(150)]
+            assert node.row(entries=551)["watchers"] == pytest.approx(
+                130 * 100 * KIB, rel=0.03
+            )
+            assert [next(events).revision for _ in revisions] == revisions
+            client.put_all((b"key", bytes(100 * KIB)) for _ in range(20))
+            assert node.row(entries=571)["watchers"] > MIB
+        while node.row()["watchers"] > 10 * KIB:  # closing the stream frees the events
+            pass
+
+
+@pytest.mark.extended
+def test_snapshot_truncates_the_log_to_the_catchup_entries(tmp_path):
+    with (
+        changed_copy(tmp_path, "ENTRIES = 5_000", "ENTRIES = 10") as node,
+        EtcdClient(node.endpoint) as client,
+    ):
+        client.put_all((b"key", bytes(50 * KIB)) for _ in range(99))
+        node.row(entries=100)
+        client.put("key", bytes(50 * KIB))
+        assert node.row()["raft log"] == pytest.approx(500 * KIB, rel=0.05)
+
+
+@pytest.mark.extended
+def test_hint_for_a_limit_in_bytes_works(tmp_path):
+    hint = re.search(r"min\(applied, .*\)", SOURCE)[0].replace("limit", "3_500_000")
+    rule = "self.log.snapshot().index - CATCHUP_ENTRIES"
+    with (
+        changed_copy(tmp_path, rule, hint) as node,
+        EtcdClient(node.endpoint) as client,
+    ):
+        client.put_all((b"key", bytes(MIB)) for _ in range(110))
+        while (row := node.row())["backend"] < 110 * MIB:
+            pass
+        assert row["raft log"] == 3 * MIB
+
+
+@pytest.mark.extended
+def test_expired_lease_deletes_its_key(client):
+    events = client.watch()
+    assert events.created(key=b"leased").created
+    client.put(b"leased", lease=client.grant(2))
+    put, delete = events.events(2)
+    assert (put.type, delete.type) == (put.PUT, delete.DELETE)
+
+
+@pytest.mark.parametrize(
+    ("call", "option"),
+    [
+        *((call, "") for call in ("Txn", "MemberList", "LeaseTimeToLive", "Lock")),
+        *(("Put", each) for each in ("prev_kv", "ignore_value", "ignore_lease")),
+        ("DeleteRange", "prev_kv"),
+        ("Range", "sort_order"),
+        ("Range", "sort_target"),
+    ],
+)
+def test_unsupported_request_names_the_full_server(client, call, option):
+    before = client.status().raftIndex
+    error = client.refusal(call, **({"key": b"a", option: 1} if option else {}))
+    assert error.code == "UNIMPLEMENTED"
+    assert error.text.endswith(f"{option or call}; use `miniet serve`")
+    assert client.status().raftIndex == before
+
+
+@pytest.mark.parametrize("option", [{"filters": [0]}, {"progress_notify": True}])
+def test_unsupported_watch_option_ends_the_stream(client, option):
+    with pytest.raises(CallRefused, match=r"UNIMPLEMENTED.*miniet serve"):
+        client.watch().created(key=b"a", **option)
+
+
+def test_malformed_request_is_rejected(client):
+    assert client.attempt(path_of("Put"), b"\xff").code == "INTERNAL"
+    assert client.put(b"a")
+
+
+def start_error(address, directory):
+    environment = os.environ | {"TMPDIR": str(directory)}
+    done = subprocess.run(
+        [*COMMAND, address], env=environment, capture_output=True, text=True, timeout=60
+    )
+    assert (done.returncode, list(directory.iterdir())) == (1, [])
+    (line,) = done.stderr.splitlines()
+    return line
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("is_shared", [False, True])
+def test_port_in_use_is_an_error(is_shared, tmp_path):
+    with socket.create_server(("127.0.0.1", 0), reuse_port=is_shared) as other:
+        address = f"localhost:{other.getsockname()[1]}"
+        assert "already in use" in start_error(address, tmp_path)
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("address", ["--help", "2379", "localhost:99999"])
+def test_invalid_address_is_an_error(address, tmp_path):
+    assert "HOST:PORT" in start_error(address, tmp_path)
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("name", ["SIGINT", "SIGTERM", "SIGHUP"])
+def test_signal_leaves_no_file(name, tmp_path):
+    with ToyNode(tmp_path) as node, EtcdClient(node.endpoint) as client:
+        client.put("key", "value")
+        assert list(tmp_path.iterdir())
+        with client.watch("key"):
+            node.process.send_signal(signal.Signals[name])
+            node.process.wait()
+    assert not list(tmp_path.iterdir())
