@@ -84,7 +84,7 @@ def lease_heap(etcd: Server) -> Iterator[Step]:
     etcd.client().keep_alive(1)
     yield Step("After 10 s, keep lease 1 alive: it moves down the heap")
     etcd.client().revoke(3)
-    yield Step("Revoke lease 3: it is freed, but its heap element stays")
+    yield Step("Revoke lease 3: its heap element stays")
     etcd.advance(60)
     yield Step("After 60 s more, all have expired and left the heap", "expiry")
 

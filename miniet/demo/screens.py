@@ -67,10 +67,11 @@ SCREENS = {
         _raft_log,
         "miniet/raft/memory_storage.py",
         "The raft log (MemoryStorage) keeps each recent write, with its value, for "
-        "followers that fall behind.",
-        "Only more writes free the log. About every 100 entries, a raft snapshot "
-        f"truncates it to the last {CATCHUP_ENTRIES}, whatever their size. That number "
-        "is --snapshot-catchup-entries; etcd's default is 5,000.",
+        "followers that fall behind. The first few entries are from startup.",
+        "Only more writes free the log. About every 100 entries, the member marks the "
+        f"log as applied (a raft snapshot), and keeps only {CATCHUP_ENTRIES} entries "
+        "before that mark, whatever their size. That number is "
+        "--snapshot-catchup-entries; etcd's default is 5,000.",
     ),
     "key-index": Screen(
         "keyIndex",
@@ -79,6 +80,7 @@ SCREENS = {
         "miniet/mvcc/key_index.py",
         "A keyIndex lists the revisions of one key, without the values. Brackets "
         "enclose a generation: one life of the key, from its creation to its delete.",
+        "A delete costs more than a put, because it also starts an empty generation. "
         "What remains is mostly a Python dict's table, which deletes do not shrink.",
     ),
     "backend": Screen(
@@ -88,6 +90,7 @@ SCREENS = {
         "miniet/backend/mapped_file.py",
         "The backend is a memory-mapped file with one record for each put or delete. "
         "Each step lists the newest records.",
+        "A tombstone at the compacted revision stays until the next compaction. "
         "tracemalloc cannot see the backend: the kernel maps its pages, and Python "
         "does not allocate them. Resident pages count in RSS, even if they are free.",
     ),
@@ -125,7 +128,7 @@ SCREENS = {
 def draw(screen: Screen) -> str:
     """Run the structure's load on a new server, and return the text."""
     _, load, row = next(each for each in STRUCTURES if each[0] == screen.name)
-    heading = "growth, by tracemalloc" if screen.component else "file size"
+    heading = "total growth, by tracemalloc" if screen.component else "file size"
     lines = [fill(screen.introduction, _WIDTH), "", heading.rjust(_WIDTH)]
     sizes: list[int] = []
     largest: Line | None = None

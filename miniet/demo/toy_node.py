@@ -1,7 +1,6 @@
 """A toy etcd node that prints its memory. It is an example to copy, not a public API.
 
-    python -m miniet.demo.toy_node [HOST:PORT]
-
+Start it with `python -m miniet.demo.toy_node [HOST:PORT]`, and use etcdctl.
 The full server, `miniet serve`, has the same five structures. It adds the WAL, peers,
 txns, auth, a quota and flags, and runs long work in steps. It has its own gRPC server,
 because grpcio is slower and keeps connections in C, where tracemalloc cannot see them.
@@ -18,13 +17,12 @@ from contextlib import closing, suppress
 from functools import partial
 from pathlib import Path
 from random import Random, randrange
-from signal import SIGHUP, SIGINT, SIGTERM
+from signal import SIGHUP, SIGINT, SIGTERM, signal
 from tempfile import TemporaryDirectory
 from typing import Any
 
 import grpc
 from google.protobuf.message import DecodeError
-from grpc import StatusCode as Code
 
 from miniet import backend, clock, compiled, lease, mvcc, raft, releases, units, watch
 from miniet.errors import RequestError
@@ -40,15 +38,14 @@ class Node:
     """One member. It runs on one thread, so it needs no locks."""
 
     def __init__(self, path: Path) -> None:
-        timer, rules = clock.SystemClock(), releases.release_of("3.6")
+        time, release = clock.SystemClock(), releases.release_of("3.6")
         self.log = raft.MemoryStorage()
         self.backend = backend.Backend(path, quota_bytes=0, durable=False)
         self.backend.open()
-        self.lessor = lease.Lessor(timer)  # has the lease heap
-        self.store = mvcc.Store(self.backend, self.lessor, rules)  # has the keyIndex
+        self.lessor = lease.Lessor(time)  # has the lease heap
+        self.store = mvcc.Store(self.backend, self.lessor, release)  # has the keyIndex
         self.lessor.range_deleter = self.store
-        self.watchers = watch.WatchableStore(self.store, timer, Random(), rules)
-
+        self.watchers = watch.WatchableStore(self.store, time, Random(), release)
         self.log.apply_snapshot(raft.Snapshot(conf_state=raft.ConfState(voters=(1,))))
         self.raft = raft.RawNode(raft.RaftConfig(id=1, random=Random()), self.log)
         self.raft.campaign()  # the only voter elects itself
@@ -69,11 +66,10 @@ class Node:
                 return self.propose(lease_grant=request)
             case pb.LeaseRevokeRequest():
                 return self.propose(lease_revoke=request)
-            case pb.LeaseKeepAliveRequest(ID=lease_id):  # reorders the lease heap
+            case pb.LeaseKeepAliveRequest(ID=id):  # reorders the lease heap
                 with suppress(lease.LeaseNotFoundError):
-                    ttl_s = self.lessor.renew(lease_id)
-                    return pb.LeaseKeepAliveResponse(ID=lease_id, TTL=ttl_s)
-                return pb.LeaseKeepAliveResponse(ID=lease_id, TTL=0)
+                    return pb.LeaseKeepAliveResponse(ID=id, TTL=self.lessor.renew(id))
+                return pb.LeaseKeepAliveResponse(ID=id, TTL=0)
             case pb.RangeRequest():  # the whole response is in memory until it is sent
                 found = self.store.read().range(mvcc.RangeQuery(**fields(request)))
                 kvs = [KeyValue.FromString(bytes(kv)) for kv in found.kvs]
@@ -92,22 +88,22 @@ class Node:
     def propose(self, **request: Any) -> Any:
         """2. Propose. Raft copies the whole request, value included, into an entry."""
         self.raft.propose(InternalRaftRequest(**request).SerializeToString())
-        return self.handle_ready()
+        (entry,) = self.handle_ready()  # one member is a quorum, so nothing waits
+        try:
+            return self.apply(entry)
+        finally:  # a request that fails has added an entry, too
+            self.truncate_log(entry.index)
 
-    def handle_ready(self) -> Any:
+    def handle_ready(self) -> list[raft.Entry]:
         """3. Ready. Raft returns an entry twice: to store it, and then as committed."""
-        response = None
+        committed = []
         while self.raft.has_ready():
             ready = self.raft.ready()
             # 4. Append. etcd writes its WAL first. The entry stays until step 6.
             self.log.append(ready.entries)
-            try:
-                for entry in ready.committed_entries:  # here, at most one
-                    response = self.apply(entry)
-            finally:  # a request that fails keeps its entry, too
-                self.raft.advance()
-                self.truncate_log(self.raft.status().applied)
-        return response
+            committed += ready.committed_entries
+            self.raft.advance()
+        return committed
 
     def apply(self, entry: raft.Entry) -> Any:
         """5. Apply. A committed entry changes the other four structures."""
@@ -139,44 +135,43 @@ class Node:
 
     def truncate_log(self, applied: int) -> None:
         """6. Truncate. Only this frees the log, and it counts entries, not bytes."""
+        # To limit the bytes instead, take a snapshot if self.log.payload_bytes > limit,
+        # and let last_dropped be self.log.index_to_fit(limit).
         if applied - self.log.snapshot().index > SNAPSHOT_COUNT:
             self.log.create_snapshot(applied)  # only a mark: the backend has the data
-        # To try a limit in bytes, use min(applied, self.log.index_to_fit(limit)).
-        last_dropped = self.log.snapshot().index - CATCHUP_ENTRIES
-        if last_dropped >= self.log.first_index():
-            self.log.compact(last_dropped)  # unrelated to `etcdctl compact`
+            last_dropped = applied - CATCHUP_ENTRIES
+            if last_dropped >= self.log.first_index():
+                self.log.compact(last_dropped)  # unrelated to `etcdctl compact`
 
-    async def run_timers(self) -> None:
-        """7. Timers. They free expired leases and the backend's uncommitted pages."""
-        while True:
-            for lease_id in self.lessor.take_expired():  # from the top of the heap
-                self.propose(lease_revoke=pb.LeaseRevokeRequest(ID=lease_id))
-            self.backend.commit()  # to the mapped file, which tracemalloc cannot see
-            self.watchers.step_victims()  # retry watchers whose stream was full
-            self.watchers.step_unsynced()  # read older events from the backend
-            await asyncio.sleep(0.1)
+    def tick(self) -> None:
+        """7. Every 100 ms, free expired leases and the backend's uncommitted pages."""
+        for lease_id in self.lessor.take_expired():  # from the top of the heap
+            self.propose(lease_revoke=pb.LeaseRevokeRequest(ID=lease_id))
+        self.backend.commit()  # to the mapped file, which tracemalloc cannot see
+        self.watchers.step_victims()  # retry watchers whose stream was full
+        self.watchers.step_unsynced()  # read older events from the backend
 
     async def serve_watch(self, requests: Any, call: Any) -> None:
         """8. Watch. A stream queues up to 128 responses until its client reads them."""
         wake = asyncio.Event()
         with closing(self.watchers.new_stream(wake.set)) as stream:  # frees the queue
-            sender = asyncio.create_task(send_events(stream, wake, call))
+            sender = asyncio.create_task(self.send_events(stream, wake, call))
             call.add_done_callback(lambda _: sender.cancel())
             async for request in requests:
                 if "create_request" in fields(request):
-                    options = {"key": b""} | fields(request.create_request)
-                    stream.create(watch.WatchCreate(**options))
+                    options = fields(request.create_request)
+                    stream.create(watch.WatchCreate(options.pop("key", b""), **options))
                 elif "cancel_request" in fields(request):
                     stream.cancel(request.cancel_request.watch_id)
             await sender
 
-
-async def send_events(stream: Any, wake: asyncio.Event, call: Any) -> None:
-    """Empty a stream's queue, no faster than its client reads."""
-    while await wake.wait():
-        wake.clear()
-        while taken := stream.take(1):
-            await send(call, watch_response(taken[0]), taken[0].revision)
+    async def send_events(self, stream: Any, wake: asyncio.Event, call: Any) -> None:
+        """Empty a stream's queue, no faster than its client reads."""
+        while True:
+            await wake.wait()
+            wake.clear()
+            while stream.has_output:
+                await call.write(encode_events(*stream.take(1)))
 
 
 async def report(node: Node) -> None:
@@ -188,28 +183,28 @@ async def report(node: Node) -> None:
         log, file_bytes = node.log.statistics(), node.backend.size_bytes
         state = log, file_bytes, node.watchers.statistics()
         if state != shown:
-            shown, heap = state, Counter[str]()
-            gc.collect()
+            shown = state
+            gc.collect()  # measure only what is still in use
             snapshot = tracemalloc.take_snapshot()
+            heap: Counter[str] = Counter()
             for file in await asyncio.to_thread(snapshot.statistics, "filename"):
                 heap[Path(file.traceback[0].filename).parent.name] += file.size
-            del snapshot  # or the next one would have to list its blocks, too
             sizes = heap["raft"], heap["mvcc"], heap["lease"], heap["watch"], file_bytes
             cells = log.entry_count, *map(units.size, sizes)
             print("".join(f"{cell:>12}" for cell in cells), flush=True)
-        # Snapshots of a large heap are slow, so they get at most a fifth of the time.
-        await asyncio.sleep(max(1, 4 * (clock.monotonic() - began)))
+        # Snapshots of a large heap are slow, so they get at most a third of the time.
+        await asyncio.sleep(max(1, 2 * (clock.monotonic() - began)))
 
 
-# The rest connects the node to grpcio, and keeps nothing.
+# The rest connects the node to grpcio. A unary call is a stream of one message.
 
 REVISION = "mvcc: required revision"
 ERRORS = {
-    mvcc.CompactedError: (Code.OUT_OF_RANGE, f"{REVISION} has been compacted"),
-    mvcc.FutureRevisionError: (Code.OUT_OF_RANGE, f"{REVISION} is a future revision"),
-    lease.LeaseNotFoundError: (Code.NOT_FOUND, "requested lease not found"),
-    lease.LeaseExistsError: (Code.FAILED_PRECONDITION, "lease already exists"),
-    lease.LeaseTtlTooLargeError: (Code.OUT_OF_RANGE, "too large lease TTL"),
+    mvcc.CompactedError: ("OUT_OF_RANGE", f"{REVISION} has been compacted"),
+    mvcc.FutureRevisionError: ("OUT_OF_RANGE", f"{REVISION} is a future revision"),
+    lease.LeaseNotFoundError: ("NOT_FOUND", "requested lease not found"),
+    lease.LeaseExistsError: ("FAILED_PRECONDITION", "lease already exists"),
+    lease.LeaseTtlTooLargeError: ("OUT_OF_RANGE", "too large lease TTL"),
 }
 UNSUPPORTED = {"prev_kv", "ignore_value", "ignore_lease", "sort_order", "sort_target"}
 UNSUPPORTED |= {"filters", "fragment", "progress_notify", "progress_request"}
@@ -223,53 +218,54 @@ def fields(request: Any) -> dict[str, Any]:
     return values
 
 
-def watch_response(taken: watch.WatchResponse) -> pb.WatchResponse:
-    names = "watch_id", "created", "canceled", "cancel_reason", "compact_revision"
-    values = {name: getattr(taken, name) for name in names}
-    return pb.WatchResponse(events=map(Event.FromString, taken.events), **values)
-
-
-async def send(call: Any, response: Any, revision: int) -> None:
+def encode(response: Any, revision: int) -> Any:
     response.header.member_id = response.header.raft_term = 1
     response.header.revision = revision
-    await call.write(response.SerializeToString())
+    return response.SerializeToString()
+
+
+def encode_events(taken: watch.WatchResponse) -> Any:
+    response = pb.WatchResponse(events=map(Event.FromString, taken.events))
+    for name in "watch_id", "created", "canceled", "cancel_reason", "compact_revision":
+        setattr(response, name, getattr(taken, name))
+    return encode(response, taken.revision)
 
 
 class Service(grpc.GenericRpcHandler):  # type: ignore[type-arg]
-    """Serves every call as a stream: a unary call is a stream of one message."""
-
     def __init__(self, node: Node) -> None:
         self.node = node
 
     def service(self, details: Any) -> Any:
-        name = details.method.rpartition("/")[2].replace("Compact", "Compaction")
+        name = details.method.rpartition("/")[2]  # "/etcdserverpb.KV/Put" gives "Put"
         return grpc.stream_stream_rpc_method_handler(partial(self.serve, name))
 
     async def serve(self, name: str, messages: Any, call: Any) -> None:
         try:
-            if not (kind := getattr(pb, f"{name}Request", None)):
+            kind = "CompactionRequest" if name == "Compact" else f"{name}Request"
+            if not hasattr(pb, kind):
                 raise NotImplementedError(name)
-            requests = (kind.FromString(message) async for message in messages)
+            requests = (getattr(pb, kind).FromString(raw) async for raw in messages)
             if name == "Watch":
                 return await self.node.serve_watch(requests, call)
             async for request in requests:
-                if "key" not in fields(request) and hasattr(request, "key"):
+                fields(request)  # rejects unsupported options
+                if getattr(request, "key", None) == b"":
                     raise RequestError("key is not provided")
                 if request.ByteSize() > 1.5 * units.MIB:
                     raise RequestError("request is too large")
                 response = self.node.handle(request)
-                await send(call, response, self.node.store.current_revision)
+                await call.write(encode(response, self.node.store.current_revision))
         except NotImplementedError as error:
             text = f"the toy node does not support {error}; use `miniet serve`"
-            await call.abort(Code.UNIMPLEMENTED, text)
+            await call.abort(grpc.StatusCode.UNIMPLEMENTED, text)
         except DecodeError:
-            await call.abort(Code.INTERNAL, "grpc: error unmarshalling request")
+            await call.abort(grpc.StatusCode.INTERNAL, "error unmarshalling request")
         except RequestError as error:
-            code, text = ERRORS.get(type(error), (Code.INVALID_ARGUMENT, str(error)))
-            await call.abort(code, f"etcdserver: {text}")
+            code, text = ERRORS.get(type(error), ("INVALID_ARGUMENT", str(error)))
+            await call.abort(grpc.StatusCode[code], f"etcdserver: {text}")
 
 
-async def main(address: str, directory: str) -> None:
+async def main(address: str, directory: str, stop: asyncio.Event) -> None:
     try:  # grpcio would share a port that is in use, or bind only its IPv6 address
         host, port = address.split(":")
         with socket.create_server((host, int(port))) as probe:
@@ -284,17 +280,21 @@ async def main(address: str, directory: str) -> None:
     bound_port = server.add_insecure_port(f"{host}:{port}")
     await server.start()
     print(f"Serving on {host}:{bound_port}. Ctrl-C stops and deletes the data.")
-    tasks = asyncio.gather(node.run_timers(), report(node))
-    for signal in SIGINT, SIGTERM, SIGHUP:
-        asyncio.get_running_loop().add_signal_handler(signal, tasks.cancel)
-    with suppress(asyncio.CancelledError):
-        await tasks
-    await server.stop(None)
+    reporter = asyncio.create_task(report(node))
+    while not stop.is_set() and not reporter.done():
+        node.tick()
+        await asyncio.sleep(0.1)
+    await server.stop(grace=None)
+    canceled_calls = asyncio.all_tasks() - {asyncio.current_task(), reporter}
+    await asyncio.gather(*canceled_calls, return_exceptions=True)
 
 
 if __name__ == "__main__":
-    if compiled.is_compiled():  # tracemalloc needs miniet's Python sources
+    if compiled.is_compiled():  # restart with the sources, which tracemalloc needs
         os.environ[compiled.INTERPRETED_VARIABLE] = "1"
         os.execv(sys.executable, sys.orig_argv)
+    stop = asyncio.Event()
+    for number in SIGINT, SIGTERM, SIGHUP:
+        signal(number, lambda *_: stop.set())
     with TemporaryDirectory() as directory:
-        asyncio.run(main(" ".join(sys.argv[1:]) or "localhost:2379", directory))
+        asyncio.run(main(" ".join(sys.argv[1:]) or "localhost:2379", directory, stop))

@@ -90,7 +90,7 @@ def test_screen(name):
 
     assert (ROOT / lines[-1].removeprefix("Read: ")).is_file()
     if name == "backend":
-        assert "tracemalloc cannot see" in done.stdout
+        assert "tracemalloc cannot see" in " ".join(lines)
     else:
         size, file, number = re.search(r": (.*) at (\S+):(\d+)", lines[-3]).groups()
         source = (ROOT / file).read_text("utf-8").splitlines()[int(number) - 1]

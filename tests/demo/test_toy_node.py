@@ -6,6 +6,8 @@ import signal
 import socket
 import subprocess
 import sys
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 
 import pytest
 
@@ -29,9 +31,12 @@ def client(tmp_path_factory):
         yield api
 
 
-def changed_copy(directory, old, new):
-    assert SOURCE.count(old) == 1
-    (copy := directory / "my_node.py").write_text(SOURCE.replace(old, new))
+def changed_copy(directory, changes):
+    text = SOURCE
+    for old, new in changes.items():
+        assert text.count(old) == 1
+        text = text.replace(old, new)
+    (copy := directory / "my_node.py").write_text(text)
     return ToyNode(directory, [sys.executable, copy])
 
 
@@ -92,7 +97,7 @@ def test_each_column_follows_its_structure(tmp_path):
 @pytest.mark.extended
 def test_snapshot_truncates_the_log_to_the_catchup_entries(tmp_path):
     with (
-        changed_copy(tmp_path, "ENTRIES = 5_000", "ENTRIES = 10") as node,
+        changed_copy(tmp_path, {"ENTRIES = 5_000": "ENTRIES = 10"}) as node,
         EtcdClient(node.endpoint) as client,
     ):
         client.put_all((b"key", bytes(50 * KIB)) for _ in range(99))
@@ -103,14 +108,18 @@ def test_snapshot_truncates_the_log_to_the_catchup_entries(tmp_path):
 
 @pytest.mark.extended
 def test_hint_for_a_limit_in_bytes_works(tmp_path):
-    hint = re.search(r"min\(applied, .*\)", SOURCE)[0].replace("limit", "3_500_000")
-    rule = "self.log.snapshot().index - CATCHUP_ENTRIES"
+    hints = re.search(r"snapshot if (.*),\n.* be (.*)\.", SOURCE).groups()
+    condition, index = (hint.replace("limit", "3_500_000") for hint in hints)
+    changes = {
+        "applied - self.log.snapshot().index > SNAPSHOT_COUNT": condition,
+        "applied - CATCHUP_ENTRIES": index,
+    }
     with (
-        changed_copy(tmp_path, rule, hint) as node,
+        changed_copy(tmp_path, changes) as node,
         EtcdClient(node.endpoint) as client,
     ):
-        client.put_all((b"key", bytes(MIB)) for _ in range(110))
-        while (row := node.row())["backend"] < 110 * MIB:
+        client.put_all((b"key", bytes(MIB)) for _ in range(20))
+        while (row := node.row())["backend"] < 20 * MIB:
             pass
         assert row["raft log"] == 3 * MIB
 
@@ -186,4 +195,26 @@ def test_signal_leaves_no_file(name, tmp_path):
         with client.watch("key"):
             node.process.send_signal(signal.Signals[name])
             node.process.wait()
+    assert not list(tmp_path.iterdir())
+
+
+@pytest.mark.extended
+def test_repeated_signals_under_load_leave_no_file_or_traceback(tmp_path):
+    node = ToyNode(tmp_path)
+    with (
+        SlowClient(node.endpoint) as client,
+        client.watch("key"),
+        ThreadPoolExecutor() as pool,
+    ):
+        for _ in range(4):
+            pool.submit(
+                client.put_all, [(b"key", bytes(20 * KIB))] * 10_000, in_flight=1
+            )
+        while node.row()["watchers"] < 100 * KIB:
+            pass
+        while node.process.poll() is None:
+            node.process.terminate()
+            with suppress(subprocess.TimeoutExpired):
+                node.process.wait(0.001)
+    assert "Traceback" not in node.process.communicate()[0]
     assert not list(tmp_path.iterdir())
