@@ -110,7 +110,7 @@ class Node:
         request = InternalRaftRequest.FromString(entry.data)
         if request.HasField("put"):
             # The keyIndex gains a revision, and the backend the value; old ones stay.
-            # A lease keeps the key. The block's end queues an event for each watcher.
+            # The key is attached to its lease, and each of its watchers gets an event.
             with self.store.write() as txn:
                 txn.put(request.put.key, request.put.value, request.put.lease)
             return pb.PutResponse()
