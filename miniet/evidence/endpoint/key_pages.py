@@ -17,7 +17,7 @@ import random
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from itertools import groupby
+from itertools import groupby, islice
 from statistics import median_low
 from typing import Any
 
@@ -186,6 +186,13 @@ class KeyReader:
         Raises:
             ClientError: the server refused, or could not be reached for too long.
         """
+        runs = (run for page in self._pages() for run in self._runs(page))
+        while batch := list(islice(runs, self._samples_together)):
+            for run, sample in zip(batch, self._samples(batch), strict=True):
+                self._counter.add(run, sample)
+        return self._reading
+
+    def _pages(self) -> Iterator[Sequence[Any]]:
         walk, reading = self._walk, self._reading
         while not walk.is_done:
             limit = self._page_keys
@@ -193,14 +200,10 @@ class KeyReader:
             answer = self._keys(limit, range_end)
             if answer is None:
                 continue
-            reading.revision = reading.revision or answer.header.revision
             reading.key_count += len(answer.kvs)
-            runs = [*self._runs(answer.kvs)]
-            for run, sample in zip(runs, self._samples(runs), strict=True):
-                self._counter.add(run, sample)
             self._on_keys(reading.key_count)
             walk.advance([pair.key for pair in answer.kvs], range_end, answer.count)
-        return reading
+            yield answer.kvs
 
     def _keys(self, limit: int, range_end: bytes) -> Any:
         """Read a page of keys; None if the page must be requested again."""
@@ -233,6 +236,7 @@ class KeyReader:
                     raise
                 self._sleep(RETRY_S)
             else:
+                reading.revision = reading.revision or answer.header.revision
                 counted = getattr(answer, "count", 0)  # a txn counts almost no keys
                 self._rest(time.perf_counter() - started, counted)
                 return answer
@@ -257,22 +261,18 @@ class KeyReader:
                 yield kind[at : at + SAMPLE_KEYS]
 
     def _samples(self, runs: Sequence[Sequence[Any]]) -> Iterator[Any]:
-        """Read one key of each run with its value, several keys per request.
+        """Read one key of each run with its value, in one request.
 
         Few requests are better: for each, etcd 3.4 copies its buffers, 50 KB or more.
         """
-        for at in range(0, len(runs), self._samples_together):
-            chosen = [
-                self._random.choice(run)
-                for run in runs[at : at + self._samples_together]
-            ]
-            answer = self._ask_whole(chosen) or self._ask_whole(chosen)
-            answers = answer.responses if answer is not None else ()
-            found = [kv for each in answers for kv in each.response_range.kvs]
-            by_key = {pair.key: pair for pair in found}
-            for pair in chosen:
-                # A key may be gone after a compaction: then use another sample.
-                yield by_key.get(pair.key) or (found or [pair])[0]
+        chosen = [self._random.choice(run) for run in runs]
+        answer = self._ask_whole(chosen) or self._ask_whole(chosen)
+        answers = answer.responses if answer is not None else ()
+        found = [kv for each in answers for kv in each.response_range.kvs]
+        by_key = {pair.key: pair for pair in found}
+        for pair in chosen:
+            # A key may be gone after a compaction: then use another sample.
+            yield by_key.get(pair.key) or (found or [pair])[0]
 
     def _ask_whole(self, pairs: Sequence[Any]) -> Any:
         """Read keys with their values in one txn; None if it must be repeated."""

@@ -3,8 +3,8 @@
 For each answer etcd counts all keys of the requested range, even if it returns only a
 few. That takes 0.5 us per key, and no write can happen meanwhile. Most clients request
 pages that reach to the end of all keys, so etcd counts 300,000 keys 300 times.
-`KeyWalk` requests ranges that hold little more than a page: it halves the key space,
-bit by bit, until a part holds few keys. Then 300,000 keys are counted about 6 times.
+`KeyWalk` requests ranges that hold about 1,000 keys or a few pages: it halves the key
+space, bit by bit, until a part is that small. Then each key is counted 5 to 20 times.
 
     [--------------------------------)   300,000 keys; the answer has the first few
        [---)                             as wide as the range of the keys in the answer
@@ -18,6 +18,8 @@ from collections.abc import Sequence
 _SLACK = 4
 """If a range has at most this many pages of keys left, it is requested as a whole:
 counting these keys costs less than requests for many empty ranges."""
+_RANGE_KEYS = 1000
+"""The same for small pages: counting this many keys costs about one request."""
 
 
 class KeyWalk:
@@ -33,6 +35,8 @@ class KeyWalk:
         self.is_done = False
         self._bits = 0
         """Number of leading bits that all keys of the next range share."""
+        self._empty_count = 0
+        """Number of consecutive ranges without keys."""
         self._open: list[tuple[bytes, int]] = []
         """Ranges with keys that were not returned yet: (end, number of keys left), the
         innermost range last. An empty end means the end of all keys."""
@@ -45,7 +49,8 @@ class KeyWalk:
         if not self._open:
             return b"\x00"
         outer, left = self._open[-1]
-        end = outer if left <= _SLACK * limit else _block_end(self.key, self._bits)
+        is_small = left <= max(_RANGE_KEYS, _SLACK * limit)
+        end = outer if is_small else _block_end(self.key, self._bits)
         return (min(end, outer) if end and outer else end or outer) or b"\x00"
 
     def advance(self, keys: Sequence[bytes], range_end: bytes, count: int) -> None:
@@ -57,16 +62,23 @@ class KeyWalk:
             count: number of keys in the range, from the answer.
         """
         end = b"" if range_end == b"\x00" else range_end
+        self._empty_count = 0 if keys else self._empty_count + 1
+        outer = b""
         if self._open:
             outer, left = self._open.pop()
             self._open.append((outer, left - count))
         if count > len(keys):
             self._open.append((end, count - len(keys)))
             self.key = keys[-1] + b"\x00"
-            self._bits = max(self._bits + 1, _common_bits(keys[0], keys[-1]))
+            if count - len(keys) > _RANGE_KEYS:
+                self._bits = max(self._bits + 1, _common_bits(keys[0], keys[-1]))
         else:
+            # Widen faster in a long gap, but slowly near the enclosing range's width:
+            # overshooting there would count all its keys again.
+            step_max = (self._bits - _common_bits(self.key, outer)) // 8
+            step = max(1, min(self._empty_count, step_max))
             self._leave(end)
-            self._bits = max(0, self._bits - 1)
+            self._bits = max(0, self._bits - step)
         while self._open and self._open[-1][1] <= 0 and not self.is_done:
             self._leave(self._open.pop()[0])
 

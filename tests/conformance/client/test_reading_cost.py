@@ -14,8 +14,11 @@ from miniet.cli.group import main
 from miniet.client import EtcdClient
 from miniet.evidence import collect
 from miniet.evidence.endpoint import key_pages
+from miniet.memory.prefixes import PrefixTally
+from miniet.releases import release_of
 from miniet.units import MIB
 from tests.support.binaries import find_binary
+from tests.support.key_shapes import generate_keys
 from tests.support.real_etcd import RealEtcd
 
 pytestmark = pytest.mark.etcd
@@ -118,6 +121,30 @@ def test_keys_command_stays_within_the_worst_case_that_it_states(tmp_path, monke
     assert "holds 48.0 MiB for one request" in result.stderr
     assert "snapshot save" in result.stderr
     assert 16 * MIB < max(added) <= 48 * MIB
+
+
+def test_scan_fills_its_requests_without_loading_more_values(tmp_path, monkeypatch):
+    keys = generate_keys("kubernetes", 6000, seed=0)
+    samples, send = [], EtcdClient.txn
+
+    def counted(client, request):
+        samples.append(len(request.success))
+        return send(client, request)
+
+    with filled(tmp_path, "3.6", "few") as etcd, EtcdClient(etcd.client_url) as client:
+        for at in range(0, len(keys), 100):
+            client.put_together((key, b"") for key in keys[at : at + 100])
+        monkeypatch.setattr(EtcdClient, "txn", counted)
+        reading = key_pages.KeyReader(
+            client,
+            PrefixTally(),
+            release=release_of("3.6"),
+            compact_revision=0,
+            sleep=lambda seconds: None,
+        ).read()
+    assert reading.key_count == len(keys) + 100
+    assert reading.request_count < len(keys) / 12
+    assert min(samples[:-1]) == max(samples) == 16  # twice 1.5 MiB each: 48 MiB
 
 
 def test_keys_command_reads_a_small_backend_in_large_pages(tmp_path, monkeypatch):

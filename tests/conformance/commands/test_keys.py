@@ -12,9 +12,10 @@ import grpc
 import pytest
 from click.testing import CliRunner
 
+from miniet import Server
 from miniet.cli.group import main
 from miniet.client import EtcdClient
-from miniet.evidence.endpoint import key_pages
+from miniet.evidence.endpoint import key_pages, key_walk
 from miniet.evidence.endpoint.key_pages import KeyReader, KeyReading
 from miniet.memory.prefixes import PrefixTally
 from miniet.releases import release_of
@@ -203,6 +204,18 @@ def test_reading_survives_compactions(own_server: Target) -> None:
             assert node.counts.value_bytes == node.counts.key_count * size
 
 
+def test_revision_is_known_after_a_compaction_before_the_last_sample() -> None:
+    with Server() as server, EtcdClient(server.endpoint) as client:
+        first = client.put(b"key", b"1")
+
+        def compact(rest: int) -> None:
+            if rest == 1:
+                client.compact(client.put(b"key", b"2"))
+
+        _, reading = _read(client, compact)
+    assert (reading.revision, reading.compacted_count) == (first + 1, 1)
+
+
 def test_damaged_backend_is_counted_as_far_as_it_can_be_read(tmp_path: Path) -> None:
     snapshot = tmp_path / "backup.db"
     with (
@@ -243,6 +256,7 @@ def test_server_rests_after_it_had_to_count_many_keys(
     server: Target, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(key_pages, "COUNTED_KEYS", 400)
+    monkeypatch.setattr(key_walk, "_RANGE_KEYS", 40)  # scaled by the same factor
     monkeypatch.setattr(key_pages, "REST", 1_000_000)
     rests: list[float] = []
     with EtcdClient(server.endpoint) as client:

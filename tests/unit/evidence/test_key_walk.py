@@ -3,12 +3,16 @@
 from bisect import bisect_left
 from collections.abc import Sequence
 from itertools import pairwise
+from unittest.mock import patch
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from miniet.evidence.endpoint import key_walk
+from miniet.evidence.endpoint.key_pages import COUNTED_KEYS, PAGE_KEYS_MIN
 from miniet.evidence.endpoint.key_walk import KeyWalk
+from tests.support.key_shapes import SHAPES, generate_keys
 
 _KUBERNETES = [
     b"/registry/%s/ns-%02d/%s-%05d" % (resource, space, resource[:3], name)
@@ -25,12 +29,14 @@ class Answers:
         self.keys = sorted(keys)
         self.asked = 0
         self.counted = 0
+        self.slow_count = 0
 
     def range(self, key: bytes, end: bytes, limit: int) -> tuple[list[bytes], int]:
         start = bisect_left(self.keys, key)
         stop = len(self.keys) if end == b"\x00" else bisect_left(self.keys, end)
         self.asked += 1
         self.counted += stop - start
+        self.slow_count += stop - start > COUNTED_KEYS
         return self.keys[start : min(stop, start + limit)], stop - start
 
 
@@ -48,7 +54,20 @@ def _read(answers: Answers, limit: int) -> list[bytes]:
 
 @given(st.sets(st.binary(min_size=1, max_size=6)), st.integers(1, 20))
 def test_walk_finds_every_key_once(keys: set[bytes], limit: int) -> None:
-    assert _read(Answers([*keys]), limit) == sorted(keys)
+    with patch.object(key_walk, "_RANGE_KEYS", 1):  # or no range would be divided
+        assert _read(Answers([*keys]), limit) == sorted(keys)
+
+
+@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("shape", SHAPES)
+def test_small_pages_need_few_requests_and_narrow_ranges(shape: str, seed: int) -> None:
+    keys = generate_keys(shape, 20_000, seed)
+    answers = Answers(keys)
+    assert _read(answers, PAGE_KEYS_MIN) == keys
+    assert answers.asked < 2.5 * len(keys) / PAGE_KEYS_MIN
+    # Pages to the end of all keys would count each 320 times.
+    assert answers.counted < 25 * len(keys)
+    assert answers.slow_count <= 10
 
 
 @pytest.mark.parametrize(
