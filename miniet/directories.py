@@ -42,6 +42,15 @@ def make_directory(directory: Path, *, sync: bool) -> None:
             sync_directory(path.parent)
 
 
+def remove_directory(directory: str | Path) -> None:
+    """Delete a directory completely, even if a signal's handler raises meanwhile."""
+    try:
+        shutil.rmtree(directory, ignore_errors=True)
+    except BaseException:
+        remove_directory(directory)
+        raise
+
+
 class TemporaryDirectory:
     """A directory that is removed by `cleanup`, or when this process ends.
 
@@ -53,14 +62,18 @@ class TemporaryDirectory:
 
     Args:
         size_bytes: use `/dev/shm` if this much fits there; Docker's has only 64 MB.
+        parent: create it there instead.
 
     name: the path.
     """
 
-    def __init__(self, size_bytes: int | None = None) -> None:
-        for place in filter(None, (gettempdir(), memory_directory(0))):
+    def __init__(
+        self, size_bytes: int | None = None, parent: str | None = None
+    ) -> None:
+        for place in filter(None, (gettempdir(), memory_directory(0), parent)):
             _remove_abandoned(place)
-        parent = None if size_bytes is None else memory_directory(size_bytes)
+        if parent is None and size_bytes is not None:
+            parent = memory_directory(size_bytes)
         self.name = mkdtemp(prefix=_PREFIX, dir=parent)
         lock = _claim(Path(self.name))
         self.cleanup = finalize(self, _remove, self.name, lock, os.getpid())
@@ -96,7 +109,7 @@ def _claim(directory: Path) -> int | None:
 
 def _remove(path: str, lock: int | None, owner_pid: int) -> None:
     if os.getpid() == owner_pid:
-        shutil.rmtree(path, ignore_errors=True)
+        remove_directory(path)
         if lock is not None:
             os.close(lock)
 

@@ -7,10 +7,10 @@ from contextlib import ExitStack, contextmanager
 from dataclasses import asdict
 from functools import cached_property
 from pathlib import Path
-from tempfile import TemporaryDirectory
 from typing import TYPE_CHECKING, Any
 
 from miniet.cluster import status
+from miniet.directories import TemporaryDirectory
 from miniet.embedded.gate_faults import GateFaults
 from miniet.embedded.hosting.link import Link
 from miniet.embedded.hosting.process import Process
@@ -122,7 +122,7 @@ class _Api:
         return revision
 
     def save(self, path: Path) -> None:
-        with TemporaryDirectory(dir=path.parent) as directory:
+        with TemporaryDirectory(parent=str(path.parent)) as directory:
             partial = Path(directory, "snapshot")
             with partial.open("wb") as file:
                 os.fchmod(file.fileno(), 0o600)

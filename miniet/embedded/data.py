@@ -5,7 +5,6 @@ import os
 import shutil
 from collections.abc import Iterable, Mapping
 from pathlib import Path
-from tempfile import TemporaryDirectory
 from types import MappingProxyType
 from typing import Any, AnyStr
 
@@ -13,6 +12,7 @@ from google.protobuf.message import Message
 
 from miniet import schema
 from miniet.backend import import_bolt_file, is_bolt_file, open_tree_file
+from miniet.directories import TemporaryDirectory
 from miniet.embedded.arguments import decode_pairs, encode_pairs
 from miniet.errors import DataError, RequestError
 from miniet.keys import prefix_range, to_bytes
@@ -107,7 +107,7 @@ class RootClient:
         method = "/etcdserverpb.Maintenance/Snapshot"
         parts = self._local.stream(_RootCall(), method, rpc_pb2.SnapshotRequest())
         try:
-            with TemporaryDirectory(dir=path.parent) as directory:
+            with TemporaryDirectory(parent=str(path.parent)) as directory:
                 partial = Path(directory, "snapshot")
                 with await asyncio.to_thread(partial.open, "wb") as file:
                     os.fchmod(file.fileno(), 0o600)

@@ -6,9 +6,9 @@ from collections import deque
 from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
 from pathlib import Path
-from tempfile import TemporaryDirectory
 from typing import Any
 
+from miniet.directories import TemporaryDirectory
 from miniet.embedded.server import Server
 from miniet.errors import MinietError
 from miniet.explore import actions
@@ -274,7 +274,7 @@ def exploring(*, owns_process: bool = False) -> Iterator[Explorer]:
     _import_untraced()
     if owns_process:
         gc.freeze()  # the collection before each measurement can skip the modules
-    with TemporaryDirectory(prefix="miniet-explore-") as directory:
+    with TemporaryDirectory() as directory:
         sandbox = Sandbox(Path(directory, "data"))
         sandbox.start()
         with closing(Explorer(sandbox)) as explorer:

@@ -1,7 +1,6 @@
 """`Lab` and `run_scenario`: run a scenario's variants one after the other."""
 
 import math
-import tempfile
 import time
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import ExitStack
@@ -11,6 +10,7 @@ from typing import Protocol
 
 from miniet.clock import Clock, SystemClock
 from miniet.deprecated import moved_attribute, renamed_arguments
+from miniet.directories import TemporaryDirectory
 from miniet.lab import machine
 from miniet.lab.errors import LabError
 from miniet.lab.figures import etcd_of
@@ -147,7 +147,7 @@ class Lab:
         prefix = "" if self.is_own_server else f"{PREFIX}{time.time_ns():x}/"
         context = SubjectContext(options.clock, options.progress, prefix.encode())
         enter = self.running.enter_context
-        directory = enter(tempfile.TemporaryDirectory(prefix="miniet-lab-"))
+        directory = enter(TemporaryDirectory())
         target = options.target
         servers = enter(target.start(setup, options.emulate, Path(directory)))
         return enter(Subject(setup, servers, context))

@@ -2,12 +2,12 @@
 
 import json
 import os
-import shutil
 from collections.abc import Iterator
 from pathlib import Path
 from tempfile import mkdtemp
 from typing import IO, Self
 
+from miniet.directories import remove_directory
 from miniet.system import lock_file, sync_file, wait_for_lock
 
 _PREFIX = "miniet-observe-"
@@ -49,12 +49,12 @@ class Entry:
 
     def close(self) -> None:
         """Delete the data, and leave the file to the next observer."""
-        shutil.rmtree(self.data_dir, ignore_errors=True)
+        remove_directory(self.data_dir)
         self._file.close()
 
     def remove(self) -> None:
         """Delete the file and the data: the member is no longer in the cluster."""
-        shutil.rmtree(self.directory, ignore_errors=True)
+        remove_directory(self.directory)
         self._file.close()
 
 

@@ -48,12 +48,12 @@ MAY_IMPORT: dict[str, set[str]] = {
     "explore": LEAVES
     | {"client", "cluster", "embedded", "inspection", "memory", "pb", "predict"}
     | {"engine.compactor", "report", "server.errors", "server.rpc.statistics"}
-    | {"view.local"},
+    | {"directories", "view.local"},
     "testing": LEAVES | {"client", "cluster", "directories", "embedded", "pb"},
     "view": LEAVES | {"doctor", "evidence", "inspection", "report"},
     "client": LEAVES | {"inspection.model", "pb"},
     "evidence": LEAVES
-    | {"backend", "client", "datadir", "memory", "pb", "predict", "wal"},
+    | {"backend", "client", "datadir", "directories", "memory", "pb", "predict", "wal"},
     "datadir": LEAVES | {"backend", "engine", "memory", "mvcc", "raft", "wal"},
     # Its users catch the errors of a start, wherever the member runs.
     "cluster": LEAVES
@@ -70,10 +70,11 @@ MAY_IMPORT: dict[str, set[str]] = {
     },
     "lab": LEAVES
     | {"client", "cluster", "evidence", "inspection", "memory", "predict", "report"}
-    | {"server.errors"},
+    | {"directories", "server.errors"},
     # A client that asks to be added, and then a server.
     "observer": LEAVES
-    | {"client", "cluster.ports", "embedded", "evidence", "memory", "pb", "server"},
+    | {"client", "cluster.ports", "embedded", "evidence", "memory", "pb", "server"}
+    | {"directories"},
     "embedded": LEAVES
     | COMPONENTS
     | {

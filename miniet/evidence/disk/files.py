@@ -13,7 +13,6 @@ import re
 import shutil
 import sys
 import tarfile
-import tempfile
 import zipfile
 import zlib
 from collections.abc import Callable, Iterator
@@ -23,6 +22,7 @@ from itertools import islice
 from pathlib import Path
 from typing import IO
 
+from miniet.directories import TemporaryDirectory
 from miniet.errors import DataError
 from miniet.evidence.disk.packed_data import PackedData
 from miniet.evidence.disk.places import Place
@@ -467,7 +467,7 @@ def _on_disk(file: IO[bytes], path: Path | None) -> Iterator[Path]:
     if path is not None:
         yield path
         return
-    with tempfile.TemporaryDirectory(prefix="miniet-") as folder:
+    with TemporaryDirectory() as folder:
         copy = Path(folder, "unpacked")
         with copy.open("wb") as target:
             shutil.copyfileobj(file, target, _BUFFER_BYTES)

@@ -4,8 +4,8 @@ import re
 import shutil
 from collections.abc import Iterator
 from pathlib import Path
-from tempfile import TemporaryDirectory
 
+from miniet.directories import TemporaryDirectory
 from miniet.evidence.disk.streams import Stream
 
 _MEMBER_FILE = re.compile(r"(.*)/member/((?:snap|wal)/[^/]+)", re.DOTALL)
@@ -20,7 +20,7 @@ class PackedData:
     """Collects each member's files, which an archive may list in any order."""
 
     def __init__(self) -> None:
-        self._copies: dict[str, TemporaryDirectory[str]] = {}
+        self._copies: dict[str, TemporaryDirectory] = {}
         self._incomplete: set[str] = set()
 
     def take(self, name: str, file: Stream) -> bool:
@@ -31,7 +31,7 @@ class PackedData:
         if not _NEEDED.fullmatch(inside):
             return inside.endswith(".tmp")  # the WAL's next segment, still empty
         if directory not in self._copies:
-            self._copies[directory] = TemporaryDirectory(prefix="miniet-")
+            self._copies[directory] = TemporaryDirectory()
         copy = Path(self._copies[directory].name, "member", inside)
         try:
             copy.parent.mkdir(parents=True, exist_ok=True)
