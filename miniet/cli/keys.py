@@ -1,7 +1,6 @@
 """`miniet keys`: show which keys use an etcd's space and memory."""
 
 import json
-import tempfile
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -15,8 +14,10 @@ from miniet.cli.reading import (
     target_argument,
     wal_dir_option,
 )
+from miniet.cli.signals import exit_on_signals
 from miniet.cli.target import choose_endpoint, is_path, progress, read_files
 from miniet.client import Credentials, EtcdClient
+from miniet.directories import TemporaryDirectory
 from miniet.errors import MinietError
 from miniet.evidence.endpoint.capture import own_capture
 from miniet.evidence.endpoint.etcd_reader import capture_etcd
@@ -161,7 +162,9 @@ def _fetch(endpoint: str, credentials: Credentials, tally: PrefixTally) -> _Answ
     """Fetch a server's whole backend and count its keys."""
     with (
         EtcdClient(endpoint, credentials=credentials) as client,
-        tempfile.NamedTemporaryFile(suffix=".db") as file,
+        exit_on_signals(),
+        TemporaryDirectory() as directory,
+        open(f"{directory}/snapshot.db", "wb") as file,
     ):
         total = client.status().dbSize
         _say(

@@ -12,7 +12,7 @@ import click
 
 from miniet import commands
 from miniet.cli.reading import Forecast, credentials_options, give_up
-from miniet.cli.signals import exit_on_signals, without_ctrl_c
+from miniet.cli.signals import exit_on_signals, recording_signals
 from miniet.cli.target import choose_endpoint, is_path, targets
 from miniet.cli.types import Duration
 from miniet.client import ClientError, Credentials, EtcdClient
@@ -232,7 +232,7 @@ def _joined(
         observer.join(plan, force=force, on_added=report)
         yield
     finally:
-        with without_ctrl_c():
+        with recording_signals():
             try:
                 if observer.leave():
                     click.echo("The observer has left the cluster.", err=True)

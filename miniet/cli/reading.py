@@ -11,6 +11,7 @@ from typing import Any, NoReturn
 import click
 
 from miniet.cli.bounds import hide_bounds
+from miniet.cli.signals import exit_on_signals
 from miniet.cli.target import choose_endpoint, is_path, print_notes, progress, targets
 from miniet.client import NO_CREDENTIALS, ClientError, Credentials
 from miniet.doctor.facts import Facts
@@ -172,7 +173,8 @@ class Reader:
     def _capture(self, label: str) -> Capture:
         # A progress bar must not disturb the live view of later readings.
         is_first, self._has_printed_notes = not self._has_printed_notes, True
-        with progress("Reading") if is_first else nullcontext(no_progress) as advance:
+        bar = progress("Reading") if is_first else nullcontext(no_progress)
+        with exit_on_signals(), bar as advance:
             evidence = collect(
                 *self._sources,
                 credentials=self._credentials,
@@ -199,7 +201,7 @@ def read_member(
     """
     if isinstance(source, str):
         source = choose_endpoint(source, credentials)
-    with progress("Reading") as advance:
+    with exit_on_signals(), progress("Reading") as advance:
         evidence = collect(
             source,
             credentials=credentials,
@@ -216,7 +218,7 @@ def read_members(
 ) -> list[Evidence]:
     """Run `collect_members` with a progress bar; on an error, exit with status 2."""
     try:
-        with progress("Reading") as advance:
+        with exit_on_signals(), progress("Reading") as advance:
             return collect_members(
                 *sources, cluster=cluster, on_progress=advance, **options
             )

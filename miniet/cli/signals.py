@@ -72,19 +72,11 @@ def _set_handler(
     names: Iterable[str], handler: Callable[[int, FrameType | None], None]
 ) -> dict[int, Any]:
     """Return the earlier handlers. Ignored signals stay ignored, as under `nohup`."""
+    if threading.current_thread() is not threading.main_thread():
+        return {}
     numbers = [getattr(signal, name) for name in names if hasattr(signal, name)]
     return {
         number: signal.signal(number, handler)
         for number in numbers
         if signal.getsignal(number) is not signal.SIG_IGN
     }
-
-
-@contextmanager
-def without_ctrl_c() -> Iterator[None]:
-    """Ignore Ctrl-C, so that a second one does not interrupt the cleaning up."""
-    before = signal.signal(signal.SIGINT, signal.SIG_IGN)
-    try:
-        yield
-    finally:
-        signal.signal(signal.SIGINT, before)

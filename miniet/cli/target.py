@@ -13,6 +13,7 @@ import click
 from rich.console import Console
 from rich.progress import Progress
 
+from miniet.cli.signals import exit_on_signals
 from miniet.client import ClientError, Credentials, EtcdClient
 from miniet.client.endpoint import split_endpoints, without_userinfo
 from miniet.evidence import EvidenceError, collect
@@ -125,7 +126,7 @@ def read_files(
     Raises:
         EvidenceError, DataError: as `collect`; or there are no keys for `tally`.
     """
-    with progress("Reading") as advance:
+    with exit_on_signals(), progress("Reading") as advance:
         evidence = collect(
             path if path == "-" else Path(path),
             keys=False,

@@ -104,6 +104,8 @@ async def _serve(server: "Node", listening: Sequence[Listening]) -> int:
     loop = asyncio.get_running_loop()
     for number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(number, stop.set)
+    if not server.data_dir and signal.getsignal(signal.SIGHUP) is signal.SIG_DFL:
+        loop.add_signal_handler(signal.SIGHUP, stop.set)  # deletes the temporary data
     stopping = loop.create_task(stop.wait())
     trimming = loop.create_task(keep_freed_memory())
     starting = loop.create_task(server.start(listening))

@@ -200,6 +200,19 @@ def test_other_fatal_signals_remove_the_learner_and_the_copy(etcd, name):
 
 
 @pytest.mark.etcd
+def test_signal_does_not_interrupt_leaving(etcd, monkeypatch):
+    leave = Observer.leave
+
+    def signalled(observer):
+        signal.raise_signal(signal.SIGTERM)
+        return leave(observer)
+
+    monkeypatch.setattr(Observer, "leave", signalled)
+    assert observe(etcd, "--yes").exit_code == 0
+    assert len(etcd.members()) == 1
+
+
+@pytest.mark.etcd
 def test_the_next_start_removes_what_a_killed_observer_left(etcd: EtcdClient) -> None:
     with observing(etcd) as process:
         process.kill()
