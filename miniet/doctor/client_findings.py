@@ -1,18 +1,20 @@
 """Rules about memory that clients cause: watches, calls, leases and tokens."""
 
 from miniet.commands import command
-from miniet.doctor.case import Case
+from miniet.doctor.case import Case, NotKnownError
 from miniet.doctor.claims import TOKEN_TTL_S
 from miniet.doctor.finding import Confidence, Finding, Step, by_hand, run, run_at_server
 from miniet.doctor.parts import Part
 from miniet.doctor.remedies import change_settings
 from miniet.doctor.thresholds import FLOOR_BYTES, NAMES_SHOWN
-from miniet.doctor.usage import Usage, usage_of
+from miniet.doctor.usage import Usage, is_large, usage_of
 from miniet.memory.go_numbers import go_integer
 from miniet.units import counted, number, rough_size
 
 _ALIKE_SHARE = 0.8
 """Counts that belong together still differ by the well-behaved clients."""
+_LEASE_RESIDENT_BYTES = 1600
+"""A lease with one key, and as much garbage."""
 _WAITS = (
     "These calls wait for a lock or an election, and etcd opens a watch for each. Find "
     "the holder, which has the key with the lowest create revision under that name, "
@@ -146,14 +148,20 @@ def connections(case: Case) -> Finding | None:
 def leases(case: Case) -> Finding | None:
     """Find leaked leases, which stay in memory until they expire."""
     usage, counts = usage_of(case, Part.LEASES), case.facts.counts
+    is_listed = case.facts.is_exact("lease_count")
+    uncounted = 0 if is_listed else case.facts.earlier_leases_max
     if usage is None:
         case.require("lease_count")
+        most = _LEASE_RESIDENT_BYTES * (counts.lease_count + uncounted)
+        if uncounted and is_large(case, most):
+            raise NotKnownError("lease_count")
         return None
     count, idle = counts.lease_count, 0
-    has_bound = case.facts.is_exact("lease_count") and case.knows("key_count")
+    has_bound = is_listed and case.knows("key_count")
     if case.knows("keyed_lease_count") or has_bound:
         idle = count - counts.keyed_lease_count
     least = "" if case.knows("keyed_lease_count") else "At least "
+    held = "at least " * bool(uncounted) + counted(count, "lease")
     is_idle = idle > count / 2
     inspect = case.ctl("lease", "timetolive", "{}", "--keys").stages[0]
     sample = (
@@ -165,7 +173,7 @@ def leases(case: Case) -> Finding | None:
         "leases-without-keys" if is_idle else "leases",
         f"Leases{' without keys' if is_idle else ''} take {usage.amount}",
         evidence=(
-            f"The member holds {counted(count, 'lease')}." if count else "",
+            f"The member holds {held}." if count else "",
             f"{least}{number(idle)} of them have no key." if idle else "",
         ),
         steps=[

@@ -52,10 +52,12 @@ def history(case: Case) -> Finding | None:
     growing = _mapped(case, held) if is_growing else 0
     is_small = not _is_waste(held, in_use) and not is_large(case, index + growing)
     if is_small or (_has_small_writes(case) and not is_large(case, index)):
+        # An estimate from counts can be just below the threshold, and the truth above.
+        is_close = in_use >= WASTE_BYTES_MIN and held >= WASTE_SHARE * in_use
         held = _hidden_history_bytes(case)
-        if not held:
+        if not held and (facts.has_key_sizes or not is_close):
             return None
-        if _is_only_restarted(case):
+        if not held or _is_only_restarted(case):
             raise NotKnownError("the sizes of the keys")
         confidence, basis = Confidence.POSSIBLE, "backend pages"
         steps = [
@@ -197,7 +199,10 @@ def deleted_keys(case: Case) -> Finding | None:
     """Find an index that is much larger than its keys and revisions need."""
     facts = case.facts
     if not facts.profiled:
-        return None  # such memory is then reported as unexplained
+        unclaimed = facts.live_heap_bytes - case.ledger.live_bytes
+        if is_large(case, facts.cost_factor * unclaimed):
+            raise NotKnownError("a heap profile")
+        return None
     case.require("key_count", "index_revision_count")
     held = case.ledger.size(Part.INDEX)
     needed = _live_index_bytes(case) + _REVISION_BYTES * facts.old_revision_count

@@ -48,7 +48,7 @@ METRICS = (
         "go_memstats",
         "heap_alloc_bytes heap_inuse_bytes heap_idle_bytes heap_released_bytes "
         "stack_inuse_bytes next_gc_bytes last_gc_time_seconds alloc_bytes_total "
-        "gc_sys_bytes mspan_sys_bytes buck_hash_sys_bytes other_sys_bytes",
+        "gc_sys_bytes mspan_sys_bytes buck_hash_sys_bytes other_sys_bytes heap_objects",
     ),
     *_family(
         "etcd_server",

@@ -6,6 +6,7 @@ assumed to be the log's here; only the ledger weighs that against the other cand
 """
 
 from functools import cached_property
+from math import inf
 
 from miniet.evidence.metrics import MetricSample
 from miniet.memory.counts import Counts
@@ -22,6 +23,13 @@ _PAGE_BYTES = 8192
 """The most that Go rounds an allocation up by."""
 _V2_OWN_WRITES = 200
 """etcd itself writes a few v2 keys for each member and restart."""
+_OBJECTS_PER_ITEM = 3
+"""A lease, and a key in the keyIndex, each take at least this many heap objects."""
+
+
+def heap_items_max(sample: MetricSample) -> float:
+    """Return the most leases, or keys in the keyIndex, that Go's heap can contain."""
+    return (sample.get("go_memstats_heap_objects") or inf) / _OBJECTS_PER_ITEM
 
 
 class Traffic:
@@ -79,6 +87,14 @@ class Traffic:
     def lease_grants(self) -> int:
         """Leases granted."""
         return self.total("etcd_debugging_lease_granted_total")
+
+    @property
+    def earlier_leases_max(self) -> int:
+        """The most leases that the startup can have loaded; no metric counts them."""
+        counts = self.counts
+        # Each grant is a raft entry that creates no revision.
+        entries = counts.raft_last_index - counts.current_revision - self.lease_grants
+        return max(0, int(min(entries, heap_items_max(self.sample))))
 
     @cached_property
     def login_count(self) -> int:

@@ -25,6 +25,7 @@ from miniet.evidence.traffic import (
     PUT_TOTAL,
     Traffic,
     estimate_payload,
+    heap_items_max,
 )
 from miniet.memory.components import GoComponent
 from miniet.memory.counts import Counts
@@ -35,8 +36,8 @@ ASSUMED_KEY_BYTES = 48
 """Such as /registry/pods/NAMESPACE/NAME."""
 _LISTED_MAX = 50_000
 """The leases, or keys of leases, that etcd lists in about 30 ms."""
-_OBJECTS_PER_ITEM = 3
-"""A lease, and a key in the keyIndex, each take at least this many heap objects."""
+_OWN_ENTRIES = 100
+"""Elections, membership changes and alarm lists also write a few raft entries."""
 _MVCC = "etcd_debugging_mvcc_"
 _EMPTY_FILES = 17
 """Files that an etcd without clients has open."""
@@ -180,14 +181,9 @@ def _add_index(seen: SeenCounts, server: EtcdView, *, samples: bool) -> None:
         seen.add({"index_key_bytes": ASSUMED_KEY_BYTES * keys}, basis)
 
 
-def heap_items_max(server: EtcdView) -> float:
-    """Return the most leases, or keys in the keyIndex, that Go's heap can contain."""
-    return (server.metrics.get("go_memstats_heap_objects") or inf) / _OBJECTS_PER_ITEM
-
-
 def _lease_ids(server: EtcdServer, is_bounded: bool) -> Sequence[int] | None:
     """List the leases, which etcd cannot paginate; None if that is not possible."""
-    most = min(server.applied_index, heap_items_max(server))
+    most = min(server.applied_index, heap_items_max(server.metrics.sample))
     if most <= _LISTED_MAX or not is_bounded:
         with suppress(ClientError):  # this user may not list leases
             return server.client.leases()
@@ -210,6 +206,9 @@ def _add_leases(
         revoked = server.metrics.get("etcd_debugging_lease_revoked_total")
         if granted is not None and revoked is not None:
             left = max(granted - revoked, 0)
+            traffic = Traffic(server.metrics.sample, seen.counts, server.release)
+            if not left and traffic.earlier_leases_max > _OWN_ENTRIES:
+                return
             seen.add(
                 {"lease_count": left, "lease_heap_element_count": left},
                 "the numbers of leases granted and revoked since startup",

@@ -5,11 +5,11 @@ keys-only range. So this scan requests the values, which shows what each page ha
 and sizes the next page so that its worst case fits the rest of the budget.
 """
 
-from miniet.evidence.endpoint.etcd_counts import heap_items_max
 from miniet.evidence.endpoint.etcd_server import EtcdServer
 from miniet.evidence.endpoint.key_pages import KeyCounter, pair_bytes_max
 from miniet.evidence.key_sizes import KeyTally
 from miniet.evidence.model import KeyFacts
+from miniet.evidence.traffic import heap_items_max
 from miniet.memory.capture import Capture
 from miniet.units import MIB
 
@@ -58,7 +58,7 @@ def scan_keys(server: EtcdServer, capture: Capture) -> KeyFacts | None:
 
 def _requests_max(server: EtcdServer, capture: Capture) -> int:
     counts = capture.counts
-    entries = heap_items_max(server)
+    entries = heap_items_max(server.metrics.sample)
     if "index_key_count" not in capture.estimated:
         entries = counts.index_key_count
     elif counts.put_total >= counts.current_revision - 1:  # all puts were counted
