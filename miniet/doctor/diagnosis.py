@@ -18,7 +18,7 @@ from miniet.doctor import storage_findings as storage
 from miniet.doctor.case import Case, NotKnownError
 from miniet.doctor.finding import Confidence, Finding, How, Severity
 from miniet.doctor.ledger import Ledger
-from miniet.doctor.limit import ReducedLimit, advise, unscanned_note, withheld_note
+from miniet.doctor.limit import ReducedLimit, advise, withheld_note
 from miniet.doctor.operation_findings import operation_finding
 from miniet.doctor.operations import OPERATIONS
 from miniet.doctor.period import Period
@@ -197,10 +197,11 @@ def diagnose(
         background += key_notes
     notes = [*_context(case, findings), *background, *key_notes]
     notes = [*dict.fromkeys(notes), *period.notes(), *evidence.notes]
-    uncovered = growth_note(case, findings), unscanned_note(case, advice.observed)
-    notes = [*filter(None, uncovered), *notes]
+    notes = list(filter(None, [growth_note(case, findings), *notes]))
     if reason := advice.withheld:
-        notes.insert(0, withheld_note(reason))
+        notes.insert(0, withheld_note(reason, findings))
+    if (limit := case.ledger.limit_bytes) and advice.leaves_open(limit):
+        not_judged.append(("the memory limit", "the memory that the member needs"))
     return Diagnosis(
         findings=findings,
         not_judged=not_judged,

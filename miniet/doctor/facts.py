@@ -34,6 +34,7 @@ from miniet.predict.calibration import (
     SEGMENT_BYTES,
 )
 from miniet.predict.go_model import parse_go_limit, parse_gogc
+from miniet.predict.limit import CACHE_BYTES, DEFRAGMENTED_COPIES
 from miniet.predict.planned_member import pair_bytes
 from miniet.predict.raft_log import CATCH_UP, LogLength, Replication
 from miniet.releases import CATCHUP_ENTRIES, MAX_REQUEST_BYTES, release_of
@@ -479,14 +480,35 @@ class Facts(Traffic):
     @property
     def batch_bytes_max(self) -> int:
         """The same if the largest values are adjacent, as after a bulk load."""
+        likely, most = self.batch_range
+        return max(likely if self.needs_value_sizes else most, self.live_batch_bytes())
+
+    @cached_property
+    def batch_range(self) -> tuple[int, int]:
+        """The largest batch if unscanned pages are typical, and if it has them all."""
+        keys, in_use = self.evidence.keys, self.counts.backend_in_use_bytes
         largest = self._largest_pages_bytes(BATCH_OPERATIONS, with_history=True)
-        largest = min(largest, self.counts.backend_in_use_bytes)
-        return max(self.batch_bytes, self.live_batch_bytes(), largest)
+        likely = max(self.batch_bytes, min(largest, in_use))
+        if keys and keys.is_complete and keys.is_exact:
+            return likely, likely
+        others = self._largest_pages_bytes(inf, with_history=True) - largest
+        others = max(others, _RECORD_BYTES * (self.counts.key_count - BATCH_OPERATIONS))
+        return likely, max(likely, in_use - others)
+
+    @property
+    def needs_value_sizes(self) -> bool:
+        """Whether unscanned values could double the limit of a running member."""
+        likely, most = (DEFRAGMENTED_COPIES * each for each in self.batch_range)
+        other = self.live_heap_bytes + self.release.program_bytes + CACHE_BYTES
+        is_running = self.capture.source is Source.SERVER
+        return is_running and other + most > 2 * (other + likely)
 
     def live_batch_bytes(self, count: float = BATCH_OPERATIONS) -> int:
         """Return that maximum after a compaction, for a batch of `count` keys."""
         share = count / max(1, count, self.counts.key_count)
         largest = self._largest_pages_bytes(count, with_history=False)
+        if not (self.has_key_sizes or self.needs_value_sizes):
+            largest = self.batch_range[1]
         live = self.live_data_bytes
         return max(round(share * live), min(largest, live))
 

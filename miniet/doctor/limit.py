@@ -7,6 +7,7 @@ advised steps, but extends no write rate into the future. Only the predicted lim
 the fixes does that.
 """
 
+import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 
@@ -50,6 +51,7 @@ from miniet.predict.limit import (
     DEFRAGMENTED_COPIES,
     LEARNT_ENTRIES,
     Observed,
+    Situation,
     rounded_limit,
 )
 from miniet.predict.raft_log import CATCH_UP, SNAPSHOT_COUNT, LogLength, Replication
@@ -71,6 +73,7 @@ _FREED_BY = {
     **{each.kind: part for part, each in OPERATIONS.items() if not each.is_routine},
 }
 RAISE_FIRST = "The fixes need more memory, so first"
+_DEMAND = re.compile(r"limit (?:is|to) at least \d")
 LIMIT_KINDS = ("memory-limit", "oom-kill", "limit-too-low")
 _LIMIT_SUFFICES = by_hand(
     "The present limit is well above the usage at the kill. Unless it was raised since "
@@ -85,6 +88,10 @@ _UNLIMITED_WAL = (
 MEMORY_VOLUME = (
     "the size of the files on a volume in memory, which count against the limit; run "
     "`miniet doctor` on the running member's host, or move the data to a disk"
+)
+VALUE_SIZES = (
+    "the sizes of the values, which decide what a defragmentation needs; diagnose one "
+    "member again, and also pass its data directory or a new snapshot file"
 )
 _OPEN_WALS = 2
 """The file that etcd writes, and the one that it has preallocated."""
@@ -115,6 +122,8 @@ class Sizing:
     """Replaces that of the moment, such as by the highest rate of a whole period."""
     least_bytes: int = 0
     """The lowest limit that agrees with the findings and their steps."""
+    is_past: bool = False
+    """Only the present backend can still be defragmented, or have its keys scanned."""
 
     def worst_case(self) -> list[MemoryLimit]:
         """Return the limit without any fix; for files, one for each release that fits.
@@ -250,7 +259,7 @@ class Sizing:
                 ledger.peak_bytes or ledger.resident_bytes or 0, self.least_bytes
             ),
             pinned_bytes=pinned_bytes(facts),
-            batch_bytes=facts.batch_bytes_max,
+            batch_bytes=facts.batch_bytes if self.is_past else facts.batch_bytes_max,
             can_set_go_limit=can_configure(case.evidence.context, "GOMEMLIMIT"),
             advised_flags=self._flags_of_findings()
             or advised_flags(case, self.replication),
@@ -281,6 +290,12 @@ class Advice:
     startup_bytes: int | None = None
     with_fixes: MemoryLimit | None = None
 
+    def leaves_open(self, limit_bytes: int) -> bool:
+        """Return whether a limit may be too low, although no finding reports that."""
+        needed = self.observed.unreclaimable_bytes if self.observed else 0
+        is_reported = any(each.kind in LIMIT_KINDS for each in self.findings)
+        return not is_reported and (bool(self.withheld) or limit_bytes < needed)
+
 
 def advise(period: Period, findings: Sequence[Finding], listing_clients: int) -> Advice:
     """Return the limits that cover every moment of a period."""
@@ -289,10 +304,8 @@ def advise(period: Period, findings: Sequence[Finding], listing_clients: int) ->
         return Advice(_raising_first(case, findings, None), withheld=reason)
     logs = [each.cause.full_log_bytes for each in period.episodes if each.cause]
     full_log, least = max(logs, default=0), _least_bytes(period, findings)
-    sizings = [
-        Sizing(peak, findings, listing_clients, full_log, facts.replication, least)
-        for peak in period.peaks
-    ]
+    now = Sizing(case, findings, listing_clients, full_log, facts.replication, least)
+    sizings = [replace(now, case=at, is_past=at is not case) for at in period.peaks]
     sizing, limits = max(
         ((each, each.worst_case()) for each in sizings),
         key=lambda pair: [limit.limit_bytes for limit in pair[1]],
@@ -317,7 +330,7 @@ def advise(period: Period, findings: Sequence[Finding], listing_clients: int) ->
     findings = _in_agreement(case, findings, needed)
     is_too_low = any(each.kind in LIMIT_KINDS for each in findings)
     findings = _raising_first(case, findings, steps, is_too_low * needed.limit_bytes)
-    if all(map(unmeasured_load, period.peaks)):
+    if facts.needs_value_sizes or all(map(_unmeasured_writes, period.peaks)):
         return Advice(findings, withheld=unmeasured_load(case))
     reduced = _after_remedies(period, sizings)
     # With new flags, the raft log never reaches the length of the worst case.
@@ -368,31 +381,25 @@ def _raising_first(
     )
     least = rounded_limit(max(needed, advised)) // MIB
     text = f"{RAISE_FIRST} {action} at least {least} MiB."
+    if case.facts.needs_value_sizes:
+        text = f"{RAISE_FIRST} find out how much; see the note on the memory limit."
     return with_precondition(findings, text)
 
 
-def withheld_note(reason: str) -> str:
+def withheld_note(reason: str, findings: Sequence[Finding] = ()) -> str:
     """Return the sentence that takes the place of a limit."""
+    steps = (step for finding in findings for step in finding.steps)
+    if any(_DEMAND.search(f"{step.precondition} {step.text}") for step in steps):
+        return f"The limit in the steps is a minimum. The full one depends on {reason}."
     return f"No memory limit is advised, because it depends on {reason}."
 
 
-def unscanned_note(case: Case, limit: MemoryLimit | None) -> str:
-    """Warn if values whose sizes an endpoint did not show could exceed a limit."""
-    facts = case.facts
-    if limit is None or facts.has_key_sizes or not case.evidence.endpoint:
-        return ""
-    unseen = facts.counts.backend_in_use_bytes - facts.batch_bytes_max
-    more = DEFRAGMENTED_COPIES * unseen
-    if limit.unreclaimable_bytes + more <= limit.limit_bytes:
-        return ""
-    return (
-        "The limit assumes evenly mixed value sizes. If large values were written in "
-        f"a row, a defragmentation needs up to {rough_size(more)} more."
-    )
-
-
 def unmeasured_load(case: Case) -> str:
-    """Name what a limit for future writes would have to guess; empty if nothing."""
+    """Name what a limit for the future load would have to guess; empty if nothing."""
+    return VALUE_SIZES if case.facts.needs_value_sizes else _unmeasured_writes(case)
+
+
+def _unmeasured_writes(case: Case) -> str:
     facts = case.facts
     if not case.is_running:
         is_short = _has_wal(case) and not knows_entry_bytes(case)
@@ -442,7 +449,8 @@ def _in_agreement(
     """Advise a higher limit exactly if the present one is below what is needed."""
     if not any(finding.kind in ("memory-limit", "oom-kill") for finding in findings):
         return [*findings, *filter(None, [limit_too_low(case, needed)])]
-    if (case.ledger.limit_bytes or 0) < needed.limit_bytes:
+    is_too_low = (case.ledger.limit_bytes or 0) < needed.limit_bytes
+    if is_too_low or case.facts.needs_value_sizes:
         return list(findings)
     return [
         replace(f, steps=[_LIMIT_SUFFICES if s == RAISE_LIMIT else s for s in f.steps])
@@ -452,18 +460,24 @@ def _in_agreement(
 
 def limit_too_low(case: Case, needed: MemoryLimit) -> Finding | None:
     """Find a limit under which a routine event would kill the member."""
-    present = case.ledger.limit_bytes
-    if present is None or present >= needed.unreclaimable_bytes:
-        return None
+    present, least = case.ledger.limit_bytes, needed.unreclaimable_bytes
     advised = limit_text(needed.limit_bytes, needed.go_limit_bytes)
+    advice = f"Raise the memory limit to at least {advised}."
+    if case.facts.needs_value_sizes:
+        advice = "Raise the memory limit; see the note on it."
+    elif needed.largest.situation is Situation.DEFRAGMENTATION:
+        likely, most = case.facts.batch_range
+        least -= DEFRAGMENTED_COPIES * (most - likely)  # a worst case is no finding
+    if present is None or present >= least:
+        return None
     return Finding(
         kind="limit-too-low",
         title=f"The memory limit of {size(present)} is too low for this workload",
         evidence=(
-            f"The member needs about {rough_size(needed.unreclaimable_bytes)} of "
+            f"The member needs about {rough_size(least)} of "
             f"unreclaimable memory {needed.largest.situation.label}.",
         ),
-        steps=[by_hand(f"Raise the memory limit to at least {advised}.")],
+        steps=[by_hand(advice)],
         price="",
         confidence=Confidence.LIKELY,
     )

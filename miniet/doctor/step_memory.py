@@ -18,7 +18,8 @@ _TOMBSTONE_BYTES = 128
 def steps_bytes(facts: Facts, findings: Sequence[Finding], load: MemoryLimit) -> int:
     """Return the peak of unreclaimable memory; 0 if no step adds to the load."""
     needs = {need.situation: need.live_bytes for need in load.needs}
-    held, batch, peak = needs[Situation.LOAD], facts.batch_bytes_max, 0
+    held, peak = needs[Situation.LOAD], 0
+    batch = max(facts.batch_bytes_max, *facts.batch_range)
     # Large writes that have left the raft log may still be in the WAL.
     count = min(facts.applied_count, facts.snapshot_count)
     wal = facts.log_heap_bytes(facts.log_payload_bytes(count), count)
@@ -27,11 +28,15 @@ def steps_bytes(facts: Facts, findings: Sequence[Finding], load: MemoryLimit) ->
         if _restarts(finding):
             held = max(held, replayed)
             peak = max(peak, held + batch)
-        if any("compact" in step.arguments for step in finding.steps):
+        # Without key sizes, a compaction may leave all large values.
+        if facts.has_key_sizes and any("compact" in s.arguments for s in finding.steps):
             batch = facts.live_batch_bytes()
         if finding.kind == "keys":
             held += _TOMBSTONE_BYTES * facts.counts.key_count
-        if _defragments(finding):
+        # With fewer sources, the steps for a full backend include a defragmentation,
+        # and that report refers to this one for the limit.
+        is_full = finding.kind in ("quota", "no-space") and _restarts(finding)
+        if _defragments(finding) or is_full:
             peak = max(peak, held + DEFRAGMENTED_COPIES * batch)
         if finding.kind == "v2-store" and finding.at_stake_bytes:
             # The raft snapshot that frees the old copy first encodes the store again.

@@ -38,6 +38,7 @@ _COLLECTED = "go_memstats_last_gc_time_seconds"
 _HEAP = ("go_memstats_heap_inuse_bytes", "go_memstats_heap_idle_bytes")
 _PROFILE_FACTOR = 2
 """A profile may be taken a little after the scrape, while the heap grows."""
+_UNSCANNED = ("Keys were not scanned", "Keys were only partly scanned")
 _REGISTRIES = tuple(prefix.decode() for prefix in KUBERNETES)
 
 
@@ -49,6 +50,8 @@ def merge(parts: Sequence[Evidence]) -> Evidence:
         ranked = list(map(_without_flags, ranked))
         notes += _ignored_notes(path, ranked)
     keys = [part.keys for part in ranked if part.keys]
+    if any(each.is_complete for each in keys):
+        notes = [note for note in notes if not note.startswith(_UNSCANNED)]
     evidence = replace(
         _overlay(ranked),
         origins=tuple(dict.fromkeys(each for part in ranked for each in part.origins)),

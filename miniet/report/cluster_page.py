@@ -285,9 +285,10 @@ def shared_limit(members: Sequence[MemberReport]) -> Iterator[Block]:
 def _brief_limits(members: Sequence[MemberReport]) -> Iterator[Block]:
     """Yield one limit for each cluster: its highest, because leadership can move."""
     for cluster in clusters_of(members):
-        limits = (one_limit(m.evidence.capture, m.diagnosis) for m in cluster)
+        limits = [one_limit(m.evidence.capture, m.diagnosis) for m in cluster]
+        named = (m.name for m, limit in zip(cluster, limits, strict=True) if limit[0])
         if text := max(limits)[1]:
-            yield Paragraph(f"For {', '.join(m.name for m in cluster)}: {text}")
+            yield Paragraph(f"For {', '.join(named)}: {text}")
 
 
 def _limit_blocks(cluster: Sequence[MemberReport]) -> Iterator[Block]:
@@ -301,7 +302,7 @@ def _limit_blocks(cluster: Sequence[MemberReport]) -> Iterator[Block]:
         listing_clients=most.diagnosis.listing_clients,
         observed=most.diagnosis.observed_limit,
     )
-    if others := ", ".join(member.name for member in cluster if member is not most):
+    if others := ", ".join(member.name for member in limited if member is not most):
         text += (
             f" Give {others} the same limit, because client load and leadership can "
             "move to any member."

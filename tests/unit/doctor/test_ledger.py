@@ -39,7 +39,8 @@ def test_any_scrape_adds_up_and_gets_a_limit_above_its_peak(version, values):
     assert "unexplained" in text.write(doctor_page(evidence.capture, diagnosis))
     assert json.loads(json.dumps(diagnosis.to_json()))["ledger"]["entries"]
     if not diagnosis.limits:
-        assert "of which too few were measured" in diagnosis.notes[0]
+        reasons = ("of which too few were measured", "the sizes of the values")
+        assert any(reason in diagnosis.notes[0] for reason in reasons)
         return
     assert diagnosis.limits[0].limit_bytes >= ledger.peak_bytes
     for limit in (diagnosis.observed_limit, diagnosis.limits[0]):

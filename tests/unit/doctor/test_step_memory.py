@@ -99,13 +99,6 @@ def test_limit_covers_a_defragmentation_of_adjacent_large_values(small_count):
     assert needs[Situation.DEFRAGMENTATION] > 2 * large.value_bytes
 
 
-@pytest.mark.parametrize(("keys", "is_noted"), [(5000, False), (90_000, True)])
-def test_unscanned_endpoint_states_what_adjacent_values_would_add(keys, is_noted):
-    evidence = scraped(keys=keys, puts=keys, live=40, db=430)
-    text = page(replace(evidence, endpoint="http://127.0.0.1:1"), is_brief=True)
-    assert bool(re.search(r"needs up to 7\d0 MiB more", text)) == is_noted
-
-
 def test_many_keys_are_deleted_in_batches_under_a_raised_limit():
     evidence = scraped(keys=1_000_000, puts=1_000_000, live=230, db=200)
     before, _ = page(limited(evidence, 640)).split("at most 1,000 in each request")
