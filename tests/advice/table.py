@@ -16,6 +16,8 @@ seed 1000 on, live keys and history fill the backend together, or the member is 
 It skips a release that is not on `PATH` or in the cache; conda-forge has 3.3.
 `test_ordinary_day.py` runs three members under the advised flags and cgroup limit, then
 restarts a follower, takes a backup and defragments. It needs root.
+`test_less_evidence.py` reads generated members without each subset of their sources,
+and defragments in a cgroup under the limit that was advised from another host.
 `python -m tests.advice` writes this page.
 
 | Finding | Followed on |

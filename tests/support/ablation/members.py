@@ -1,0 +1,202 @@
+"""Fills a real etcd from a seed, and reads it without each subset of its sources."""
+
+import json
+import lzma
+import random
+import re
+from concurrent.futures import ThreadPoolExecutor, wait
+from contextlib import ExitStack, closing, contextmanager
+from dataclasses import dataclass
+from itertools import combinations
+from pathlib import Path
+from unittest.mock import patch
+from urllib.request import urlopen
+
+import pytest
+
+from benchmarks.incidents.client import delete_prefix, grant, put, put_batch
+from benchmarks.workloads.http2 import Connection
+from miniet.client import EtcdClient
+from miniet.evidence import Evidence, collect
+from miniet.evidence.disk import stored
+from miniet.units import MIB
+from tests.support.binaries import find_binary
+from tests.support.real_etcd import RealEtcd
+
+SOURCES = ("host", "profile", "keys", "leases")
+SHAPES = ("bulk", "hot-key", "leases", "rewrites", "even", "small", "deleted")
+_READERS = {
+    "keys": ("disk.stored.read_keys", "endpoint.live.scan_keys"),
+    "leases": ("endpoint.etcd_counts._lease_ids",),
+}
+"""Each returns None if its source is unreadable or too large."""
+_FILE_READERS = ("read_keys", "read_wal", "read_lease_ids")
+_FLAGS = (
+    "--heartbeat-interval=10",
+    "--election-timeout=100",
+    "--unsafe-no-fsync",
+    "--enable-pprof",
+)
+_BATCH = 100
+
+
+@dataclass(frozen=True)
+class Member:
+    """The readings of one etcd, and the anonymous memory that it then needed."""
+
+    running: dict[str, Evidence]
+    """By the removed sources, such as `host keys`. The full evidence is under ``."""
+    restarted: dict[str, Evidence]
+    needed_bytes: int
+    """A defragmentation with little garbage, as under GOMEMLIMIT."""
+    steps_bytes: int
+    """A defragmentation after a compaction, under Go's defaults."""
+
+    def save(self, path):
+        text = json.dumps(vars(self), default=Evidence.to_json)
+        path.write_bytes(lzma.compress(text.encode()))
+
+    @classmethod
+    def load(cls, path):
+        fields = json.loads(lzma.decompress(path.read_bytes()))
+        for name in ("running", "restarted"):
+            fields[name] = {k: Evidence.from_json(v) for k, v in fields[name].items()}
+        return cls(**fields)
+
+
+def record(seed, folder):
+    """Run the member of a seed, with its files in `folder`."""
+    rng = random.Random(seed)
+    with filled_etcd(seed, folder) as etcd:
+        running = _readings(etcd, folder)
+        restart(etcd)
+        _send(etcd, _heartbeats(rng.choice((0, 150, 150))))
+        restarted = _readings(etcd, folder)
+        restart(etcd, GOGC="10")
+        needed = _defragmentation_bytes(etcd)
+        restart(etcd)
+        with EtcdClient(etcd.client_url, timeout_s=60) as client:
+            client.compact(client.status().header.revision)
+        return Member(running, restarted, needed, _defragmentation_bytes(etcd))
+
+
+@contextmanager
+def filled_etcd(seed, folder, cgroup=None):
+    """Yield a running etcd, which is near its quota once it restarts."""
+    rng = random.Random(f"contents {seed}")
+    release, shape = rng.choice(("3.4", "3.5", "3.6")), SHAPES[seed % len(SHAPES)]
+    if not (binary := find_binary("etcd", release)):
+        pytest.skip(f"needs etcd {release}")
+    if cgroup:
+        binary = cgroup.wrap(binary, folder / "etcd")
+    flags = (*_FLAGS, f"--snapshot-count={rng.choice((1000, 1000, 10_000))}")
+    with RealEtcd(folder / "data", *flags, binary=binary) as etcd:
+        _send(etcd, _requests(shape, rng))
+        # The higher number replaces the raft log.
+        _send(etcd, _heartbeats(rng.choice((150, 6500, 6500))))
+        with EtcdClient(etcd.client_url) as client:
+            size = client.status().dbSize
+        if size > 32 * MIB:
+            etcd.flags = [*flags, f"--quota-backend-bytes={round(1.2 * size)}"]
+        yield etcd
+
+
+def restart(etcd, **variables):
+    etcd.stop()
+    etcd.environment = variables
+    etcd.start()
+
+
+def _requests(shape, rng):
+    large = rng.randint(100_000, 900_000)
+    large_count = rng.randint(60, 200) * MIB // large
+    if shape == "small":
+        yield from _objects(rng.randint(200, 3000), 1000)
+    elif shape == "even":
+        yield from _objects(rng.randint(12_000, 40_000), rng.randint(500, 4000))
+    elif shape == "leases":
+        yield from (grant(0, 86_400) for _ in range(rng.randint(110_000, 200_000)))
+    elif shape == "deleted":
+        count = rng.randint(200_000, 300_000)
+        yield from _objects(count, 10)
+        yield from (delete_prefix(b"/events/%04d" % n) for n in range(count // 1000))
+    elif shape == "rewrites":
+        yield from _objects(rng.randint(1000, 20_000), 300)
+        yield from list(_objects(_BATCH, 1000)) * rng.randint(400, 1000)
+        yield from (put(b"/releases/%d" % n, large) for n in range(large_count // 2))
+    else:
+        yield from _objects(rng.randint(12_000, 50_000), rng.randint(50, 500))
+        for n in range(large_count):
+            yield put(b"/releases/%d" % (n if shape == "bulk" else 0), large)
+
+
+def _objects(count, size):
+    for at in range(0, count, _BATCH):
+        yield put_batch((b"/events/%07d" % n, size, 0) for n in range(at, at + _BATCH))
+
+
+def _heartbeats(count):
+    return [put(b"/nodes/%d" % (n % 50), 100) for n in range(count)]
+
+
+def _send(etcd, calls):
+    with closing(Connection(etcd.endpoint)) as connection:
+        connection.pipeline(calls)
+        connection.call("Maintenance/Hash")  # commits the backend
+
+
+def _page(etcd, path):
+    with urlopen(etcd.client_url + path) as response:
+        return response.read()
+
+
+def _readings(etcd, folder):
+    for _ in range(2):  # as in four idle minutes
+        _page(etcd, "/debug/pprof/heap?gc=1")
+    subsets = (s for n in range(len(SOURCES) + 1) for s in combinations(SOURCES, n))
+    # The files do not change between these readings.
+    files = {name: _once(getattr(stored, name)) for name in _FILE_READERS}
+    with patch.multiple(stored, **files):
+        readings = {" ".join(removed): _without(etcd, removed) for removed in subsets}
+    scrape = folder / "metrics.txt"
+    scrape.write_bytes(_page(etcd, "/metrics"))
+    return readings | {"all but a scrape": collect(scrape)}
+
+
+def _once(function):
+    results = []
+
+    def call(*arguments):
+        if not results:
+            results.append(function(*arguments))
+        return results[0]
+
+    return call
+
+
+def _without(etcd, removed):
+    with ExitStack() as stack:
+        for source in removed:
+            for name in _READERS.get(source, ()):
+                stack.enter_context(patch(f"miniet.evidence.{name}", return_value=None))
+        return collect(
+            etcd.client_url,
+            remote="host" in removed,
+            pprof="profile" not in removed,
+            interval_s=0,
+        )
+
+
+def _defragmentation_bytes(etcd):
+    status, peak_kib = Path(f"/proc/{etcd.pid}/status"), 0
+    with (
+        EtcdClient(etcd.client_url, timeout_s=120) as client,
+        ThreadPoolExecutor() as pool,
+    ):
+        call, is_done = pool.submit(client.defragment), False
+        while not is_done:
+            is_done = bool(wait([call], 0.01).done)
+            now_kib = int(re.search(r"RssAnon:\s+(\d+)", status.read_text())[1])
+            peak_kib = max(peak_kib, now_kib)
+        call.result()
+    return peak_kib * 1024

@@ -1,0 +1,101 @@
+"""What must hold for every reading of a member."""
+
+import re
+from dataclasses import replace
+
+from miniet.doctor.diagnosis import diagnose
+from miniet.doctor.finding import Confidence
+from miniet.report import text
+from miniet.report.doctor_page import doctor_page
+from miniet.units import MIB
+
+WITHHELD = "No memory limit is advised"
+DEMAND = re.compile(r"limit (?:is|to) at least (\d+) MiB")
+_EXCESS = 3
+"""A limit may be this many times the one that the full evidence gives."""
+_SUBJECTS = {
+    "leases-without-keys": "leases",
+    "deleted-keys": "deleted keys",
+    "raft-log": "the raft log",
+    "limit-too-low": "the memory limit",
+    "memory-limit": "the memory limit",
+}
+_STORED = {"leases", "history", "keys", "free-pages"}
+"""The causes that outlast a restart."""
+
+
+def violations(member):
+    """Return a line for each broken rule, without a limit and under one that kills."""
+    found = []
+    for limit in (None, member.needed_bytes * 9 // 10):
+        before = _causes(diagnose(_limited(member.running[""], limit)))
+        for moment in ("running", "restarted"):
+            readings = getattr(member, moment)
+            full = diagnose(_limited(readings[""], limit))
+            causes = _causes(full) | (before & _STORED)
+            for removed, evidence in readings.items():
+                less = diagnose(_limited(evidence, limit))
+                page = doctor_page(evidence.capture, less, is_brief=True)
+                report = " ".join(text.write(page).split())
+                problems = (
+                    *_wrong_limits(member, full, less, report),
+                    *_wrong_steps(member, less, report),
+                    *_wrong_findings(causes, full, less),
+                )
+                where = f"{moment}, limit {limit}, without [{removed}]"
+                found += (f"{where}: {problem}" for problem in problems)
+    return found
+
+
+def _limited(evidence, limit):
+    """Replace the cgroup of the test run with a limit as from --memory-limit."""
+    return replace(
+        evidence,
+        process=evidence.process and replace(evidence.process, cgroup=None),
+        configuration=replace(evidence.configuration, memory_limit_bytes=limit),
+    )
+
+
+def _subject(finding):
+    return _SUBJECTS.get(finding.kind, finding.kind)
+
+
+def _causes(diagnosis):
+    symptoms = ("freed-heap", "unexplained")
+    return {_subject(f) for f in diagnosis.findings if f.kind not in symptoms}
+
+
+def _wrong_limits(member, full, less, report):
+    limits = (*less.limits, less.observed_limit, less.limit_during_fixes)
+    for size in {limit.limit_bytes for limit in limits if limit}:
+        if size < member.needed_bytes:
+            yield f"limit of {size // MIB} < {member.needed_bytes // MIB} MiB"
+    if less.limits and full.limits:
+        ratio = less.observed_limit.limit_bytes / full.observed_limit.limit_bytes
+        if ratio > _EXCESS:
+            yield f"the limit is {ratio:.1f} times too high"
+    if not less.limits and "depends on" not in report:
+        yield "no limit and no reason"
+    if WITHHELD in report and (DEMAND.search(report) or any(limits)):
+        yield "both a limit and none"
+
+
+def _wrong_steps(member, less, report):
+    if not any(step.defragments for f in less.findings for step in f.steps):
+        return
+    demanded = [int(mib) * MIB for mib in DEMAND.findall(report)]
+    is_warned = WITHHELD in report and "need more memory" in report
+    limit = max(demanded, default=None if is_warned else less.ledger.limit_bytes)
+    if limit and limit < member.steps_bytes:
+        yield f"steps under {limit // MIB} < {member.steps_bytes // MIB} MiB"
+
+
+def _wrong_findings(causes, full, less):
+    named = _causes(less) | dict(less.not_judged).keys()
+    if "quota" in named:  # its steps replace these findings
+        named |= {"history", "free-pages"}
+    for subject in causes - named:
+        yield f"lost the finding on {subject}"
+    for finding in less.findings:
+        if not full.findings and finding.confidence is not Confidence.POSSIBLE:
+            yield f"{finding.kind} on a healthy member"

@@ -1,0 +1,80 @@
+"""What was not read is unknown, and neither zero nor typical."""
+
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+import miniet
+from miniet.report.cluster_page import MemberReport, cluster_page
+from miniet.report.text import write
+from miniet.units import MIB
+from miniet.view.form import submit
+from tests.support.ablation.members import Member
+from tests.support.ablation.rules import DEMAND, WITHHELD, violations
+from tests.unit.doctor.members import page, scraped
+from tests.unit.doctor.test_claims import limited
+
+STORED = sorted(Path(__file__).with_name("data").glob("*.json.xz"))
+
+
+def unscanned(db):
+    return scraped(keys=90_000, puts=90_000, live=30, db=db)
+
+
+@pytest.mark.parametrize("path", STORED, ids=lambda path: path.name)
+def test_less_evidence_gives_no_lower_limit_and_no_cleaner_verdict(path):
+    assert violations(Member.load(path)) == []
+
+
+def test_limit_covers_a_worst_case_near_the_likely_one():
+    limit = miniet.diagnose(unscanned(60)).observed_limit
+    assert limit.largest.live_bytes > 2 * 60 * MIB
+
+
+@pytest.mark.parametrize("db", [60, 430])
+def test_limit_below_only_the_worst_case_is_not_checked(db):
+    diagnosis = miniet.diagnose(limited(unscanned(db), 160))
+    assert not diagnosis.findings
+    assert "the memory limit" in dict(diagnosis.not_judged)
+
+
+def test_limit_below_the_likely_need_is_a_finding_without_a_figure():
+    report = page(limited(unscanned(900), 160))
+    assert "is too low for this workload" in report
+    assert WITHHELD in report
+    assert not DEMAND.search(report)
+
+
+def test_limit_after_a_kill_is_not_called_sufficient_without_value_sizes():
+    assert "well above" not in page(limited(unscanned(900), 1500, kill_mib=300))
+
+
+def test_what_if_has_no_limit_without_value_sizes():
+    advice = submit(unscanned(430), {"snapshot_count": "1000"})["advice"]
+    assert WITHHELD in advice
+    assert "GOMEMLIMIT" not in advice
+
+
+@pytest.mark.parametrize("is_brief", [True, False])
+def test_member_without_a_limit_does_not_get_that_of_another(is_brief):
+    members = [
+        replace(each, identity=replace(each.identity, name=name))
+        for name, each in {"a": scraped(), "b": unscanned(430)}.items()
+    ]
+    reports = [MemberReport(each, miniet.diagnose(each)) for each in members]
+    report = " ".join(write(cluster_page(reports, is_brief=is_brief)).split())
+    assert WITHHELD in report
+    assert "For a, b" not in report
+    assert "Give b" not in report
+
+
+def test_leases_from_before_startup_are_not_counted_as_zero():
+    assert "lease_count" in scraped(entries=120_000).capture.unseen
+
+
+@pytest.mark.parametrize(("objects", "is_checked"), [(60_000, True), (600_000, False)])
+def test_new_leases_do_not_rule_out_earlier_ones(objects, is_checked):
+    heap = {"go_memstats_heap_objects": objects}
+    diagnosis = miniet.diagnose(scraped(entries=120_000, granted=5, series=heap))
+    assert ("leases" not in dict(diagnosis.not_judged)) == is_checked
