@@ -9,8 +9,12 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import asdict, replace
 from pathlib import Path
 
+import miniet
 from benchmarks.workloads.http2 import TIMEOUT_S
+from miniet.doctor.facts import Facts
 from miniet.doctor.finding import Finding, How
+from miniet.evidence import collect
+from miniet.evidence.merge import merge
 from miniet.predict import MemoryLimit
 from miniet.report.doctor_page import one_limit
 
@@ -24,14 +28,16 @@ from .restarts import Visits
 from .score import KINDS, Followed, Trial
 from .servers import ServerError
 from .truth import Reading, read
-from .views import load_evidence
+from .views import collect_live, credentials_for
 
 ADVICE_FILE = "advice.json"
 _ENDED_BY_RESTART = ("watch-leak", "connection-leak", "watch-backlog")
 _FIRST_REQUESTS = 30
 """What a member has served when it is diagnosed right after a restart."""
-_RAISE = re.compile(r"(?i)raise the memory limit")
-_LIMIT = re.compile(r"limit(?::| to)\D*(\d+) MiB(?:, with GOMEMLIMIT=(\w+))?")
+_RAISE = re.compile(r"(?i)(?:raise the|check that any) memory limit")
+_LIMIT = re.compile(
+    r"limit(?::| to| is at least)\D*(\d+) MiB(?:, with GOMEMLIMIT=(\w+))?"
+)
 _TIGHT_SHARES = (0.65, 0.9)
 """The member's peak as a share of its limit. The doctor warns from 0.85 on."""
 
@@ -45,7 +51,7 @@ def follow_advice(seed: int, folder: Path) -> str:
     """Run one incident and its remedies, save the result, return a progress line."""
     plan = plan_incident(seed)
     folder.mkdir(parents=True, exist_ok=True)
-    trials = [_under_tight_limit(plan, folder)]
+    trials = [_under_tight_limit(plan, folder, view) for view in ("host", "remote")]
     with run_incident(plan) as incident:
         before = Visits(incident, folder)
         before.diagnose("before-advice")
@@ -76,17 +82,19 @@ def follow_advice(seed: int, folder: Path) -> str:
     return "; ".join(result.row())
 
 
-def _under_tight_limit(plan: Plan, folder: Path) -> Trial:
+def _under_tight_limit(plan: Plan, folder: Path, view: str) -> Trial:
     """Follow a whole report from top to bottom. Only the report changes the limit."""
     with run_incident(replace(plan, limit_bytes=0)) as incident:
         incident.plan, member = replace(plan, is_restarted=False), incident.member
         visits, operator = Visits(incident, folder), _Operator(incident)
         share = plan.random("limit").uniform(*_TIGHT_SHARES)
         operator.limits.append(tighten(member, share))
-        visits.diagnose("tight-limit")
-        diagnosis = visits.reports["tight-limit, host"]
-        capture = load_evidence(folder / "tight-limit", "host").capture
-        _, last_paragraph = one_limit(capture, diagnosis)
+        visits.diagnose(f"tight-limit-{view}")
+        evidence = collect_live(incident, view)
+        if Facts(evidence).needs_value_sizes:  # the report asks for this source
+            evidence = merge([evidence, collect(member.data_dir)])
+        diagnosis = miniet.diagnose(evidence, credentials=credentials_for(incident))
+        demanded, last_paragraph = one_limit(evidence.capture, diagnosis)
 
         def stages() -> Iterator[str]:
             for finding in diagnosis.findings:
@@ -104,7 +112,7 @@ def _under_tight_limit(plan: Plan, folder: Path) -> Trial:
         bool(operator.fixed),
         failure,
         earlier=earlier,
-        demanded=visits.demanded,
+        demanded=max(demanded, visits.demanded),
         peak=member.peak_bytes,
     )
 
