@@ -44,7 +44,7 @@ from miniet.units import counted, duration, number, size
 
 _OF_LOG = ("log_entry_count", "log_bytes")
 _KEY_S = 120e-6
-_PAGE_S = 0.012
+_PAGE_S = 0.003
 """Seconds that a scan takes per key and per page; most of it is pauses."""
 
 

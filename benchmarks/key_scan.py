@@ -1,0 +1,61 @@
+"""Measure what `miniet keys` costs a real etcd with Kubernetes-like keys.
+
+python -m benchmarks.key_scan ETCD KEYS SEED [OTHER_CHECKOUT...]
+"""
+
+import re
+import subprocess
+import sys
+import time
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from urllib.request import urlopen
+
+from miniet.client import EtcdClient
+from tests.support.key_shapes import generate_keys
+from tests.support.real_etcd import RealEtcd
+
+VALUE_BYTES = 1500
+
+
+def _counters(etcd: RealEtcd) -> dict[str, float]:
+    with urlopen(f"{etcd.client_url}/metrics") as page:
+        text = page.read().decode() + Path(f"/proc/{etcd.pid}/status").read_text()
+
+    def total(name: str) -> float:
+        return sum(map(float, re.findall(rf"(?m)^{name}\S*\s+(\S+)", text)))
+
+    return {
+        "requests": total("grpc_server_started_total"),
+        "CPU s": total("process_cpu_seconds_total"),
+        "allocated MiB": total("go_memstats_alloc_bytes_total") / 2**20,
+        "peak RSS growth MiB": total("VmHWM") / 1024,
+        "elapsed s": time.monotonic(),
+    }
+
+
+def main(binary: str, key_count: str, seed: str, *checkouts: str) -> None:
+    """Fill an etcd, and scan it with each checkout after a restart."""
+    keys = generate_keys("kubernetes", int(key_count), int(seed))
+    with TemporaryDirectory() as folder:
+        data = Path(folder, "data")
+        with (
+            RealEtcd(data, "--snapshot-count=10", binary=binary) as etcd,
+            EtcdClient(etcd.client_url, timeout_s=60) as client,
+        ):
+            for at in range(0, len(keys), 100):
+                client.put_together(
+                    (k, bytes(VALUE_BYTES)) for k in keys[at : at + 100]
+                )
+        for checkout in (".", *checkouts):
+            with RealEtcd(data, binary=binary) as etcd:
+                Path(f"/proc/{etcd.pid}/clear_refs").write_text("5")  # resets the peak
+                before = _counters(etcd)
+                command = [sys.executable, "-m", "miniet", "keys", etcd.client_url]
+                subprocess.run(command, cwd=checkout, capture_output=True, check=True)
+                after = _counters(etcd)
+            print(checkout, {n: round(after[n] - before[n], 2) for n in after})
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])
