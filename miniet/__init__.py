@@ -25,7 +25,6 @@ if TYPE_CHECKING:
     from miniet.doctor.api import diagnose
     from miniet.embedded.async_server import AsyncServer
     from miniet.embedded.server import Server
-    from miniet.embedded.trace import MemoryTrace
     from miniet.errors import DataError, InvariantError, MinietError, RequestError
     from miniet.inspection.model import Inspection
     from miniet.memory.capture import Capture
@@ -37,6 +36,7 @@ if TYPE_CHECKING:
     )
     from miniet.server.rpc.statistics import ServerStatistics
     from miniet.server.settings.config import Config
+    from miniet.trace.memory_trace import MemoryTrace
 
 heed_environment()
 keep_old_modules()
@@ -81,7 +81,7 @@ _MODULES = {
     ),
     "miniet.embedded.async_server": ("AsyncServer",),
     "miniet.embedded.server": ("Server",),
-    "miniet.embedded.trace": ("MemoryTrace",),
+    "miniet.trace.memory_trace": ("MemoryTrace",),
     "miniet.server.rpc.statistics": ("ServerStatistics",),
 }
 _MODULE_OF = {name: module for module, names in _MODULES.items() for name in names}

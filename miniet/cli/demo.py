@@ -21,7 +21,6 @@ from miniet.cluster.member import Member
 from miniet.commands import quote
 from miniet.compiled import INTERPRETED_VARIABLE, is_compiled
 from miniet.demo import five_structures, screens
-from miniet.embedded.trace import MemoryTrace
 from miniet.errors import MinietError
 from miniet.lab import LabError, Options
 from miniet.lab.runner import Lab
@@ -30,6 +29,7 @@ from miniet.lab.subject import Subject
 from miniet.lab.target import Setup
 from miniet.report import text
 from miniet.report.html.page import Page
+from miniet.trace.memory_trace import MemoryTrace
 from miniet.units import number
 
 _SCALES = (1.0, 0.5, 0.2, 0.1, 0.05)

@@ -24,12 +24,12 @@ from miniet.cli.trace_data import isolated
 from miniet.client.endpoint import DEFAULT_PORT
 from miniet.compiled import INTERPRETED_VARIABLE
 from miniet.embedded.server import Server
-from miniet.embedded.trace import MemoryTrace
 from miniet.errors import MinietError
 from miniet.server.errors import ConfigError, StartError
 from miniet.server.settings.command_line import QUESTIONS, read_config, split_arguments
 from miniet.server.settings.config import Config
 from miniet.terminal import escape
+from miniet.trace.memory_trace import MemoryTrace
 
 _KEPT_VARIABLES = {
     f"ETCDCTL_{name}"

@@ -7,7 +7,7 @@
         ├── time_travel        runs what is due after the clock jumps
         ├── data               load, dump, save and restore
         ├── security           generated certificates, initial users
-        └── trace, budget      memory usage of a block of code
+        └── budget             a limit on a block's memory; traces are in `miniet.trace`
 
 Each control is implemented once, in `AsyncServer`. `Controls` forwards it by name, so
 it works the same on a thread, in a child process and for a member of a `Cluster`.

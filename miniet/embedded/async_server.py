@@ -39,7 +39,7 @@ from miniet.system import green_library
 
 if TYPE_CHECKING:
     from miniet.client.etcd import EtcdClient
-    from miniet.embedded.trace import MemoryTrace
+    from miniet.trace.memory_trace import MemoryTrace
 
 
 class AsyncServer(Node):
@@ -316,14 +316,14 @@ class AsyncServer(Node):
     async def set_tracing(self, on: bool) -> None:
         """Turn tracemalloc on or off; see `Server.set_tracing`."""
         if on:
-            from miniet.embedded.trace_block import import_ahead
+            from miniet.trace.block import import_ahead
 
             await import_ahead(self._clients.are_local)
         await super().set_tracing(on)
 
     def trace_memory(self) -> "AbstractAsyncContextManager[MemoryTrace]":
         """Trace the server's allocations in a block; see `Server.trace_memory`."""
-        from miniet.embedded.trace_block import trace_memory
+        from miniet.trace.block import trace_memory
 
         is_alone = not self._clients.are_local
         return trace_memory(self, self._faults.holds, has_own_process=is_alone)

@@ -6,7 +6,6 @@ out.
 """
 
 from miniet.datadir.log import writes_of
-from miniet.embedded.etcd_growth import heap_growth
 from miniet.memory.components import GoComponent
 from miniet.memory.counts import Counts
 from miniet.memory.prefix_table import table_of
@@ -17,6 +16,7 @@ from miniet.mvcc.revision import revision_key
 from miniet.quantities import parse_size
 from miniet.raft import NO_LIMIT, EntryType
 from miniet.server.member.bootstrap import BuiltMember
+from miniet.trace.etcd_growth import heap_growth
 from miniet.units import signed_size, size
 
 _RETAINED = (GoComponent.RAFT, GoComponent.MVCC, GoComponent.LEASE)

@@ -21,10 +21,10 @@ from miniet.server.errors import NotRunningError
 from miniet.server.settings.keywords import DataDir
 
 if TYPE_CHECKING:
-    from miniet.embedded.trace import MemoryTrace
     from miniet.inspection.model import Inspection
     from miniet.memory.capture import Capture
     from miniet.server.rpc.statistics import ServerStatistics
+    from miniet.trace.memory_trace import MemoryTrace
 
 
 class Controls(ABC):

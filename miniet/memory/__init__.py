@@ -8,8 +8,8 @@
 - `ProcessMemory`: RSS, peak RSS and resident database pages, from the OS.
 
 `compare` diffs two captures; `miniet.doctor.ledger` splits RSS into parts.
-`peak` finds the components' highest moment, `estimate` covers memory that is older than
-the trace, and `stacks` builds standard `tracemalloc.Snapshot` objects.
+`estimate` covers memory that is older than the tracing, and `stacks` builds standard
+`tracemalloc.Snapshot` objects. `miniet.trace` follows memory over time.
 
 Terms: *payload* is client data that is still stored; *mapped* is the resident part of
 the backend; *baseline* is RSS before the first request; *unexplained* is RSS that

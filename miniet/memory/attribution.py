@@ -4,7 +4,7 @@ The innermost frame inside the package of a component decides. All other frames 
 skipped: the standard library, libraries, `pb`, `client`, `lab`, `cli`, tests, and
 the modules at miniet's root. So the nodes of a `SortedDict` count for the component
 that fills it. A block without such a frame is unattributed. So is a block that `memory`
-allocates: a measurement must not count for the server that takes it.
+or `trace` allocates: a measurement must not count for the server that takes it.
 
 A block thus counts for the package that allocated it. That package also keeps the
 block, because components follow two rules: copy incoming data that another component
@@ -49,7 +49,7 @@ Frame = tuple[str, int]
 
 ROOT = Path(__file__).parents[2]
 """The directory that holds the `miniet` package."""
-_OWN_FOLDER = f"{Path(__file__).parent}{os.sep}"
+_MEASURING = tuple(f"{ROOT / 'miniet' / name}{os.sep}" for name in ("memory", "trace"))
 _PACKAGES = {component.value: component for component in Component} | {
     "auth": Component.ENGINE,  # tokens, and the permissions of active users
     "wire": Component.SERVER,  # connections and streams
@@ -123,15 +123,15 @@ def owner_of(frames: Sequence[Frame]) -> tuple[Component, Frame] | None:
             component = Component.SERVER  # the record of a put
         if component is not None:
             return component, frame
-        if frame[0].startswith(_OWN_FOLDER):
+        if frame[0].startswith(_MEASURING):
             break
     return None
 
 
 def is_measurement(frames: Sequence[Frame]) -> bool:
-    """Return whether this package allocated a block, to measure memory."""
+    """Return whether a block was allocated to measure memory."""
     return owner_of(frames) is None and any(
-        file.startswith(_OWN_FOLDER) for file, _ in frames
+        file.startswith(_MEASURING) for file, _ in frames
     )
 
 

@@ -1,4 +1,4 @@
-"""PNG plots: a lab run's answer, RSS, prediction and growth, and a trace's timeline.
+"""PNG plots of a lab run: its answer, RSS, prediction and growth.
 
 matplotlib is an optional extra and is imported when a plot is made.
 """
@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterator, Sequence
-from io import BytesIO
 from pathlib import Path
 from textwrap import fill
 from typing import TYPE_CHECKING, Any
@@ -16,10 +15,9 @@ from miniet.deprecated import keep_old_names
 from miniet.doctor.parts import Part
 from miniet.errors import MinietError
 from miniet.memory.components import Component
-from miniet.memory.samples import HEAP, Samples
 from miniet.predict.prediction import Band
 from miniet.report.labels import stage_label
-from miniet.report.palette import COLOURS, LINE_STYLES, PART_OF
+from miniet.report.palette import COLOURS
 from miniet.report.run import BYTES, Chart, Run, Variant
 from miniet.report.series import (
     component_growth,
@@ -27,7 +25,6 @@ from miniet.report.series import (
     moments,
     series_colours,
 )
-from miniet.terminal import escape
 from miniet.units import KIB, MIB, size
 
 if TYPE_CHECKING:
@@ -37,16 +34,14 @@ if TYPE_CHECKING:
 _BAND, _LIKELY, _MEASURED = "#56B4E9", "#0072B2", "#D55E00"
 _LESS = "#009E73"
 _WIDTH_IN = 8.0
-_DPI = 150  # 1,200 pixels: sharp where a page shows it at 800
-_VISIBLE = 0.005
+DPI = 150  # 1,200 pixels: sharp where a page shows it at 800
+VISIBLE = 0.005
 """Smallest part to draw and to name in the legend, as a share of the largest total."""
-_MARKS_MAX = 20
-"""The most marks of a trace that get a name."""
 _SHARED_RATIO = 10
 """Panels share an axis unless one peak is this many times another."""
 _CHARACTER = 0.0098
 """Width of a character in a stage's name, as a share of the panel's width."""
-_STYLE: Any = {
+STYLE: Any = {
     "font.size": 10,
     "axes.spines.top": False,
     "axes.spines.right": False,
@@ -75,7 +70,7 @@ def save(run: Run, directory: str | os.PathLike[str]) -> list[Path]:
     paths = []
     for name, canvas in drawings(run):
         path = Path(directory) / f"{name}.png"
-        canvas.savefig(path, dpi=_DPI, facecolor="white", metadata={"Software": None})
+        canvas.savefig(path, dpi=DPI, facecolor="white", metadata={"Software": None})
         paths.append(path)
     return paths
 
@@ -89,7 +84,7 @@ def drawings(run: Run) -> Iterator[tuple[str, Canvas]]:
     seen = [variant for variant in run.variants if moments(variant)]
     predicted = [v for v in run.variants if any(s.prediction for s in v.stages)]
     grown = [variant for variant in run.variants if component_growth(variant)]
-    with rc_context(_STYLE):
+    with rc_context(STYLE):
         if run.charts:
             yield "lesson", _lesson(run.charts)
         if seen:
@@ -100,60 +95,6 @@ def drawings(run: Run) -> Iterator[tuple[str, Canvas]]:
             yield "growth", _growth(grown)
 
 
-def trace_png(samples: Samples) -> bytes:
-    """Draw a trace's stacked heap above its backend, with the marks.
-
-    Raises:
-        PlotsMissingError: matplotlib is not installed.
-    """
-    try:
-        from matplotlib import rc_context
-    except ImportError as error:
-        raise PlotsMissingError from error
-    times = [sample.time_s for sample in samples.all]
-    visible = _VISIBLE * max(samples.series(HEAP))
-    shown = [c for c in Component if max(samples.series(c.label)) > visible]
-    with rc_context(_STYLE):
-        canvas, (heap, backend) = _panels([2.3, 1.2], sharex=True)
-        heap.stackplot(
-            times,
-            *([n / MIB for n in samples.series(c.label)] for c in shown or Component),
-            labels=[component.label for component in shown],
-            colors=[COLOURS[PART_OF[c]] for c in shown or Component],
-            linewidth=0,
-        )
-        for row, (colour, style) in LINE_STYLES.items():
-            sizes = [n / MIB for n in samples.series(row)]
-            if style != "area":
-                line = "--" if style == "dash" else "-"
-                backend.plot(times, sizes, line, color=colour, label=row)
-            elif any(sizes):
-                backend.fill_between(times, sizes, color=colour, label=row, linewidth=0)
-        heap.set(ylabel="Python heap, MiB", xlim=(0, times[-1]), ylim=(0, None))
-        backend.set(ylabel="Backend, MiB", xlabel="time, s", ylim=(0, None))
-        marks: dict[str, list[float]] = {}
-        for sample in samples.all:
-            for mark in sample.marks:
-                marks.setdefault(mark.name, []).append(sample.time_s)
-        named = [*marks.items()][:_MARKS_MAX]
-        levels = _mark_stages(heap, [(at[0], escape(label)) for label, at in named])
-        canvas.set_figheight(canvas.get_figheight() + 0.15 * levels)
-        repeated = [time_s for _, found in named for time_s in found[1:]]
-        heap.vlines(
-            repeated,
-            0.96,
-            1,
-            "black",
-            transform=heap.get_xaxis_transform(),
-            linewidth=0.7,
-        )
-        canvas.legend(loc="outside lower center", ncols=4)
-        canvas.savefig(
-            png := BytesIO(), dpi=_DPI, facecolor="white", metadata={"Software": None}
-        )
-    return png.getvalue()
-
-
 def _lesson(charts: Sequence[Chart]) -> Canvas:
     """Draw the charts that open the HTML report, one below the other."""
     heights_in = [
@@ -162,7 +103,7 @@ def _lesson(charts: Sequence[Chart]) -> Canvas:
         else 3.4
         for chart in charts
     ]
-    canvas, panels = _panels(heights_in)
+    canvas, panels = new_panels(heights_in)
     for panel, chart in zip(panels, charts, strict=True):
         (_draw_bars if chart.categories else _draw_lines)(panel, chart)
         panel.set_title(chart.title, pad=18 if chart.marks else 6)
@@ -229,12 +170,12 @@ def _resident(variants: Sequence[Variant]) -> Canvas:
     stacks = [_growth_over_time(variant) for variant in variants]
     peaks = [max(sum(found.values()) for found in grown) for grown in stacks]
     is_shared = max(peaks) <= _SHARED_RATIO * min(peaks)
-    canvas, panels = _panels([height_in] * len(variants), sharey=is_shared)
+    canvas, panels = new_panels([height_in] * len(variants), sharey=is_shared)
     used: set[Part] = set()
     for panel, variant, grown in zip(panels, variants, stacks, strict=True):
         points = moments(variant)
         times = [point.time_s for point in points]
-        visible = _VISIBLE * max(sum(found.values()) for found in grown)
+        visible = VISIBLE * max(sum(found.values()) for found in grown)
         shown = [part for part in COLOURS if any(part in found for found in grown)] or [
             Part.UNEXPLAINED
         ]
@@ -246,7 +187,7 @@ def _resident(variants: Sequence[Variant]) -> Canvas:
             linewidth=0,
         )
         panel.set_xlim(times[0], times[-1] or 1)
-        levels = _mark_stages(panel, [(p.time_s, p.stage) for p in points if p.stage])
+        levels = mark_stages(panel, [(p.time_s, p.stage) for p in points if p.stage])
         panel.set_title(variant.name, pad=6 + 11 * levels)
         panel.set_ylabel("RSS above\nidle, MiB")
         panel.yaxis.set_major_formatter(_thousands)
@@ -263,7 +204,7 @@ def _growth_over_time(variant: Variant) -> list[dict[Part, int]]:
     return [growth_above(ledgers[0], ledger) for ledger in ledgers]
 
 
-def _mark_stages(panel: Axes, stages: Sequence[tuple[float, str]]) -> int:
+def mark_stages(panel: Axes, stages: Sequence[tuple[float, str]]) -> int:
     """Draw a flag for each stage; a name that would overlap a later one goes higher.
 
     Returns:
@@ -303,7 +244,9 @@ def _mark_stages(panel: Axes, stages: Sequence[tuple[float, str]]) -> int:
 def _prediction(variants: Sequence[Variant]) -> Canvas:
     """Draw the predicted band and the measured RSS of each stage, on a log axis."""
     rows = [[s for s in variant.stages if s.prediction] for variant in variants]
-    canvas, panels = _panels([0.5 + 0.27 * len(stages) for stages in rows], sharex=True)
+    canvas, panels = new_panels(
+        [0.5 + 0.27 * len(stages) for stages in rows], sharex=True
+    )
     for panel, variant, stages in zip(panels, variants, rows, strict=True):
         for place, stage in enumerate(stages):
             if stage.prediction:
@@ -342,13 +285,13 @@ def _growth(variants: Sequence[Variant]) -> Canvas:
     The bar of a component that has shrunk goes to the left.
     """
     found = [component_growth(variant) for variant in variants]
-    visible = _VISIBLE * max(abs(b) for grown in found for b in grown.values())
+    visible = VISIBLE * max(abs(b) for grown in found for b in grown.values())
     shown = [
         component
         for component in Component
         if any(abs(grown.get(component, 0)) > visible for grown in found)
     ]
-    canvas, panels = _panels([0.5 + 0.3 * len(shown)] * len(found), sharex=True)
+    canvas, panels = new_panels([0.5 + 0.3 * len(shown)] * len(found), sharex=True)
     for panel, variant, grown in zip(panels, variants, found, strict=True):
         for place, component in enumerate(shown):
             bytes_ = grown.get(component, 0)
@@ -381,7 +324,7 @@ def _minor_label(value: float, _: int | None) -> str:
     return _thousands(value, _) if f"{value:e}"[0] in "25" else ""
 
 
-def _panels(
+def new_panels(
     heights_in: Sequence[float], *, sharex: bool = False, sharey: bool = False
 ) -> tuple[Canvas, list[Any]]:
     """Return a drawing with panels one below the other, and room for a legend."""

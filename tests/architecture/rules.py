@@ -78,8 +78,7 @@ MAY_IMPORT: dict[str, set[str]] = {
     "embedded": LEAVES
     | COMPONENTS
     | {
-        "report.html",
-        "report.plot",
+        "trace",
         "client",
         "datadir",
         "directories",
@@ -89,6 +88,9 @@ MAY_IMPORT: dict[str, set[str]] = {
         "predict",
         "server",
     },
+    "trace": LEAVES
+    | COMPONENTS
+    | {"doctor", "inspection", "memory", "predict", "report", "server"},
     "wire": LEAVES,
     "server": LEAVES
     | COMPONENTS
@@ -111,7 +113,7 @@ ALSO_MAY_IMPORT = {"engine.request_codec": {"pb"}, "mvcc.bulk": {"pb"}}
 
 # Who may use which library. A dotted name is one module.
 ONLY_IN: dict[str, set[str]] = {
-    "asyncio": {"server", "embedded", "testing.caches"} | COMMANDS,
+    "asyncio": {"server", "embedded", "testing.caches", "trace.block"} | COMMANDS,
     "grpc": {"client", "testing"} | COMMANDS,
     "uvloop": {"server"} | COMMANDS,
     **{name: {"system"} for name in ("ctypes", "fcntl", "resource")},
@@ -126,7 +128,7 @@ ONLY_IN: dict[str, set[str]] = {
     "click": COMMANDS,
     "rich": {"report", "lab"} | COMMANDS,
     "plotly": {"report.html.writer"},
-    "matplotlib": {"report.plot"},
+    "matplotlib": {"report.plot", "trace.chart"},
     "pytest": {"pytest_plugin"},
     "hypothesis": {"testing"},
     "bcrypt": {"server.services.passwords", "server.member.logged_passwords"},
@@ -297,8 +299,9 @@ def prints(modules: Modules) -> Iterator[str]:
 
 def patchable_calls(modules: Modules) -> Iterator[str]:
     """An embedded server uses no clock or sleep that its user's tests replace."""
+    packages = {"server", "embedded", "cluster", "wal", "backend"}
     for module in modules.values():
-        if module.package not in {"server", "embedded", "cluster", "wal", "backend"}:
+        if module.package not in packages and module.name != "miniet.trace.block":
             continue
         lines = [
             found.line

@@ -24,13 +24,14 @@ import miniet
 from miniet import steps
 from miniet.backend import Backend
 from miniet.embedded.own_clients import OwnClients
-from miniet.memory import sampler, stacks
+from miniet.memory import stacks
 from miniet.memory.attribution import owner_of
 from miniet.memory.process import read_mapped_bytes
-from miniet.memory.samples import FILE, HEAP, HEAP_ROWS, IN_USE, MAPPED
 from miniet.mvcc.compaction import CompactionJob
 from miniet.quantities import parse_size
 from miniet.raft import MemoryStorage
+from miniet.trace import sampler
+from miniet.trace.samples import FILE, HEAP, HEAP_ROWS, IN_USE, MAPPED
 from miniet.units import KIB, MIB
 from tests.memory import loads
 
@@ -189,7 +190,7 @@ def compare(seed, *, is_exhausted=False, load_count=8):
         )
         stack.enter_context(etcd)
         # The reference slows the server down, which must not earn the trace more ticks.
-        stack.enter_context(patch("miniet.embedded.trace_block.TICK_S", 1.0))
+        stack.enter_context(patch("miniet.trace.block.TICK_S", 1.0))
         if is_exhausted:
             stack.enter_context(patch.object(sampler.Sampler, "_has_time", _never))
         if is_remote:

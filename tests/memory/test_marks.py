@@ -12,11 +12,11 @@ from hypothesis import strategies as st
 
 import miniet
 from miniet.client import SlowClient
-from miniet.embedded import trace_table
-from miniet.memory.marks import Mark
-from miniet.memory.samples import Sample
 from miniet.pb.rpc_pb2 import RangeRequest
 from miniet.quantities import parse_size
+from miniet.trace import layout
+from miniet.trace.marks import Mark
+from miniet.trace.samples import Sample
 from miniet.units import MIB
 
 pytestmark = [pytest.mark.traced, pytest.mark.extended]
@@ -83,8 +83,8 @@ def test_printed_marks_keep_their_order_and_none_is_missing(events):
         time_s += pause_s
         mark = marks.setdefault(number, Mark(str(number), is_own=number > 8))
         points.append(Sample(time_s, {}, True, Counter([mark])))
-    row = trace_table._marks(points, [*marks.values()])
-    symbols = trace_table._symbols([*marks.values()])
+    row = layout._marks(points, [*marks.values()])
+    symbols = layout._symbols([*marks.values()])
     happened = (symbols[mark] for point in points for mark in point.marks)
     assert len(row) <= 30
     assert set(row) - {" "} == set(symbols.values())

@@ -9,9 +9,9 @@ from collections import Counter
 import pytest
 
 import miniet
-from miniet.memory.marks import Mark
-from miniet.memory.sampler import Sampler
-from miniet.memory.samples import COUNT_MAX, HEAP, MAPPED, Sample, Samples
+from miniet.trace.marks import Mark
+from miniet.trace.sampler import Sampler
+from miniet.trace.samples import COUNT_MAX, HEAP, MAPPED, Sample, Samples
 from miniet.units import MIB
 from tests.support.served import wait_until
 

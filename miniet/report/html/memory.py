@@ -1,16 +1,13 @@
 """Build the pages of a capture and of a diff, with their flame graphs."""
 
 from collections.abc import Iterable
-from dataclasses import replace
 
 from miniet.doctor.ledger import Ledger
 from miniet.memory.capture import Capture
 from miniet.memory.compare import compare
-from miniet.memory.peak import Peak
-from miniet.memory.stacks import with_source
 from miniet.predict.prediction import Prediction
 from miniet.report.document import Document
-from miniet.report.html.flame import Flame, grown, growth_flames
+from miniet.report.html.flame import Flame, growth_flames
 from miniet.report.html.page import Page
 from miniet.report.pages import capture_page, growth_page
 
@@ -25,18 +22,13 @@ def memory_page(
     return _page(capture_page(capture, prediction, ledger), flames)
 
 
-def diff_page(before: Capture, after: Capture, peak: Peak | None = None) -> Page:
+def diff_page(before: Capture, after: Capture, peak: Flame | None = None) -> Page:
     """Return the report of two captures; it opens on the largest change.
 
     Args:
         peak: the highest moment between the captures.
     """
-    flames = [*growth_flames(compare(before, after))]
-    if peak:
-        scaled = " (scaled from other measurements)" if peak.is_scaled else ""
-        flame = grown(f"Allocated at peak{scaled}", with_source(peak.lines()))
-        rest = {c: n for c, n in peak.growth().items() if c not in flame.lines}
-        flames.append(replace(flame, estimated_bytes=rest, reason="lines not measured"))
+    flames = [*growth_flames(compare(before, after)), *filter(None, [peak])]
     flames.sort(key=lambda flame: -flame.total_bytes)
     return _page(growth_page(before, after), flames)
 

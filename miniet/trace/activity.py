@@ -4,8 +4,6 @@ from collections import Counter, deque
 from collections.abc import Iterator
 from itertools import cycle, islice
 
-from miniet.embedded.etcd_growth import Read, heap_bytes
-from miniet.embedded.etcd_reads import EtcdReads
 from miniet.engine.requests import (
     DeleteRangeRequest,
     PutRequest,
@@ -15,12 +13,14 @@ from miniet.engine.requests import (
 )
 from miniet.engine.results import DeleteRangeResult, OpResult, TxnResult
 from miniet.memory.counts import Counts
-from miniet.memory.key_tally import KeyTally
 from miniet.memory.prefixes import PREFIX_BYTES_MAX
 from miniet.mvcc import RangeQuery, RangeResult
 from miniet.mvcc.bulk import BarePairs
 from miniet.server.member.bootstrap import BuiltMember
 from miniet.server.rpc.recorders import LARGE_RESPONSE_BYTES
+from miniet.trace.etcd_growth import Read, heap_bytes
+from miniet.trace.etcd_reads import EtcdReads
+from miniet.trace.key_tally import KeyTally
 
 _RECORDED = (
     "raft_payload_bytes",

@@ -24,9 +24,9 @@ from miniet.memory.compare import untraced_bytes, untraced_frees
 from miniet.memory.components import Component
 from miniet.memory.counts import Counts
 from miniet.memory.estimate import error_bytes_max, estimated_bytes
-from miniet.memory.marks import DEFRAGMENTATION, RESPONSE, Mark
-from miniet.memory.peak import DESIRED, REQUIRED, Bounds, Peak
-from miniet.memory.samples import FILE, HEAP, IN_USE, MAPPED, Sample, Samples
+from miniet.trace.marks import DEFRAGMENTATION, RESPONSE, Mark
+from miniet.trace.peak import DESIRED, REQUIRED, Bounds, Peak
+from miniet.trace.samples import FILE, HEAP, IN_USE, MAPPED, Sample, Samples
 from miniet.units import KIB, MIB
 
 TICK_S = 0.1
@@ -50,7 +50,7 @@ _ROWS = {component: component.label for component in Component}
 
 
 class Sampled(Protocol):
-    """The server of a `Sampler`; see `embedded.trace_counters.Counters`."""
+    """The server of a `Sampler`; see `counters.Counters`."""
 
     has_own_process: bool
     events: Mapping[str, int]

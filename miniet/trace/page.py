@@ -7,14 +7,16 @@ from miniet.doctor.ledger import Ledger
 from miniet.doctor.parts import Entry, Method
 from miniet.doctor.timeline import Point, Timeline
 from miniet.memory.components import Component
-from miniet.memory.marks import Mark
-from miniet.memory.peak import Peak
-from miniet.memory.samples import BACKEND_ROWS, Sample, Samples
+from miniet.memory.stacks import with_source
 from miniet.report.document import Paragraph
 from miniet.report.html import page
+from miniet.report.html.flame import Flame, grown
 from miniet.report.html.page import Fold, Page, Track
 from miniet.report.palette import PART_OF
 from miniet.report.sheet import Column, Sheet
+from miniet.trace.marks import Mark
+from miniet.trace.peak import Peak
+from miniet.trace.samples import BACKEND_ROWS, Sample, Samples
 
 
 def with_timeline(
@@ -76,6 +78,14 @@ def with_summary(
         about=[f"miniet as etcd {release}", f"{duration_s:,.1f} s"],
         summary=[*map(Paragraph, summary)],
     )
+
+
+def peak_flame(peak: Peak) -> Flame:
+    """Return the flame graph of the highest moment."""
+    scaled = " (scaled from other measurements)" if peak.is_scaled else ""
+    flame = grown(f"Allocated at peak{scaled}", with_source(peak.lines()))
+    rest = {c: n for c, n in peak.growth().items() if c not in flame.lines}
+    return replace(flame, estimated_bytes=rest, reason="lines not measured")
 
 
 def _by_effect(samples: Samples, marks: Sequence[Mark]) -> list[Mark]:

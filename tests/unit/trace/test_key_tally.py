@@ -5,7 +5,7 @@ import random
 
 import pytest
 
-from miniet.memory.key_tally import KeyTally, Source
+from miniet.trace.key_tally import KeyTally, Source
 
 LAYOUTS = [b"/jobs/%016x", b"/jobs/%016x/state", b"%016x", b"%016x/state", b"job:%016x"]
 

@@ -6,22 +6,22 @@ from asyncio.tasks import sleep
 from collections.abc import AsyncIterator
 from contextlib import ExitStack, asynccontextmanager, suppress
 from importlib import import_module
+from typing import Protocol
 
 from miniet import steps
-from miniet.embedded.holds import Holds
-from miniet.embedded.trace import MemoryTrace
-from miniet.embedded.trace_activity import Activity
-from miniet.embedded.trace_causes import Causes
-from miniet.embedded.trace_counters import Counters
-from miniet.embedded.trace_summary import summarize
 from miniet.engine.log_snapshots import truncation_of
 from miniet.errors import RequestError
-from miniet.memory.marks import NOSPACE
-from miniet.memory.sampler import TICK_S, Sampler
-from miniet.memory.trace_end import TraceEnd
 from miniet.server.member.tracing import LATE_IMPORTS
 from miniet.server.node import Node
 from miniet.server.rpc.workers import in_thread
+from miniet.trace.activity import Activity
+from miniet.trace.causes import Causes
+from miniet.trace.counters import Counters
+from miniet.trace.end import TraceEnd
+from miniet.trace.marks import NOSPACE
+from miniet.trace.memory_trace import MemoryTrace
+from miniet.trace.sampler import TICK_S, Sampler
+from miniet.trace.summary import summarize
 
 _LATE_IMPORTS = (*LATE_IMPORTS, "miniet.embedded.budget")
 """Modules that a server imports on first use. They are no part of a block's growth."""
@@ -33,6 +33,14 @@ _WAIT_S_MAX = 60.0
 _STALL_S_MAX = 2.0
 """The same, if the member applies nothing meanwhile, or if the block has failed."""
 _POLL_S = 0.005
+
+
+class Holds(Protocol):
+    """The stages of the write path that a test has stopped."""
+
+    @property
+    def stop_writes(self) -> bool: ...
+    def commit(self) -> None: ...
 
 
 async def import_ahead(has_clients: bool) -> None:

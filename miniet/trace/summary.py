@@ -3,11 +3,11 @@
 from collections.abc import Collection
 from dataclasses import replace
 
-from miniet.embedded.etcd_growth import peak_growth
-from miniet.embedded.trace_causes import NOTICED_BYTES, Cause, Causes
-from miniet.embedded.trace_table import line_count
 from miniet.memory.components import Component
-from miniet.memory.samples import FILE, HEAP_ROWS, MAPPED
+from miniet.trace.causes import NOTICED_BYTES, Cause, Causes
+from miniet.trace.etcd_growth import peak_growth
+from miniet.trace.layout import line_count
+from miniet.trace.samples import FILE, HEAP_ROWS, MAPPED
 from miniet.units import MIB, rough_size, size
 
 _LINES_MAX = 8

@@ -10,7 +10,7 @@ from itertools import groupby
 from typing import Any
 
 from miniet.memory.components import Component
-from miniet.memory.marks import Mark
+from miniet.trace.marks import Mark
 
 FILE, IN_USE, MAPPED = "backend size", "backend size in use", "mapped backend"
 BACKEND_ROWS = (FILE, IN_USE, MAPPED)

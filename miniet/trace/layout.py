@@ -6,9 +6,9 @@ from dataclasses import dataclass
 from string import ascii_lowercase, ascii_uppercase
 from textwrap import wrap
 
-from miniet.memory.marks import Mark
-from miniet.memory.samples import Sample, Samples
 from miniet.terminal import escape
+from miniet.trace.marks import Mark
+from miniet.trace.samples import Sample, Samples
 
 _WIDTH, _SHAPE_WIDTH = 80, 30
 _OWN_MARKS_MAX = 15

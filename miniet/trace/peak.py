@@ -9,8 +9,8 @@ from dataclasses import replace
 
 from miniet.memory.compare import line_growth
 from miniet.memory.components import Component
-from miniet.memory.samples import HEAP, Sample
 from miniet.memory.stacks import Lines
+from miniet.trace.samples import HEAP, Sample
 from miniet.units import KIB
 
 Bounds = Mapping[str, tuple[int, int]]

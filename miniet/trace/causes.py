@@ -3,16 +3,16 @@
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from miniet.embedded.etcd_growth import heap_bytes
-from miniet.embedded.trace_activity import Activity
-from miniet.embedded.trace_counters import Counters
 from miniet.keys import key_text
 from miniet.memory.components import Component
 from miniet.memory.counts import Counts
 from miniet.memory.estimate import estimated_bytes
-from miniet.memory.key_tally import KeyTally, Source
-from miniet.memory.samples import FILE
 from miniet.releases import Truncation
+from miniet.trace.activity import Activity
+from miniet.trace.counters import Counters
+from miniet.trace.etcd_growth import heap_bytes
+from miniet.trace.key_tally import KeyTally, Source
+from miniet.trace.samples import FILE
 from miniet.units import KIB, MIB, counted, rough_size, size
 
 NOTICED_BYTES = 2 * MIB

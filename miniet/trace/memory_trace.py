@@ -11,17 +11,17 @@ from html import escape
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Protocol
 
-from miniet.embedded import trace_table
-from miniet.embedded.trace_table import Row
 from miniet.memory import stacks
 from miniet.memory.capture import Capture
 from miniet.memory.compare import Growth, compare, untraced_bytes
 from miniet.memory.components import Component
-from miniet.memory.marks import TRUNCATION, Mark
-from miniet.memory.peak import Peak
-from miniet.memory.samples import BACKEND_ROWS, HEAP, HEAP_ROWS, Samples
-from miniet.memory.trace_end import TraceEnd
 from miniet.memory.traced import Traced
+from miniet.trace import layout
+from miniet.trace.end import TraceEnd
+from miniet.trace.layout import Row
+from miniet.trace.marks import TRUNCATION, Mark
+from miniet.trace.peak import Peak
+from miniet.trace.samples import BACKEND_ROWS, HEAP, HEAP_ROWS, Samples
 from miniet.units import KIB, counted, signed_size, size
 
 if TYPE_CHECKING:
@@ -185,19 +185,20 @@ class MemoryTrace:
     def __repr__(self) -> str:
         if self._end is None:
             return "<MemoryTrace, incomplete>"
-        table = self._table(is_ascii=trace_table.needs_ascii())
-        return trace_table.write(
-            table, [*trace_table.legend(self._marks), *self._notes()], self._summary
+        table = self._table(is_ascii=layout.needs_ascii())
+        return layout.write(
+            table, [*layout.legend(self._marks), *self._notes()], self._summary
         )
 
     def _repr_html_(self) -> str | None:
         if self._end is None:
             return None
         from miniet.report import plot
+        from miniet.trace.chart import trace_png
 
         text = f"<pre>{escape(repr(self))}</pre>"
         try:
-            png = b64encode(plot.trace_png(self._samples)).decode()
+            png = b64encode(trace_png(self._samples)).decode()
         except plot.PlotsMissingError as error:
             return f"{text}<p>{escape(str(error))}</p>"
         about = "Memory by component over time"
@@ -207,10 +208,10 @@ class MemoryTrace:
 
     def _page(self) -> "Page":
         from miniet.report.html.memory import diff_page
-        from miniet.report.html.trace import with_summary, with_timeline
+        from miniet.trace.page import peak_flame, with_summary, with_timeline
 
         before, after = (end.capture for end in self._ends())
-        diff = diff_page(before, after, self._peak)
+        diff = diff_page(before, after, peak_flame(self._peak))
         table, notes = self._table(), self._notes()
         older = [
             c
@@ -282,7 +283,7 @@ class MemoryTrace:
                 rows.append(
                     Row(name, signed_size(growth), signed_size(rise(sizes)), sizes)
                 )
-        return trace_table.cells(rows, samples, self._marks, is_ascii=is_ascii)
+        return layout.cells(rows, samples, self._marks, is_ascii=is_ascii)
 
     @property
     def _is_near_zero(self) -> bool:

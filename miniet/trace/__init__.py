@@ -1,0 +1,1 @@
+"""Trace a server's memory during a block of code."""
