@@ -29,7 +29,8 @@ from miniet.lab.subject import Subject
 from miniet.lab.target import Setup
 from miniet.report import text
 from miniet.report.html.page import Page
-from miniet.trace.memory_trace import MemoryTrace
+from miniet.trace.memory_trace import MemoryTrace, result_of
+from miniet.trace.page import page_of
 from miniet.units import number
 
 _SCALES = (1.0, 0.5, 0.2, 0.1, 0.05)
@@ -125,7 +126,7 @@ def _trace_case_study(lab: Lab, subject: Subject) -> MemoryTrace:
 
 def _page(traces: dict[str, MemoryTrace]) -> Page:
     """Return a page with a chart for each trace."""
-    pages = {name: trace._page() for name, trace in traces.items()}
+    pages = {name: page_of(result_of(trace)) for name, trace in traces.items()}
     return replace(
         next(iter(pages.values())),
         headline="What frees etcd's memory, and what does not",

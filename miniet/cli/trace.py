@@ -29,7 +29,10 @@ from miniet.server.errors import ConfigError, StartError
 from miniet.server.settings.command_line import QUESTIONS, read_config, split_arguments
 from miniet.server.settings.config import Config
 from miniet.terminal import escape
-from miniet.trace.memory_trace import MemoryTrace
+from miniet.trace.memory_trace import result_of
+from miniet.trace.page import page_of
+from miniet.trace.result import Result
+from miniet.trace.table import text_of
 
 _KEPT_VARIABLES = {
     f"ETCDCTL_{name}"
@@ -101,22 +104,24 @@ def command(html_path: Path | None, flags: Sequence[str], program: list[str]) ->
         ):
             if program:
                 _redirect_etcdctl(environment, etcd)
-            trace, status = _trace(etcd, program, environment)
+            result, status = _trace(etcd, program, environment)
             if not etcd._link().call("had_clients"):
                 _report(f"no client connected to {etcd.url}")
     except (MinietError, OSError, RuntimeError) as error:
         give_up(error)
+    text = text_of(result, is_from_python=False)
     try:
-        click.echo(trace)
+        click.echo(text)
     except OSError as error:
         os.dup2(os.open(os.devnull, os.O_WRONLY), 1)  # Python flushes again at exit
         if not isinstance(error, BrokenPipeError):
             give_up(error)
         with suppress(OSError):  # Ctrl-C also ends a pipe's reader, such as tee
-            click.echo(trace, err=True)
+            click.echo(text, err=True)
     finally:
         if html_path:
-            save_report(trace._page(), html_path)
+            name = Path(program[0]).name if program else ""
+            save_report(page_of(result, name), html_path)
     raise SystemExit(status)
 
 
@@ -138,7 +143,7 @@ def _redirect_etcdctl(environment: dict[str, str], etcd: Server) -> None:
 
 def _trace(
     etcd: Server, program: list[str], environment: dict[str, str]
-) -> tuple[MemoryTrace, int]:
+) -> tuple[Result, int]:
     """Return the trace and the exit status, also after a signal."""
     trace, status = None, None if program else 0
     try:
@@ -148,12 +153,11 @@ def _trace(
             if etcd.statistics().store.compaction_count:
                 _report("waiting for the compaction; Ctrl-C ends the trace now")
     except (KeyboardInterrupt, SystemExit):
-        if status is None or trace is None or trace._end is None:
+        if status is None or trace is None or trace.after is None:
             raise
     assert trace is not None
     assert status is not None
-    trace._command = Path(program[0]).name if program else ""
-    return trace, status
+    return result_of(trace), status
 
 
 def _run(etcd: Server, program: list[str], environment: dict[str, str]) -> int:

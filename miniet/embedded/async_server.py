@@ -39,7 +39,7 @@ from miniet.system import green_library
 
 if TYPE_CHECKING:
     from miniet.client.etcd import EtcdClient
-    from miniet.trace.memory_trace import MemoryTrace
+    from miniet.trace.memory_trace import Handle, MemoryTrace
 
 
 class AsyncServer(Node):
@@ -321,8 +321,15 @@ class AsyncServer(Node):
             await import_ahead(self._clients.are_local)
         await super().set_tracing(on)
 
-    def trace_memory(self) -> "AbstractAsyncContextManager[MemoryTrace]":
+    @asynccontextmanager
+    async def trace_memory(self) -> "AsyncIterator[MemoryTrace]":
         """Trace the server's allocations in a block; see `Server.trace_memory`."""
+        from miniet.trace.memory_trace import MemoryTrace
+
+        async with self._trace() as handle:
+            yield MemoryTrace(handle)
+
+    def _trace(self) -> "AbstractAsyncContextManager[Handle]":
         from miniet.trace.block import trace_memory
 
         is_alone = not self._clients.are_local

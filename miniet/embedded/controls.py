@@ -346,19 +346,18 @@ class Controls(ABC):
         Raises:
             RequestError: miniet is compiled, so tracemalloc cannot attribute memory.
         """
+        from miniet.trace.memory_trace import MemoryTrace
+
         with self._measuring("trace_memory") as (link, block):
-            trace = link.value_of(block)
-            # The server's own copy of the trace does the measuring.
-            trace._remote_mark = partial(
-                link.call, "call_block", block, "_mark_when_idle"
-            )
+            handle = link.value_of(block)
+            handle.mark = partial(link.call, "call_block", block, "settle_and_mark")
             try:
-                yield trace
+                yield MemoryTrace(handle)
                 # Wait inside the block, so that Ctrl-C meanwhile keeps the trace.
                 with suppress(NotRunningError):
-                    link.call("call_block", block, "_settle_end")
+                    link.call("call_block", block, "settle_end")
             finally:
-                trace._remote_mark = None
+                handle.mark = None
 
     @contextmanager
     def memory_budget(self, limit: str | int) -> Iterator[None]:

@@ -1,10 +1,11 @@
-"""Run the block of `trace_memory()` in the server's process, and fill its trace."""
+"""Run the block of `trace_memory()` in the server's process, and record it."""
 
 import asyncio
 import gc
 from asyncio.tasks import sleep
 from collections.abc import AsyncIterator
 from contextlib import ExitStack, asynccontextmanager, suppress
+from dataclasses import replace
 from importlib import import_module
 from typing import Protocol
 
@@ -19,7 +20,8 @@ from miniet.trace.causes import Causes
 from miniet.trace.counters import Counters
 from miniet.trace.end import TraceEnd
 from miniet.trace.marks import NOSPACE
-from miniet.trace.memory_trace import MemoryTrace
+from miniet.trace.memory_trace import Handle
+from miniet.trace.result import Result
 from miniet.trace.sampler import TICK_S, Sampler
 from miniet.trace.summary import summarize
 
@@ -52,8 +54,8 @@ async def import_ahead(has_clients: bool) -> None:
 @asynccontextmanager
 async def trace_memory(
     server: Node, holds: Holds, *, has_own_process: bool
-) -> AsyncIterator[MemoryTrace]:
-    """Trace a block. Run this in the server's process; the trace can be pickled."""
+) -> AsyncIterator[Handle]:
+    """Trace a block. Run this in the server's process; the handle can be pickled."""
     await import_ahead(not has_own_process)
     server._check_running()
     block, reader = Block(server, holds, has_own_process), server._memory_reader()
@@ -61,9 +63,9 @@ async def trace_memory(
     try:
         await reader.set_tracing(True, holder=block)
         with ExitStack() as hooks:
-            trace = await block.begin(hooks)
+            handle = await block.begin(hooks)
             try:
-                yield trace
+                yield handle
                 await block.settle_end()
             except GeneratorExit:
                 raise
@@ -89,7 +91,7 @@ class Block:
         self._lagged_at: list[str] = []
         self._has_settled = False
 
-    async def begin(self, hooks: ExitStack) -> MemoryTrace:
+    async def begin(self, hooks: ExitStack) -> Handle:
         """Measure the start, and sample the server until `hooks` is closed."""
         start = await self._read_end()
         self._activity = activity = Activity(self._member, start.sizes.counts)
@@ -100,9 +102,9 @@ class Block:
             has_own_process=self._has_own_process,
         )
         self._sampler = Sampler(self._counters, start.sizes)
-        self._trace = MemoryTrace(start)
-        self._trace._block, self._hooks = self, hooks
-        hooks.callback(setattr, self._trace, "_block", None)
+        self._handle = Handle(start, self.mark, self.settle_and_mark, self.settle_end)
+        self._hooks = hooks
+        hooks.callback(self._handle.close)
         hooks.callback(asyncio.create_task(self._tick()).cancel)
         steps.add_observer(self._check)
         hooks.callback(steps.remove_observer, self._check)
@@ -111,7 +113,7 @@ class Block:
         hooks.callback(engine.observers.remove, activity)
         engine.store.history_observers.append(activity.on_history)
         hooks.callback(engine.store.history_observers.remove, activity.on_history)
-        return self._trace
+        return self._handle
 
     async def settle_end(self, wait_s_max: float = _WAIT_S_MAX) -> None:
         """Wait before the end, unless a blocking caller has already done so."""
@@ -121,36 +123,38 @@ class Block:
 
     async def end(self) -> None:
         """Measure the end, and complete the trace."""
-        trace, sampler = self._trace, self._sampler
+        start, sampler = self._handle.start, self._sampler
         self._check_running()
         self._holds.commit()
         sampler.tick()
         self._hooks.close()
         end_s, end = sampler.elapsed_s(), await self._read_end()
-        before, after = trace._start.sizes.traced, end.sizes.traced
+        before, after = start.sizes.traced, end.sizes.traced
         if not (before and after and before.since_s == after.since_s):
             raise RuntimeError(
                 "tracing was turned off inside trace_memory(); end the block first"
             )
         self._counters.poll()
         sampler.end(end.sizes, end_s)
-        trace._end, trace._peak = end, sampler.peak
-        trace._samples, trace._marks = sampler.samples, [*sampler.marks.values()]
-        for mark in trace._marks:
+        for mark in sampler.marks.values():
             if not mark.is_own:
                 self._counters.add_effect(mark)
+        result = Result(
+            start=start,
+            end=end,
+            samples=sampler.samples,
+            peak=sampler.peak,
+            marks=[*sampler.marks.values()],
+            lagged_at=self._lagged_at,
+        )
         rises = {row: sampler.samples.rise_bytes(row) for row in sampler.peak.least}
         rule = truncation_of(self._member.engine.config)
-        trace._summary = summarize(
+        summary = summarize(
             Causes(self._activity, self._counters, rises, end.sizes.profile, rule),
-            [*filter(trace._is_estimated_maximum, rises)],
+            [*filter(result.is_estimated_maximum, rises)],
             has_alarm=(NOSPACE, False) in sampler.marks,
         )
-        trace._server_notes = [
-            f"At {moment}, the member had not caught up with its leader or finished "
-            "compacting, so it may hold memory that it frees later."
-            for moment in self._lagged_at
-        ]
+        self._handle.result = replace(result, summary=summary)
 
     def mark(self, label: str) -> dict[str, int]:
         """Measure as at the ends. Only a caller on another thread can wait first."""

@@ -1,42 +1,71 @@
 """Build the report of a trace: its timeline, above the flame graphs of its diff."""
 
+import sys
 from collections.abc import Collection, Sequence
 from dataclasses import replace
+from pathlib import Path
 
 from miniet.doctor.ledger import Ledger
 from miniet.doctor.parts import Entry, Method
 from miniet.doctor.timeline import Point, Timeline
+from miniet.memory.compare import untraced_bytes
 from miniet.memory.components import Component
 from miniet.memory.stacks import with_source
 from miniet.report.document import Paragraph
 from miniet.report.html import page
 from miniet.report.html.flame import Flame, grown
+from miniet.report.html.memory import diff_page
 from miniet.report.html.page import Fold, Page, Track
 from miniet.report.palette import PART_OF
 from miniet.report.sheet import Column, Sheet
 from miniet.trace.marks import Mark
 from miniet.trace.peak import Peak
+from miniet.trace.result import Result
 from miniet.trace.samples import BACKEND_ROWS, Sample, Samples
+from miniet.trace.table import cells_of, notes_of
+from miniet.units import KIB
 
 
-def with_timeline(
-    diff: Page,
-    samples: Samples,
-    marks: Sequence[Mark],
-    table: Sequence[Sequence[str]],
-    notes: Sequence[str],
-    older: Collection[Component],
-    peak: Peak,
-) -> Page:
-    """Add a trace's chart and table to the page of its diff.
+def page_of(result: Result, command: str | None = None) -> Page:
+    """Return a trace's page.
 
     Args:
-        table: the header and the rows, as the trace prints them.
-        notes: the lines below the table, without those of the marks.
-        older: the components that hold memory from before the tracing.
+        command: under `miniet trace`, the name of the command, or "" without one.
     """
+    after = result.end.capture
+    diff = diff_page(result.start.capture, after, _peak_flame(result.peak))
+    # The chart replaces the shapes and the row of marks.
+    header, *rows = (row[:-1] for row in cells_of(result) if row[1])
+    columns = [Column(name=name, is_text=name == header[0]) for name in header]
+    sheet = Sheet(title="Trace", columns=columns, rows=rows)
+    notes = notes_of(result, is_from_python=command is None)
+    program = Path(sys.argv[0]).name if command is None else command
+    is_named = program not in ("", "-", "-c", "__main__.py")
+    duration_s = result.samples.all[-1].time_s
+    return replace(
+        diff,
+        headline=f"Memory trace of {program}" if is_named else "Memory trace",
+        about=[f"miniet as etcd {after.profile}", f"{duration_s:,.1f} s"],
+        summary=[*map(Paragraph, result.summary)],
+        tracks=[_track(result)],
+        part_labels={part: component.label for component, part in PART_OF.items()},
+        folds=[
+            Fold("Growth and maximum of each row", [sheet, *map(Paragraph, notes)]),
+            Fold("Source lines, counts and process memory", diff.details),
+        ],
+        details=(),
+    )
+
+
+def _track(result: Result) -> Track:
+    samples, peak = result.samples, result.peak
+    older = [
+        component
+        for component, size_bytes in untraced_bytes(result.start.sizes).items()
+        if size_bytes > max(KIB, peak.least[component.label] // 20)
+    ]
     points = [Point(each.time_s, _ledger(each, older, peak)) for each in samples.all]
-    track = Track(
+    return Track(
         "Python heap",
         Timeline(points=points),
         lines={r: samples.series(r) for r in BACKEND_ROWS if r in samples.all[0].sizes},
@@ -48,40 +77,12 @@ def with_timeline(
                 [n for n, each in enumerate(samples.all) if mark in each.marks],
                 ({mark.component.label: 0} if mark.component else {}) | mark.changes,
             )
-            for mark in _by_effect(samples, marks)
+            for mark in _by_effect(samples, result.marks)
         ],
     )
-    header, *rows = (row[:-1] for row in table if row[1])  # the chart has the shapes
-    columns = [Column(name=name, is_text=name == header[0]) for name in header]
-    sheet = Sheet(title="Trace", columns=columns, rows=rows)
-    return replace(
-        diff,
-        tracks=[track],
-        part_labels={part: component.label for component, part in PART_OF.items()},
-        folds=[
-            Fold("Growth and maximum of each row", [sheet, *map(Paragraph, notes)]),
-            Fold("Source lines, counts and process memory", diff.details),
-        ],
-        details=(),
-    )
 
 
-def with_summary(
-    trace: Page, summary: Sequence[str], program: str, release: str
-) -> Page:
-    """Begin a trace's page with its summary, and name the program and the release."""
-    is_named = program not in ("", "-", "-c", "__main__.py")
-    duration_s = trace.tracks[0].timeline.points[-1].time_s
-    return replace(
-        trace,
-        headline=f"Memory trace of {program}" if is_named else "Memory trace",
-        about=[f"miniet as etcd {release}", f"{duration_s:,.1f} s"],
-        summary=[*map(Paragraph, summary)],
-    )
-
-
-def peak_flame(peak: Peak) -> Flame:
-    """Return the flame graph of the highest moment."""
+def _peak_flame(peak: Peak) -> Flame:
     scaled = " (scaled from other measurements)" if peak.is_scaled else ""
     flame = grown(f"Allocated at peak{scaled}", with_source(peak.lines()))
     rest = {c: n for c, n in peak.growth().items() if c not in flame.lines}

@@ -45,6 +45,10 @@ def row_of(stack):
     return owner and owner[0].label
 
 
+def block_of(trace):
+    return trace._handle.settle_end.__self__
+
+
 def walk():
     sizes = dict.fromkeys(HEAP_ROWS, 0)
     for stack, blocks in stacks.sizes_by_stack(stacks.current_traces()).items():
@@ -199,7 +203,8 @@ def compare(seed, *, is_exhausted=False, load_count=8):
             stack.enter_context(patch.object(OwnClients, "are_local", False))
         etcd.set_tracing(True)
         with etcd.trace_memory() as trace:
-            reference = Reference(trace._block._member, trace._block._sampler._thread)
+            block = block_of(trace)
+            reference = Reference(block._member, block._sampler._thread)
             reference.watch(stack)
             arguments = etcd.endpoint, seed, load_count
             reference.caused.update(

@@ -10,9 +10,11 @@ import pytest
 
 import miniet
 from miniet.trace.marks import Mark
+from miniet.trace.memory_trace import result_of
 from miniet.trace.sampler import Sampler
 from miniet.trace.samples import COUNT_MAX, HEAP, MAPPED, Sample, Samples
 from miniet.units import MIB
+from tests.memory.histories import block_of
 from tests.support.served import wait_until
 
 pytestmark = pytest.mark.traced
@@ -48,7 +50,9 @@ def test_flame_graph_of_a_range_does_not_scale_the_lines_of_earlier_puts(monkeyp
         etcd.client().range(
             "/pods/", prefix=True, limit=1, sort_target="VALUE", sort_order="ASCEND"
         )
-    assert trace._peak.lines()["server"][0].file == "miniet/mvcc/range_query.py"
+    assert (
+        result_of(trace).peak.lines()["server"][0].file == "miniet/mvcc/range_query.py"
+    )
 
 
 @pytest.mark.extended
@@ -70,7 +74,7 @@ def test_values_that_the_caller_keeps_need_no_walks(monkeypatch):
         with etcd.trace_memory() as trace:
             cache = [client.get("document") for _ in range(200)]
     assert sum(map(len, cache)) > 20 * trace.peak_bytes
-    assert sum(sample.is_walked for sample in trace._samples.all) < 20
+    assert sum(sample.is_walked for sample in result_of(trace).samples.all) < 20
 
 
 @pytest.mark.extended
@@ -102,7 +106,7 @@ def test_pages_that_a_backup_maps_appear_before_the_end(tmp_path, monkeypatch):
         etcd.client().defragment()
         with etcd.trace_memory() as trace:
             etcd.save(tmp_path / "backup.db")
-            samples = trace._block._sampler.samples
+            samples = block_of(trace)._sampler.samples
             wait_until(lambda: samples.all[-1].sizes[MAPPED] > 9 * MIB, "it is sampled")
 
 

@@ -10,6 +10,7 @@ import pytest
 import miniet
 from miniet.memory.compare import compare
 from miniet.report.growth import growth_sheets
+from miniet.trace.memory_trace import result_of
 from miniet.units import KIB, MIB, signed_size
 from tests.support.proc import needs_proc
 
@@ -52,7 +53,9 @@ def test_backend_row_has_one_value_in_print_in_html_and_by_index(trace, name, tm
 
 
 def test_unknown_resident_size_is_not_shown_as_zero(trace, monkeypatch):
-    monkeypatch.setattr(trace._end, "sizes", replace(trace.after, process=None))
+    monkeypatch.setattr(
+        result_of(trace).end, "sizes", replace(trace.after, process=None)
+    )
     assert re.search(r"mapped backend +unavailable", str(trace))
     with pytest.raises(KeyError, match="unavailable"):
         trace["mapped backend"]
@@ -87,6 +90,7 @@ def test_rows_of_the_diff_add_up_with_their_estimated_frees(trace):
 def test_early_tracing_leaves_miniets_own_imports_out_of_the_snapshots():
     program = """
 import miniet
+from miniet.trace.memory_trace import result_of
 with miniet.Server() as etcd:
     etcd.set_tracing(True)
     etcd.client().put("key")

@@ -153,6 +153,10 @@ class HostedServer(AsyncServer):
         """Drop the value of a block that has ended."""
         self._blocks.pop(block, None)
 
+    def trace_memory(self) -> Any:
+        """Give the block a `Handle` as its value; the caller builds the trace."""
+        return self._trace()
+
     def resume_recording(
         self, *methods: str, key: str | bytes | None, prefix: bool
     ) -> AbstractAsyncContextManager[Any]:

@@ -1,0 +1,69 @@
+"""`Result`: everything that a trace has recorded."""
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from functools import cached_property
+
+from miniet.memory.compare import Growth, compare
+from miniet.memory.components import Component
+from miniet.trace.end import TraceEnd
+from miniet.trace.marks import Mark
+from miniet.trace.peak import Peak
+from miniet.trace.samples import BACKEND_ROWS, HEAP, Samples
+
+
+@dataclass(frozen=True, kw_only=True)
+class Result:
+    """It can be pickled, and keeps no part of the server alive."""
+
+    start: TraceEnd
+    end: TraceEnd
+    samples: Samples
+    peak: Peak
+    marks: Sequence[Mark]
+    lagged_at: Sequence[str]
+    """The measurements at which the member still had work to do."""
+    summary: Sequence[str] = ()
+
+    @cached_property
+    def growth(self) -> Growth:
+        """The difference between the two ends."""
+        return compare(self.start.sizes, self.end.sizes)
+
+    @property
+    def by_component(self) -> dict[Component, int]:
+        """Growth in bytes of each component that changed, largest change first."""
+        return {each.component: each.growth_bytes for each in self.growth.components}
+
+    @property
+    def estimated(self) -> frozenset[Component]:
+        """Components that freed memory older than the trace."""
+        return frozenset(c.component for c in self.growth.components if c.is_estimated)
+
+    def is_estimated_maximum(self, row: str) -> bool:
+        """Return whether the maximum of a row needs `~`."""
+        rise_bytes = self.samples.rise_bytes(row)
+        return self.peak.is_estimate(row) or self.has_estimate(row, rise_bytes)
+
+    def has_estimate(self, row: str, size_bytes: int) -> bool:
+        """Return whether estimated frees can have changed a figure of this size."""
+        parts = (c for c in self.growth.components if row in (HEAP, c.component.label))
+        return sum(each.untraced_freed_bytes for each in parts) > abs(size_bytes) // 50
+
+    def backend_growth(self) -> dict[str, int | None]:
+        """Return the growth of each of `BACKEND_ROWS`; None if it is unavailable."""
+        before, after = (
+            end.sizes.process.mapped_bytes if end.sizes.process else None
+            for end in (self.start, self.end)
+        )
+        sizes = (
+            self.count_growth("backend_size_bytes"),
+            self.count_growth("backend_in_use_bytes"),
+            None if before is None or after is None else after - before,
+        )
+        return dict(zip(BACKEND_ROWS, sizes, strict=True))
+
+    def count_growth(self, count: str) -> int:
+        """Return the change of a field of `Counts`."""
+        before, after = (end.sizes.counts for end in (self.start, self.end))
+        return int(getattr(after, count) - getattr(before, count))
