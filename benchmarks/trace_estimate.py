@@ -1,25 +1,29 @@
 """Compares the estimate in a trace's summary with the peak RSS of a real etcd.
 
-python benchmarks/trace_estimate.py ETCD_BINARY [SEED]
+python benchmarks/trace_estimate.py ETCD_BINARY [SEED [LOAD...]]
 
-The seed draws the sizes of ten loads. Each runs on a new miniet and a new etcd.
+The seed draws the sizes of the loads. Each runs on a new miniet and a new etcd.
 """
 
+import json
 import random
 import re
 import subprocess
 import sys
 import time
+from base64 import b64encode
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
 from itertools import islice
 from tempfile import TemporaryDirectory
 from threading import Barrier
+from urllib.request import urlopen
 
 import miniet
 from miniet.client import ClientError, EtcdClient, SlowClient
 from miniet.cluster.ports import free_ports
 from miniet.memory.process import read_process
+from miniet.pb.rpc_pb2 import WatchCreateRequest
 from miniet.quantities import parse_size
 from miniet.units import MIB
 
@@ -95,7 +99,66 @@ def leaked_watches(client, rng):
             stack.enter_context(client.watch(f"/sessions/{number}"))
 
 
+def many_gets(client, rng):
+    client.put("/flags", bytes(rng.choice([40_000, 100_000])))
+    for call in [client.begin_range(b"/flags") for _ in range(rng.randint(600, 1500))]:
+        call.result()
+
+
+def watches(stack, client, count, **options):
+    """Open watches on /config/, each on its own connection."""
+    create = WatchCreateRequest(key=b"/config/", range_end=b"/config0", **options)
+    for _ in range(count):
+        own = EtcdClient(client.endpoint.address, timeout_s=TIMEOUT_S)
+        watch = stack.enter_context(stack.enter_context(own).watch([create]))
+        watch.wait_created()
+        yield watch
+
+
+def fan_out(client, rng):
+    with ExitStack() as stack:
+        opened = [*watches(stack, client, rng.randint(80, 200))]
+        value = bytes(rng.randint(300_000, 900_000))
+        for _ in range(rng.choice([1, 3, 10])):
+            client.put("/config/routes", value)
+            for watch in opened:
+                next(watch)
+
+
+def previous_values(client, rng):
+    write(client, rng, "/config/", 12)
+    with ExitStack() as stack:
+        opened = [*watches(stack, client, rng.randint(5, 15), prev_kv=True)]
+        client.delete("/config/", prefix=True)
+        for watch in opened:
+            next(watch)
+
+
+def post(client, path, **fields):
+    body = json.dumps({name: b64encode(v).decode() for name, v in fields.items()})
+    with urlopen(f"http://{client.endpoint.address}/v3/{path}", body.encode()) as page:
+        page.read()
+
+
+def gateway_lists(client, rng):
+    write(client, rng, "/pods/", 10)
+    count = rng.choice([1, 3, 6])
+
+    def list_all(_):
+        post(client, "kv/range", key=b"/pods/", range_end=b"/pods0")
+
+    with ThreadPoolExecutor(count) as pool:
+        list(pool.map(list_all, range(count * rng.choice([1, 4]))))
+
+
+def gateway_puts(client, rng):
+    value = bytes(rng.choice([100_000, 900_000]))
+    for _ in range(rng.randint(20, 50) * MIB // len(value)):
+        post(client, "kv/put", key=b"/state", value=value)
+
+
 LOADS = (
+    *(many_gets, fan_out, previous_values, gateway_lists, gateway_puts),
     *(hot_key, compacted_queue, concurrent_puts, long_keys, lists),
     *(lists_of_keys, newest_keys, slow_watcher, old_revision, leaked_watches),
 )
@@ -135,8 +198,8 @@ def measure_etcd(binary, load, seed):
             etcd.kill()
 
 
-def main(binary, seed="0"):
-    for load in LOADS:
+def main(binary, seed="0", *names):
+    for load in (each for each in LOADS if not names or each.__name__ in names):
         version, grown_bytes = measure_etcd(binary, load, seed)
         with (
             miniet.Server(process=True, emulate=version) as etcd,
@@ -153,6 +216,6 @@ def main(binary, seed="0"):
 
 
 if __name__ == "__main__":
-    if len(sys.argv) not in (2, 3):
+    if len(sys.argv) < 2:
         sys.exit(__doc__)
     main(*sys.argv[1:])

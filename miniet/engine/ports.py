@@ -6,6 +6,8 @@ from typing import Protocol
 from miniet.engine.requests import Request, TxnOp
 from miniet.engine.results import OpResult
 from miniet.mvcc.ports import Backend
+from miniet.watch import WatchStream
+from miniet.watch.outbox import QueuedEvents
 
 
 class EngineBackend(Backend, Protocol):
@@ -35,8 +37,16 @@ class RequestObserver(Protocol):
         """A request of the raft log is about to be applied."""
         ...
 
-    def on_result(self, request: TxnOp, result: OpResult, range_total: int) -> None:
+    def on_result(
+        self, request: TxnOp, result: OpResult, range_total: int, call: object
+    ) -> None:
         """A request has its result; it arrived at this `range_total` of the store."""
+        ...
+
+    def on_events(
+        self, stream: WatchStream, queued: QueuedEvents, size_bytes: int, call: object
+    ) -> None:
+        """A watcher's response has been encoded, with this size."""
         ...
 
 

@@ -1,1 +1,18 @@
-"""Trace a server's memory during a block of code."""
+"""Trace a server's memory during a block of code.
+
+    block ──records──► Result ──is read by──► MemoryTrace, table, summary, page, chart
+
+Recording runs on the server's thread. It only observes, in bounded memory, and its own
+allocations count for no component.
+
+    block                 measures each `end`, and installs the observers
+    ├── sampler           each row's size over time: `samples`, `marks` and the `peak`
+    │   └── counters      the server's events and levels, at every checkpoint
+    └── activity          what the clients do, as a `Usage`; `key_tally` names the keys
+        ├── responses     the bytes that are sent to readers and watchers
+        ├── stored        whether the written values are live data or history
+        └── etcd_reads    what etcd would load for a read
+
+Reading needs no server. `summary` chooses among the `causes`, and adds the estimate of
+`etcd_growth`; `layout` fits the text to a terminal.
+"""

@@ -1,8 +1,9 @@
-"""`Activity`: what the clients of a traced member write, read and watch."""
+"""`Activity`: observe what the clients of a traced member write and watch."""
 
 from collections import Counter, deque
 from collections.abc import Iterator
-from itertools import cycle, islice
+from itertools import islice
+from random import Random
 
 from miniet.engine.requests import (
     DeleteRangeRequest,
@@ -11,144 +12,128 @@ from miniet.engine.requests import (
     TxnOp,
     TxnRequest,
 )
-from miniet.engine.results import DeleteRangeResult, OpResult, TxnResult
 from miniet.memory.counts import Counts
-from miniet.memory.prefixes import PREFIX_BYTES_MAX
-from miniet.mvcc import RangeQuery, RangeResult
-from miniet.mvcc.bulk import BarePairs
 from miniet.server.member.bootstrap import BuiltMember
 from miniet.server.rpc.recorders import LARGE_RESPONSE_BYTES
-from miniet.trace.etcd_growth import Read, heap_bytes
-from miniet.trace.etcd_reads import EtcdReads
-from miniet.trace.key_tally import KeyTally
+from miniet.trace.key_tally import KeyTally, range_name
+from miniet.trace.responses import Responses
+from miniet.trace.stored import StoredPuts
+from miniet.trace.usage import Usage
 
 _RECORDED = (
     "raft_payload_bytes",
+    "raft_entry_count",
     "index_key_count",
     "index_revision_count",
+    "index_generation_count",
     "lease_count",
+    "attached_key_count",
     "connection_count",
     "watcher_count",
     "held_event_bytes",
 )
-_READS_MAX, _WATCHERS_MAX = 1024, 1000
+_WATCHERS_MAX = 1000
+_SAMPLED_SHARE = 0.1
+_KEY_BYTES = 200
+"""About what the keyIndex needs for a key, besides its name."""
 
 
 class Activity:
-    """Observes a member's requests; it scans no store, and its memory is bounded.
-
-    written: the bytes of each put and delete in the raft log, even of a failed txn.
-    created: every eleventh key that was new to the keyIndex.
-    leased: the keys that were new to their lease.
-    watched: a sample of the watchers, from about when there were the most.
-    unread: the bytes that waited for each watcher, from about when most did.
-    records: for each of `_RECORDED`, the counts of the sample in which it was highest.
-    reads: the large reads that would have cost etcd most, and that overlapped.
-    history: the most history that etcd would have loaded for a watcher.
-    replayed: the same for a watcher that asked for an old revision.
-    replaying_count: the most such watchers that were catching up together.
-    start, counts: those of the first and of the latest sample.
-    """
+    """Fills a `Usage`; it scans no store, and its memory is bounded."""
 
     def __init__(self, member: BuiltMember, start: Counts) -> None:
-        self._engine, self._etcd = member.engine, EtcdReads(member)
-        self.written, self.watched, self.unread = KeyTally(), KeyTally(), KeyTally()
-        self.created = KeyTally(counts_keys=False)
-        self._is_sampled = cycle([True] + [False] * 10)
-        self.leased = KeyTally(counts_keys=False)
-        self.start = self.counts = start
-        self.records = dict.fromkeys(_RECORDED, start)
-        self.reads: list[Read] = []
-        self.history = self.replayed = Read(b"", 0, 0, start)
-        # Each large read, with the store's number of ranges when it ended.
-        self._recent: deque[tuple[int, Read]] = deque(maxlen=_READS_MAX)
+        self._engine, self._usage = (
+            member.engine,
+            Usage(dict.fromkeys(_RECORDED, start)),
+        )
+        self._responses = responses = Responses(member, self._usage, start)
+        self.on_result, self.on_events = responses.on_result, responses.on_events
+        self.on_history = responses.on_history
+        self._stored, self._random = StoredPuts(member), Random(0)
+        # The writes of each stretch of the raft log, with the index before its first.
+        self._writes = KeyTally()
+        self._stretches = deque([(start.raft_last_index, self._writes)])
+        self._largest_log = [*self._stretches]
         self._watcher_count = start.watcher_count
         self._event_bytes = start.held_event_bytes
-        self.replaying_count = self._delete_bytes = 0
 
-    @property
-    def put_bytes(self) -> int:
-        """The part of `written` that is from puts."""
-        return self.written.total - self._delete_bytes
+    def finish(self) -> Usage:
+        """Return what the clients did."""
+        usage = self._usage
+        self._responses.find_peak()
+        usage.live, usage.history = self._stored.split()
+        for _, writes in self._stretches:
+            usage.written.update(writes)
+        for _, writes in self._largest_log:
+            usage.logged.update(writes)
+        return usage
 
-    def on_apply(self, request: Request | TxnOp) -> None:
-        """Count the writes of a request that is about to be applied."""
-        if isinstance(request, PutRequest):
-            key, engine = request.key, self._engine
-            self.written.add(key, len(key) + len(request.value))
-            if engine.store.index.entry(key) is None and next(self._is_sampled):
-                self.created.add(key)
-            if request.lease and engine.lessor.lease_of(key) != request.lease:
-                self.leased.add(key)
-        elif isinstance(request, DeleteRangeRequest):
-            self.written.add(request.key, len(request.key))
-            self._delete_bytes += len(request.key)
-        elif isinstance(request, TxnRequest):
-            for operation in (*request.success, *request.failure):
-                self.on_apply(operation)
-
-    def on_result(self, request: TxnOp, result: OpResult, range_total: int) -> None:
-        """Count a large read, together with those that ended since it arrived."""
-        if isinstance(request, TxnRequest) and isinstance(result, TxnResult):
-            branch = request.success if result.succeeded else request.failure
-            for operation, each in zip(branch, result.responses, strict=True):
-                if not isinstance(operation, PutRequest):
-                    self.on_result(operation, each, range_total)
-            return
-        if isinstance(request, RangeQuery) and isinstance(result, RangeResult):
-            pairs = (
-                result.kvs.chunks if isinstance(result.kvs, BarePairs) else result.kvs
-            )
-            at = request.revision if request.revision > 0 else result.revision
-            loaded_bytes = self._etcd.range_bytes(request, at)
-        elif isinstance(request, DeleteRangeRequest) and isinstance(
-            result, DeleteRangeResult
-        ):
-            pairs, loaded_bytes = result.prev_kvs, 0
-        else:
-            return
-        sent_bytes = sum(map(len, pairs))
-        loaded_bytes = max(loaded_bytes, sent_bytes)
-        if loaded_bytes >= LARGE_RESPONSE_BYTES:
-            name = _name(request.key, request.range_end)
-            read = Read(name, loaded_bytes, sent_bytes, self.counts, _kind(request))
-            reads = [read, *(each for end, each in self._recent if end > range_total)]
-            self._recent.append((self._engine.store.range_total, read))
-            self.reads = max(reads, self.reads, key=heap_bytes)
-
-    def on_history(self, first: int, last: int) -> None:
-        """Count the history that is about to be read for unsynced watchers."""
-        loaded_bytes = self._etcd.history_bytes(first, last)
-        unsynced = self._engine.watch.places.unsynced
-        if len(unsynced) > self.replaying_count:
-            count = sum(0 < each.start_revision <= first for each in unsynced)
-            self.replaying_count = max(self.replaying_count, count)
-        if unsynced and loaded_bytes > self.replayed.loaded_bytes:
-            oldest = min(unsynced, key=lambda watcher: watcher.min_revision)
-            name = _name(oldest.key, oldest.range_end)
-            read = Read(name, loaded_bytes, 0, self.counts)
-            if loaded_bytes > self.history.loaded_bytes:
-                self.history = read
-            if oldest.min_revision == oldest.start_revision:
-                self.replayed = read
+    def on_apply(self, request: Request) -> None:
+        """Count a request that is about to be applied."""
+        self._stored.confirm()
+        self._follow_log()
+        count = self._writes.count
+        self._count_writes(request)
+        self._usage.requests["keyless"] += self._writes.count == count
 
     def on_counts(self, counts: Counts) -> None:
         """Note the counts of a sample, and look at the watchers after a large rise."""
-        self.counts = counts
-        for count, record in self.records.items():
+        self._responses.on_counts(counts)
+        usage = self._usage
+        if (
+            counts.raft_payload_bytes
+            > usage.records["raft_payload_bytes"].raft_payload_bytes
+        ):
+            self._largest_log = [*self._stretches]
+        for count, record in usage.records.items():
             if getattr(counts, count) >= getattr(record, count):
-                self.records[count] = counts
-        if counts.watcher_count > 1.5 * self._watcher_count:
-            self._watcher_count, self.watched = counts.watcher_count, KeyTally()
-            watchers = (w for s in self._engine.watch.streams() for w in s.watchers())
-            for watcher in islice(
-                watchers, 0, None, counts.watcher_count // _WATCHERS_MAX + 1
+                usage.records[count] = counts
+        if counts.watcher_count > 1.25 * self._watcher_count:
+            self._watcher_count, usage.watched = counts.watcher_count, KeyTally()
+            watchers = [w for s in self._engine.watch.streams() for w in s.watchers()]
+            for each in self._random.sample(
+                watchers, min(len(watchers), _WATCHERS_MAX)
             ):
-                self.watched.add(_name(watcher.key, watcher.range_end))
+                usage.watched.add(range_name(each.key, each.range_end))
         if counts.held_event_bytes > 1.5 * self._event_bytes + LARGE_RESPONSE_BYTES:
-            self._event_bytes, self.unread = counts.held_event_bytes, KeyTally()
+            self._event_bytes, usage.unread = counts.held_event_bytes, KeyTally()
             for name, size_bytes in islice(self._backlogs(), _WATCHERS_MAX):
-                self.unread.add(name, size_bytes)
+                usage.unread.add(name, size_bytes)
+
+    def _follow_log(self) -> None:
+        """Begin a stretch when the last is half of the log; drop truncated ones."""
+        stretches, index = self._stretches, self._engine.applied_index
+        first = self._engine.raft_storage.first_index()
+        if index - stretches[-1][0] > max((index - first) // 2, 16):
+            self._writes = KeyTally()
+            stretches.append((index, self._writes))
+        while len(stretches) > 1 and stretches[1][0] < first:
+            self._usage.written.update(stretches.popleft()[1])
+
+    def _count_writes(self, request: Request | TxnOp) -> None:
+        usage, engine = self._usage, self._engine
+        if isinstance(request, PutRequest):
+            key, size_bytes = request.key, len(request.key) + len(request.value)
+            self._writes.add(key, size_bytes)
+            self._stored.add(key, size_bytes)
+            usage.requests["put"] += size_bytes
+            if self._random.random() < _SAMPLED_SHARE:
+                if engine.store.index.entry(key) is None:
+                    usage.created.add(key, _KEY_BYTES + len(key))
+                else:
+                    usage.rewritten.add(key)
+            if request.lease and engine.lessor.lease_of(key) != request.lease:
+                usage.leased.add(key)
+        elif isinstance(request, DeleteRangeRequest):
+            key = range_name(request.key, request.range_end)
+            self._writes.add(key, len(request.key) + len(request.range_end))
+        elif isinstance(request, TxnRequest):
+            for each in request.compare:
+                if isinstance(each.operand, bytes) and each.operand:
+                    self._writes.add(each.key, len(each.operand), count=0)
+                    usage.requests["compared"] += len(each.operand)
+            for operation in (*request.success, *request.failure):
+                self._count_writes(operation)
 
     def _backlogs(self) -> Iterator[tuple[bytes, int]]:
         """Yield the queued bytes of each watcher, beginning with the longest queues."""
@@ -159,27 +144,6 @@ class Activity:
             for response in stream.queued():
                 if isinstance(response, tuple):
                     queued[response[0]] += response[2].byte_count
-            for watcher in stream.watchers() if queued else ():
-                if size_bytes := queued[watcher.watch_id]:
-                    yield _name(watcher.key, watcher.range_end), size_bytes
-
-
-def _kind(request: RangeQuery | DeleteRangeRequest) -> str:
-    if isinstance(request, DeleteRangeRequest):
-        return "prev_kv delete"
-    if request.keys_only:
-        return "keys-only range"
-    if request.has_filter:
-        return "filtered range"
-    return "sorted range" if request.sort_order else "range"
-
-
-def _name(key: bytes, range_end: bytes) -> bytes:
-    """Return a key, or a prefix and `*`; a later page of a prefix has the same name."""
-    if not range_end:
-        return key[:PREFIX_BYTES_MAX]
-    last = (range_end[:-1] + bytes([max(range_end[-1] - 1, 0)])).rstrip(b"\0")
-    prefix = last[:PREFIX_BYTES_MAX]
-    while not key.startswith(prefix):
-        prefix = prefix[:-1]
-    return prefix + b"*"
+            for watch_id, size_bytes in queued.items():
+                if watcher := stream.watcher(watch_id):
+                    yield range_name(watcher.key, watcher.range_end), size_bytes

@@ -5,7 +5,6 @@ import gc
 from asyncio.tasks import sleep
 from collections.abc import AsyncIterator
 from contextlib import ExitStack, asynccontextmanager, suppress
-from dataclasses import replace
 from importlib import import_module
 from typing import Protocol
 
@@ -16,14 +15,11 @@ from miniet.server.member.tracing import LATE_IMPORTS
 from miniet.server.node import Node
 from miniet.server.rpc.workers import in_thread
 from miniet.trace.activity import Activity
-from miniet.trace.causes import Causes
 from miniet.trace.counters import Counters
 from miniet.trace.end import TraceEnd
-from miniet.trace.marks import NOSPACE
 from miniet.trace.memory_trace import Handle
 from miniet.trace.result import Result
 from miniet.trace.sampler import TICK_S, Sampler
-from miniet.trace.summary import summarize
 
 _LATE_IMPORTS = (*LATE_IMPORTS, "miniet.embedded.budget")
 """Modules that a server imports on first use. They are no part of a block's growth."""
@@ -128,7 +124,8 @@ class Block:
         self._holds.commit()
         sampler.tick()
         self._hooks.close()
-        end_s, end = sampler.elapsed_s(), await self._read_end()
+        end_s, usage = sampler.elapsed_s(), self._activity.finish()
+        end = await self._read_end()
         before, after = start.sizes.traced, end.sizes.traced
         if not (before and after and before.since_s == after.since_s):
             raise RuntimeError(
@@ -139,22 +136,18 @@ class Block:
         for mark in sampler.marks.values():
             if not mark.is_own:
                 self._counters.add_effect(mark)
-        result = Result(
+        self._handle.result = Result(
             start=start,
             end=end,
             samples=sampler.samples,
             peak=sampler.peak,
             marks=[*sampler.marks.values()],
             lagged_at=self._lagged_at,
+            first=self._counters.first,
+            highest=self._counters.highest,
+            usage=usage,
+            truncation=truncation_of(self._member.engine.config),
         )
-        rises = {row: sampler.samples.rise_bytes(row) for row in sampler.peak.least}
-        rule = truncation_of(self._member.engine.config)
-        summary = summarize(
-            Causes(self._activity, self._counters, rises, end.sizes.profile, rule),
-            [*filter(result.is_estimated_maximum, rises)],
-            has_alarm=(NOSPACE, False) in sampler.marks,
-        )
-        self._handle.result = replace(result, summary=summary)
 
     def mark(self, label: str) -> dict[str, int]:
         """Measure as at the ends. Only a caller on another thread can wait first."""

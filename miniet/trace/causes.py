@@ -1,26 +1,35 @@
 """`Causes`: one sentence for each way in which the clients made a server grow."""
 
+from bisect import bisect_left
 from collections.abc import Mapping
 from dataclasses import dataclass
+from itertools import accumulate
 
 from miniet.keys import key_text
 from miniet.memory.components import Component
 from miniet.memory.counts import Counts
 from miniet.memory.estimate import estimated_bytes
-from miniet.releases import Truncation
-from miniet.trace.activity import Activity
-from miniet.trace.counters import Counters
-from miniet.trace.etcd_growth import heap_bytes
-from miniet.trace.key_tally import KeyTally, Source
+from miniet.trace.etcd_growth import RECORD_BYTES, Burst, Read
+from miniet.trace.key_tally import KeyTally
+from miniet.trace.result import Result
 from miniet.trace.samples import FILE
 from miniet.units import KIB, MIB, counted, rough_size, size
 
 NOTICED_BYTES = 2 * MIB
 _MANY = 200
 """This many new watchers, leases or connections are notable."""
+_CALL_BYTES, _PAIR_BYTES = 3 * KIB, 50
+"""What miniet holds for a request in progress, and for each pair that it reads."""
 _NAME_LENGTH_MAX = 56
 _RAFT, _INDEX = Component.RAFT.label, Component.MVCC.label
 _WATCHERS, _REQUESTS = Component.WATCH.label, Component.SERVER.label
+_WATCHER_COUNTS = "stream_count", "range_watcher_count", "watcher_key_bytes"
+_KEYED_COUNTS = "keyed_lease_count", "attached_key_count", "attached_key_bytes"
+_FREED_BY = {
+    "live data": "Compaction frees live data only after you delete its keys.",
+    "history": "Compaction frees history; defragmentation then shrinks the file.",
+    "free pages": "Later writes reuse free pages; defragmentation removes them.",
+}
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,199 +39,314 @@ class Cause:
     text: str
     remedy: str
     rows: Mapping[str, int]
-    """Roughly its bytes in each row, to choose among the causes of a row."""
+    """Its counted bytes in each row."""
     is_notable: bool = False
     """Whether to name it even if another row is larger."""
 
 
-@dataclass(frozen=True, slots=True)
 class Causes:
-    """The results of a trace. Each method returns None if its cause did not occur."""
+    """Each method returns None if its cause did not occur.
 
-    activity: Activity
-    counters: Counters
-    rises: Mapping[str, int]
-    """The maximum of each row, relative to the start."""
-    release: str
-    truncation: Truncation
-    name_count: int = 3
-    """The most keys or prefixes in one sentence."""
+    Args:
+        name_count: the most keys or prefixes in one sentence.
+    """
+
+    def __init__(self, result: Result, name_count: int) -> None:
+        self._result, self._usage, self._name_count = result, result.usage, name_count
+        self._start, self._end = result.start.sizes.counts, result.end.sizes.counts
 
     def all(self) -> list[Cause]:
-        """Return the causes, largest first."""
+        """Return the causes of the heap's rows, largest first."""
         causes = (
-            *(self._log(), self._backend(), self._copies()),
-            *(self._keys(), self._revisions()),
-            *(self.ranges(), self.history() or self._backlog()),
+            *(self._log(), self._keyless_entries(), self._keys(), self._revisions()),
+            *(self.ranges(), self.events(), self.history() or self._backlog()),
             *(self._watchers(), self._leases(), self._connections()),
         )
-        return sorted(filter(None, causes), key=lambda c: -sum(c.rows.values()))
+        return sorted(filter(None, causes), key=lambda c: -max(c.rows.values()))
+
+    def totals(self) -> str:
+        """Return the counts that stand in for a cause."""
+        written, sent = self._usage.written, self._usage.sent
+        return (
+            f"Clients made {counted(written.count, 'write')} ({size(written.total)}), "
+            f"and got {counted(sent.count, 'response')} to reads and watches "
+            f"({size(sent.total)})."
+        )
+
+    def backend(self) -> Cause:
+        """Divide the backend's growth by what its pages hold at the end."""
+        grown, usage = self._result.count_growth, self._usage
+        rise_bytes = max(self._result.rises[FILE], 1)
+        file_bytes = max(grown("backend_size_bytes"), 0)
+        used_bytes = min(max(grown("backend_in_use_bytes"), 0), file_bytes)
+        tombstones = max(grown("index_generation_count") - grown("index_key_count"), 0)
+        key_bytes = self._end.index_key_bytes // max(self._end.index_key_count, 1)
+        history = usage.history.total + tombstones * (RECORD_BYTES + key_bytes)
+        # Records can leave half of their pages empty. More than that is something else.
+        factor = min(used_bytes / max(usage.live.total + history, 1), 2.5)
+        parts = {
+            "live data": factor * usage.live.total,
+            "history": factor * history,
+            "other data": used_bytes - factor * (usage.live.total + history),
+            "free pages": file_bytes - used_bytes,
+            "removed by defragmentation": rise_bytes - file_bytes,
+        }
+        tallies, texts = {"live data": usage.live, "history": usage.history}, []
+        kinds = sorted(parts, key=parts.__getitem__, reverse=True)
+        for kind in (kind for kind in kinds if parts[kind] >= 0.1 * rise_bytes):
+            tally = tallies.get(kind, KeyTally())
+            names = self._names(tally) * (2 * factor * tally.total > parts[kind])
+            share = 5 * round(20 * parts[kind] / rise_bytes)
+            texts.append(f"{share}% {kind}" + f" ({names})" * bool(names))
+        text = f"About {', '.join(texts)}." if texts else ""
+        return Cause(text, _FREED_BY.get(kinds[0], ""), {FILE: rise_bytes})
 
     def ranges(self) -> Cause | None:
         """Describe the overlapping ranges that would cost etcd most."""
-        if not (reads := self.activity.reads):
+        if not (reads := _typical(self._usage.reads)):
             return None
-        tally = KeyTally()
-        for read in reads:
-            tally.add(read.name, read.loaded_bytes)
-        top = max(reads, key=lambda read: read.loaded_bytes)
-        count = sum(4 * read.loaded_bytes > top.loaded_bytes for read in reads)
+        count, kind, names = self._describe(reads)
+        sent_bytes = max(read.sent_bytes for read in reads)
+        loaded_bytes = max(read.loaded_bytes for read in reads)
         each = " each" if count > 1 else ""
-        text = f"{count:,} concurrent {top.kind}s" if each else f"A {top.kind}"
-        text += f" of {self._names(tally)} returned up to {size(top.sent_bytes)}{each}"
-        if top.loaded_bytes > 2 * top.sent_bytes:
-            loaded = f"about {rough_size(top.loaded_bytes)} of values"
+        text = f"{count:,} concurrent {kind}s" if each else f"A {kind}"
+        text += f" of {names} returned up to {size(sent_bytes)}{each}"
+        if loaded_bytes > 2 * sent_bytes:
+            loaded = f"about {rough_size(loaded_bytes)} of values"
             text += f", but etcd would load {loaded} for{each or ' it'}"
         return Cause(
             f"{text}.",
             "A range's memory is freed when the client has read its response.",
-            {_REQUESTS: heap_bytes(reads)},
-            self._is_large(tally.total),
+            {_REQUESTS: _held_bytes(reads) + count * _CALL_BYTES},
+            self._is_large(sum(read.loaded_bytes for read in reads)),
+        )
+
+    def events(self) -> Cause | None:
+        """Describe the revision whose events would cost etcd most."""
+        if not (reads := _typical(self._usage.events)):
+            return None
+        count, kind, names = self._describe(reads)
+        amount = size(max(read.sent_bytes for read in reads)) + " each" * (count > 1)
+        size_bytes = min(_held_bytes(reads), self._usage.events.heap_bytes)
+        return Cause(
+            f"{counted(count, kind)} of {names} received up to {amount} "
+            "for one revision.",
+            "Each watcher's copy is freed when its client has read it.",
+            {_WATCHERS: size_bytes, _REQUESTS: size_bytes},
+            self._is_large(_held_bytes(reads)),
         )
 
     def history(self) -> Cause | None:
-        """Describe the watchers that asked for much history."""
-        read, count = self.activity.replayed, self.activity.replaying_count
-        backlog_bytes = self._new("event_bytes")
-        if (
-            not self._is_large(read.loaded_bytes)
-            or backlog_bytes > 4 * count * read.loaded_bytes
-        ):
+        """Describe the watchers that read much history."""
+        reads = [*self._usage.replay.reads.elements()]
+        if not (reads and self._is_large(loaded_bytes := reads[0].loaded_bytes)):
             return None
+        if self._new("event_bytes") > 4 * len(reads) * loaded_bytes:
+            return None  # the backlog is much larger
+        others = f" {len(reads):,} watchers were catching up." * (len(reads) > 1)
         return Cause(
-            f"{counted(count, 'watcher')} of {_text(read.name)} started at an old "
-            f"revision, so etcd would load about {rough_size(read.loaded_bytes)} "
-            "of history.",
+            f"A watcher of {_text(reads[0].name)} {reads[0].kind}, so etcd would load "
+            f"about {rough_size(loaded_bytes)} of history.{others}",
             "Each watcher's copy of the history is freed when it has caught up.",
-            {_WATCHERS: read.loaded_bytes, _REQUESTS: count * backlog_bytes},
+            {_WATCHERS: self._new("event_bytes"), _REQUESTS: _held_bytes(reads)},
             is_notable=True,
         )
 
-    def _backlog(self) -> Cause | None:
-        if (size_bytes := self._new("event_bytes")) < 64 * KIB:
-            return None
-        event_count = self.activity.records["held_event_bytes"].held_event_count
+    def _backlog(self) -> Cause:
+        size_bytes, usage = self._new("event_bytes"), self._usage
+        names = self._names(usage.unread) or "various keys"
+        # The events of a few revisions also wait for a watcher that keeps up.
+        largest_bytes = max((read.sent_bytes for read in usage.events.reads), default=0)
+        count = self._rise("held_event_count", "held_event_bytes")
+        rows = _sizes(held_event_count=count, held_event_bytes=size_bytes)
+        is_behind = size_bytes >= 3 * largest_bytes
         return Cause(
-            f"Watchers of {self._names(self.activity.unread)} fell behind: the server "
-            f"queued up to {size(size_bytes)} of events.",
+            f"Watchers of {names} fell behind: the server queued up to "
+            f"{size(size_bytes)} of events.",
             "Events are freed when the client reads them or closes its stream.",
-            {_WATCHERS: size_bytes, _REQUESTS: size_bytes},
-            size_bytes >= MIB and event_count > 8,
+            {_WATCHERS: rows[_WATCHERS] * is_behind},
+            is_behind and size_bytes >= MIB,
         )
 
     def _log(self) -> Cause:
-        activity, rule, text = self.activity, self.truncation, self._writes()
-        stored_bytes = activity.counts.put_bytes_total - activity.start.put_bytes_total
-        if activity.written.total < self._new("log_bytes") / 10:
-            text = "Most of its new entries have no key, as with lease grants."
-        elif stored_bytes < activity.put_bytes / 3:
+        usage, rule = self._usage, self._result.truncation
+        text = self._writes(usage.written, "the written bytes")
+        if self._names(usage.logged) != self._names(usage.written):
+            text = self._writes(usage.logged, "the bytes around its peak")
+        elif 3 * usage.requests["compared"] > usage.written.total:
+            compared = size(usage.requests["compared"])
+            text += f" This includes {compared} of values that txns compared."
+        elif 3 * self._result.count_growth("put_bytes_total") < usage.requests["put"]:
             text += " Most were not stored, because their txns or puts failed."
         interval = min(filter(None, (rule.memory_snapshot_count, rule.snapshot_count)))
         remedy = (
-            f"Compaction does not free the log; etcd {self.release} truncates it every "
-            f"{interval:,} entries, and keeps the last {rule.catchup_entries:,}."
+            f"Compaction does not free the log; etcd {self._result.end.sizes.profile} "
+            f"truncates it every {interval:,} entries, and keeps the last "
+            f"{rule.catchup_entries:,}."
         )
-        return Cause(text, remedy, {_RAFT: 0})
+        count = self._rise("raft_entry_count") - self._keyless_count()
+        rows = _sizes(raft_entry_count=count, raft_payload_bytes=usage.logged.total)
+        return Cause(text, remedy, rows)
 
-    def _backend(self) -> Cause:
-        remedy = (
-            "Compaction frees old revisions; defragmentation then shrinks the file."
-        )
-        return Cause(self._writes(), remedy, {FILE: 0})
+    def _keyless_entries(self) -> Cause:
+        count = self._usage.requests["keyless"]
+        text = f"{count:,} new entries had no key, like lease grants and logins."
+        rows = _sizes(raft_entry_count=self._keyless_count())
+        return Cause(text, self._log().remedy, rows)
 
-    def _copies(self) -> Cause | None:
-        if not (sources := self.activity.written.sources()):
-            return None
-        mean_bytes = sources[0].amount // sources[0].count
-        return Cause(
-            self._writes(),
-            "A request's copies of its values are freed with its response.",
-            {_REQUESTS: self.counters.highest["requests"] * mean_bytes},
-        )
+    def _keyless_count(self) -> int:
+        """Return about how many entries of the longest log had no key."""
+        count = max(self._result.count_growth("raft_last_index"), 1)
+        return self._rise("raft_entry_count") * self._usage.requests["keyless"] // count
 
     def _keys(self) -> Cause:
-        count, names = self._new("keys"), self._mostly(self.activity.created, "under")
+        count, names = self._new("keys"), self._mostly(self._usage.created, "under")
+        text = f"The number of indexed keys rose by {count:,}, {names}."
+        grown = self._result.count_growth
+        if 2 * (deleted := grown("index_key_count") - grown("key_count")) > count:
+            text += f" {deleted:,} are deleted, but not compacted."
+        key_bytes = self._rise("index_key_bytes", "index_key_count")
         return Cause(
-            f"The number of indexed keys rose by {count:,}, {names}.",
+            text,
             "A key stays in the keyIndex until it is deleted and then compacted.",
-            _sizes(index_key_count=count, index_generation_count=count),
-            count >= _MANY and self._is_large(self.rises[_INDEX]),
+            _sizes(
+                index_key_count=count,
+                index_key_bytes=key_bytes,
+                index_generation_count=min(
+                    self._rise("index_generation_count"), 2 * count
+                ),
+            ),
+            count >= _MANY and self._is_large(self._result.rises[_INDEX]),
         )
 
     def _revisions(self) -> Cause:
-        count = self._new("revisions")
-        text = f"It gained {count:,} revisions. {self._writes()}"
-        rows = _sizes(index_revision_count=count)
+        count, keys = self._new("revisions"), self._new("keys")
+        names = self._mostly(self._usage.rewritten, "of")
+        text = f"It gained {count:,} revisions, {names}."
+        closed = max(self._rise("index_generation_count") - 2 * keys, 0)
+        rows = _sizes(index_revision_count=count - keys, index_generation_count=closed)
         return Cause(text, "Compaction frees old revisions.", rows)
 
     def _watchers(self) -> Cause:
-        count = self._new("watchers")
-        streams = self.activity.records["watcher_count"].stream_count
+        count, left = self._new("watchers"), self._end.watcher_count
         return Cause(
-            f"Up to {counted(self.counters.highest['watchers'], 'watcher')} stayed "
-            f"open, {self._mostly(self.activity.watched, 'on')}.",
+            f"Up to {self._result.highest['watchers']:,} watchers were open at once, "
+            f"{self._mostly(self._usage.watched, 'on')}{_remaining(left)}.",
             "A watcher is freed when the client cancels it or disconnects.",
-            _sizes(watcher_count=count, stream_count=min(count, streams)),
+            _sizes(
+                watcher_count=count,
+                **{name: self._rise(name, "watcher_count") for name in _WATCHER_COUNTS},
+            ),
             count >= _MANY,
         )
 
     def _leases(self) -> Cause:
-        count, row = self._new("leases"), Component.LEASE.label
-        text = f"Up to {counted(self.counters.highest['leases'], 'lease')} stayed alive"
-        if 2 * self.activity.leased.total >= count:
-            text += f", with keys {self._mostly(self.activity.leased, 'under')}."
+        count, left = self._new("leases"), self._end.lease_count
+        keyed = {name: self._rise(name, "attached_key_count") for name in _KEYED_COUNTS}
+        text = (
+            f"The server held up to {counted(self._result.highest['leases'], 'lease')}"
+        )
+        names = self._mostly(self._usage.leased, "under")
+        if 2 * keyed["keyed_lease_count"] >= count:
+            text += f", with keys {names}"
         else:
-            text += ", most of them without a key."
-        remedy = "A lease is freed when it expires or is revoked."
-        return Cause(text, remedy, {row: self.rises[row]}, count >= _MANY)
-
-    def _connections(self) -> Cause | None:
-        if (count := self._new("connections")) < _MANY // 10:
-            return None
+            text += ", most of them without a key"
+            if keyed["attached_key_count"] > count:
+                text += f" (the others had many, {names})"
         return Cause(
-            f"Up to {self.counters.highest['connections']:,} connections stayed open.",
+            f"{text}{_remaining(left) or '; all have expired or were revoked'}.",
+            "A lease is freed when it expires or is revoked." * bool(left),
+            _sizes(lease_count=count, lease_heap_element_count=count, **keyed),
+            count >= _MANY,
+        )
+
+    def _connections(self) -> Cause:
+        count, most = self._new("connections"), self._result.highest["connections"]
+        return Cause(
+            f"Up to {most:,} connections were open at once.",
             "A connection is freed when its client closes it.",
             _sizes(connection_count=count),
             count >= _MANY,
         )
 
-    def _writes(self) -> str:
-        tally, parts = self.activity.written, list[str]()
-        for each in tally.sources()[: self.name_count]:
-            share = f"{100 * each.amount // tally.total}%"
-            verb = "to" if parts else "of the written bytes went to"
-            count = "at least " * (not each.is_complete) + counted(each.count, "write")
-            mean = rough_size(each.amount / each.count)
-            parts.append(f"{share} {verb} {_name(each)} ({count}, mean {mean})")
-        return f"{', '.join(parts) or 'No key or prefix stands out among the writes'}."
+    def _writes(self, tally: KeyTally, what: str) -> str:
+        if not self._names(tally):
+            mean = rough_size(tally.total / max(tally.count, 1))
+            return (
+                f"No key or prefix got half of {what} "
+                f"({tally.count:,} writes, mean {mean})."
+            )
+        parts = list[str]()
+        for each in tally.sources(self._name_count):
+            verb = "to" if parts else f"of {what} went to"
+            parts.append(
+                f"{100 * each.amount // tally.total}% {verb} {_text(each.label)}"
+            )
+            if each.count:
+                count = "at least " * (not each.is_complete) + counted(
+                    each.count, "write"
+                )
+                parts[-1] += f" ({count}, mean {rough_size(each.amount / each.count)})"
+        return f"{', '.join(parts)}."
 
-    def _names(self, tally: KeyTally) -> str:
-        names = map(_name, tally.sources()[: self.name_count])
-        return " and ".join(names) or "various keys"
+    def _describe(self, reads: list[Read]) -> tuple[int, str, str]:
+        """Return the number, the kind and the keys of some reads or watchers."""
+        tally = KeyTally()
+        for read in reads:
+            tally.add(read.name)
+        kinds = {read.kind for read in reads}
+        kind = min(kinds).rpartition(" ")[2] if len(kinds) > 1 else min(kinds)
+        names = self._names(tally, 0.8) or "various keys"
+        return len(reads), kind, names + " over HTTP" * all(r.is_json for r in reads)
+
+    def _names(self, tally: KeyTally, share: float = 0.5) -> str:
+        """Return the keys or prefixes that have this share of a tally, if a few do."""
+        sources = tally.sources(self._name_count)
+        is_enough = sum(each.amount for each in sources) >= share * tally.total
+        return " and ".join(_text(s.label) for s in sources) if is_enough else ""
 
     def _mostly(self, tally: KeyTally, preposition: str) -> str:
-        if not (amount := sum(s.amount for s in tally.sources()[: self.name_count])):
-            return "without a common prefix"
-        part = "mostly" if 2 * amount > tally.total else "many"
-        return f"{part} {preposition} {self._names(tally)}"
+        names = self._names(tally)
+        return f"mostly {preposition} {names}" if names else "with various names"
 
     def _new(self, level: str) -> int:
-        return self.counters.highest[level] - self.counters.first[level]
+        return self._result.highest[level] - self._result.first[level]
+
+    def _rise(self, count: str, record: str = "") -> int:
+        """Return the growth of a count until it, or `record`, was highest."""
+        counts = self._usage.records[record or count]
+        return int(max(getattr(counts, count) - getattr(self._start, count), 0))
 
     def _is_large(self, size_bytes: int) -> bool:
-        return size_bytes >= max(NOTICED_BYTES, self.rises[_RAFT] // 4)
+        return size_bytes >= max(NOTICED_BYTES, self._result.rises[_RAFT] // 4)
+
+
+def _typical(burst: Burst) -> list[Read]:
+    """Return the reads of about the size that has most of a burst's bytes."""
+    reads = sorted(burst.reads.elements(), key=lambda read: read.heap_bytes)
+    sums = [*accumulate(read.heap_bytes for read in reads)]
+    middle = reads[bisect_left(sums, sums[-1] / 2)].heap_bytes if reads else 0
+    return [read for read in reads if middle / 4 <= read.heap_bytes <= 4 * middle]
+
+
+def _held_bytes(reads: list[Read]) -> int:
+    """Return what miniet holds for responses; the gateway also has them as JSON."""
+    return sum(
+        (read.sent_bytes + read.pair_count * _PAIR_BYTES) * (3 if read.is_json else 1)
+        for read in reads
+    )
+
+
+def _remaining(count: int) -> str:
+    return f"; {count:,} remained at the end" if count else ""
 
 
 def _sizes(**counts: int) -> dict[str, int]:
-    return {c.label: n for c, n in estimated_bytes(Counts(**counts)).items() if n > 0}
-
-
-def _name(source: Source) -> str:
-    return _text(source.name + b"*" * source.is_prefix)
+    return {c.label: n for c, n in estimated_bytes(Counts(**counts)).items()}
 
 
 def _text(name: bytes) -> str:
-    text = "all keys" if name == b"*" else key_text(name)
+    text = {b"*": "all keys", b"": "various keys"}.get(name) or key_text(name)
     if text.isalnum():  # a bare word would read as part of the sentence
         text = f'"{text}"'
     if len(text) <= _NAME_LENGTH_MAX:

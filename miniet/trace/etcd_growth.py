@@ -1,7 +1,8 @@
 """Estimate by how much a real etcd's RSS would grow, for budgets and traces."""
 
+from collections import Counter
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from miniet.memory.components import GoComponent
 from miniet.memory.counts import Counts
@@ -10,23 +11,45 @@ from miniet.predict.process import stacks
 
 GARBAGE_FACTOR = 2
 """With the default GOGC=100, the Go heap grows to twice its live objects."""
+RECORD_BYTES = 40
+"""What the backend stores for a revision, besides its key and its value."""
+_CALL_BYTES, _PAIR_BYTES = 8192, 200
+"""The stack and the stream of a call; the decoded form of a pair, besides its data."""
+_JSON_COPIES = 5
+"""The gateway decodes its copy of a response, and builds JSON in growing buffers."""
 
 
 @dataclass(frozen=True, slots=True)
 class Read:
-    """A range, or a watcher's pass over the history, as etcd would run it."""
+    """A range, or a response to a watcher, as etcd would serve it."""
 
     name: bytes
     loaded_bytes: int
     sent_bytes: int
-    counts: Counts
-    """What the member held at about that time."""
     kind: str = "range"
+    is_json: bool = False
+    pair_count: int = 0
+
+    @property
+    def heap_bytes(self) -> int:
+        """What etcd holds for it: the decoded values and the encoded response."""
+        response_bytes = self.sent_bytes + self.pair_count * _PAIR_BYTES
+        copies = 1 + _JSON_COPIES * self.is_json
+        # A single value is encoded at once, so its decoded copy does not last.
+        decoded_bytes = (
+            0 if self.kind == "range" and self.pair_count == 1 else self.loaded_bytes
+        )
+        return _CALL_BYTES + decoded_bytes + copies * response_bytes
 
 
-def heap_bytes(reads: Iterable[Read]) -> int:
-    """Return what reads hold together: the decoded values and the encoded responses."""
-    return sum(read.loaded_bytes + read.sent_bytes for read in reads)
+@dataclass(slots=True)
+class Burst:
+    """Reads that etcd would serve together."""
+
+    counts: Counts = field(default_factory=Counts)
+    """What the member held at about that time."""
+    reads: Counter[Read] = field(default_factory=Counter)
+    heap_bytes: int = 0
 
 
 def heap_growth(release: str, before: Counts, after: Counts) -> dict[GoComponent, int]:
@@ -46,7 +69,7 @@ def peak_growth(
     release: str,
     start: Counts,
     moments: Iterable[Counts],
-    bursts: Mapping[str, list[Read]],
+    bursts: Mapping[str, Burst],
     mapped_bytes: int,
 ) -> tuple[int, str]:
     """Return the highest growth at any of these moments, or during a burst of reads.
@@ -57,17 +80,13 @@ def peak_growth(
         The bytes, and the name of the burst that causes most of them, or "".
     """
     peaks = []
-    for counts, name in (
-        *((counts, "") for counts in moments),
-        *((reads[0].counts, name) for name, reads in bursts.items() if reads),
-    ):
-        reads = bursts.get(name, [])
-        growth = heap_growth(release, start, counts)
+    for name, burst in (*(("", Burst(c)) for c in moments), *bursts.items()):
+        growth = heap_growth(release, start, burst.counts)
         growth[GoComponent.REQUESTS] = max(
-            growth[GoComponent.REQUESTS], heap_bytes(reads)
+            growth[GoComponent.REQUESTS], burst.heap_bytes
         )
         # A read maps the pages of all values that it loads.
-        pages_bytes = max([mapped_bytes, *(read.loaded_bytes for read in reads)])
+        pages_bytes = max([mapped_bytes, *(read.loaded_bytes for read in burst.reads)])
         total = max(sum(growth.values()) + pages_bytes, 0)
-        peaks.append((total, name if 2 * heap_bytes(reads) > total else ""))
+        peaks.append((total, name if 2 * burst.heap_bytes > total else ""))
     return max(peaks)

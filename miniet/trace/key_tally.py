@@ -1,11 +1,16 @@
 """`KeyTally`: find the keys or prefixes behind an amount, in bounded memory."""
 
+import re
+from collections import defaultdict
 from dataclasses import dataclass
 
-from miniet.memory.prefixes import PREFIX_BYTES_MAX, PrefixNode, PrefixTally
+from miniet.memory.prefixes import PREFIX_BYTES_MAX
 
-_KEYS_MAX, _PREFIXES_MAX = 512, 1000
-_NAMES_MAX = 3
+_ROWS_MAX = 512
+_KEY, _PREFIX = b".", b"*"
+"""The last byte of a row's name."""
+_PARENT = re.compile(rb"(?s).*(?:[/:.|#](?=[^/:.|#])|[A-Za-z]{3}(?:[-_](?=.)|(?=\d)))")
+"""A prefix ends with a separator, or with a word: `/a/`, `job-`, `key` of `key7`."""
 _NAMED_SHARE = 0.15
 """A key or prefix with less of the total is not named."""
 
@@ -19,70 +24,101 @@ class Source:
     count: int
     amount: int
     is_complete: bool = True
-    """False if earlier additions may have been dropped."""
+    """False if some additions may have been counted only for a shorter prefix."""
+
+    @property
+    def label(self) -> bytes:
+        """The key, or the prefix and `*`."""
+        return self.name + _PREFIX * self.is_prefix
 
 
 class KeyTally:
-    """Counts every prefix, and the keys that have had the largest amounts.
+    """Counts single keys. When it is full, it merges the smallest into their prefixes.
 
     It keeps only its own copies of keys, so it is in no row of a trace.
     """
 
-    def __init__(self, *, counts_keys: bool = True) -> None:
-        self._prefixes = PrefixTally(prefixes_max=_PREFIXES_MAX)
-        self._counts_keys, self._is_complete = counts_keys, True
-        self._keys: dict[bytes, tuple[int, int, bool]] = {}
+    def __init__(self) -> None:
+        self.total = self.count = 0
+        # The amount, the count, and whether the row is older than the first merge.
+        self._rows: dict[bytes, tuple[int, int, bool]] = {}
+        self._new_row = 0, 0, True
 
-    def add(self, key: bytes, amount: int = 1) -> None:
-        """Count one use of a key."""
-        row = self._prefixes.row(key)
-        row.log_entry_count += 1
-        row.log_bytes += amount
-        if self._counts_keys:
-            key = key[:PREFIX_BYTES_MAX] + b"."  # a copy
-            total, count, is_complete = self._keys.get(key, (0, 0, self._is_complete))
-            self._keys[key] = total + amount, count + 1, is_complete
-            if len(self._keys) > _KEYS_MAX:
-                self._drop_smaller_half()
+    def add(self, key: bytes, amount: int = 1, count: int = 1) -> None:
+        """Add to the amount and the number of uses of a key."""
+        self.total += amount
+        self.count += count
+        suffix = _PREFIX if len(key) > PREFIX_BYTES_MAX else _KEY
+        self._add_row(key[:PREFIX_BYTES_MAX] + suffix, amount, count)
+        if len(self._rows) > _ROWS_MAX:
+            self._merge()
 
-    @property
-    def total(self) -> int:
-        """The sum of all amounts."""
-        return self._prefixes.root.total().log_bytes
+    def update(self, other: "KeyTally") -> None:
+        """Add all counts of another tally."""
+        self.total += other.total
+        self.count += other.count
+        for name, (amount, count, _) in other._rows.items():
+            self._add_row(name, amount, count)
+        for name, (amount, count, is_old) in self._rows.items():
+            is_old &= other._rows.get(name, other._new_row)[2]
+            self._rows[name] = amount, count, is_old
+        self._new_row = min(self._new_row, other._new_row)
+        if len(self._rows) > _ROWS_MAX:
+            self._merge()
 
-    def sources(self) -> list[Source]:
+    def sources(self, count: int = 3) -> list[Source]:
         """Return the few longest names that have most of the total, largest first."""
-        least = max(_NAMED_SHARE * self.total, 1)
-        keys = [
-            # Longer keys with the same start were counted together.
-            Source(key[:-1], len(key) > PREFIX_BYTES_MAX, count, amount, is_complete)
-            for key, (amount, count, is_complete) in self._keys.items()
-            if amount >= least
-        ]
-        return self._narrow(self._prefixes.root, keys, least)
+        below = defaultdict[bytes, set[bytes]](set)
+        for name in self._rows:
+            while name != _PREFIX and name not in below[_parent(name)]:
+                below[_parent(name)].add(name)
+                name = _parent(name)
+        return self._narrow(_PREFIX, below, count, is_complete=True)[1]
 
     def _narrow(
-        self, node: PrefixNode, keys: list[Source], least: float
-    ) -> list[Source]:
-        """Return a prefix, or the parts of it that stand out."""
-        total = node.total()
-        if total.log_bytes < least:
-            return []
-        parts = [key for key in keys if self._prefixes.row(key.name) is node.counts]
-        for below in [*(node.below or {}).values()]:
-            parts += self._narrow(below, keys, least)
-        parts.sort(key=lambda part: -part.amount)
-        if node.prefix in (b"", b"/"):
-            is_even = len(parts) > _NAMES_MAX and parts[0].amount < 2 * parts[-1].amount
-            return [] if is_even else parts[:_NAMES_MAX]
-        if (
-            len(parts) <= _NAMES_MAX
-            and sum(p.amount for p in parts) > total.log_bytes / 2
-        ):
-            return parts
-        return [Source(node.prefix, True, total.log_entry_count, total.log_bytes)]
+        self, name: bytes, below: dict[bytes, set[bytes]], most: int, is_complete: bool
+    ) -> tuple[Source, list[Source]]:
+        """Return all that is under a name, and the `most` names that stand for it."""
+        amount, count, is_old = self._rows.get(name, (0, 0, False))
+        is_unmerged, parts = is_complete and name not in self._rows, list[Source]()
+        for each in below[name]:
+            whole, named = self._narrow(each, below, most, is_unmerged)
+            amount, count = amount + whole.amount, count + whole.count
+            parts += named
+        is_prefix = name.endswith(_PREFIX)
+        whole = Source(name[:-1], is_prefix, count, amount, is_complete or is_old)
+        if amount < max(_NAMED_SHARE * self.total, 1):
+            return whole, []
+        parts = sorted(parts, key=lambda part: (-part.amount, part.name))[:most]
+        amounts = [part.amount for part in parts] or [0]
+        stand_out = sum(amounts) >= 0.9 * amount or 2 * amounts[0] >= self.total
+        return whole, parts if stand_out or name in (b"*", b"/*") else [whole]
 
-    def _drop_smaller_half(self) -> None:
-        for key in sorted(self._keys, key=self._keys.__getitem__)[: _KEYS_MAX // 2]:
-            del self._keys[key]
-        self._is_complete = False
+    def _add_row(self, name: bytes, amount: int, count: int) -> None:
+        total, uses, is_old = self._rows.get(name, self._new_row)
+        self._rows[name] = total + amount, uses + count, is_old
+
+    def _merge(self) -> None:
+        rows, self._new_row = self._rows, (0, 0, False)
+        while len(rows) > _ROWS_MAX * 3 // 4:
+            smallest = sorted(rows, key=rows.__getitem__)[: -_ROWS_MAX // 8]
+            # Short names stay, so that the counts of most prefixes remain complete.
+            for name in sorted(smallest, key=len)[_ROWS_MAX // 8 :]:
+                amount, count, _ = rows.pop(name)
+                self._add_row(_parent(name), amount, count)
+
+
+def range_name(key: bytes, range_end: bytes) -> bytes:
+    """Return a key, or a prefix and `*`; a later page of a prefix has the same name."""
+    if not range_end:
+        return key[: PREFIX_BYTES_MAX + 1]
+    last = (range_end[:-1] + bytes([max(range_end[-1] - 1, 0)])).rstrip(b"\0")
+    prefix = last[:PREFIX_BYTES_MAX]
+    while not key.startswith(prefix):
+        prefix = prefix[:-1]
+    return prefix + _PREFIX
+
+
+def _parent(name: bytes) -> bytes:
+    found = _PARENT.match(name, 0, len(name) - 1)
+    return found[0] + _PREFIX if found else _PREFIX

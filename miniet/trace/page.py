@@ -22,6 +22,7 @@ from miniet.trace.marks import Mark
 from miniet.trace.peak import Peak
 from miniet.trace.result import Result
 from miniet.trace.samples import BACKEND_ROWS, Sample, Samples
+from miniet.trace.summary import summarize
 from miniet.trace.table import cells_of, notes_of
 from miniet.units import KIB
 
@@ -46,7 +47,7 @@ def page_of(result: Result, command: str | None = None) -> Page:
         diff,
         headline=f"Memory trace of {program}" if is_named else "Memory trace",
         about=[f"miniet as etcd {after.profile}", f"{duration_s:,.1f} s"],
-        summary=[*map(Paragraph, result.summary)],
+        summary=[*map(Paragraph, summarize(result))],
         tracks=[_track(result)],
         part_labels={part: component.label for component, part in PART_OF.items()},
         folds=[

@@ -1,15 +1,17 @@
 """`Result`: everything that a trace has recorded."""
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from functools import cached_property
 
 from miniet.memory.compare import Growth, compare
 from miniet.memory.components import Component
+from miniet.releases import Truncation
 from miniet.trace.end import TraceEnd
 from miniet.trace.marks import Mark
 from miniet.trace.peak import Peak
 from miniet.trace.samples import BACKEND_ROWS, HEAP, Samples
+from miniet.trace.usage import Usage
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -23,7 +25,16 @@ class Result:
     marks: Sequence[Mark]
     lagged_at: Sequence[str]
     """The measurements at which the member still had work to do."""
-    summary: Sequence[str] = ()
+    first: Mapping[str, int]
+    highest: Mapping[str, int]
+    """Each level of `Counters` at the start, and its maximum."""
+    usage: Usage
+    truncation: Truncation
+
+    @cached_property
+    def rises(self) -> dict[str, int]:
+        """The maximum of each row, relative to the start."""
+        return {row: self.samples.rise_bytes(row) for row in self.peak.least}
 
     @cached_property
     def growth(self) -> Growth:
@@ -42,8 +53,7 @@ class Result:
 
     def is_estimated_maximum(self, row: str) -> bool:
         """Return whether the maximum of a row needs `~`."""
-        rise_bytes = self.samples.rise_bytes(row)
-        return self.peak.is_estimate(row) or self.has_estimate(row, rise_bytes)
+        return self.peak.is_estimate(row) or self.has_estimate(row, self.rises[row])
 
     def has_estimate(self, row: str, size_bytes: int) -> bool:
         """Return whether estimated frees can have changed a figure of this size."""

@@ -1,94 +1,109 @@
-"""The summary of a trace: what the clients did, and what that would cost etcd."""
+"""The summary of a trace: what the clients did, and what that would cost etcd.
 
-from collections.abc import Collection
+A row gets a cause only if that cause's counted bytes are at least half of the row.
+"""
+
 from dataclasses import replace
 
 from miniet.memory.components import Component
 from miniet.trace.causes import NOTICED_BYTES, Cause, Causes
 from miniet.trace.etcd_growth import peak_growth
 from miniet.trace.layout import line_count
+from miniet.trace.marks import NOSPACE
+from miniet.trace.result import Result
 from miniet.trace.samples import FILE, HEAP_ROWS, MAPPED
 from miniet.units import MIB, rough_size, size
 
 _LINES_MAX = 8
+_LOG = Component.RAFT.label
 _SUBJECTS = {Component.SERVER.label: "Connections and requests", FILE: "The backend"}
 _WARM_UP_BYTES = 10 * MIB
 """Any load grows a new etcd by about this much."""
+_LEADS = {
+    "ranges": Causes.ranges,
+    "watch events": Causes.events,
+    "history": Causes.history,
+}
+_LENGTHS = ((3, 4, 4), (3, 4, 2), (2, 4, 1), (2, 4, 0), (2, 3, 0), (1, 2, 0), (1, 1, 0))
+"""The most names in a sentence, causes and remedies, from the fullest summary down."""
 
 
-def summarize(
-    causes: Causes, estimated_rows: Collection[str], *, has_alarm: bool
-) -> list[str]:
+def summarize(result: Result) -> list[str]:
     """Return the paragraphs of the fullest summary that fits into eight lines."""
-    rises = causes.rises
-    row = max(HEAP_ROWS, key=rises.__getitem__)
-    # Until its truncation, the raft log has the same values as the backend.
-    if has_alarm or rises[FILE] > max(2 * rises[row], NOTICED_BYTES):
-        row = FILE
-    amount = "~ " * (row in estimated_rows) + size(rises[row])
-    estimate, costliest = _estimate(causes)
-    for name_count, other_count in ((3, 2), (1, 2), (1, 1), (1, 0)):
-        shorter = replace(causes, name_count=name_count)
-        found = shorter.all()
-        in_row = (cause for cause in found if row in cause.rows)
-        main = max(in_row, key=lambda cause: cause.rows[row], default=None)
-        others = [c for c in found if c.is_notable and c is not main][:other_count]
-        lead = {"ranges": shorter.ranges(), "history": shorter.history()}.get(costliest)
-        opening = f"{_SUBJECTS.get(row, f'The {row}')} grew most: {amount}."
-        if main and has_alarm:
-            opening = f"The backend grew by {amount} and raised the NOSPACE alarm."
-            remedy = f"{main.remedy} Puts fail until the alarm is disarmed."
-            text = _paragraphs(opening, replace(main, remedy=remedy), others)
-        elif lead and lead != main:  # it costs etcd more than miniet's largest row
-            opening = f"In miniet, {opening[0].lower()}{opening[1:]}"
-            text = [
-                lead.text,
-                lead.remedy,
-                *_paragraphs(opening, main, [])[:other_count],
-            ]
-        elif rises[row] >= NOTICED_BYTES or (main and main.is_notable):
-            text = _paragraphs(opening, main, others)
-        else:
-            opening = (
-                f"miniet's memory grew little: no component by more than {amount}."
-            )
-            text = _paragraphs(opening, None, others)
-        text += filter(None, (_levels(causes), estimate))
+    estimate, costliest = _estimate(result)
+    for name_count, cause_count, remedy_count in _LENGTHS:
+        causes = _ranked(result, Causes(result, name_count), costliest)[:cause_count]
+        text = [f"{c.text} {c.remedy}".strip() for c in causes[:remedy_count]]
+        text += [cause.text for cause in causes[remedy_count:]]
+        text += filter(None, (_levels(result), estimate))
         if line_count(text) <= _LINES_MAX:
             break
     return text
 
 
-def _paragraphs(opening: str, main: Cause | None, others: list[Cause]) -> list[str]:
-    if main is None:
-        return [opening, *(f"{cause.text} {cause.remedy}" for cause in others)]
-    return [f"{opening} {main.text}", main.remedy, *(cause.text for cause in others)]
+def _ranked(result: Result, causes: Causes, costliest: str) -> list[Cause]:
+    """Return what to report, beginning with what matters most."""
+    rises, found = result.rises, causes.all()
+    row = max(HEAP_ROWS, key=rises.__getitem__)
+    rows = dict.fromkeys([row, _LOG] if 2 * rises[_LOG] > rises[row] else [row])
+    ranked, reported = [], []
+    for each in rows:
+        cause = max(found, key=lambda cause: cause.rows.get(each, 0))
+        if 2 * cause.rows.get(each, 0) < rises[each]:
+            cause = Cause(f"No single cause stands out. {causes.totals()}", "", {})
+        if rises[each] >= NOTICED_BYTES or cause.is_notable:
+            ranked.append(_after_opening(result, each, cause))
+            reported.append(cause)
+    ranked += [cause for cause in found if cause.is_notable and cause not in reported]
+    lead = _LEADS[costliest](causes) if costliest else None
+    if lead and lead not in reported:  # it costs etcd more than miniet's largest row
+        ranked = [lead, *(cause for cause in ranked if cause != lead)]
+    backend = causes.backend()
+    if any(mark.name == NOSPACE and not mark.is_own for mark in result.marks):
+        opening = (
+            f"The backend grew by {size(rises[FILE])} and raised the NOSPACE alarm."
+        )
+        remedy = f"{backend.remedy} Puts fail until the alarm is disarmed.".strip()
+        return [Cause(f"{opening} {backend.text}".strip(), remedy, {}), *ranked]
+    if rises[FILE] >= max(rises[_LOG] / 2, NOTICED_BYTES):
+        is_first = rises[FILE] > 2 * rises[row] and not lead
+        ranked.insert(
+            0 if is_first else len(ranked), _after_opening(result, FILE, backend)
+        )
+    elif not (reported or lead):
+        amount = size(max(rises[row], rises[FILE]))
+        opening = f"miniet's memory grew little: no component by more than {amount}."
+        ranked.insert(0, Cause(opening, "", {}))
+    return ranked
 
 
-def _levels(causes: Causes) -> str:
+def _after_opening(result: Result, row: str, cause: Cause) -> Cause:
+    rises = result.rises
+    rivals = (rises[each] for each in (*HEAP_ROWS, FILE) if each != row)
+    verb = "grew most:" if rises[row] > max(rivals) else "grew by"
+    amount = "~ " * result.is_estimated_maximum(row) + size(rises[row])
+    subject = _SUBJECTS.get(row, f"The {row}")
+    return replace(cause, text=f"{subject} {verb} {amount}. {cause.text}")
+
+
+def _levels(result: Result) -> str:
     names = "connections", "watchers", "leases", "requests"
-    highest = {name: causes.counters.highest[name] for name in names}
+    highest = {name: result.highest[name] for name in names}
     levels = ", ".join(f"{n:,} {name}" for name, n in highest.items() if n > 1)
     return f"At most: {levels} at once." if max(highest.values()) > 2 else ""
 
 
-def _estimate(causes: Causes) -> tuple[str, str]:
+def _estimate(result: Result) -> tuple[str, str]:
     """Return the sentence on etcd, and the kind of read that causes most of that."""
-    activity, subject = causes.activity, f"etcd {causes.release} would grow by"
-    # Each watcher gets its own copy of its events, of which miniet holds about half.
-    copy_bytes = min(
-        activity.history.loaded_bytes, 2 * causes.counters.highest["event_bytes"]
-    )
-    history = replace(
-        activity.history, sent_bytes=max(activity.replaying_count, 1) * copy_bytes
-    )
+    usage, release = result.usage, result.end.sizes.profile
     grown_bytes, kind = peak_growth(
-        causes.release,
-        activity.start,
-        {*activity.records.values()},
-        {"ranges": activity.reads, "history": [history]},
-        causes.rises.get(MAPPED, 0),
+        release,
+        result.start.sizes.counts,
+        {*usage.records.values()},
+        {"ranges": usage.reads, "watch events": usage.events, "history": usage.replay},
+        result.rises.get(MAPPED, 0),
     )
+    subject = f"etcd {release} would grow by"
     if grown_bytes < _WARM_UP_BYTES:
         return f"{subject} about {rough_size(_WARM_UP_BYTES)} or less (estimate).", ""
     reason = f", mostly for {kind}" if kind else ""

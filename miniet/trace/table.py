@@ -8,6 +8,7 @@ from miniet.trace.layout import Row
 from miniet.trace.marks import TRUNCATION
 from miniet.trace.result import Result
 from miniet.trace.samples import HEAP, HEAP_ROWS
+from miniet.trace.summary import summarize
 from miniet.units import KIB, counted, signed_size, size
 
 _COUNTS = {
@@ -37,7 +38,9 @@ def text_of(result: Result, *, is_from_python: bool = True) -> str:
     """Return what `print(trace)` shows; a note on the API needs `is_from_python`."""
     table = cells_of(result, is_ascii=layout.needs_ascii())
     notes = notes_of(result, is_from_python=is_from_python)
-    return layout.write(table, [*layout.legend(result.marks), *notes], result.summary)
+    return layout.write(
+        table, [*layout.legend(result.marks), *notes], summarize(result)
+    )
 
 
 def cells_of(

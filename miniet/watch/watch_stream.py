@@ -263,6 +263,10 @@ class WatchStream:
         self._watchers.clear()
         self._host.remove_stream(self)
 
+    def watcher(self, watch_id: int) -> Watcher | None:
+        """Return the watcher with this id, unless it has been canceled."""
+        return self._watchers.get(watch_id)
+
     def watchers(self) -> Iterator[Watcher]:
         """Iterate over all watchers of the stream, also compacted ones."""
         yield from self._watchers.values()

@@ -4,6 +4,7 @@
 
 The reference runs beside the trace, and walks the heap at every checkpoint at which
 memory has moved. With an odd seed, the clients run in another process.
+`hidden_causes` does the same for the sentences of the summary.
 """
 
 import random

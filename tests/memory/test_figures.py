@@ -21,4 +21,5 @@ pytestmark = pytest.mark.traced
 def test_figures_match_the_reference(seed, load_count, is_exhausted):
     trace, figures = compare(seed, is_exhausted=is_exhausted, load_count=load_count)
     assert [each for each in figures if each.is_wrong] == [], trace
-    assert sum(not each.is_estimate for each in figures) > len(figures) / 2, trace
+    allowed = 0.5 if is_exhausted else 0.1
+    assert sum(each.is_estimate for each in figures) < allowed * len(figures), trace

@@ -10,6 +10,7 @@ from miniet.client import ClientError, SlowClient
 from miniet.client.watch import watcher_of
 from miniet.pb.rpc_pb2 import TxnRequest
 from miniet.units import KIB, MIB
+from tests.memory.hidden_causes import CAUSES, errors_of
 
 pytestmark = [pytest.mark.traced, pytest.mark.extended]
 
@@ -55,7 +56,7 @@ def failed_txns(etcd, client):
 
 def unrelated_keys(etcd, client):
     for n in range(12):
-        fill(client, f"/team-{n}/", 2)
+        fill(client, f"/{n}/", 2)
 
 
 def new_keys(etcd, client):
@@ -97,12 +98,12 @@ def sequential_lists(etcd, client):
         (hot_key, "99% of the written bytes went to /users/3/state (30 writes, mean"),
         (compacted_queue, "went to /queue/* (41 writes"),
         (failed_txns, "/state (30 writes, mean 100 KiB). Most were not stored"),
-        (unrelated_keys, "No key or prefix stands out"),
+        (unrelated_keys, "No key or prefix got half"),
         (new_keys, "keys rose by 2,530, mostly under /log/*."),
-        (leaked_watchers, "401 watchers stayed open, mostly on /jobs/*."),
-        (leaked_leases, "250 leases stayed alive, with keys mostly under /locks/*."),
+        (leaked_watchers, "401 watchers were open at once, mostly on /jobs/*"),
+        (leaked_leases, "250 leases, with keys mostly under /locks/*; 250 remained"),
         (slow_watcher, "Watchers of /feed/* fell behind"),
-        (old_revision, "1 watcher of /flag started at an old revision"),
+        (old_revision, "A watcher of /flag started at an old revision"),
         (sequential_lists, "A keys-only range of /pods/* returned"),
     ],
 )
@@ -111,6 +112,12 @@ def test_summary_names_the_cause(load, expected):
     assert expected in summary
     assert "secret" not in summary
     assert ("not stored" in summary) == (load is failed_txns)
+
+
+@pytest.mark.parametrize("seed", range(len(CAUSES)), ids=CAUSES)
+def test_summary_has_the_hidden_cause_and_no_other(seed):
+    summary, errors = errors_of(seed)
+    assert errors == [], summary
 
 
 def test_healthy_program_gets_no_blame():

@@ -87,7 +87,14 @@ class GatewayCall:
         CallError: the header `Grpc-Timeout` is malformed.
     """
 
-    __slots__ = ("_request", "certificate_name", "deadline_s", "metadata", "peer")
+    __slots__ = (
+        "__weakref__",
+        "_request",
+        "certificate_name",
+        "deadline_s",
+        "metadata",
+        "peer",
+    )
 
     def __init__(self, request: Request) -> None:
         headers = request.headers

@@ -84,9 +84,11 @@ class KvService(Service):
         small = self._with_header(encode)
         return lambda result: result if isinstance(result, bytes) else small(result)
 
-    def _observe(self, request: TxnOp, result: OpResult, range_total: int) -> None:
+    def _observe(
+        self, request: TxnOp, result: OpResult, range_total: int, call: Call
+    ) -> None:
         for observer in self._engine.observers:
-            observer.on_result(request, result, range_total)
+            observer.on_result(request, result, range_total, call)
 
     async def _encode_large(self, result: OpResult) -> bytes:
         header = self._headers.encode(result.revision, self._engine.term)
@@ -105,12 +107,12 @@ class KvService(Service):
         if not query.range_end and not store.is_loading:
             self._check_read(call, query)
             result = store.read().range(query)
-            self._observe(query, result, range_total)
+            self._observe(query, result, range_total, call)
             return result
         result = await self._read(
             call, query, partial(ReadTxn.range_steps, query=query)
         )
-        self._observe(query, result, range_total)
+        self._observe(query, result, range_total, call)
         return await self._encode_large(result) if is_large(result) else result
 
     async def put(self, call: Call, request: tuple[bytes, PutRequest]) -> PutResult:
@@ -130,13 +132,14 @@ class KvService(Service):
         """Delete keys."""
         record = delete_range_request(request)
         validation.check_range(record)
+        range_total = self._engine.store.range_total
         result: DeleteRangeResult = await self._driver.propose(
             RequestKind.DELETE_RANGE,
             request.SerializeToString(),
             record,
             self._callers.identity(call),
         )
-        self._observe(record, result, self._engine.store.range_total)
+        self._observe(record, result, range_total, call)
         return await self._encode_large(result) if is_large(result) else result
 
     async def txn(self, call: Call, request: rpc_pb2.TxnRequest) -> TxnResult | bytes:
@@ -162,7 +165,7 @@ class KvService(Service):
                 await self._authorize_early(call, record)
             identity = self._callers.identity(call)
             result = await self._driver.propose(RequestKind.TXN, body, record, identity)
-        self._observe(record, result, range_total)
+        self._observe(record, result, range_total, call)
         return await self._encode_large(result) if is_large(result) else result
 
     def _decode_large(self, request: rpc_pb2.TxnRequest) -> TxnRequest:

@@ -1,7 +1,8 @@
 """The service `etcdserverpb.Watch`."""
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
+from typing import Any
 
 from miniet.errors import RequestError
 from miniet.pb import rpc_pb2
@@ -16,14 +17,23 @@ from miniet.watch import WatchCreate, WatchStream
 class WatchSource:
     """Gives a call its encoded responses; see `Stream.send_from`."""
 
-    __slots__ = ("_driver", "_encoder", "_has_room", "_preparing", "_wake", "stream")
+    __slots__ = (
+        "_call",
+        "_driver",
+        "_encoder",
+        "_has_room",
+        "_preparing",
+        "_wake",
+        "stream",
+    )
 
     def __init__(
-        self, driver: Driver, encoder: WatchEncoder, wake: Callable[[], None]
+        self, driver: Driver, encoder: WatchEncoder, call: Stream[Any, Any]
     ) -> None:
         self._driver = driver
         self._encoder = encoder
-        self._wake = wake
+        self._call = call
+        self._wake = call.wake
         # Whether the call has asked for responses and got none. After it gets some, it
         # asks again as soon as its client has room.
         self._has_room = False
@@ -61,10 +71,10 @@ class WatchSource:
             return task.result()
         if not stream.has_output or not turns.admit(stream, self._wake):
             return []
-        messages, items = self._encoder.take(stream)
+        messages, items = self._encoder.take(stream, self._call)
         turns.spend(items)
         if not messages:
-            steps = self._encoder.take_steps(stream)
+            steps = self._encoder.take_steps(stream, self._call)
             self._preparing = asyncio.create_task(self._driver.run(steps))
             self._preparing.add_done_callback(self._on_prepared)
         return messages
@@ -100,7 +110,7 @@ class WatchService(Service):
 
     async def watch(self, stream: Stream[rpc_pb2.WatchRequest, list[bytes]]) -> None:
         """Serve one watch stream until its client leaves."""
-        source = WatchSource(self._driver, self._encoder, stream.wake)
+        source = WatchSource(self._driver, self._encoder, stream)
         stream.send_from(source.take)
         try:
             while (request := await stream.receive()) is not None:

@@ -8,7 +8,7 @@ from miniet.server.services import convert
 from miniet.server.services.large_responses import watch_response_steps
 from miniet.steps import Steps, cost, finish, step_items
 from miniet.watch import EventBatch, WatchResponse, WatchStream
-from miniet.watch.outbox import QueuedEvents
+from miniet.watch.outbox import Queued, QueuedEvents
 
 # Take little at a time, because a slow client costs less memory while its responses are
 # in the outbox: there they share their events, and previous values are not yet read.
@@ -33,7 +33,7 @@ class WatchEncoder:
         self._messages: dict[QueuedEvents, bytes] = {}
         self._items = 0  # of the current `take`
 
-    def take(self, stream: WatchStream) -> tuple[list[bytes], int]:
+    def take(self, stream: WatchStream, call: object = None) -> tuple[list[bytes], int]:
         """Remove and encode the oldest responses; return them and their step items.
 
         It stops before a response that needs `take_steps`.
@@ -42,6 +42,7 @@ class WatchEncoder:
         count = size_bytes = 0
         self._items = _WRITE_ITEMS
         for queued in stream.outbox:
+            before_bytes = size_bytes
             if not isinstance(queued, tuple):
                 messages.append(convert.watch_response(self._header(queued), queued))
             elif message := self._messages.get(queued):
@@ -51,21 +52,34 @@ class WatchEncoder:
                 break
             else:
                 size_bytes += self._encode(stream, queued, messages)
+            if self._engine.observers:
+                self._observe(stream, queued, size_bytes - before_bytes, call)
             count += 1
             if size_bytes >= _TAKE_BYTES:
                 break
         stream.outbox.remove(count)
         return messages, self._items + cost(count // 2, size_bytes)
 
-    def take_steps(self, stream: WatchStream) -> Steps[list[bytes]]:
+    def take_steps(
+        self, stream: WatchStream, call: object = None
+    ) -> Steps[list[bytes]]:
         """Remove the oldest response, of any size, and encode it or its fragments."""
         yield step_items()  # wait for a turn first: many streams may begin together
         messages: list[bytes] = []
+        queued = next(iter(stream.outbox), None)
         responses = yield from stream.take_steps()
         for response in responses:
             message = yield from watch_response_steps(self._header(response), response)
             messages.append(message)
+        self._observe(stream, queued, sum(map(len, messages)), call)
         return messages
+
+    def _observe(
+        self, stream: WatchStream, queued: Queued | None, size_bytes: int, call: object
+    ) -> None:
+        if isinstance(queued, tuple):
+            for observer in self._engine.observers:
+                observer.on_events(stream, queued, size_bytes, call)
 
     def _header(self, response: WatchResponse) -> bytes:
         return self._headers.encode(response.revision, self._engine.term)

@@ -118,6 +118,10 @@ class CallerConnection(Protocol):
         """Let the client send more, because the handler has read all messages."""
         ...
 
+    def is_answering(self, stream_id: int) -> bool:
+        """Return whether a call is open, or its response waits to be sent."""
+        ...
+
     def hold(self, stream_id: int, response_bytes: int) -> None:
         """Count a large response as in flight until it is sent."""
         ...
@@ -158,6 +162,11 @@ class OpenCall:
         self._observer = calls.observer(headers.metadata)
         if headers.timeout_s is not None:
             self._deadline = client.loop.call_later(headers.timeout_s, self._expire)
+
+    @property
+    def client(self) -> CallerConnection:
+        """The connection of this call."""
+        return self._client
 
     @property
     def is_endless(self) -> bool:

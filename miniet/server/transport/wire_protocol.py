@@ -172,6 +172,12 @@ class ClientProtocol(asyncio.Protocol):
         self._calls.pop(stream_id, None)
         self._context.clients.changed()
 
+    def is_answering(self, stream_id: int) -> bool:
+        """Return whether a call is open, or its response waits to be sent."""
+        return not self._transport.is_closing() and (
+            stream_id in self._calls or self.connection.pending_bytes(stream_id) > 0
+        )
+
     def taken(self, stream_id: int) -> None:
         """Let the client send more, because the handler has read all messages."""
         self.connection.taken(stream_id)

@@ -1,0 +1,204 @@
+"""`Responses`: count what is sent to readers and watchers, and how much of it at once.
+
+Reads use the store's number of ranges as their clock. A read is in progress from its
+arrival until its response has left the server.
+"""
+
+from collections import Counter
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass, replace
+from functools import partial
+from itertools import accumulate
+from weakref import ref
+
+from miniet.engine.requests import DeleteRangeRequest, TxnOp, TxnRequest
+from miniet.engine.results import DeleteRangeResult, OpResult, PutResult, TxnResult
+from miniet.memory.counts import Counts
+from miniet.mvcc import RangeQuery, RangeResult
+from miniet.mvcc.bulk import BarePairs
+from miniet.server.gateway.gateway import GatewayCall
+from miniet.server.member.bootstrap import BuiltMember
+from miniet.server.rpc.local_calls import LocalStream
+from miniet.server.transport.unary_call import UnaryCall
+from miniet.trace.etcd_growth import Burst, Read
+from miniet.trace.etcd_reads import EtcdReads
+from miniet.trace.key_tally import KeyTally, range_name
+from miniet.trace.usage import Usage
+from miniet.units import KIB
+from miniet.watch import WatchStream
+from miniet.watch.outbox import QueuedEvents
+
+_ENDED_MIN, _REVISIONS_MAX = 64, 16
+_POLLS_PER_READ = 256
+_FOLLOWED_BYTES = KIB
+"""A smaller response counts as sent at once. A lock's call outlasts its small reads."""
+_STREAM_RESPONSES = 3
+"""etcd holds about this many responses of one stream at a time."""
+
+
+@dataclass(slots=True)
+class _Span:
+    read: Read
+    begin: int
+    end: int
+
+
+class Responses:
+    """Fills `sent`, `reads`, `events` and `replay` of a `Usage`."""
+
+    def __init__(self, member: BuiltMember, usage: Usage, start: Counts) -> None:
+        self._engine, self._calls = member.engine, member.call_metrics
+        self._etcd, self._usage, self._counts = EtcdReads(member), usage, start
+        self._open: list[tuple[_Span, Callable[[], object]]] = []
+        self._ended: list[_Span] = []
+        self._kept_count, self._unpolled_count = _ENDED_MIN, 0
+        # For recent revisions, the responses and how many each stream got.
+        self._revisions: dict[int, tuple[Burst, Counter[int]]] = {}
+        self._replay, self._replaying_count = Read(b"", 0, 0), 0
+
+    def on_result(
+        self, request: TxnOp, result: OpResult, range_total: int, call: object
+    ) -> None:
+        """Count a request, if it has read anything."""
+        if not (parts := [*self._reads(request, result)]):
+            return
+        read = parts[0] if len(parts) == 1 else _combined(parts)
+        if isinstance(call, GatewayCall):
+            read = replace(read, is_json=True)
+        self._usage.sent.add(read.name, read.sent_bytes)
+        self._unpolled_count += 1
+        if self._unpolled_count * _POLLS_PER_READ >= len(self._open):
+            self._poll()
+        span = _Span(read, range_total, self._engine.store.range_total)
+        if read.sent_bytes >= _FOLLOWED_BYTES and isinstance(call, UnaryCall):
+            self._open.append((span, partial(call.client.is_answering, call.stream_id)))
+        elif read.sent_bytes >= _FOLLOWED_BYTES and read.is_json:
+            self._open.append((span, ref(call)))  # freed when its JSON is complete
+        else:
+            self._ended.append(span)
+        self._kept_count = max(
+            self._kept_count, len(self._open) + self._calls.requests_in_flight
+        )
+        if len(self._ended) > 3 * self._kept_count:
+            self.find_peak()
+
+    def on_events(
+        self, stream: WatchStream, queued: QueuedEvents, size_bytes: int, call: object
+    ) -> None:
+        """Count a response of one watcher, with its previous values."""
+        watch_id, revision, batch, prev_kv, _ = queued
+        if (watcher := stream.watcher(watch_id)) is None:
+            return
+        name = range_name(watcher.key, watcher.range_end)
+        self._usage.sent.add(name, size_bytes)
+        if size_bytes < _FOLLOWED_BYTES:
+            return
+        # Watchers share an event, but each loads the previous value.
+        loaded_bytes = max(size_bytes - batch.byte_count, 0) * prev_kv
+        kind = "prev_kv watcher" if prev_kv else "watcher"
+        read = Read(name, loaded_bytes, size_bytes, kind, isinstance(call, LocalStream))
+        if batch.history_end:
+            self._note_replay(read)
+            return
+        if revision not in self._revisions:
+            if len(self._revisions) == _REVISIONS_MAX:
+                del self._revisions[min(self._revisions)]
+            self._revisions[revision] = Burst(self._counts), Counter()
+        burst, streams = self._revisions[revision]
+        burst.reads[read] += 1
+        streams[id(stream)] += 1
+        if streams[id(stream)] <= _STREAM_RESPONSES:
+            burst.heap_bytes += read.heap_bytes
+        if burst.heap_bytes >= self._usage.events.heap_bytes:
+            self._usage.events = burst
+
+    def on_history(self, first: int, last: int) -> None:
+        """Count the history that is about to be read for unsynced watchers."""
+        unsynced = self._engine.watch.places.unsynced
+        self._replaying_count = len(unsynced)
+        if unsynced and (loaded_bytes := self._etcd.history_bytes(first, last)):
+            oldest = min(unsynced, key=lambda watcher: watcher.min_revision)
+            is_asked = oldest.min_revision == oldest.start_revision
+            kind = "started at an old revision" if is_asked else "fell behind"
+            name = range_name(oldest.key, oldest.range_end)
+            self._replay = Read(name, loaded_bytes, 0, kind)
+            self._note_replay(Read(name, 0, 0))
+
+    def on_counts(self, counts: Counts) -> None:
+        """Note the counts of a sample, and release the connections that have closed."""
+        self._counts = counts
+        self._poll()
+
+    def find_peak(self) -> None:
+        """Find the costliest moment of the recent reads, and forget most of them."""
+        spans = [*self._ended, *(span for span, _ in self._open)]
+        changes = Counter({0: 0})
+        for span in spans:
+            changes[span.begin] += span.read.heap_bytes
+            changes[span.end] -= span.read.heap_bytes
+        times = sorted(changes)
+        most, at = max(zip(accumulate(changes[t] for t in times), times, strict=True))
+        if most > self._usage.reads.heap_bytes:
+            reads = Counter(span.read for span in spans if span.begin <= at < span.end)
+            self._usage.reads = Burst(self._counts, reads, most)
+        # A read that has no result yet can still overlap the largest and the newest.
+        count = self._kept_count
+        older = sorted(self._ended[:-count], key=lambda span: span.read.heap_bytes)
+        self._ended[:-count] = older[-count:]
+
+    def _poll(self) -> None:
+        earlier, self._open, self._unpolled_count = self._open, [], 0
+        for entry in earlier:
+            span, is_open = entry
+            if is_open():
+                span.end = self._engine.store.range_total
+                self._open.append(entry)
+            else:
+                self._ended.append(span)
+
+    def _note_replay(self, response: Read) -> None:
+        """etcd loads the history once, and encodes a response for each watcher."""
+        read, count = self._replay, self._replaying_count
+        size_bytes = read.loaded_bytes + count * response.heap_bytes
+        if read.loaded_bytes and size_bytes > self._usage.replay.heap_bytes:
+            reads = Counter({replace(read, sent_bytes=response.sent_bytes): count})
+            self._usage.replay = Burst(self._counts, reads, size_bytes)
+
+    def _reads(self, request: TxnOp, result: OpResult) -> Iterator[Read]:
+        if isinstance(request, TxnRequest) and isinstance(result, TxnResult):
+            branch = request.success if result.succeeded else request.failure
+            for operation, each in zip(branch, result.responses, strict=True):
+                if not isinstance(each, PutResult):
+                    yield from self._reads(operation, each)
+        elif isinstance(request, RangeQuery) and isinstance(result, RangeResult):
+            pairs = result.kvs
+            sent = sum(
+                map(len, pairs.chunks if isinstance(pairs, BarePairs) else pairs)
+            )
+            at = request.revision if request.revision > 0 else result.revision
+            loaded = max(self._etcd.range_bytes(request, at), sent)
+            name = range_name(request.key, request.range_end)
+            yield Read(name, loaded, sent, _kind(request), pair_count=len(pairs))
+        elif isinstance(request, DeleteRangeRequest) and request.prev_kv:
+            assert isinstance(result, DeleteRangeResult)
+            sent = sum(map(len, result.prev_kvs))
+            name = range_name(request.key, request.range_end)
+            yield Read(name, sent, sent, "prev_kv delete", pair_count=result.deleted)
+
+
+def _combined(parts: list[Read]) -> Read:
+    """Return the reads of a txn as one, under the name that has most of their bytes."""
+    tally = KeyTally()
+    for part in parts:
+        tally.add(part.name, part.loaded_bytes)
+    names = [s.label for s in tally.sources(1) if 2 * s.amount >= tally.total]
+    sent_bytes = sum(part.sent_bytes for part in parts)
+    return Read(names[0] if names else b"", tally.total, sent_bytes, "txn")
+
+
+def _kind(request: RangeQuery) -> str:
+    if request.keys_only:
+        return "keys-only range"
+    if request.has_filter:
+        return "filtered range"
+    return "sorted range" if request.sort_order else "range"

@@ -1,0 +1,41 @@
+"""`Usage`: what the clients did during a trace."""
+
+from collections import Counter
+from dataclasses import dataclass, field
+
+from miniet.memory.counts import Counts
+from miniet.trace.etcd_growth import Burst
+from miniet.trace.key_tally import KeyTally
+
+
+@dataclass(slots=True)
+class Usage:
+    """Counts by key. Sizes are in bytes, and no value is kept."""
+
+    records: dict[str, Counts]
+    """For some fields of `Counts`, the sample in which they were highest."""
+    written: KeyTally = field(default_factory=KeyTally)
+    """Each put, delete and compared value in the raft log, even of a failed txn."""
+    logged: KeyTally = field(default_factory=KeyTally)
+    """About the part of `written` that the log held when it was largest."""
+    requests: Counter[str] = field(default_factory=Counter)
+    """The bytes `put` and `compared`, and the `keyless` entries of the log."""
+    created: KeyTally = field(default_factory=KeyTally)
+    rewritten: KeyTally = field(default_factory=KeyTally)
+    """Samples of the puts whose key was new to the keyIndex, and of the others."""
+    leased: KeyTally = field(default_factory=KeyTally)
+    live: KeyTally = field(default_factory=KeyTally)
+    history: KeyTally = field(default_factory=KeyTally)
+    """Estimates of what the puts have added to the backend, at the end."""
+    watched: KeyTally = field(default_factory=KeyTally)
+    """A sample of the watchers, from about when there were the most."""
+    unread: KeyTally = field(default_factory=KeyTally)
+    """The events that waited for each watcher, from about when most did."""
+    sent: KeyTally = field(default_factory=KeyTally)
+    """Each response to a read or a watcher."""
+    reads: Burst = field(default_factory=Burst)
+    """The reads in progress together that would cost etcd most."""
+    events: Burst = field(default_factory=Burst)
+    """The same for the responses that one revision caused, one for each watcher."""
+    replay: Burst = field(default_factory=Burst)
+    """The same for watchers that read the history."""

@@ -1,0 +1,345 @@
+"""Hide one cause, or none, in ordinary traffic, and check the summary of the trace.
+
+    python -m tests.memory.hidden_causes FIRST_SEED LAST_SEED
+
+The seed draws the cause, its sizes and the shape of the keys. Each cause returns the
+sentences that the summary must have. `{}` stands for a number or a size.
+"""
+
+import json
+import re
+import sys
+from base64 import b64encode
+from contextlib import ExitStack, suppress
+from urllib.request import urlopen
+from uuid import UUID
+
+import pytest
+
+import miniet
+from miniet.client import ClientError
+from miniet.client.watch import watcher_of
+from miniet.pb.rpc_pb2 import RangeRequest, TxnRequest, WatchCreateRequest
+from miniet.quantities import parse_size
+from miniet.units import MIB
+from tests.memory.loads import TIMEOUT_S, Loads
+
+LAYOUTS = ("/%s/", "/registry/apps/%s/", "shop:prod:%s:", "s3.gateway.%s.", "app_%s-")
+ACCUSATIONS = (
+    *("went to", "returned up to", "received up to", "fell behind", "old revision"),
+    *("were open", "server held up to", "indexed keys", "It gained"),
+    *("not stored", "compared", "had no key", "No single cause"),
+    *("% live data", "% history", "% free pages", "% other data", "NOSPACE"),
+)
+"""A summary may have one of these only if an expected sentence does."""
+FIGURE = r"(?:at least |~ )?([\d,.]*\d(?: (?:[KMG]i)?B)?)"
+
+
+def about(amount, share=0.06):
+    return pytest.approx(amount, rel=share)
+
+
+def percent(amount):
+    return pytest.approx(amount, abs=10)
+
+
+class HiddenCauses(Loads):
+    """Each cause yields `(sentence, *figures)`, and calls `start` after its setup."""
+
+    def __init__(self, etcd, seed, stack):
+        own = etcd.client().sibling(etcd.endpoint, timeout_s=TIMEOUT_S)
+        super().__init__(stack.enter_context(own), seed)
+        self.etcd, self.stack, self.layout = etcd, stack, self.rng.choice(LAYOUTS)
+        self.prefix = self.layout % self.rng.choice(["invoices", "pods", "uploads"])
+        self.interval = {"key": self.prefix.encode()}
+        self.interval["range_end"] = (
+            self.prefix[:-1] + chr(ord(self.prefix[-1]) + 1)
+        ).encode()
+        self.has_uuids = self.rng.random() < 0.5
+        self.count = self.rng.randint(25, 45)
+        self.size = self.rng.randint(120_000, 200_000)
+
+    def key(self, prefix=None):
+        number = self.rng.getrandbits(128)
+        name = UUID(int=number) if self.has_uuids else number
+        return f"{prefix or self.prefix}{name}".encode()
+
+    def start(self):
+        self.trace = self.stack.enter_context(self.etcd.trace_memory())
+        self.stack.enter_context(self.client.watch(self.layout % "noise", prefix=True))
+        self.stack.callback(self.noise)
+        self.noise()
+
+    def noise(self):
+        for _ in range(self.rng.randint(3, 10)):
+            key = self.key(self.layout % "noise")
+            with suppress(ClientError):  # after NOSPACE
+                self.client.put(key, bytes(self.rng.randrange(3000)))
+            self.client.get(key)
+
+    def write(self, key=None):
+        for _ in range(self.count):
+            self.client.put(key or self.key(), bytes(self.size))
+        name = key or f"{self.prefix}*"
+        text = f"{{}}% of the written bytes went to {name} ({{}} writes, mean {{}})"
+        return text, percent(100), self.count, about(self.size)
+
+    def watches(self, count, **options):
+        create = WatchCreateRequest(**self.interval, **options)
+        for _ in range(count):
+            watch = self.stack.enter_context(self.client.watch([create]))
+            watch.wait_created()
+            yield watch
+
+    def healthy(self):
+        self.client.put(key := self.key(), bytes(self.size))
+        self.start()
+        for _ in range(self.count):
+            self.client.get(key)
+            self.client.revoke(self.client.lease(60))
+        yield ("grew little",)
+
+    def hot_key(self):
+        self.start()
+        yield self.write(key := f"{self.prefix}state")
+        yield "The raft log grew by {}.", about(self.count * self.size)
+        yield f"About {{}}% history ({key}). Compaction frees history", percent(100)
+
+    def live_keys(self):
+        self.start()
+        yield self.write()
+        yield f"About {{}}% live data ({self.prefix}*)", percent(100)
+        yield ("after you delete its keys",)
+
+    def live_keys_and_history(self):
+        self.start()
+        for _ in range(self.count * 5):
+            self.client.put(self.key(), bytes(10_000))
+            self.client.put("/state", bytes(22_000))
+        yield "{}% of the written bytes went to /state", percent(68)
+        yield (
+            f"{{}}% history (/state), {{}}% live data ({self.prefix}*)",
+            percent(67),
+            percent(33),
+        )
+
+    def rewritten_old_keys(self):
+        pairs = [(self.key(), bytes(self.size)) for _ in range(self.count)]
+        self.client.put_all(pairs)
+        self.start()
+        self.client.put_all(pairs, in_flight=1)
+        yield (f"went to {self.prefix}*",)
+        yield f"About {{}}% history ({self.prefix}*)", percent(100)
+
+    def free_pages(self):
+        self.start()
+        yield self.write(f"{self.prefix}state")
+        self.client.compact(self.client.put("tick"))
+        yield "About {}% free pages.", percent(100)
+
+    def full_backend(self):
+        self.start()
+        with suppress(ClientError):
+            while True:
+                self.write()
+        yield f"NOSPACE alarm. About {{}}% live data ({self.prefix}*)", percent(100)
+        yield (f"went to {self.prefix}*",)
+
+    def failed_txns(self):
+        self.start()
+        put = {"request_put": {"key": b"/state", "value": bytes(self.size)}}
+        for _ in range(self.count):
+            self.client.txn(
+                TxnRequest(compare=[{"key": b"-", "version": 7}], success=[put])
+            )
+            self.client.put("/state")
+            self.client.put(self.key(), bytes(self.size * 3 // 2))
+        yield (f"went to {self.prefix}*",)
+        yield "{}% to /state", percent(40)
+        yield f"About {{}}% live data ({self.prefix}*)", percent(100)
+
+    def compared_values(self):
+        self.client.put(key := f"{self.prefix}state", bytes(self.size))
+        self.start()
+        for _ in range(self.count):
+            self.client.txn(compare={key: bytes(self.size)}, success={"/done": ""})
+        text = f"went to {key}. This includes {{}} of values that txns compared."
+        yield text, about(self.count * self.size)
+
+    def late_large_values(self):
+        """The log has dropped the earlier writes, although they had more bytes."""
+        self.start()
+        for _ in range(10):
+            self.client.put_all([(b"/early", bytes(30_000))] * 40, in_flight=1)
+            self.client.compact(self.client.put("tick"))
+        self.write()
+        yield (f"% of the bytes around its peak went to {self.prefix}*",)
+        yield (f"% live data ({self.prefix}*)",)
+
+    def periodic_keys(self):
+        self.start()
+        period, padding = self.rng.choice([10, 11]), b"x" * 1200
+        for _ in range(self.count):
+            prefixes = [
+                None if n % period else self.layout % "noise" for n in range(110)
+            ]
+            self.client.put_together((self.key(p) + padding, b"") for p in prefixes)
+        yield (
+            f"indexed keys rose by {{}}, mostly under {self.prefix}*",
+            about(110 * self.count, 0.01),
+        )
+        yield (f"went to {self.prefix}*",)
+        yield (f"% live data ({self.prefix}*)",)
+
+    def many_gets(self):
+        self.client.put(key := f"{self.prefix}flags", bytes(size := self.size // 4))
+        self.start()
+        with self.slow_client() as slow:
+            reads = [
+                slow.send_range(RangeRequest(key=key.encode()))
+                for _ in range(4 * self.count)
+            ]
+            slow.status()
+            self.noise()
+        text = f"{{}} concurrent ranges of {key} returned up to {{}} each."
+        yield text, pytest.approx(len(reads), abs=3), about(size)
+
+    def gets_beside_a_list(self):
+        self.write()
+        self.client.put("/noise", bytes(MIB // 2))
+        self.start()
+        with self.slow_client() as slow:
+            read = slow.send_range(RangeRequest(**self.interval))
+            slow.wait_for_range()
+            for _ in range(self.count):
+                self.client.get("/noise")
+            read()
+        yield (
+            f"A range of {self.prefix}* returned up to {{}}.",
+            about(self.count * self.size),
+        )
+
+    def gateway_lists(self):
+        self.write()
+        self.start()
+        body = json.dumps({k: b64encode(v).decode() for k, v in self.interval.items()})
+        for _ in range(3):
+            with urlopen(f"{self.etcd.url}/v3/kv/range", body.encode()) as response:
+                response.read()
+        text = f"A range of {self.prefix}* over HTTP returned up to {{}}."
+        yield text, about(self.count * self.size)
+        yield (
+            "grow by about {}, mostly for ranges",
+            about(8 * self.count * self.size, 0.3),
+        )
+
+    def fan_out(self):
+        self.start()
+        watches = [*self.watches(self.count)]
+        for _ in range(2):
+            self.client.put(self.key(), bytes(3 * self.size))
+            for watch in watches:
+                next(watch)
+        text = f"{{}} watchers of {self.prefix}* received up to {{}} each"
+        yield text, self.count, about(3 * self.size)
+        yield "{} watchers at once.", self.count + 1
+
+    def previous_values(self):
+        self.write()
+        self.start()
+        watches = [*self.watches(self.rng.randint(3, 6), prev_kv=True)]
+        self.client.delete(self.prefix, prefix=True)
+        for watch in watches:
+            next(watch)
+        text = f"{{}} prev_kv watchers of {self.prefix}* received up to {{}} each"
+        yield text, len(watches), about(total := self.count * self.size)
+        yield (
+            "about {}, mostly for watch events",
+            about(2.2 * len(watches) * total, 0.3),
+        )
+
+    def leaked_watchers(self):
+        self.start()
+        creates = [watcher_of(self.key(), b"") for _ in range(30 * self.count)]
+        self.stack.enter_context(self.client.watch(creates)).wait_created()
+        yield (
+            f"{{}} watchers were open at once, mostly on {self.prefix}*",
+            len(creates) + 1,
+        )
+
+    def leaked_leases(self):
+        self.start()
+        leases = self.client.grant_all(600, range(1, 201 + self.count))
+        self.client.put_together(((self.key(), b"") for _ in range(125)), lease=1)
+        text = "server held up to {} leases, most of them without a key; {} remained"
+        yield text, len(leases), len(leases)
+
+    def revoked_leases(self):
+        self.start()
+        leases = self.client.grant_all(600, range(1, 201 + self.count))
+        self.client.attach_all((n, [(self.key(), b"")]) for n in leases)
+        self.client.revoke_all(leases)
+        text = (
+            f"server held up to {{}} leases, with keys mostly under {self.prefix}*; all"
+        )
+        yield text, len(leases)
+
+    def uncounted(self):
+        """No counter has the values that a read-only txn compares."""
+        self.start()
+        compare = {"key": b"/state", "target": "VALUE", "value": bytes(3 * MIB)}
+        self.client.txn(TxnRequest(compare=[compare]))
+        yield ("No single cause stands out. Clients made",)
+
+
+CAUSES = (
+    *("healthy", "hot_key", "live_keys", "live_keys_and_history", "rewritten_old_keys"),
+    *("free_pages", "full_backend", "failed_txns", "compared_values"),
+    *("late_large_values", "periodic_keys", "many_gets", "gets_beside_a_list"),
+    *("gateway_lists", "fan_out", "previous_values", "leaked_watchers"),
+    *("leaked_leases", "revoked_leases", "uncounted"),
+)
+SETTINGS = {
+    "full_backend": {"quota_backend_bytes": 4 * MIB},
+    "late_large_values": {"snapshot_count": 30, "snapshot_catchup_entries": 30},
+    "uncounted": {"max_request_bytes": 4 * MIB},
+}
+
+
+def errors_of(seed):
+    """Return a seed's summary, and what is wrong with it."""
+    cause = CAUSES[seed % len(CAUSES)]
+    with miniet.Server(**SETTINGS.get(cause, {})) as etcd, ExitStack() as stack:
+        load = HiddenCauses(etcd, seed, stack)
+        expected = [*getattr(load, cause)()]
+    summary = str(load.trace).rpartition("\n\n")[2]
+    text, errors = " ".join(summary.split()), []
+    for sentence, *figures in expected:
+        found = re.search(FIGURE.join(map(re.escape, sentence.split("{}"))), text)
+        if (
+            not found
+            or [parse_size(n.replace(",", "")) for n in found.groups()] != figures
+        ):
+            errors.append(f"lacks: {sentence.format(*figures)}")
+    allowed = " ".join(sentence for sentence, *_ in expected)
+    errors += [
+        f"has: {a}" for a in (*ACCUSATIONS, "noise") if a in text and a not in allowed
+    ]
+    if len(summary.splitlines()) > 8:
+        errors.append("has more than eight lines")
+    return summary, errors
+
+
+def main(first, last):
+    seeds, wrong = range(int(first), int(last) + 1), 0
+    for seed in seeds:
+        summary, errors = errors_of(seed)
+        wrong += bool(errors)
+        details = [*errors, summary] if errors else []
+        print(f"seed {seed}", *details, sep="\n", flush=True)  # noqa: T201
+    print(f"{len(seeds) - wrong} of {len(seeds)} summaries are right")  # noqa: T201
+    return bool(wrong)
+
+
+if __name__ == "__main__":
+    sys.exit(main(*sys.argv[1:]))
