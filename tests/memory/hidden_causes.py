@@ -55,6 +55,7 @@ class HiddenCauses(Loads):
         self.interval["range_end"] = (
             self.prefix[:-1] + chr(ord(self.prefix[-1]) + 1)
         ).encode()
+        self.noise_count = self.rng.randint(3, 10)
         self.has_uuids = self.rng.random() < 0.5
         self.count = self.rng.randint(25, 45)
         self.size = self.rng.randint(120_000, 200_000)
@@ -71,7 +72,7 @@ class HiddenCauses(Loads):
         self.noise()
 
     def noise(self):
-        for _ in range(self.rng.randint(3, 10)):
+        for _ in range(self.noise_count):
             key = self.key(self.layout % "noise")
             with suppress(ClientError):  # after NOSPACE
                 self.client.put(key, bytes(self.rng.randrange(3000)))
@@ -177,11 +178,13 @@ class HiddenCauses(Loads):
         yield (f"% live data ({self.prefix}*)",)
 
     def periodic_keys(self):
+        """A sample of every tenth or eleventh key would see only the noise."""
         self.start()
         period, padding = self.rng.choice([10, 11]), b"x" * 1200
         for _ in range(self.count):
             prefixes = [
-                None if n % period else self.layout % "noise" for n in range(110)
+                None if (self.noise_count + n) % period else self.layout % "noise"
+                for n in range(110)
             ]
             self.client.put_together((self.key(p) + padding, b"") for p in prefixes)
         yield (

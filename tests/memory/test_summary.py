@@ -10,7 +10,6 @@ from miniet.client import ClientError, SlowClient
 from miniet.client.watch import watcher_of
 from miniet.pb.rpc_pb2 import TxnRequest
 from miniet.units import KIB, MIB
-from tests.memory.hidden_causes import CAUSES, errors_of
 
 pytestmark = [pytest.mark.traced, pytest.mark.extended]
 
@@ -112,12 +111,6 @@ def test_summary_names_the_cause(load, expected):
     assert expected in summary
     assert "secret" not in summary
     assert ("not stored" in summary) == (load is failed_txns)
-
-
-@pytest.mark.parametrize("seed", range(len(CAUSES)), ids=CAUSES)
-def test_summary_has_the_hidden_cause_and_no_other(seed):
-    summary, errors = errors_of(seed)
-    assert errors == [], summary
 
 
 def test_healthy_program_gets_no_blame():

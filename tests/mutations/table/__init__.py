@@ -1,6 +1,16 @@
 """The deliberate mutations, a module per package that they break."""
 
-from tests.mutations.table import auth, backend, engine, lease, mvcc, raft, wal, watch
+from tests.mutations.table import (
+    auth,
+    backend,
+    engine,
+    lease,
+    mvcc,
+    raft,
+    trace,
+    wal,
+    watch,
+)
 
 MUTATIONS = (
     *mvcc.MUTATIONS,
@@ -11,4 +21,5 @@ MUTATIONS = (
     *raft.MUTATIONS,
     *engine.MUTATIONS,
     *auth.MUTATIONS,
+    *trace.MUTATIONS,
 )

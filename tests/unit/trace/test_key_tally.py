@@ -40,3 +40,22 @@ def test_even_keys_have_only_their_common_prefix(layout, names):
 def test_memory_is_bounded(layout):
     add_noise(tally := KeyTally(), layout, 20_000)
     assert len(pickle.dumps(tally)) < 30_000
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_counts_are_exact_or_marked_as_incomplete(seed):
+    rng, tally, added = random.Random(seed), KeyTally(), []
+    layouts = rng.sample([*LAYOUTS, b"a.b.%d", b"/" * 300 + b"%d", b"key%d"], 3)
+    for _ in range(3):
+        part, key_count = KeyTally(), rng.choice([2, 300, 2**64])
+        for _ in range(rng.randrange(1500)):
+            key = rng.choice(layouts) % rng.randrange(key_count)
+            added.append((key, rng.randrange(1000)))
+            part.add(*added[-1])
+        tally.update(part)
+    assert tally.sources()
+    for each in tally.sources():
+        matches = bytes.startswith if each.is_prefix else bytes.__eq__
+        amounts = [amount for key, amount in added if matches(key, each.name)]
+        assert 0.8 * sum(amounts) <= each.amount <= sum(amounts)
+        assert each.count == len(amounts) or not each.is_complete

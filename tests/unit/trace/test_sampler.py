@@ -1,0 +1,170 @@
+"""Each rule of the sampler, on a simulated heap."""
+
+from collections import Counter
+from dataclasses import replace
+from itertools import count
+from types import SimpleNamespace
+
+import pytest
+
+from miniet.memory.components import Component
+from miniet.memory.counts import Counts
+from miniet.memory.estimate import estimated_bytes
+from miniet.memory.traced import Line
+from miniet.trace import marks, sampler
+from miniet.trace.samples import MAPPED
+from miniet.units import KIB, MIB
+
+SERVER, BACKEND, WATCH = Component.SERVER, Component.BACKEND, Component.WATCH
+
+
+class Server:
+    """Its heap is the counted items, plus `extra` by component or for the caller."""
+
+    def __init__(self):
+        self.has_own_process, self.is_idle, self.has_time = False, True, False
+        self.events, self.extra, self.now = Counter(), Counter(), Counts()
+        self.overlapped_bytes = self.copied = self.arriving = self.unsent = 0
+        self.streamed = self.mapped = self.sample_count = 0
+        self.holding = [SERVER]
+        self.poll = lambda: False
+        self.state = lambda: (self.now, self.streamed)
+        self.holders = lambda: self.holding
+        self.copied_bytes_total = lambda: self.copied
+        self.arriving_bytes = lambda: self.arriving
+        self.unsent_bytes = lambda: self.unsent
+        self.streamed_total = lambda: self.streamed
+        self.mapped_bytes = lambda: self.mapped
+
+    def counts(self):
+        self.sample_count += 1
+        return self.now
+
+    def sizes(self):
+        return Counter(estimated_bytes(self.now)) + self.extra
+
+    def lines(self):
+        return {c: (Line("file", 1, self.sizes()[c], 1),) for c in Component}
+
+    def step(self, extra=(), counts=(), **state):
+        """Change the server, and reach a checkpoint."""
+        self.extra.update(dict(extra))
+        self.now = replace(self.now, **dict(counts))
+        vars(self).update(state)
+        self.sampler.check()
+
+    def measure(self):
+        self.sampler.tick("measured")
+
+    def size(self, component):
+        return self.sampler.tick()[component.label]
+
+    def most(self, component):
+        return self.sampler.peak.most[component.label]
+
+
+@pytest.fixture
+def server(monkeypatch):
+    server = Server()
+    tracemalloc = SimpleNamespace(
+        is_tracing=lambda: True,
+        get_traced_memory=lambda: [server.sizes().total() + server.arriving],
+    )
+    monkeypatch.setattr(sampler, "tracemalloc", tracemalloc)
+    monkeypatch.setattr(sampler, "thread_time", count().__next__)
+    monkeypatch.setattr(sampler.stacks, "attribute", lambda _: [server.lines()])
+    monkeypatch.setattr(sampler.Sampler, "_has_time", lambda *_: server.has_time)
+    for name in ("untraced_bytes", "untraced_frees"):
+        monkeypatch.setattr(sampler, name, lambda *_: Counter())
+    traced = SimpleNamespace(lines=server.lines())
+    start = SimpleNamespace(counts=server.now, traced=traced, process=None)
+    server.sampler = sampler.Sampler(server, start)
+    return server
+
+
+def test_callers_memory_needs_no_sample(server):
+    server.step({"caller": 10 * MIB})
+    assert (server.sample_count, server.most(SERVER)) == (0, 0)
+
+
+def test_arriving_data_belongs_to_no_row(server):
+    server.step(arriving=MIB, is_idle=False)
+    assert (server.sample_count, server.most(SERVER)) == (1, 0)
+
+
+def test_callers_free_does_not_hide_the_next_rise(server):
+    server.step({"caller": 2 * MIB})
+    server.step({"caller": -2 * MIB}, is_idle=False, has_time=True)
+    server.step(counts={"response_in_flight_bytes": MIB})
+    assert server.most(SERVER) == MIB
+
+
+def test_caller_may_free_a_request_while_the_server_receives_it(server):
+    server.step({"caller": MIB})
+    server.step({"caller": -MIB, SERVER: MIB}, is_idle=False, overlapped_bytes=MIB)
+    server.sampler.tick()
+    assert server.most(SERVER) == MIB
+
+
+def test_freed_events_do_not_hide_the_views_of_a_scan(server):
+    server.step({WATCH: MIB}, is_idle=False, holding=[WATCH, SERVER, BACKEND])
+    server.measure()
+    server.step({WATCH: -MIB, BACKEND: 1200 * KIB})
+    assert server.most(BACKEND) >= 1200 * KIB
+
+
+def test_lasting_rise_can_be_a_resized_hash_table(server):
+    server.step(counts={"lease_count": 50_000}, has_time=True)
+    server.step({Component.LEASE: MIB}, {"lease_count": 50_001}, has_time=False)
+    assert server.most(Component.LEASE) >= server.sizes()[Component.LEASE]
+
+
+@pytest.mark.parametrize("has_own_process", [False, True])
+def test_uncounted_rise_is_the_servers_only_in_its_own_process(server, has_own_process):
+    server.step({SERVER: MIB}, is_idle=False, has_own_process=has_own_process)
+    assert (server.size(SERVER), server.most(SERVER)) == (MIB * has_own_process, MIB)
+
+
+def test_copied_values_count_until_they_are_freed(server):
+    server.step({SERVER: 10 * MIB}, is_idle=False, copied=10 * MIB)
+    server.step({SERVER: -6 * MIB})
+    assert server.sampler.samples.series(SERVER.label) == [0, 10 * MIB, 4 * MIB]
+
+
+@pytest.mark.parametrize("unsent", [0, MIB])
+def test_idle_server_keeps_only_unsent_responses(server, unsent):
+    server.step({SERVER: 3 * MIB}, {"stream_count": 1}, is_idle=False)
+    server.measure()
+    moved = 3 * MIB - unsent
+    server.step({SERVER: -moved, "caller": moved}, is_idle=True, unsent=unsent)
+    assert server.size(SERVER) == server.sizes()[SERVER]
+
+
+@pytest.mark.parametrize(
+    "change",
+    [{"streamed": 1}, {"counts": {"connection_count": 1}}, {"has_own_process": True}],
+)
+def test_rise_of_an_idle_server_can_be_in_its_connections(server, change):
+    server.step({SERVER: MIB}, **change)
+    assert server.most(SERVER) >= MIB
+
+
+def test_tick_measures_a_rise_that_was_taken_for_the_callers(server):
+    server.step({Component.ENGINE: MIB}, {"put_total": 1}, has_time=True)
+    assert server.size(Component.ENGINE) == MIB
+
+
+def test_repeated_event_is_counted_without_a_sample_for_each(server):
+    for total in range(1, 101):
+        server.step(events=Counter({marks.CLOSE: total}))
+    server.sampler.tick()
+    assert server.sample_count == 2
+    assert [mark.count for mark in server.sampler.marks.values()] == [100]
+
+
+def test_mapped_size_is_read_on_both_sides_of_a_defragmentation(server):
+    server.sampler.tick()
+    server.step(mapped=9 * MIB, events=Counter({marks.DEFRAGMENTATION: 1}))
+    server.step(mapped=MIB)
+    server.sampler.tick()
+    assert server.sampler.samples.series(MAPPED)[-2:] == [9 * MIB, MIB]
