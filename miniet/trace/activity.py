@@ -74,7 +74,7 @@ class Activity:
         self._follow_log()
         count = self._writes.count
         self._count_writes(request)
-        self._usage.requests["keyless"] += self._writes.count == count
+        self._usage.keyless_count += self._writes.count == count
 
     def on_counts(self, counts: Counts) -> None:
         """Note the counts of a sample, and look at the watchers after a large rise."""
@@ -116,7 +116,8 @@ class Activity:
             key, size_bytes = request.key, len(request.key) + len(request.value)
             self._writes.add(key, size_bytes)
             self._stored.add(key, size_bytes)
-            usage.requests["put"] += size_bytes
+            usage.put_bytes += size_bytes
+            usage.put_squares += size_bytes**2
             if self._random.random() < _SAMPLED_SHARE:
                 if engine.store.index.entry(key) is None:
                     usage.created.add(key, _KEY_BYTES + len(key))
@@ -131,7 +132,7 @@ class Activity:
             for each in request.compare:
                 if isinstance(each.operand, bytes) and each.operand:
                     self._writes.add(each.key, len(each.operand), count=0)
-                    usage.requests["compared"] += len(each.operand)
+                    usage.compared_bytes += len(each.operand)
             for operation in (*request.success, *request.failure):
                 self._count_writes(operation)
 

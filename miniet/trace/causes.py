@@ -76,7 +76,7 @@ class Causes:
     def backend(self) -> Cause:
         """Divide the backend's growth by what its pages hold at the end."""
         grown, usage = self._result.count_growth, self._usage
-        rise_bytes = max(self._result.rises[FILE], 1)
+        rise_bytes = self._result.rises[FILE]
         file_bytes = max(grown("backend_size_bytes"), 0)
         used_bytes = min(max(grown("backend_in_use_bytes"), 0), file_bytes)
         tombstones = max(grown("index_generation_count") - grown("index_key_count"), 0)
@@ -87,13 +87,13 @@ class Causes:
         parts = {
             "live data": factor * usage.live.total,
             "history": factor * history,
-            "other data": used_bytes - factor * (usage.live.total + history),
+            "uncounted data": used_bytes - factor * (usage.live.total + history),
             "free pages": file_bytes - used_bytes,
             "removed by defragmentation": rise_bytes - file_bytes,
         }
         tallies, texts = {"live data": usage.live, "history": usage.history}, []
         kinds = sorted(parts, key=parts.__getitem__, reverse=True)
-        for kind in (kind for kind in kinds if parts[kind] >= 0.1 * rise_bytes):
+        for kind in (kind for kind in kinds if parts[kind] > 0.1 * rise_bytes):
             tally = tallies.get(kind, KeyTally())
             names = self._names(tally) * (2 * factor * tally.total > parts[kind])
             share = 5 * round(20 * parts[kind] / rise_bytes)
@@ -105,7 +105,7 @@ class Causes:
         """Describe the overlapping ranges that would cost etcd most."""
         if not (reads := _typical(self._usage.reads)):
             return None
-        count, kind, names = self._describe(reads)
+        count, kind, names = self._describe(reads, "read")
         sent_bytes = max(read.sent_bytes for read in reads)
         loaded_bytes = max(read.loaded_bytes for read in reads)
         each = " each" if count > 1 else ""
@@ -116,7 +116,7 @@ class Causes:
             text += f", but etcd would load {loaded} for{each or ' it'}"
         return Cause(
             f"{text}.",
-            "A range's memory is freed when the client has read its response.",
+            "A range holds memory until its response is sent; read less at once.",
             {_REQUESTS: _held_bytes(reads) + count * _CALL_BYTES},
             self._is_large(sum(read.loaded_bytes for read in reads)),
         )
@@ -143,11 +143,11 @@ class Causes:
             return None
         if self._new("event_bytes") > 4 * len(reads) * loaded_bytes:
             return None  # the backlog is much larger
-        others = f" {len(reads):,} watchers were catching up." * (len(reads) > 1)
+        count, kind, names = self._describe(reads)
         return Cause(
-            f"A watcher of {_text(reads[0].name)} {reads[0].kind}, so etcd would load "
-            f"about {rough_size(loaded_bytes)} of history.{others}",
-            "Each watcher's copy of the history is freed when it has caught up.",
+            f"{counted(count, 'watcher')} of {names} {kind}, so etcd would load "
+            f"about {rough_size(loaded_bytes)} of history.",
+            "Each watcher gets its own copy of the events that it has missed.",
             {_WATCHERS: self._new("event_bytes"), _REQUESTS: _held_bytes(reads)},
             is_notable=True,
         )
@@ -173,11 +173,11 @@ class Causes:
         text = self._writes(usage.written, "the written bytes")
         if self._names(usage.logged) != self._names(usage.written):
             text = self._writes(usage.logged, "the bytes around its peak")
-        elif 3 * usage.requests["compared"] > usage.written.total:
-            compared = size(usage.requests["compared"])
+        elif 3 * usage.compared_bytes > usage.written.total:
+            compared = size(usage.compared_bytes)
             text += f" This includes {compared} of values that txns compared."
-        elif 3 * self._result.count_growth("put_bytes_total") < usage.requests["put"]:
-            text += " Most were not stored, because their txns or puts failed."
+        elif 3 * self._result.count_growth("put_bytes_total") < usage.put_bytes:
+            text += " Most were not stored, because of failed comparisons or errors."
         interval = min(filter(None, (rule.memory_snapshot_count, rule.snapshot_count)))
         remedy = (
             f"Compaction does not free the log; etcd {self._result.end.sizes.profile} "
@@ -189,7 +189,7 @@ class Causes:
         return Cause(text, remedy, rows)
 
     def _keyless_entries(self) -> Cause:
-        count = self._usage.requests["keyless"]
+        count = self._usage.keyless_count
         text = f"{count:,} new entries had no key, like lease grants and logins."
         rows = _sizes(raft_entry_count=self._keyless_count())
         return Cause(text, self._log().remedy, rows)
@@ -197,7 +197,7 @@ class Causes:
     def _keyless_count(self) -> int:
         """Return about how many entries of the longest log had no key."""
         count = max(self._result.count_growth("raft_last_index"), 1)
-        return self._rise("raft_entry_count") * self._usage.requests["keyless"] // count
+        return self._rise("raft_entry_count") * self._usage.keyless_count // count
 
     def _keys(self) -> Cause:
         count, names = self._new("keys"), self._mostly(self._usage.created, "under")
@@ -289,13 +289,15 @@ class Causes:
                 parts[-1] += f" ({count}, mean {rough_size(each.amount / each.count)})"
         return f"{', '.join(parts)}."
 
-    def _describe(self, reads: list[Read]) -> tuple[int, str, str]:
+    def _describe(
+        self, reads: list[Read], mixed: str = "watcher"
+    ) -> tuple[int, str, str]:
         """Return the number, the kind and the keys of some reads or watchers."""
         tally = KeyTally()
         for read in reads:
             tally.add(read.name)
         kinds = {read.kind for read in reads}
-        kind = min(kinds).rpartition(" ")[2] if len(kinds) > 1 else min(kinds)
+        kind = kinds.pop() if len(kinds) == 1 else mixed
         names = self._names(tally, 0.8) or "various keys"
         return len(reads), kind, names + " over HTTP" * all(r.is_json for r in reads)
 

@@ -8,6 +8,7 @@ from miniet.memory.components import GoComponent
 from miniet.memory.counts import Counts
 from miniet.predict import GoModel, profile_of
 from miniet.predict.process import stacks
+from miniet.units import MIB
 
 GARBAGE_FACTOR = 2
 """With the default GOGC=100, the Go heap grows to twice its live objects."""
@@ -15,6 +16,9 @@ RECORD_BYTES = 40
 """What the backend stores for a revision, besides its key and its value."""
 _CALL_BYTES, _PAIR_BYTES = 8192, 200
 """The stack and the stream of a call; the decoded form of a pair, besides its data."""
+_WARM_UP_BYTES = 4 * MIB
+_PUT_BUFFERS = 30
+"""Puts of 900 kB grew etcd 3.6 by about this many values more than small puts did."""
 _JSON_COPIES = 5
 """The gateway decodes its copy of a response, and builds JSON in growing buffers."""
 
@@ -63,6 +67,12 @@ def heap_growth(release: str, before: Counts, after: Counts) -> dict[GoComponent
     growth[GoComponent.CONNECTIONS] //= GARBAGE_FACTOR
     growth[GoComponent.CONNECTIONS] += stack_bytes
     return growth
+
+
+def buffer_bytes(put_bytes: int, put_squares: int) -> int:
+    """Return the growth that no count shows: warm-up, and the buffers of large puts."""
+    typical_bytes = put_squares // max(put_bytes, 1)
+    return _WARM_UP_BYTES + min(_PUT_BUFFERS * typical_bytes, 2 * put_bytes)
 
 
 def peak_growth(

@@ -111,7 +111,7 @@ class KeyTally:
 def range_name(key: bytes, range_end: bytes) -> bytes:
     """Return a key, or a prefix and `*`; a later page of a prefix has the same name."""
     if not range_end:
-        return key[: PREFIX_BYTES_MAX + 1]
+        return bytes(memoryview(key)[: PREFIX_BYTES_MAX + 1])  # a copy
     last = (range_end[:-1] + bytes([max(range_end[-1] - 1, 0)])).rstrip(b"\0")
     prefix = last[:PREFIX_BYTES_MAX]
     while not key.startswith(prefix):

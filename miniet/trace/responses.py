@@ -54,7 +54,9 @@ class Responses:
         self._kept_count, self._unpolled_count = _ENDED_MIN, 0
         # For recent revisions, the responses and how many each stream got.
         self._revisions: dict[int, tuple[Burst, Counter[int]]] = {}
-        self._replay, self._replaying_count = Read(b"", 0, 0), 0
+        # The history that is being read, and the names of its watchers.
+        self._history_bytes, self._is_asked = 0, False
+        self._replaying = Counter[bytes]()
 
     def on_result(
         self, request: TxnOp, result: OpResult, range_total: int, call: object
@@ -69,7 +71,8 @@ class Responses:
         self._unpolled_count += 1
         if self._unpolled_count * _POLLS_PER_READ >= len(self._open):
             self._poll()
-        span = _Span(read, range_total, self._engine.store.range_total)
+        # Adding 0 copies a number, which would otherwise count for the keyIndex.
+        span = _Span(read, range_total + 0, self._engine.store.range_total + 0)
         if read.sent_bytes >= _FOLLOWED_BYTES and isinstance(call, UnaryCall):
             self._open.append((span, partial(call.client.is_answering, call.stream_id)))
         elif read.sent_bytes >= _FOLLOWED_BYTES and read.is_json:
@@ -115,14 +118,17 @@ class Responses:
     def on_history(self, first: int, last: int) -> None:
         """Count the history that is about to be read for unsynced watchers."""
         unsynced = self._engine.watch.places.unsynced
-        self._replaying_count = len(unsynced)
         if unsynced and (loaded_bytes := self._etcd.history_bytes(first, last)):
             oldest = min(unsynced, key=lambda watcher: watcher.min_revision)
-            is_asked = oldest.min_revision == oldest.start_revision
-            kind = "started at an old revision" if is_asked else "fell behind"
-            name = range_name(oldest.key, oldest.range_end)
-            self._replay = Read(name, loaded_bytes, 0, kind)
-            self._note_replay(Read(name, 0, 0))
+            self._history_bytes = loaded_bytes
+            self._is_asked = oldest.min_revision == oldest.start_revision
+        if self._history_bytes:
+            self._replaying = Counter(
+                range_name(each.key, each.range_end)
+                for each in unsynced
+                if each.start_revision or not self._is_asked
+            )
+            self._note_replay(Read(b"", 0, 0))
 
     def on_counts(self, counts: Counts) -> None:
         """Note the counts of a sample, and release the connections that have closed."""
@@ -148,20 +154,24 @@ class Responses:
 
     def _poll(self) -> None:
         earlier, self._open, self._unpolled_count = self._open, [], 0
+        now = self._engine.store.range_total + 0
         for entry in earlier:
             span, is_open = entry
             if is_open():
-                span.end = self._engine.store.range_total
+                span.end = now
                 self._open.append(entry)
             else:
                 self._ended.append(span)
 
     def _note_replay(self, response: Read) -> None:
         """etcd loads the history once, and encodes a response for each watcher."""
-        read, count = self._replay, self._replaying_count
-        size_bytes = read.loaded_bytes + count * response.heap_bytes
-        if read.loaded_bytes and size_bytes > self._usage.replay.heap_bytes:
-            reads = Counter({replace(read, sent_bytes=response.sent_bytes): count})
+        size_bytes = self._history_bytes + self._replaying.total() * response.heap_bytes
+        if self._replaying and size_bytes > self._usage.replay.heap_bytes:
+            kind = "started at an old revision" if self._is_asked else "fell behind"
+            reads = Counter(
+                Read(name, self._history_bytes, response.sent_bytes, kind)
+                for name in self._replaying.elements()
+            )
             self._usage.replay = Burst(self._counts, reads, size_bytes)
 
     def _reads(self, request: TxnOp, result: OpResult) -> Iterator[Read]:

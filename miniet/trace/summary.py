@@ -7,7 +7,7 @@ from dataclasses import replace
 
 from miniet.memory.components import Component
 from miniet.trace.causes import NOTICED_BYTES, Cause, Causes
-from miniet.trace.etcd_growth import peak_growth
+from miniet.trace.etcd_growth import buffer_bytes, peak_growth
 from miniet.trace.layout import line_count
 from miniet.trace.marks import NOSPACE
 from miniet.trace.result import Result
@@ -17,28 +17,30 @@ from miniet.units import MIB, rough_size, size
 _LINES_MAX = 8
 _LOG = Component.RAFT.label
 _SUBJECTS = {Component.SERVER.label: "Connections and requests", FILE: "The backend"}
-_WARM_UP_BYTES = 10 * MIB
-"""Any load grows a new etcd by about this much."""
+_ALARM = "Puts fail until the alarm is disarmed."
+_SMALL_BYTES = 10 * MIB
 _LEADS = {
     "ranges": Causes.ranges,
     "watch events": Causes.events,
-    "history": Causes.history,
+    "old events": Causes.history,
 }
-_LENGTHS = ((3, 4, 4), (3, 4, 2), (2, 4, 1), (2, 4, 0), (2, 3, 0), (1, 2, 0), (1, 1, 0))
-"""The most names in a sentence, causes and remedies, from the fullest summary down."""
+_LENGTHS = ((3, 4), (2, 4), (2, 3), (1, 3), (1, 2), (1, 1))
+"""The most names in a sentence, and the most causes, from the fullest summary down."""
 
 
 def summarize(result: Result) -> list[str]:
     """Return the paragraphs of the fullest summary that fits into eight lines."""
     estimate, costliest = _estimate(result)
-    for name_count, cause_count, remedy_count in _LENGTHS:
+    for name_count, cause_count in _LENGTHS:
         causes = _ranked(result, Causes(result, name_count), costliest)[:cause_count]
-        text = [f"{c.text} {c.remedy}".strip() for c in causes[:remedy_count]]
-        text += [cause.text for cause in causes[remedy_count:]]
-        text += filter(None, (_levels(result), estimate))
-        if line_count(text) <= _LINES_MAX:
+        text = [*(cause.text for cause in causes), _levels(result), estimate]
+        if line_count(text) < _LINES_MAX:  # a remedy needs the last line
             break
-    return text
+    for at, cause in sorted(enumerate(causes), key=lambda c: not c[1].is_notable):
+        text[at] = f"{cause.text} {cause.remedy}".strip()
+        if line_count(text) > _LINES_MAX:
+            text[at] = cause.text
+    return [*filter(None, text)]
 
 
 def _ranked(result: Result, causes: Causes, costliest: str) -> list[Cause]:
@@ -63,8 +65,10 @@ def _ranked(result: Result, causes: Causes, costliest: str) -> list[Cause]:
         opening = (
             f"The backend grew by {size(rises[FILE])} and raised the NOSPACE alarm."
         )
-        remedy = f"{backend.remedy} Puts fail until the alarm is disarmed.".strip()
-        return [Cause(f"{opening} {backend.text}".strip(), remedy, {}), *ranked]
+        if rises[FILE] < result.start.sizes.counts.backend_size_bytes:
+            backend = Cause("Most of the file is older than the trace.", "", {})
+        text = opening, backend.text, backend.remedy, _ALARM
+        return [Cause(" ".join(filter(None, text)), "", {}), *ranked]
     if rises[FILE] >= max(rises[_LOG] / 2, NOTICED_BYTES):
         is_first = rises[FILE] > 2 * rises[row] and not lead
         ranked.insert(
@@ -73,14 +77,14 @@ def _ranked(result: Result, causes: Causes, costliest: str) -> list[Cause]:
     elif not (reported or lead):
         amount = size(max(rises[row], rises[FILE]))
         opening = f"miniet's memory grew little: no component by more than {amount}."
-        ranked.insert(0, Cause(opening, "", {}))
+        ranked.append(Cause(opening, "", {}))
     return ranked
 
 
 def _after_opening(result: Result, row: str, cause: Cause) -> Cause:
     rises = result.rises
     rivals = (rises[each] for each in (*HEAP_ROWS, FILE) if each != row)
-    verb = "grew most:" if rises[row] > max(rivals) else "grew by"
+    verb = "grew most:" if row != FILE and rises[row] > max(rivals) else "grew by"
     amount = "~ " * result.is_estimated_maximum(row) + size(rises[row])
     subject = _SUBJECTS.get(row, f"The {row}")
     return replace(cause, text=f"{subject} {verb} {amount}. {cause.text}")
@@ -100,11 +104,16 @@ def _estimate(result: Result) -> tuple[str, str]:
         release,
         result.start.sizes.counts,
         {*usage.records.values()},
-        {"ranges": usage.reads, "watch events": usage.events, "history": usage.replay},
+        {
+            "ranges": usage.reads,
+            "watch events": usage.events,
+            "old events": usage.replay,
+        },
         result.rises.get(MAPPED, 0),
     )
+    grown_bytes += buffer_bytes(usage.put_bytes, usage.put_squares)
     subject = f"etcd {release} would grow by"
-    if grown_bytes < _WARM_UP_BYTES:
-        return f"{subject} about {rough_size(_WARM_UP_BYTES)} or less (estimate).", ""
+    if grown_bytes < _SMALL_BYTES:
+        return f"{subject} about {rough_size(_SMALL_BYTES)} or less (estimate).", ""
     reason = f", mostly for {kind}" if kind else ""
     return f"{subject} about {rough_size(grown_bytes)}{reason} (estimated peak).", kind

@@ -1,6 +1,5 @@
 """`Usage`: what the clients did during a trace."""
 
-from collections import Counter
 from dataclasses import dataclass, field
 
 from miniet.memory.counts import Counts
@@ -18,8 +17,12 @@ class Usage:
     """Each put, delete and compared value in the raft log, even of a failed txn."""
     logged: KeyTally = field(default_factory=KeyTally)
     """About the part of `written` that the log held when it was largest."""
-    requests: Counter[str] = field(default_factory=Counter)
-    """The bytes `put` and `compared`, and the `keyless` entries of the log."""
+    compared_bytes: int = 0
+    put_bytes: int = 0
+    put_squares: int = 0
+    """The sum of the squared sizes, for the size of the puts that have most bytes."""
+    keyless_count: int = 0
+    """Requests in the raft log that write no key."""
     created: KeyTally = field(default_factory=KeyTally)
     rewritten: KeyTally = field(default_factory=KeyTally)
     """Samples of the puts whose key was new to the keyIndex, and of the others."""

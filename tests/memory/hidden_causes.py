@@ -11,6 +11,7 @@ import re
 import sys
 from base64 import b64encode
 from contextlib import ExitStack, suppress
+from itertools import islice
 from urllib.request import urlopen
 from uuid import UUID
 
@@ -29,7 +30,7 @@ ACCUSATIONS = (
     *("went to", "returned up to", "received up to", "fell behind", "old revision"),
     *("were open", "server held up to", "indexed keys", "It gained"),
     *("not stored", "compared", "had no key", "No single cause"),
-    *("% live data", "% history", "% free pages", "% other data", "NOSPACE"),
+    *("% live data", "% history", "% free pages", "% uncounted data", "NOSPACE"),
 )
 """A summary may have one of these only if an expected sentence does."""
 FIGURE = r"(?:at least |~ )?([\d,.]*\d(?: (?:[KMG]i)?B)?)"
@@ -56,6 +57,7 @@ class HiddenCauses(Loads):
             self.prefix[:-1] + chr(ord(self.prefix[-1]) + 1)
         ).encode()
         self.noise_count = self.rng.randint(3, 10)
+        self.also_true = ""
         self.has_uuids = self.rng.random() < 0.5
         self.count = self.rng.randint(25, 45)
         self.size = self.rng.randint(120_000, 200_000)
@@ -169,6 +171,7 @@ class HiddenCauses(Loads):
 
     def late_large_values(self):
         """The log has dropped the earlier writes, although they had more bytes."""
+        self.also_true = "% free pages"
         self.start()
         for _ in range(10):
             self.client.put_all([(b"/early", bytes(30_000))] * 40, in_flight=1)
@@ -261,6 +264,23 @@ class HiddenCauses(Loads):
             about(2.2 * len(watches) * total, 0.3),
         )
 
+    def old_revision(self):
+        self.write()
+        self.start()
+        create = WatchCreateRequest(**self.interval, start_revision=1)
+        with self.client.watch([create]) as events:
+            assert len([*islice(events, self.count)]) == self.count
+        text = f"1 watcher of {self.prefix}* started at an old revision, so etcd would"
+        yield text + " load about {}", about(self.count * self.size, 0.2)
+
+    def slow_watcher(self):
+        self.start()
+        with self.slow_client() as slow, slow.watch(self.prefix, prefix=True):
+            yield self.write()
+        text = f"Watchers of {self.prefix}* fell behind: the server queued up to {{}}"
+        yield text + " of events. Events are freed", about(self.count * self.size, 0.15)
+        yield ("% live data",)
+
     def leaked_watchers(self):
         self.start()
         creates = [watcher_of(self.key(), b"") for _ in range(30 * self.count)]
@@ -300,7 +320,7 @@ CAUSES = (
     *("free_pages", "full_backend", "failed_txns", "compared_values"),
     *("late_large_values", "periodic_keys", "many_gets", "gets_beside_a_list"),
     *("gateway_lists", "fan_out", "previous_values", "leaked_watchers"),
-    *("leaked_leases", "revoked_leases", "uncounted"),
+    *("leaked_leases", "revoked_leases", "old_revision", "slow_watcher", "uncounted"),
 )
 SETTINGS = {
     "full_backend": {"quota_backend_bytes": 4 * MIB},
@@ -324,7 +344,7 @@ def errors_of(seed):
             or [parse_size(n.replace(",", "")) for n in found.groups()] != figures
         ):
             errors.append(f"lacks: {sentence.format(*figures)}")
-    allowed = " ".join(sentence for sentence, *_ in expected)
+    allowed = load.also_true + " ".join(sentence for sentence, *_ in expected)
     errors += [
         f"has: {a}" for a in (*ACCUSATIONS, "noise") if a in text and a not in allowed
     ]

@@ -102,7 +102,7 @@ def sequential_lists(etcd, client):
         (leaked_watchers, "401 watchers were open at once, mostly on /jobs/*"),
         (leaked_leases, "250 leases, with keys mostly under /locks/*; 250 remained"),
         (slow_watcher, "Watchers of /feed/* fell behind"),
-        (old_revision, "A watcher of /flag started at an old revision"),
+        (old_revision, "1 watcher of /flag started at an old revision"),
         (sequential_lists, "A keys-only range of /pods/* returned"),
     ],
 )
@@ -160,6 +160,16 @@ def test_alarm_is_marked_and_leads_the_summary():
             etcd.client().put("/blob", bytes(200 * KIB))
     assert "1: NOSPACE alarm (" in str(trace)
     assert re.search(r"\n\nThe backend grew by .* the NOSPACE alarm", str(trace))
+
+
+def test_alarm_is_not_blamed_on_the_last_few_writes():
+    with miniet.Server(quota_backend_bytes=4 * MIB) as etcd:
+        hot_key(etcd, etcd.client())
+        with etcd.trace_memory() as trace, suppress(ClientError):
+            fill(etcd.client(), "/new/")
+    text = " ".join(str(trace).split())
+    assert "NOSPACE alarm. Most of the file is older than the trace." in text
+    assert "live data" not in text
 
 
 def test_many_causes_with_hostile_keys_still_fit():

@@ -124,6 +124,15 @@ def test_size_of_etcds_read_is_estimated_after_any_other_reads(name):
     assert noted_mib == pytest.approx(10, rel=0.15)
 
 
+def test_keys_and_counts_that_the_tracer_keeps_are_in_no_row():
+    with miniet.Server() as etcd:
+        etcd.client().get("warm")
+        with etcd.trace_memory() as trace:
+            for n in range(570):
+                etcd.client().get(f"/{n:0250}")
+    assert trace.total_bytes < 24 * KIB
+
+
 def test_marks_and_ends_leave_held_writes_uncommitted():
     with miniet.Server() as etcd, etcd.hold("commit") as held:
         held.put("key", bytes(100_000))

@@ -37,7 +37,7 @@ MUTATIONS = (
         name="trace/summary-sequential",
         breaks="sequential reads count as concurrent",
         file="miniet/trace/responses.py",
-        old="_Span(read, range_total,",
+        old="_Span(read, range_total + 0,",
         new="_Span(read, 0,",
     ),
     _summary(
