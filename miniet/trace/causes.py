@@ -9,7 +9,7 @@ from miniet.keys import key_text
 from miniet.memory.components import Component
 from miniet.memory.counts import Counts
 from miniet.memory.estimate import estimated_bytes
-from miniet.trace.etcd_growth import RECORD_BYTES, Burst, Read
+from miniet.trace.etcd_growth import BY_VALUE, RECORD_BYTES, Burst, Read
 from miniet.trace.key_tally import KeyTally
 from miniet.trace.result import Result
 from miniet.trace.samples import FILE
@@ -24,7 +24,7 @@ _NAME_LENGTH_MAX = 56
 _RAFT, _INDEX = Component.RAFT.label, Component.MVCC.label
 _WATCHERS, _REQUESTS = Component.WATCH.label, Component.SERVER.label
 _WATCHER_COUNTS = "stream_count", "range_watcher_count", "watcher_key_bytes"
-_KEYED_COUNTS = "keyed_lease_count", "attached_key_count", "attached_key_bytes"
+_LEASES = Component.LEASE.label
 _FREED_BY = {
     "live data": "Compaction frees live data only after you delete its keys.",
     "history": "Compaction frees history; defragmentation then shrinks the file.",
@@ -127,13 +127,13 @@ class Causes:
             return None
         count, kind, names = self._describe(reads)
         amount = size(max(read.sent_bytes for read in reads)) + " each" * (count > 1)
-        size_bytes = min(_held_bytes(reads), self._usage.events.heap_bytes)
+        size_bytes = _held_bytes(reads)
         return Cause(
             f"{counted(count, kind)} of {names} received up to {amount} "
             "for one revision.",
             "Each watcher's copy is freed when its client has read it.",
             {_WATCHERS: size_bytes, _REQUESTS: size_bytes},
-            self._is_large(_held_bytes(reads)),
+            self._is_large(size_bytes),
         )
 
     def history(self) -> Cause | None:
@@ -222,8 +222,9 @@ class Causes:
     def _revisions(self) -> Cause:
         count, keys = self._new("revisions"), self._new("keys")
         names = self._mostly(self._usage.rewritten, "of")
-        text = f"It gained {count:,} revisions, {names}."
         closed = max(self._rise("index_generation_count") - 2 * keys, 0)
+        names = "mostly from deletes" if 3 * closed > 2 * count else names
+        text = f"It gained {count:,} revisions, {names}."
         rows = _sizes(index_revision_count=count - keys, index_generation_count=closed)
         return Cause(text, "Compaction frees old revisions.", rows)
 
@@ -242,21 +243,20 @@ class Causes:
 
     def _leases(self) -> Cause:
         count, left = self._new("leases"), self._end.lease_count
-        keyed = {name: self._rise(name, "attached_key_count") for name in _KEYED_COUNTS}
         text = (
             f"The server held up to {counted(self._result.highest['leases'], 'lease')}"
         )
         names = self._mostly(self._usage.leased, "under")
-        if 2 * keyed["keyed_lease_count"] >= count:
+        if 2 * self._rise("keyed_lease_count", "attached_key_count") >= count:
             text += f", with keys {names}"
         else:
             text += ", most of them without a key"
-            if keyed["attached_key_count"] > count:
+            if self._rise("attached_key_count") > count:
                 text += f" (the others had many, {names})"
         return Cause(
             f"{text}{_remaining(left) or '; all have expired or were revoked'}.",
             "A lease is freed when it expires or is revoked." * bool(left),
-            _sizes(lease_count=count, lease_heap_element_count=count, **keyed),
+            {_LEASES: self._result.rises[_LEASES]},  # that row holds nothing else
             count >= _MANY,
         )
 
@@ -335,6 +335,7 @@ def _held_bytes(reads: list[Read]) -> int:
     """Return what miniet holds for responses; the gateway also has them as JSON."""
     return sum(
         (read.sent_bytes + read.pair_count * _PAIR_BYTES) * (3 if read.is_json else 1)
+        + read.loaded_bytes * (read.kind == BY_VALUE)
         for read in reads
     )
 

@@ -12,6 +12,8 @@ from miniet.units import MIB
 
 GARBAGE_FACTOR = 2
 """With the default GOGC=100, the Go heap grows to twice its live objects."""
+BY_VALUE = "value-sorted range"
+"""The only kind of read for which miniet, too, loads more than it sends."""
 RECORD_BYTES = 40
 """What the backend stores for a revision, besides its key and its value."""
 _CALL_BYTES, _PAIR_BYTES = 8192, 200

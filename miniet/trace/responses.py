@@ -14,13 +14,13 @@ from weakref import ref
 from miniet.engine.requests import DeleteRangeRequest, TxnOp, TxnRequest
 from miniet.engine.results import DeleteRangeResult, OpResult, PutResult, TxnResult
 from miniet.memory.counts import Counts
-from miniet.mvcc import RangeQuery, RangeResult
+from miniet.mvcc import RangeQuery, RangeResult, SortTarget
 from miniet.mvcc.bulk import BarePairs
 from miniet.server.gateway.gateway import GatewayCall
 from miniet.server.member.bootstrap import BuiltMember
 from miniet.server.rpc.local_calls import LocalStream
 from miniet.server.transport.unary_call import UnaryCall
-from miniet.trace.etcd_growth import Burst, Read
+from miniet.trace.etcd_growth import BY_VALUE, Burst, Read
 from miniet.trace.etcd_reads import EtcdReads
 from miniet.trace.key_tally import KeyTally, range_name
 from miniet.trace.usage import Usage
@@ -207,6 +207,8 @@ def _combined(parts: list[Read]) -> Read:
 
 
 def _kind(request: RangeQuery) -> str:
+    if request.sort_target == SortTarget.VALUE:
+        return BY_VALUE
     if request.keys_only:
         return "keys-only range"
     if request.has_filter:

@@ -225,6 +225,22 @@ class HiddenCauses(Loads):
             about(self.count * self.size),
         )
 
+    def sorted_by_value(self):
+        self.write()
+        self.start()
+        order = {"sort_target": "VALUE", "sort_order": "ASCEND"}
+        self.client.range(self.prefix, prefix=True, limit=1, **order)
+        text = f"range of {self.prefix}* returned up to {{}}, but etcd would load about"
+        yield text + " {}", about(self.size), about(self.count * self.size)
+
+    def deleted_prefix(self):
+        count = 700 * self.count
+        self.etcd.load({self.key(): "" for _ in range(count)})
+        self.also_true = "% history"
+        self.start()
+        self.client.delete(self.prefix, prefix=True)
+        yield "It gained {} revisions, mostly from deletes.", about(count, 0.01)
+
     def gateway_lists(self):
         self.write()
         self.start()
@@ -321,6 +337,7 @@ CAUSES = (
     *("late_large_values", "periodic_keys", "many_gets", "gets_beside_a_list"),
     *("gateway_lists", "fan_out", "previous_values", "leaked_watchers"),
     *("leaked_leases", "revoked_leases", "old_revision", "slow_watcher", "uncounted"),
+    *("sorted_by_value", "deleted_prefix"),
 )
 SETTINGS = {
     "full_backend": {"quota_backend_bytes": 4 * MIB},

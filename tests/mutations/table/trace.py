@@ -93,8 +93,8 @@ MUTATIONS = (
         name="trace/summary-keyed",
         breaks="the keys of one lease count for all",
         file="miniet/trace/causes.py",
-        old='2 * keyed["keyed_lease_count"]',
-        new='2 * keyed["attached_key_count"]',
+        old='self._rise("keyed_lease_count", ',
+        new="self._rise(",
     ),
     _sampler(
         name="trace/sampler-caller",
