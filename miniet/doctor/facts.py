@@ -21,7 +21,7 @@ from miniet.doctor.thresholds import (
 )
 from miniet.evidence.endpoint.etcd_counts import ASSUMED_KEY_BYTES
 from miniet.evidence.metrics import STARTED, MetricSample
-from miniet.evidence.model import Cgroup, Evidence, KeySize, RequestGroup
+from miniet.evidence.model import Cgroup, Evidence, KeySize, RecordSizes, RequestGroup
 from miniet.evidence.traffic import FROM_WAL, Traffic
 from miniet.memory.capture import Source
 from miniet.memory.counts import Counts
@@ -35,7 +35,6 @@ from miniet.predict.calibration import (
 )
 from miniet.predict.go_model import parse_go_limit, parse_gogc
 from miniet.predict.limit import CACHE_BYTES, DEFRAGMENTED_COPIES
-from miniet.predict.planned_member import pair_bytes
 from miniet.predict.raft_log import CATCH_UP, LogLength, Replication
 from miniet.releases import CATCHUP_ENTRIES, MAX_REQUEST_BYTES, release_of
 
@@ -78,6 +77,20 @@ _OWN_PROCESSES_MAX = 4
 """A container may also have an init process, a wrapper script and a probe."""
 _OWN_PARTS = {"Watch", "Range", "RangeStream", "Txn", "DeleteRange", "Snapshot"}
 """Methods whose calls the ledger counts as watchers or as operations."""
+
+
+def _largest_bytes(records: Sequence[RecordSizes | None], count: float) -> int:
+    """Return the pages of the `count` largest records, in any order."""
+    groups = (g for r in records if r for g in zip(r.sizes, r.counts, strict=False))
+    pages = 0.0
+    for size, n in sorted(groups, reverse=True):
+        pages += min(n, count) * size
+        count -= min(n, count)
+    return round(pages)
+
+
+def _batches_bytes(records: Sequence[RecordSizes | None]) -> int:
+    return sum(each.batch_bytes or 0 for each in records if each)
 
 
 class Facts(Traffic):
@@ -487,11 +500,14 @@ class Facts(Traffic):
     def batch_range(self) -> tuple[int, int]:
         """The largest batch if unscanned pages are typical, and if it has them all."""
         keys, in_use = self.evidence.keys, self.counts.backend_in_use_bytes
-        largest = self._largest_pages_bytes(BATCH_OPERATIONS, with_history=True)
+        records = (keys.live_records, keys.old_records) if keys else ()
+        largest = _largest_bytes(records, BATCH_OPERATIONS)
         likely = max(self.batch_bytes, min(largest, in_use))
-        if keys and keys.is_complete and keys.is_exact:
+        if keys and keys.has_all_batches:
+            # A compaction can move the live keys' batch next to that of the history.
+            likely = min(likely, max(self.batch_bytes, _batches_bytes(records)))
             return likely, likely
-        others = self._largest_pages_bytes(inf, with_history=True) - largest
+        others = _largest_bytes(records, inf) - largest
         others = max(others, _RECORD_BYTES * (self.counts.key_count - BATCH_OPERATIONS))
         return likely, max(likely, in_use - others)
 
@@ -503,26 +519,22 @@ class Facts(Traffic):
         is_running = self.capture.source is Source.SERVER
         return is_running and other + most > 2 * (other + likely)
 
-    def live_batch_bytes(self, count: float = BATCH_OPERATIONS) -> int:
-        """Return that maximum after a compaction, for a batch of `count` keys."""
-        share = count / max(1, count, self.counts.key_count)
-        largest = self._largest_pages_bytes(count, with_history=False)
-        if not (self.has_key_sizes or self.needs_value_sizes):
-            largest = self.batch_range[1]
-        live = self.live_data_bytes
-        return max(round(share * live), min(largest, live))
+    def live_batch_bytes(
+        self, count: float = BATCH_OPERATIONS, *, after_deletes: bool = False
+    ) -> int:
+        """Return that maximum after a compaction, for a batch of `count` keys.
 
-    def _largest_pages_bytes(self, count: float, *, with_history: bool) -> int:
-        """Estimate the pages of the `count` largest records, from prefixes' means."""
-        keys, pages = self.evidence.keys, 0.0
-        prefixes = [row.counts for row in keys.prefixes.rows] if keys else []
-        groups = [(p.key_bytes + p.value_bytes, p.key_count) for p in prefixes]
-        if with_history:
-            groups += [(p.old_revision_bytes, p.old_revision_count) for p in prefixes]
-        for mean, n in sorted(((size / n, n) for size, n in groups if n), reverse=True):
-            pages += min(n, count) * pair_bytes(mean)
-            count -= min(n, count)
-        return round(pages)
+        Deleting the keys between large values makes those values adjacent.
+        """
+        share = count / max(1, count, self.counts.key_count)
+        keys, live = self.evidence.keys, self.live_data_bytes
+        records = [keys.live_records] if keys and keys.live_records else []
+        largest = _largest_bytes(records, count)
+        if keys and keys.has_all_batches and not after_deletes:
+            largest = min(largest, _batches_bytes(records))
+        elif not (records and self.has_key_sizes) and not self.needs_value_sizes:
+            largest = self.batch_range[1]
+        return max(round(share * live), min(largest, live))
 
     @property
     def old_revision_count(self) -> int:

@@ -93,6 +93,10 @@ VALUE_SIZES = (
     "the sizes of the values, which decide what a defragmentation needs; diagnose one "
     "member again, and also pass its data directory or a new snapshot file"
 )
+_DAMAGED_VALUES = (
+    "the sizes of the values, which the damaged files do not show; pass an intact "
+    "snapshot instead, if necessary from another member"
+)
 _OPEN_WALS = 2
 """The file that etcd writes, and the one that it has preallocated."""
 _PURGE_INTERVAL_S = 30
@@ -396,7 +400,10 @@ def withheld_note(reason: str, findings: Sequence[Finding] = ()) -> str:
 
 def unmeasured_load(case: Case) -> str:
     """Name what a limit for the future load would have to guess; empty if nothing."""
-    return VALUE_SIZES if case.facts.needs_value_sizes else _unmeasured_writes(case)
+    if not case.facts.needs_value_sizes:
+        return _unmeasured_writes(case)
+    files = case.capture.files
+    return _DAMAGED_VALUES if files and files.damages else VALUE_SIZES
 
 
 def _unmeasured_writes(case: Case) -> str:

@@ -24,15 +24,19 @@ def steps_bytes(facts: Facts, findings: Sequence[Finding], load: MemoryLimit) ->
     count = min(facts.applied_count, facts.snapshot_count)
     wal = facts.log_heap_bytes(facts.log_payload_bytes(count), count)
     replayed = max(needs[Situation.RESTART], load.terms.get(Term.STATE, 0) + wal)
+    deletes = any(finding.kind == "keys" for finding in findings)
+    live_batch = facts.live_batch_bytes(after_deletes=deletes)
+    knows_live_batch = facts.has_key_sizes and not facts.needs_value_sizes
     for finding in findings:
         if _restarts(finding):
             held = max(held, replayed)
             peak = max(peak, held + batch)
         # Without key sizes, a compaction may leave all large values.
-        if facts.has_key_sizes and any("compact" in s.arguments for s in finding.steps):
-            batch = facts.live_batch_bytes()
+        if knows_live_batch and any("compact" in s.arguments for s in finding.steps):
+            batch = live_batch
         if finding.kind == "keys":
             held += _TOMBSTONE_BYTES * facts.counts.key_count
+            batch = max(batch, live_batch)
         # With fewer sources, the steps for a full backend include a defragmentation,
         # and that report refers to this one for the limit.
         is_full = finding.kind in ("quota", "no-space") and _restarts(finding)

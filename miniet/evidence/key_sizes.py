@@ -2,16 +2,21 @@
 
 import heapq
 import re
+from collections import Counter, deque
 from collections.abc import Mapping, Sequence
+from functools import lru_cache
 
-from miniet.evidence.model import KeyFacts, KeySize, Share
+from miniet.evidence.model import KeyFacts, KeySize, RecordSizes, Share
 from miniet.memory.prefix_table import table_of
 from miniet.memory.prefixes import DEPTH_MAX, PrefixTally
+from miniet.predict.calibration import BATCH_OPERATIONS
+from miniet.predict.planned_member import pair_bytes
 
 TOP_COUNT = 10
 _TRACKED_MAX = 20_000
 _KEY_BYTES_MAX = 512
 _PREFIX = re.compile(rb"/?(?:[^/]*/){1,3}|/?[^\W\d]*\W?")
+_pair_bytes = lru_cache(_TRACKED_MAX)(pair_bytes)
 
 
 def key_text(key: bytes) -> str:
@@ -58,17 +63,42 @@ class Totals:
         )
 
 
+class _Records:
+    """Counts records by their share of pages, and finds their largest batch."""
+
+    def __init__(self) -> None:
+        self._counts: Counter[int] = Counter()
+        self._batch = deque([0] * BATCH_OPERATIONS)
+        self._bytes = self._bytes_max = 0
+
+    def add(self, payload_bytes: int, count: int = 1) -> None:
+        size = int(_pair_bytes(payload_bytes))
+        self._counts[size] += count
+        self._batch.append(size)
+        self._bytes += size - self._batch.popleft()
+        self._bytes_max = max(self._bytes_max, self._bytes)
+
+    def sizes(self, is_file: bool) -> RecordSizes:
+        return RecordSizes(
+            sizes=tuple(self._counts),
+            counts=tuple(self._counts.values()),
+            batch_bytes=self._bytes_max if is_file else None,
+        )
+
+
 class KeyTally(PrefixTally):
     """A tally by prefix that also remembers single keys."""
 
     def __init__(self, depth: int = DEPTH_MAX) -> None:
         super().__init__(depth)
         self._largest: list[tuple[int, bytes]] = []
+        self._live, self._old = _Records(), _Records()
         self._history = Totals()
         self._rewritten = Totals()
         """Like `_history`, but from versions, which include compacted writes."""
 
     def note_value(self, key: bytes, value_bytes: int, version: int = 0) -> None:
+        self._live.add(len(key) + value_bytes)
         key = key[:_KEY_BYTES_MAX]
         push = heapq.heappush if len(self._largest) < TOP_COUNT else heapq.heappushpop
         push(self._largest, (value_bytes, key))
@@ -77,6 +107,7 @@ class KeyTally(PrefixTally):
             self._rewritten.add(key, size, version - 1)
 
     def note_history(self, key: bytes, value_bytes: int, count: int = 1) -> None:
+        self._old.add(len(key) + value_bytes, count)
         key = key[:_KEY_BYTES_MAX]
         self._history.add(key, count * (len(key) + value_bytes), count)
 
@@ -90,6 +121,7 @@ class KeyTally(PrefixTally):
         """Summarize the tally; `unseen` and `estimated` as in `PrefixTable`."""
         table = table_of(self, unseen=unseen, estimated=estimated)
         has_history = "old_revision_bytes" not in unseen
+        is_file = has_history and not estimated  # the API returns no history
         hot = self._rewritten if self._rewritten.rows else self._history
         return KeyFacts(
             live_bytes=table.total.key_bytes + table.total.value_bytes,
@@ -105,6 +137,8 @@ class KeyTally(PrefixTally):
                 self._size(key, hot.rows[key][0] // hot.rows[key][1] - len(key))
                 for key in hot.top()
             ),
+            live_records=self._live.sizes(is_file),
+            old_records=self._old.sizes(is_file),
         )
 
     def _size(self, key: bytes, value_bytes: int) -> KeySize:

@@ -62,7 +62,7 @@ def merge(parts: Sequence[Evidence]) -> Evidence:
         log=_log(parts, notes),
         alarms=tuple(dict.fromkeys(each for part in parts for each in part.alarms)),
         configuration=_configuration(ranked, notes),
-        keys=max(keys, key=lambda facts: facts.is_exact, default=None),
+        keys=max(keys, key=lambda k: (k.has_all_batches, k.is_exact), default=None),
         context=_overlay([part.context for part in ranked]),
     )
     version = evidence.identity.version

@@ -335,6 +335,17 @@ class KeySize:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class RecordSizes:
+    """The bytes of backend pages that each of a set of revisions takes."""
+
+    sizes: Sequence[int]
+    counts: Sequence[int]
+    """How many revisions have each of `sizes`."""
+    batch_bytes: int | None
+    """The most for 10,000 consecutive revisions; only a file shows their order."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class KeyFacts:
     """What the backend stores, in bytes of keys and values."""
 
@@ -349,6 +360,15 @@ class KeyFacts:
     largest: Sequence[KeySize] = ()
     hottest: Sequence[KeySize] = ()
     """Most bytes rewritten first."""
+    live_records: RecordSizes | None = None
+    old_records: RecordSizes | None = None
+    """Without tombstones. Earlier miniet releases stored neither field."""
+
+    @property
+    def has_all_batches(self) -> bool:
+        """Whether the largest batches were measured in a whole file."""
+        live = self.live_records
+        return self.is_complete and live is not None and live.batch_bytes is not None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

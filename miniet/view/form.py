@@ -5,7 +5,7 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from miniet.doctor.case import Case
-from miniet.doctor.limit import VALUE_SIZES, withheld_note
+from miniet.doctor.limit import unmeasured_load, withheld_note
 from miniet.doctor.parts import Part
 from miniet.doctor.what_if import Outcome, Scenario, present_scenario, what_if
 from miniet.evidence import Evidence
@@ -184,7 +184,7 @@ def _advice(case: Case, scenario: Scenario, outcome: Outcome) -> Iterator[Block]
 def _limit_advice(case: Case, scenario: Scenario, outcome: Outcome) -> Iterator[str]:
     """Yield the limit, after the condition under which it is safe."""
     if case.facts.needs_value_sizes:
-        yield withheld_note(VALUE_SIZES)
+        yield withheld_note(unmeasured_load(case))
         return
     # A restart resets the peak, but earlier samples still show it.
     sampled = (sample.series.get(RESIDENT, 0) for sample in case.evidence.metrics)

@@ -25,6 +25,9 @@ from tests.support.real_etcd import RealEtcd
 
 SOURCES = ("host", "profile", "keys", "leases")
 SHAPES = ("bulk", "hot-key", "leases", "rewrites", "even", "small", "deleted")
+MIXED_SHAPES = ("row", "old-row", "few-keys", "row-once-compacted", "spread")
+"""Large and small values under one prefix, for the seeds from `MIXED_SEED` on."""
+MIXED_SEED = 100_000
 _READERS = {
     "keys": ("disk.stored.read_keys", "endpoint.live.scan_keys"),
     "leases": ("endpoint.etcd_counts._lease_ids",),
@@ -84,16 +87,20 @@ def record(seed, folder):
 def filled_etcd(seed, folder, cgroup=None):
     """Yield a running etcd, which is near its quota once it restarts."""
     rng = random.Random(f"contents {seed}")
-    release, shape = rng.choice(("3.4", "3.5", "3.6")), SHAPES[seed % len(SHAPES)]
+    shapes = SHAPES if seed < MIXED_SEED else MIXED_SHAPES
+    release, shape = rng.choice(("3.4", "3.5", "3.6")), shapes[seed % len(shapes)]
     if not (binary := find_binary("etcd", release)):
         pytest.skip(f"needs etcd {release}")
     if cgroup:
         binary = cgroup.wrap(binary, folder / "etcd")
-    flags = (*_FLAGS, f"--snapshot-count={rng.choice((1000, 1000, 10_000))}")
+    # Large values in the raft log raise the limit, which would hide a wrong batch.
+    is_mixed = shape in MIXED_SHAPES
+    snapshot_count = 1000 if is_mixed else rng.choice((1000, 1000, 10_000))
+    flags = (*_FLAGS, f"--snapshot-count={snapshot_count}")
     with RealEtcd(folder / "data", *flags, binary=binary) as etcd:
         _send(etcd, _requests(shape, rng))
         # The higher number replaces the raft log.
-        _send(etcd, _heartbeats(rng.choice((150, 6500, 6500))))
+        _send(etcd, _heartbeats(6500 if is_mixed else rng.choice((150, 6500, 6500))))
         with EtcdClient(etcd.client_url) as client:
             size = client.status().dbSize
         if size > 32 * MIB:
@@ -110,7 +117,9 @@ def restart(etcd, **variables):
 def _requests(shape, rng):
     large = rng.randint(100_000, 900_000)
     large_count = rng.randint(60, 200) * MIB // large
-    if shape == "small":
+    if shape in MIXED_SHAPES:
+        yield from _mixed(shape, rng, large, large_count)
+    elif shape == "small":
         yield from _objects(rng.randint(200, 3000), 1000)
     elif shape == "even":
         yield from _objects(rng.randint(12_000, 40_000), rng.randint(500, 4000))
@@ -128,6 +137,23 @@ def _requests(shape, rng):
         yield from _objects(rng.randint(12_000, 50_000), rng.randint(50, 500))
         for n in range(large_count):
             yield put(b"/releases/%d" % (n if shape == "bulk" else 0), large)
+
+
+def _mixed(shape, rng, large, large_count):
+    count, size = rng.randint(60_000, 120_000), rng.randint(50, 300)
+    if shape in ("few-keys", "row-once-compacted"):
+        calls = list(_objects(_BATCH, size)) * (count // _BATCH)
+    else:
+        calls = list(_objects(count, size))
+    at = rng.randrange(len(calls))
+    for n in range(large_count):
+        if shape in ("spread", "row-once-compacted"):
+            at = rng.randrange(len(calls))
+        name = 0 if shape in ("old-row", "few-keys") else n
+        calls.insert(at, put(b"/events/large-%d" % name, large))
+    if shape == "old-row":
+        calls += _objects(count, size)
+    return calls
 
 
 def _objects(count, size):

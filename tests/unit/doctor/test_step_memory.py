@@ -11,7 +11,7 @@ from miniet.doctor.case import Case
 from miniet.doctor.finding import by_hand
 from miniet.doctor.step_memory import with_precondition
 from miniet.doctor.what_if import present_scenario, what_if
-from miniet.evidence.model import KeyFacts
+from miniet.evidence.model import KeyFacts, RecordSizes
 from miniet.memory.prefix_table import PrefixRow, PrefixTable
 from miniet.memory.prefixes import PrefixCounts
 from miniet.predict.limit import Situation
@@ -90,6 +90,9 @@ def test_limit_covers_a_defragmentation_of_adjacent_large_values(small_count):
         prefixes=PrefixTable(
             rows=[PrefixRow(prefix="/a/", counts=each) for each in (small, large)],
             total=PrefixCounts(),
+        ),
+        live_records=RecordSizes(
+            sizes=(680, 200_700), counts=(small_count, 1200), batch_bytes=236 * MIB
         ),
     )
     evidence = scraped(keys=1200 + small_count, puts=301_200, live=40, db=430)
