@@ -8,6 +8,7 @@ from miniet.doctor.parts import Part
 from miniet.doctor.remedies import change_settings
 from miniet.doctor.thresholds import FLOOR_BYTES, NAMES_SHOWN
 from miniet.doctor.usage import Usage, is_large, usage_of
+from miniet.evidence.traffic import LEASES_REVOKED
 from miniet.memory.go_numbers import go_integer
 from miniet.units import counted, number, rough_size
 
@@ -151,7 +152,8 @@ def leases(case: Case) -> Finding | None:
     is_listed = case.facts.is_exact("lease_count")
     uncounted = 0 if is_listed else case.facts.earlier_leases_max
     if usage is None:
-        case.require("lease_count")
+        if not uncounted or case.facts.sample.get(LEASES_REVOKED) is None:
+            case.require("lease_count")
         most = _LEASE_RESIDENT_BYTES * (counts.lease_count + uncounted)
         if uncounted and is_large(case, most):
             raise NotKnownError("lease_count")

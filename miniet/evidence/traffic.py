@@ -12,6 +12,7 @@ from miniet.evidence.metrics import MetricSample
 from miniet.memory.counts import Counts
 from miniet.releases import Release
 
+LEASES_REVOKED = "etcd_debugging_lease_revoked_total"
 PUT_TOTAL = ("etcd_mvcc_put_total", "etcd_debugging_mvcc_put_total")
 DELETE_TOTAL = ("etcd_mvcc_delete_total", "etcd_debugging_mvcc_delete_total")
 """Names of each metric: today's name, then the name in 3.3."""
@@ -89,12 +90,14 @@ class Traffic:
         return self.total("etcd_debugging_lease_granted_total")
 
     @property
-    def earlier_leases_max(self) -> int:
+    def earlier_leases_max(self) -> float:
         """The most leases that the startup can have loaded; no metric counts them."""
-        counts = self.counts
+        counts, most = self.counts, heap_items_max(self.sample)
+        if counts.raft_last_index < counts.current_revision - 1:
+            return most  # a restore from a snapshot resets the raft index
         # Each grant is a raft entry that creates no revision.
         entries = counts.raft_last_index - counts.current_revision - self.lease_grants
-        return max(0, int(min(entries, heap_items_max(self.sample))))
+        return max(0, min(entries, most))
 
     @cached_property
     def login_count(self) -> int:
@@ -113,7 +116,7 @@ class Traffic:
         """The approximate number of raft entries applied."""
         if not self.is_restarted:
             return self.counts.raft_last_index
-        leases = self.lease_grants + self.total("etcd_debugging_lease_revoked_total")
+        leases = self.lease_grants + self.total(LEASES_REVOKED)
         others = leases + self.login_count + self.v2_write_count
         return min(self.counts.raft_last_index, self.write_count + others)
 

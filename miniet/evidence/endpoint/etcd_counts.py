@@ -36,8 +36,6 @@ ASSUMED_KEY_BYTES = 48
 """Such as /registry/pods/NAMESPACE/NAME."""
 _LISTED_MAX = 50_000
 """The leases, or keys of leases, that etcd lists in about 30 ms."""
-_OWN_ENTRIES = 100
-"""Elections, membership changes and alarm lists also write a few raft entries."""
 _MVCC = "etcd_debugging_mvcc_"
 _EMPTY_FILES = 17
 """Files that an etcd without clients has open."""
@@ -207,7 +205,7 @@ def _add_leases(
         if granted is not None and revoked is not None:
             left = max(granted - revoked, 0)
             traffic = Traffic(server.metrics.sample, seen.counts, server.release)
-            if not left and traffic.earlier_leases_max > _OWN_ENTRIES:
+            if not left and traffic.earlier_leases_max:
                 return
             seen.add(
                 {"lease_count": left, "lease_heap_element_count": left},

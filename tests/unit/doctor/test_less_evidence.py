@@ -12,7 +12,7 @@ from miniet.units import MIB
 from miniet.view.form import submit
 from tests.support.ablation.members import Member
 from tests.support.ablation.rules import DEMAND, WITHHELD, violations
-from tests.unit.doctor.members import page, scraped
+from tests.unit.doctor.members import page, read, scraped
 from tests.unit.doctor.test_claims import limited
 
 STORED = sorted(Path(__file__).with_name("data").glob("*.json.xz"))
@@ -78,3 +78,21 @@ def test_new_leases_do_not_rule_out_earlier_ones(objects, is_checked):
     heap = {"go_memstats_heap_objects": objects}
     diagnosis = miniet.diagnose(scraped(entries=120_000, granted=5, series=heap))
     assert ("leases" not in dict(diagnosis.not_judged)) == is_checked
+
+
+def test_few_earlier_leases_are_unknown_but_cannot_be_a_leak():
+    evidence = scraped(entries=1050)
+    assert "lease_count" in evidence.capture.unseen
+    assert "leases" not in dict(miniet.diagnose(evidence).not_judged)
+
+
+def test_raft_index_does_not_bound_the_leases_of_a_restored_snapshot():
+    heap = {"go_memstats_heap_objects": 600_000}
+    evidence = scraped(puts=0, revision=5000, entries=4, series=heap)
+    assert "leases" in dict(miniet.diagnose(evidence).not_judged)
+
+
+def test_grants_without_the_metric_of_revocations_are_not_checked():
+    (sample,) = scraped(entries=121_010, granted=120_000).metrics
+    lines = (f"{k} {v}\n" for k, v in sample.series.items() if "revoked" not in k)
+    assert "leases" in dict(miniet.diagnose(read("".join(lines))).not_judged)
