@@ -5,7 +5,7 @@ from math import inf
 
 from miniet.doctor.case import Case, NotKnownError
 from miniet.doctor.container import Charge
-from miniet.doctor.finding import Confidence, Finding, Severity, by_hand
+from miniet.doctor.finding import Confidence, Finding, How, Severity, Step, by_hand
 from miniet.doctor.operations import BACKUP
 from miniet.doctor.parts import Part
 from miniet.doctor.thresholds import (
@@ -95,6 +95,7 @@ def _cannot_start(case: Case, limit: int, used: int) -> Finding:
     """Describe files that need more memory than the limit before etcd serves."""
     advised, is_sure = startup_limit_bytes(case) // MIB, used >= limit
     is_down = is_sure and not case.files.is_in_use
+    advice = f"First raise the memory limit to at least {advised} MiB."
     return Finding(
         kind="memory-limit",
         severity=Severity.STOPPED if is_down else Severity.SOON,
@@ -106,7 +107,7 @@ def _cannot_start(case: Case, limit: int, used: int) -> Finding:
             f"{rough_size(_startup_heap(case))} with Go's garbage.",
             *_past_kills(case),
         ],
-        steps=[by_hand(f"First raise the memory limit to at least {advised} MiB.")],
+        steps=[Step(How.BY_HAND, advice, demands_limit=True)],
         price="Other settings take effect only after a successful startup. Do not "
         "delete WAL files: they hold acknowledged writes.",
     )

@@ -60,6 +60,8 @@ class Step:
     restarts: bool = False
     """Whether a member starts, and so reads its WAL. New settings imply that."""
     defragments: bool = False
+    demands_limit: bool = False
+    """Whether the text or the precondition states a minimum memory limit."""
 
     def __post_init__(self) -> None:
         if self.how is How.START_WITH:

@@ -7,7 +7,6 @@ advised steps, but extends no write rate into the future. Only the predicted lim
 the fixes does that.
 """
 
-import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 
@@ -21,7 +20,7 @@ from miniet.doctor.container_findings import (
     unreclaimable_bytes,
 )
 from miniet.doctor.facts import Facts
-from miniet.doctor.finding import Confidence, Finding, by_hand
+from miniet.doctor.finding import Confidence, Finding, How, Step, by_hand
 from miniet.doctor.operations import OPERATIONS
 from miniet.doctor.parts import Part
 from miniet.doctor.peak import heap_peak_bytes
@@ -73,7 +72,6 @@ _FREED_BY = {
     **{each.kind: part for part, each in OPERATIONS.items() if not each.is_routine},
 }
 RAISE_FIRST = "The fixes need more memory, so first"
-_DEMAND = re.compile(r"limit (?:is|to) at least \d")
 LIMIT_KINDS = ("memory-limit", "oom-kill", "limit-too-low")
 _LIMIT_SUFFICES = by_hand(
     "The present limit is well above the usage at the kill. Unless it was raised since "
@@ -387,13 +385,13 @@ def _raising_first(
     text = f"{RAISE_FIRST} {action} at least {least} MiB."
     if case.facts.needs_value_sizes:
         text = f"{RAISE_FIRST} find out how much; see the note on the memory limit."
-    return with_precondition(findings, text)
+        return with_precondition(findings, text)
+    return with_precondition(findings, text, demands_limit=True)
 
 
 def withheld_note(reason: str, findings: Sequence[Finding] = ()) -> str:
     """Return the sentence that takes the place of a limit."""
-    steps = (step for finding in findings for step in finding.steps)
-    if any(_DEMAND.search(f"{step.precondition} {step.text}") for step in steps):
+    if any(step.demands_limit for finding in findings for step in finding.steps):
         return f"The limit in the steps is a minimum. The full one depends on {reason}."
     return f"No memory limit is advised, because it depends on {reason}."
 
@@ -470,8 +468,9 @@ def limit_too_low(case: Case, needed: MemoryLimit) -> Finding | None:
     present, least = case.ledger.limit_bytes, needed.unreclaimable_bytes
     advised = limit_text(needed.limit_bytes, needed.go_limit_bytes)
     advice = f"Raise the memory limit to at least {advised}."
+    step = Step(How.BY_HAND, advice, demands_limit=True)
     if case.facts.needs_value_sizes:
-        advice = "Raise the memory limit; see the note on it."
+        step = by_hand("Raise the memory limit; see the note on it.")
     elif needed.largest.situation is Situation.DEFRAGMENTATION:
         likely, most = case.facts.batch_range
         least -= DEFRAGMENTED_COPIES * (most - likely)  # a worst case is no finding
@@ -484,7 +483,7 @@ def limit_too_low(case: Case, needed: MemoryLimit) -> Finding | None:
             f"The member needs about {rough_size(least)} of "
             f"unreclaimable memory {needed.largest.situation.label}.",
         ),
-        steps=[by_hand(advice)],
+        steps=[step],
         price="",
         confidence=Confidence.LIKELY,
     )

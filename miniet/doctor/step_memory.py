@@ -51,15 +51,17 @@ def steps_bytes(facts: Facts, findings: Sequence[Finding], load: MemoryLimit) ->
     return peak and round(facts.with_garbage(peak, factor)) + beside
 
 
-def with_precondition(findings: Sequence[Finding], sentence: str) -> list[Finding]:
+def with_precondition(
+    findings: Sequence[Finding], sentence: str, *, demands_limit: bool = False
+) -> list[Finding]:
     """Put a sentence before the steps of the first finding that needs more memory."""
     changed = list(findings)
     for number, finding in enumerate(findings):
         if _restarts(finding) or _defragments(finding) or finding.kind == "v2-store":
             first, *others = finding.steps
             text = f"{sentence} {first.precondition}".strip()
-            steps = [replace(first, precondition=text), *others]
-            changed[number] = replace(finding, steps=steps)
+            first = replace(first, precondition=text, demands_limit=demands_limit)
+            changed[number] = replace(finding, steps=[first, *others])
             break
     return changed
 

@@ -13,6 +13,8 @@ from miniet.predict.calibration import BATCH_OPERATIONS
 from miniet.predict.planned_member import pair_bytes
 
 TOP_COUNT = 10
+NOT_SCANNED = "Keys were not scanned"
+PARTLY_SCANNED = "Keys were only partly scanned"
 _TRACKED_MAX = 20_000
 _KEY_BYTES_MAX = 512
 _PREFIX = re.compile(rb"/?(?:[^/]*/){1,3}|/?[^\W\d]*\W?")

@@ -8,6 +8,7 @@ from miniet.commands import flag_variable
 from miniet.evidence.deployment import of_process
 from miniet.evidence.derived import with_capture
 from miniet.evidence.etcd_flags import GO_VARIABLES, TUNING, effective
+from miniet.evidence.key_sizes import NOT_SCANNED, PARTLY_SCANNED
 from miniet.evidence.logfiles.events import joined
 from miniet.evidence.metrics import STARTED, MetricSample
 from miniet.evidence.model import (
@@ -38,7 +39,6 @@ _COLLECTED = "go_memstats_last_gc_time_seconds"
 _HEAP = ("go_memstats_heap_inuse_bytes", "go_memstats_heap_idle_bytes")
 _PROFILE_FACTOR = 2
 """A profile may be taken a little after the scrape, while the heap grows."""
-_UNSCANNED = ("Keys were not scanned", "Keys were only partly scanned")
 _REGISTRIES = tuple(prefix.decode() for prefix in KUBERNETES)
 
 
@@ -51,7 +51,7 @@ def merge(parts: Sequence[Evidence]) -> Evidence:
         notes += _ignored_notes(path, ranked)
     keys = [part.keys for part in ranked if part.keys]
     if any(each.is_complete for each in keys):
-        notes = [note for note in notes if not note.startswith(_UNSCANNED)]
+        notes = [n for n in notes if not n.startswith((NOT_SCANNED, PARTLY_SCANNED))]
     evidence = replace(
         _overlay(ranked),
         origins=tuple(dict.fromkeys(each for part in ranked for each in part.origins)),

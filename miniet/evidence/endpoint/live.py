@@ -25,6 +25,7 @@ from miniet.evidence.endpoint.small_scan import COST_BYTES, scan_keys
 from miniet.evidence.errors import ForeignError
 from miniet.evidence.formats.scrapes import parse_scrapes
 from miniet.evidence.formats.status import status_of
+from miniet.evidence.key_sizes import NOT_SCANNED, PARTLY_SCANNED
 from miniet.evidence.metrics import Metrics, MetricSample
 from miniet.evidence.model import (
     Context,
@@ -219,10 +220,10 @@ def _with_key_scan(evidence: Evidence, server: EtcdServer) -> Evidence:
     try:
         keys = scan_keys(server, evidence.capture) if _has_room(evidence) else None
     except ClientError as error:
-        return evidence.with_notes(f"Keys were not scanned: {error}.")
+        return evidence.with_notes(f"{NOT_SCANNED}: {error}.")
     if keys is None or not keys.is_complete:
         evidence = evidence.with_notes(
-            f"Keys were {'only partly' if keys else 'not'} scanned, to limit the load "
+            f"{PARTLY_SCANNED if keys else NOT_SCANNED}, to limit the load "
             "on the server. For sizes by prefix, run `miniet keys` on a snapshot file "
             "or on the endpoint."
         )

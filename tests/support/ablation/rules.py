@@ -81,6 +81,9 @@ def _wrong_limits(member, full, less, report):
 
 
 def _wrong_steps(member, less, report):
+    for step in (step for finding in less.findings for step in finding.steps):
+        if step.demands_limit != bool(DEMAND.search(step.precondition + step.text)):
+            yield f"wrong demands_limit in {step}"
     if not any(step.defragments for f in less.findings for step in f.steps):
         return
     demanded = [int(mib) * MIB for mib in DEMAND.findall(report)]
