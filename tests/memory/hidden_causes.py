@@ -27,7 +27,7 @@ from tests.memory.loads import TIMEOUT_S, Loads
 
 LAYOUTS = ("/%s/", "/registry/apps/%s/", "shop:prod:%s:", "s3.gateway.%s.", "app_%s-")
 ACCUSATIONS = (
-    *("went to", "returned up to", "received up to", "fell behind", "old revision"),
+    *("went to", "returned up to", "received up to", "fell behind", "an old rev"),
     *("were open", "server held up to", "indexed keys", "It gained"),
     *("not stored", "compared", "had no key", "No single cause"),
     *("% live data", "% history", "% free pages", "% uncounted data", "NOSPACE"),
