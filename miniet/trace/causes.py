@@ -67,10 +67,11 @@ class Causes:
     def totals(self) -> str:
         """Return the counts that stand in for a cause."""
         written, sent = self._usage.written, self._usage.sent
+        names = f", {self._mostly(sent, 'of')}" if sent.total >= NOTICED_BYTES else ""
         return (
             f"Clients made {counted(written.count, 'write')} ({size(written.total)}), "
             f"and got {counted(sent.count, 'response')} to reads and watches "
-            f"({size(sent.total)})."
+            f"({size(sent.total)}{names})."
         )
 
     def backend(self) -> Cause:

@@ -34,7 +34,8 @@ def summarize(result: Result) -> list[str]:
     for name_count, cause_count in _LENGTHS:
         causes = _ranked(result, Causes(result, name_count), costliest)[:cause_count]
         text = [*(cause.text for cause in causes), _levels(result), estimate]
-        if line_count(text) < _LINES_MAX:  # a remedy needs the last line
+        # A remedy is worth more than a third name.
+        if line_count(text) + (name_count > 2) <= _LINES_MAX:
             break
     for at, cause in sorted(enumerate(causes), key=lambda c: not c[1].is_notable):
         text[at] = f"{cause.text} {cause.remedy}".strip()
@@ -71,9 +72,7 @@ def _ranked(result: Result, causes: Causes, costliest: str) -> list[Cause]:
         return [Cause(" ".join(filter(None, text)), "", {}), *ranked]
     if rises[FILE] >= max(rises[_LOG] / 2, NOTICED_BYTES):
         is_first = rises[FILE] > 2 * rises[row] and not lead
-        ranked.insert(
-            0 if is_first else len(ranked), _after_opening(result, FILE, backend)
-        )
+        ranked.insert(0 if is_first else 2, _after_opening(result, FILE, backend))
     elif not (reported or lead):
         amount = size(max(rises[row], rises[FILE]))
         opening = f"miniet's memory grew little: no component by more than {amount}."

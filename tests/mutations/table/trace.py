@@ -23,8 +23,8 @@ MUTATIONS = (
         name="trace/summary-levels",
         breaks='the line "At most" is missing',
         file="miniet/trace/summary.py",
-        old="(_levels(result), estimate)",
-        new="(estimate,)",
+        old="_levels(result), estimate]",
+        new="estimate]",
     ),
     _summary(
         name="trace/summary-grew-most",
