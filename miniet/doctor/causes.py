@@ -70,6 +70,8 @@ def _counted(before: Case, after: Case, least: float) -> Cause | None:
         return Cause(part, f"Heap profiles show a growth of {size(grown[part])}.")
     noun, name = _COUNTS[part]
     old, new = (number(getattr(each.facts.counts, name)) for each in (before, after))
+    if part is Part.LEASES and not before.knows(name):
+        return Cause(part, f"{noun} rose by {new}.")
     return Cause(part, f"{noun} went from {old} to {new}.")
 
 

@@ -508,6 +508,8 @@ class Facts(Traffic):
             likely = min(likely, max(self.batch_bytes, _batches_bytes(records)))
             return likely, likely
         others = _largest_bytes(records, inf) - largest
+        if others > _PAGE_FACTOR * in_use:  # the estimate of the history is wrong
+            others = 0
         others = max(others, _RECORD_BYTES * (self.counts.key_count - BATCH_OPERATIONS))
         return likely, max(likely, in_use - others)
 

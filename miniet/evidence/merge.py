@@ -19,6 +19,7 @@ from miniet.evidence.model import (
     Gap,
     HeapProfile,
     History,
+    KeyFacts,
     Kind,
     LogDigest,
     Setting,
@@ -26,7 +27,7 @@ from miniet.evidence.model import (
 from miniet.evidence.profiles.programs import EMBEDDERS
 from miniet.evidence.series import RESIDENT, gaps_between, join, time_of
 from miniet.memory.prefix_table import KUBERNETES
-from miniet.units import size
+from miniet.units import MIB, size
 
 _Record = TypeVar("_Record")
 _TRUST = (
@@ -39,6 +40,8 @@ _COLLECTED = "go_memstats_last_gc_time_seconds"
 _HEAP = ("go_memstats_heap_inuse_bytes", "go_memstats_heap_idle_bytes")
 _PROFILE_FACTOR = 2
 """A profile may be taken a little after the scrape, while the heap grows."""
+_UNSCANNED_BYTES_MAX = 8 * MIB
+"""A limit has room for this much data that is newer than a scanned file."""
 _REGISTRIES = tuple(prefix.decode() for prefix in KUBERNETES)
 
 
@@ -49,7 +52,7 @@ def merge(parts: Sequence[Evidence]) -> Evidence:
     if path := _config_file_in_use(ranked):
         ranked = list(map(_without_flags, ranked))
         notes += _ignored_notes(path, ranked)
-    keys = [part.keys for part in ranked if part.keys]
+    keys = [_as_of_now(part.keys, part, ranked) for part in ranked if part.keys]
     if any(each.is_complete for each in keys):
         notes = [n for n in notes if not n.startswith((NOT_SCANNED, PARTLY_SCANNED))]
     evidence = replace(
@@ -89,6 +92,17 @@ def _rank(part: Evidence) -> tuple[int, float]:
     origin = part.origins[0]
     started_s = part.metric(STARTED) or 0
     return _TRUST.index(origin.kind), -(origin.time_s or started_s)
+
+
+def _as_of_now(keys: KeyFacts, part: Evidence, parts: Sequence[Evidence]) -> KeyFacts:
+    """Treat a scan as partial if the member has stored much more since then."""
+    then = part.capture.counts
+    is_outgrown = any(
+        now.current_revision > then.current_revision > 0
+        and now.backend_in_use_bytes > then.backend_in_use_bytes + _UNSCANNED_BYTES_MAX
+        for now in (each.capture.counts for each in parts)
+    )
+    return replace(keys, is_complete=False) if is_outgrown else keys
 
 
 def _overlay(records: Sequence[_Record]) -> _Record:

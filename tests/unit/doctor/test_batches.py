@@ -6,6 +6,8 @@ from dataclasses import replace
 import pytest
 
 import miniet
+from miniet.doctor.case import Case
+from miniet.doctor.causes import _counted
 from miniet.doctor.facts import Facts
 from miniet.evidence import Evidence
 from miniet.evidence.key_sizes import KeyTally
@@ -95,3 +97,25 @@ def test_damaged_file_is_not_requested_again():
     report = page(replace(evidence, capture=capture, keys=keys))
     assert "pass an intact snapshot" in report
     assert "also pass its data directory" not in report
+
+
+@pytest.mark.parametrize(("later", "is_covered"), [([MIB], True), (LARGE, False)])
+def test_snapshot_does_not_cover_large_values_written_after_it(later, is_covered):
+    old = scanned(SMALL)
+    part = Evidence.part(Kind.DATA, "backup.db")
+    snapshot = replace(part, keys=old.keys, capture=old.capture)
+    report = page(merge([replace(scanned(SMALL + later), keys=None), snapshot]))
+    assert ("a new snapshot file" not in report) == is_covered
+
+
+def test_overestimated_history_does_not_rule_out_large_values():
+    """One key has grown to 4 kB, and another has shrunk from 1 MiB."""
+    guess = scanned([4000, 1], [4000] * 200_000, estimated={"old_revision_bytes": "-"})
+    assert WITHHELD in page(replace(scanned([4000, 1], SMALL + LARGE), keys=guess.keys))
+
+
+def test_period_does_not_begin_with_zero_leases_after_a_restart():
+    before = scraped(entries=120_000)
+    after = scraped(entries=220_000, granted=100_000, live=120)
+    cases = [Case(capture=each.capture, collected=each) for each in (before, after)]
+    assert _counted(*cases, MIB).evidence == "Leases rose by 100,000."
