@@ -458,6 +458,31 @@ class Facts(Traffic):
         count = self.counts.raft_entry_count
         return count if self.is_log_read else min(count, self.full_log_count)
 
+    @property
+    def wal_replay_bytes(self) -> int:
+        """The most that a restart reads; 0 if the raft log is a good guide to that.
+
+        From 3.6 on, etcd truncates the log between the snapshots on disk.
+        """
+        if (
+            not self.release.memory_snapshot_count
+            or self.capture.source is not Source.SERVER
+        ):
+            return 0
+        if wal := self.evidence.wal:
+            return max(wal.replay_bytes, wal.size_bytes)
+        count = min(self.snapshot_count, self.applied_count)
+        if count <= 3 * self.full_log_count:
+            return 0
+        return min(self.written_bytes, count * self.request_bytes_max)
+
+    @property
+    def needs_wal(self) -> bool:
+        """Whether entries that only the unread WAL has could double the limit."""
+        other = self.live_heap_bytes + self.release.program_bytes + CACHE_BYTES
+        likely = self.log_payload_bytes(min(self.snapshot_count, self.applied_count))
+        return self.evidence.wal is None and self.wal_replay_bytes > other + 2 * likely
+
     @cached_property
     def recent_entry_bytes(self) -> int:
         """Mean size of the newest raft entries; 0 without the WAL."""

@@ -91,6 +91,10 @@ VALUE_SIZES = (
     "the sizes of the values, which decide what a defragmentation needs; diagnose one "
     "member again, and also pass its data directory or a new snapshot file"
 )
+_UNREAD_WAL = (
+    "the size of the WAL that a restart reads; run `miniet doctor` on the member's "
+    "host, or also pass its data directory"
+)
 _DAMAGED_VALUES = (
     "the sizes of the values, which the damaged files do not show; pass an intact "
     "snapshot instead, if necessary from another member"
@@ -213,6 +217,7 @@ class Sizing:
             entry_bytes=max(observed.entry_bytes, each),
             spike_bytes=spike_bytes,
             peak_resident_bytes=0,
+            replay_bytes=0 if Part.RAFT_LOG in fixed else observed.replay_bytes,
             batch_bytes=retained_batch_bytes(case, retention)
             if retention
             else observed.batch_bytes,
@@ -260,6 +265,7 @@ class Sizing:
             peak_resident_bytes=max(
                 ledger.peak_bytes or ledger.resident_bytes or 0, self.least_bytes
             ),
+            replay_bytes=0 if self.is_past else facts.wal_replay_bytes,
             pinned_bytes=pinned_bytes(facts),
             batch_bytes=facts.batch_bytes if self.is_past else facts.batch_bytes_max,
             can_set_go_limit=can_configure(case.evidence.context, "GOMEMLIMIT"),
@@ -352,6 +358,8 @@ def _unknown_fact(period: Period) -> str:
         return f"the etcd release, which {source}"
     if facts.was_oom_killed and not (killed_bytes(case) or period.kills):
         return "the size at the OOM kill; pass --memory-limit or the kernel log"
+    if facts.needs_wal:
+        return _UNREAD_WAL
     return _UNLIMITED_WAL * facts.has_unlimited_wal_on_tmpfs
 
 
@@ -398,6 +406,8 @@ def withheld_note(reason: str, findings: Sequence[Finding] = ()) -> str:
 
 def unmeasured_load(case: Case) -> str:
     """Name what a limit for the future load would have to guess; empty if nothing."""
+    if case.facts.needs_wal:
+        return _UNREAD_WAL
     if not case.facts.needs_value_sizes:
         return _unmeasured_writes(case)
     files = case.capture.files

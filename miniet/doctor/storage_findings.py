@@ -55,7 +55,8 @@ def history(case: Case) -> Finding | None:
         # An estimate from counts can be just below the threshold, and the truth above.
         is_close = in_use >= WASTE_BYTES_MIN and held >= WASTE_SHARE * in_use
         held = _hidden_history_bytes(case)
-        if not held and (facts.has_key_sizes or not is_close):
+        is_open = _has_uncounted_history(case) or (is_close and not facts.has_key_sizes)
+        if not (held or is_open):
             return None
         if not held or _is_only_restarted(case):
             raise NotKnownError("the sizes of the keys")
@@ -275,6 +276,19 @@ def _has_small_writes(case: Case) -> bool:
     if facts.has_key_sizes or not 0 < facts.counts.put_total < facts.old_revision_count:
         return False
     return facts.old_revision_count * facts.mean_put_bytes < WASTE_BYTES_MIN
+
+
+def _has_uncounted_history(case: Case) -> bool:
+    """Return whether txns from before startup can hide much history.
+
+    Each counts as one revision, however many keys it wrote or deleted.
+    """
+    facts, counts = case.facts, case.counts
+    if facts.has_key_sizes or facts.is_exact("index_revision_count"):
+        return False
+    kept = counts.current_revision - max(counts.compact_revision, 1)
+    is_older = facts.is_restarted and kept > facts.write_count
+    return is_older and counts.backend_in_use_bytes >= WASTE_BYTES_MIN
 
 
 def _hidden_history_bytes(case: Case) -> int:

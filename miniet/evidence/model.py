@@ -319,6 +319,8 @@ class WalFacts:
     """Size of the newest `.snap` file, which holds the v2 store."""
     purged_entry_count: int = 0
     """Older entries that are still in memory, but whose WAL segments were deleted."""
+    replay_bytes: int = 0
+    """What a restart reads, if that includes entries that have left the raft log."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -478,7 +480,7 @@ class Evidence:
         return cls(capture=capture, origins=(Origin(kind, name, time_s),))
 
     def with_keys(self, keys: KeyFacts | None) -> Self:
-        """Return a copy with scanned keys, whose length replaces an assumed one."""
+        """Return a copy with scanned keys, which correct the estimates of the index."""
         capture = self.capture
         if keys and keys.is_complete and "index_key_bytes" in capture.estimated:
             size = keys.prefixes.total.key_bytes
@@ -487,6 +489,13 @@ class Evidence:
                 counts=replace(capture.counts, index_key_bytes=size),
                 estimated={**capture.estimated, "index_key_bytes": "the live keys"},
             )
+        if keys and keys.is_exact and "index_revision_count" in capture.estimated:
+            # After a restart, the estimate has only one revision for each txn.
+            total, counts = keys.prefixes.total, capture.counts
+            count = total.key_count + total.old_revision_count
+            if count > counts.index_revision_count:
+                counts = replace(counts, index_revision_count=count)
+                capture = replace(capture, counts=counts)
         return replace(self, capture=capture, keys=keys)
 
     def with_notes(self, *notes: str) -> Self:

@@ -112,6 +112,8 @@ class Observed:
     """The result of `advise_flags`, if the caller knows more than the counts."""
     batch_bytes: int = 0
     """Pages that a defragmentation copies at a time, if more than the counts show."""
+    replay_bytes: int = 0
+    """WAL entries that a restart reads, if more than `entry_bytes` suggests."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -294,9 +296,12 @@ class _Member:
         replayed = self.length.snapshot_count
         if not (self.has_full_log and self.observed and self.observed.fills_log):
             replayed = min(replayed, self.counts.raft_last_index)
+        restart = self._live(replayed)
+        if self.observed:
+            restart = max(restart, self._live(0) + self.observed.replay_bytes)
         sizes = {
             Situation.LOAD: self.load,
-            Situation.RESTART: self._live(replayed) + fitted.SEGMENT_BYTES // 2,
+            Situation.RESTART: restart + fitted.SEGMENT_BYTES // 2,
             Situation.DEFRAGMENTATION: self.defragmentation(
                 self.counts.index_revision_count,
                 self.observed.batch_bytes if self.observed else 0,

@@ -176,14 +176,14 @@ def _advice(case: Case, scenario: Scenario, outcome: Outcome) -> Iterator[Block]
         return
     yield Paragraph(" ".join(_limit_advice(case, scenario, outcome)))
     reasons = list(_reasons_for_lower_limit(outcome))
-    if reasons and not case.facts.needs_value_sizes:
+    if reasons and not (case.facts.needs_value_sizes or case.facts.needs_wal):
         yield Paragraph(" ".join(["The limit is below the predicted peak.", *reasons]))
     yield from step_blocks(outcome.steps)
 
 
 def _limit_advice(case: Case, scenario: Scenario, outcome: Outcome) -> Iterator[str]:
     """Yield the limit, after the condition under which it is safe."""
-    if case.facts.needs_value_sizes:
+    if case.facts.needs_value_sizes or case.facts.needs_wal:
         yield withheld_note(unmeasured_load(case))
         return
     # A restart resets the peak, but earlier samples still show it.

@@ -4,6 +4,7 @@ import subprocess
 
 import pytest
 
+import miniet
 from benchmarks.incidents.cgroup import evict
 from miniet.client import EtcdClient
 from miniet.evidence import collect
@@ -18,6 +19,7 @@ from tests.support.ablation.members import (
 from tests.support.ablation.rules import DEMAND, violations
 from tests.support.binaries import find_binary
 from tests.support.cgroup import can_create_cgroups, new_cgroup
+from tests.support.real_etcd import RealEtcd
 from tests.unit.doctor.members import page
 
 pytestmark = [pytest.mark.etcd, pytest.mark.timeout(600)]
@@ -62,3 +64,42 @@ def test_defragmentation_survives_the_limit_from_another_host(seed, tmp_path):
             client.defragment()
         restart(etcd)
         assert not cgroup.is_oom_killed()
+
+
+@pytest.fixture
+def short_log(tmp_path):
+    """An etcd 3.6 whose raft log has far fewer entries than its WAL, and a client."""
+    if not (binary := find_binary("etcd", "3.6")):
+        pytest.skip("needs etcd 3.6")
+    flags = "--snapshot-catchup-entries=10", "--unsafe-no-fsync"
+    with (
+        RealEtcd(tmp_path / "data", *flags, binary=binary) as etcd,
+        EtcdClient(etcd.client_url, timeout_s=60) as client,
+    ):
+        yield etcd, client
+
+
+def test_limit_covers_entries_that_only_a_restart_reads(short_log):
+    etcd, client = short_log
+    for _ in range(30):
+        client.put_all(
+            [(b"large", bytes(MIB))] * 10 + [(b"small", b"")] * 110, in_flight=2
+        )
+        client.compact(client.put("tick"))
+    client.put_all([(b"small", b"")] * 300)
+    for is_remote in (False, True):
+        evidence = collect(etcd.client_url, remote=is_remote, interval_s=0)
+        limit = miniet.diagnose(evidence).observed_limit
+        assert 300 * MIB < limit.largest.live_bytes < 500 * MIB
+
+
+def test_restart_does_not_hide_history_among_keys_from_txns(short_log):
+    etcd, client = short_log
+    for batch in range(30):
+        client.put_together((b"/small/%d/%d" % (batch, n), b"") for n in range(100))
+    client.put_all((b"/large/%d" % n, bytes(MIB)) for n in range(100))
+    client.delete("/large/", prefix=True)
+    restart(etcd)
+    assert "keeps 200 old revisions" in page(collect(etcd.client_url, interval_s=0))
+    remote = miniet.diagnose(collect(etcd.client_url, remote=True, interval_s=0))
+    assert "history" in dict(remote.not_judged)

@@ -13,6 +13,7 @@ from miniet.datadir.place import find_place
 from miniet.datadir.reader import read_without_database
 from miniet.datadir.revisions import RevisionCounter, lease_set
 from miniet.errors import MinietError
+from miniet.evidence.endpoint.raft_log import list_snapshots
 from miniet.evidence.key_sizes import KeyTally, Totals, prefix_of
 from miniet.evidence.model import (
     Configuration,
@@ -28,7 +29,7 @@ from miniet.protowire import LENGTH_DELIMITED, read_varint
 from miniet.schema import KEY_BUCKET, LEASE_BUCKET
 from miniet.system import is_in_memory
 from miniet.wal.segment import list_segments
-from miniet.wal.sizes import entry_heads
+from miniet.wal.sizes import entry_heads, entry_sizes
 
 _LOG_COUNTS = ("log_entry_count", "log_bytes")
 _HEAD_BYTES = 768
@@ -151,6 +152,10 @@ def read_wal(directory: Path, snapshots: Path, first_index: int) -> WalFacts | N
                 prefixes.add(prefix_of(key), size)
         newest = max(snapshots.glob("*.snap"), default=None)
         snapshot_bytes = newest.stat().st_size if newest else None
+        saved = max(dict(list_snapshots(snapshots)), default=0) if newest else 0
+        replay_bytes = (
+            sum(entry_sizes(directory, saved)) if oldest <= saved < after else 0
+        )
     except (OSError, MinietError):
         return None
     sizes.reverse()
@@ -168,6 +173,7 @@ def read_wal(directory: Path, snapshots: Path, first_index: int) -> WalFacts | N
         by_prefix=prefixes.shares(),
         batches=batches.shares(),
         snapshot_file_bytes=snapshot_bytes,
+        replay_bytes=replay_bytes,
     )
 
 

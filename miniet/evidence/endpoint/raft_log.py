@@ -108,7 +108,7 @@ def log_on_disk(
     from miniet.wal.sizes import entry_sizes  # Unix-only
 
     try:
-        snapshots = dict(_snapshots(snap))
+        snapshots = dict(list_snapshots(snap))
         began_at = max(
             (n for n, at_s in snapshots.items() if at_s < started_s), default=0
         )
@@ -118,7 +118,7 @@ def log_on_disk(
         return None
 
 
-def _snapshots(directory: Path) -> list[tuple[int, float]]:
+def list_snapshots(directory: Path) -> list[tuple[int, float]]:
     """Return (index, time of writing) of the snapshots in a directory."""
     return [
         (int(found[1], 16), file.stat().st_mtime)

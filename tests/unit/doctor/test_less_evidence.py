@@ -96,3 +96,12 @@ def test_grants_without_the_metric_of_revocations_are_not_checked():
     (sample,) = scraped(entries=121_010, granted=120_000).metrics
     lines = (f"{k} {v}\n" for k, v in sample.series.items() if "revoked" not in k)
     assert "leases" in dict(miniet.diagnose(read("".join(lines))).not_judged)
+
+
+@pytest.mark.parametrize(("catch_up", "is_withheld"), [("100", True), ("5000", False)])
+def test_short_raft_log_does_not_show_what_a_restart_reads(catch_up, is_withheld):
+    written = dict.fromkeys(("put_bytes", "wal", "received"), 600 * MIB)
+    evidence = scraped(puts=300_000, compacted=300_000, dropped=299_000, **written)
+    capture = replace(evidence.capture, flags={"snapshot-catchup-entries": catch_up})
+    report = page(replace(evidence, capture=capture))
+    assert ("depends on the size of the WAL" in report) == is_withheld
