@@ -19,6 +19,7 @@ from miniet.trace.key_tally import KeyTally, range_name
 from miniet.trace.responses import Responses
 from miniet.trace.stored import StoredPuts
 from miniet.trace.usage import Usage
+from miniet.units import KIB
 
 _RECORDED = (
     "raft_payload_bytes",
@@ -72,9 +73,10 @@ class Activity:
         """Count a request that is about to be applied."""
         self._stored.confirm()
         self._follow_log()
-        count = self._writes.count
-        self._count_writes(request)
-        self._usage.keyless_count += self._writes.count == count
+        if isinstance(request, PutRequest | DeleteRangeRequest | TxnRequest):
+            self._count_writes(request)
+        else:
+            self._usage.keyless_count += 1
 
     def on_counts(self, counts: Counts) -> None:
         """Note the counts of a sample, and look at the watchers after a large rise."""
@@ -110,21 +112,25 @@ class Activity:
         while len(stretches) > 1 and stretches[1][0] < first:
             self._usage.written.update(stretches.popleft()[1])
 
-    def _count_writes(self, request: Request | TxnOp) -> None:
-        usage, engine = self._usage, self._engine
-        if isinstance(request, PutRequest):
-            key, size_bytes = request.key, len(request.key) + len(request.value)
-            self._writes.add(key, size_bytes)
-            self._stored.add(key, size_bytes)
-            usage.put_bytes += size_bytes
+    def _count_put(self, key: bytes, size_bytes: int, lease: int) -> None:
+        usage = self._usage
+        usage.put_bytes += size_bytes
+        if size_bytes > KIB:
             usage.put_squares += size_bytes**2
-            if self._random.random() < _SAMPLED_SHARE:
-                if engine.store.index.entry(key) is None:
-                    usage.created.add(key, _KEY_BYTES + len(key))
-                else:
-                    usage.rewritten.add(key)
-            if request.lease and engine.lessor.lease_of(key) != request.lease:
-                usage.leased.add(key)
+        self._writes.add(key, size_bytes)
+        self._stored.add(key, size_bytes)
+        if self._random.random() < _SAMPLED_SHARE:
+            if self._engine.store.index.entry(key) is None:
+                usage.created.add(key, _KEY_BYTES + len(key))
+            else:
+                usage.rewritten.add(key)
+        if lease and self._engine.lessor.lease_of(key) != lease:
+            usage.leased.add(key)
+
+    def _count_writes(self, request: TxnOp) -> None:
+        if isinstance(request, PutRequest):
+            key = request.key
+            self._count_put(key, len(key) + len(request.value), request.lease)
         elif isinstance(request, DeleteRangeRequest):
             key = range_name(request.key, request.range_end)
             self._writes.add(key, len(request.key) + len(request.range_end))
@@ -132,7 +138,7 @@ class Activity:
             for each in request.compare:
                 if isinstance(each.operand, bytes) and each.operand:
                     self._writes.add(each.key, len(each.operand), count=0)
-                    usage.compared_bytes += len(each.operand)
+                    self._usage.compared_bytes += len(each.operand)
             for operation in (*request.success, *request.failure):
                 self._count_writes(operation)
 

@@ -3,6 +3,8 @@
 import re
 from collections import defaultdict
 from dataclasses import dataclass
+from itertools import groupby
+from operator import itemgetter
 
 from miniet.memory.prefixes import PREFIX_BYTES_MAX
 
@@ -39,15 +41,22 @@ class KeyTally:
     """
 
     def __init__(self) -> None:
-        self.total = self.count = 0
         # The amount, the count, and whether the row is older than the first merge.
         self._rows: dict[bytes, tuple[int, int, bool]] = {}
         self._new_row = 0, 0, True
 
+    @property
+    def total(self) -> int:
+        """The sum of all amounts."""
+        return sum(map(itemgetter(0), self._rows.values()))
+
+    @property
+    def count(self) -> int:
+        """The sum of all uses."""
+        return sum(map(itemgetter(1), self._rows.values()))
+
     def add(self, key: bytes, amount: int = 1, count: int = 1) -> None:
         """Add to the amount and the number of uses of a key."""
-        self.total += amount
-        self.count += count
         suffix = _PREFIX if len(key) > PREFIX_BYTES_MAX else _KEY
         self._add_row(key[:PREFIX_BYTES_MAX] + suffix, amount, count)
         if len(self._rows) > _ROWS_MAX:
@@ -55,8 +64,6 @@ class KeyTally:
 
     def update(self, other: "KeyTally") -> None:
         """Add all counts of another tally."""
-        self.total += other.total
-        self.count += other.count
         for name, (amount, count, _) in other._rows.items():
             self._add_row(name, amount, count)
         for name, (amount, count, is_old) in self._rows.items():
@@ -73,25 +80,30 @@ class KeyTally:
             while name != _PREFIX and name not in below[_parent(name)]:
                 below[_parent(name)].add(name)
                 name = _parent(name)
-        return self._narrow(_PREFIX, below, count, is_complete=True)[1]
+        return self._narrow(_PREFIX, below, count, self.total, is_complete=True)[1]
 
     def _narrow(
-        self, name: bytes, below: dict[bytes, set[bytes]], most: int, is_complete: bool
+        self,
+        name: bytes,
+        below: dict[bytes, set[bytes]],
+        most: int,
+        total: int,
+        is_complete: bool,
     ) -> tuple[Source, list[Source]]:
         """Return all that is under a name, and the `most` names that stand for it."""
         amount, count, is_old = self._rows.get(name, (0, 0, False))
         is_unmerged, parts = is_complete and name not in self._rows, list[Source]()
         for each in below[name]:
-            whole, named = self._narrow(each, below, most, is_unmerged)
+            whole, named = self._narrow(each, below, most, total, is_unmerged)
             amount, count = amount + whole.amount, count + whole.count
             parts += named
         is_prefix = name.endswith(_PREFIX)
         whole = Source(name[:-1], is_prefix, count, amount, is_complete or is_old)
-        if amount < max(_NAMED_SHARE * self.total, 1):
+        if amount < max(_NAMED_SHARE * total, 1):
             return whole, []
         parts = sorted(parts, key=lambda part: (-part.amount, part.name))[:most]
         amounts = [part.amount for part in parts] or [0]
-        stand_out = sum(amounts) >= 0.9 * amount or 2 * amounts[0] >= self.total
+        stand_out = sum(amounts) >= 0.9 * amount or 2 * amounts[0] >= total
         return whole, parts if stand_out or name in (b"*", b"/*") else [whole]
 
     def _add_row(self, name: bytes, amount: int, count: int) -> None:
@@ -103,9 +115,10 @@ class KeyTally:
         while len(rows) > _ROWS_MAX * 3 // 4:
             smallest = sorted(rows, key=rows.__getitem__)[: -_ROWS_MAX // 8]
             # Short names stay, so that the counts of most prefixes remain complete.
-            for name in sorted(smallest, key=len)[_ROWS_MAX // 8 :]:
-                amount, count, _ = rows.pop(name)
-                self._add_row(_parent(name), amount, count)
+            names = sorted(smallest, key=len)[_ROWS_MAX // 8 :]
+            for parent, group in groupby(names, _parent):
+                amounts, counts, _ = zip(*map(rows.pop, group), strict=True)
+                self._add_row(parent, sum(amounts), sum(counts))
 
 
 def range_name(key: bytes, range_end: bytes) -> bytes:

@@ -20,7 +20,7 @@ class Usage:
     compared_bytes: int = 0
     put_bytes: int = 0
     put_squares: int = 0
-    """The sum of the squared sizes, for the size of the puts that have most bytes."""
+    """The sum of large puts' squared sizes, for a mean that is weighted by bytes."""
     keyless_count: int = 0
     """Requests in the raft log that write no key."""
     created: KeyTally = field(default_factory=KeyTally)
