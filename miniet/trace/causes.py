@@ -112,12 +112,16 @@ class Causes:
         each = " each" if count > 1 else ""
         text = f"{count:,} concurrent {kind}s" if each else f"A {kind}"
         text += f" of {names} returned up to {size(sent_bytes)}{each}"
-        if loaded_bytes > 2 * sent_bytes:
+        remedy = "A range holds memory until its response is sent; read less at once."
+        if kind == "prev_kv delete":
+            remedy = "Delete without prev_kv, or fewer keys at once."
+        elif loaded_bytes > 2 * sent_bytes:
+            remedy = "A narrower key range loads less."
             loaded = f"about {rough_size(loaded_bytes)} of values"
             text += f", but etcd would load {loaded} for{each or ' it'}"
         return Cause(
             f"{text}.",
-            "A range holds memory until its response is sent; read less at once.",
+            remedy,
             {_REQUESTS: _held_bytes(reads) + count * _CALL_BYTES},
             self._is_large(sum(read.loaded_bytes for read in reads)),
         )
@@ -207,6 +211,8 @@ class Causes:
         if 2 * (deleted := grown("index_key_count") - grown("key_count")) > count:
             text += f" {deleted:,} are deleted, but not compacted."
         key_bytes = self._rise("index_key_bytes", "index_key_count")
+        if count and 2 * key_bytes > self._result.rises[_INDEX]:
+            text += f" Their mean length is {rough_size(key_bytes / count)}."
         return Cause(
             text,
             "A key stays in the keyIndex until it is deleted and then compacted.",

@@ -92,6 +92,8 @@ def _after_opening(result: Result, row: str, cause: Cause) -> Cause:
 def _levels(result: Result) -> str:
     names = "connections", "watchers", "leases", "requests"
     highest = {name: result.highest[name] for name in names}
+    # A read also counts while its response waits to be sent.
+    highest["requests"] = max(highest["requests"], result.usage.reads.reads.total())
     levels = ", ".join(f"{n:,} {name}" for name, n in highest.items() if n > 1)
     return f"At most: {levels} at once." if max(highest.values()) > 2 else ""
 

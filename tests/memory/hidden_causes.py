@@ -194,6 +194,7 @@ class HiddenCauses(Loads):
             f"indexed keys rose by {{}}, mostly under {self.prefix}*",
             about(110 * self.count, 0.01),
         )
+        yield "Their mean length is {}.", about(len(self.key() + padding))
         yield (f"went to {self.prefix}*",)
         yield (f"% live data ({self.prefix}*)",)
 
@@ -209,6 +210,7 @@ class HiddenCauses(Loads):
             self.noise()
         text = f"{{}} concurrent ranges of {key} returned up to {{}} each."
         yield text, pytest.approx(len(reads), abs=3), about(size)
+        yield "{} requests at once.", pytest.approx(len(reads), abs=3)
 
     def gets_beside_a_list(self):
         self.write()
@@ -232,6 +234,14 @@ class HiddenCauses(Loads):
         self.client.range(self.prefix, prefix=True, limit=1, **order)
         text = f"range of {self.prefix}* returned up to {{}}, but etcd would load about"
         yield text + " {}", about(self.size), about(self.count * self.size)
+
+    def deleted_values(self):
+        self.write()
+        self.start()
+        delete = {"request_delete_range": self.interval | {"prev_kv": True}}
+        self.client.txn(TxnRequest(success=[delete]))
+        text = f"A prev_kv delete of {self.prefix}* returned up to {{}}. Delete without"
+        yield text, about(self.count * self.size)
 
     def deleted_prefix(self):
         count = 700 * self.count
@@ -337,7 +347,7 @@ CAUSES = (
     *("late_large_values", "periodic_keys", "many_gets", "gets_beside_a_list"),
     *("gateway_lists", "fan_out", "previous_values", "leaked_watchers"),
     *("leaked_leases", "revoked_leases", "old_revision", "slow_watcher", "uncounted"),
-    *("sorted_by_value", "deleted_prefix"),
+    *("sorted_by_value", "deleted_prefix", "deleted_values"),
 )
 SETTINGS = {
     "full_backend": {"quota_backend_bytes": 4 * MIB},
