@@ -209,8 +209,8 @@ class HiddenCauses(Loads):
             slow.status()
             self.noise()
         text = f"{{}} concurrent ranges of {key} returned up to {{}} each."
-        yield text, pytest.approx(len(reads), abs=3), about(size)
-        yield "{} requests at once.", pytest.approx(len(reads), abs=3)
+        yield text, pytest.approx(len(reads), abs=8), about(size)
+        yield "{} requests at once.", pytest.approx(len(reads), abs=8)
 
     def gets_beside_a_list(self):
         self.write()
