@@ -46,12 +46,14 @@ def test_memory_is_bounded(layout):
 def test_counts_are_exact_or_marked_as_incomplete(seed):
     rng, tally, added = random.Random(seed), KeyTally(), []
     layouts = rng.sample([*LAYOUTS, b"a.b.%d", b"/" * 300 + b"%d", b"key%d"], 3)
-    for _ in range(3):
+    for number in range(3):
         part, key_count = KeyTally(), rng.choice([2, 300, 2**64])
         for _ in range(rng.randrange(1500)):
             key = rng.choice(layouts) % rng.randrange(key_count)
             added.append((key, rng.randrange(1000)))
             part.add(*added[-1])
+        added.append((layouts[0] % 0, 10**7 if number == 2 and seed % 2 else 1))
+        part.add(*added[-1])  # a key that becomes hot only at the end
         tally.update(part)
     assert tally.sources()
     for each in tally.sources():
