@@ -383,7 +383,8 @@ def _raising_first(
         return findings
     if needed is None:
         text = f"{RAISE_FIRST} raise a tight limit."
-        return with_precondition(findings, text) if present else findings
+        is_at_risk = present or case.facts.needs_wal
+        return with_precondition(findings, text) if is_at_risk else findings
     if needed <= (present or highest_bytes(case)):
         return findings
     action = (

@@ -105,3 +105,12 @@ def test_short_raft_log_does_not_show_what_a_restart_reads(catch_up, is_withheld
     capture = replace(evidence.capture, flags={"snapshot-catchup-entries": catch_up})
     report = page(replace(evidence, capture=capture))
     assert ("depends on the size of the WAL" in report) == is_withheld
+
+
+def test_steps_warn_of_an_unread_wal_even_if_the_present_limit_is_unknown():
+    written = dict.fromkeys(("put_bytes", "wal", "received"), 600 * MIB)
+    evidence = scraped(puts=300_000, db=800, **written)
+    capture = replace(evidence.capture, flags={"snapshot-catchup-entries": "100"})
+    report = page(replace(evidence, capture=capture))
+    assert "depends on the size of the WAL" in report
+    assert "The fixes need more memory" in report
