@@ -41,6 +41,7 @@ class _Span:
     read: Read
     begin: int
     end: int
+    counts: Counts
 
 
 class Responses:
@@ -57,6 +58,7 @@ class Responses:
         # The history that is being read, and the names of its watchers.
         self._history_bytes, self._is_asked = 0, False
         self._replaying = Counter[bytes]()
+        self._middle_revision = 0
 
     def on_result(
         self, request: TxnOp, result: OpResult, range_total: int, call: object
@@ -72,7 +74,8 @@ class Responses:
         if self._unpolled_count * _POLLS_PER_READ >= len(self._open):
             self._poll()
         # Adding 0 copies a number, which would otherwise count for the keyIndex.
-        span = _Span(read, range_total + 0, self._engine.store.range_total + 0)
+        now = self._engine.store.range_total + 0
+        span = _Span(read, range_total + 0, now, self._counts)
         if read.sent_bytes >= _FOLLOWED_BYTES and isinstance(call, UnaryCall):
             self._open.append((span, partial(call.client.is_answering, call.stream_id)))
         elif read.sent_bytes >= _FOLLOWED_BYTES and read.is_json:
@@ -121,12 +124,15 @@ class Responses:
         if unsynced and (loaded_bytes := self._etcd.history_bytes(first, last)):
             oldest = min(unsynced, key=lambda watcher: watcher.min_revision)
             self._history_bytes = loaded_bytes
+            self._middle_revision = (first + last) // 2
             self._is_asked = oldest.min_revision == oldest.start_revision
         if self._history_bytes:
+            # A watcher that started in the newer half needs little of this history.
             self._replaying = Counter(
                 range_name(each.key, each.range_end)
                 for each in unsynced
-                if each.start_revision or not self._is_asked
+                if each.start_revision <= self._middle_revision
+                and (each.start_revision or not self._is_asked)
             )
             self._note_replay(Read(b"", 0, 0))
 
@@ -145,8 +151,9 @@ class Responses:
         times = sorted(changes)
         most, at = max(zip(accumulate(changes[t] for t in times), times, strict=True))
         if most > self._usage.reads.heap_bytes:
-            reads = Counter(span.read for span in spans if span.begin <= at < span.end)
-            self._usage.reads = Burst(self._counts, reads, most)
+            peak = [span for span in spans if span.begin <= at < span.end]
+            reads = Counter(span.read for span in peak)
+            self._usage.reads = Burst(peak[-1].counts, reads, most)
         # A read that has no result yet can still overlap the largest and the newest.
         count = self._kept_count
         older = sorted(self._ended[:-count], key=lambda span: span.read.heap_bytes)

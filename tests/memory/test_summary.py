@@ -8,7 +8,7 @@ import pytest
 import miniet
 from miniet.client import ClientError, SlowClient
 from miniet.client.watch import watcher_of
-from miniet.pb.rpc_pb2 import TxnRequest
+from miniet.pb.rpc_pb2 import TxnRequest, WatchCreateRequest
 from miniet.units import KIB, MIB
 
 pytestmark = [pytest.mark.traced, pytest.mark.extended]
@@ -196,3 +196,30 @@ def test_report_begins_with_the_summary_as_text(tmp_path):
     assert "went to &lt;img src=x&gt;" in header
     assert "miniet as etcd 3.6" in header
     assert "<img src=x>" not in page
+
+
+def test_estimate_does_not_add_an_early_range_to_later_writes():
+    def estimate_mib(is_read_first):
+        with miniet.Server() as etcd:
+            fill(client := etcd.client(), "/pods/", 100)
+            with etcd.trace_memory() as trace:
+                if not is_read_first:
+                    fill(client, "/logs/", 100)
+                client.range("/pods/", prefix=True)
+                if is_read_first:
+                    fill(client, "/logs/", 100)
+        return int(re.search(r"grow by about (\d+) MiB", str(trace))[1])
+
+    assert estimate_mib(True) < estimate_mib(False) - 10
+
+
+def test_watchers_from_a_recent_revision_are_not_blamed_for_an_earlier_replay():
+    def load(etcd, client):
+        old_revision(etcd, client)
+        revision = client.put("/recent") - 1
+        create = WatchCreateRequest(key=b"/recent", start_revision=revision)
+        with client.watch([create] * 20) as events:
+            for _ in range(20):
+                next(events)
+
+    assert "1 watcher of /flag started at an old revision" in summary_of(load)
