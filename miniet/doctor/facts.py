@@ -523,7 +523,7 @@ class Facts(Traffic):
 
     @cached_property
     def batch_range(self) -> tuple[int, int]:
-        """The largest batch if unscanned pages are typical, and if it has them all."""
+        """The likely and the worst-case size of a defragmentation's largest batch."""
         keys, in_use = self.evidence.keys, self.counts.backend_in_use_bytes
         records = (keys.live_records, keys.old_records) if keys else ()
         largest = _largest_bytes(records, BATCH_OPERATIONS)

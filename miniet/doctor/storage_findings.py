@@ -52,7 +52,7 @@ def history(case: Case) -> Finding | None:
     growing = _mapped(case, held) if is_growing else 0
     is_small = not _is_waste(held, in_use) and not is_large(case, index + growing)
     if is_small or (_has_small_writes(case) and not is_large(case, index)):
-        # An estimate from counts can be just below the threshold, and the truth above.
+        # Near the reporting threshold, an estimate cannot rule out excess history.
         is_close = in_use >= WASTE_BYTES_MIN and held >= WASTE_SHARE * in_use
         held = _hidden_history_bytes(case)
         is_open = _has_uncounted_history(case) or (is_close and not facts.has_key_sizes)

@@ -103,7 +103,7 @@ class Activity:
                 usage.unread.add(name, size_bytes)
 
     def _follow_log(self) -> None:
-        """Begin a stretch when the last is half of the log; drop truncated ones."""
+        """Tally writes per stretch of the log, to tell which ones it still holds."""
         stretches, index = self._stretches, self._engine.applied_index
         first = self._engine.raft_storage.first_index()
         if index - stretches[-1][0] > max((index - first) // 2, 16):

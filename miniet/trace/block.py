@@ -51,7 +51,10 @@ async def import_ahead(has_clients: bool) -> None:
 async def trace_memory(
     server: Node, holds: Holds, *, has_own_process: bool
 ) -> AsyncIterator[Handle]:
-    """Trace a block. Run this in the server's process; the handle can be pickled."""
+    """Record the server's memory during an `async with` block, in its own process.
+
+    The yielded `Handle` receives the result, and can be sent to another process.
+    """
     await import_ahead(not has_own_process)
     server._check_running()
     block, reader = Block(server, holds, has_own_process), server._memory_reader()

@@ -41,7 +41,7 @@ class Cause:
     rows: Mapping[str, int]
     """Its counted bytes in each row."""
     is_notable: bool = False
-    """Whether to name it even if another row is larger."""
+    """Whether the summary reports this cause even if another component grew more."""
 
 
 class Causes:

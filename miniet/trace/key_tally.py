@@ -114,7 +114,7 @@ class KeyTally:
         rows, self._new_row = self._rows, (0, 0, False)
         while len(rows) > _ROWS_MAX * 3 // 4:
             smallest = sorted(rows, key=rows.__getitem__)[: -_ROWS_MAX // 8]
-            # Short names stay, so that the counts of most prefixes remain complete.
+            # Skip the shortest names: merging a prefix loses its exact count.
             names = sorted(smallest, key=len)[_ROWS_MAX // 8 :]
             for parent, group in groupby(names, _parent):
                 amounts, counts, _ = zip(*map(rows.pop, group), strict=True)

@@ -58,12 +58,12 @@ class MemoryTrace:
 
     @property
     def before(self) -> Capture:
-        """The capture at the start of the block."""
+        """The server's memory when the `with` block began."""
         return self._handle.start.capture
 
     @property
     def after(self) -> Capture | None:
-        """The capture at the end of the block; None until then."""
+        """The server's memory when the `with` block ended; None until then."""
         return result_of(self).end.capture if self._handle.result else None
 
     @property
@@ -117,7 +117,7 @@ class MemoryTrace:
         Call it inside the block, after a stage. Do not `await` it.
 
         Returns:
-            The size of each row in bytes, as in `timeline`.
+            The current sizes in bytes, by name, such as "raft log" or "backend size".
         """
         if not isinstance(label, str) or not label.strip():
             raise ValueError(f"a mark needs a text as its label, not {label!r}")

@@ -16,7 +16,7 @@ from miniet.trace.usage import Usage
 
 @dataclass(frozen=True, kw_only=True)
 class Result:
-    """It can be pickled, and keeps no part of the server alive."""
+    """A finished trace's data, without any reference to the server."""
 
     start: TraceEnd
     end: TraceEnd

@@ -1,4 +1,4 @@
-"""`StoredPuts`: estimate which of the written bytes are live data, and which history.
+"""`StoredPuts`: split the backend's growth into current values and old revisions.
 
 It keeps a priority sample of the puts, in which a larger put is likelier. At the end,
 the keyIndex shows what became of each. Up to 256 puts, the sample has them all.
@@ -43,7 +43,7 @@ class StoredPuts:
                 push(self._sample, put)
 
     def split(self) -> tuple[KeyTally, KeyTally]:
-        """Return the growth of the live data and of the history."""
+        """Return the bytes added to the backend, by key: (live data, history)."""
         self.confirm()
         live, history, index = KeyTally(), KeyTally(), self._store.index
         for _, revision, size_bytes, name in self._sample[1:]:

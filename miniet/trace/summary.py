@@ -1,6 +1,6 @@
 """The summary of a trace: what the clients did, and what that would cost etcd.
 
-A row gets a cause only if that cause's counted bytes are at least half of the row.
+It blames a component's growth on a cause only if that cause accounts for at least half.
 """
 
 from dataclasses import replace

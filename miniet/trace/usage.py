@@ -39,6 +39,6 @@ class Usage:
     reads: Burst = field(default_factory=Burst)
     """The reads in progress together that would cost etcd most."""
     events: Burst = field(default_factory=Burst)
-    """The same for the responses that one revision caused, one for each watcher."""
+    """The watch responses of the revision whose fan-out would cost etcd most."""
     replay: Burst = field(default_factory=Burst)
-    """The same for watchers that read the history."""
+    """The replay of old events to watchers that would cost etcd most."""

@@ -36,7 +36,7 @@ class KeyWalk:
         self._bits = 0
         """Number of leading bits that all keys of the next range share."""
         self._empty_count = 0
-        """Number of consecutive ranges without keys."""
+        """How many range requests in a row have returned no keys."""
         self._open: list[tuple[bytes, int]] = []
         """Ranges with keys that were not returned yet: (end, number of keys left), the
         innermost range last. An empty end means the end of all keys."""
