@@ -2,7 +2,7 @@
 
 from collections import Counter
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from miniet.memory.components import GoComponent
 from miniet.memory.counts import Counts
@@ -93,7 +93,9 @@ def peak_growth(
     """
     peaks = []
     for name, burst in (*(("", Burst(c)) for c in moments), *bursts.items()):
-        growth = heap_growth(release, start, burst.counts)
+        # The bursts already include the responses in flight.
+        counts = replace(burst.counts, response_in_flight_bytes=0)
+        growth = heap_growth(release, start, counts)
         growth[GoComponent.REQUESTS] = max(
             growth[GoComponent.REQUESTS], burst.heap_bytes
         )
