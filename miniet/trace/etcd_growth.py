@@ -21,6 +21,8 @@ _CALL_BYTES, _PAIR_BYTES = 8192, 200
 _WARM_UP_BYTES = 4 * MIB
 _PUT_BUFFERS = 30
 """Puts of 900 kB grew etcd 3.6 by about this many values more than small puts did."""
+_FAN_OUT_SHARE = 0.65
+"""Fitted to etcd 3.6: it sends some copies of an event before it encodes the last."""
 _JSON_COPIES = 5
 """The gateway decodes its copy of a response, and builds JSON in growing buffers."""
 
@@ -40,6 +42,8 @@ class Read:
     def heap_bytes(self) -> int:
         """What etcd holds for it: the decoded values and the encoded response."""
         response_bytes = self.sent_bytes + self.pair_count * _PAIR_BYTES
+        if self.kind == "watcher":
+            response_bytes = round(_FAN_OUT_SHARE * response_bytes)
         copies = 1 + _JSON_COPIES * self.is_json
         # A single value is encoded at once, so its decoded copy does not last.
         decoded_bytes = (
