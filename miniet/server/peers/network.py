@@ -234,6 +234,12 @@ class PeerNetwork:
         """Return the body of a stream to a member."""
         return self._peers[member_id].open_stream(kind)
 
+    def count_message(self, member_id: int, size_bytes: int) -> None:
+        """Count a message that a member has posted, if it is known here."""
+        peer = self._peers.get(member_id)
+        if peer is not None:
+            peer.count_received_message(size_bytes)
+
     def count_snapshot(self, member_id: int, size_bytes: int) -> None:
         """Count a database that a member has sent, if it is known here."""
         peer = self._peers.get(member_id)

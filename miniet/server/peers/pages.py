@@ -64,6 +64,10 @@ class Roster(Protocol):
         """Return the body of a stream to a member."""
         ...
 
+    def count_message(self, member_id: int, size_bytes: int) -> None:
+        """Count a message that a member has posted instead of using a stream."""
+        ...
+
     def count_snapshot(self, member_id: int, size_bytes: int) -> None:
         """Count a database that a member has sent."""
         ...
@@ -158,6 +162,7 @@ class PeerPages:
             message = decode_message(request.body)
         except ValueError:
             return self._refuse(Refusal.MESSAGE)
+        self._roster.count_message(message.sender, len(request.body))
         if not self._is_acceptable(message):
             return self._refuse(Refusal.PROCESSING)
         try:

@@ -103,6 +103,10 @@ class Peer:
         self._snapshots_failed_total += not is_sent
         self._sent_bytes += size_bytes if is_sent else 0
 
+    def count_received_message(self, size_bytes: int) -> None:
+        """Count a message that the member has posted; streams count their own."""
+        self._received_bytes += size_bytes
+
     def count_received_snapshot(self, size_bytes: int) -> None:
         """Count a database that the member has sent."""
         self._snapshots_received_total += 1

@@ -182,7 +182,11 @@ class Port:
         # The handlers ask only whether a sender is known; all are.
         roster = cast(
             Roster,
-            SimpleNamespace(is_known=lambda _: True, count_snapshot=lambda *_: None),
+            SimpleNamespace(
+                is_known=lambda _: True,
+                count_message=lambda *_: None,
+                count_snapshot=lambda *_: None,
+            ),
         )
         snap_dir = built.backend.path.parent
         self._routes = PeerPages(self.context, roster, snap_dir).routes()
