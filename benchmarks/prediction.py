@@ -108,9 +108,15 @@ def live_error(stage: Judged) -> float:
     return stage.prediction.live_heap.likely / stage.sample.live - 1
 
 
+def is_large(stage: Judged) -> bool:
+    """Whether the live heap was measured, and it or its prediction reaches the cut."""
+    live, predicted = stage.sample.live, stage.prediction.live_heap.likely
+    return live is not None and max(live, predicted) >= LIVE_BYTES_MIN
+
+
 def is_live_judged(stage: Judged) -> bool:
     """Whether a stage counts for the live heap."""
-    return (stage.sample.live or 0) >= LIVE_BYTES_MIN and not stage.unknown
+    return is_large(stage) and not stage.unknown
 
 
 def component_errors(stage: Judged) -> dict[str, float]:
@@ -130,7 +136,7 @@ def component_errors(stage: Judged) -> dict[str, float]:
     return {
         key: predicted[key] / value - 1
         for key, value in stage.sample.components.items()
-        if value >= least
+        if max(value, predicted[key]) >= least
     }
 
 
@@ -203,7 +209,7 @@ def report(stages: Sequence[Judged]) -> None:
 
 def _not_judged(stages: Sequence[Judged]) -> None:
     """Say what was left out, why, and how far off it is."""
-    rows = [s for s in stages if s.unknown and (s.sample.live or 0) >= LIVE_BYTES_MIN]
+    rows = [s for s in stages if s.unknown and is_large(s)]
     for reason in sorted({s.unknown for s in rows}):
         errors = Errors.of(live_error(s) for s in rows if s.unknown == reason)
         print(
